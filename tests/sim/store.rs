@@ -35,6 +35,12 @@ fn options(core: CoreId) -> EngineOptions {
             core,
             segment_bytes: 512 << 10,
             cache_bytes: 128 << 10,
+            // Core 0 writes as on a slow disk, with several groups on their way.
+            overlap_from: if core.0 == 0 {
+                Duration::ZERO
+            } else {
+                LogConfig::default().overlap_from
+            },
             ..LogConfig::default()
         },
         tree: TreeOptions {

@@ -19,10 +19,10 @@
 //! - A failed write is final: nothing is acknowledged any more.
 //!
 //! Segments are written once with zeros and then recycled under a new number; direct, synchronous
-//! writes to such files cost half of what writes to growing or merely allocated files do. Several
-//! groups may be on their way; a group is written as soon as there is a place for it, and what
-//! comes meanwhile makes the next group. Nothing waits for a timer but the marker that is written
-//! when the log falls idle.
+//! writes to such files cost half of what writes to growing or merely allocated files do. A group
+//! is written as soon as there is a place for it, and what comes meanwhile makes the next group.
+//! There is one place, or several if the disk is slow or the groups are large. Nothing waits for a
+//! timer but the marker that is written when the log falls idle.
 
 mod entries;
 mod format;
@@ -66,9 +66,13 @@ pub struct LogConfig {
     /// segments change often. Too large: space comes back late. Counterpart: raft-engine's
     /// `target-file-size`.
     pub segment_bytes: u64,
-    /// Groups on their way at the same time. Default 2. One waits out every sync; more than four
-    /// split groups for nothing.
+    /// Groups on their way at the same time, on a slow disk or if they are large. Default 2. One
+    /// waits out every sync; more than four split groups for nothing.
     pub groups_in_flight_max: usize,
+    /// Small groups are written one after the other if the disk takes less than this for a write.
+    /// Default 700 us. Too small: more writes and more processor time, and nothing is durable
+    /// sooner. Too large: on a slow disk an append waits for two writes.
+    pub overlap_from: Duration,
     /// Bytes of appends that nobody waits for before they are written. Default 1 MiB. Too small:
     /// many small writes. Too large: a crash of the process loses more of what nobody waited for.
     pub buffer_bytes_max: usize,
@@ -89,6 +93,7 @@ impl Default for LogConfig {
             core: CoreId(0),
             segment_bytes: 64 << 20,
             groups_in_flight_max: 2,
+            overlap_from: Duration::from_micros(700),
             buffer_bytes_max: 1 << 20,
             cache_bytes: 16 << 20,
             segments_kept: 4,

@@ -40,7 +40,12 @@ fn flip(path: &Path, offset: usize) {
 }
 
 fn config() -> LogConfig {
-    LogConfig { segment_bytes: 64 << 10, ..LogConfig::default() }
+    // Groups overlap on any disk: recovery has the most to do then.
+    LogConfig {
+        segment_bytes: 64 << 10,
+        overlap_from: std::time::Duration::ZERO,
+        ..LogConfig::default()
+    }
 }
 
 fn entry(index: u64, term: u64, payload: &Bytes) -> Record<'_> {

@@ -2,7 +2,7 @@
 
 use super::format::{BLOCK, GROUP_HEADER, GroupHeader, SegmentHeader, group_bytes};
 use super::segments::Durable;
-use super::{Durability, Log};
+use super::{Durability, Log, LogConfig};
 use crate::Error;
 use pinion_runtime::Instant;
 use pinion_runtime::fs::{Buffer, File};
@@ -19,6 +19,10 @@ use std::time::Duration;
 const MARKER_WAIT: Duration = Duration::from_millis(10);
 /// Bytes of a group at most, unless one append is larger.
 const GROUP_BYTES_MAX: usize = 2 << 20;
+/// Bytes of a group from which on the next group does not wait for it, however fast the disk is.
+const LARGE_GROUP_BYTES: usize = 32 << 10;
+/// Each slower write raises the estimate of the fastest one by one part in so many.
+const FASTEST_RISE: u32 = 32;
 /// How long closing waits between two looks.
 const CLOSE_WAIT: Duration = Duration::from_millis(1);
 /// Bytes of memory that an empty pending group keeps.
@@ -112,6 +116,7 @@ struct InFlight {
     number: u64,
     begun: Instant,
     oldest: u64,
+    is_large: bool,
     written: bool,
     group: Rc<GroupState>,
 }
@@ -151,6 +156,8 @@ pub(super) struct Writer {
     durable_oldest: u64,
     /// What the last header on disk says of `durable_through`.
     told: u64,
+    /// The time of the fastest of the recent writes: what the disk takes if nothing is in its way.
+    fastest: Option<Duration>,
     marker_waits: bool,
     failed: bool,
     closed: bool,
@@ -167,6 +174,7 @@ impl Writer {
             durable_through: next_group - 1,
             durable_oldest: 0,
             told: next_group - 1,
+            fastest: None,
             marker_waits: false,
             failed: false,
             closed: false,
@@ -229,6 +237,13 @@ impl Writer {
             group.state.fail(directory, cause);
         }
         std::mem::replace(&mut self.pending, Pending::new(0)).state.fail(directory, cause);
+    }
+
+    /// Whether another group may go to the disk now.
+    fn has_place(&self, config: &LogConfig) -> bool {
+        let Some(last) = self.in_flight.back() else { return true };
+        let is_slow = self.fastest.unwrap_or_default() >= config.overlap_from;
+        self.in_flight.len() < config.groups_in_flight_max && (is_slow || last.is_large)
     }
 
     fn is_wanted(&self, buffer_bytes_max: usize) -> bool {
@@ -305,7 +320,7 @@ impl Log {
         std::future::poll_fn(|cx| {
             let has_room = self.takes_records();
             let writer = self.0.writer.borrow();
-            let is_place = writer.in_flight.len() < self.0.config.groups_in_flight_max;
+            let is_place = writer.has_place(&self.0.config);
             if writer.failed || (is_place && has_room) {
                 return Poll::Ready(());
             }
@@ -327,6 +342,11 @@ impl Log {
         let writer = self.0.writer.borrow();
         let waits = writer.in_flight.iter().find(|group| !group.written);
         total.checked_div(count).max(waits.map(|group| group.begun.elapsed()))
+    }
+
+    /// How long the fastest of the recent writes took. Zero before the first.
+    pub fn fastest_write_time(&self) -> Duration {
+        self.0.writer.borrow().fastest.unwrap_or_default()
     }
 
     /// Begins to count the time of writes anew.
@@ -356,7 +376,7 @@ impl Log {
     fn is_place_for_wanted(&self) -> bool {
         let writer = self.0.writer.borrow();
         !writer.failed
-            && writer.in_flight.len() < self.0.config.groups_in_flight_max
+            && writer.has_place(&self.0.config)
             && writer.is_wanted(self.0.config.buffer_bytes_max)
     }
 
@@ -394,6 +414,7 @@ impl Log {
                 number,
                 begun,
                 oldest,
+                is_large: bytes >= LARGE_GROUP_BYTES,
                 written: false,
                 group: state,
             });
@@ -468,7 +489,10 @@ impl Log {
             if let Some(group) = writer.in_flight.iter_mut().find(|group| group.number == number) {
                 group.written = true;
                 let (count, total) = self.0.write_times.get();
-                self.0.write_times.set((count + 1, total + group.begun.elapsed()));
+                let took = group.begun.elapsed();
+                self.0.write_times.set((count + 1, total + took));
+                let before = writer.fastest.unwrap_or(took);
+                writer.fastest = Some(took.min(before + before / FASTEST_RISE));
             }
         }
         self.acknowledge();
@@ -479,11 +503,11 @@ impl Log {
             return;
         }
         let durable = self.0.writer.borrow_mut().acknowledge();
-        // First, so that the next group is on its way before the answers of the last are.
-        self.announce_place();
         for group in durable {
             group.end(true);
         }
+        // After the tickets: the task that makes the next group wants to know who was answered.
+        self.announce_place();
         self.write_pending();
         self.mark_when_idle();
         self.prepare_spare();

@@ -80,3 +80,28 @@ fn a_log_whose_directory_is_gone_waits_for_it() {
         assert_eq!(read(&log, index).await, "goes on");
     });
 }
+
+#[test]
+fn small_groups_overlap_only_on_a_slow_disk() {
+    let overlaps = |write_us: u64, bytes: usize| {
+        sim::run(sim::Config::new(1), |simulation| {
+            let write = Duration::from_micros(write_us);
+            simulation.driver().set_io_latency(write..write + Duration::from_micros(1));
+            simulation.block_on(async {
+                let directory = PathBuf::from("/log");
+                pinion_runtime::fs::create_dir_all(&directory).await.unwrap();
+                let config = LogConfig { segment_bytes: 1 << 20, ..LogConfig::default() };
+                let (log, _) = Log::open(&directory, config).await.unwrap();
+                append(&log, 1, b"first").await;
+                let (payload, durable) = (Bytes::from(vec![7; bytes]), log.durable_through());
+                drop(log.append(&[entry(2, 1, &payload)], Durability::Sync));
+                pinion_runtime::sleep(write / 2).await;
+                log.wait_for_place().await;
+                log.durable_through() == durable
+            })
+        })
+    };
+    assert!(!overlaps(200, 100));
+    assert!(overlaps(200, 64 << 10));
+    assert!(overlaps(1000, 100));
+}
