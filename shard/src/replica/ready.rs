@@ -83,7 +83,8 @@ impl Peer {
         for mut message in ready.messages.drain(..) {
             match message.to {
                 APPEND_THREAD => {
-                    let must_sync = ready.must_sync || !message.responses.is_empty();
+                    // A commit index alone needs no sync. Responses wait for earlier writes anyway.
+                    let must_sync = ready.must_sync || message.snapshot.is_some();
                     self.writing.set(self.writing.get() + 1);
                     let times = self.turn_times.take();
                     turn.persist = Some(Persist { append: message, must_sync, times });
