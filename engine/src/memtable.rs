@@ -31,6 +31,8 @@ use std::cell::{Cell, RefCell};
 
 /// Bytes of a memtable at most, whatever the options say.
 pub(crate) const MEMTABLE_BYTES_MAX: usize = arena::ARENA_BYTES_MAX / 2;
+/// Operations of a batch whose places in the index are fetched from memory together.
+const TOUCHED_AHEAD: usize = 32;
 
 /// A tree's newest writes.
 pub(crate) struct Memtable {
@@ -38,6 +40,8 @@ pub(crate) struct Memtable {
     /// The last Raft entry whose writes are here, and the sequence of its last write.
     applied: Cell<(LogIndex, Term)>,
     last_sequence: Cell<u64>,
+    /// Counted after each write, because every write to any region of the core asks for it.
+    allocated_bytes: Cell<usize>,
 }
 
 #[derive(Default)]
@@ -64,6 +68,7 @@ impl Memtable {
             content: RefCell::default(),
             applied: Cell::new(applied),
             last_sequence: Cell::new(last_sequence),
+            allocated_bytes: Cell::new(0),
         }
     }
 
@@ -71,10 +76,15 @@ impl Memtable {
     pub(crate) fn write(&self, batch: BatchView<'_>, applied: (LogIndex, Term)) {
         let mut content = self.content.borrow_mut();
         let mut sequence = self.last_sequence.get();
-        for operation in &batch {
+        let mut ahead = batch.iter();
+        for (number, operation) in batch.iter().enumerate() {
+            if number.is_multiple_of(TOUCHED_AHEAD) && batch.len() > 2 {
+                content.touch(ahead.by_ref().take(TOUCHED_AHEAD));
+            }
             sequence += 1;
             content.apply(operation, sequence);
         }
+        self.allocated_bytes.set(content.allocated_bytes());
         self.last_sequence.set(sequence);
         self.applied.set(applied);
     }
@@ -105,12 +115,7 @@ impl Memtable {
 
     /// Bytes taken from the allocator.
     pub(crate) fn allocated_bytes(&self) -> usize {
-        let content = self.content.borrow();
-        let families = content.families.iter();
-        content.arena.allocated_bytes()
-            + families
-                .map(|family| family.index.allocated_bytes() + family.tombstones.allocated_bytes())
-                .sum::<usize>()
+        self.allocated_bytes.get()
     }
 
     /// The newest version of a tree key at `at`, and the newest range tombstone over it at `at` (0
@@ -166,6 +171,31 @@ impl Memtable {
 }
 
 impl Content {
+    fn allocated_bytes(&self) -> usize {
+        let of =
+            |family: &Family| family.index.allocated_bytes() + family.tombstones.allocated_bytes();
+        self.arena.allocated_bytes() + self.families.iter().map(of).sum::<usize>()
+    }
+
+    /// Asks the memory for what inserts will look at, for up to [`TOUCHED_AHEAD`] operations.
+    fn touch<'a>(&self, operations: impl Iterator<Item = Operation<'a>>) {
+        let mut by_family = ColumnFamily::ALL.map(|_| ([&[][..]; TOUCHED_AHEAD], 0));
+        for operation in operations {
+            if let Operation::Put { family, key, .. } | Operation::Delete { family, key } =
+                operation
+            {
+                let (keys, count) = &mut by_family[place_of(family)];
+                keys[*count] = key;
+                *count += 1;
+            }
+        }
+        for family in ColumnFamily::ALL {
+            let (keys, count) = &by_family[place_of(family)];
+            let index = &self.families[place_of(family)].index;
+            index.touch(&self.arena, family.as_byte(), &keys[..*count]);
+        }
+    }
+
     fn apply(&mut self, operation: Operation<'_>, sequence: u64) {
         self.has_deletions |= !matches!(operation, Operation::Put { .. });
         match operation {

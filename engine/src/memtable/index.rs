@@ -549,6 +549,19 @@ impl Index {
         self.leaves.get(place.leaf).node.entries[place.slot as usize]
     }
 
+    /// At the first of each run of entries, asks the memory for all of the run. Entries that follow
+    /// each other are anywhere in the arena, and an iterator would wait for each.
+    #[inline]
+    pub(super) fn touch_run(&self, arena: &Arena, place: Place) {
+        let slot = place.slot as usize;
+        if slot.is_multiple_of(TOUCHED_TOGETHER) {
+            let node = &self.leaves.get(place.leaf).node;
+            for entry in node.entries[slot..node.len()].iter().take(TOUCHED_TOGETHER) {
+                arena.touch(*entry);
+            }
+        }
+    }
+
     fn first_of(&self, leaf: u32) -> Option<Place> {
         (leaf != NONE).then(|| self.place(leaf, 0))
     }

@@ -67,7 +67,7 @@ impl MemtableIterator {
             let content = self.memtable.content.borrow();
             let index = &content.families[self.family].index;
             self.place.and_then(|place| match index.is_current(place) {
-                true => index.next(place),
+                true => index.next(place).inspect(|next| index.touch_run(&content.arena, *next)),
                 false => index
                     .seek(&content.arena, &self.key, self.sequence)
                     .and_then(|place| index.next(place)),
