@@ -12,14 +12,17 @@ use crate::manifest::{TableRef, table_file_name};
 use crate::table::{Table, TableId};
 use bytes::Bytes;
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, File, OpenOptions};
-use pinion_runtime::{JoinHandle, Lane, spawn_in};
+use pinion_runtime::{Instant, JoinHandle, Lane, spawn_in};
 use pinion_types::RegionId;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 /// The name of the file that says what is received.
 const DESCRIPTION: &str = "DESCRIPTION";
 /// Bytes that are gathered before they are written.
-const WRITE_BYTES: usize = 256 << 10;
+const WRITE_BYTES: usize = 64 << 10;
+/// The time over which the check of a file is spread at most. The sender waits for the last one.
+const VERIFY_TIME_MAX: Duration = Duration::from_secs(3);
 /// A part is synced at every multiple of so many bytes, before anything behind that is written.
 const SYNC_BYTES: u64 = 4 << 20;
 
@@ -43,6 +46,8 @@ struct Receiving {
     tail: Vec<u8>,
     open: Option<File>,
     is_whole: bool,
+    /// When its first chunk came, until it is checked.
+    begun: Option<Instant>,
     /// The check of the whole file, which goes on while the next one comes.
     verifying: Option<JoinHandle<Result<(), Error>>>,
 }
@@ -180,7 +185,15 @@ async fn find_files(
         // What is there behind a multiple says that all before it is durable.
         let certain = part.saturating_sub(1) / SYNC_BYTES * SYNC_BYTES;
         let written = if is_whole { file.bytes } else { certain };
-        Receiving { file, written, tail: Vec::new(), open: None, is_whole, verifying: None }
+        Receiving {
+            file,
+            written,
+            tail: Vec::new(),
+            open: None,
+            is_whole,
+            begun: None,
+            verifying: None,
+        }
     };
     Ok(description.files().into_iter().map(receiving).collect())
 }
@@ -230,6 +243,7 @@ impl IncomingSnapshot {
         if crc32fast::hash(&data) != crc32 {
             return refused("a chunk's checksum does not match");
         }
+        receiving.begun.get_or_insert_with(pinion_runtime::now);
         receiving.tail.extend_from_slice(&data);
         // Until it is known that the write went well.
         self.is_broken = true;
@@ -286,7 +300,7 @@ impl IncomingSnapshot {
     }
 
     /// Begins to check a file that is whole, unless that is under way. It reads all of the file,
-    /// beside whatever callers want meanwhile.
+    /// twice as fast as it came: the sender's pace leaves the disk to callers, and so does this.
     fn start_verifying(&mut self, file: u64) {
         let Some(receiving) = self.files.iter_mut().find(|receiving| receiving.file.number == file)
         else {
@@ -300,6 +314,8 @@ impl IncomingSnapshot {
             tables.iter().filter(|table| table.file == file).cloned().collect();
         let path = self.directory.join(table_file_name(file));
         let cache = self.receives.engine.cache().clone();
+        let time = receiving.begun.take().map_or(Duration::ZERO, |begun| begun.elapsed() / 2);
+        let mut time = time.min(VERIFY_TIME_MAX);
         let verify = async move {
             for reference in references {
                 let table = Table::open(&path, TableId(file), &cache).await?;
@@ -310,7 +326,7 @@ impl IncomingSnapshot {
                         "the table is not the one that was described",
                     ));
                 }
-                table.verify().await?;
+                table.verify_over(std::mem::take(&mut time)).await?;
             }
             Ok(())
         };

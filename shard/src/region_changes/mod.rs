@@ -2,6 +2,7 @@
 //! stores.
 
 pub mod relocate;
+mod snapshot_pace;
 pub(crate) mod snapshot_receive;
 mod snapshot_send;
 pub(crate) mod split;

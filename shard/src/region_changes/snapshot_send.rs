@@ -7,6 +7,7 @@
 //! A snapshot serves every follower that needs one while it is new. It is deleted when nobody has
 //! needed it for a while.
 
+use super::snapshot_pace::{Pace, SMALL_CHUNK_BYTES};
 use crate::cluster::links::asked;
 use crate::core::Shard;
 use crate::core::transfers::SENDING_MAX;
@@ -21,16 +22,11 @@ use pinion_engine::{RegionSnapshot, SnapshotFile};
 use pinion_raft::{Message, Snapshot, SnapshotMetadata};
 use pinion_runtime::{Lane, spawn_in};
 use pinion_types::{PeerId, Refusal};
+use std::collections::VecDeque;
+use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes of a chunk. Too small: more calls. Too large: both cores are busy with a chunk while
-/// callers wait.
-const CHUNK_BYTES: usize = 256 << 10;
-/// While a core serves callers, it sends nothing after each chunk for so many times as long as the
-/// chunk took. Fewer: callers wait longer, above all where stores share processors or a disk. More:
-/// a lost replica is replaced later. A core without callers sends without rests.
-const RESTS: u32 = 2;
 /// How long to keep a snapshot that nobody needs, and the log that follows it. Too short: its last
 /// receiver may not have caught up. Too long: disk space.
 const KEPT_FOR: Duration = Duration::from_secs(30);
@@ -158,21 +154,21 @@ impl Shard {
             let mut pace = Pace::new(self.0.limits.snapshot_bytes_per_second);
             let mut admitted = self.0.admission.admitted();
             let mut parts = parts(&files, &there);
-            let mut next = read_next(&files, key, &mut parts).await?;
+            let mut next = read_next(&files, key, &mut parts, SMALL_CHUNK_BYTES).await?;
             while let Some(chunk) = next {
-                pace.wait(chunk.data.len()).await;
                 let begun = pinion_runtime::now();
                 // The receiver writes one chunk while the next one is read here.
-                let sent = link.ask(&chunk);
-                let (sent, read) = futures_util::join!(sent, read_next(&files, key, &mut parts));
+                let read = read_next(&files, key, &mut parts, pace.chunk_bytes(begun));
+                let (sent, read) = futures_util::join!(link.ask(&chunk), read);
                 sent.map_err(|error| asked(store, error))?;
                 next = read?;
-                let before = std::mem::replace(&mut admitted, self.0.admission.admitted());
-                if admitted != before {
-                    // Streams that run at the same time share what is left to them.
-                    let streams = u32::try_from(self.0.sending.get()).unwrap_or(u32::MAX);
-                    let rests = (RESTS + 1).saturating_mul(streams) - 1;
-                    pinion_runtime::sleep(begun.elapsed().saturating_mul(rests)).await;
+                if std::mem::replace(&mut admitted, self.0.admission.admitted()) != admitted {
+                    pace.note_callers(begun);
+                }
+                let pause =
+                    pace.pause(chunk.data.len(), begun, begun.elapsed(), self.0.sending.get());
+                if !pause.is_zero() {
+                    pinion_runtime::sleep(pause).await;
                 }
             }
             link.ask(&link::SnapshotDone(key)).await.map_err(|error| asked(store, error))
@@ -222,55 +218,30 @@ impl Shard {
     }
 }
 
-/// The parts that are still to be sent, as file and offset, if the receiver has `there` bytes of
-/// each file.
-fn parts(files: &RegionSnapshot, there: &[(u64, u64)]) -> impl Iterator<Item = (u64, u64)> + use<> {
+/// What is still to be sent of each file, if the receiver has `there` bytes of them.
+fn parts(files: &RegionSnapshot, there: &[(u64, u64)]) -> VecDeque<(u64, Range<u64>)> {
     let rest = |file: &SnapshotFile| {
         let found = there.iter().find(|(number, _)| *number == file.number);
-        (file.number, found.map_or(0, |(_, bytes)| *bytes), file.bytes)
+        (file.number, found.map_or(0, |(_, bytes)| *bytes)..file.bytes)
     };
-    let rests: Vec<_> = files.files.iter().map(rest).collect();
-    rests.into_iter().flat_map(|(number, begun, bytes)| {
-        (begun..bytes).step_by(CHUNK_BYTES).map(move |offset| (number, offset))
-    })
+    files.files.iter().map(rest).filter(|(_, rest)| !rest.is_empty()).collect()
 }
 
-/// Reads the chunk of the next part. `None` after the last.
+/// Reads the next chunk, of at most `bytes`. `None` after the last.
 async fn read_next(
     files: &RegionSnapshot,
     key: SnapshotKey,
-    parts: &mut impl Iterator<Item = (u64, u64)>,
+    parts: &mut VecDeque<(u64, Range<u64>)>,
+    bytes: usize,
 ) -> Result<Option<SnapshotChunk>, Refusal> {
-    let Some((file, offset)) = parts.next() else { return Ok(None) };
+    let Some((file, Range { start: offset, end })) = parts.pop_front() else { return Ok(None) };
+    let rest = offset + bytes as u64..end;
+    if !rest.is_empty() {
+        parts.push_front((file, rest));
+    }
     let data: Bytes = files
-        .read(file, offset, CHUNK_BYTES)
+        .read(file, offset, bytes)
         .await
         .map_err(|error| Refusal::Internal(format!("a snapshot's file can't be read: {error}")))?;
     Ok(Some(SnapshotChunk { key, file, offset, crc32: crc32fast::hash(&data), data }))
-}
-
-/// Limits a stream to a rate.
-struct Pace {
-    bytes_per_second: u64,
-    next: pinion_runtime::Instant,
-}
-
-impl Pace {
-    /// A limit of 0 means none.
-    fn new(bytes_per_second: u64) -> Self {
-        Self { bytes_per_second, next: pinion_runtime::now() }
-    }
-
-    /// Waits until this many more bytes may be sent.
-    async fn wait(&mut self, bytes: usize) {
-        if self.bytes_per_second == 0 {
-            return;
-        }
-        let now = pinion_runtime::now();
-        if self.next > now {
-            pinion_runtime::sleep(self.next.since(now)).await;
-        }
-        let nanos = (bytes as u64).saturating_mul(1_000_000_000) / self.bytes_per_second;
-        self.next = self.next.max(now) + Duration::from_nanos(nanos);
-    }
 }

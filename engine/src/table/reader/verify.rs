@@ -10,6 +10,10 @@ use crate::table::index::{self, Node};
 use crate::table::iterator::{Ahead, ReadOptions};
 use crate::table::{Block, KEY_LEN_MAX, RangeTombstone};
 use pinion_runtime::{should_yield, yield_now};
+use std::time::Duration;
+
+/// The shortest pause of a check that is spread over time.
+const PAUSE_MIN: Duration = Duration::from_millis(2);
 
 /// What a table holds, by a read of all of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -35,8 +39,15 @@ impl Table {
     /// # Errors
     /// The first damage that is found.
     pub async fn verify(&self) -> Result<Verified> {
+        self.verify_over(Duration::ZERO).await
+    }
+
+    /// The same, with the reads spread evenly over `time`.
+    pub(crate) async fn verify_over(&self, time: Duration) -> Result<Verified> {
+        let begun = pinion_runtime::now();
         self.verify_frame().await?;
         let inner = &self.0;
+        let file_len = inner.properties.meta.file_len.max(1);
         let mut verified = Verified::default();
         let mut order = Order::default();
         let mut ahead = Ahead::new(ReadOptions::Bulk);
@@ -48,7 +59,13 @@ impl Table {
                 let block = self.read_block_ahead(&mut ahead, section).await?;
                 self.verify_order(&block, section.offset, &mut order, &mut verified)?;
                 verified.blocks += 1;
-                if should_yield() {
+                let part = u128::from(section.offset.min(file_len));
+                let due = begun
+                    + Duration::from_nanos_u128(time.as_nanos() * part / u128::from(file_len));
+                let early = due.since(pinion_runtime::now());
+                if early >= PAUSE_MIN {
+                    pinion_runtime::sleep(early).await;
+                } else if should_yield() {
                     yield_now().await;
                 }
             }
