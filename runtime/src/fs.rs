@@ -142,6 +142,14 @@ impl OpenOptions {
     }
 }
 
+/// Favours this core's small reads and synced writes until then: large writes that are not synced
+/// go to the disk in pieces, with pauses between them. It has no effect on a simulated disk.
+pub fn favour_small_io(until: crate::Instant) {
+    if !sim::is_simulated() {
+        real::FAVOURED_UNTIL.set(until);
+    }
+}
+
 /// An open file. Clones share it; it is closed with the last of them.
 #[derive(Clone)]
 pub struct File(Handle);

@@ -27,5 +27,5 @@ mod watch;
 
 pub use random::random_u64;
 pub use task::{JoinHandle, Lane, TimeSlice, should_yield, spawn, spawn_in, yield_now};
-pub use time::{Instant, now, sleep, wall_clock};
+pub use time::{Instant, now, processor_time, sleep, wall_clock};
 pub use watch::Watch;

@@ -65,6 +65,15 @@ pub fn wall_clock() -> Duration {
     }
 }
 
+/// The processor time that this core's thread has used. Reading it is a system call. A simulated
+/// core uses none.
+pub fn processor_time() -> Duration {
+    match sim::is_simulated() {
+        true => Duration::ZERO,
+        false => crate::glommio_machine::task::cpu_time(),
+    }
+}
+
 /// Waits at least `duration`.
 pub async fn sleep(duration: Duration) {
     match sim::current() {

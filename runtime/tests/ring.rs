@@ -139,3 +139,20 @@ fn an_idle_core_sleeps() {
     .unwrap();
     assert!(woken < 20, "woken {woken} times in half a second");
 }
+
+#[test]
+fn a_large_write_goes_in_pieces_while_small_ones_are_favoured() {
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pieces");
+    machine::block_on(async move {
+        let file = OpenOptions::write().create().truncate().open(&path).await.unwrap();
+        let mut buffer = Buffer::new((1 << 20) + ALIGNMENT);
+        buffer.iter_mut().zip((0..251).cycle()).for_each(|(byte, value)| *byte = value);
+        let begun = pinion_runtime::now();
+        pinion_runtime::fs::favour_small_io(begun + Duration::from_mins(1));
+        let buffer = file.write_at(buffer, ALIGNMENT as u64).await.unwrap();
+        assert!(begun.elapsed() >= Duration::from_millis(16), "a pause follows each piece");
+        assert!(std::fs::read(&path).unwrap()[ALIGNMENT..] == buffer[..]);
+        std::fs::remove_file(path).unwrap();
+    })
+    .unwrap();
+}

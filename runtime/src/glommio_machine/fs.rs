@@ -1,5 +1,6 @@
 //! Files by direct input and output; metadata work on the executor's helper thread.
 
+use crate::Instant;
 use crate::fs::{ALIGNMENT, DirEntry, OpenOptions};
 use pinion_types::map::HashSet;
 use std::cell::{Cell, RefCell};
@@ -10,11 +11,21 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// Bytes of a large file that are given back to the file system at a time, and the pause before the
-/// next.
-const REMOVED_AT_ONCE_BYTES: u64 = 4 << 20;
-const REMOVE_PAUSE: Duration = Duration::from_millis(5);
+/// next. A file system that discards freed blocks keeps the disk busy meanwhile.
+const REMOVED_AT_ONCE_BYTES: u64 = 1 << 20;
+const REMOVE_PAUSE: Duration = Duration::from_millis(2);
 /// How often a core that ends looks whether its helper thread is still at work.
 const END_WAIT: Duration = Duration::from_micros(100);
+/// Bytes of a large write that go to the disk at a time while small ones are favoured, and the
+/// pause after them. A device without durable single writes flushes its whole cache for each synced
+/// write, which takes as long as there is data in it.
+const PIECE_BYTES: usize = 64 << 10;
+const PIECE_PAUSE: Duration = Duration::from_millis(1);
+
+thread_local! {
+    /// Until when small reads and writes are favoured.
+    pub(crate) static FAVOURED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
+}
 
 /// Memory from glommio's allocator.
 pub(crate) type Buffer = glommio::io::DmaBuffer;
@@ -41,7 +52,7 @@ pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> 
         flags.custom_flags(libc::O_DSYNC);
     }
     let file = flags.dma_open(path).await.map_err(plain)?;
-    Ok(File(Rc::new(file)))
+    Ok(File { inner: Rc::new(file), is_synced: options.data_sync })
 }
 
 /// Whether synchronous writes are left out on purpose: a test that cuts the power must find it.
@@ -89,17 +100,21 @@ fn plain(error: glommio::GlommioError<()>) -> io::Error {
 
 /// An open file.
 #[derive(Clone)]
-pub(crate) struct File(Rc<glommio::io::DmaFile>);
+pub(crate) struct File {
+    inner: Rc<glommio::io::DmaFile>,
+    /// Whether each write is durable when it ends.
+    is_synced: bool,
+}
 
 impl File {
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> io::Result<ReadBuffer> {
         // glommio's own unaligned read counts the bytes before `offset` as read when it meets the
         // end of the file.
-        let start = self.0.align_down(offset);
+        let start = self.inner.align_down(offset);
         let before = usize::try_from(offset - start).map_err(io::Error::other)?;
-        let aligned =
-            usize::try_from(self.0.align_up((before + len) as u64)).map_err(io::Error::other)?;
-        let result = self.0.read_at_aligned(start, aligned).await.map_err(plain)?;
+        let aligned = usize::try_from(self.inner.align_up((before + len) as u64))
+            .map_err(io::Error::other)?;
+        let result = self.inner.read_at_aligned(start, aligned).await.map_err(plain)?;
         let got = result.len().saturating_sub(before).min(len);
         Ok((got > 0).then(|| {
             glommio::io::ReadResult::slice(&result, before, got)
@@ -108,8 +123,27 @@ impl File {
     }
 
     pub(crate) async fn write_at(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
+        if self.is_synced || buffer.len() <= PIECE_BYTES || crate::now() >= FAVOURED_UNTIL.get() {
+            return self.write_whole(buffer, offset).await;
+        }
+        let file = self.clone();
+        // In a task, because a write goes on when its future is dropped.
+        let writing = crate::spawn(async move {
+            let offsets = (offset..).step_by(PIECE_BYTES);
+            for (bytes, offset) in buffer.as_bytes().chunks(PIECE_BYTES).zip(offsets) {
+                let mut piece = self::buffer(bytes.len());
+                piece.as_bytes_mut().copy_from_slice(bytes);
+                file.write_whole(piece, offset).await?;
+                super::time::sleep(PIECE_PAUSE).await;
+            }
+            Ok(buffer)
+        });
+        writing.await
+    }
+
+    async fn write_whole(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
         let shared = Rc::new(buffer);
-        let written = self.0.write_rc_at(shared.clone(), offset).await.map_err(plain)?;
+        let written = self.inner.write_rc_at(shared.clone(), offset).await.map_err(plain)?;
         if written < shared.len() {
             return Err(io::Error::new(
                 io::ErrorKind::StorageFull,
@@ -120,23 +154,24 @@ impl File {
     }
 
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
-        self.0.fdatasync().await.map_err(plain)
+        self.inner.fdatasync().await.map_err(plain)
     }
 
     pub(crate) async fn len(&self) -> io::Result<u64> {
-        self.0.file_size().await.map_err(plain)
+        self.inner.file_size().await.map_err(plain)
     }
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         // SAFETY: the descriptor is open while `self` is, and is borrowed only until it has been
         // duplicated. The duplicate is what crosses to the helper thread: the number itself may
         // name another file by then, when this future is dropped.
-        let file = unsafe { BorrowedFd::borrow_raw(self.0.as_raw_fd()) }.try_clone_to_owned()?;
+        let file =
+            unsafe { BorrowedFd::borrow_raw(self.inner.as_raw_fd()) }.try_clone_to_owned()?;
         blocking(move || std::fs::File::from(file).set_len(len)).await
     }
 
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
-        self.0.pre_allocate(len, false).await.map_err(plain)
+        self.inner.pre_allocate(len, false).await.map_err(plain)
     }
 }
 

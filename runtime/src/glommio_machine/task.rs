@@ -79,7 +79,7 @@ pub(crate) async fn yield_now() {
 }
 
 /// This thread's processor time.
-fn cpu_time() -> Duration {
+pub(crate) fn cpu_time() -> Duration {
     let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
     // It is never negative, and a clock's nanoseconds are less than a second.
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
