@@ -197,6 +197,9 @@ pub(crate) struct LimitsSection {
     pub(crate) inflight_calls_max: usize,
     /// Calls under way on one connection before it is not read any further. Default 1024.
     pub(crate) connection_calls_max: usize,
+    /// Percent of the time that connections with many calls may run on a busy core while others
+    /// with few calls are active. Default 70.
+    pub(crate) busy_percent: u32,
     /// Seconds after which a connection without a call is closed. Default 3600. 0 keeps idle
     /// connections.
     pub(crate) idle_seconds_max: u64,
@@ -270,6 +273,7 @@ impl Default for LimitsSection {
             inflight_bytes_max: Size(64 << 20),
             inflight_calls_max: 16 << 10,
             connection_calls_max: 1024,
+            busy_percent: 70,
             idle_seconds_max: 3600,
         }
     }
@@ -565,6 +569,10 @@ impl Config {
         );
         demand(limits.inflight_calls_max > 0, "limits.inflight_calls_max is 0".to_owned());
         demand(limits.connection_calls_max > 0, "limits.connection_calls_max is 0".to_owned());
+        demand(
+            (50..=100).contains(&limits.busy_percent),
+            "limits.busy_percent: 50 to 100 are allowed".to_owned(),
+        );
         problems
     }
 }

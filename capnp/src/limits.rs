@@ -50,6 +50,10 @@ impl Default for RequestLimits {
 pub struct Limits {
     /// What a single call may ask for.
     pub request: RequestLimits,
+    /// Percent of the time that connections with many calls may run on a busy core while others
+    /// with few calls are active. Default 70. Too small: less throughput. Too large: a higher tail
+    /// latency for the others.
+    pub busy_percent: u32,
     /// Bytes of a message at most. Default 16 MiB: a value of 8 MiB and what is around it, twice. A
     /// larger message ends the connection. gRPC: `max_receive_message_length`.
     pub message_bytes_max: usize,
@@ -76,6 +80,7 @@ impl Default for Limits {
     fn default() -> Self {
         Self {
             request: RequestLimits::default(),
+            busy_percent: 70,
             message_bytes_max: 16 << 20,
             calls_in_flight_max: 1024,
             bytes_in_flight_max: 32 << 20,

@@ -136,6 +136,7 @@ fn connection(config: &Config) -> Limits {
             ..RequestLimits::default()
         },
         message_bytes_max: limits.message_max.bytes(),
+        busy_percent: limits.busy_percent,
         calls_in_flight_max: limits.connection_calls_max,
         bytes_in_flight_max: limits.message_max.bytes(),
         idle_timeout: Duration::from_secs(limits.idle_seconds_max),

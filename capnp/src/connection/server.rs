@@ -16,6 +16,7 @@
 //!   channel.
 //! - Answers with data say `noFinishNeeded`, so that nothing is kept for them.
 
+mod acknowledgements;
 mod calls;
 mod connection;
 mod dispatch;

@@ -4,6 +4,7 @@
 //! of the message.
 
 use super::ConnectionError;
+use super::acknowledgements::Acknowledgements;
 use super::calls::Calls;
 use super::exports::Exports;
 use super::pool::Membership;
@@ -44,6 +45,7 @@ pub(super) struct Connection<S, F, M, J> {
     /// Room for the answers that other cores send.
     room: AnswerRoom,
     usage: Usage,
+    acknowledgements: Acknowledgements,
     ended: bool,
 }
 
@@ -87,6 +89,7 @@ where
             room: room.clone(),
             limits,
             usage: Usage::default(),
+            acknowledgements: Acknowledgements::default(),
             ended: false,
         }
     }
@@ -98,7 +101,9 @@ where
         // Other stores' messages are waited for by all, and whoever has to end gives memory back.
         let is_link = self.exports.has_link();
         let is_free = is_link || membership.is_err();
-        if !is_free && !self.membership.turns().may_run(&mut self.usage, now, context) {
+        let busy_percent = self.limits.busy_percent;
+        if !is_free && !self.membership.turns().may_run(&mut self.usage, now, busy_percent, context)
+        {
             return Poll::Pending;
         }
         self.membership.begin_turn(now);
@@ -108,9 +113,7 @@ where
         };
         self.membership.hold(self.held_bytes());
         if !is_link {
-            let has_received = self.watch.received == now;
-            let ended = pinion_runtime::now();
-            self.membership.turns().has_run(&mut self.usage, ended, has_received);
+            self.membership.turns().has_run(&mut self.usage, now);
         }
         match turn {
             Poll::Ready(Err(error)) => {
@@ -135,7 +138,8 @@ where
                 self.start_calls(now)?;
             }
             let collected = self.collect_answers(context, slice);
-            let sent = self.poll_send(context, now)?;
+            let is_due = self.send.len() > 0 && !self.acknowledgements.wait(context, now);
+            let sent = is_due && self.poll_send(context, now)?;
             if self.ended {
                 return Poll::Ready(Ok(()));
             }
@@ -169,6 +173,7 @@ where
             Poll::Ready(Ok(count)) => {
                 self.receive.filled(count);
                 self.membership.received(count);
+                self.usage.add_bytes(count);
                 self.watch.received = now;
                 Ok(true)
             }
@@ -220,6 +225,8 @@ where
     /// Starts a call that is charged `bytes` bytes.
     pub(super) fn start(&mut self, question: u32, bytes: usize, task: Task) {
         self.membership.called(self.watch.received);
+        self.usage.add_call(matches!(task, Task::Raw { .. } | Task::Txn(_)));
+        self.acknowledgements.note(&task, bytes);
         self.calls.start(question, bytes, (self.start)(question, task));
     }
 
@@ -257,6 +264,7 @@ where
                 Poll::Ready(Ok(count)) => {
                     self.send.taken(count);
                     self.membership.sent(count);
+                    self.usage.add_bytes(count);
                 }
                 Poll::Ready(Err(error)) => return Err(error.into()),
             }
