@@ -57,6 +57,12 @@ pub trait Command {
         false
     }
 
+    /// Whether the command only removes the locks of a transaction whose outcome is decided. A
+    /// store may delay it a little, unless somebody waits for its keys.
+    fn is_cleanup(&self) -> bool {
+        false
+    }
+
     /// Collects what is known about the command's keys, in their order.
     ///
     /// # Errors

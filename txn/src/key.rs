@@ -12,29 +12,32 @@
 //!
 //! `!ts` is a timestamp with all bits inverted, big-endian: later timestamps sort first.
 
-use bytes::Bytes;
 use pinion_types::key::{Escaped, Zone};
 use pinion_types::{Timestamp, memcomparable};
+use smallvec::{SmallVec, smallvec};
 use std::borrow::Borrow;
 use std::fmt;
+use std::sync::Arc;
 
 /// Bytes that a timestamp adds to a stored key.
 const TIMESTAMP_LEN: usize = 8;
 
 /// A caller's key in its stored form, `x U`. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(Bytes);
+pub struct Key(Arc<[u8]>);
 
 impl Key {
     /// The key of this caller's key.
     pub fn new(caller_key: &[u8]) -> Self {
-        Self(Zone::Transactional.stored(&memcomparable::encode(caller_key)).into())
+        let mut stored: SmallVec<[u8; 128]> = smallvec![Zone::Transactional.prefix()];
+        memcomparable::for_each_group(caller_key, |group| stored.extend_from_slice(group));
+        Self(stored.as_slice().into())
     }
 
     /// The key, and the timestamp if there is one, of a record's stored key; `None` if it is none.
     pub fn parse(stored: &[u8]) -> Option<(Self, Option<Timestamp>)> {
         let (key, timestamp) = Self::split(stored)?;
-        Some((Self(Bytes::copy_from_slice(key)), timestamp))
+        Some((Self(key.into()), timestamp))
     }
 
     /// The same without a copy: the stored key of the newest version, and the timestamp.

@@ -8,6 +8,7 @@
 use crate::Key;
 use pinion_types::Timestamp;
 use std::cell::{Cell, RefCell};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::future::poll_fn;
 use std::ops::{Bound, Range};
@@ -16,54 +17,53 @@ use std::task::{Poll, Waker};
 
 /// The latches of a region's leader. Clones are the same latches.
 #[derive(Clone, Default)]
-pub struct Latches(Rc<Inner>);
+pub struct Latches(Rc<RefCell<BTreeMap<Key, Latch>>>);
 
-#[derive(Default)]
-struct Inner {
-    keys: RefCell<BTreeMap<Key, Latch>>,
-    next: Cell<u64>,
-}
-
-/// The commands that want a key, in the order in which they came. The first one has it.
-#[derive(Default)]
+/// The command that has a key, and those that want it, in the order in which they came.
 struct Latch {
-    commands: VecDeque<Waiting>,
-    /// The command that has the latch is in flight, and may commit at this timestamp.
-    in_flight: Option<Timestamp>,
-    /// Who waits for the command that is in flight.
-    readers: Vec<Waker>,
+    owner: Rc<Claim>,
+    waiting: VecDeque<Rc<Claim>>,
 }
 
-struct Waiting {
-    command: u64,
-    waker: Option<Waker>,
+/// What all latches of a command know of it.
+#[derive(Default)]
+struct Claim {
+    /// How many of its latches other commands still have. Its task is woken when none has.
+    missing: Cell<usize>,
+    task: Cell<Option<Waker>>,
+    /// The command is in flight, and may commit at this timestamp.
+    in_flight: Cell<Option<Timestamp>>,
+    /// Who waits for the command while it is in flight.
+    readers: RefCell<Vec<Waker>>,
 }
 
 impl Latches {
     /// Takes the latches of these keys, each named once, as soon as all are free. A caller that
     /// drops the future gives up its place.
     pub async fn acquire(&self, keys: Vec<Key>) -> LatchGuard {
-        let command = self.0.next.get();
-        self.0.next.set(command + 1);
-        {
-            let mut latches = self.0.keys.borrow_mut();
-            for key in &keys {
-                let latch = latches.entry(key.clone()).or_default();
-                latch.commands.push_back(Waiting { command, waker: None });
-            }
-        }
-        let guard = LatchGuard { latches: self.clone(), command, keys };
-        poll_fn(|context| {
-            let mut latches = self.0.keys.borrow_mut();
-            for key in &guard.keys {
-                let commands = &mut latches.get_mut(key).expect("a command waits there").commands;
-                if commands.front().is_some_and(|first| first.command != command) {
-                    let own = commands.iter_mut().find(|waiting| waiting.command == command);
-                    own.expect("a command waits there").waker = Some(context.waker().clone());
-                    return Poll::Pending;
+        let claim = Rc::new(Claim::default());
+        for key in &keys {
+            match self.0.borrow_mut().entry(key.clone()) {
+                Entry::Vacant(free) => {
+                    free.insert(Latch { owner: claim.clone(), waiting: VecDeque::new() });
+                }
+                Entry::Occupied(taken) if Rc::ptr_eq(&taken.get().owner, &claim) => {}
+                Entry::Occupied(taken) => {
+                    let waiting = &mut taken.into_mut().waiting;
+                    if !waiting.back().is_some_and(|last| Rc::ptr_eq(last, &claim)) {
+                        waiting.push_back(claim.clone());
+                        claim.missing.update(|missing| missing + 1);
+                    }
                 }
             }
-            Poll::Ready(())
+        }
+        let guard = LatchGuard { latches: self.clone(), claim, keys };
+        poll_fn(|context| {
+            if guard.claim.missing.get() == 0 {
+                return Poll::Ready(());
+            }
+            guard.claim.task.set(Some(context.waker().clone()));
+            Poll::Pending
         })
         .await;
         guard
@@ -73,36 +73,56 @@ impl Latches {
     /// `at`. The caller has admitted its read before: later writes commit above `at`.
     ///
     /// Returns whether it had to wait.
-    pub async fn wait_for_writes(&self, range: Range<&[u8]>, at: Timestamp) -> bool {
+    pub fn wait_for_writes(
+        &self,
+        range: Range<&[u8]>,
+        at: Timestamp,
+    ) -> impl Future<Output = bool> {
+        self.wait_within(range.start, Bound::Excluded(range.end.max(range.start)), at)
+    }
+
+    /// The same for one key.
+    pub fn wait_for_write(&self, key: &Key, at: Timestamp) -> impl Future<Output = bool> {
+        self.wait_within(key.stored(), Bound::Included(key.stored()), at)
+    }
+
+    fn wait_within(
+        &self,
+        start: &[u8],
+        end: Bound<&[u8]>,
+        at: Timestamp,
+    ) -> impl Future<Output = bool> {
         let mut has_waited = false;
-        poll_fn(|context| {
-            let mut latches = self.0.keys.borrow_mut();
-            let end = range.end.max(range.start);
-            let bounds = (Bound::Included(range.start), Bound::Excluded(end));
-            let mut there = latches.range_mut::<[u8], _>(bounds).map(|(_, latch)| latch);
-            match there.find(|latch| latch.in_flight.is_some_and(|commit_ts| commit_ts <= at)) {
-                None => Poll::Ready(()),
-                Some(latch) => {
-                    latch.readers.push(context.waker().clone());
+        poll_fn(move |context| {
+            let latches = self.0.borrow();
+            let there = latches.range::<[u8], _>((Bound::Included(start), end));
+            let mut owners = there.map(|(_, latch)| &latch.owner);
+            match owners.find(|owner| owner.in_flight.get().is_some_and(|ts| ts <= at)) {
+                None => Poll::Ready(has_waited),
+                Some(owner) => {
+                    owner.readers.borrow_mut().push(context.waker().clone());
                     has_waited = true;
                     Poll::Pending
                 }
             }
         })
-        .await;
-        has_waited
+    }
+
+    /// Whether no command has the latch of a key.
+    pub fn is_free(&self, key: &Key) -> bool {
+        !self.0.borrow().contains_key(key)
     }
 
     /// Whether no command has or wants a latch.
     pub fn is_idle(&self) -> bool {
-        self.0.keys.borrow().is_empty()
+        self.0.borrow().is_empty()
     }
 }
 
 /// The latches of a command. They are released when it is dropped.
 pub struct LatchGuard {
     latches: Latches,
-    command: u64,
+    claim: Rc<Claim>,
     keys: Vec<Key>,
 }
 
@@ -110,29 +130,27 @@ impl LatchGuard {
     /// Marks the command's writes as in flight: they may commit at `commit_ts` or later. The mark
     /// ends with the guard.
     pub fn set_in_flight(&self, commit_ts: Timestamp) {
-        let mut latches = self.latches.0.keys.borrow_mut();
-        for key in &self.keys {
-            latches.get_mut(key).expect("the guard has the latch").in_flight = Some(commit_ts);
-        }
+        self.claim.in_flight.set(Some(commit_ts));
     }
 }
 
 impl Drop for LatchGuard {
     fn drop(&mut self) {
-        let mut woken = Vec::new();
-        {
-            let mut latches = self.latches.0.keys.borrow_mut();
-            for key in &self.keys {
-                let Some(latch) = latches.get_mut(key) else { continue };
-                if latch.commands.front().is_some_and(|first| first.command == self.command) {
-                    latch.in_flight = None;
-                    woken.append(&mut latch.readers);
+        let mut woken = self.claim.readers.take();
+        for key in self.keys.drain(..) {
+            let mut latches = self.latches.0.borrow_mut();
+            let Entry::Occupied(mut entry) = latches.entry(key) else { continue };
+            let latch = entry.get_mut();
+            if !Rc::ptr_eq(&latch.owner, &self.claim) {
+                latch.waiting.retain(|waiting| !Rc::ptr_eq(waiting, &self.claim));
+            } else if let Some(next) = latch.waiting.pop_front() {
+                next.missing.update(|missing| missing - 1);
+                if next.missing.get() == 0 {
+                    woken.extend(next.task.take());
                 }
-                latch.commands.retain(|waiting| waiting.command != self.command);
-                woken.extend(latch.commands.front_mut().and_then(|next| next.waker.take()));
-                if latch.commands.is_empty() {
-                    latches.remove(key);
-                }
+                latch.owner = next;
+            } else {
+                entry.remove();
             }
         }
         // A waker may run code that takes latches.

@@ -151,7 +151,8 @@ pub async fn version_at<R: Reader>(
     at: Timestamp,
 ) -> Result<Option<Version<R::Value>>, R::Error> {
     match newest(region, key).await? {
-        Some(version) if version.commit_ts > at => past(region, key, at).await,
+        // The search for a past version is a large future, and most reads do without it.
+        Some(version) if version.commit_ts > at => Box::pin(past(region, key, at)).await,
         newest => Ok(newest),
     }
 }
@@ -321,6 +322,15 @@ pub(crate) async fn outcome<R: Reader>(
         return Ok(None);
     };
     let range = key.at(Timestamp(newest.commit_ts.0 - 1))..key.at(start_ts);
+    Box::pin(past_commit(region, range, start_ts)).await
+}
+
+/// The commit of a transaction, if it wrote one of the past versions in a range of stored keys.
+async fn past_commit<R: Reader>(
+    region: &R,
+    range: Range<Vec<u8>>,
+    start_ts: Timestamp,
+) -> Result<Option<OutcomeRecord>, R::Error> {
     let mut cursor = region.scan(ColumnFamily::Default, &range.start..&range.end, false);
     while cursor.advance().await? {
         let version: Version<&[u8]> = decode_past::<_, R::Error>(cursor.key(), cursor.value())?;

@@ -13,16 +13,23 @@ const FULL: u8 = 0xff;
 /// A byte string, encoded.
 pub fn encode(bytes: &[u8]) -> Vec<u8> {
     let mut encoded = Vec::with_capacity((bytes.len() / GROUP_LEN + 1) * (GROUP_LEN + 1));
-    let (groups, rest) = bytes.as_chunks::<GROUP_LEN>();
-    for group in groups {
-        encoded.extend_from_slice(group);
-        encoded.push(FULL);
-    }
-    let mut last = [0; GROUP_LEN];
-    last[..rest.len()].copy_from_slice(rest);
-    encoded.extend_from_slice(&last);
-    encoded.push(marker(rest.len()));
+    for_each_group(bytes, |group| encoded.extend_from_slice(group));
     encoded
+}
+
+/// Encodes a byte string, and gives each group with its marker to `take`.
+#[inline]
+pub fn for_each_group(bytes: &[u8], mut take: impl FnMut(&[u8; GROUP_LEN + 1])) {
+    let (groups, rest) = bytes.as_chunks::<GROUP_LEN>();
+    for content in groups {
+        let mut group = [FULL; GROUP_LEN + 1];
+        group[..GROUP_LEN].copy_from_slice(content);
+        take(&group);
+    }
+    let mut last = [0; GROUP_LEN + 1];
+    last[..rest.len()].copy_from_slice(rest);
+    last[GROUP_LEN] = marker(rest.len());
+    take(&last);
 }
 
 /// The byte string that was encoded as exactly these bytes; `None` when none was.

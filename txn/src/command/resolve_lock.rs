@@ -31,6 +31,10 @@ impl Command for ResolveLock {
         self.commit_ts.unwrap_or(self.start_ts)
     }
 
+    fn is_cleanup(&self) -> bool {
+        true
+    }
+
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let needs = match self.commit_ts {
             Some(_) => Needs::LockValueAndNewest,

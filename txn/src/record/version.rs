@@ -10,6 +10,7 @@
 
 use super::{DELETE, FORM_INLINE, PUT, Parts, RecordError};
 use pinion_types::Timestamp;
+use smallvec::SmallVec;
 use std::ops::Deref;
 
 const NEWEST: &str = "newest version";
@@ -79,7 +80,7 @@ pub struct NewVersion<'a> {
 impl NewVersion<'_> {
     /// What stands before the value, or is the whole record of a delete.
     pub fn head(&self) -> impl Deref<Target = [u8]> + use<> {
-        let mut head = Vec::with_capacity(HEAD_LEN + 1);
+        let mut head = SmallVec::<[u8; 32]>::new();
         head.push(if self.value.is_some() { PUT } else { DELETE });
         head.extend_from_slice(&self.start_ts.0.to_le_bytes());
         head.extend_from_slice(&self.other_ts.0.to_le_bytes());
