@@ -50,19 +50,16 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self { timeout, ..Self::until(now() + timeout) }
+        Self::with(timeout, now() + timeout)
     }
 
     /// Tries of a call that is part of something with a deadline.
     pub(crate) fn until(deadline: Instant) -> Self {
-        Self {
-            timeout: deadline.since(now()),
-            deadline,
-            tries: 0,
-            doubts: Cell::new(0),
-            at_once: 0,
-            pauses: 0,
-        }
+        Self::with(deadline.since(now()), deadline)
+    }
+
+    fn with(timeout: Duration, deadline: Instant) -> Self {
+        Self { timeout, deadline, tries: 0, doubts: Cell::new(0), at_once: 0, pauses: 0 }
     }
 
     /// Until when an answer is waited for before others are asked who leads; longer each time, so

@@ -250,8 +250,7 @@ impl Cluster {
                     return Err(Error::SeveralRegions);
                 }
                 Ok(entry) => {
-                    let patience_ends = pinion_runtime::now() + TxnOptions::default().lock_wait;
-                    let header = self.txn_header(&entry, &retry, patience_ends);
+                    let header = self.txn_header(&entry, &retry, TxnOptions::default().lock_wait);
                     let call: AtomicWrite = InRegion { header, command };
                     self.at_leader(&entry, true, &retry, async |connection| {
                         connection.ask_txn(&call).await

@@ -45,8 +45,8 @@ const CHUNK_BYTES_MAX: usize = 128 << 10;
 const TTL_MS: u64 = 3000;
 /// How often a client gives a sign of life while it commits.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
-/// Prewrites of one transaction under way at most.
-const CALLS_MAX: usize = 16;
+/// Calls of one commit under way at most.
+pub(super) const CALLS_MAX: usize = 16;
 
 /// A commit under way.
 struct Committing<'a> {
@@ -226,8 +226,8 @@ impl Committing<'_> {
                     mutations: mutations.clone(),
                     path: self.path.clone(),
                 };
-                let patience_ends = now() + self.transaction.options.lock_wait;
-                let mut header = self.cluster.txn_header(&entry, &self.retry, patience_ends);
+                let lock_wait = self.transaction.options.lock_wait;
+                let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
                 header.observed_ts = self.observed_ts;
                 // Each call judges by itself how long its answer takes.
                 let (cluster, retry, entry) = (self.cluster, self.retry.clone(), entry.clone());
@@ -236,7 +236,10 @@ impl Committing<'_> {
                 });
             }
         }
-        let answers = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+        let answers = match calls.len() {
+            1 => vec![calls.remove(0).await],
+            _ => stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await,
+        };
         self.judge(answers).await
     }
 
@@ -416,8 +419,8 @@ impl Committing<'_> {
         let start_ts = self.transaction.start_ts;
         let from_ts = self.read_ts.unwrap_or(start_ts);
         let refresh = RefreshKeys { start_ts, from_ts, to_ts, keys, ranges };
-        let patience_ends = now() + self.transaction.options.lock_wait;
-        let header = self.cluster.txn_header(entry, &self.retry, patience_ends);
+        let header =
+            self.cluster.txn_header(entry, &self.retry, self.transaction.options.lock_wait);
         Ok(self.cluster.try_txn(entry, &self.retry, header, refresh).await?.is_ok())
     }
 

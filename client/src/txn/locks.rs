@@ -3,10 +3,10 @@
 use crate::Error;
 use crate::cluster::Cluster;
 use pinion_capnp::txn::ScanLocks;
-use pinion_runtime::now;
 use pinion_txn::Key;
 use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Timestamp};
+use std::time::Duration;
 
 impl Cluster {
     /// Up to `limit` locks of transactions that began before a timestamp, in the order of their
@@ -39,7 +39,7 @@ impl Cluster {
                 started_before,
                 limit: limit - locks.len(),
             };
-            let header = self.txn_header(&entry, &retry, now());
+            let header = self.txn_header(&entry, &retry, Duration::ZERO);
             let page = match self.try_txn(&entry, &retry, header, scan).await {
                 Ok(page) => page.map_err(Error::from_txn)?,
                 Err(failure) => {

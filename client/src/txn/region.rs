@@ -6,23 +6,19 @@ use crate::retry::{Failure, Retry};
 use pinion_capnp::Context;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{Header, InRegion, TxnKv};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::now;
 use pinion_txn::read::KnownTransactions;
 use pinion_types::TxnRefusal;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Things of one region.
 pub(super) type Part<T> = (Rc<Entry>, Vec<T>);
 
 impl Cluster {
-    /// The header of a call for a region. The store waits for other transactions' locks until
-    /// `patience_ends`.
-    pub(super) fn txn_header(
-        &self,
-        entry: &Entry,
-        retry: &Retry,
-        patience_ends: Instant,
-    ) -> Header {
+    /// The header of a call for a region. The store waits for other transactions' locks for
+    /// `lock_wait`.
+    pub(super) fn txn_header(&self, entry: &Entry, retry: &Retry, lock_wait: Duration) -> Header {
         let context = Context {
             region: entry.region.id,
             epoch: Some(entry.region.epoch),
@@ -33,7 +29,7 @@ impl Cluster {
             observed_ts: self.known.clocks.observed(),
             issued_ts: self.known.clocks.issued(),
             timeout: Some(retry.deadline.since(now())),
-            lock_wait: patience_ends.since(now()),
+            lock_wait,
             known: KnownTransactions::default(),
         }
     }
@@ -69,7 +65,7 @@ impl Cluster {
             let outcome = match self.locate(stored).await {
                 Err(failure) => Err(failure),
                 Ok(entry) => {
-                    let header = self.txn_header(&entry, retry, now());
+                    let header = self.txn_header(&entry, retry, Duration::ZERO);
                     self.try_txn(&entry, retry, header, command.clone()).await
                 }
             };

@@ -1,10 +1,12 @@
 //! What became of a transaction whose lock is in somebody's way.
 
+use super::commit::CALLS_MAX;
 use super::region::Part;
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use futures_util::future::LocalBoxFuture;
+use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::ResolveLocks;
 use pinion_txn::Key;
@@ -13,6 +15,7 @@ use pinion_txn::command::{
 };
 use pinion_txn::read::Fate;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
+use std::time::Duration;
 
 /// What became of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,7 +142,7 @@ impl Cluster {
             for (entry, keys) in parts {
                 let question =
                     CheckSecondaryLocks { start_ts: lock.start_ts, keys, reader: Some(reader) };
-                let header = self.txn_header(&entry, retry, pinion_runtime::now());
+                let header = self.txn_header(&entry, retry, Duration::ZERO);
                 let asked = question.keys.clone();
                 match self.try_txn(&entry, retry, header, question).await {
                     Err(failure) => {
@@ -202,9 +205,9 @@ impl Cluster {
         drop(pinion_runtime::spawn(async move {
             let parts = cluster.part_by_region(keys, Key::stored).await;
             let parts: Vec<Part<Key>> = parts.unwrap_or_default();
-            for (_, keys) in parts {
-                cluster.resolve_region(start_ts, commit_ts, &keys[0]).await;
-            }
+            let calls =
+                parts.iter().map(|(_, keys)| cluster.resolve_region(start_ts, commit_ts, &keys[0]));
+            stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
         }));
     }
 }

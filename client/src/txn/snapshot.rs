@@ -8,7 +8,7 @@ use crate::retry::Retry;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::{Found, GetKeys, Header, ScanKeys};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::Instant;
 use pinion_txn::Key;
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_types::key::Zone;
@@ -118,12 +118,12 @@ impl Snapshot {
 
     /// The version of a key.
     async fn find_one(&self, key: &[u8]) -> Result<Found, Error> {
-        let key = Key::new(key);
         let mut retry = self.retry();
         let found = loop {
+            let key = Key::new(key);
             let answer = match self.cluster.locate(key.stored()).await {
                 Ok(entry) => {
-                    let get = GetKeys { keys: vec![key.clone()], read_ts: Some(self.read_ts) };
+                    let get = GetKeys { keys: vec![key], read_ts: Some(self.read_ts) };
                     let header = self.header(&entry, &retry);
                     self.cluster.try_txn(&entry, &retry, header, get).await
                 }
@@ -131,7 +131,7 @@ impl Snapshot {
             };
             match answer {
                 Ok(Ok(found)) => break found.into_iter().next().unwrap_or_default(),
-                Ok(Err(refusal)) => self.go_on_after(refusal, &mut retry).await?,
+                Ok(Err(refusal)) => Box::pin(self.go_on_after(refusal, &mut retry)).await?,
                 Err(failure) => retry.after(failure).await?,
             }
         };
@@ -141,7 +141,7 @@ impl Snapshot {
 
     /// The header of a read in a region.
     fn header(&self, entry: &Entry, retry: &Retry) -> Header {
-        let mut header = self.cluster.txn_header(entry, retry, now() + self.lock_wait);
+        let mut header = self.cluster.txn_header(entry, retry, self.lock_wait);
         header.known = self.known.borrow().clone();
         header
     }

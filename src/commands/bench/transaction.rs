@@ -2,7 +2,7 @@
 
 use super::workload::{Action, Generator, key};
 use pinion_client::{At, Changes, Cluster, Error, Snapshot, Transaction, TxnOptions, TxnScan};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::Instant;
 use std::time::Duration;
 
 /// How long a snapshot is read.
@@ -70,29 +70,21 @@ pub(super) fn changes(steps: impl Iterator<Item = Step>) -> Changes {
     })
 }
 
-/// What steps read.
-pub(super) fn keys(steps: impl Iterator<Item = Step>) -> Vec<Vec<u8>> {
-    steps
-        .map(|step| match step {
-            Step::Read(key) => key,
-            _ => unreachable!("what writes is refused before"),
-        })
-        .collect()
-}
-
 /// Reads keys from a snapshot, which is made anew when it is old. How many keys were not there.
 pub(super) async fn get(
     client: &Cluster,
     snapshot: &mut Option<(Instant, Snapshot)>,
     keys: &[Vec<u8>],
+    now: Instant,
 ) -> Result<u64, Error> {
-    let present = match snapshot.take().filter(|(made, _)| made.elapsed() < SNAPSHOT_AGE_MAX) {
-        Some(present) => present,
-        None => (now(), client.snapshot(At::Now).await?),
+    let present = match snapshot {
+        Some((made, present)) if now.since(*made) < SNAPSHOT_AGE_MAX => present,
+        _ => &mut snapshot.insert((now, client.snapshot(At::Now).await?)).1,
     };
-    let found = present.1.batch_get(keys).await;
-    *snapshot = Some(present);
-    Ok(found?.iter().filter(|value| value.is_none()).count() as u64)
+    if let [only] = keys {
+        return Ok(present.get(only).await?.is_none().into());
+    }
+    Ok(present.batch_get(keys).await?.iter().filter(|value| value.is_none()).count() as u64)
 }
 
 /// Runs steps as one transaction, again while others are in its way. How many keys were not there.

@@ -164,6 +164,9 @@ impl Run {
     }
 
     fn next_transaction(&self, generator: &mut Generator) -> Option<Step> {
+        if self.from_snapshot {
+            return self.next_gets(generator);
+        }
         let actions: Vec<_> = std::iter::from_fn(|| generator.next()).take(self.batch).collect();
         let kind = match actions.as_slice() {
             [] => return None,
@@ -181,12 +184,26 @@ impl Run {
             return Some(Step { kind, operations, work: Work::Timestamps(operations) });
         }
         let steps = actions.into_iter().flat_map(|action| transaction::Step::of(action, generator));
-        let work = match (self.in_one_call, self.from_snapshot) {
-            (true, _) => Work::Changes(transaction::changes(steps)),
-            (_, true) => Work::Gets(transaction::keys(steps)),
-            _ => Work::Transaction(steps.collect()),
+        let work = match self.in_one_call {
+            true => Work::Changes(transaction::changes(steps)),
+            false => Work::Transaction(steps.collect()),
         };
         Some(Step { kind, operations, work })
+    }
+
+    fn next_gets(&self, generator: &mut Generator) -> Option<Step> {
+        let key_of = |action| match action {
+            Action::Read(record) => key(record),
+            _ => unreachable!("what writes is refused before"),
+        };
+        let keys: Vec<_> =
+            std::iter::from_fn(|| generator.next()).take(self.batch).map(key_of).collect();
+        let kind = match keys.len() {
+            0 => return None,
+            1 => Kind::Read,
+            _ => Kind::Batch,
+        };
+        Some(Step { kind, operations: keys.len() as u64, work: Work::Gets(keys) })
     }
 
     fn next_batch(&self, generator: &mut Generator) -> Option<Step> {
@@ -282,7 +299,7 @@ pub(super) async fn work(client: Cluster, run: Rc<Run>) {
             Work::Changes(changes) => client.atomic_write(changes).await.map(drop),
             Work::Timestamps(count) => take_timestamps(&client, count).await,
             Work::Gets(keys) => {
-                let got = transaction::get(&client, &mut snapshot, &keys).await;
+                let got = transaction::get(&client, &mut snapshot, &keys, sent).await;
                 got.map(|absent| run.note_not_found(absent))
             }
         };
