@@ -90,6 +90,14 @@ interface! {
         /// Keeps what is visible at a timestamp.
         @14 set_gc_barrier(GcBarrier);
     }
+    and {
+        /// Answers a get of one key if that needs no waiting. After `None` the connection calls
+        /// [`get`](Self::get).
+        fn get_at_once(&self, call: &Get) -> Option<Found> {
+            let _ = call;
+            None
+        }
+    }
 }
 
 /// The service of a server without transactions.

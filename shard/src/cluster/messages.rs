@@ -170,7 +170,13 @@ impl Shard {
             return;
         }
         let from = Sender { peer: message.from, core: message.from_core };
+        let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
         peer.step(from, message.message);
+        if may_commit {
+            // A turn would wait for the log, which may be writing the next entries.
+            self.0.metrics.turn_at.set(pinion_runtime::now());
+            return self.advance(&peer);
+        }
         self.enqueue(&peer);
     }
 

@@ -6,6 +6,7 @@
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX};
+use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::{Issued, Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
@@ -53,19 +54,20 @@ impl Shard {
     /// Refuses a caller's timestamp that cannot be issued yet. One of the next second is believed:
     /// the core would have to ask the oracle each time.
     pub(crate) async fn check_issued(&self, ts: Timestamp) -> Result<(), TxnRefusal> {
-        if self.is_expected(ts) {
+        if self.is_expected(ts, pinion_runtime::now()) {
             return Ok(());
         }
         let latest = self.timestamp().await?.first;
-        match self.is_expected(ts) {
+        match self.is_expected(ts, pinion_runtime::now()) {
             true => Ok(()),
             false => Err(TxnRefusal::FromFuture(latest)),
         }
     }
 
-    fn is_expected(&self, ts: Timestamp) -> bool {
+    /// Whether a timestamp may be issued by `now`, judged by the last one that the core has got.
+    pub(crate) fn is_expected(&self, ts: Timestamp, now: Instant) -> bool {
         self.0.timestamps.latest.get().is_some_and(|(latest, at)| {
-            let ahead = at.elapsed() + FUTURE_MAX;
+            let ahead = now.since(at) + FUTURE_MAX;
             ts <= latest.plus_ms(u64::try_from(ahead.as_millis()).unwrap_or(u64::MAX))
         })
     }

@@ -95,6 +95,8 @@ impl Shard {
         let engine = &self.0.engine;
         engine.log().applied(peer.id(), peer.tree().applied().0);
         engine.after_writes();
+        let (now, write_time) = (self.0.metrics.turn_at.get(), engine.log().fastest_write_time());
+        self.0.gathering.answered(peer.take_answered(), now, write_time);
         if peer.has_work() && peer.takes_turns() {
             self.enqueue(peer);
         }

@@ -1,7 +1,7 @@
 //! One core: its loop, the regions on it, and the messages between the cores of a store.
 //!
 //! - [`shard`]: the loop that turns calls into durable, applied entries;
-//! - `apply`, `appends`, `loads`: steps of a turn that have rules of their own;
+//! - `gather`, `apply`, `appends`, `loads`: steps of a turn that have rules of their own;
 //! - `recover`: opens the peer of a region that the engine has;
 //! - `links`, `transfers`, `timestamps`, `placement`: what the core keeps for its work with other
 //!   stores;
@@ -21,6 +21,7 @@ pub(crate) mod disk_reads;
 pub(crate) mod event;
 mod events;
 mod failure;
+mod gather;
 pub(crate) mod links;
 mod loads;
 pub mod mailbox;

@@ -12,6 +12,7 @@ use crate::core::admission::Admission;
 use crate::core::appends::in_appends;
 use crate::core::disk_reads::DISK_READS_BYTES_MAX;
 use crate::core::event::Event;
+use crate::core::gather::Gathering;
 use crate::core::links::Links;
 use crate::core::mailbox::{Message, SetAside};
 use crate::core::metrics::Metrics;
@@ -37,11 +38,6 @@ use std::path::PathBuf;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// From this number of calls in progress on, a turn waits a little for more. The clients of the
-/// last turn are just getting their answers and call again within that time. This puts a fifth more
-/// commands into a turn, and 50 clients get 5 % more done.
-const GATHER_FROM: usize = 8;
-const GATHER_FOR: Duration = Duration::from_micros(10);
 /// A peer without a leader asks whether it is still a member after this many times the least
 /// election timeout. By then, a group that can elect a leader has one.
 const INQUIRE_ELECTIONS: u32 = 5;
@@ -126,6 +122,7 @@ pub(crate) struct Inner {
     /// The number of times that committed entries had to wait for room in the memtables.
     pub(crate) held_back: Cell<u64>,
     pub(crate) metrics: Metrics,
+    pub(super) gathering: Gathering,
     peers: RefCell<HashMap<RegionId, Rc<Peer>>>,
     /// Peers that have something to propose or to write.
     queue: RefCell<Vec<Rc<Peer>>>,
@@ -185,6 +182,7 @@ impl Shard {
             regions_split: Cell::new(0),
             held_back: Cell::new(0),
             metrics: Metrics::default(),
+            gathering: Gathering::default(),
             peers: RefCell::default(),
             queue: RefCell::default(),
             work: Event::default(),
@@ -232,9 +230,7 @@ impl Shard {
             // While the log cannot write, there is no use in collecting: commands that arrive in
             // the meantime can share entries.
             self.0.engine.log().wait_for_place().await;
-            if self.0.admission.calls() >= GATHER_FROM {
-                pinion_runtime::sleep(GATHER_FOR).await;
-            }
+            self.0.gathering.wait().await;
             match self.0.engine.log().takes_records() {
                 true => self.turn(),
                 false => self.0.work.ring(),

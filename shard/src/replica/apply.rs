@@ -248,6 +248,13 @@ impl Peer {
     /// The callers that wait for this entry. Callers whose entry was replaced at this index by
     /// another leader's get `staleCommand`.
     fn waiters_of(&self, entry: &Entry, now: Instant) -> Vec<Waiter> {
-        self.proposed.borrow_mut().take(entry.index, entry.term, now)
+        let waiters = self.proposed.borrow_mut().take(entry.index, entry.term, now);
+        self.answered.update(|answered| answered + waiters.len());
+        waiters
+    }
+
+    /// The number of callers whose entries were applied since this was last called.
+    pub(crate) fn take_answered(&self) -> usize {
+        self.answered.take()
     }
 }

@@ -104,6 +104,11 @@ impl Peer {
         }
     }
 
+    /// Whether a call waits for one of the region's locks.
+    pub(crate) fn has_lock_waiters(&self) -> bool {
+        self.locks.waiters.get() > 0
+    }
+
     /// Waits until the lock of a key is gone, or may be. Returns at once if the key has none, and
     /// `false` if too many wait already.
     pub(crate) async fn wait_for_lock(&self, key: &Key) -> bool {

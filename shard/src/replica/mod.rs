@@ -87,6 +87,8 @@ pub(crate) struct Peer {
     proposed: RefCell<Awaited>,
     /// Of the proposals that the next write to the log will have.
     turn_times: RefCell<Option<Rc<TurnTimes>>>,
+    /// Callers whose entries were applied since the core last asked.
+    answered: Cell<usize>,
     to_apply: RefCell<VecDeque<Entry>>,
     /// The last entry that was applied.
     applied: Cell<(LogIndex, Term)>,

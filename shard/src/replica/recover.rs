@@ -110,6 +110,7 @@ impl Peer {
             pending: RefCell::new(Pending::default()),
             proposed: RefCell::default(),
             turn_times: RefCell::default(),
+            answered: Cell::new(0),
             to_apply: RefCell::new(VecDeque::new()),
             compaction: Cell::new(Compaction::None),
             writing: Cell::new(0),

@@ -122,7 +122,7 @@ impl Shard {
         }
         self.check_failure()?;
         let outcome = peer.propose(proposal);
-        self.enqueue(peer);
+        self.enqueue_proposal(peer);
         match outcome.await.map(|ending| self.0.metrics.proposed(ending)) {
             Ok(Outcome::Done) => Ok(RawReply::Done),
             Ok(Outcome::Swapped { swapped, previous }) => Ok(RawReply::Swap { swapped, previous }),

@@ -14,6 +14,7 @@ use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
 use crate::replica::Peer;
 use crate::services::checks;
 use pinion_capnp::link::CleanReport;
@@ -23,6 +24,7 @@ use pinion_capnp::txn::{
     Refresh, ResolveLock, Resolved, SafePointsReport, ScanCall, TxnCommand, TxnPage, answer_of,
 };
 use pinion_capnp::{TxnAnswer, TxnService};
+use pinion_runtime::Instant;
 use pinion_txn::Key;
 use pinion_txn::command::{self, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_types::key::Zone;
@@ -52,6 +54,13 @@ impl TxnService for Shard {
             shard.txn_get(&header, &get).await
         })
         .await
+    }
+
+    fn get_at_once(&self, call: &Get) -> Option<Found> {
+        let (begun, _admitted) = (self.0.metrics.arrived(), self.admit(CALL_BYTES).ok()?);
+        let found = self.txn_get_at_once(&call.header, &call.command)?;
+        self.0.metrics.called(CallKind::TxnRead, begun, None, Waits::default());
+        Some(found)
     }
 
     async fn scan(&self, call: ScanCall) -> TxnAnswer<TxnPage> {
@@ -177,7 +186,7 @@ impl Shard {
         run: impl AsyncFnOnce(Self, Header, C) -> Result<T, TxnRefusal> + Send + 'static,
     ) -> TxnAnswer<T> {
         let begun = self.0.metrics.arrived();
-        let running = pin!(self.run_at_region(call, bytes, effect, run));
+        let running = pin!(self.run_at_region(call, begun, bytes, effect, run));
         let (answer, waits) = self.0.metrics.watch(begun, running).await;
         let kind = match effect {
             Effect::Reads => CallKind::TxnRead,
@@ -190,6 +199,7 @@ impl Shard {
     async fn run_at_region<C: TxnCommand + Send, T: Send + 'static>(
         &self,
         mut call: InRegion<C>,
+        begun: Instant,
         bytes: usize,
         effect: Effect,
         run: impl AsyncFnOnce(Self, Header, C) -> Result<T, TxnRefusal> + Send + 'static,
@@ -213,12 +223,12 @@ impl Shard {
                 Effect::Reads => NoAnswer::for_read,
                 Effect::Writes => NoAnswer::for_write,
             };
-            answer_of(answer.await.map_err(refusal)?)
+            answer_of(Box::pin(answer).await.map_err(refusal)?)
         });
         match timeout {
             None => done.await,
             Some(timeout) => {
-                let done = self.0.watch.until(pinion_runtime::now() + timeout, done).await;
+                let done = self.0.watch.until(begun + timeout, done).await;
                 done.unwrap_or(Err(Refusal::TimedOut))
             }
         }
@@ -246,9 +256,7 @@ impl Shard {
     /// Refuses a call that names a timestamp which cannot be issued yet. `latest_ts` is the latest
     /// one that it names outside of its header.
     async fn check_header(&self, header: &Header, latest_ts: Timestamp) -> Result<(), TxnRefusal> {
-        let known = header.known.latest_commit_ts();
-        let latest = latest_ts.max(known).max(header.issued_ts).max(header.observed_ts);
-        self.check_issued(latest).await
+        self.check_issued(latest_named(header, latest_ts)).await
     }
 
     /// The peer that leads the region of a call, if the call knows the region as it is.
@@ -270,6 +278,11 @@ impl Shard {
             false => Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }),
         }
     }
+}
+
+/// The latest of `ts` and of the timestamps in a header.
+fn latest_named(header: &Header, ts: Timestamp) -> Timestamp {
+    ts.max(header.known.latest_commit_ts()).max(header.issued_ts).max(header.observed_ts)
 }
 
 fn change_bytes(mutations: &[pinion_txn::Mutation]) -> usize {

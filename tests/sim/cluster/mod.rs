@@ -33,6 +33,7 @@ mod coverage;
 mod disks;
 mod founding;
 mod garbage;
+mod group_commit;
 mod growth;
 mod healing;
 mod isolation;

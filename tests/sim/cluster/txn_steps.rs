@@ -4,9 +4,9 @@ use super::stores::{Cluster, Store};
 use super::transactions::{Client, begin, connect, read};
 use crate::seeds;
 use bytes::Bytes;
-use pinion_capnp::ClientError;
 use pinion_capnp::interface::{Call, Method};
-use pinion_capnp::txn::{GetKeys, Header, InRegion, TxnKv};
+use pinion_capnp::txn::{GetKeys, Header, InRegion, ResolveLocks, TxnKv};
+use pinion_capnp::{ClientError, Context};
 use pinion_client::{Changes, Error, Options, Refusal, Timestamp, TxnRefusal, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
@@ -72,6 +72,31 @@ impl Alone<'_> {
 fn put(key: &[u8], condition: Option<Condition>) -> Mutation {
     let change = Change::Put(Bytes::from_static(b"value"));
     Mutation { condition, ..Mutation::new(Key::new(key), change) }
+}
+
+#[test]
+fn a_cleanup_is_deferred_until_somebody_needs_its_key() {
+    alone(async |there| {
+        let region =
+            there.store.shards()[0].router().find(Key::new(b"key").stored()).unwrap().region.id;
+        let start_ts = there.lock(&[b"key"]).await.unwrap();
+        let commit_ts = Some(there.client.timestamp().await.unwrap());
+        let context = Some(Box::new(Context { region, ..Context::default() }));
+        let header = Header { context, ..Header::default() };
+        let call = InRegion { header, command: ResolveLocks { start_ts, commit_ts } };
+        let begun = now();
+        let cleanup = async {
+            there.connection.ask_txn(&call).await.unwrap().unwrap();
+            begun.elapsed().as_millis()
+        };
+        let reader = async {
+            sleep(Duration::from_millis(5)).await;
+            read(&there.client, b"key").await
+        };
+        let (cleaned_ms, value) = futures_util::join!(cleanup, reader);
+        assert!(value.is_some());
+        assert!((5..12).contains(&cleaned_ms), "after {cleaned_ms} ms");
+    });
 }
 
 #[test]

@@ -6,11 +6,11 @@ use crate::calls::admin::Admin;
 use crate::calls::link::Link;
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::txn::TxnKv;
+use crate::calls::txn::{Get, TxnKv};
 use crate::connection::rpc;
 use crate::convert::refusal::write_error;
 use crate::generated::raw_capnp::load_answer;
-use crate::interface::{MESSAGE_WORDS, Message};
+use crate::interface::{AnswerOf, MESSAGE_WORDS, Message, write_answer};
 use crate::{
     AdminService, Atomicity, LinkService, Operations, RawAnswer, RawCall, RawReply, RawRequest,
     RawService, Refusal, TxnService,
@@ -130,7 +130,15 @@ where
         }
         Task::Admin(call) => Box::pin(call.run(question, &services.admin)).await,
         Task::Link(call) => Box::pin(call.run(question, &services.link)).await,
-        Task::Txn(call) => Box::pin(call.run(question, &services.txn)).await,
+        Task::Txn(call) => {
+            if let TxnKv::Get(get) = &*call
+                && let Some(found) = services.txn.get_at_once(get)
+            {
+                let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
+                return write_answer(question, &answer);
+            }
+            Box::pin(call.run(question, &services.txn)).await
+        }
     }
 }
 

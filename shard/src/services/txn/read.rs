@@ -7,6 +7,7 @@
 //! 4. Without waiting in between, it looks at the locks and takes its view of the tree.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
+use super::latest_named;
 use super::reader::PeerReader;
 use super::run::{patience_ends, wait_for_lock};
 use crate::core::Shard;
@@ -22,7 +23,7 @@ use pinion_txn::read::{self, Refreshed};
 use pinion_txn::scan::{self, ScanEnd, ScanRange};
 use pinion_txn::{Key, record};
 use pinion_types::key::Zone;
-use pinion_types::{LockInfo, Refusal, Region, Timestamp, TxnRefusal, memcomparable};
+use pinion_types::{ColumnFamily, LockInfo, Refusal, Region, Timestamp, TxnRefusal, memcomparable};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 
@@ -38,6 +39,37 @@ impl Shard {
         self.past_locks(header, async || self.try_get(header, get).await).await
     }
 
+    /// The most common read: one key that nobody has locked or is writing, whose newest version is
+    /// in memory and visible to the reader. It takes the same steps as any read, without a future.
+    /// `None` if a step would wait or refuse.
+    pub(super) fn txn_get_at_once(&self, header: &Header, get: &GetKeys) -> Option<Found> {
+        let ([key], Some(at), Some(_)) = (get.keys.as_slice(), get.read_ts, &header.context) else {
+            return None;
+        };
+        if !self.is_expected(latest_named(header, at), self.0.metrics.arrived()) {
+            return None;
+        }
+        let peer = self.txn_peer(header).ok()?;
+        checks::key_in_region(&peer.region(), key.stored()).ok()?;
+        let leadership = peer.leadership();
+        let mut clock = leadership.clock.borrow_mut();
+        clock.learn_issued(header.issued_ts);
+        let may_read = clock.is_started()
+            && at <= clock.issued_ts().next()
+            && clock.admit_read(at).is_ok()
+            && leadership.latches.is_free(key)
+            && peer.reads_at_once()
+            && peer.with_locks(|locks| locks.get(key).is_none());
+        if !may_read {
+            return None;
+        }
+        let Some(record) = peer.tree().get_cached(ColumnFamily::Write, key.stored())? else {
+            return Some(answer(None));
+        };
+        let version = record::Version::newest(record).ok()?;
+        (version.commit_ts <= at).then(|| answer(Some(&read::Found::Version(version))))
+    }
+
     async fn try_get(&self, header: &Header, get: &GetKeys) -> Result<Vec<Found>, TxnRefusal> {
         self.check_header(header, get.read_ts.unwrap_or_default()).await?;
         let peer = self.txn_peer(header)?;
@@ -47,11 +79,10 @@ impl Shard {
         let leadership = peer.leadership();
         leadership.clock.borrow_mut().learn_issued(header.issued_ts);
         match get.read_ts {
-            None => self.get_newest(&peer, &leadership, header, &get.keys).await,
+            None => Box::pin(self.get_newest(&peer, &leadership, header, &get.keys)).await,
             Some(at) => {
-                let ranges: Vec<_> =
-                    get.keys.iter().map(|key| (key.stored().to_vec(), key.end())).collect();
-                self.admit_read(&peer, &leadership, at, &ranges).await?;
+                self.admit_read(&peer, &leadership, at, &get.keys, &[]).await?;
+                PeerReader(&peer).prefetch(get.keys.iter());
                 let mut found = Vec::with_capacity(get.keys.len());
                 for key in &get.keys {
                     let there = read::get(&PeerReader(&peer), key, at, &header.known).await;
@@ -70,13 +101,14 @@ impl Shard {
         header: &Header,
         read: impl AsyncFn() -> Result<T, TxnRefusal>,
     ) -> Result<T, TxnRefusal> {
-        let patience_ends = patience_ends(header);
+        let mut ends = None;
         loop {
             match read().await {
                 Err(TxnRefusal::Locked(lock)) => {
                     let peer = self.txn_peer(header)?;
-                    let released = wait_for_lock(&peer, &lock, patience_ends);
-                    if !self.0.metrics.wait(Stage::Lock, released).await {
+                    let ends = *ends.get_or_insert_with(|| patience_ends(header));
+                    let released = self.past_deferred(wait_for_lock(&peer, &lock, ends));
+                    if !Box::pin(self.0.metrics.wait(Stage::Lock, released)).await {
                         return Err(TxnRefusal::Locked(lock));
                     }
                 }
@@ -85,12 +117,13 @@ impl Shard {
         }
     }
 
-    /// Steps 1 to 3 of a read. `ranges` are stored keys.
+    /// Steps 1 to 3 of a read of keys, and of ranges of stored keys.
     async fn admit_read(
         &self,
         peer: &Rc<Peer>,
         leadership: &Leadership,
         at: Timestamp,
+        keys: &[Key],
         ranges: &[(Vec<u8>, Vec<u8>)],
     ) -> Result<(), TxnRefusal> {
         // A new leader does not know yet which versions are removed.
@@ -106,8 +139,11 @@ impl Shard {
             }
         }
         leadership.clock.borrow_mut().admit_read(at)?;
+        for key in keys {
+            self.past_deferred(leadership.latches.wait_for_write(key, at)).await;
+        }
         for (start, end) in ranges {
-            leadership.latches.wait_for_writes(start..end, at).await;
+            self.past_deferred(leadership.latches.wait_for_writes(start..end, at)).await;
         }
         Ok(self.wait_until_readable(peer).await?)
     }
@@ -138,8 +174,7 @@ impl Shard {
             }
             let mut has_waited = false;
             for key in keys {
-                let end = key.end();
-                has_waited |= leadership.latches.wait_for_writes(key.stored()..&end, at).await;
+                has_waited |= self.past_deferred(leadership.latches.wait_for_write(key, at)).await;
             }
             if has_waited {
                 continue;
@@ -182,7 +217,7 @@ impl Shard {
             return Ok(page);
         }
         let ranges = [(start, end)];
-        self.admit_read(&peer, &leadership, scan.read_ts, &ranges).await?;
+        self.admit_read(&peer, &leadership, scan.read_ts, &[], &ranges).await?;
         let [(start, end)] = &ranges;
         let range = ScanRange { start, end, is_reverse: scan.is_reverse };
         let mut bytes = 0;
@@ -227,10 +262,8 @@ impl Shard {
         let peer = self.txn_peer(header)?;
         let leadership = peer.leadership();
         leadership.clock.borrow_mut().learn_issued(header.issued_ts);
-        let mut ranges = Vec::new();
         for key in &refresh.keys {
             checks::key_in_region(&peer.region(), key.stored())?;
-            ranges.push((key.stored().to_vec(), key.end()));
         }
         let has_epoch = header.context.as_ref().is_some_and(|context| context.epoch.is_some());
         for (start, end) in &refresh.ranges {
@@ -242,14 +275,14 @@ impl Shard {
         }
         let scanned =
             refresh.ranges.iter().map(|(start, end)| range_within(&peer.region(), start, end));
-        ranges.extend(scanned);
+        let ranges: Vec<_> = scanned.collect();
         let (from, to) = (refresh.from_ts, refresh.to_ts);
-        self.admit_read(&peer, &leadership, to, &ranges).await?;
+        self.admit_read(&peer, &leadership, to, &refresh.keys, &ranges).await?;
         let reader = PeerReader(&peer);
         let (own, known) = (refresh.start_ts, &header.known);
         let found = read::refresh(&reader, &refresh.keys, (from, to), own, known).await;
         unchanged(found.map_err(|error| error.refusal())?)?;
-        for (start, end) in &ranges[refresh.keys.len()..] {
+        for (start, end) in &ranges {
             let found = scan::refresh_range(&reader, start..end, (from, to), own, known).await;
             unchanged(found.map_err(|error| error.refusal())?)?;
         }

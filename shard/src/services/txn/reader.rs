@@ -6,12 +6,21 @@ use pinion_engine::batch::WriteBatch;
 use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_txn::reader::Entry;
-use pinion_txn::{Cursor, LockTable, Reader, WriteSink};
+use pinion_txn::{Cursor, Key, LockTable, Reader, WriteSink};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
 
 /// The records of a peer's region.
 pub(super) struct PeerReader<'a>(pub(super) &'a Peer);
+
+impl PeerReader<'_> {
+    /// Brings the newest versions of several keys into the processor's cache, all at the same time.
+    pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
+        if keys.size_hint().0 > 1 {
+            self.0.tree().touch(ColumnFamily::Write, &keys.map(Key::stored).collect::<Vec<_>>());
+        }
+    }
+}
 
 impl Reader for PeerReader<'_> {
     type Error = ShardError;
@@ -36,12 +45,9 @@ impl Reader for PeerReader<'_> {
         family: ColumnFamily,
         range: Range<&[u8]>,
     ) -> Result<Option<Entry<Value>>, ShardError> {
-        let tree = self.0.tree();
-        let mut iterator = tree.iter(family, range.start, range.end, IterOptions::default());
-        give_way().await;
-        iterator.seek_to_first().await?;
-        let entry = || (iterator.key().to_vec(), Value::copied(iterator.value()));
-        Ok(iterator.is_valid().then(entry))
+        let mut cursor = self.scan(family, range, false);
+        let is_there = cursor.advance().await?;
+        Ok(is_there.then(|| (cursor.key().to_vec(), Value::copied(cursor.value()))))
     }
 
     fn scan(&self, family: ColumnFamily, range: Range<&[u8]>, is_reverse: bool) -> TreeCursor {
@@ -90,7 +96,6 @@ impl Cursor for TreeCursor {
 }
 
 /// The writes of a command as a batch.
-#[derive(Default)]
 pub(super) struct Batch(pub(super) WriteBatch);
 
 impl WriteSink for Batch {

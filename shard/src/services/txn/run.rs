@@ -16,12 +16,15 @@ use crate::core::waits::Stage;
 use crate::replica::{Leadership, Peer, Proposal};
 use crate::services::checks;
 use pinion_capnp::txn::Header;
+use pinion_engine::batch::WriteBatch;
 use pinion_runtime::Instant;
 use pinion_txn::Key;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
 use pinion_types::{LockInfo, Outcome, Refusal, Timestamp, TxnRefusal};
+use std::future::poll_fn;
 use std::ops::Deref;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -32,6 +35,11 @@ const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 /// Timestamps that a command asks for at most. One is enough, unless others name timestamps that
 /// are ahead of the oracle.
 const QUESTIONS_MAX: usize = 3;
+/// Bytes that a batch has room for at first, for each key: two versions with small values.
+const KEY_BYTES_EXPECTED: usize = 384;
+/// Keys of a cleanup that may be deferred. A large transaction is cleaned up in many calls, one
+/// after the other, and each would wait.
+const DEFERRED_KEYS_MAX: usize = 32;
 
 /// What became of a try.
 enum Tried<A> {
@@ -65,7 +73,8 @@ impl Shard {
                 self.learn_time(&leadership).await?;
             }
             let keys = command.keys().cloned().collect();
-            let latches = leadership.latches.acquire(keys).await;
+            let latches = self.past_deferred(leadership.latches.acquire(keys)).await;
+            PeerReader(&peer).prefetch(command.keys());
             let facts = command.read(&PeerReader(&peer)).await;
             let facts = facts.map_err(|error| error.refusal())?;
             match self.decide(&peer, &leadership, latches, command, &facts).await? {
@@ -95,7 +104,7 @@ impl Shard {
             if !peer.is_led_by(leadership) {
                 return Ok(Tried::Changed);
             }
-            let mut batch = Batch::default();
+            let mut batch = Batch(WriteBatch::with_capacity(facts.len() * KEY_BYTES_EXPECTED));
             let decided = command.decide(facts, &mut leadership.clock.borrow_mut(), &mut batch);
             let refused = match decided {
                 Ok(decided) if !batch.0.is_empty() => {
@@ -103,10 +112,16 @@ impl Shard {
                     if command.adds_data() {
                         self.check_room_for_locks(peer)?;
                     }
+                    let may_wait = command.is_cleanup()
+                        && facts.len() <= DEFERRED_KEYS_MAX
+                        && !peer.has_lock_waiters();
                     latches.set_in_flight(decided.visible_from);
                     let proposal = Proposal::Write(batch.0.into_bytes());
                     let outcome = peer.propose_latched(proposal, Some(latches));
-                    self.enqueue(peer);
+                    match may_wait {
+                        true => self.defer(peer),
+                        false => self.enqueue_proposal(peer),
+                    }
                     return match outcome.await.map(|ending| self.0.metrics.proposed(ending)) {
                         Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
                         Ok(_) => Ok(Tried::Done(decided.answer)),
@@ -144,6 +159,20 @@ impl Shard {
 }
 
 impl Shard {
+    /// Waits for latches or locks that a deferred command may hold. If they are not free, that
+    /// command is proposed at once.
+    pub(super) async fn past_deferred<T>(&self, free: impl Future<Output = T>) -> T {
+        let mut free = pin!(free);
+        poll_fn(|context| {
+            let polled = free.as_mut().poll(context);
+            if polled.is_pending() {
+                self.enqueue_deferred();
+            }
+            polled
+        })
+        .await
+    }
+
     /// Makes sure that a region's clock is near the oracle's. What it commits without a timestamp
     /// of the client's would otherwise seem to be as old as the last call that had one. A new
     /// leader does not know either up to when records of transactions are removed.

@@ -1,0 +1,146 @@
+//! Group commit: when the loop waits a moment, so that more commands share a write of the log.
+//!
+//! Most callers send their next write as soon as the last one is answered. If the first of them
+//! began a write of the log alone, the others would wait for that write and then for their own. So
+//! after callers were answered, the next turn waits until as many have proposed again, but no
+//! longer than two writes take at best. A lone caller never waits, and neither does a write that
+//! comes to an idle core. PostgreSQL's `commit_delay` is the same idea with a fixed time.
+//!
+//! A command that no caller hurries for is *deferred*: it begins no turn, and goes with the next
+//! command that does.
+
+use crate::core::Shard;
+use crate::core::event::Event;
+use crate::replica::Peer;
+use futures_util::future::select;
+use pinion_runtime::{Instant, now, sleep};
+use std::cell::{Cell, RefCell};
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long after their answers callers are waited for at most, however slow the disk is.
+const WAIT_MAX: Duration = Duration::from_micros(500);
+/// A turn with so many commands waits for no more. The write is a small part of their cost, and
+/// the core has other calls to work on while the disk writes.
+const COMMANDS_ENOUGH: usize = 64;
+/// How long a deferred command waits for others at most.
+const DEFERRED_MAX: Duration = Duration::from_millis(20);
+
+/// The commands that the next turn has, and those that it waits for.
+#[derive(Default)]
+pub(crate) struct Gathering {
+    proposed: Cell<usize>,
+    /// Callers that were answered and have not proposed again. They are expected `until` then.
+    expected: Cell<usize>,
+    until: Cell<Instant>,
+    complete: Event,
+    /// Peers with deferred commands.
+    deferred: RefCell<Vec<Rc<Peer>>>,
+    has_timer: Cell<bool>,
+}
+
+impl Gathering {
+    /// Notes that callers were answered at `now`, by a core whose disk takes `write_time`.
+    pub(super) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
+        if callers > 0 {
+            let earlier = if now < self.until.get() { self.expected.get() } else { 0 };
+            self.expected.set(earlier + callers);
+            self.until.set(now + (write_time * 2).min(WAIT_MAX));
+        }
+    }
+
+    fn note_proposal(&self) {
+        self.proposed.update(|proposed| proposed + 1);
+        self.expected.update(|expected| expected.saturating_sub(1));
+        if self.is_complete() {
+            self.complete.ring();
+        }
+    }
+
+    fn is_complete(&self) -> bool {
+        self.expected.get() == 0 || self.proposed.get() >= COMMANDS_ENOUGH
+    }
+
+    /// Waits until the next turn should begin. A turn without commands does not wait.
+    pub(super) async fn wait(&self) {
+        if self.proposed.get() > 0 && !self.is_complete() {
+            let left = self.until.get().since(now());
+            let complete = async {
+                while !self.is_complete() {
+                    self.complete.wait().await;
+                }
+            };
+            if !left.is_zero() {
+                select(pin!(complete), pin!(sleep(left))).await;
+            }
+        }
+        self.proposed.set(0);
+    }
+}
+
+impl Shard {
+    /// Queues a peer to which a caller has proposed a command.
+    pub(crate) fn enqueue_proposal(&self, peer: &Rc<Peer>) {
+        self.0.gathering.note_proposal();
+        self.enqueue(peer);
+        self.enqueue_deferred();
+    }
+
+    /// Queues a peer with the next proposal on this core, or after [`DEFERRED_MAX`].
+    pub(crate) fn defer(&self, peer: &Rc<Peer>) {
+        self.0.gathering.deferred.borrow_mut().push(peer.clone());
+        if !self.0.gathering.has_timer.replace(true) {
+            let shard = self.clone();
+            pinion_runtime::spawn(async move {
+                sleep(DEFERRED_MAX).await;
+                shard.0.gathering.has_timer.set(false);
+                shard.enqueue_deferred();
+            });
+        }
+    }
+
+    /// Queues the peers with deferred commands now. A call does so before it waits for one.
+    pub(crate) fn enqueue_deferred(&self) {
+        for peer in self.0.gathering.deferred.take() {
+            self.enqueue(&peer);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pinion_runtime::sim;
+
+    /// After `answered` callers had their answers, `returning` of them propose, 10 us apart.
+    /// Returns how long the first one waits, in tens of microseconds. A write takes 200 us.
+    fn waited(answered: usize, returning: usize) -> u128 {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async move {
+                let (gathering, begun) = (Gathering::default(), now());
+                gathering.answered(answered, begun, Duration::from_micros(200));
+                let callers = async {
+                    for _ in 0..returning {
+                        gathering.note_proposal();
+                        sleep(Duration::from_micros(10)).await;
+                    }
+                };
+                let turn = async {
+                    gathering.wait().await;
+                    begun.elapsed().as_micros() / 10
+                };
+                futures_util::join!(callers, turn).1
+            })
+        })
+    }
+
+    #[test]
+    fn a_turn_waits_for_answered_callers_but_no_longer_than_two_writes_take() {
+        assert_eq!(waited(0, 1), 0, "an idle core");
+        assert_eq!(waited(1, 1), 0, "a lone caller");
+        assert_eq!(waited(4, 0), 0, "a turn for messages");
+        assert_eq!(waited(4, 4), 3, "all return");
+        assert_eq!(waited(4, 3), 40, "one does not");
+    }
+}
