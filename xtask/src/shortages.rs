@@ -10,7 +10,7 @@ mod abuse;
 mod files;
 mod rows;
 
-use crate::server::{figure, fresh};
+use crate::server::{figure, fresh, median};
 use crate::{setup, shell, stores, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -38,6 +38,9 @@ pub(crate) struct ShortagesArguments {
     /// How long the other callers are measured, before and during each, in seconds
     #[arg(long, default_value_t = 10)]
     seconds: u64,
+    /// How often each row is played; the medians of the latencies count, and the most memory
+    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..))]
+    runs: u32,
     /// Each store's budget, MiB
     #[arg(long, default_value_t = 256)]
     memory: u64,
@@ -78,6 +81,19 @@ struct Seen {
     over_after: Duration,
 }
 
+impl Seen {
+    fn of_all(runs: &[Self]) -> Self {
+        let middle =
+            |of: fn(&Self) -> Option<f64>| median(&runs.iter().filter_map(of).collect::<Vec<_>>());
+        Self {
+            gets: middle(|run| Some(run.gets)).unwrap_or_default(),
+            puts: middle(|run| run.puts),
+            resident: runs.iter().map(|run| run.resident).fold(0.0, f64::max),
+            over_after: runs.iter().map(|run| run.over_after).max().unwrap_or_default(),
+        }
+    }
+}
+
 pub(crate) fn run(arguments: &ShortagesArguments) -> Result<()> {
     ensure!(setup::is_root()?, "small disks and limits need root: run this task as root");
     let pinion = workspace::build_release("pinion", "pinion", &[])?;
@@ -91,7 +107,8 @@ pub(crate) fn run(arguments: &ShortagesArguments) -> Result<()> {
     let mut broken = Vec::new();
     for row in rows {
         eprintln!("=== {}: {}", row.name, row.what);
-        let seen = play(row, arguments, &pinion).with_context(|| row.name)?;
+        let runs = (0..arguments.runs).map(|_| play(row, arguments, &pinion));
+        let seen = Seen::of_all(&runs.collect::<Result<Vec<_>>>().with_context(|| row.name)?);
         let puts = seen.puts.map_or("refused".to_owned(), |times| format!("{times:.1}"));
         table.push(format!(
             "| {} | {:.1} | {puts} | {:.0} % | {:.0} s |",

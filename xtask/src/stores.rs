@@ -74,8 +74,17 @@ pub(crate) fn regions(pinion: &Path, address: &str) -> Result<Vec<Value>> {
 
 /// Splits the transactional keys of `pinion bench txn` at these first digits.
 pub(crate) fn split(pinion: &Path, address: &str, digits: &str) -> Result<()> {
+    split_with(pinion, address, digits, &["--txn"])
+}
+
+/// The same for the raw keys of `pinion bench raw`.
+pub(crate) fn split_raw(pinion: &Path, address: &str, digits: &str) -> Result<()> {
+    split_with(pinion, address, digits, &[])
+}
+
+fn split_with(pinion: &Path, address: &str, digits: &str, options: &[&str]) -> Result<()> {
     let mut command = Command::new(pinion);
-    command.args(["cluster", "--connect", address, "split", "--txn"]);
+    command.args(["cluster", "--connect", address, "split"]).args(options);
     command.args(digits.chars().map(|digit| format!("user{digit}")));
     shell::output(&mut command).map(drop)
 }

@@ -57,7 +57,7 @@ const MANY: [&str; 4] = ["--connections", "4", "--depth", "256"];
 const FEW: [&str; 4] = ["--connections", "4", "--depth", "2"];
 /// 4 calls under way: how long one takes decides.
 const ALONE: [&str; 4] = ["--connections", "4", "--depth", "1"];
-const ROWS: [Row; 5] = [
+const ROWS: [Row; 6] = [
     Row {
         name: "begin, get, put, commit / put",
         raw: &["--workload", "put"],
@@ -91,7 +91,15 @@ const ROWS: [Row; 5] = [
         wanted: 5.0,
     },
     Row {
-        name: "p50 of a transfer between 16 regions / of a put",
+        name: "p50 of a transfer between 16 regions / of a put in one",
+        raw: &["--workload", "put"],
+        txn: &["--workload", "transfer"],
+        clients: ALONE,
+        by: By::Latency("update", "transfer"),
+        wanted: 3.0,
+    },
+    Row {
+        name: "the same, with the puts in 16 regions too",
         raw: &["--workload", "put"],
         txn: &["--workload", "transfer"],
         clients: ALONE,
@@ -99,7 +107,7 @@ const ROWS: [Row; 5] = [
         wanted: 3.0,
     },
 ];
-/// Between the regions of the last row: all but one transfer of 16 are between two of them.
+/// Between the regions of the last two rows: all but one transfer of 16 are between two of them.
 const BORDERS: &str = "123456789abcdef";
 
 /// What was measured of one row, a figure for each run.
@@ -125,8 +133,10 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
             bench.run(interface, &["--workload", "load", "--batch", "100"])?;
         }
         for (place, (row, figures)) in ROWS.iter().zip(&mut figures).enumerate() {
-            if place + 1 == ROWS.len() {
-                stores::split(&pinion, &stores[0].1, BORDERS)?;
+            match ROWS.len() - place {
+                2 => stores::split(&pinion, &stores[0].1, BORDERS)?,
+                1 => stores::split_raw(&pinion, &stores[0].1, BORDERS)?,
+                _ => {}
             }
             let (raw, txn) = bench.measure(row)?;
             eprintln!("  {:50} raw {raw:8.0}, transactions {txn:8.0}", row.name);

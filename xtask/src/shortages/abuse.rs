@@ -22,9 +22,13 @@ for _ in range(int(sys.argv[2])):
     caller.close()
 ";
 
-/// The same command at the lowest priority.
+/// The same command at the lowest priority. A process's own priority counts only within its session
+/// (sched(7), "The autogroup feature"), and the kernel's threads that end writes are outside. So
+/// the command gets a session of its own, with the lowest priority too.
 pub(super) fn nice(command: &Command) -> Command {
-    let mut nice = shell::command("chrt", ["--idle", "0"]);
+    let lowered = r#"[ -e /proc/self/autogroup ] && echo 19 >/proc/self/autogroup
+        exec setpriv --pdeathsig KILL chrt --idle 0 "$@""#;
+    let mut nice = shell::command("setsid", ["sh", "-c", lowered, "sh"]);
     nice.arg(command.get_program()).args(command.get_args());
     nice
 }
