@@ -92,7 +92,11 @@ pub(crate) fn run(arguments: &BenchArguments) -> Result<()> {
     reports::begin(measurement)?;
     // A row that misses its bound is all the more worth a look.
     let measured = measure(&arguments.bench);
-    let compared = reports::end(measurement, arguments.publish);
+    let program = match &arguments.bench {
+        Bench::Redis(redis) => redis.program.as_deref(),
+        _ => None,
+    };
+    let compared = reports::end(measurement, arguments.publish, program);
     measured.and(compared)
 }
 

@@ -109,6 +109,9 @@ enum Task {
     },
     /// Measure
     Bench(bench::BenchArguments),
+    /// Send single puts to Redis; `bench redis` runs this as its client
+    #[command(hide = true)]
+    RedisClient(redis::client::ClientArguments),
 }
 
 fn main() -> ExitCode {
@@ -143,5 +146,6 @@ fn run(task: Task) -> Result<()> {
         Task::Interop { tested } => test::interop(tested),
         Task::Planted { names } => planted::run(&names),
         Task::Bench(arguments) => bench::run(&arguments),
+        Task::RedisClient(arguments) => redis::client::run(&arguments),
     }
 }

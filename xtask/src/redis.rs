@@ -2,9 +2,12 @@
 //!
 //! One processor belongs to the server under test, another to the client. The two servers run in
 //! turn, several times, and the medians count, so that a slow minute of the machine falls on both.
-//! A second table has single puts by few and by many clients, and the processor time of each.
+//! This file has the mixed table; [`single`] has the tables of single puts.
 
+pub(crate) mod client;
 mod single;
+mod slow_disk;
+mod usage;
 
 use crate::against::AgainstArguments;
 use crate::server::{
@@ -13,7 +16,7 @@ use crate::server::{
 use crate::workspace::{self, Tree};
 use crate::{reports, setup, shell};
 use anyhow::{Context, Result};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -26,16 +29,27 @@ const BATCHED_TIMES: u64 = 8;
 /// What is run, and where.
 #[derive(Args)]
 pub(crate) struct RedisArguments {
+    /// The tables to measure, with commas between them
+    #[arg(
+        long,
+        value_delimiter = ',',
+        default_value = "mixed,closed,open",
+        conflicts_with = "against"
+    )]
+    tables: Vec<Table>,
+    /// Measure this `pinion` program, as server and as client, instead of building one
+    #[arg(long, value_name = "PATH", conflicts_with = "against")]
+    pub(crate) program: Option<PathBuf>,
     /// Alternating runs; the medians count
     #[arg(long, default_value_t = 5)]
     runs: usize,
-    /// Commands of each Redis row; eight times as many where they go in batches
+    /// Commands of each Redis row of the mixed table; eight times as many where they go in batches
     #[arg(long, default_value_t = 300_000)]
     requests: u64,
     /// Different keys
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
-    /// Seconds of each of our rows
+    /// Seconds of every other row
     #[arg(long, default_value_t = 5)]
     seconds: u64,
     /// The server's processor
@@ -51,7 +65,20 @@ pub(crate) struct RedisArguments {
     against: AgainstArguments,
 }
 
-/// One row of the table: the same work for both servers.
+/// A group of rows.
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum Table {
+    /// Puts and gets, alone and in batches
+    Mixed,
+    /// Single puts by 1, 4, 16 and 50 clients that each wait for their reply
+    Closed,
+    /// 6,000 and 18,000 single puts a second
+    Open,
+    /// Single puts by 50 and 500 clients, with 1 ms a write and 3,000 writes a second; needs root
+    SlowDisk,
+}
+
+/// One row of the mixed table: the same work for both servers.
 struct Row {
     name: &'static str,
     /// Arguments of redis-benchmark; empty where Redis has no such row.
@@ -125,7 +152,6 @@ struct Figures {
     rows: Vec<(Vec<f64>, Vec<f64>)>,
     /// Microseconds.
     half_load: [(&'static str, Vec<f64>); HALF_LOAD.len()],
-    single: single::Puts,
 }
 
 pub(crate) fn run(arguments: &RedisArguments) -> Result<()> {
@@ -138,25 +164,29 @@ pub(crate) fn run(arguments: &RedisArguments) -> Result<()> {
     if arguments.against.run(build, |pinion| Ok(names().zip(measure(pinion)?).collect()))? {
         return Ok(std::fs::remove_dir_all(&directory)?);
     }
-    let pinion = build(&Tree::here())?;
+    let pinion = arguments.program.clone().map_or_else(|| build(&Tree::here()), Ok)?;
+    if arguments.tables.contains(&Table::Mixed) {
+        print_table(&measure_mixed(arguments, &pinion, &directory)?);
+    }
+    single::run(arguments, &pinion, &directory)?;
+    Ok(std::fs::remove_dir_all(&directory)?)
+}
+
+fn measure_mixed(arguments: &RedisArguments, pinion: &Path, directory: &Path) -> Result<Figures> {
     let mut figures = Figures {
         rows: ROWS.iter().map(|_| (Vec::new(), Vec::new())).collect(),
         half_load: HALF_LOAD.map(|name| (name, Vec::new())),
-        single: single::Puts::default(),
     };
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
         measure_redis(arguments, &directory.join("redis"), &mut figures)?;
-        for ((_, ours), rate) in figures.rows.iter_mut().zip(measure(&pinion)?) {
+        let rates = measure_pinion(arguments, pinion, &directory.join("pinion"))?;
+        for ((_, ours), rate) in figures.rows.iter_mut().zip(rates) {
             ours.push(rate);
         }
-        measure_half_load(arguments, &pinion, &directory.join("pinion"), &mut figures)?;
-        measure_single(arguments, &pinion, &directory, &mut figures.single)?;
+        measure_half_load(arguments, pinion, &directory.join("pinion"), &mut figures)?;
     }
-    std::fs::remove_dir_all(&directory)?;
-    print_table(&figures);
-    figures.single.print();
-    Ok(())
+    Ok(figures)
 }
 
 fn measure_redis(
@@ -220,31 +250,6 @@ fn start_pinion(
     Server::start(command.args(SERVER).arg(directory))
 }
 
-/// Both servers with one put under way on each of some connections.
-fn measure_single(
-    arguments: &RedisArguments,
-    pinion: &Path,
-    directory: &Path,
-    puts: &mut single::Puts,
-) -> Result<()> {
-    let (server, port) = start_redis(arguments, &directory.join("redis"))?;
-    puts.measure(true, &server, |clients| {
-        let requests = arguments.requests * clients / 50;
-        let mut client = pinned(arguments.client_cpu, Path::new("redis-benchmark"));
-        client.args(["-p", &port, "-n", &requests.to_string(), "-d", "100", "--csv", "-t", "set"]);
-        client.args(["-r", &arguments.keys.to_string(), "-c", &clients.to_string()]);
-        single::of_redis(&shell::output(&mut client)?, requests)
-    })?;
-    drop(server);
-    let (server, address) = start_pinion(arguments, pinion, &directory.join("pinion"))?;
-    puts.measure(false, &server, |clients| {
-        let clients = clients.to_string();
-        let row = ["--workload", "put", "--no-load", "--connections", &clients, "--depth", "1"];
-        let client = pinned(arguments.client_cpu, pinion);
-        single::of_pinion(&bench(arguments, client, &address, &row)?, arguments.seconds)
-    })
-}
-
 /// Operations a second of each of [`ROWS`].
 fn measure_pinion(arguments: &RedisArguments, pinion: &Path, directory: &Path) -> Result<Vec<f64>> {
     let (_server, address) = start_pinion(arguments, pinion, directory)?;
@@ -292,10 +297,15 @@ fn bench(
     row: &[&str],
 ) -> Result<String> {
     reports::record(&mut client, "redis", row)?;
+    add_bench(arguments, &mut client, address);
+    shell::output(client.args(row))
+}
+
+/// Adds `bench raw` and the arguments that all rows share.
+fn add_bench(arguments: &RedisArguments, client: &mut Command, address: &str) {
     client.args(["bench", "raw", "--connect", address, "--value-size", "100", "--output", "json"]);
     client.args(["--distribution", "uniform", "--records", &arguments.keys.to_string()]);
     client.args(["--duration", &format!("{}s", arguments.seconds)]);
-    shell::output(client.args(row))
 }
 
 fn print_table(figures: &Figures) {

@@ -56,11 +56,6 @@ impl Server {
     }
 }
 
-/// Processor time of all programs that this one has run and that have ended.
-pub(crate) fn processor_seconds_of_children() -> Result<f64> {
-    Ok(ticks_of(&std::fs::read_to_string("/proc/self/stat")?)?[1] / ticks_a_second()?)
-}
-
 fn ticks_a_second() -> Result<f64> {
     Ok(shell::output(&mut shell::command("getconf", ["CLK_TCK"]))?.trim().parse()?)
 }

@@ -1,0 +1,132 @@
+//! The kernel's counters of processor time, device requests and stolen time.
+
+use anyhow::{Context, Result, ensure};
+use rustix::fs::{major, minor};
+use std::os::unix::fs::MetadataExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+/// The counters at one moment.
+pub(super) struct Counters {
+    at: Instant,
+    server: Duration,
+    client: Duration,
+    writes: f64,
+    flushes: f64,
+    stolen_ticks: f64,
+    all_ticks: f64,
+}
+
+/// What a put cost between two readings of the counters.
+#[derive(Clone, Copy)]
+pub(super) struct Usage {
+    /// It excludes the kernel's own threads, such as the one that writes the file system's journal.
+    pub(super) server_us: f64,
+    pub(super) client_us: f64,
+    /// Requests of all processes to the device. Not a number if the folder is on no block device.
+    pub(super) writes: f64,
+    pub(super) flushes: f64,
+    /// The part of all processors' time that the host kept from this machine.
+    pub(super) stolen_percent: f64,
+}
+
+impl Counters {
+    /// Reads the counters of two processes, and of the device that holds `directory`.
+    pub(super) fn read(server: u32, client: u32, directory: &Path) -> Result<Self> {
+        let mut device = device_folder(directory)?;
+        // The kernel counts flushes only for a whole disk.
+        if device.join("partition").exists() {
+            device.push("..");
+        }
+        let device = std::fs::read_to_string(device.join("stat")).unwrap_or_default();
+        let (writes, flushes) = writes_and_flushes(&device).unwrap_or((f64::NAN, f64::NAN));
+        let (stolen_ticks, all_ticks) = stolen_and_all(&std::fs::read_to_string("/proc/stat")?)
+            .context("/proc/stat has no stolen time")?;
+        let (server, client) = (processor_time(server)?, processor_time(client)?);
+        Ok(Self { at: Instant::now(), server, client, writes, flushes, stolen_ticks, all_ticks })
+    }
+
+    /// What a put has cost since `before`, at `rate` puts a second.
+    pub(super) fn since(&self, before: &Self, rate: f64) -> Usage {
+        let puts = rate * (self.at - before.at).as_secs_f64();
+        let stolen_ticks = self.stolen_ticks - before.stolen_ticks;
+        Usage {
+            server_us: self.server.saturating_sub(before.server).as_secs_f64() * 1e6 / puts,
+            client_us: self.client.saturating_sub(before.client).as_secs_f64() * 1e6 / puts,
+            writes: (self.writes - before.writes) / puts,
+            flushes: (self.flushes - before.flushes) / puts,
+            stolen_percent: stolen_ticks * 100.0 / (self.all_ticks - before.all_ticks),
+        }
+    }
+}
+
+/// The folder in sysfs of the device that holds `directory`.
+fn device_folder(directory: &Path) -> Result<PathBuf> {
+    let device = directory.metadata()?.dev();
+    Ok(format!("/sys/dev/block/{}:{}", major(device), minor(device)).into())
+}
+
+/// The processor time of all threads of a process, including io_uring's workers and threads that
+/// have ended. /proc has this sum only in steps of 10 ms.
+fn processor_time(process: u32) -> Result<Duration> {
+    let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+    // SAFETY: Each call writes only to the local variable that it is given.
+    let is_read = unsafe {
+        libc::clock_getcpuclockid(process.cast_signed(), &raw mut clock) == 0
+            && libc::clock_gettime(clock, &raw mut time) == 0
+    };
+    ensure!(is_read, "cannot read the processor time of process {process}");
+    Ok(Duration::new(time.tv_sec.try_into()?, time.tv_nsec.try_into()?))
+}
+
+/// See Documentation/block/stat.rst of Linux. The empty write by which a sync asks for a flush
+/// counts as a write too.
+fn writes_and_flushes(stat: &str) -> Option<(f64, f64)> {
+    let field = |index| stat.split_whitespace().nth(index)?.parse().ok();
+    field(4).zip(field(15))
+}
+
+/// Processor time that the host gave to others, and all that there was, in ticks; proc_stat(5).
+fn stolen_and_all(stat: &str) -> Option<(f64, f64)> {
+    let ticks: Vec<f64> = stat.split_whitespace().skip(1).take(8).flat_map(str::parse).collect();
+    Some((*ticks.get(7)?, ticks.iter().sum()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counters_are_found_in_the_files_of_the_kernel() {
+        let device = "  1 2 3 4 5 6 7 8 9 10 11 12 13 14 15 16 17\n";
+        assert_eq!(writes_and_flushes(device), Some((5.0, 16.0)));
+        assert_eq!(writes_and_flushes(""), None);
+        assert_eq!(stolen_and_all("cpu  1 2 3 4 5 6 7 8 9 10\ncpu0 1"), Some((8.0, 36.0)));
+    }
+
+    #[test]
+    fn usage_excludes_what_came_before_the_first_reading() {
+        let start = Instant::now();
+        let after = |seconds: u32| Counters {
+            at: start + Duration::from_secs(1) * seconds,
+            server: Duration::from_millis(50) * seconds,
+            client: Duration::from_millis(20) * seconds,
+            writes: f64::from(500 * seconds),
+            flushes: f64::from(250 * seconds),
+            stolen_ticks: f64::from(6 * seconds),
+            all_ticks: f64::from(200 * seconds),
+        };
+        let Usage { server_us, client_us, writes, flushes, stolen_percent } =
+            after(3).since(&after(1), 1000.0);
+        let shown = format!("{server_us:.0} {client_us:.0} {writes} {flushes} {stolen_percent}");
+        assert_eq!(shown, "50 20 0.5 0.25 3");
+    }
+
+    #[test]
+    fn processor_time_is_that_of_the_named_process() {
+        let before = processor_time(std::process::id()).unwrap();
+        assert!(processor_time(std::process::id()).unwrap() > before);
+        // Linux has no process ids above 2^22.
+        assert!(processor_time(1 << 23).is_err());
+    }
+}
