@@ -4,7 +4,8 @@
 use crate::against::AgainstArguments;
 use crate::workspace::{self, Tree};
 use crate::{
-    etcd, join, memory, overwrite, postgres, redis, reports, restart, setup, shell, snapshot, txn,
+    busy, etcd, join, memory, overwrite, postgres, redis, reports, restart, setup, shell, snapshot,
+    txn,
 };
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
@@ -29,6 +30,9 @@ pub(crate) enum Bench {
     Peers {
         #[command(flatten)]
         against: AgainstArguments,
+        /// Run one busy loop on each processor meanwhile, each in a session of its own
+        #[arg(long)]
+        busy: bool,
         /// Passed on to the program in benches/peers; `--help` lists its flags
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -102,7 +106,7 @@ pub(crate) fn run(arguments: &BenchArguments) -> Result<()> {
 
 fn measure(bench: &Bench) -> Result<()> {
     match bench {
-        Bench::Peers { against, arguments } => peers(against, arguments),
+        Bench::Peers { against, busy, arguments } => peers(against, *busy, arguments),
         Bench::Raft { arguments } => {
             let program = Tree::here().build_peers("pinion-bench-raft")?;
             shell::run(&mut in_peers(&program, arguments))
@@ -123,13 +127,21 @@ fn measure(bench: &Bench) -> Result<()> {
     }
 }
 
-fn peers(against: &AgainstArguments, arguments: &[String]) -> Result<()> {
+fn peers(against: &AgainstArguments, is_busy: bool, arguments: &[String]) -> Result<()> {
     setup::debian(&["librocksdb-dev", "libclang-14-dev"])?;
     let build = |tree: &Tree| tree.build_peers("pinion-bench-peers");
-    if against.run(build, |program| engine_alone(program, arguments))? {
+    // The loops start after the build, which they would slow down.
+    let start_loops = || is_busy.then(busy::start).transpose();
+    let measure = |program: &Path| {
+        let _loops = start_loops()?;
+        engine_alone(program, arguments)
+    };
+    if against.run(build, measure)? {
         return Ok(());
     }
-    shell::run(&mut in_peers(&build(&Tree::here())?, arguments))
+    let program = build(&Tree::here())?;
+    let _loops = start_loops()?;
+    shell::run(&mut in_peers(&program, arguments))
 }
 
 /// Every workload of our engine alone, with values of 100 bytes: operations in a second of

@@ -6,6 +6,7 @@
 
 mod against;
 mod bench;
+mod busy;
 mod campaign;
 mod check;
 mod codegen;
