@@ -8,6 +8,7 @@ use crate::server::{Server, fresh};
 use crate::{setup, shell, stores};
 use anyhow::{Context, Result, anyhow, ensure};
 use std::fs::File;
+use std::io::Write;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
@@ -19,14 +20,14 @@ const NBDKIT: &str = "--unix - --threads 1 --filter=delay memory 16G delay-write
 const NBDFUSE: &str = r#"nbdfuse --connections 3 shown/disk --unix "$unixsocket""#;
 /// Removes the disk when its input ends, which also happens if this program is killed. A loop
 /// device would keep the setting of its cache for its next user. The unmounts are lazy because the
-/// kernel closes the files of a killed server late.
+/// kernel closes the files of a killed server late. The input is the path of the loop device.
 const CLEANER: &str = r#"
-    read -r _
+    device=$(cat)
     mountpoint --quiet mounted && umount --lazy mounted
-    for device in $(losetup --noheadings --output NAME --associated shown/disk); do
+    if [ -n "$device" ]; then
         echo 'write back' > "/sys/block/${device#/dev/}/queue/write_cache"
         losetup --detach "$device"
-    done
+    fi
     umount --lazy shown
 "#;
 const BLOCK_BYTES: usize = 4096;
@@ -51,7 +52,9 @@ impl SlowDisk {
         fresh(&mounted)?;
         fresh(&home.join("shown"))?;
         // Both have process groups of their own, so that Ctrl-C does not end them.
-        let mut nbdkit = shell::command("nbdkit", ["--run", NBDFUSE]);
+        // nbdkit ends with its parent, so a shell that can outlive this program starts it.
+        let mut nbdkit =
+            shell::command("sh", ["-c", r#"nbdkit "$@" & wait"#, "sh", "--run", NBDFUSE]);
         nbdkit.args(NBDKIT.split(' ')).current_dir(home);
         let nbdkit = Server::spawn(nbdkit.stdin(Stdio::null()).process_group(0))?;
         let mut cleaner = shell::command("sh", ["-c", CLEANER]);
@@ -63,6 +66,7 @@ impl SlowDisk {
         let mut losetup = shell::command("losetup", ["--find", "--show", "--direct-io=on"]);
         let device = shell::output(losetup.arg(&file))?;
         let device = device.trim();
+        writeln!(disk.cleaner.stdin.as_ref().context("the cleaner has no input")?, "{device}")?;
         let name = device.strip_prefix("/dev/").context("losetup named no device")?;
         std::fs::write(format!("/sys/block/{name}/queue/write_cache"), "write through")?;
         disk.speed = format!(
