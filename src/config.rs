@@ -25,7 +25,7 @@ const STATUS_PORT: u16 = 20180;
 pub(crate) const CORES_MAX: usize = 256;
 /// Bytes that a key may be allowed to have: with what stands before and behind it, and encoded for
 /// transactions, a table must take it.
-const KEY_MAX: u64 = 16 << 10;
+const KEY_MAX: u64 = pinion_capnp::limits::KEY_BYTES_MAX as u64;
 const _: () = assert!((KEY_MAX / 8 + 1) * 9 + 16 <= pinion_engine::table::KEY_LEN_MAX as u64);
 
 /// The settings of a store, as its TOML file holds them.
@@ -181,7 +181,7 @@ pub(crate) struct TxnSection {
 #[serde(default, deny_unknown_fields)]
 #[expect(clippy::struct_field_names, reason = "bounds end in max")]
 pub(crate) struct LimitsSection {
-    /// Bytes of a key. Default 4K, at most 16K. Longer keys are refused.
+    /// Bytes of a key. Default 4K, at most 16K. Longer keys can only be read and deleted.
     pub(crate) key_max: Size,
     /// Bytes of a value. Default 8M. Longer values are refused. At most a quarter of a log segment.
     pub(crate) value_max: Size,

@@ -2,17 +2,22 @@
 
 use std::time::Duration;
 
+/// Bytes of the longest key that any setting allows. Such a key can always be read and deleted,
+/// because it may have been written before the setting was lowered.
+pub const KEY_BYTES_MAX: usize = 16 << 10;
+
 /// Bytes of a range's start or end at most: the longest key that any setting allows, and one byte
 /// more. The key with which a scan goes on is right behind the last key that it has returned, and
 /// must be accepted however the setting has changed.
-pub const BOUND_BYTES_MAX: usize = (16 << 10) + 1;
+pub const BOUND_BYTES_MAX: usize = KEY_BYTES_MAX + 1;
 
 /// Limits of what a single call may ask for. A call over a limit gets an error as data; its
 /// connection goes on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestLimits {
-    /// Bytes of a key at most. Default 4 KiB. Larger keys make index blocks large and the block
-    /// cache poor; smaller ones refuse callers. TiKV: `raftstore.max-key-size` beside etcd's none.
+    /// Bytes of a key that is given a value, at most. Default 4 KiB. Larger keys make index blocks
+    /// large and the block cache poor; smaller ones refuse callers. TiKV:
+    /// `raftstore.max-key-size` beside etcd's none.
     pub key_bytes_max: usize,
     /// Bytes of a value at most. Default 8 MiB. A value is held several times on its way, so that
     /// large values cost memory and hold up the calls behind them. TiKV:

@@ -187,12 +187,18 @@ fn the_longest_key_that_may_be_allowed_is_kept_in_tables() {
     let (longest, longer) = ("k".repeat(16 << 10), "k".repeat((16 << 10) + 1));
     assert!(server.raw(&["put", &longest, "v"]).status.success());
     assert_refused(&server.raw(&["put", &longer, "v"]), 3, &["a key's bytes", "16384", "16385"]);
+    assert!(server.txn(&["put", &longest, "v"]).status.success());
     // It is written to a table, and is a bound from then on.
     assert!(cluster(&server, &format!("split {longest}")).status.success());
     assert!(cluster(&server, "regions").status.success());
     drop(server);
-    let again = Server::start(&directory, &more);
-    assert_eq!(text(&again.raw(&["get", &longest]).stdout), "v\n");
+    // Under a lower limit the key can still be read and deleted.
+    let again = Server::start(&directory, &[]);
+    for call in [Server::raw, Server::txn] {
+        assert!(text(&call(&again, &["put", &longest, "w"]).stderr).contains("4096"));
+        assert_eq!(text(&call(&again, &["get", &longest]).stdout), "v\n");
+        assert!(call(&again, &["delete", &longest]).status.success());
+    }
     drop(again);
     let inspected = text(&run(&["inspect", directory.to_str().unwrap(), "tables"]).stdout);
     assert!(inspected.lines().any(|line| line.contains(&longest)), "it is in no table");

@@ -12,7 +12,7 @@ mod transfer;
 
 impl Server {
     /// `pinion txn` with these arguments.
-    fn txn(&self, arguments: &[&str]) -> Output {
+    pub(super) fn txn(&self, arguments: &[&str]) -> Output {
         run(&[&["txn", "--connect", &self.address], arguments].concat())
     }
 

@@ -225,7 +225,7 @@ def test_errors_are_data(run):
         answer = await store.raw.get(key=b"")
         assert answer.which() == "error", answer
         assert answer.error.which() == "invalidArgument" and "empty" in answer.error.message
-        answer = await store.raw.get(key=b"k" * 5000)
+        answer = await store.raw.put(key=b"k" * 5000, value=b"v")
         assert answer.error.which() == "tooLarge"
         assert (answer.error.tooLarge.limit, answer.error.tooLarge.got) == (4096, 5000)
         answer = await store.raw.put(key=b"k", value=b"v" * ((8 << 20) + 1))

@@ -5,7 +5,7 @@ use crate::calls::raw::ttl_ms;
 use crate::convert::region::{read_context, read_family, write_context, write_family};
 use crate::convert::{DecodeError, list_length, millis32, too_large};
 use crate::generated::raw_capnp as schema;
-use crate::limits::{BOUND_BYTES_MAX, RequestLimits};
+use crate::limits::{BOUND_BYTES_MAX, KEY_BYTES_MAX, RequestLimits};
 use crate::{Atomicity, Context, OperationKind, Operations, RawCall, RawRequest, Refusal, Scan};
 use capnp::any_pointer;
 use pinion_runtime::Instant;
@@ -91,13 +91,13 @@ struct Check<'l> {
 impl Check<'_> {
     fn get(&self, reader: schema::get_request::Reader<'_>) -> Read {
         let family = read_family(reader.get_family())?;
-        let key = self.key(reader.get_key()?)?.to_vec();
+        let key = self.any_key(reader.get_key()?)?.to_vec();
         Ok((RawCall::Get { family, key }, envelope!(reader)))
     }
 
     fn get_ttl(&self, reader: schema::get_request::Reader<'_>) -> Read {
         let family = read_family(reader.get_family())?;
-        let key = self.key(reader.get_key()?)?.to_vec();
+        let key = self.any_key(reader.get_key()?)?.to_vec();
         Ok((RawCall::TimeToLive { family, key }, envelope!(reader)))
     }
 
@@ -113,7 +113,7 @@ impl Check<'_> {
 
     fn delete(&self, reader: schema::delete_request::Reader<'_>) -> Read {
         let family = read_family(reader.get_family())?;
-        let key = self.key(reader.get_key()?)?.to_vec();
+        let key = self.any_key(reader.get_key()?)?.to_vec();
         Ok((RawCall::Delete { family, key }, envelope!(reader)))
     }
 
@@ -122,11 +122,12 @@ impl Check<'_> {
         let mut operations = self.list(list.len())?;
         for operation in list {
             let family = read_family(operation.get_family())?;
-            let key = self.key(operation.get_key()?)?;
+            let key = self.any_key(operation.get_key()?)?;
             match operation.which()? {
                 schema::operation::Get(()) => operations.get(family, key),
                 schema::operation::Delete(()) => operations.delete(family, key),
                 schema::operation::Put(value) => {
+                    let key = self.key(key)?;
                     operations.put(family, key, self.value(value?)?, ttl(operation.get_ttl_ms()));
                 }
             }
@@ -139,7 +140,7 @@ impl Check<'_> {
         let keys = reader.get_keys()?;
         let mut operations = self.list(keys.len())?;
         for key in keys {
-            operations.get(family, self.key(key?)?);
+            operations.get(family, self.any_key(key?)?);
         }
         Ok((RawCall::Batch { operations, atomicity: Atomicity::PerRegion }, envelope!(reader)))
     }
@@ -156,7 +157,7 @@ impl Check<'_> {
         let keys = reader.get_keys()?;
         let mut operations = self.list(keys.len())?;
         for key in keys {
-            operations.delete(family, self.key(key?)?);
+            operations.delete(family, self.any_key(key?)?);
         }
         let atomicity = read_atomicity(reader.get_atomicity()?);
         Ok((RawCall::Batch { operations, atomicity }, envelope!(reader)))
@@ -202,14 +203,14 @@ impl Check<'_> {
         Ok((call, envelope!(reader)))
     }
 
+    /// A key that is given a value.
     fn key<'a>(&self, key: &'a [u8]) -> Result<&'a [u8], Refusal> {
-        if key.is_empty() {
-            return Err(Refusal::invalid("the key is empty; a key has at least one byte"));
-        }
-        if key.len() > self.limits.key_bytes_max {
-            return Err(too_large("a key's bytes", self.limits.key_bytes_max, key.len()));
-        }
-        Ok(key)
+        key_within(key, self.limits.key_bytes_max)
+    }
+
+    /// A key that is read or deleted. It may have been written under a higher limit.
+    fn any_key<'a>(&self, key: &'a [u8]) -> Result<&'a [u8], Refusal> {
+        key_within(key, KEY_BYTES_MAX.max(self.limits.key_bytes_max))
     }
 
     fn value<'a>(&self, value: &'a [u8]) -> Result<&'a [u8], Refusal> {
@@ -244,6 +245,16 @@ impl Check<'_> {
         // A guess that saves the first few times that the memory grows.
         Ok(Operations::with_capacity(length, length * 32))
     }
+}
+
+fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], Refusal> {
+    if key.is_empty() {
+        return Err(Refusal::invalid("the key is empty; a key has at least one byte"));
+    }
+    if key.len() > bytes_max {
+        return Err(too_large("a key's bytes", bytes_max, key.len()));
+    }
+    Ok(key)
 }
 
 fn ttl(ms: u64) -> Option<Duration> {

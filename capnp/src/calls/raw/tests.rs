@@ -232,9 +232,10 @@ fn bad_arguments_are_refused_with_what_is_wrong() {
     let limits = RequestLimits::default();
     let over = limits.key_bytes_max + 1;
     assert!(matches!(
-        refusal(get(&vec![b'k'; over])),
+        refusal(RawCall::Put { family, key: vec![b'k'; over], value: Vec::new(), ttl: None }),
         Refusal::TooLarge { limit: 4096, got: 4097, .. }
     ));
+    assert!(matches!(refusal(get(&vec![b'k'; 16_385])), Refusal::TooLarge { limit: 16_384, .. }));
     let value = vec![0; limits.value_bytes_max + 1];
     let put = RawCall::Put { family, key: b"k".to_vec(), value, ttl: None };
     assert!(matches!(refusal(put), Refusal::TooLarge { what, .. } if what.contains("value")));

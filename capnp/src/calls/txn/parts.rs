@@ -4,7 +4,7 @@ use super::read_list;
 use crate::Refusal;
 use crate::convert::{DecodeError, too_large};
 use crate::generated::txn_capnp as schema;
-use crate::limits::RequestLimits;
+use crate::limits::{KEY_BYTES_MAX, RequestLimits};
 use bytes::Bytes;
 use pinion_txn::command::BlockedReader;
 use pinion_txn::{Change, Condition, Key, Mutation};
@@ -40,15 +40,19 @@ pub(super) fn read_blocked(reader: schema::blocked_reader::Reader<'_>) -> Blocke
     BlockedReader { read_ts: Timestamp(reader.get_read_ts()), ttl_ms: reader.get_ttl_ms() }
 }
 
-/// A caller's key within its bounds.
+/// A caller's key that is not given a value. It may have been written under a higher limit.
 pub(super) fn check_key<'a>(
     key: &'a [u8],
     limits: &RequestLimits,
 ) -> Result<&'a [u8], DecodeError> {
+    key_within(key, KEY_BYTES_MAX.max(limits.key_bytes_max))
+}
+
+fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], DecodeError> {
     match key {
         [] => Err(Refusal::invalid("the key is empty").into()),
-        key if key.len() > limits.key_bytes_max => {
-            Err(too_large("a key's bytes", limits.key_bytes_max, key.len()).into())
+        key if key.len() > bytes_max => {
+            Err(too_large("a key's bytes", bytes_max, key.len()).into())
         }
         key => Ok(key),
     }
@@ -131,7 +135,10 @@ pub(super) fn read_mutations(
             }
             schema::condition::UnchangedSince(ts) => Some(Condition::UnchangedSince(Timestamp(ts))),
         };
-        let key = Key::new(check_key(reader.get_key()?, limits)?);
+        let key = Key::new(match change {
+            Change::Put(_) => key_within(reader.get_key()?, limits.key_bytes_max)?,
+            Change::Delete | Change::Check => check_key(reader.get_key()?, limits)?,
+        });
         Ok(Mutation { key, change, condition })
     };
     let mutations =
