@@ -11,6 +11,8 @@ pub(crate) struct Server {
     child: Child,
     /// Where it listens.
     pub(crate) address: String,
+    /// Where each of its cores listens.
+    pub(crate) cores: Vec<String>,
 }
 
 impl Server {
@@ -33,8 +35,8 @@ impl Server {
         let mut ready = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         let addresses = ready.trim().rsplit_once("listen=").expect(&ready).1;
-        let address = addresses.split(',').next().unwrap().to_owned();
-        Self { child, address }
+        let cores: Vec<_> = addresses.split(',').map(str::to_owned).collect();
+        Self { child, address: cores[0].clone(), cores }
     }
 
     /// `pinion raw` with these arguments.

@@ -52,16 +52,36 @@ pub(super) fn put_large(server: &Server, number: usize) -> std::process::Output 
     server.raw_with_input(&["put", &format!("large{number}"), "-"], &value)
 }
 
+/// A store that may have `files` files open.
+fn with_few_files(home: &std::path::Path, files: usize, cores: &str) -> Server {
+    let (directory, settings) = (home.join("store"), small_segments(home));
+    found(&directory);
+    let mut limited = Command::new("sh");
+    limited.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\""), PINION]);
+    limited.args(["server", "--cores", cores, "--cpus", "none", "--listen", "127.0.0.1:0"]);
+    limited.args(["--config", &settings, "--data-dir", directory.to_str().unwrap()]);
+    Server::begin(limited)
+}
+
+#[test]
+fn idle_connections_of_one_core_give_their_places_to_another_core() {
+    let home = scratch();
+    let server = with_few_files(home.path(), 2 * FILES, "2");
+    let connect = |core: usize| TcpStream::connect(&server.cores[core]).unwrap();
+    let _idle: Vec<_> = (0..2 * FILES).map(|_| connect(0)).collect();
+    assert!(until(|| {
+        std::thread::sleep(Duration::from_millis(300));
+        let mut other = connect(1);
+        other.set_read_timeout(Some(Duration::from_millis(300))).unwrap();
+        // The store closes a connection that finds no place.
+        other.read(&mut [0]).is_err_and(|error| error.kind() == std::io::ErrorKind::WouldBlock)
+    }));
+}
+
 #[test]
 fn idle_connections_take_no_descriptor_that_the_store_needs() {
     let home = scratch();
-    let (directory, settings) = (home.path().join("store"), small_segments(home.path()));
-    found(&directory);
-    let mut limited = Command::new("sh");
-    limited.args(["-c", &format!("ulimit -n {FILES} && exec \"$0\" \"$@\""), PINION]);
-    limited.args(["server", "--cores", "1", "--cpus", "none", "--listen", "127.0.0.1:0"]);
-    limited.args(["--config", &settings, "--data-dir", directory.to_str().unwrap()]);
-    let server = Server::begin(limited);
+    let server = with_few_files(home.path(), FILES, "1");
     assert!(server.raw(&["put", "before", "kept"]).status.success());
     let idle: Vec<_> =
         (0..2 * FILES).map_while(|_| TcpStream::connect(&server.address).ok()).collect();

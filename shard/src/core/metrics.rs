@@ -145,6 +145,11 @@ impl Metrics {
         let _ = self.connections.set(pool);
     }
 
+    /// The core's connections, once it accepts any.
+    pub fn connections(&self) -> Option<&Rc<Pool>> {
+        self.connections.get()
+    }
+
     /// When the call came that begins to run now.
     pub fn arrived(&self) -> Instant {
         self.connections.get().map_or_else(now, |pool| pool.turn_began())

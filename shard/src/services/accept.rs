@@ -1,5 +1,6 @@
 //! Connections of clients and of other stores.
 
+use crate::cluster::store_list::within;
 use crate::core::Shard;
 use crate::options::AcceptLimits;
 use crate::places::{Place, Places};
@@ -22,6 +23,7 @@ const LEAVE_WAIT: Duration = Duration::from_millis(1);
 
 /// A core's listener and its connections.
 struct Door {
+    shard: Shard,
     pool: Rc<Pool>,
     places: Places,
     /// How many connections in a row found no place, and how many in all.
@@ -34,26 +36,36 @@ struct Door {
 
 impl Door {
     /// The place of a connection that was accepted. If none is free, another connection that is
-    /// silent gives its own.
+    /// silent gives its own: one of this core, or else one of another core.
     async fn place(&self) -> Option<Place> {
-        match self.free_place() {
-            None if self.make_room().await => self.free_place(),
-            place => place,
+        if let Some(place) = self.free_place() {
+            return Some(place);
         }
+        if make_room(&self.pool).await || self.make_room_elsewhere().await {
+            return self.free_place();
+        }
+        None
     }
 
     fn free_place(&self) -> Option<Place> {
         if self.pool.len() < CONNECTIONS_MAX { self.places.take() } else { None }
     }
 
-    /// Lets a silent connection give its place, and waits until it has.
-    async fn make_room(&self) -> bool {
-        let Some(leaving) = self.pool.make_room() else { return false };
-        let begun = pinion_runtime::now();
-        while self.pool.has(leaving) && begun.elapsed() < REST_MAX {
-            pinion_runtime::sleep(LEAVE_WAIT).await;
+    /// Asks the other cores in turn to end a silent connection. Returns whether one did.
+    async fn make_room_elsewhere(&self) -> bool {
+        if self.pool.len() >= CONNECTIONS_MAX {
+            return false;
         }
-        true
+        for core in self.shard.other_cores() {
+            let asked = self.shard.call(core, async |shard| match shard.0.metrics.connections() {
+                Some(pool) => make_room(pool).await,
+                None => false,
+            });
+            if matches!(within(REST_MAX, asked).await, Some(Ok(true))) {
+                return true;
+            }
+        }
+        false
     }
 
     /// A connection found no place. Says so, and rests the longer the more did.
@@ -71,6 +83,16 @@ impl Door {
         self.waiting = Some(self.patience.note(text));
         pinion_runtime::sleep((REST * self.in_a_row).min(REST_MAX)).await;
     }
+}
+
+/// Lets a silent connection give its place, and waits until it has.
+async fn make_room(pool: &Pool) -> bool {
+    let Some(leaving) = pool.make_room() else { return false };
+    let begun = pinion_runtime::now();
+    while pool.has(leaving) && begun.elapsed() < REST_MAX {
+        pinion_runtime::sleep(LEAVE_WAIT).await;
+    }
+    true
 }
 
 impl Shard {
@@ -108,7 +130,9 @@ impl Shard {
         let pool = Pool::new(connections_bytes_max);
         self.0.metrics.accepts(pool.clone());
         let patience = self.0.engine.patience().clone();
-        let mut door = Door { pool, places, in_a_row: 0, refused: 0, patience, waiting: None };
+        let shard = self.clone();
+        let mut door =
+            Door { shard, pool, places, in_a_row: 0, refused: 0, patience, waiting: None };
         let mut draining = std::pin::pin!(self.until_draining());
         loop {
             let accepted = {
@@ -128,7 +152,7 @@ impl Shard {
                     (stream, place)
                 }
                 Err(error) => {
-                    door.make_room().await;
+                    make_room(&door.pool).await;
                     door.rest(&error).await;
                     continue;
                 }
