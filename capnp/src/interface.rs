@@ -115,12 +115,12 @@ pub(crate) fn write_answer<A: Answer>(question: u32, answer: &Result<A, Refusal>
 }
 
 /// Declares the calls of an interface; see the module. What stands behind `and` goes to the trait
-/// as it is.
+/// as it is. A call that is declared with `room` also gets its connection's room for answers.
 macro_rules! interface {
     (
         $(#[$doc:meta])*
         pub trait $service:ident serves $interface:ident($client:ty) {
-            $($(#[$method_doc:meta])* @$number:literal $method:ident($call:ident);)*
+            $($(#[$method_doc:meta])* @$number:literal $method:ident($call:ident $(, $room:ident)?);)*
         }
         $(and { $($more:tt)* })?
     ) => {
@@ -130,8 +130,9 @@ macro_rules! interface {
             fn $method(
                 &self,
                 call: $call,
+                $($room: &$crate::server::AnswerRoom,)?
             ) -> impl Future<Output = $crate::interface::AnswerOf<$call>> {
-                let _ = call;
+                let _ = (call, $($room)?);
                 std::future::ready(Err($crate::interface::not_served(stringify!($method))))
             })*
 
@@ -170,10 +171,14 @@ macro_rules! interface {
                 self,
                 question: u32,
                 service: &impl $service,
+                room: &$crate::server::AnswerRoom,
             ) -> $crate::interface::Message {
+                // Some interfaces have no call that needs it.
+                let _ = room;
                 match self {
                     $(Self::$call(call) => {
-                        let answer = service.$method(call).await;
+                        $(let $room = room;)?
+                        let answer = service.$method(call $(, $room)?).await;
                         $crate::interface::write_answer(question, &answer)
                     })*
                 }

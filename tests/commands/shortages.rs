@@ -4,6 +4,8 @@ use super::cluster::cluster;
 use super::full_disk::Mounted;
 use super::process::{PINION, Server, found, scratch, server, text};
 use pinion_capnp::client::Client;
+use pinion_capnp::txn::{Get, GetKeys, Header};
+use pinion_txn::Key;
 use pinion_types::ColumnFamily;
 use std::io::{Read as _, Write as _};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -185,7 +187,7 @@ fn proxy(server: SocketAddr, is_deaf: &Arc<AtomicBool>) -> SocketAddr {
 
 #[test]
 fn answers_that_nobody_reads_take_bounded_memory() {
-    const CALLS: usize = 100;
+    const CALLS: usize = 200;
     /// Twice what the store may take.
     const RESIDENT_KIB_MAX: u64 = 512 << 10;
     let home = scratch();
@@ -195,13 +197,9 @@ fn answers_that_nobody_reads_take_bounded_memory() {
     for key in ["large", "larger"] {
         assert!(server.raw_with_input(&["put", key, "-"], &value).status.success());
     }
-    let client = pinion_client::Client::connect_blocking(
-        &[server.address.parse().unwrap()],
-        pinion_client::Options::default(),
-    );
-    let stores = client.unwrap().blocking().stores().unwrap();
+    assert!(server.txn(&["put", "large", &"v".repeat(64 << 10)]).status.success());
     // One of the cores has the region, and the other passes its answers on.
-    for core in &stores[0].addresses {
+    for core in &server.cores {
         let is_deaf = Arc::new(AtomicBool::new(false));
         let address = proxy(core.parse().unwrap(), &is_deaf);
         let asked = std::thread::spawn(move || {
@@ -209,9 +207,15 @@ fn answers_that_nobody_reads_take_bounded_memory() {
                 let client = Client::connect(address).await.unwrap();
                 let client = client.with_timeout(Duration::from_secs(3));
                 assert!(client.get(FAMILY, b"none").await.unwrap().is_none());
+                let command = GetKeys { keys: vec![Key::new(b"large"); 128], read_ts: None };
+                let versions = Get { header: Header::default(), command };
+                assert_eq!(client.ask_txn(&versions).await.unwrap().unwrap().len(), 128);
                 is_deaf.store(true, Ordering::Relaxed);
                 let keys = [&b"large"[..], b"larger"];
-                let get = async |number: usize| client.get(FAMILY, keys[number % 2]).await.is_err();
+                let get = async |number: usize| match keys.get(number % 4) {
+                    Some(key) => client.get(FAMILY, key).await.is_err(),
+                    None => client.ask_txn(&versions).await.is_err(),
+                };
                 let gets = (0..CALLS).map(get);
                 futures_util::future::join_all(gets)
                     .await

@@ -60,7 +60,7 @@ interface! {
     /// transactions refused the call; the outer one, that the store did.
     pub trait TxnService serves TxnKv(schema::txn_kv::Client) {
         /// Reads keys.
-        @0 get(Get);
+        @0 get(Get, room);
         /// Reads a range of keys.
         @1 scan(ScanCall);
         /// Locks the keys that a transaction changes, or changes them at once.
@@ -82,7 +82,7 @@ interface! {
         /// Changes keys without a transaction. When that was committed.
         @10 atomic_write(AtomicWrite);
         /// The locks in a range of keys.
-        @11 scan_locks(Locks);
+        @11 scan_locks(Locks, room);
         /// Issues timestamps.
         @12 get_timestamps(GetTimestamps);
         /// Which transactions and snapshots are still served.

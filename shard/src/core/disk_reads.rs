@@ -20,6 +20,8 @@ pub(crate) const DISK_READS_BYTES_MAX: usize = 8 * VALUES_BYTES_MAX;
 pub(crate) const GET_BYTES: usize = DISK_READS_BYTES_MAX / 64;
 /// What the reads of a batch count.
 pub(crate) const BATCH_BYTES: usize = VALUES_BYTES_MAX;
+/// What each key of a transactional read counts: its newest version, a past one, and a copy.
+const VERSIONS_BYTES: usize = 256 << 10;
 
 /// Whether a call may read from disk.
 pub(crate) enum Disk {
@@ -42,6 +44,15 @@ impl Disk {
 }
 
 impl Shard {
+    /// Waits until a call may read so many transactional keys. A read of one key takes no turn: it
+    /// runs in its connection, which might never give the turn back.
+    pub(crate) async fn turn_to_read_versions(&self, keys: usize) -> Option<TakenRoom> {
+        match keys {
+            0 | 1 => None,
+            _ => Some(self.0.disk_reads.take(keys * VERSIONS_BYTES).await),
+        }
+    }
+
     /// Waits until a call may read from disk. Fails if it has to be executed again in a task, or if
     /// its deadline has passed.
     pub(crate) async fn turn_to_read(

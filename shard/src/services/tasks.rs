@@ -10,9 +10,9 @@ use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
 use pinion_types::{CoreId, Refusal, RegionId};
 
 /// Room for an answer of unknown size that is taken if it is free.
-const ROOM_AT_FIRST: usize = 64 << 10;
+pub(super) const ROOM_AT_FIRST: usize = 64 << 10;
 /// Bytes of an answer that another core may send without room for them.
-const SENT_AT_ONCE_MAX: usize = 16 << 10;
+pub(super) const SENT_AT_ONCE_MAX: usize = 16 << 10;
 
 /// The message in which the core of a region answers a call.
 enum Sent {

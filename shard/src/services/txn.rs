@@ -4,10 +4,12 @@
 //! term and range, the lease, and the oracle's timestamps.
 //! - `run`: commands, from the latches to the answer;
 //! - `read`: reads at a timestamp, and of the newest versions;
+//! - `room`: reads whose answers need room in the connection;
 //! - `reader`: a region's tree as the rules see it.
 
 mod read;
 mod reader;
+mod room;
 mod run;
 
 use crate::cluster::system_region::ClusterCall;
@@ -18,6 +20,7 @@ use crate::core::waits::Waits;
 use crate::replica::Peer;
 use crate::services::checks;
 use pinion_capnp::link::CleanReport;
+use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, Found, GcBarrier, Get,
     GetSafePoints, GetTimestamps, Header, Heartbeat, InRegion, LockPage, Locks, Place, Prewrite,
@@ -49,11 +52,8 @@ enum Effect {
 }
 
 impl TxnService for Shard {
-    async fn get(&self, call: Get) -> TxnAnswer<Vec<Found>> {
-        self.at_region(call, 0, Effect::Reads, async |shard, header, get| {
-            shard.txn_get(&header, &get).await
-        })
-        .await
+    async fn get(&self, call: Get, room: &AnswerRoom) -> TxnAnswer<Vec<Found>> {
+        self.read_with_room(call, room).await
     }
 
     fn get_at_once(&self, call: &Get) -> Option<Found> {
@@ -155,11 +155,8 @@ impl TxnService for Shard {
         .await
     }
 
-    async fn scan_locks(&self, call: Locks) -> TxnAnswer<LockPage> {
-        self.at_region(call, 0, Effect::Reads, async |shard, header, scan| {
-            shard.txn_locks(&header, &scan).await
-        })
-        .await
+    async fn scan_locks(&self, call: Locks, room: &AnswerRoom) -> TxnAnswer<LockPage> {
+        self.read_with_room(call, room).await
     }
 
     async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {

@@ -128,8 +128,8 @@ where
             turn.wait().await;
             load_answer(question, &loader.outcome())
         }
-        Task::Admin(call) => Box::pin(call.run(question, &services.admin)).await,
-        Task::Link(call) => Box::pin(call.run(question, &services.link)).await,
+        Task::Admin(call) => Box::pin(call.run(question, &services.admin, &room)).await,
+        Task::Link(call) => Box::pin(call.run(question, &services.link, &room)).await,
         Task::Txn(call) => {
             if let TxnKv::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)
@@ -137,7 +137,7 @@ where
                 let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
                 return write_answer(question, &answer);
             }
-            Box::pin(call.run(question, &services.txn)).await
+            Box::pin(call.run(question, &services.txn, &room)).await
         }
     }
 }

@@ -9,6 +9,7 @@
 
 use super::latest_named;
 use super::reader::PeerReader;
+use super::room::lock_bytes;
 use super::run::{patience_ends, wait_for_lock};
 use crate::core::Shard;
 use crate::core::waits::Stage;
@@ -84,6 +85,7 @@ impl Shard {
                 self.admit_read(&peer, &leadership, at, &get.keys, &[]).await?;
                 PeerReader(&peer).prefetch(get.keys.iter());
                 let mut found = Vec::with_capacity(get.keys.len());
+                let _turn = self.turn_to_read_versions(get.keys.len()).await;
                 for key in &get.keys {
                     let there = read::get(&PeerReader(&peer), key, at, &header.known).await;
                     let there = there.map_err(|error| error.refusal())?;
@@ -158,10 +160,12 @@ impl Shard {
     ) -> Result<Vec<Found>, TxnRefusal> {
         for _ in 0..NEWEST_TRIES_MAX {
             self.wait_until_readable(peer).await?;
+            let turn = self.turn_to_read_versions(keys.len()).await;
             check_led(peer, leadership)?;
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());
             let found = read::get_newest(&PeerReader(peer), keys, floor, &header.known).await;
+            drop(turn);
             let (at, found) =
                 found.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
             if peer.applied() != before {
@@ -303,14 +307,17 @@ impl Shard {
         let (start, end) = range_within(&peer.region(), &scan.start, &scan.end);
         let border = border_within(&peer.region(), &scan.start, &scan.end, false);
         let mut page = LockPage { locks: Vec::new(), resume: border };
+        let mut bytes = 0;
         peer.with_locks(|locks| {
             let is_wanted = |lock: &record::LockSummary| lock.start_ts < scan.started_before;
             for (key, lock) in locks.range(&start..&end).filter(|(_, lock)| is_wanted(lock)) {
-                if page.locks.len() == scan.limit {
+                if page.locks.len() == scan.limit || bytes > self.0.limits.scan_bytes_max {
                     page.resume = Some(key.caller_key());
                     return;
                 }
-                page.locks.push(lock.info(key));
+                let lock = lock.info(key);
+                bytes += lock_bytes(&lock);
+                page.locks.push(lock);
             }
         });
         Ok(page)
