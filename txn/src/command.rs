@@ -51,6 +51,12 @@ pub trait Command {
     /// issued yet: a region could not commit anything below it any more.
     fn latest_ts(&self) -> Timestamp;
 
+    /// Whether the command changes keys and gives none a value. A store whose disk is nearly full
+    /// still takes it for a while: that is how callers make room.
+    fn only_deletes(&self) -> bool {
+        false
+    }
+
     /// Whether the command adds data for good. A store whose disk is nearly full refuses it, and
     /// still ends the transactions that have begun.
     fn adds_data(&self) -> bool {

@@ -203,6 +203,24 @@ fn a_late_copy_of_a_call_does_not_commit_what_its_client_has_given_up() {
 }
 
 #[test]
+fn keys_are_deleted_from_the_reserve_of_a_full_disk() {
+    alone(async |there| {
+        let put = async || there.client.atomic_write(Changes::default().put(b"key", b"")).await;
+        put().await.unwrap();
+        let (host, shard) = (&there.store.host, there.store.shards()[0].clone());
+        let engine = shard.engine();
+        // The log makes its next segments ready meanwhile.
+        sleep(Duration::from_secs(1)).await;
+        let free = engine.memtable_bytes() as u64 + engine.options().log.segment_bytes / 8 * 7;
+        host.set_disk_size(Some(host.disk_used() + free));
+        sleep(Duration::from_secs(2)).await;
+        assert_eq!(put().await, Err(Error::Refused(Refusal::DiskFull)));
+        there.client.atomic_write(Changes::default().delete(b"key")).await.unwrap();
+        assert_eq!(read(&there.client, b"key").await, None);
+    });
+}
+
+#[test]
 fn what_has_begun_can_end_on_a_full_disk() {
     alone(async |there| {
         let start_ts = there.lock(&[b"key"]).await.unwrap();

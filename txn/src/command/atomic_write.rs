@@ -30,6 +30,10 @@ impl Command for AtomicWrite {
         self.observed_ts
     }
 
+    fn only_deletes(&self) -> bool {
+        self.mutations.iter().all(|mutation| mutation.change.value().is_none())
+    }
+
     fn adds_data(&self) -> bool {
         true
     }

@@ -64,6 +64,11 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         Ok(Self { newest, lock, own_lock: None, outcome: None })
     }
 
+    /// Bytes of the key's newest value, if it was read.
+    pub fn value_bytes(&self) -> usize {
+        self.newest.as_ref().and_then(Version::value).map_or(0, <[u8]>::len)
+    }
+
     /// Whether the transaction that began at `start_ts` has locked the key.
     pub(super) fn is_own(&self, start_ts: Timestamp) -> bool {
         self.lock.as_ref().is_some_and(|lock| lock.start_ts == start_ts)

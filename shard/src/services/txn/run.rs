@@ -13,6 +13,7 @@ use super::reader::{Batch, PeerReader};
 use crate::cluster::store_list::within;
 use crate::core::Shard;
 use crate::core::waits::Stage;
+use crate::error::ShardError;
 use crate::replica::{Leadership, Peer, Proposal};
 use crate::services::checks;
 use pinion_capnp::txn::Header;
@@ -110,7 +111,7 @@ impl Shard {
                 Ok(decided) if !batch.0.is_empty() => {
                     self.check_failure()?;
                     if command.adds_data() {
-                        self.check_room_for_locks(peer)?;
+                        self.check_room_for_locks(peer, command, facts)?;
                     }
                     let may_wait = command.is_cleanup()
                         && facts.len() <= DEFERRED_KEYS_MAX
@@ -190,8 +191,20 @@ impl Shard {
     /// Refuses to lock more if the disk is nearly full, or if the region's locks take too much
     /// memory: every replica keeps them. Who is refused for that finds out what becomes of the
     /// oldest transaction, and so ends one whose client is gone.
-    fn check_room_for_locks(&self, peer: &Peer) -> Result<(), TxnRefusal> {
-        self.check_writes()?;
+    fn check_room_for_locks(
+        &self,
+        peer: &Peer,
+        command: &impl Command,
+        facts: &[Facts<impl Deref<Target = [u8]>>],
+    ) -> Result<(), TxnRefusal> {
+        if command.only_deletes() {
+            // The commit writes the deleted values again, as past versions.
+            let bytes = facts.iter().map(Facts::value_bytes).sum();
+            let checked = self.0.engine.check_writes_from_reserve(bytes);
+            checked.map_err(|error| ShardError::from(error).refusal())?;
+        } else {
+            self.check_writes()?;
+        }
         let oldest = peer.with_locks(|locks| match locks.byte_len() > LOCKS_BYTES_MAX {
             true => locks.transactions_before(Timestamp::MAX, 1).pop(),
             false => None,
