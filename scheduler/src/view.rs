@@ -11,6 +11,7 @@
 mod conditions;
 mod report;
 mod store;
+mod store_map;
 
 pub use conditions::SLOW_WRITE;
 pub use report::{
@@ -28,6 +29,7 @@ use pinion_types::map::HashMap;
 use pinion_types::{Region, RegionId, RegionMap, StoreId};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use store_map::StoreMap;
 
 /// What a region takes on a store besides its data, in bytes: its tables, its part of the log.
 pub(crate) const REGION_OVERHEAD_BYTES: u64 = 4 << 20;
@@ -40,7 +42,7 @@ const COMPLETE_AFTER: Duration = Duration::from_secs(30);
 pub struct ClusterView {
     pub(crate) settings: Settings,
     pub(crate) rules: Vec<Rule>,
-    pub(crate) stores: BTreeMap<StoreId, Store>,
+    pub(crate) stores: StoreMap,
     /// The regions as their leaders have reported them.
     pub(crate) reported: RegionMap<RegionReport>,
     /// Where the regions will be.
@@ -218,7 +220,7 @@ impl ClusterView {
         self.count_out(region, &before, size_before);
         for id in placement.stores() {
             // The store may have joined so recently that its record is not known yet.
-            let store = self.stores.entry(id).or_default();
+            let store = self.stores.get_or_add(id);
             store.regions.insert(region);
             store.bytes += bytes + REGION_OVERHEAD_BYTES;
         }

@@ -53,7 +53,7 @@ impl ClusterView {
     /// new.
     pub fn configure_store(&mut self, id: StoreId, config: StoreConfig, now: Duration) {
         let is_new = !self.stores.contains_key(&id);
-        let store = self.stores.entry(id).or_default();
+        let store = self.stores.get_or_add(id);
         if !is_new && store.config == config && !store.location.is_empty() {
             return;
         }
