@@ -148,25 +148,19 @@ impl ClusterView {
 
     /// Finds out from the last heartbeats whether a store's disk is slow.
     pub(super) fn judge_speed(&mut self, id: StoreId, now: Duration) {
-        let others = self.stores.iter().filter(|(other, store)| **other != id && store.is_home());
-        let mut times: Vec<Duration> =
-            others.filter_map(|(_, store)| store.status.write_time).collect();
-        times.sort_unstable();
-        let usual = times.get(times.len() / 2).copied();
-        let slow_max = (self.stores.len() / SLOW_SHARE).max(1);
-        let is_there = |store: &&Store| store.is_slow && store.is_home() && store.is_connected();
-        let slow = self.stores.values().filter(is_there).count();
-        let store = self.stores.get_mut(&id).expect("the caller has looked");
-        let is_late = store
-            .status
-            .write_time
-            .zip(usual)
-            .is_some_and(|(own, usual)| own >= SLOW_WRITE && own >= usual * SLOW_TIMES);
-        store.slow_reports = (store.slow_reports << 1 | u8::from(is_late)) & REPORTS_MASK;
+        // Each heartbeat comes here, so only a long write time is compared with all other stores.
+        let store = &self.stores[&id];
+        let is_late = store.status.write_time.is_some_and(|own| {
+            own >= SLOW_WRITE
+                && self.usual_write_time(id).is_some_and(|usual| own >= usual * SLOW_TIMES)
+        });
+        let reports = (store.slow_reports << 1 | u8::from(is_late)) & REPORTS_MASK;
         let is_slow = match store.is_slow {
-            false => store.slow_reports.count_ones() >= SLOW_REPORTS && slow < slow_max,
-            true => store.slow_reports != 0 || store.slowness.lasts(now),
+            false => reports.count_ones() >= SLOW_REPORTS && self.allows_another_slow_store(),
+            true => reports != 0 || store.slowness.lasts(now),
         };
+        let store = self.stores.get_mut(&id).expect("the caller has looked");
+        store.slow_reports = reports;
         if is_slow != store.is_slow {
             store.is_slow = is_slow;
             if is_slow {
@@ -175,6 +169,20 @@ impl ClusterView {
             self.examine_store(id);
             self.stores_changed();
         }
+    }
+
+    /// The median write time of all stores but one.
+    fn usual_write_time(&self, except: StoreId) -> Option<Duration> {
+        let others = self.stores.iter().filter(|(id, store)| **id != except && store.is_home());
+        let mut times: Vec<Duration> =
+            others.filter_map(|(_, store)| store.status.write_time).collect();
+        let middle = times.len() / 2;
+        (!times.is_empty()).then(|| *times.select_nth_unstable(middle).1)
+    }
+
+    fn allows_another_slow_store(&self) -> bool {
+        let counts = |store: &&Store| store.is_slow && store.is_home() && store.is_connected();
+        self.stores.values().filter(counts).count() < (self.stores.len() / SLOW_SHARE).max(1)
     }
 
     /// A store reports that has been silent for a while.
