@@ -291,7 +291,10 @@ impl ClusterView {
 
     /// Lets the regions of a store be examined again: its condition has changed.
     pub(crate) fn examine_store(&mut self, store: StoreId) {
-        self.search.stores_after.insert(store, RegionId(0));
+        // A region that comes to the store later is examined when it comes.
+        if self.stores.get(&store).is_some_and(|there| !there.regions.is_empty()) {
+            self.search.stores_after.insert(store, RegionId(0));
+        }
     }
 
     /// Something about the stores has changed: what could not be repaired may be possible now.
@@ -299,9 +302,6 @@ impl ClusterView {
         self.search.note_news();
         self.search.woken = self.search.parked.last().map(|(parked, _)| *parked);
         self.search.closed.clear();
-        for store in self.stores.values_mut() {
-            store.pauses = Default::default();
-        }
         self.search.has_new_places = true;
     }
 
@@ -312,9 +312,12 @@ impl ClusterView {
         wanted.map(|wanted| self.best_places(wanted)).collect()
     }
 
-    /// Finds out what the stores allow at best, if they have changed.
+    /// If the stores have changed, ends their pauses and finds out what they allow at best.
     fn find_best_places(&mut self) {
         if std::mem::take(&mut self.search.has_new_places) {
+            for store in self.stores.values_mut() {
+                store.pauses = Default::default();
+            }
             let best = self.all_best_places();
             if best != self.search.best {
                 self.search.best = best;
