@@ -94,7 +94,7 @@ fn found(map: &RegionMap<Region>, key: &str) -> Option<u64> {
 
 #[test]
 fn test_region_map() {
-    let mut map = RegionMap::default();
+    let mut map = RegionMap::<Region>::default();
     assert!(map.insert(region(1, "a", "b", 1)) && map.insert(region(2, "b", "c", 1)));
     assert_eq!(map.iter().count(), 2);
     assert!(map.insert(region(1, "a", "b", 2)), "a newer one takes its place");
@@ -105,7 +105,7 @@ fn test_region_map() {
 
 #[test]
 fn test_region_tree() {
-    let mut map = RegionMap::default();
+    let mut map = RegionMap::<Region>::default();
     assert_eq!(found(&map, "a"), None);
     for (id, start, end) in [(1, "a", "b"), (2, "b", "c"), (4, "d", "")] {
         assert!(map.insert(region(id, start, end, 1)));
@@ -121,7 +121,7 @@ fn test_region_tree() {
 
 #[test]
 fn test_region_tree_split_and_merge() {
-    let mut map = RegionMap::default();
+    let mut map = RegionMap::<Region>::default();
     assert!(map.insert(region(1, "", "", 1)));
     let bounds = ["", "b", "d", "f", "h", ""];
     for (id, pair) in (2..).zip(bounds.windows(2)) {
@@ -134,7 +134,7 @@ fn test_region_tree_split_and_merge() {
 
 #[test]
 fn test_get_prev_region() {
-    let mut map = RegionMap::default();
+    let mut map = RegionMap::<Region>::default();
     for (id, start, end) in [(1, "", "b"), (2, "b", "d"), (3, "d", "")] {
         assert!(map.insert(region(id, start, end, 1)));
     }

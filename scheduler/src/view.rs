@@ -36,6 +36,8 @@ pub(crate) const REGION_OVERHEAD_BYTES: u64 = 4 << 20;
 /// How long a new view waits for stores that do not report, and for gaps between regions, before
 /// anything is planned. Until then, regions would seem to lack replicas that they have.
 const COMPLETE_AFTER: Duration = Duration::from_secs(30);
+/// Hash tables of the index of regions. With a million regions, each has about a thousand.
+const REGION_TABLES: usize = 1024;
 
 /// The cluster as the scheduler knows it.
 #[derive(Clone, Debug, Default)]
@@ -44,7 +46,7 @@ pub struct ClusterView {
     pub(crate) rules: Vec<Rule>,
     pub(crate) stores: StoreMap,
     /// The regions as their leaders have reported them.
-    pub(crate) reported: RegionMap<RegionReport>,
+    pub(crate) reported: Box<RegionMap<RegionReport, REGION_TABLES>>,
     /// Where the regions will be.
     pub(crate) placed: BTreeMap<RegionId, Placed>,
     pub(crate) operators: Operators,

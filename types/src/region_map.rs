@@ -12,6 +12,7 @@
 use crate::map::HashMap;
 use crate::{Region, RegionId};
 use std::collections::BTreeMap;
+use std::hash::BuildHasher as _;
 use std::ops::Bound;
 use std::rc::Rc;
 
@@ -43,19 +44,23 @@ impl<T: HasRegion> HasRegion for Rc<T> {
 }
 
 /// Regions by their first stored key, none of which overlap.
+///
+/// The index by id consists of `TABLES` hash tables. A table that grows moves all its entries at
+/// once, which takes about 100 ms for a million. With many tables each such pause is short; with
+/// one table a lookup is fastest.
 #[derive(Clone, Debug)]
-pub struct RegionMap<T> {
+pub struct RegionMap<T, const TABLES: usize = 1> {
     by_start: BTreeMap<Vec<u8>, T>,
-    starts: HashMap<RegionId, Vec<u8>>,
+    starts: [HashMap<RegionId, Vec<u8>>; TABLES],
 }
 
-impl<T> Default for RegionMap<T> {
+impl<T, const TABLES: usize> Default for RegionMap<T, TABLES> {
     fn default() -> Self {
-        Self { by_start: BTreeMap::new(), starts: HashMap::default() }
+        Self { by_start: BTreeMap::new(), starts: std::array::from_fn(|_| HashMap::default()) }
     }
 }
 
-impl<T: HasRegion> RegionMap<T> {
+impl<T: HasRegion, const TABLES: usize> RegionMap<T, TABLES> {
     /// Adds a region in place of all older ones that it overlaps. Returns `false` and changes
     /// nothing when the map has something newer of the region or of a part of its range.
     pub fn insert(&mut self, item: T) -> bool {
@@ -77,14 +82,14 @@ impl<T: HasRegion> RegionMap<T> {
             self.remove(older);
         }
         self.remove(id);
-        self.starts.insert(id, start.clone());
+        self.starts[Self::table_of(id)].insert(id, start.clone());
         self.by_start.insert(start, item);
         true
     }
 
     /// Removes a region and returns what was known of it.
     pub fn remove(&mut self, id: RegionId) -> Option<T> {
-        self.by_start.remove(&self.starts.remove(&id)?)
+        self.by_start.remove(&self.starts[Self::table_of(id)].remove(&id)?)
     }
 
     /// The region that a stored key lies in.
@@ -108,7 +113,7 @@ impl<T: HasRegion> RegionMap<T> {
 
     /// A region by its id.
     pub fn get(&self, id: RegionId) -> Option<&T> {
-        self.by_start.get(self.starts.get(&id)?)
+        self.by_start.get(self.starts[Self::table_of(id)].get(&id)?)
     }
 
     /// All regions in the order of their keys.
@@ -123,6 +128,16 @@ impl<T: HasRegion> RegionMap<T> {
             let end = &item.region().end;
             end.is_empty() || *end > region.start
         })
+    }
+
+    /// The table that has a region's id. A hash chooses it: if consecutive ids took turns, all
+    /// tables would grow at the same moment.
+    fn table_of(id: RegionId) -> usize {
+        if TABLES == 1 {
+            return 0;
+        }
+        let hash = foldhash::quality::FixedState::with_seed(1).hash_one(id);
+        usize::try_from(hash % TABLES as u64).expect("it is less than the number of tables")
     }
 }
 
@@ -201,7 +216,7 @@ mod tests {
                 self.1
             }
         }
-        let mut map = RegionMap::default();
+        let mut map = RegionMap::<Moved>::default();
         assert!(map.insert(Moved(region(1, "", "", 1), 3)));
         assert!(!map.insert(Moved(region(1, "", "", 1), 2)));
         assert!(map.insert(Moved(region(1, "", "", 2), 0)));
