@@ -1,10 +1,13 @@
 //! How heartbeats and regions are taken in.
 
-use super::{ClusterView, StoreState, StoreStatus, edges_of};
+use super::{ClusterView, Store, StoreState, StoreStatus, edges_of};
 use crate::operator::{Ending, Step};
 use crate::placement::Placement;
 use pinion_types::{Epoch, HasRegion, PeerId, Region, RegionId, StoreId, Term};
 use std::time::Duration;
+
+/// Regions that [`ClusterView::hear_part`] takes in at once. Each takes a few microseconds.
+const PART_REGIONS_MAX: usize = 32;
 
 /// A region as its leader has reported it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -58,6 +61,13 @@ pub struct Heartbeat {
     pub has_more: bool,
     /// All regions that the store leads.
     pub digest: Digest,
+}
+
+impl Heartbeat {
+    /// Whether the view has everything that this heartbeat builds on.
+    fn follows(&self, store: &Store) -> bool {
+        self.previous == 0 || self.previous == store.sequence
+    }
 }
 
 /// What the store has to do next.
@@ -136,38 +146,67 @@ fn hash(region: RegionId, epoch: Epoch) -> u64 {
 }
 
 impl ClusterView {
+    /// Takes in the first regions of a long heartbeat, and leaves the rest in `heartbeat`. The
+    /// caller lets other tasks run and calls again. Returns `false` and changes nothing if the rest
+    /// is short or will be refused: the caller then passes it to [`Self::hear`].
+    pub fn hear_part(&mut self, heartbeat: &mut Heartbeat, now: Duration) -> bool {
+        let is_accepted =
+            |store: &Store| store.config.state != StoreState::Removed && heartbeat.follows(store);
+        let has_part = heartbeat.regions.len() > PART_REGIONS_MAX
+            && self.stores.get(&heartbeat.store).is_some_and(is_accepted);
+        if has_part {
+            self.take_regions(heartbeat, PART_REGIONS_MAX, now);
+            // If another heartbeat of the store is taken in first, the rest no longer follows.
+            heartbeat.previous = heartbeat.sequence;
+        }
+        has_part
+    }
+
     /// Takes in a heartbeat.
     ///
     /// # Errors
     /// If the sender is no store of the cluster. Nothing has changed then.
-    pub fn hear(&mut self, heartbeat: Heartbeat, now: Duration) -> Result<Heard, HeartbeatError> {
+    pub fn hear(
+        &mut self,
+        mut heartbeat: Heartbeat,
+        now: Duration,
+    ) -> Result<Heard, HeartbeatError> {
         let id = heartbeat.store;
         let store = self.stores.get(&id).ok_or(HeartbeatError::Unknown(id))?;
         if store.config.state == StoreState::Removed {
             return Err(HeartbeatError::Removed(id));
         }
-        let follows = heartbeat.previous == store.sequence;
-        self.store_reported(id, heartbeat.status, now);
-        if heartbeat.previous == 0 {
-            self.stores.get_mut(&id).expect("it was there").has_told_all = false;
-            self.forget_led(id);
-        } else if !follows {
+        let follows = heartbeat.follows(store);
+        self.store_reported(id, std::mem::take(&mut heartbeat.status), now);
+        if !follows {
             return Ok(Heard::TellAll);
         }
-        for region in heartbeat.no_longer_led {
-            self.leader_gone(id, region);
-        }
-        for report in heartbeat.regions {
-            // An outdated report is no error: the region may have a new leader, which was faster.
-            let _ = self.report_region(RegionReport { leader: Some(id), ..report }, now);
-        }
+        let count = heartbeat.regions.len();
+        self.take_regions(&mut heartbeat, count, now);
         let store = self.stores.get_mut(&id).expect("it was there");
-        store.sequence = heartbeat.sequence;
         if heartbeat.has_more {
             return Ok(Heard::GoOn);
         }
         store.has_told_all = store.digest == heartbeat.digest;
         Ok(if store.has_told_all { Heard::GoOn } else { Heard::TellAll })
+    }
+
+    /// Takes the regions that the store no longer leads out of a heartbeat, and `count` reports.
+    fn take_regions(&mut self, heartbeat: &mut Heartbeat, count: usize, now: Duration) {
+        let id = heartbeat.store;
+        let store = self.stores.get_mut(&id).expect("the caller has looked");
+        store.sequence = heartbeat.sequence;
+        if heartbeat.previous == 0 {
+            store.has_told_all = false;
+            self.forget_led(id);
+        }
+        for region in heartbeat.no_longer_led.drain(..) {
+            self.leader_gone(id, region);
+        }
+        for report in heartbeat.regions.drain(..count) {
+            // An outdated report is no error: the region may have a new leader, which was faster.
+            let _ = self.report_region(RegionReport { leader: Some(id), ..report }, now);
+        }
     }
 
     /// Takes in what a leader says of its region.

@@ -375,3 +375,36 @@ fn stores_that_fell_silent_together_are_waited_for() {
         "two of nine, and others of their zone are up"
     );
 }
+
+/// The first heartbeat of store 1, which leads 100 regions.
+fn long_heartbeat() -> Heartbeat {
+    let mut heartbeat = Heartbeat { store: StoreId(1), sequence: 7, ..Heartbeat::default() };
+    for id in 100..200 {
+        let (start, end) = (id.to_string(), (id + 1).to_string());
+        heartbeat.regions.push(report(id, (&start, &end), epoch(1, 1), &[1, 2]));
+        heartbeat.digest.add(RegionId(id), epoch(1, 1));
+    }
+    heartbeat
+}
+
+#[test]
+fn a_long_heartbeat_is_taken_in_by_parts() {
+    let (mut view, mut heartbeat, mut known) = (view(), long_heartbeat(), Vec::new());
+    while view.hear_part(&mut heartbeat, Duration::ZERO) {
+        known.push(view.regions().count());
+    }
+    assert_eq!(known, [32, 64, 96]);
+    assert_eq!(view.hear(heartbeat, Duration::ZERO), Ok(Heard::GoOn));
+    assert!(view.regions().eq(&long_heartbeat().regions));
+}
+
+#[test]
+fn the_rest_of_a_heartbeat_is_refused_after_a_newer_one() {
+    let (mut view, mut heartbeat) = (view(), long_heartbeat());
+    assert!(view.hear_part(&mut heartbeat, Duration::ZERO));
+    let newer = Heartbeat { store: StoreId(1), sequence: 8, ..Heartbeat::default() };
+    assert_eq!(view.hear(newer, Duration::ZERO), Ok(Heard::GoOn));
+    assert!(!view.hear_part(&mut heartbeat, Duration::ZERO));
+    assert_eq!(view.hear(heartbeat, Duration::ZERO), Ok(Heard::TellAll));
+    assert_eq!(view.regions().count(), 32);
+}

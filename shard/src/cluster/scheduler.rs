@@ -59,9 +59,13 @@ impl Shard {
     pub(super) async fn take_heartbeat(
         &self,
         peer: &Rc<Peer>,
-        heartbeat: Heartbeat,
+        mut heartbeat: Heartbeat,
     ) -> Result<HeartbeatReply, Refusal> {
         self.load_scheduler(peer, heartbeat.store).await?;
+        // Calls for timestamps must not wait until a long heartbeat is taken in.
+        while self.with_scheduler(peer, |it| it.view.hear_part(&mut heartbeat, monotonic()))? {
+            pinion_runtime::yield_now().await;
+        }
         self.wait_until_readable(peer).await?;
         self.with_scheduler(peer, |present| {
             let (now, store) = (monotonic(), heartbeat.store);
