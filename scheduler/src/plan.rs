@@ -48,7 +48,7 @@ const PLAN_AT_LEAST_EVERY: Duration = Duration::from_secs(1);
 /// Regions without a free snapshot slot that one plan looks at, before it leaves the rest.
 const BUSY_MAX: usize = 64;
 /// What it costs to examine a region, where looking at one store costs 1.
-const EXAMINE_WORK: usize = 2;
+const EXAMINE_WORK: usize = 3;
 /// The most voters for which the best places are computed.
 const VOTERS_MAX: usize = 8;
 
@@ -243,6 +243,9 @@ impl ClusterView {
             return false;
         }
         self.search.planned = now;
+        // Finding the best places looks at each store once for each voter.
+        let work = if self.search.has_new_places { self.stores.len() * VOTERS_MAX } else { 0 };
+        let work = work.min(budget / 2);
         self.find_best_places();
         let mut by_fullness: Vec<_> = self
             .stores
@@ -252,7 +255,7 @@ impl ClusterView {
             .collect();
         by_fullness.sort_unstable();
         let by_fullness = by_fullness.into_iter().map(|(_, id)| id).collect();
-        let mut planner = Planner { view: self, now, by_fullness, work: 0, limit: 0, planned: 0 };
+        let mut planner = Planner { view: self, now, by_fullness, work, limit: 0, planned: 0 };
         let parts: [Part<'_>; 6] = [
             Planner::examine,
             Planner::repair_regions,
@@ -275,6 +278,10 @@ impl ClusterView {
 
     /// Notes what is wrong with a region now.
     pub(crate) fn examine(&mut self, region: RegionId) {
+        // The first plan finds out what the stores allow, and then examines all regions.
+        if self.search.best.is_empty() {
+            return;
+        }
         let defect = match self.operators.get(region) {
             Some(_) => None,
             None => self.defect_of(region),
@@ -348,7 +355,7 @@ impl Planner<'_> {
                 return;
             }
             let of_store = self.view.stores.get(&store).map(|store| &store.regions);
-            match of_store.and_then(|regions| regions.range(from..).next().copied()) {
+            match of_store.and_then(|regions| regions.iter_from(from).next().copied()) {
                 Some(region) => {
                     self.view.search.stores_after.insert(store, RegionId(region.0 + 1));
                     self.examine_one(Some(region));

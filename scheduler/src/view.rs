@@ -9,6 +9,7 @@
 //! nothing.
 
 mod conditions;
+mod region_set;
 mod report;
 mod store;
 mod store_map;
@@ -45,10 +46,11 @@ pub struct ClusterView {
     pub(crate) settings: Settings,
     pub(crate) rules: Vec<Rule>,
     pub(crate) stores: StoreMap,
-    /// The regions as their leaders have reported them.
-    pub(crate) reported: Box<RegionMap<RegionReport, REGION_TABLES>>,
+    /// The regions as their leaders have reported them. This map and the next one have their values
+    /// in boxes, because each insertion into a tree moves the values beside it.
+    pub(crate) reported: Box<RegionMap<Box<RegionReport>, REGION_TABLES>>,
     /// Where the regions will be.
-    pub(crate) placed: BTreeMap<RegionId, Placed>,
+    pub(crate) placed: BTreeMap<RegionId, Box<Placed>>,
     pub(crate) operators: Operators,
     pub(crate) search: Search,
     /// Regions that an administrator scatters.
@@ -126,17 +128,17 @@ impl ClusterView {
 
     /// The region that a stored key is in, as its leader has reported it.
     pub fn find(&self, stored_key: &[u8]) -> Option<&RegionReport> {
-        self.reported.find(stored_key)
+        self.reported.find(stored_key).map(Box::as_ref)
     }
 
     /// A region as its leader has reported it.
     pub fn region(&self, region: RegionId) -> Option<&RegionReport> {
-        self.reported.get(region)
+        self.reported.get(region).map(Box::as_ref)
     }
 
     /// All regions in the order of their keys, as their leaders have reported them.
     pub fn regions(&self) -> impl DoubleEndedIterator<Item = &RegionReport> {
-        self.reported.iter()
+        self.reported.iter().map(Box::as_ref)
     }
 
     /// The stores in the order of their ids.
@@ -219,11 +221,13 @@ impl ClusterView {
         let before = std::mem::replace(&mut placed.placement, placement.clone());
         let size_before = std::mem::replace(&mut placed.bytes, bytes);
         self.groups.region_moves(region, &before, placement);
-        self.count_out(region, &before, size_before);
+        self.count_out(region, &before, size_before, placement);
         for id in placement.stores() {
             // The store may have joined so recently that its record is not known yet.
             let store = self.stores.get_or_add(id);
-            store.regions.insert(region);
+            if !before.has(id) {
+                store.regions.add(region);
+            }
             store.bytes += bytes + REGION_OVERHEAD_BYTES;
         }
         if let Some(store) = placement.leader().and_then(|leader| self.stores.get_mut(&leader)) {
@@ -240,16 +244,18 @@ impl ClusterView {
         }
         if let Some(placed) = self.placed.remove(&region) {
             self.groups.forget(region, &placed.placement);
-            self.count_out(region, &placed.placement, placed.bytes);
+            self.count_out(region, &placed.placement, placed.bytes, &Placement::default());
             self.search.forget(region, placed.defect);
         }
     }
 
-    fn count_out(&mut self, region: RegionId, placement: &Placement, bytes: u64) {
+    /// Takes a region's size and leadership from its stores. The stores of `next` still list it.
+    fn count_out(&mut self, region: RegionId, placement: &Placement, bytes: u64, next: &Placement) {
         for id in placement.stores() {
-            if let Some(store) = self.stores.get_mut(&id)
-                && store.regions.remove(&region)
-            {
+            if let Some(store) = self.stores.get_mut(&id) {
+                if !next.has(id) {
+                    store.regions.remove(region);
+                }
                 store.bytes -= bytes + REGION_OVERHEAD_BYTES;
             }
         }

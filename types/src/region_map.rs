@@ -43,6 +43,16 @@ impl<T: HasRegion> HasRegion for Rc<T> {
     }
 }
 
+impl<T: HasRegion> HasRegion for Box<T> {
+    fn region(&self) -> &Region {
+        T::region(self)
+    }
+
+    fn revision(&self) -> u64 {
+        T::revision(self)
+    }
+}
+
 /// Regions by their first stored key, none of which overlap.
 ///
 /// The index by id consists of `TABLES` hash tables. A table that grows moves all its entries at
@@ -72,11 +82,13 @@ impl<T: HasRegion, const TABLES: usize> RegionMap<T, TABLES> {
         if self.get(region.id).is_some_and(|there| rank(there) > rank(&item)) {
             return false;
         }
-        let is_newer = |there: &T| there.region().epoch.version > region.epoch.version;
-        if self.overlapping(region).any(is_newer) {
-            return false;
+        let mut replaced = Vec::new();
+        for there in self.overlapping(region).map(HasRegion::region) {
+            if there.epoch.version > region.epoch.version {
+                return false;
+            }
+            replaced.push(there.id);
         }
-        let replaced: Vec<_> = self.overlapping(region).map(|there| there.region().id).collect();
         let (id, start) = (region.id, region.start.clone());
         for older in replaced {
             self.remove(older);

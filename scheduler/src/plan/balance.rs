@@ -356,10 +356,13 @@ impl Planner<'_> {
     /// A few regions of a store, or of those that it leads: each time the next ones.
     fn sample(&mut self, id: StoreId, led: bool) -> Vec<RegionId> {
         let store = self.view.stores.get_mut(&id).expect("the caller has looked");
-        let regions = if led { &store.led } else { &store.regions };
         let from = store.cursor;
-        let sample: Vec<RegionId> =
-            regions.range(from..).chain(regions.range(..from)).take(SAMPLE).copied().collect();
+        let sample: Vec<RegionId> = if led {
+            store.led.range(from..).chain(store.led.range(..from)).take(SAMPLE).copied().collect()
+        } else {
+            let before = store.regions.iter().take_while(|region| **region < from);
+            store.regions.iter_from(from).chain(before).take(SAMPLE).copied().collect()
+        };
         store.cursor = sample.last().map_or(RegionId(0), |last| RegionId(last.0 + 1));
         self.work += sample.len();
         sample

@@ -146,27 +146,27 @@ impl ClusterView {
     /// What the stores allow at best. For the cost of isolation one voter after the other goes
     /// where it adds least. This is the best there is, because the places form a tree.
     pub(super) fn best_places(&self, wanted: Wanted) -> BestPlaces {
-        let mut free: Vec<StoreId> =
-            self.stores.keys().copied().filter(|id| self.is_home(*id, wanted)).collect();
-        let (mut homes, mut taken) = (free.len(), Vec::new());
+        // Each store that could take the next voter, and what that would add to the cost.
+        let homes = self.stores.keys().filter(|id| self.is_home(**id, wanted));
+        let mut free: Vec<(StoreId, u64)> = homes.map(|id| (*id, 0)).collect();
+        let (mut homes, mut taken) = (free.len(), 0);
         let mut least = [0; VOTERS_MAX];
         for count in 1..VOTERS_MAX {
-            let added = |id: &StoreId| -> u64 {
-                taken.iter().map(|other| self.isolation_between(*id, *other)).sum()
-            };
-            let best = (0..free.len()).min_by_key(|place| added(&free[*place]));
-            let Some(best) = best else {
+            let Some(best) = (0..free.len()).min_by_key(|place| free[*place].1) else {
                 least[count] = u64::MAX;
                 continue;
             };
-            least[count] = least[count - 1] + added(&free[best]);
-            let best = free.swap_remove(best);
-            free.retain(|other| self.are_apart(wanted, best, *other));
-            taken.push(best);
+            let (best, added) = free.swap_remove(best);
+            least[count] = least[count - 1] + added;
+            free.retain(|(other, _)| self.are_apart(wanted, best, *other));
+            for (other, added) in &mut free {
+                *added += self.isolation_between(*other, best);
+            }
+            taken += 1;
         }
         if free.is_empty() {
             // Fewer than there are stores, if replicas are kept apart.
-            homes = taken.len();
+            homes = taken;
         }
         BestPlaces { homes, isolation_least: least }
     }

@@ -250,6 +250,7 @@ impl ClusterView {
         self.count_reported(&report, true);
         let actual = Placement::of(&report.region, report.leader);
         let (bytes, is_joint) = (report.bytes, report.region.is_joint());
+        let report = Box::new(report);
         if !self.groups.is_empty() {
             let placement = self.placed.get(&id).map(|placed| placed.placement.clone());
             self.groups.sort(&report.region, &placement.unwrap_or_default());
@@ -275,15 +276,14 @@ impl ClusterView {
 
     /// Notes that a store leads a region no more. The next leader will report it.
     fn leader_gone(&mut self, store: StoreId, region: RegionId) {
-        let Some(report) = self.reported.get(region).filter(|known| known.leader == Some(store))
-        else {
+        let Some(report) = self.region(region).filter(|known| known.leader == Some(store)) else {
             return;
         };
         let without = RegionReport { leader: None, ..report.clone() };
         let old = self.reported.remove(region).expect("it was there");
         self.count_reported(&old, false);
         self.operators.leader_changes(region, old.leader, None);
-        self.reported.insert(without);
+        self.reported.insert(Box::new(without));
         if self.operators.get(region).is_none() {
             let (actual, bytes) = (self.actual(region), old.bytes);
             self.place(region, &actual, bytes);

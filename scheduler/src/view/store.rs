@@ -1,6 +1,7 @@
 //! What the scheduler knows of a store.
 
 use super::Digest;
+use super::region_set::RegionSet;
 use pinion_types::{RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -110,7 +111,7 @@ pub(crate) struct Store {
     /// A bit for each of the last heartbeats, the newest lowest: whether it told of a slow disk.
     pub(crate) slow_reports: u8,
 
-    pub(crate) regions: BTreeSet<RegionId>,
+    pub(crate) regions: RegionSet,
     pub(crate) led: BTreeSet<RegionId>,
     /// Of its replicas, each with a share for the room that a region takes by itself.
     pub(crate) bytes: u64,
