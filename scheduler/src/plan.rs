@@ -34,7 +34,7 @@ pub use scatter::{SCATTER_REGIONS_MAX, ScatterError, Share, Spread};
 pub use targets::Rejection;
 
 use crate::rules::Wanted;
-use crate::view::{ClusterView, StoreState};
+use crate::view::{ClusterView, Condition, StoreState};
 use pinion_types::{RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -341,6 +341,12 @@ impl Planner<'_> {
 
     /// Examines regions again, if stores have changed.
     fn examine(&mut self) {
+        while let Some(store) = self.unexamined_down_store() {
+            if self.is_spent() {
+                return;
+            }
+            self.examine_regions_of(store);
+        }
         while let Some(after) = self.view.search.all_after {
             if self.is_spent() {
                 return;
@@ -350,18 +356,11 @@ impl Planner<'_> {
             self.view.search.all_after = next.map(Bound::Excluded);
             self.examine_one(next);
         }
-        while let Some((&store, &from)) = self.view.search.stores_after.first_key_value() {
+        while let Some((&store, _)) = self.view.search.stores_after.first_key_value() {
             if self.is_spent() {
                 return;
             }
-            let of_store = self.view.stores.get(&store).map(|store| &store.regions);
-            match of_store.and_then(|regions| regions.iter_from(from).next().copied()) {
-                Some(region) => {
-                    self.view.search.stores_after.insert(store, RegionId(region.0 + 1));
-                    self.examine_one(Some(region));
-                }
-                None => drop(self.view.search.stores_after.remove(&store)),
-            }
+            self.examine_regions_of(store);
         }
         while let Some(&(parked, region)) = self.view.search.parked.first() {
             let is_woken = self.view.search.woken.is_some_and(|woken| parked <= woken);
@@ -379,6 +378,28 @@ impl Planner<'_> {
         self.view.search.woken = None;
     }
 
+    /// A store that is down and has regions that were not examined since.
+    fn unexamined_down_store(&self) -> Option<StoreId> {
+        let mut waiting = self.view.search.stores_after.keys().copied();
+        waiting.find(|id| self.view.stores[id].condition == Condition::Down)
+    }
+
+    /// Goes on to examine the regions of a store, as far as the budget allows.
+    fn examine_regions_of(&mut self, store: StoreId) {
+        while !self.is_spent()
+            && let Some(&from) = self.view.search.stores_after.get(&store)
+        {
+            let next = self.view.stores[&store].regions.iter_from(from).next().copied();
+            match next {
+                Some(region) => {
+                    self.view.search.stores_after.insert(store, RegionId(region.0 + 1));
+                    self.examine_one(Some(region));
+                }
+                None => drop(self.view.search.stores_after.remove(&store)),
+            }
+        }
+    }
+
     fn examine_one(&mut self, region: Option<RegionId>) {
         self.work += EXAMINE_WORK;
         if let Some(region) = region {
@@ -389,15 +410,30 @@ impl Planner<'_> {
     /// Plans operators for regions with a defect, the worst first.
     fn repair_regions(&mut self) {
         let mut busy = 0;
-        let mut after = Bound::Unbounded;
+        // Which regions have the fewest voters is known only when all that lost one are examined.
+        let mut after = match self.unexamined_down_store() {
+            Some(_) => Bound::Included((Defect::MisplacedLeader, RegionId(0))),
+            None => Bound::Unbounded,
+        };
+        // For each leader, the worst defect that waits for snapshot slots. Such a region may need
+        // two slots at once, so regions with more voters must not take each one that becomes free.
+        let mut waiting = BTreeMap::new();
         while !self.is_spent() && busy < BUSY_MAX {
             let next = self.view.search.defects.range((after, Bound::Unbounded)).next().copied();
             let Some((defect, region)) = next else { return };
             after = Bound::Excluded((defect, region));
             self.work += EXAMINE_WORK;
+            let leader = self.view.region(region).and_then(|report| report.leader);
+            let overtakes = waiting.get(&leader).is_some_and(|worst| *worst < defect);
+            if overtakes && defect.component() == Component::Missing {
+                continue;
+            }
             match self.repair(region, defect) {
                 Ok(goal) => self.begin(region, defect.component(), goal),
-                Err(targets::NoTarget::Busy) => busy += 1,
+                Err(targets::NoTarget::Busy) => {
+                    busy += 1;
+                    waiting.entry(leader).or_insert(defect);
+                }
                 Err(targets::NoTarget::Nowhere) => {
                     self.view.search.defects.remove(&(defect, region));
                     self.view.search.parked.insert((self.now, region));
