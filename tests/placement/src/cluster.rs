@@ -3,15 +3,18 @@
 //! A step that sends data takes as long as the data at [`RATE_BYTES_PER_S`]. Nothing else of Raft
 //! is here.
 
-use pinion_scheduler::view::{Digest, Heard, RegionReport, StoreConfig, StoreState, StoreStatus};
+use crate::stopwatch::Stopwatch;
+use pinion_scheduler::plan::Component;
+use pinion_scheduler::view::{
+    Condition, Digest, Heard, RegionReport, StoreConfig, StoreState, StoreStatus,
+};
 use pinion_scheduler::{ClusterView, Heartbeat, Placement, Settings, Step, StepKind};
 use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{
     Epoch, Peer, PeerChangeKind, PeerId, PeerRole, Region, RegionId, StoreId, Term,
 };
-use rustix::time::{ClockId, clock_gettime};
 use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap};
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::time::Duration;
 
 /// Bytes a second of each snapshot.
@@ -40,6 +43,7 @@ pub(crate) struct Cluster {
     /// Region n is at place n - 1.
     pub(crate) regions: Vec<RegionReport>,
     pub(crate) done: Done,
+    pub(crate) stopwatch: Stopwatch,
     random: fastrand::Rng,
     events: BinaryHeap<Reverse<(Duration, u64, Event)>>,
     events_count: u64,
@@ -53,6 +57,7 @@ pub(crate) struct Cluster {
 #[derive(Default)]
 pub(crate) struct Store {
     pub(crate) is_up: bool,
+    is_draining: bool,
     pub(crate) status: StoreStatus,
     /// Regions that it leads, and those that the scheduler has not heard of.
     pub(crate) led: BTreeSet<RegionId>,
@@ -74,9 +79,12 @@ pub(crate) struct Done {
     pub(crate) last_move: Duration,
     /// When the scheduler had planned something last.
     pub(crate) last_change: Duration,
-    /// Processor time of the scheduler: all of it, and the longest stretch.
-    pub(crate) busy: Duration,
-    pub(crate) busy_most: Duration,
+    /// Replicas that came to a store while it was drained.
+    pub(crate) moved_to_draining: usize,
+    /// By the number of live voters: how many repairs began, and when the last one did.
+    pub(crate) repairs: BTreeMap<usize, (usize, Duration)>,
+    /// Repairs that began while a region with the same leader and fewer live voters waited.
+    pub(crate) repairs_out_of_order: usize,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -84,13 +92,6 @@ enum Event {
     Heartbeat { store: usize, life: u64, follows: bool },
     Done { region: RegionId, fails: bool },
     Elect(RegionId),
-}
-
-/// This thread's processor time, so that other work on the machine does not count.
-pub(crate) fn processor_time() -> Duration {
-    let time = clock_gettime(ClockId::ThreadCPUTime);
-    let part = |part: i64| u64::try_from(part).unwrap_or_default();
-    Duration::new(part(time.tv_sec), u32::try_from(time.tv_nsec).unwrap_or_default())
 }
 
 impl Cluster {
@@ -101,6 +102,7 @@ impl Cluster {
             stores: Vec::new(),
             regions: Vec::new(),
             done: Done::default(),
+            stopwatch: Stopwatch::default(),
             random: fastrand::Rng::with_seed(seed),
             events: BinaryHeap::new(),
             events_count: 0,
@@ -123,6 +125,8 @@ impl Cluster {
             cores: 16,
             receives_max: 16,
             sends_max: 8,
+            replicas: Some(self.view.settings().replicas),
+            write_time: Some(Duration::from_millis(1)),
             ..StoreStatus::default()
         };
         self.stores.push(Store { is_up: true, status, ..Store::default() });
@@ -156,9 +160,19 @@ impl Cluster {
     }
 
     pub(crate) fn set_state(&mut self, place: usize, state: StoreState) {
+        self.stores[place].is_draining = state == StoreState::Draining;
         let there = self.view.stores().find(|there| there.store == id(place));
         let config = StoreConfig { state, ..there.expect("the store is there").config };
         self.view.configure_store(id(place), config, self.now);
+    }
+
+    /// How many regions have too few voters on running stores, whatever the scheduler believes.
+    pub(crate) fn regions_lacking_voters(&self) -> usize {
+        let is_live =
+            |peer: &&Peer| peer.role == PeerRole::Voter && self.stores[place_of(peer.store)].is_up;
+        let voters =
+            self.regions.iter().map(|report| report.region.peers.iter().filter(is_live).count());
+        voters.filter(|voters| *voters < self.view.settings().replicas).count()
     }
 
     fn schedule(&mut self, after: Duration, event: Event) {
@@ -167,8 +181,7 @@ impl Cluster {
     }
 
     fn region(&mut self, region: RegionId) -> &mut RegionReport {
-        let place = usize::try_from(region.0 - 1).expect("regions fit in memory");
-        &mut self.regions[place]
+        &mut self.regions[index_of(region)]
     }
 
     /// Gives a region another leader.
@@ -192,10 +205,15 @@ impl Cluster {
     /// Another store becomes the scheduler: it knows the list of stores, and nothing else. What the
     /// last one knew.
     pub(crate) fn begin_anew(&mut self) -> ClusterView {
-        let mut view = ClusterView::new(self.view.settings().clone(), self.now);
-        for there in self.view.stores() {
-            view.configure_store(there.store, there.config, self.now);
-        }
+        let stores: Vec<_> = self.view.stores().collect();
+        let view = self.stopwatch.measure(self.now, || {
+            let mut view = ClusterView::new(self.view.settings().clone(), self.now);
+            for there in stores {
+                view.configure_store(there.store, there.config, self.now);
+            }
+            view
+        });
+        (self.counted, self.next_plan) = (self.now, self.now);
         std::mem::replace(&mut self.view, view)
     }
 
@@ -278,23 +296,11 @@ impl Cluster {
             let heartbeat = self.next_heartbeat(place);
             let has_more = heartbeat.has_more;
             let sequence = heartbeat.sequence;
-            let begun = processor_time();
-            if self.now.saturating_sub(self.counted) >= HEARTBEAT_EVERY {
-                self.view.pass_time(self.now.saturating_sub(self.counted), self.now);
-                self.counted = self.now;
-            }
-            let heard = self.view.hear(heartbeat, self.now).expect("the store is known");
             let before = self.view.operators_begun();
-            if self.now >= self.next_plan {
-                let has_more = self.view.plan(self.now, BUDGET);
-                self.next_plan = self.now + if has_more { PLAN_AGAIN } else { PLAN_EVERY };
-            }
-            let steps = self.view.steps_for(id(place));
-            let busy = processor_time().saturating_sub(begun);
-            self.done.busy += busy;
-            self.done.busy_most = self.done.busy_most.max(busy);
+            let (heard, steps) = self.take_heartbeat(heartbeat);
             if self.view.operators_begun() != before {
                 self.done.last_change = self.now;
+                self.note_repairs();
             }
             for step in steps {
                 self.begin(step);
@@ -306,6 +312,58 @@ impl Cluster {
             if !has_more && heard == Heard::GoOn {
                 return;
             }
+        }
+    }
+
+    /// Does what the scheduler's driver in a real store does, in the same stretches.
+    fn take_heartbeat(&mut self, mut heartbeat: Heartbeat) -> (Heard, Vec<Step>) {
+        let (now, store) = (self.now, heartbeat.store);
+        let mut stretch = || {
+            if self.view.hear_part(&mut heartbeat, now) {
+                return None;
+            }
+            if now.saturating_sub(self.counted) >= HEARTBEAT_EVERY {
+                self.view.pass_time(now.saturating_sub(self.counted), now);
+                self.counted = now;
+            }
+            let heard = self.view.hear(std::mem::take(&mut heartbeat), now);
+            if now >= self.next_plan {
+                let has_more = self.view.plan(now, BUDGET);
+                self.next_plan = now + if has_more { PLAN_AGAIN } else { PLAN_EVERY };
+            }
+            Some((heard.expect("the store is known"), self.view.steps_for(store)))
+        };
+        loop {
+            if let Some(answer) = self.stopwatch.measure(now, &mut stretch) {
+                return answer;
+            }
+        }
+    }
+
+    /// Counts the repairs that have just begun, and those that overtook a more urgent one.
+    fn note_repairs(&mut self) {
+        let view = &self.view;
+        let new = view.operators().filter(|operator| operator.begun == self.now);
+        let new: Vec<_> = new.filter(|operator| operator.reason == Component::Missing).collect();
+        if new.is_empty() {
+            return;
+        }
+        let down = view.stores().filter(|store| store.condition == Condition::Down);
+        let down: Vec<StoreId> = down.map(|store| store.store).collect();
+        let running: HashSet<RegionId> = view.operators().map(|operator| operator.region).collect();
+        let live_voters = |region: &RegionId| {
+            let peers = self.regions[index_of(*region)].region.peers.iter();
+            peers.filter(|peer| peer.role == PeerRole::Voter && !down.contains(&peer.store)).count()
+        };
+        for operator in new {
+            let voters = live_voters(&operator.region);
+            let leader = operator.from.leader().expect("a leader executes the steps");
+            let mut led = self.stores[place_of(leader)].led.iter();
+            let overtakes =
+                led.any(|other| live_voters(other) < voters && !running.contains(other));
+            self.done.repairs_out_of_order += usize::from(overtakes);
+            let repairs = self.done.repairs.entry(voters).or_default();
+            *repairs = (repairs.0 + 1, self.now);
         }
     }
 
@@ -400,6 +458,8 @@ impl Cluster {
                     self.peers += 1;
                     self.done.bytes_moved += bytes;
                     self.done.last_move = now;
+                    let target = &self.stores[place_of(change.store)];
+                    self.done.moved_to_draining += usize::from(target.is_draining);
                     self.done.arrived.insert((region, change.store));
                 }
             }
@@ -420,6 +480,10 @@ pub(crate) fn id(place: usize) -> StoreId {
 
 fn place_of(store: StoreId) -> usize {
     usize::try_from(store.0 - 1).expect("stores fit in memory")
+}
+
+fn index_of(region: RegionId) -> usize {
+    usize::try_from(region.0 - 1).expect("regions fit in memory")
 }
 
 fn key(number: u64) -> Vec<u8> {
