@@ -179,7 +179,6 @@ pub(crate) struct TxnSection {
 /// What callers may ask for.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-#[expect(clippy::struct_field_names, reason = "bounds end in max")]
 pub(crate) struct LimitsSection {
     /// Bytes of a key. Default 4K, at most 16K. Longer keys can only be read and deleted.
     pub(crate) key_max: Size,

@@ -120,7 +120,8 @@ macro_rules! interface {
     (
         $(#[$doc:meta])*
         pub trait $service:ident serves $interface:ident($client:ty) {
-            $($(#[$method_doc:meta])* @$number:literal $method:ident($call:ident $(, $room:ident)?);)*
+            $($(#[$method_doc:meta])*
+            @$number:literal $method:ident($call:ident $(, $room:ident)?);)*
         }
         $(and { $($more:tt)* })?
     ) => {
