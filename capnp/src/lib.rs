@@ -51,6 +51,6 @@ pub use calls::txn::{NoTxns, TxnAnswer, TxnService};
 pub use calls::{admin, link, raw, txn};
 pub use connection::client::{Client, ClientError, LinkClient};
 pub use connection::{client, server};
-pub use limits::{Limits, RequestLimits};
+pub use limits::{ENTRY_BYTES_MAX, Limits, RequestLimits};
 pub use link_sender::{LinkLimits, LinkSender, LinkStatistics};
 pub use pinion_types::{PeerChange, PeerChangeKind, Refusal, StoreRecord};

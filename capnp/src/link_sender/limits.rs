@@ -1,5 +1,6 @@
 //! What the sending end of a link may take, and how long it waits.
 
+use crate::limits::ENTRY_BYTES_MAX;
 use std::time::Duration;
 
 /// Limits of the sending end of a link.
@@ -12,9 +13,9 @@ pub struct LinkLimits {
     /// Messages of a batch at most. Default 1,024; more than 16,384 the receiver refuses. Acts as
     /// the bound before it.
     pub batch_messages_max: usize,
-    /// Bytes of a message at most; a larger one is dropped. Default 15 MiB. Over the receiver's
-    /// [`crate::Limits::message_bytes_max`] a message ends the connection; under the largest entry,
-    /// that entry never gets to a follower. etcd: `--max-request-bytes`.
+    /// Bytes of a message at most; a larger one is dropped. Default 124 MiB. Over the receiver's
+    /// 128 MiB a message ends the connection; under [`ENTRY_BYTES_MAX`], a large entry never gets
+    /// to a follower, and its region commits nothing more. etcd: `--max-request-bytes`.
     pub message_bytes_max: usize,
     /// Bytes of large messages that wait to be sent, at most. Default 16 MiB. What comes beyond is
     /// dropped, and consensus sends it again: a small bound drops what a short pause of the network
@@ -58,7 +59,7 @@ impl Default for LinkLimits {
         Self {
             batch_bytes_max: 1 << 20,
             batch_messages_max: 1024,
-            message_bytes_max: 15 << 20,
+            message_bytes_max: ENTRY_BYTES_MAX + (4 << 20),
             queue_bytes_max: 16 << 20,
             urgent_bytes_max: 1 << 20,
             bytes_in_flight_max: 4 << 20,

@@ -60,9 +60,9 @@ impl Proposal {
     }
 }
 
-/// The largest call whose entry fits the log, in bytes.
+/// The largest call whose entry fits the log and a message to a follower, in bytes.
 pub(super) fn entry_bytes_max(log: &Log) -> usize {
-    log.append_bytes_max().saturating_sub(ENTRY_OVERHEAD_BYTES)
+    log.append_bytes_max().min(pinion_capnp::ENTRY_BYTES_MAX).saturating_sub(ENTRY_OVERHEAD_BYTES)
 }
 
 /// When the entry of a proposal got how far.

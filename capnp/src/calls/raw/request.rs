@@ -191,7 +191,8 @@ impl Check<'_> {
         use schema::compare_and_swap_request::expected::{Absent, Value};
         let expected = match reader.get_expected().which()? {
             Absent(()) => None,
-            Value(value) => Some(self.value(value?)?.to_vec()),
+            // It may have been written under a higher limit.
+            Value(value) => Some(value?.to_vec()),
         };
         let call = RawCall::CompareAndSwap {
             family: read_family(reader.get_family())?,

@@ -27,6 +27,8 @@ pub(super) struct Calls<F> {
     fresh: Vec<usize>,
     /// Places of calls that are to be polled; the next one last.
     due: Vec<usize>,
+    /// Places of calls that were due when there was no room for answers; the next one first.
+    postponed: Vec<usize>,
     woken: Arc<Woken>,
     /// Bytes that all calls are charged.
     bytes: usize,
@@ -37,6 +39,8 @@ struct Place<F> {
     waker: Waker,
     question: u32,
     bytes: usize,
+    may_postpone: bool,
+    is_postponed: bool,
 }
 
 /// Which places were woken, and the task that is to look at them.
@@ -70,6 +74,7 @@ impl<F: Future> Calls<F> {
             by_question: HashMap::default(),
             fresh: Vec::new(),
             due: Vec::new(),
+            postponed: Vec::new(),
             woken: Arc::new(Woken { bits, task: AtomicWaker::new() }),
             bytes: 0,
         }
@@ -117,11 +122,17 @@ impl<F: Future> Calls<F> {
         let place = &mut self.places[index];
         place.question = question;
         place.bytes = bytes;
+        place.may_postpone = true;
         place.future.as_mut().set(Some(future));
         self.bytes += bytes;
         let before = self.by_question.insert(question, index);
         assert!(before.is_none(), "question {question} is in flight already");
         self.fresh.push(index);
+    }
+
+    /// Lets a call go on even if there is no room for answers.
+    pub(super) fn never_postpone(&mut self, question: u32) {
+        self.places[self.by_question[&question]].may_postpone = false;
     }
 
     fn add_place(&mut self) -> usize {
@@ -131,6 +142,8 @@ impl<F: Future> Calls<F> {
             future: Box::pin(None),
             waker: waker(Arc::new(PlaceWaker { woken: self.woken.clone(), place })),
             question: 0,
+            may_postpone: true,
+            is_postponed: false,
             bytes: 0,
         });
         place
@@ -148,6 +161,9 @@ impl<F: Future> Calls<F> {
         place.future.as_mut().set(None);
         self.bytes -= place.bytes;
         self.by_question.remove(&place.question);
+        if std::mem::take(&mut place.is_postponed) {
+            self.postponed.retain(|&postponed| postponed != index);
+        }
         // A call canceled before its first turn leaves its place in `fresh`, where it must not be
         // found twice.
         self.fresh.retain(|&fresh| fresh != index);
@@ -157,8 +173,16 @@ impl<F: Future> Calls<F> {
 
     /// The next call that is done: its question and its result. New calls are polled first, in
     /// their order. `Pending` when every call that was woken has been polled; the task is woken
-    /// when there is more to do.
-    pub(super) fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<(u32, F::Output)> {
+    /// when there is more to do. Without room for answers, calls are postponed until there is.
+    pub(super) fn poll_next(
+        &mut self,
+        context: &mut Context<'_>,
+        has_room: bool,
+    ) -> Poll<(u32, F::Output)> {
+        while has_room && let Some(index) = self.postponed.pop() {
+            self.places[index].is_postponed = false;
+            self.due.push(index);
+        }
         loop {
             if self.due.is_empty() && !self.find_due(context) {
                 return Poll::Pending;
@@ -167,6 +191,12 @@ impl<F: Future> Calls<F> {
                 // A waker may outlive its place.
                 let Some(place) = self.places.get_mut(index) else { continue };
                 let Some(future) = place.future.as_mut().as_pin_mut() else { continue };
+                if !has_room && place.may_postpone {
+                    if !std::mem::replace(&mut place.is_postponed, true) {
+                        self.postponed.push(index);
+                    }
+                    continue;
+                }
                 if let Poll::Ready(output) = future.poll(&mut Context::from_waker(&place.waker)) {
                     let question = place.question;
                     self.remove(index);
@@ -206,7 +236,23 @@ mod tests {
     use pinion_runtime::mailbox::oneshot;
 
     fn poll<F: Future>(calls: &mut Calls<F>) -> Poll<(u32, F::Output)> {
-        calls.poll_next(&mut Context::from_waker(&noop_waker()))
+        calls.poll_next(&mut Context::from_waker(&noop_waker()), true)
+    }
+
+    #[test]
+    fn without_room_for_answers_only_calls_with_latches_go_on() {
+        let mut calls = Calls::new(100);
+        for question in 1..=4 {
+            calls.start(question, 10, std::future::ready(()));
+        }
+        calls.never_postpone(3);
+        let mut context = Context::from_waker(Waker::noop());
+        assert_eq!(calls.poll_next(&mut context, false), Poll::Ready((3, ())));
+        assert_eq!(calls.poll_next(&mut context, false), Poll::Pending);
+        assert!(calls.cancel(2));
+        for question in [1, 4] {
+            assert_eq!(poll(&mut calls), Poll::Ready((question, ())));
+        }
     }
 
     #[test]

@@ -14,6 +14,7 @@ use super::work::Task;
 use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 use crate::interface::Message;
+use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::{Limits, LinkHello, Refusal};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
@@ -202,7 +203,11 @@ where
             if self.is_at_bound() {
                 break Ok(any);
             }
-            match receive.first(self.limits.message_bytes_max) {
+            let bytes_max = match self.exports.has_link() {
+                true => LINK_MESSAGE_BYTES_MAX,
+                false => self.limits.message_bytes_max,
+            };
+            match receive.first(bytes_max) {
                 Ok(Some(length)) => {
                     any = true;
                     let handled = receive
@@ -227,15 +232,20 @@ where
         self.membership.called(self.watch.received);
         self.usage.add_call(matches!(task, Task::Raw { .. } | Task::Txn(_)));
         self.acknowledgements.note(&task, bytes);
+        let takes_latches = task.takes_latches();
         self.calls.start(question, bytes, (self.start)(question, task));
+        if takes_latches {
+            self.calls.never_postpone(question);
+        }
     }
 
-    /// Writes the answers of calls that are done to the send buffer, while it has room. Says
-    /// whether there were any.
+    /// Writes the answers of calls that are done to the send buffer. Without room there, only calls
+    /// go on that other callers may wait for. Says whether there were any answers.
     fn collect_answers(&mut self, context: &mut Context<'_>, slice: TimeSlice) -> bool {
         let mut any = false;
-        while self.send.len() < self.limits.answer_bytes_max {
-            let Poll::Ready((_, message)) = self.calls.poll_next(context) else { break };
+        loop {
+            let has_room = self.send.len() < self.limits.answer_bytes_max;
+            let Poll::Ready((_, message)) = self.calls.poll_next(context, has_room) else { break };
             self.send.push(&message);
             any = true;
             if slice.is_over() {

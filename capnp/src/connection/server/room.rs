@@ -112,6 +112,13 @@ pub struct TakenRoom {
     known: usize,
 }
 
+impl TakenRoom {
+    /// Takes `bytes` of room in place of an estimate, without waiting: they are in memory already.
+    pub fn resize(&mut self, bytes: usize) {
+        *self = self.room.taken(bytes, bytes);
+    }
+}
+
 impl Drop for TakenRoom {
     fn drop(&mut self) {
         self.room.0.taken.set(self.room.0.taken.get() - self.bytes);

@@ -37,6 +37,14 @@ pub(super) enum Task {
     Txn(Box<TxnKv>),
 }
 
+impl Task {
+    /// Whether the call may hold latches, so that other callers wait until it goes on.
+    pub(super) fn takes_latches(&self) -> bool {
+        let Self::Txn(call) = self else { return false };
+        !matches!(**call, TxnKv::Get(_) | TxnKv::ScanCall(_) | TxnKv::Locks(_) | TxnKv::Refresh(_))
+    }
+}
+
 /// A stream of writes that one peer opened.
 pub(super) struct Loader {
     pub(super) family: ColumnFamily,
