@@ -109,6 +109,14 @@ pub enum ShardError {
         /// The cluster's id.
         cluster: u64,
     },
+    /// The values that a command would replace take too much memory.
+    #[error("the bytes of the present values of a call's keys")]
+    FactsTooLarge {
+        /// Bytes that a command may read.
+        limit: u64,
+        /// Bytes that it had read when it gave up.
+        got: u64,
+    },
     /// Another core has stopped.
     #[error("core {0} has stopped")]
     CoreStopped(pinion_types::CoreId),
@@ -146,6 +154,9 @@ impl ShardError {
                 },
                 None => Refusal::Internal(self.to_string()),
             },
+            &Self::FactsTooLarge { limit, got } => {
+                Refusal::TooLarge { what: self.to_string(), limit, got }
+            }
             _ => Refusal::Internal(self.to_string()),
         }
     }

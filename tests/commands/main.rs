@@ -21,6 +21,7 @@ mod fixtures;
 mod founding;
 mod full_disk;
 mod inspect;
+mod large_calls;
 mod process;
 mod report;
 mod rolling;

@@ -127,6 +127,12 @@ pub struct LatchGuard {
 }
 
 impl LatchGuard {
+    /// Whether another command waits for one of these latches.
+    pub fn is_wanted(&self) -> bool {
+        let latches = self.latches.0.borrow();
+        self.keys.iter().filter_map(|key| latches.get(key)).any(|latch| !latch.waiting.is_empty())
+    }
+
     /// Marks the command's writes as in flight: they may commit at `commit_ts` or later. The mark
     /// ends with the guard.
     pub fn set_in_flight(&self, commit_ts: Timestamp) {

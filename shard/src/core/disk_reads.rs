@@ -20,6 +20,9 @@ pub(crate) const DISK_READS_BYTES_MAX: usize = 8 * VALUES_BYTES_MAX;
 pub(crate) const GET_BYTES: usize = DISK_READS_BYTES_MAX / 64;
 /// What the reads of a batch count.
 pub(crate) const BATCH_BYTES: usize = VALUES_BYTES_MAX;
+/// Bytes of versions and locks that one command reads at most: 256 of the largest versions fit. A
+/// core's commands that read much hold about as many together, and twice as many at most.
+pub(crate) const FACTS_BYTES_MAX: usize = 17 << 20;
 /// What each key of a transactional read counts: its newest version, a past one, and a copy.
 const VERSIONS_BYTES: usize = 256 << 10;
 

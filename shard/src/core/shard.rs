@@ -10,7 +10,7 @@
 
 use crate::core::admission::Admission;
 use crate::core::appends::in_appends;
-use crate::core::disk_reads::DISK_READS_BYTES_MAX;
+use crate::core::disk_reads::{DISK_READS_BYTES_MAX, FACTS_BYTES_MAX};
 use crate::core::event::Event;
 use crate::core::gather::Gathering;
 use crate::core::links::Links;
@@ -91,6 +91,8 @@ pub(crate) struct Inner {
     pub(crate) calls_of_others: UnderWay,
     /// Reads from disk that calls wait for.
     pub(crate) disk_reads: AnswerRoom,
+    /// Versions and locks that commands of transactions have read.
+    pub(crate) facts: AnswerRoom,
     /// Rings when `failure` is set.
     pub(crate) fails: Event,
     /// Why the core stopped serving, if it did.
@@ -166,6 +168,7 @@ impl Shard {
             doubts: RefCell::new(parts.doubts),
             calls_of_others: UnderWay::default(),
             disk_reads: AnswerRoom::new(DISK_READS_BYTES_MAX),
+            facts: AnswerRoom::new(FACTS_BYTES_MAX),
             fails: Event::default(),
             failure: RefCell::default(),
             links: Links::default(),

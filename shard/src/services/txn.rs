@@ -3,10 +3,12 @@
 //! The rules are in the crate `pinion-txn`. Here is what surrounds them: the latches, the region's
 //! term and range, the lease, and the oracle's timestamps.
 //! - `run`: commands, from the latches to the answer;
+//! - `facts`: the memory of what a command reads;
 //! - `read`: reads at a timestamp, and of the newest versions;
 //! - `room`: reads whose answers need room in the connection;
 //! - `reader`: a region's tree as the rules see it.
 
+mod facts;
 mod read;
 mod reader;
 mod room;

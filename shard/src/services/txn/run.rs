@@ -9,7 +9,7 @@
 //!   proposed in a lost term is refused, and one that meets a split changes nothing.
 
 use super::RETRY_AFTER;
-use super::reader::{Batch, PeerReader};
+use super::reader::Batch;
 use crate::cluster::store_list::within;
 use crate::core::Shard;
 use crate::core::waits::Stage;
@@ -75,13 +75,12 @@ impl Shard {
             }
             let keys = command.keys().cloned().collect();
             let latches = self.past_deferred(leadership.latches.acquire(keys)).await;
-            PeerReader(&peer).prefetch(command.keys());
-            let facts = command.read(&PeerReader(&peer)).await;
-            let facts = facts.map_err(|error| error.refusal())?;
+            let (facts, room) = self.read_facts(&peer, command).await?;
             match self.decide(&peer, &leadership, latches, command, &facts).await? {
                 Tried::Done(answer) => return Ok(answer),
                 Tried::Changed => {}
                 Tried::Blocked(lock) => {
+                    drop((facts, room));
                     let released = wait_for_lock(&peer, &lock, patience_ends);
                     if !self.0.metrics.wait(Stage::Lock, released).await {
                         return Err(TxnRefusal::Locked(lock));
@@ -115,6 +114,7 @@ impl Shard {
                     }
                     let may_wait = command.is_cleanup()
                         && facts.len() <= DEFERRED_KEYS_MAX
+                        && !latches.is_wanted()
                         && !peer.has_lock_waiters();
                     latches.set_in_flight(decided.visible_from);
                     let proposal = Proposal::Write(batch.0.into_bytes());
