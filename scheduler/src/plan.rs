@@ -7,13 +7,11 @@
 //! | component | what it counts | what lowers it |
 //! | --- | --- | --- |
 //! | missing | copies and voters that a region lacks | a new replica |
-//! | misplaced | replicas and leaders on stores that are down or to be emptied | a move, a transfer
-//! |
+//! | misplaced | replicas and leaders on stores that are down or to be emptied | a move, a transfer |
 //! | overfull | what is over 85 % of a store's room | a move |
 //! | isolation | voters of a region that one failure would stop | a move |
 //! | extra | replicas that nobody needs | removing one |
-//! | scatter | how unevenly regions are spread that an administrator scatters | a move, a transfer
-//! |
+//! | scatter | how unevenly regions are spread that an administrator scatters | a move, a transfer |
 //! | space | how unevenly the stores are filled | a move |
 //! | leaders | how unevenly the stores lead regions | a transfer |
 //!

@@ -177,7 +177,10 @@ impl ClusterView {
             return Err(HeartbeatError::Removed(id));
         }
         let follows = heartbeat.follows(store);
-        self.store_reported(id, std::mem::take(&mut heartbeat.status), now);
+        // A late or doubled heartbeat must not replace a newer status.
+        if follows || heartbeat.sequence > store.sequence {
+            self.store_reported(id, std::mem::take(&mut heartbeat.status), now);
+        }
         if !follows {
             return Ok(Heard::TellAll);
         }

@@ -242,7 +242,10 @@ fn after_a_lost_heartbeat_a_store_tells_everything() {
     assert_eq!(hear(&mut view, quiet(9, 8)), Ok(Heard::GoOn));
     // Number 10 is lost.
     assert_eq!(hear(&mut view, quiet(11, 10)), Ok(Heard::TellAll));
-    assert_eq!(hear(&mut view, quiet(9, 8)), Ok(Heard::TellAll), "an old one comes again");
+    let mut old = quiet(9, 8);
+    old.status.refuses_writes = true;
+    assert_eq!(hear(&mut view, old), Ok(Heard::TellAll), "an old one comes again");
+    assert!(view.stores().all(|store| !store.status.refuses_writes));
     // The store leads another region, and has not said so.
     let other = report(2, ("m", ""), epoch(2, 1), &[1]);
     let wrong = Heartbeat { regions: Vec::new(), ..heartbeat(1, 10, 9, vec![other]) };

@@ -220,9 +220,9 @@ fn takeover(cluster: &mut Cluster, size: Size, outcome: &mut Outcome) {
         runs.push(std::mem::take(&mut cluster.stopwatch.stretches));
     }
     outcome.say(&format!("complete after {times:.2?}"));
-    // All runs do the same work, and other load on the machine can only add time.
-    let took = times.into_iter().min().unwrap_or(DAY);
-    let text = format!("complete within 5 s, in the fastest run ({took:.2?})");
+    times.sort_unstable();
+    let took = times[times.len() / 2];
+    let text = format!("complete within 5 s, in the median ({took:.2?})");
     outcome.demand(took <= Duration::from_secs(5), &text);
     outcome.demand(planned == 0, &format!("nothing is planned ({planned})"));
     if !size.is_short {
