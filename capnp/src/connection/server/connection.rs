@@ -112,8 +112,10 @@ where
             Ok(()) => self.poll_rounds(context, now),
             Err(error) => Poll::Ready(Err(error)),
         };
-        self.membership.hold(self.held_bytes());
-        if !is_link {
+        if is_link {
+            self.membership.hold_as_link(self.held_bytes());
+        } else {
+            self.membership.hold(self.held_bytes());
             self.membership.turns().has_run(&mut self.usage, now);
         }
         match turn {

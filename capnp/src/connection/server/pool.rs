@@ -26,6 +26,8 @@ pub struct Pool {
     bytes: Cell<usize>,
     members: RefCell<BTreeMap<u64, Rc<Member>>>,
     next: Cell<u64>,
+    /// The link that is not charged for a large message.
+    exempt: Cell<Option<u64>>,
     traffic: Cell<Traffic>,
     turns: Rc<Turns>,
     /// When the connection began its turn that runs.
@@ -71,6 +73,7 @@ impl Pool {
             bytes: Cell::new(0),
             members: RefCell::default(),
             next: Cell::new(0),
+            exempt: Cell::new(None),
             traffic: Cell::default(),
             turns: Rc::default(),
             turn_began: Cell::default(),
@@ -212,6 +215,17 @@ impl Membership {
         }
     }
 
+    /// The same for a link. One link at a time may hold more than the pool has: an entry that never
+    /// reaches a follower stops its region.
+    pub(super) fn hold_as_link(&self, bytes: usize) {
+        let (exempt, charged_max) = (&self.pool.exempt, self.pool.bytes_max / 4);
+        if exempt.get().is_some_and(|other| other != self.id) {
+            return self.hold(bytes);
+        }
+        exempt.set((bytes > charged_max).then_some(self.id));
+        self.hold(bytes.min(charged_max));
+    }
+
     /// Whether the connection may go on. If it has to end later, its task is woken.
     pub(super) fn check(&self, context: &Context<'_>) -> Result<(), ConnectionError> {
         if let Some(why) = self.member.ends.get() {
@@ -227,7 +241,7 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        self.hold(0);
+        self.hold_as_link(0);
         self.pool.members.borrow_mut().remove(&self.id);
     }
 }
@@ -258,6 +272,24 @@ mod tests {
                 assert_eq!([&small, &other].map(ends), [None; 2]);
                 drop(large);
                 assert_eq!((pool.bytes(), pool.len()), (91, 2));
+            });
+        });
+    }
+
+    #[test]
+    fn one_link_at_a_time_may_hold_more_than_the_pool_has() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let pool = Pool::new(100);
+                let (first, second, third) = (pool.join(), pool.join(), pool.join());
+                first.hold_as_link(500);
+                second.hold_as_link(500);
+                first.hold_as_link(1);
+                third.hold_as_link(500);
+                assert_eq!(
+                    [&first, &second, &third].map(ends),
+                    [None, Some(Crowded::Memory), None]
+                );
             });
         });
     }
