@@ -111,7 +111,8 @@ impl Engine {
     /// Whether writes may be proposed: the log has a segment ready, and flushes get room on the
     /// disk.
     pub fn accepts_writes(&self) -> bool {
-        self.check_writes().is_ok()
+        // The check of the log tries to make a segment, which is of no use on a full disk.
+        !self.0.maintenance.is_disk_full() && self.check_writes().is_ok()
     }
 
     /// The same with the reason.

@@ -150,6 +150,14 @@ pub fn favour_small_io(until: crate::Instant) {
     }
 }
 
+/// Suspends [`favour_small_io`] for a moment, because callers wait for large writes to end.
+pub fn hurry_large_writes() {
+    const HURRIED_FOR: std::time::Duration = std::time::Duration::from_millis(20);
+    if !sim::is_simulated() {
+        real::HURRIED_UNTIL.set(crate::now() + HURRIED_FOR);
+    }
+}
+
 /// An open file. Clones share it; it is closed with the last of them.
 #[derive(Clone)]
 pub struct File(Handle);

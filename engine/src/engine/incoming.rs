@@ -21,8 +21,10 @@ use std::time::Duration;
 const DESCRIPTION: &str = "DESCRIPTION";
 /// Bytes that are gathered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
-/// The time over which the check of a file is spread at most. The sender waits for the last one.
+/// The longest time over which the check of a file is spread, and its lowest rate. The sender waits
+/// for the last one.
 const VERIFY_TIME_MAX: Duration = Duration::from_secs(3);
+const VERIFY_BYTES_PER_MS_MIN: u64 = 20_000;
 /// A part is synced at every multiple of so many bytes, before anything behind that is written.
 const SYNC_BYTES: u64 = 4 << 20;
 
@@ -315,7 +317,8 @@ impl IncomingSnapshot {
         let path = self.directory.join(table_file_name(file));
         let cache = self.receives.engine.cache().clone();
         let time = receiving.begun.take().map_or(Duration::ZERO, |begun| begun.elapsed() / 2);
-        let mut time = time.min(VERIFY_TIME_MAX);
+        let slowest = Duration::from_millis(receiving.file.bytes / VERIFY_BYTES_PER_MS_MIN);
+        let mut time = time.min(slowest).min(VERIFY_TIME_MAX);
         let verify = async move {
             for reference in references {
                 let table = Table::open(&path, TableId(file), &cache).await?;

@@ -179,6 +179,7 @@ impl Engine {
         if pressure <= 1.0 {
             return Some(Duration::ZERO);
         }
+        fs::hurry_large_writes();
         (pressure < PRESSURE_MAX).then(|| DELAY_MAX.mul_f64((pressure - 1.0).min(1.0)))
     }
 
@@ -412,6 +413,11 @@ impl Engine {
                 let reserve = self.memtable_bytes() as u64 + self.0.options.log.segment_bytes;
                 let is_short = available < reserve;
                 self.0.maintenance.available.set(available);
+                // A snapshot may have replaced the memtable whose flush found no room. Then no
+                // flush follows that would notice the room.
+                if !is_short && self.0.maintenance.disk_full.get() && self.is_settled() {
+                    self.0.maintenance.disk_full.set(false);
+                }
                 if self.0.maintenance.short_of_space.replace(is_short) != is_short {
                     let taken = if is_short { "refused" } else { "taken again" };
                     log::warn!(

@@ -217,3 +217,23 @@ fn cut_at_every_operation(
     }
     assert!(undone > 1, "a step has operations before its commit point");
 }
+
+#[test]
+fn room_is_noticed_though_the_memtable_that_found_none_is_gone() {
+    sim::run(sim::Config::new(1), |simulation| {
+        let (host, second) = (simulation.driver(), std::time::Duration::from_secs(1));
+        simulation.block_on(async {
+            let engine = start_with_first().await.engine;
+            pinion_runtime::sleep(second).await;
+            host.set_disk_size(Some(host.disk_used()));
+            fill(&engine, FIRST, 0..20, &[7; 1000]).await;
+            engine.after_writes();
+            pinion_runtime::sleep(second / 10).await;
+            assert!(!engine.accepts_writes());
+            host.set_disk_size(None);
+            engine.remove_region(FIRST, Bytes::from_static(b"gone")).await.unwrap();
+            pinion_runtime::sleep(second).await;
+            assert!(engine.accepts_writes());
+        });
+    });
+}

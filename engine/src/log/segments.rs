@@ -444,8 +444,9 @@ async fn fill(path: &Path, bytes: u64, in_hurry: impl Fn() -> bool) -> Result<()
             let len = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(FILL_BYTES);
             file.write_at(Buffer::zeroed(len), offset).await.map_err(failed)?;
             offset += len as u64;
-            if !in_hurry() {
-                pinion_runtime::sleep(FILL_PAUSE).await;
+            match in_hurry() {
+                true => fs::hurry_large_writes(),
+                false => pinion_runtime::sleep(FILL_PAUSE).await,
             }
         }
         file.sync_data().await.map_err(failed)

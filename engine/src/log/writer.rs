@@ -506,7 +506,7 @@ impl Log {
         for group in durable {
             group.end(true);
         }
-        // After the tickets: the task that makes the next group wants to know who was answered.
+        // After the tickets: the log's owner answers its callers before it collects the next group.
         self.announce_place();
         self.write_pending();
         self.mark_when_idle();

@@ -25,6 +25,8 @@ const PIECE_PAUSE: Duration = Duration::from_millis(1);
 thread_local! {
     /// Until when small reads and writes are favoured.
     pub(crate) static FAVOURED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
+    /// Until when large writes are not slowed down for them.
+    pub(crate) static HURRIED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
 }
 
 /// Memory from glommio's allocator.
@@ -123,7 +125,8 @@ impl File {
     }
 
     pub(crate) async fn write_at(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
-        if self.is_synced || buffer.len() <= PIECE_BYTES || crate::now() >= FAVOURED_UNTIL.get() {
+        let favoured = HURRIED_UNTIL.get()..FAVOURED_UNTIL.get();
+        if self.is_synced || buffer.len() <= PIECE_BYTES || !favoured.contains(&crate::now()) {
             return self.write_whole(buffer, offset).await;
         }
         let file = self.clone();

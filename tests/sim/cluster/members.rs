@@ -80,10 +80,21 @@ impl Story<'_> {
             match client.call(&request).await {
                 Ok(RawReply::Value(value)) => return value.map(|value| value.to_vec()),
                 Ok(other) => panic!("a read was answered with {other:?}"),
-                Err(error) => assert!(begun.elapsed() < WITHIN, "store {place} answers: {error}"),
+                Err(error) => assert!(
+                    begun.elapsed() < WITHIN,
+                    "store {place} answers: {error}\n{}",
+                    self.states()
+                ),
             }
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
+    }
+
+    /// The state of the region's peers, a line for each.
+    fn states(&self) -> String {
+        let shards = self.cluster.stores.iter().flat_map(Store::shards);
+        let peers = shards.flat_map(|shard| testing::peers(&shard));
+        peers.filter(|peer| peer.region.id == self.region).map(|peer| peer.text + "\n").collect()
     }
 
     pub(super) async fn demand_on(&self, place: usize, pairs: &[(&[u8], &[u8])]) {
