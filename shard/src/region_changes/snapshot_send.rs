@@ -167,7 +167,7 @@ impl Shard {
                 }
                 let pause =
                     pace.pause(chunk.data.len(), begun, begun.elapsed(), self.0.sending.get());
-                if !pause.is_zero() {
+                if next.is_some() && !pause.is_zero() {
                     pinion_runtime::sleep(pause).await;
                 }
             }

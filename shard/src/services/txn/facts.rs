@@ -18,8 +18,10 @@ use pinion_types::{ColumnFamily, Refusal};
 use std::cell::Cell;
 use std::ops::Range;
 
-/// Bytes that a command reads without room.
+/// Bytes that a command reads without room, and so many more for each key. Commands with small
+/// values never wait behind those with large ones.
 const FREE_BYTES: usize = 16 << 10;
+const FREE_KEY_BYTES: usize = 256;
 /// Room that is taken for each key until its size is known: the largest version.
 const KEY_BYTES: usize = 65 << 10;
 
@@ -76,7 +78,8 @@ impl Reader for CountingReader<'_> {
                 got: bytes as u64,
             });
         }
-        if before > FREE_BYTES || bytes <= FREE_BYTES {
+        let free = FREE_BYTES + self.keys * FREE_KEY_BYTES;
+        if before > free || bytes <= free {
             return Ok(value);
         }
         // Thousands of commands may wait here, so the value is read again afterwards.

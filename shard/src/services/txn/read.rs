@@ -4,7 +4,7 @@
 //! 1. The region's clock is raised to `T`: later writes commit above it.
 //! 2. The read waits for writes in flight that may commit at or below `T`.
 //! 3. The leader makes sure that it still leads. Whoever leads later begins above `T`.
-//! 4. Without waiting in between, it looks at the locks and takes its view of the tree.
+//! 4. It looks at a key's lock and takes its view of the tree, without waiting between the two.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
 use super::latest_named;

@@ -11,7 +11,7 @@ use crate::services::tasks::{ROOM_AT_FIRST, SENT_AT_ONCE_MAX};
 use pinion_capnp::TxnAnswer;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, LockPage, ScanLocks, TxnCommand};
-use pinion_types::{LockInfo, TxnRefusal};
+use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
 /// A read that does not know the size of its answer in advance.
 pub(super) trait Read: TxnCommand<Answer: Send> + Send {
@@ -40,6 +40,7 @@ impl Shard {
         room: &AnswerRoom,
     ) -> TxnAnswer<C::Answer> {
         let home = self.0.core;
+        let deadline = call.header.timeout.map(|timeout| self.0.metrics.arrived() + timeout);
         let mut taken = room.try_take(ROOM_AT_FIRST);
         let mut bytes_max = if taken.is_some() { ROOM_AT_FIRST } else { SENT_AT_ONCE_MAX };
         loop {
@@ -61,8 +62,13 @@ impl Shard {
                 Ok(Sent::Answer(answer)) => return Ok(Ok(answer)),
                 Ok(Sent::TooLarge(bytes, again)) => {
                     drop(taken.take());
-                    taken = Some(room.take(bytes).await);
+                    let waited = match deadline {
+                        Some(deadline) => self.0.watch.until(deadline, room.take(bytes)).await,
+                        None => Some(room.take(bytes).await),
+                    };
+                    taken = Some(waited.ok_or(Refusal::TimedOut)?);
                     (call, bytes_max) = (*again, bytes);
+                    call.header.timeout = deadline.map(|at| at.since(pinion_runtime::now()));
                 }
                 Err(refusal) => return Ok(Err(refusal)),
             }
