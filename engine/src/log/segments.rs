@@ -14,11 +14,12 @@ use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-/// Bytes of zeros that are written at a time.
+/// Bytes of zeros that are written at a time, in a hurry and otherwise.
 const FILL_BYTES: usize = 256 << 10;
+const SLOW_FILL_BYTES: usize = 64 << 10;
 /// The pause between two such writes while the present segment has room: whoever waits for a group
 /// would wait for the zeros before it.
-const FILL_PAUSE: Duration = Duration::from_millis(1);
+const FILL_PAUSE: Duration = Duration::from_millis(3);
 /// The name of a file that is being filled, or removed.
 pub(super) const PROVISIONAL: &str = "spare.tmp";
 /// Dead segments that are kept to be written again, however many are in use.
@@ -97,6 +98,8 @@ pub(super) struct Segments {
     /// The highest number that a file has.
     pub(super) last_number: u64,
     pub(super) preparing: bool,
+    /// A start, a group or a stop waits until the next segment is prepared.
+    pub(super) is_awaited: bool,
     /// Why the last attempt to make a segment ready failed, if it did, and how many have.
     pub(super) shortage: Option<Shortage>,
     failures: u32,
@@ -119,6 +122,7 @@ impl Segments {
             dead: VecDeque::new(),
             last_number: 0,
             preparing: false,
+            is_awaited: false,
             shortage: None,
             failures: 0,
             groups: VecDeque::new(),
@@ -204,9 +208,11 @@ impl Segments {
             || self.live.back().is_some_and(|segment| segment.end <= segment.size / 2)
     }
 
-    /// Whether the next segment will be needed soon, or is needed.
-    fn is_nearly_full(&self) -> bool {
-        self.live.back().is_none_or(|segment| segment.end > segment.size / 2)
+    /// Whether the next segment will be needed soon, or something waits for it.
+    fn is_in_hurry(&self) -> bool {
+        self.is_awaited
+            || self.shortage.is_some()
+            || self.live.back().is_none_or(|segment| segment.end > segment.size / 2)
     }
 
     /// Whether anything at all can be taken: what is appended now gets a place.
@@ -344,6 +350,7 @@ impl Log {
     /// to do: what is deleted then makes room.
     pub(super) async fn make_first_spare(&self) -> Result<(), Error> {
         let mut bytes = self.0.segments.borrow().next_bytes();
+        self.0.segments.borrow_mut().is_awaited = true;
         loop {
             match self.make_spare(bytes).await {
                 Err(error) if error.is_disk_full() && bytes / 2 >= SEGMENT_BYTES_MIN => {
@@ -384,7 +391,7 @@ impl Log {
             },
             None => {
                 let provisional = directory.join(PROVISIONAL);
-                let in_hurry = || self.0.segments.borrow().is_nearly_full();
+                let in_hurry = || self.0.segments.borrow().is_in_hurry();
                 fill(&provisional, bytes, in_hurry).await?;
                 fs::rename(&provisional, &path).await.map_err(failed)?;
             }
@@ -396,6 +403,7 @@ impl Log {
             segments.dead.pop_front();
             self.0.segments_reused.update(|count| count + 1);
         }
+        segments.is_awaited = false;
         segments.last_number = number;
         segments.spare = Some(Spare { number, file, size: bytes });
         Ok(())
@@ -441,7 +449,8 @@ async fn fill(path: &Path, bytes: u64, in_hurry: impl Fn() -> bool) -> Result<()
         file.allocate(bytes).await.map_err(failed)?;
         let mut offset = 0;
         while offset < bytes {
-            let len = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(FILL_BYTES);
+            let len_max = if in_hurry() { FILL_BYTES } else { SLOW_FILL_BYTES };
+            let len = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(len_max);
             file.write_at(Buffer::zeroed(len), offset).await.map_err(failed)?;
             offset += len as u64;
             match in_hurry() {

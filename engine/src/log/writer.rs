@@ -5,7 +5,7 @@ use super::segments::Durable;
 use super::{Durability, Log, LogConfig};
 use crate::Error;
 use pinion_runtime::Instant;
-use pinion_runtime::fs::{Buffer, File};
+use pinion_runtime::fs::{self, Buffer, File};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -23,6 +23,10 @@ const GROUP_BYTES_MAX: usize = 2 << 20;
 const LARGE_GROUP_BYTES: usize = 32 << 10;
 /// Each slower write raises the estimate of the fastest one by one part in so many.
 const FASTEST_RISE: u32 = 32;
+/// A log that was idle for so long before a small group is lightly used. Flushes and compactions
+/// have time to spare then, so its writes are favoured for a while.
+const LIGHT_USE_GAP: Duration = Duration::from_millis(1);
+const FAVOURED_FOR: Duration = Duration::from_millis(50);
 /// How long closing waits between two looks.
 const CLOSE_WAIT: Duration = Duration::from_millis(1);
 /// Bytes of memory that an empty pending group keeps.
@@ -158,6 +162,8 @@ pub(super) struct Writer {
     told: u64,
     /// The time of the fastest of the recent writes: what the disk takes if nothing is in its way.
     fastest: Option<Duration>,
+    /// When the last write ended.
+    last_written: Instant,
     marker_waits: bool,
     failed: bool,
     closed: bool,
@@ -175,6 +181,7 @@ impl Writer {
             durable_oldest: 0,
             told: next_group - 1,
             fastest: None,
+            last_written: Instant::default(),
             marker_waits: false,
             failed: false,
             closed: false,
@@ -309,6 +316,7 @@ impl Log {
     /// Waits until nothing of the log runs in the background.
     pub(super) async fn settle(&self) {
         while self.0.segments.borrow().preparing || self.0.reclaiming.get() {
+            self.0.segments.borrow_mut().is_awaited = true;
             pinion_runtime::sleep(CLOSE_WAIT).await;
         }
     }
@@ -394,6 +402,7 @@ impl Log {
         if place.is_none() {
             let next = self.0.segments.borrow_mut().advance(number, bytes);
             let Some((segment, size, file)) = next else {
+                self.0.segments.borrow_mut().is_awaited = true;
                 self.prepare_spare();
                 return false;
             };
@@ -491,6 +500,11 @@ impl Log {
                 let (count, total) = self.0.write_times.get();
                 let took = group.begun.elapsed();
                 self.0.write_times.set((count + 1, total + took));
+                let (begun, is_large) = (group.begun, group.is_large);
+                if !is_large && begun.since(writer.last_written) >= LIGHT_USE_GAP {
+                    fs::favour_small_io(begun + FAVOURED_FOR);
+                }
+                writer.last_written = begun + took;
                 let before = writer.fastest.unwrap_or(took);
                 writer.fastest = Some(took.min(before + before / FASTEST_RISE));
             }
