@@ -60,8 +60,11 @@ impl Alarm {
     fn set(&mut self, context: &mut Context<'_>, now: Instant, deadline: Instant) {
         let timer =
             || -> Pin<Box<dyn Future<Output = ()>>> { Box::pin(sleep(deadline.since(now))) };
-        while self.0.get_or_insert_with(timer).as_mut().poll(context).is_ready() {
+        if self.0.get_or_insert_with(timer).as_mut().poll(context).is_ready() {
+            // The next turn sets a new timer. Here `now` does not move on, and a very short timer
+            // would be over again and again.
             self.0 = None;
+            context.waker().wake_by_ref();
         }
     }
 }
@@ -220,5 +223,28 @@ impl<'s> Stream<'s> {
             self.shared.lose(flight.receivers);
         }
         End::Failed { was_useful: self.was_useful, error }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A real timer is over before its first poll then. The simulator's clock stands still.
+    #[test]
+    fn a_deadline_a_nanosecond_away_wakes_the_task_and_does_not_hold_the_core() {
+        pinion_runtime::machine::block_on(async {
+            let (mut alarm, mut is_set) = (Alarm::default(), false);
+            std::future::poll_fn(|context| {
+                if std::mem::replace(&mut is_set, true) {
+                    return Poll::Ready(());
+                }
+                let now = now();
+                alarm.set(context, now, now + std::time::Duration::from_nanos(1));
+                Poll::Pending
+            })
+            .await;
+        })
+        .unwrap();
     }
 }
