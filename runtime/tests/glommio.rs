@@ -150,3 +150,17 @@ fn a_core_ends_after_its_helper_thread_has_answered() {
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(panics.load(std::sync::atomic::Ordering::Relaxed), 0);
 }
+
+#[test]
+fn a_panic_of_a_later_core_does_not_wait_for_the_first() {
+    const LIFE: Duration = Duration::from_secs(20);
+    let config = MachineConfig { cpus: vec![None; 2], io_memory_bytes: 0 };
+    let begun = pinion_runtime::now();
+    let ended = std::panic::catch_unwind(|| {
+        machine::run(&config, |core| async move {
+            pinion_runtime::spawn(async move { assert_eq!(core, CoreId(0), "on purpose") });
+            pinion_runtime::sleep(LIFE).await;
+        })
+    });
+    assert!(ended.is_err() && begun.elapsed() < LIFE);
+}

@@ -10,6 +10,7 @@ use glommio::{CpuSet, Latency, LocalExecutorBuilder, Placement, PoolPlacement, S
 use pinion_types::CoreId;
 use std::future::{Future, poll_fn};
 use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -48,7 +49,8 @@ const BUFFER_BYTES_MAX: usize = 1 << 30;
 /// Helper threads of a core, for metadata work.
 const HELPER_THREADS: usize = 1;
 
-/// One thread with an executor for each core; returns when all have ended.
+/// One thread with an executor for each core; returns when all have ended. If a core panics, this
+/// thread panics at once: the other cores might never end.
 pub(crate) fn run<T, F, G>(config: &MachineConfig, core: &G) -> io::Result<Vec<T>>
 where
     T: Send + 'static,
@@ -56,22 +58,33 @@ where
     G: FnOnce(CoreId) -> F + Clone + Send + 'static,
 {
     let mut handles = Vec::new();
+    let (panics, first_panic) = std::sync::mpsc::channel();
     for (index, cpu) in config.cpus.iter().enumerate() {
         let id = CoreId(u16::try_from(index).map_err(io::Error::other)?);
         let (core, cpu, io_memory_bytes) = (core.clone(), *cpu, config.io_memory_bytes);
+        let panics = panics.clone();
         let handle =
             std::thread::Builder::new().name(format!("core-{index}")).spawn(move || {
                 let builder =
                     LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
                         .io_memory(io_memory(io_memory_bytes))
                         .blocking_thread_pool_placement(helper_placement(cpu));
-                run_here(builder, async move { core(id).await })
+                let run = AssertUnwindSafe(|| run_here(builder, async move { core(id).await }));
+                catch_unwind(run).unwrap_or_else(|panic| {
+                    // After an earlier panic nobody listens; ignore the error.
+                    let _ = panics.send(panic);
+                    Err(io::Error::other("the core has panicked"))
+                })
             })?;
         handles.push(handle);
     }
+    drop(panics);
+    if let Ok(panic) = first_panic.recv() {
+        resume_unwind(panic);
+    }
     let ended = handles.into_iter().map(|handle| match handle.join() {
         Ok(ended) => ended,
-        Err(panic) => std::panic::resume_unwind(panic),
+        Err(panic) => resume_unwind(panic),
     });
     ended.collect()
 }
