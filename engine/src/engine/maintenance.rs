@@ -114,12 +114,13 @@ impl Maintenance {
 
 impl Engine {
     /// Refuses a write of `bytes` that frees room only later, such as the deletion of a key whose
-    /// past is kept. It may use the disk's reserve until half a segment of the log is left.
+    /// past is kept. It may use the disk's reserve until half a segment of the log is left. A write
+    /// of less than a block needs only room in the log, as a plain deletion does.
     pub fn check_writes_from_reserve(&self, bytes: usize) -> Result<(), Error> {
         let maintenance = &self.0.maintenance;
         let kept = || (self.memtable_bytes() + bytes) as u64 + self.0.options.log.segment_bytes / 2;
         let is_short = maintenance.short_of_space.get() && !maintenance.disk_full.get();
-        match is_short && maintenance.available.get() >= kept() {
+        match bytes < fs::ALIGNMENT || (is_short && maintenance.available.get() >= kept()) {
             true => self.0.log.check_space(),
             false => self.check_writes(),
         }
