@@ -20,6 +20,7 @@ use pinion_scheduler::{Heartbeat, HeartbeatReply, Step, StepKind};
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::collections::BTreeSet;
 use std::pin::pin;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a heartbeat may take, with all attempts. Then the store begins anew.
@@ -30,6 +31,12 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The least time between two moves of a region from one core of the store to another.
 const MOVE_EVERY: Duration = Duration::from_secs(1);
+/// How long a core leads no region before it gets one from another core. The scheduler's transfers
+/// may give it one meanwhile.
+const LEADERLESS_FOR: Duration = Duration::from_secs(10);
+/// How long a peer that has changed cores waits to hear of its leader, and how often it looks.
+const LEAD_AGAIN_WITHIN: Duration = Duration::from_secs(1);
+const LEAD_AGAIN_EVERY: Duration = Duration::from_millis(20);
 /// The least time between two heartbeats.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(20);
 /// A follower counts as pending if it lacks more entries than this.
@@ -51,6 +58,8 @@ struct News {
     /// Of the regions that can move without an election, the one with the least data: those that
     /// other stores lead, or that have no other voter. The system region does not count.
     smallest: Option<(u64, RegionId)>,
+    /// The regions that the core leads, with their bytes, without the system region.
+    led: Vec<(u64, RegionId)>,
     /// The core has no room for writes, or stops.
     refuses_writes: bool,
     /// How long the disk takes for a write of the log.
@@ -182,7 +191,7 @@ impl Shard {
         if self.0.placement.moved.get().elapsed() < MOVE_EVERY || self.0.ending.get() {
             return;
         }
-        let Some((from, to, region)) = next_move(cores) else { return };
+        let Some((from, to, region)) = next_move(cores) else { return self.spread_leaders(cores) };
         self.0.placement.moved.set(pinion_runtime::now());
         self.tell(from, move |shard| {
             let shard = shard.clone();
@@ -192,6 +201,57 @@ impl Shard {
                 }
             });
         });
+    }
+
+    /// Gives a core that leads no region one from a core that leads several. The scheduler counts
+    /// leaders only for whole stores.
+    fn spread_leaders(&self, cores: &[News]) {
+        let since = &self.0.placement.leaders_uneven_since;
+        let next = next_leader_move(cores).filter(|_| self.0.limits.replicas > 0);
+        let Some((from, to, region)) = next else { return since.set(None) };
+        let begun = since.take().unwrap_or_else(pinion_runtime::now);
+        if begun.elapsed() < LEADERLESS_FOR {
+            return since.set(Some(begun));
+        }
+        self.tell(from, move |shard| {
+            let shard = shard.clone();
+            pinion_runtime::spawn(async move {
+                if let Err(error) = shard.move_leader(region, to).await {
+                    log::debug!("the leader of region {region} stays on core {from}: {error}");
+                }
+            });
+        });
+    }
+
+    /// Moves a region that this core leads. Another store leads it during the move.
+    async fn move_leader(&self, region: RegionId, to: CoreId) -> Result<(), ShardError> {
+        self.0.engine.prepare_move(region).await?;
+        if self.leading(region).is_err() || self.0.placement.steps.borrow().contains_key(&region) {
+            return Ok(());
+        }
+        self.give_up_leading(region).await;
+        if self.peer(region).is_some_and(|peer| moves_without_election(&peer)) {
+            self.move_prepared(region, to).await?;
+            self.tell(to, move |shard| {
+                drop(pinion_runtime::spawn(shard.clone().lead_again(region)));
+            });
+        }
+        Ok(())
+    }
+
+    /// Asks a region's leader to transfer the leadership to this core's peer.
+    async fn lead_again(self, region: RegionId) {
+        let begun = pinion_runtime::now();
+        while begun.elapsed() < LEAD_AGAIN_WITHIN && self.is_fit_to_lead() {
+            let may_ask =
+                |peer: &Rc<Peer>| !peer.is_leader() && !peer.is_leaving() && !peer.is_doubted();
+            let Some(peer) = self.peer(region).filter(may_ask) else { return };
+            if peer.leader().is_some() {
+                peer.transfer_to(peer.peer().id);
+                return self.enqueue(&peer);
+            }
+            pinion_runtime::sleep(LEAD_AGAIN_EVERY).await;
+        }
     }
 
     async fn move_quietly(&self, region: RegionId, to: CoreId) -> Result<(), ShardError> {
@@ -222,6 +282,9 @@ impl Shard {
             }
             if !is_led {
                 continue;
+            }
+            if !peer.region().start.is_empty() {
+                news.led.push((bytes, peer.id()));
             }
             news.digest.add(peer.id(), peer.region().epoch);
             match before.remove(&peer.id()) {
@@ -291,6 +354,15 @@ fn next_move(cores: &[News]) -> Option<(CoreId, CoreId, RegionId)> {
     let (_, region) = many.smallest?;
     let is_uneven = many.peers > few.peers + few.peers / 4 + 1;
     is_uneven.then_some((fullest, emptiest, region))
+}
+
+/// The leader that should move to a core that has none, if another core has several.
+fn next_leader_move(cores: &[News]) -> Option<(CoreId, CoreId, RegionId)> {
+    let cores = || (0..).map(CoreId).zip(cores);
+    let (idle, _) = cores().find(|(_, news)| news.digest.regions == 0 && !news.refuses_writes)?;
+    let (busiest, many) = cores().max_by_key(|(_, news)| news.led.len())?;
+    let (_, region) = many.led.iter().min().filter(|_| many.led.len() > 1)?;
+    Some((busiest, idle, *region))
 }
 
 /// Whether another core can take a peer over while its region goes on: another store leads the

@@ -24,6 +24,8 @@ pub(crate) struct PlacementState {
     pub(crate) news: Event,
     /// When a region was last moved from one core to another. Used on core 0 only.
     pub(crate) moved: Cell<Instant>,
+    /// Since when a core could take a leader from another core. Used on core 0 only.
+    pub(crate) leaders_uneven_since: Cell<Option<Instant>>,
     /// The scheduler, if this core leads the system region.
     pub(crate) scheduler: RefCell<Option<PresentScheduler>>,
 }

@@ -1,8 +1,10 @@
 //! A cluster that grows.
 
-use super::stores::Cluster;
+use super::stores::{Cluster, Store};
+use super::transactions::connect;
 use crate::seeds;
 use pinion_runtime::sim::{Config, run};
+use pinion_shard::testing;
 use pinion_types::ColumnFamily;
 use std::time::Duration;
 
@@ -47,6 +49,34 @@ fn a_store_that_joins_gets_peers_and_the_data_survives_the_first_store() {
                 client.get(ColumnFamily::Default, b"key007").await.unwrap().as_deref(),
                 Some(&b"new"[..])
             );
+        });
+    });
+}
+
+#[test]
+fn a_core_that_leads_nothing_gets_a_leader_from_another_core() {
+    seeds::log_if_asked();
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1, 2, 1]);
+        cluster.wait_for_voters(3);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            client.split(&(b'a'..b'f').map(|key| vec![key]).collect::<Vec<_>>()).await.unwrap();
+            pinion_runtime::sleep(Duration::from_secs(8)).await;
+            let peers = |core: usize| testing::peers(&cluster.stores[1].shards()[core]);
+            // The scheduler leaves regions alone that were placed by hand.
+            for (core, store) in [(0, Store::id(1)), (1, Store::id(0))] {
+                for peer in peers(core) {
+                    client.transfer_leader(peer.region.id, store).await.unwrap();
+                }
+            }
+            pinion_runtime::sleep(Duration::from_secs(1)).await;
+            let leaders =
+                || [0, 1].map(|core| peers(core).iter().filter(|peer| peer.serves).count());
+            let before = leaders();
+            assert!(before[0] > 2 && before[1] == 0, "{before:?}");
+            pinion_runtime::sleep(Duration::from_secs(15)).await;
+            assert_eq!(leaders(), [before[0] - 1, 1]);
         });
     });
 }
