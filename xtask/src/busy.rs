@@ -28,7 +28,16 @@ fn processors(set: &CpuSet) -> Vec<usize> {
 mod tests {
     use super::*;
     use crate::stores;
-    use rustix::process::{Pid, getsid, test_kill_process};
+    use rustix::process::{Pid, test_kill_process};
+
+    /// This does not call rustix's `getsid`, which panics if the session's id is 0. In a container
+    /// a process may inherit such a session.
+    fn leads_a_session(process: Pid) -> bool {
+        let id = process.as_raw_nonzero().to_string();
+        let stat = std::fs::read_to_string(format!("/proc/{id}/stat")).unwrap();
+        let (_, after_name) = stat.rsplit_once(')').unwrap();
+        after_name.split_whitespace().nth(3) == Some(&id)
+    }
 
     #[test]
     fn each_processor_has_a_loop_in_its_own_session() {
@@ -37,7 +46,7 @@ mod tests {
         let ids: Vec<_> = loops.iter().map(id).collect();
         let mut used = Vec::new();
         for &id in &ids {
-            stores::wait("the loop leads a session", || getsid(Some(id)) == Ok(id)).unwrap();
+            stores::wait("the loop leads a session", || leads_a_session(id)).unwrap();
             used.extend(processors(&sched_getaffinity(Some(id)).unwrap()));
         }
         assert_eq!(used, processors(&sched_getaffinity(None).unwrap()));
