@@ -10,8 +10,9 @@
 
 mod pack;
 
-use crate::server::{Server, found};
-use crate::{shell, workspace};
+use crate::server::Server;
+use crate::shell;
+use crate::workspace::{self, Tree};
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde_json::Value;
@@ -35,6 +36,9 @@ const ZEROS: usize = 100 << 10;
 pub(crate) struct FixtureArguments {
     /// The fixture's name: the format that it is of. One that is there is not overwritten
     name: String,
+    /// Let the program of this commit write the fixture, and not this tree's
+    #[arg(long, value_name = "COMMIT")]
+    at: Option<String>,
 }
 
 /// What a key was last given: a text, or zeros.
@@ -62,18 +66,15 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     if packed.exists() {
         bail!("{} is there: what a version wrote is never written anew", packed.display());
     }
-    shell::run(&mut shell::cargo(["build", "--package", "pinion", "--bin", "pinion"]))?;
+    let tree = arguments.at.as_deref().map_or_else(|| Ok(Tree::here()), Tree::at)?;
+    let program = tree.build_release("pinion", "pinion", &[])?;
     let home = workspace::target().join("fixture");
     crate::server::fresh(&home)?;
     // Who else uses the addresses has it too: a run of the test, or of this.
     let alone = File::open(std::env::temp_dir())?;
     alone.lock()?;
-    let mut maker = Maker {
-        program: workspace::target().join("debug/pinion"),
-        home: home.clone(),
-        model: BTreeMap::new(),
-        regions: String::new(),
-    };
+    let mut maker =
+        Maker { program, home: home.clone(), model: BTreeMap::new(), regions: String::new() };
     maker.work()?;
     // The third store is not needed: two of three are most.
     fs::remove_dir_all(home.join("3"))?;
@@ -135,12 +136,16 @@ impl Maker {
     }
 
     fn start(&self, number: u32) -> Result<Server> {
+        let config = workspace::root().join("tests/fixtures/config.toml");
         if number == 1 {
-            found(&self.program, &self.home.join("1"))?;
+            // The first segment of the log is made here, with the size that the settings give.
+            let mut init = Command::new(&self.program);
+            init.arg("init").arg("--data-dir").arg(self.home.join("1"));
+            shell::output(init.arg("--config").arg(&config))?;
         }
         let mut command = Command::new(&self.program);
         command.arg("server").arg("--data-dir").arg(self.home.join(number.to_string()));
-        command.arg("--config").arg(workspace::root().join("tests/fixtures/config.toml"));
+        command.arg("--config").arg(config);
         command.args([
             "--listen",
             &Self::address(number),
@@ -151,7 +156,9 @@ impl Maker {
             command.args(["--join", &Self::address(1)]);
         }
         let server = Server::spawn(command.stdout(Stdio::null()))?;
-        self.until("the store to serve", || self.run(&["region", "list"], number, None).is_ok())?;
+        self.until("the store to serve", || {
+            self.run(&["cluster", "regions"], number, None).is_ok()
+        })?;
         Ok(server)
     }
 
