@@ -17,6 +17,10 @@ use std::time::Duration;
 
 /// Regions of a store that are looked at for one operator.
 const SAMPLE: usize = 32;
+/// Stores that differ by less than one full region are balanced only if their numbers of replicas
+/// differ by more than this. So a new store gets its share of small regions too, and the size of a
+/// single region moves nothing.
+const REPLICAS_TOLERATED: usize = 3;
 /// How many stores of one place may be asked for a region in turn.
 const GIVERS_MAX: usize = 4;
 /// How long a store is not asked that had nothing to give, the first time and at most, and how long
@@ -157,8 +161,9 @@ impl Planner<'_> {
         let difference = full.saturating_sub(empty);
         let smaller = giver.status.capacity_bytes.min(target.status.capacity_bytes);
         let bytes = u128::from(difference) * u128::from(smaller) / 1_000_000;
+        let has_more_replicas = giver.regions.len() > target.regions.len() + REPLICAS_TOLERATED;
         difference * 100 > full * settings.space_tolerance_percent
-            && bytes > u128::from(settings.split_size_bytes)
+            && (bytes > u128::from(settings.split_size_bytes) || has_more_replicas)
     }
 
     /// The best region of one store for another. `Nowhere` if the rules let no region of a sample

@@ -468,6 +468,19 @@ fn a_single_region_does_not_circle_in_an_empty_cluster() {
 }
 
 #[test]
+fn a_new_store_gets_its_share_of_empty_regions() {
+    let mut model = Model::new(Settings::default());
+    (1..=4).for_each(|id| model.store(id, ""));
+    (1..=20).for_each(|id| model.region(id, 0, "1* 2 3"));
+    let mut moves = 0;
+    for _ in 0..10 {
+        moves += model.settle().iter().filter(|there| there.starts_with("space")).count();
+        model.now += Duration::from_hours(2);
+    }
+    assert!((13..=15).contains(&moves), "{moves} replicas have moved; its share is 15");
+}
+
+#[test]
 fn stores_that_take_nothing_do_not_count_in_the_mean() {
     let mut model = Model::new(Settings { replicas: 1, ..Settings::default() });
     (1..=3).for_each(|id| model.store(id, ""));
