@@ -13,6 +13,7 @@ mod meter;
 mod own_cluster;
 mod report;
 mod schedule;
+mod ticks;
 mod transaction;
 mod worker;
 mod workload;

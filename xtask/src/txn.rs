@@ -38,9 +38,31 @@ enum By {
     Latency(&'static str, &'static str),
 }
 
+impl By {
+    /// The figure of raw calls and that of transactions, from what the two runs printed.
+    fn figures(self, raw: &str, txn: &str) -> Result<(f64, f64)> {
+        let p50 = |printed, kind| figure(printed, &format!("/latency_us/{kind}/p50"));
+        match self {
+            Self::Rate => Ok((operations_per_second(raw)?, operations_per_second(txn)?)),
+            Self::Latency(of_raw, of_txn) => Ok((p50(raw, of_raw)?, p50(txn, of_txn)?)),
+        }
+    }
+}
+
+/// What happens to the cluster before a row is measured.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Before {
+    Nothing,
+    SplitTransactionalKeys,
+    SplitRawKeys,
+    /// Each side gets an empty cluster, and writes keys that nearly never repeat.
+    EmptyCluster,
+}
+
 /// One row of the table: arguments of `pinion bench raw` and of `pinion bench txn`.
 struct Row {
     name: &'static str,
+    before: Before,
     raw: &'static [&'static str],
     txn: &'static [&'static str],
     clients: [&'static str; 4],
@@ -57,9 +79,10 @@ const MANY: [&str; 4] = ["--connections", "4", "--depth", "256"];
 const FEW: [&str; 4] = ["--connections", "4", "--depth", "2"];
 /// 4 calls under way: how long one takes decides.
 const ALONE: [&str; 4] = ["--connections", "4", "--depth", "1"];
-const ROWS: [Row; 6] = [
+const ROWS: [Row; 7] = [
     Row {
         name: "begin, get, put, commit / put",
+        before: Before::Nothing,
         raw: &["--workload", "put"],
         txn: &["--workload", "rmw"],
         clients: BUSY,
@@ -67,7 +90,8 @@ const ROWS: [Row; 6] = [
         wanted: 0.5,
     },
     Row {
-        name: "100 puts in a transaction / in a batch",
+        name: "100 overwrites in a transaction / in a batch",
+        before: Before::Nothing,
         raw: &["--workload", "put", "--batch", "100"],
         txn: &["--workload", "put", "--batch", "100"],
         clients: FEW,
@@ -76,6 +100,7 @@ const ROWS: [Row; 6] = [
     },
     Row {
         name: "get from a snapshot / get",
+        before: Before::Nothing,
         raw: &["--workload", "get"],
         txn: &["--workload", "get", "--snapshot"],
         clients: BUSY,
@@ -84,6 +109,7 @@ const ROWS: [Row; 6] = [
     },
     Row {
         name: "timestamp / get",
+        before: Before::Nothing,
         raw: &["--workload", "get"],
         txn: &["--workload", "timestamp"],
         clients: MANY,
@@ -92,6 +118,7 @@ const ROWS: [Row; 6] = [
     },
     Row {
         name: "p50 of a transfer between 16 regions / of a put in one",
+        before: Before::SplitTransactionalKeys,
         raw: &["--workload", "put"],
         txn: &["--workload", "transfer"],
         clients: ALONE,
@@ -100,14 +127,26 @@ const ROWS: [Row; 6] = [
     },
     Row {
         name: "the same, with the puts in 16 regions too",
+        before: Before::SplitRawKeys,
         raw: &["--workload", "put"],
         txn: &["--workload", "transfer"],
         clients: ALONE,
         by: By::Latency("update", "transfer"),
         wanted: 3.0,
     },
+    Row {
+        name: "100 new keys in a transaction / in a batch",
+        before: Before::EmptyCluster,
+        raw: &["--workload", "put", "--batch", "100"],
+        txn: &["--workload", "put", "--batch", "100"],
+        clients: FEW,
+        by: By::Rate,
+        wanted: 0.5,
+    },
 ];
-/// Between the regions of the last two rows: all but one transfer of 16 are between two of them.
+/// Among so many keys, a key that is drawn is nearly always new.
+const ENDLESS_KEYS: u64 = 1 << 40;
+/// The borders of 16 regions. All but one transfer of 16 are between two of them.
 const BORDERS: &str = "123456789abcdef";
 
 /// What was measured of one row, a figure for each run.
@@ -126,19 +165,26 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
     let mut timestamps_ms = Vec::new();
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
-        fresh(&directory)?;
-        let stores = stores::start(&pinion, &directory, 3)?;
-        let bench = Bench { arguments, pinion: &pinion, address: &stores[0].1 };
+        let start = |keys| Bench::start(arguments, &pinion, &directory, keys);
+        let mut bench = start(arguments.keys)?;
         for interface in ["raw", "txn"] {
             bench.run(interface, &["--workload", "load", "--batch", "100"])?;
         }
-        for (place, (row, figures)) in ROWS.iter().zip(&mut figures).enumerate() {
-            match ROWS.len() - place {
-                2 => stores::split(&pinion, &stores[0].1, BORDERS)?,
-                1 => stores::split_raw(&pinion, &stores[0].1, BORDERS)?,
-                _ => {}
+        for (row, figures) in ROWS.iter().zip(&mut figures) {
+            match row.before {
+                Before::SplitTransactionalKeys => stores::split(&pinion, bench.address(), BORDERS)?,
+                Before::SplitRawKeys => stores::split_raw(&pinion, bench.address(), BORDERS)?,
+                Before::Nothing | Before::EmptyCluster => {}
             }
-            let (raw, txn) = bench.measure(row)?;
+            let mut measure = |interface, workload| {
+                if row.before == Before::EmptyCluster {
+                    bench.stores.clear();
+                    bench = start(ENDLESS_KEYS)?;
+                }
+                bench.run(interface, &[workload, &row.clients[..]].concat())
+            };
+            let (raw, txn) =
+                row.by.figures(&measure("raw", row.raw)?, &measure("txn", row.txn)?)?;
             eprintln!("  {:50} raw {raw:8.0}, transactions {txn:8.0}", row.name);
             figures.raw.push(raw);
             figures.txn.push(txn);
@@ -158,32 +204,34 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
 struct Bench<'a> {
     arguments: &'a TxnArguments,
     pinion: &'a Path,
-    address: &'a str,
+    stores: Vec<stores::Store>,
+    keys: u64,
 }
 
-impl Bench<'_> {
+impl<'a> Bench<'a> {
+    fn start(
+        arguments: &'a TxnArguments,
+        pinion: &'a Path,
+        directory: &Path,
+        keys: u64,
+    ) -> Result<Self> {
+        fresh(directory)?;
+        Ok(Self { arguments, pinion, stores: stores::start(pinion, directory, 3)?, keys })
+    }
+
+    fn address(&self) -> &str {
+        &self.stores[0].1
+    }
+
     fn run(&self, interface: &str, row: &[&str]) -> Result<String> {
         let mut command = Command::new(self.pinion);
         reports::record(&mut command, "txn", &[&[interface], row].concat())?;
-        command.args(["bench", interface, "--connect", self.address, "--output", "json"]);
+        command.args(["bench", interface, "--connect", self.address(), "--output", "json"]);
         command.args(["--distribution", "uniform", "--no-load", "--warmup", "1s"]);
-        command.args(["--records", &self.arguments.keys.to_string()]);
+        command.args(["--records", &self.keys.to_string()]);
         command.args(["--value-size", &self.arguments.value_size.to_string()]);
         command.args(["--duration", &format!("{}s", self.arguments.seconds)]);
         shell::output(command.args(row))
-    }
-
-    /// The figure of raw calls, and that of transactions.
-    fn measure(&self, row: &Row) -> Result<(f64, f64)> {
-        let raw = self.run("raw", &[row.raw, &row.clients].concat())?;
-        let txn = self.run("txn", &[row.txn, &row.clients].concat())?;
-        match row.by {
-            By::Rate => Ok((operations_per_second(&raw)?, operations_per_second(&txn)?)),
-            By::Latency(of_raw, of_txn) => {
-                let p50 = |printed, kind| figure(printed, &format!("/latency_us/{kind}/p50"));
-                Ok((p50(&raw, of_raw)?, p50(&txn, of_txn)?))
-            }
-        }
     }
 
     /// How long a timestamp takes when they are asked for at this rate.

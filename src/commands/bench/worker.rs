@@ -3,21 +3,18 @@
 use super::meter::{Meter, Times};
 use super::report::{Kind, Outcome, error_kind};
 use super::schedule::Schedule;
+use super::ticks::Ticks;
 use super::workload::{Action, Generator, key};
 use super::{Interface, transaction};
 use crate::cli::bench::BenchOptions;
 use pinion_client::{Atomicity, Changes, Cluster, Error, Operations, RawCall, RawReply, Scan};
-use pinion_runtime::{Instant, now, sleep};
+use pinion_runtime::{Instant, now};
 use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::time::Duration;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
-/// Calls of an open loop begin together when they are due within this time; their latency counts
-/// from when each was due.
-const TICK: Duration = Duration::from_micros(100);
 
 /// When a run starts, when it counts, and when it ends.
 #[derive(Clone, Copy)]
@@ -39,6 +36,7 @@ pub(super) struct Run {
     from_snapshot: bool,
     /// When calls are due, in an open loop.
     schedule: Option<Schedule>,
+    ticks: Ticks,
     /// Calls planned so far.
     planned: Cell<u64>,
     meter: Meter,
@@ -86,6 +84,7 @@ impl Run {
             in_one_call: arguments.one_call,
             from_snapshot: arguments.snapshot,
             schedule,
+            ticks: Ticks::default(),
             planned: Cell::new(0),
             meter,
             operations: Cell::new(0),
@@ -115,18 +114,13 @@ impl Run {
         let Some(schedule) = &self.schedule else {
             return (self.until_done || done < self.window.end).then_some(done);
         };
-        let now = now();
         let planned = self.planned.replace(self.planned.get() + 1);
         let time = self.window.start + schedule.time(planned);
         if time >= self.window.end && !self.until_done {
             return None;
         }
-        if now < time {
-            // Those who are due within a tick wake together: a timer for each would be most of what
-            // this process does.
-            let since_tick = time.since(self.window.start).as_nanos() % TICK.as_nanos();
-            let since_tick = Duration::from_nanos(u64::try_from(since_tick).unwrap_or_default());
-            sleep(time.since(now) + TICK.saturating_sub(since_tick)).await;
+        if done < time {
+            self.ticks.wait(time).await;
         }
         Some(time)
     }

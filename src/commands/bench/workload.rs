@@ -47,12 +47,14 @@ impl Generator {
         let pool =
             (0..=(POOL_BYTES + value_size) / 8).flat_map(|_| random.next().to_le_bytes()).collect();
         let loads = arguments.workload == Workload::Load;
+        // Preparing the zipfian distribution takes time for each record.
+        let is_zipfian = !loads && matches!(arguments.distribution, Distribution::Zipfian);
         Self {
             workload: arguments.workload,
             distribution: arguments.distribution,
             records: if loads { 0 } else { arguments.records },
             to_load: if loads { arguments.records } else { 0 },
-            zipfian: Zipfian::new(if loads { 1 } else { arguments.records }),
+            zipfian: Zipfian::new(if is_zipfian { arguments.records } else { 1 }),
             random,
             pool,
             value_size,
