@@ -234,17 +234,28 @@ impl Cluster {
     /// store that is started again before it is empty belongs to the cluster again. After that it
     /// serves nothing any more.
     pub async fn remove_store(&self, store: StoreId) -> Result<(), Error> {
-        let known = self.stores().await?;
-        let is_there = |record: &StoreRecord| !record.addresses.is_empty();
-        if !known.iter().any(|record| record.id == store) {
-            return Err(Error::NoSuchStore(store));
-        }
-        if !known.iter().any(|record| record.id != store && is_there(record)) {
-            return Err(Refusal::invalid(format!("store {store} is the cluster's only one")).into());
-        }
+        self.check_removal(store).await?;
         let leave = admin::Announce { store, leaves: true, ..Default::default() };
         // Asked twice, it is done once.
         self.at_system_region(async |connection| connection.ask(&leave).await).await
+    }
+
+    /// Fails if the store is unknown, or if no other store of the cluster answers. Clients have no
+    /// address of a store that has left, so they could reach no region then.
+    pub async fn check_removal(&self, store: StoreId) -> Result<(), Error> {
+        let known = self.stores().await?;
+        if !known.iter().any(|record| record.id == store) {
+            return Err(Error::NoSuchStore(store));
+        }
+        let stays = |record: &&StoreRecord| record.id != store && !record.addresses.is_empty();
+        let mut reason = "is the cluster's only one";
+        for other in known.iter().filter(stays) {
+            if self.store(other.id).await.is_ok() {
+                return Ok(());
+            }
+            reason = "stays, because no other store of the cluster answers";
+        }
+        Err(Refusal::invalid(format!("store {store} {reason}")).into())
     }
 
     /// How the timestamp oracle stands.

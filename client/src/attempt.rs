@@ -87,7 +87,7 @@ impl Cluster {
             return answer;
         }
         entry.is_not_leader(store);
-        self.pool.forget(address);
+        self.pool.forget(store, address);
         let answer = match is_write {
             true => self.known.watch.until(retry.deadline, call).await,
             false => None,

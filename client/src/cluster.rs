@@ -112,7 +112,7 @@ impl Cluster {
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());
-            pool.put(*address, connection);
+            pool.put(info.store, *address, connection);
             let cluster = Self { known: Rc::new(known), pool, options: Rc::new(options) };
             cluster.learn_stores().await;
             return Ok(cluster);

@@ -16,9 +16,10 @@ pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(1);
 
 type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>>>;
 
-/// The connections.
+/// The connections. Two stores of the list may have the same address, if one has replaced the
+/// other. A connection to one of them must not be taken for a connection to the other.
 #[derive(Default)]
-pub(crate) struct Pool(RefCell<BTreeMap<SocketAddr, Slot>>);
+pub(crate) struct Pool(RefCell<BTreeMap<(StoreId, SocketAddr), Slot>>);
 
 enum Slot {
     Ready(Connection),
@@ -41,9 +42,10 @@ impl Pool {
         whom: Whom,
         watch: &Watch,
     ) -> Result<Connection, ClientError> {
+        let key = (whom.store, address);
         let connecting = {
             let mut slots = self.0.borrow_mut();
-            match slots.get(&address) {
+            match slots.get(&key) {
                 Some(Slot::Ready(connection)) if !connection.is_closed() => {
                     return Ok(connection.clone());
                 }
@@ -51,7 +53,7 @@ impl Pool {
                 _ => {
                     let attempt = spawn(connect_to(address, whom, watch.clone()));
                     let connecting = attempt.boxed_local().shared();
-                    slots.insert(address, Slot::Connecting(connecting.clone()));
+                    slots.insert(key, Slot::Connecting(connecting.clone()));
                     connecting
                 }
             }
@@ -59,27 +61,27 @@ impl Pool {
         let connected = connecting.await;
         let mut slots = self.0.borrow_mut();
         // The first of those who waited puts it in its place.
-        if let Some(Slot::Connecting(there)) = slots.get(&address)
+        if let Some(Slot::Connecting(there)) = slots.get(&key)
             && there.peek().is_some()
         {
             match &connected {
-                Ok(connection) => slots.insert(address, Slot::Ready(connection.clone())),
-                Err(_) => slots.remove(&address),
+                Ok(connection) => slots.insert(key, Slot::Ready(connection.clone())),
+                Err(_) => slots.remove(&key),
             };
         }
         connected
     }
 
     /// Takes over a connection that was made already.
-    pub(crate) fn put(&self, address: SocketAddr, connection: Connection) {
-        self.0.borrow_mut().insert(address, Slot::Ready(connection));
+    pub(crate) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
+        self.0.borrow_mut().insert((store, address), Slot::Ready(connection));
     }
 
     /// Lets go of a connection on which no answer came: the next call makes a new one.
-    pub(crate) fn forget(&self, address: SocketAddr) {
-        let mut slots = self.0.borrow_mut();
-        if matches!(slots.get(&address), Some(Slot::Ready(_))) {
-            slots.remove(&address);
+    pub(crate) fn forget(&self, store: StoreId, address: SocketAddr) {
+        let (key, mut slots) = ((store, address), self.0.borrow_mut());
+        if matches!(slots.get(&key), Some(Slot::Ready(_))) {
+            slots.remove(&key);
         }
     }
 }

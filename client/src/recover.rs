@@ -45,6 +45,18 @@ pub struct Remains {
     /// Stores that answer as those of another cluster: an earlier attempt to go on has reached them
     /// alone, or all others.
     elsewhere: Vec<(StoreId, u64)>,
+    /// Stores that have left the cluster.
+    left: Vec<StoreId>,
+}
+
+/// How a cluster goes on.
+struct Recovery {
+    /// The cluster's new id.
+    cluster: u64,
+    /// The first id of new regions and peers.
+    ids_from: u64,
+    /// The stores that go on, each with the id of the cluster that it belongs to now.
+    stores: Vec<(StoreId, u64)>,
 }
 
 /// A region of which at least one replica is left.
@@ -70,6 +82,14 @@ impl Remains {
     /// Whether every region can serve.
     pub fn is_whole(&self) -> bool {
         self.stopped().next().is_none() && self.lost_ranges.is_empty()
+    }
+
+    /// Whether a store has left the cluster and has no replica any more. The stores that remain may
+    /// not have heard that it was removed.
+    fn is_emptied(&self, store: StoreId) -> bool {
+        self.left.contains(&store)
+            && self.lost_ranges.is_empty()
+            && self.regions.iter().all(|there| there.region.peer_on(store).is_none())
     }
 
     fn of(standings: Vec<Standing>) -> Self {
@@ -196,20 +216,23 @@ impl Cluster {
                 Err(_) => missing.push(store),
             }
         }
-        Ok(Remains { reached, missing, elsewhere, ..Remains::of(standings) })
+        let left = records.iter().filter(|record| record.addresses.is_empty());
+        let left = left.map(|record| record.id).collect();
+        Ok(Remains { reached, missing, elsewhere, left, ..Remains::of(standings) })
     }
 
     /// Notes who listens at the addresses that this client was given. The list of stores has no
     /// address of one that is leaving.
     async fn find_given(&self) {
-        for address in &self.known.given {
+        let asked = self.known.given.iter().map(async |address| {
             let found = pool::connect(*address, pool::CONNECT_MAX, &self.known.watch).await;
             if let Ok((_, info)) = found
                 && info.cluster == self.id()
             {
                 self.known.stores.borrow_mut().note_itself(&info, *address);
             }
-        }
+        });
+        join_all(asked).await;
     }
 
     /// How the peers of a store stand.
@@ -238,21 +261,7 @@ impl Cluster {
     /// answer that is not; nothing has changed then. After another error ask again, at a store that
     /// has the new id.
     pub async fn recover(&self, lost: &[StoreId]) -> Result<Self, Error> {
-        let mut remains = self.remains().await?;
-        let id = self.id();
-        // An earlier attempt may have ended halfway: some stores have the new id, and others not.
-        let others = || remains.elsewhere.iter().map(|(_, other)| *other);
-        let is_ahead = others().any(|other| leads_to(other, id, lost));
-        let ahead = others().find(|other| leads_to(id, *other, lost));
-        let cluster = if is_ahead { id } else { ahead.unwrap_or_else(|| successor(id, lost)) };
-        let is_of_rest = |other: u64| other == cluster || leads_to(other, cluster, lost);
-        let others: Vec<(StoreId, u64)> =
-            remains.elsewhere.iter().copied().filter(|(_, other)| is_of_rest(*other)).collect();
-        remains.missing.retain(|store| others.iter().all(|(other, _)| other != store));
-        check(&remains, lost)?;
-        let ids_from = remains.id_max + IDS_UNKNOWN;
-        let stores = remains.reached.iter().map(|store| (*store, id)).chain(others);
-        let stores: Vec<(StoreId, u64)> = stores.collect();
+        let Recovery { cluster, ids_from, stores } = self.plan_recovery(lost).await?;
         // First for nothing: an older store does not know the call.
         for (new, ids_from) in [(None, 0), (Some(cluster), ids_from)] {
             for (store, now) in &stores {
@@ -280,6 +289,29 @@ impl Cluster {
             rest.remove_store(*store).await?;
         }
         Ok(rest)
+    }
+
+    /// Fails if [`Self::recover`] would refuse, and changes nothing.
+    pub async fn check_recovery(&self, lost: &[StoreId]) -> Result<(), Error> {
+        self.plan_recovery(lost).await.map(drop)
+    }
+
+    async fn plan_recovery(&self, lost: &[StoreId]) -> Result<Recovery, Error> {
+        let mut remains = self.remains().await?;
+        let id = self.id();
+        // An earlier attempt may have ended halfway: some stores have the new id, and others not.
+        let others = || remains.elsewhere.iter().map(|(_, other)| *other);
+        let is_ahead = others().any(|other| leads_to(other, id, lost));
+        let ahead = others().find(|other| leads_to(id, *other, lost));
+        let cluster = if is_ahead { id } else { ahead.unwrap_or_else(|| successor(id, lost)) };
+        let is_of_rest = |other: u64| other == cluster || leads_to(other, cluster, lost);
+        let others: Vec<(StoreId, u64)> =
+            remains.elsewhere.iter().copied().filter(|(_, other)| is_of_rest(*other)).collect();
+        remains.missing.retain(|store| others.iter().all(|(other, _)| other != store));
+        check(&remains, lost)?;
+        let ids_from = remains.id_max + IDS_UNKNOWN;
+        let stores = remains.reached.iter().map(|store| (*store, id)).chain(others);
+        Ok(Recovery { cluster, ids_from, stores: stores.collect() })
     }
 
     /// Has a store do a step, whichever cluster it belongs to by now.
@@ -382,7 +414,8 @@ fn check(remains: &Remains, lost: &[StoreId]) -> Result<(), Error> {
             false => format!("there is no store {store} in this cluster"),
         });
     }
-    if let Some(store) = remains.missing.iter().find(|store| !lost.contains(store)) {
+    let is_missed = |store: &&StoreId| !lost.contains(store) && !remains.is_emptied(**store);
+    if let Some(store) = remains.missing.iter().find(is_missed) {
         return refuse(format!(
             "store {store} does not answer: start it, or name it as lost too. If it runs and is \
              leaving the cluster, connect to its address too"
@@ -461,6 +494,18 @@ mod tests {
         // Store 1 has a longer log, but was removed.
         let removed = vec![standing(1, &[1, 2, 3], 1, 20), standing(4, &[3, 4, 5], 4, 10)];
         assert_eq!(newest(removed), (false, 4));
+    }
+
+    #[test]
+    fn a_store_that_has_left_need_not_be_named_unless_it_has_a_replica() {
+        let remains = Remains {
+            missing: [2, 3, 4].map(StoreId).to_vec(),
+            left: [3, 4].map(StoreId).to_vec(),
+            ..Remains::of(vec![standing(1, &[1, 2, 3], 1, 9)])
+        };
+        assert!(check(&remains, &[2, 3].map(StoreId)).is_ok());
+        assert!(check(&remains, &[2, 3, 4].map(StoreId)).is_ok());
+        assert!(check(&remains, &[2, 4].map(StoreId)).is_err());
     }
 
     #[test]

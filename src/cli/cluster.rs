@@ -17,8 +17,9 @@ pub(crate) struct ClusterArguments {
         value_name = "ADDRESS,..."
     )]
     pub(crate) connect: String,
-    /// How long to wait until it is done; by default 10s, and 10m for changes of peers, which need
-    /// the data. What has begun goes on.
+    /// How long to wait until the command is done. The default is 10s for each call to a store, and
+    /// 10m for a change of peers. Without this option `drain`, `scatter` and `recover` wait until
+    /// they are done. A timeout undoes nothing.
     #[arg(
         long,
         global = true,
@@ -248,11 +249,11 @@ pub(crate) enum RuleChange {
         #[arg(long)]
         hex: bool,
         /// How many stores keep a copy of each region; by default as many as elsewhere.
-        #[arg(long, value_name = "N")]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         replicas: Option<u16>,
         /// How many of these vote at most: the others are learners, which have the data and can be
         /// read, and which no write waits for.
-        #[arg(long, value_name = "N")]
+        #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..))]
         voters: Option<u16>,
         /// No two replicas are on stores with one value of this label: zone, rack or host.
         #[arg(long, value_name = "LABEL")]

@@ -7,11 +7,13 @@ use super::table::Table;
 use super::text::Notation;
 use crate::cli::cluster::{ClusterArguments, ClusterCommand, ClusterOutput};
 use crate::cli::exit;
+use anyhow::Context as _;
 use futures_util::future::join_all;
 use pinion_client::{
     Cluster, DrainStore, LabelStore, PeerChange, PeerChangeKind, RegionId, RegionInfo, Scatter,
     StoreClock, StoreId, StoreInfo, StoreRecord,
 };
+use pinion_runtime::Watch;
 use pinion_types::PeerRole;
 use pinion_types::key::Zone;
 use serde_json::{Value, json};
@@ -19,6 +21,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 use std::time::Duration;
 
+mod checks;
 mod preview;
 mod recover;
 mod rules;
@@ -28,6 +31,9 @@ mod status;
 
 /// How long `status --wait` waits if nothing else is said.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long after `--timeout` a command is ended. A single call that has timed out reports first,
+/// because its error says more.
+const TIMEOUT_GRACE: Duration = Duration::from_secs(1);
 /// Over how long the rate of timestamps is counted.
 const RATE_OVER: Duration = Duration::from_secs(1);
 
@@ -52,19 +58,35 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(exit::USAGE));
         }
     };
-    if let ClusterCommand::MovePeer { from, to, .. } = arguments.command
-        && from == to
-    {
-        eprintln!("pinion: the peer is to move from store {from} to the same store");
+    if let Some(wrong) = checks::wrong_usage(&arguments.command) {
+        eprintln!("pinion: {wrong}");
         return Ok(ExitCode::from(exit::USAGE));
     }
     let arguments = arguments.clone();
-    block_on(async move {
+    // `status` keeps the time itself, so that it can print what it has found.
+    let is_status = matches!(arguments.command, ClusterCommand::Status { .. });
+    let timeout = arguments.timeout.filter(|_| !is_status);
+    let command = async move {
         let cluster = connect(&arguments.connect, arguments.cluster, arguments.timeout).await?;
         let timeout = arguments.timeout.unwrap_or(DEFAULT_TIMEOUT);
         let call = Call { cluster, output: arguments.output, timeout, dry_run: arguments.dry_run };
         call.run(&arguments.command, keys).await
+    };
+    let command = Box::pin(command);
+    block_on(async move {
+        let Some(timeout) = timeout else { return command.await };
+        within(timeout.saturating_add(TIMEOUT_GRACE), command).await.with_context(|| {
+            format!(
+                "the command has not finished within {timeout:?}; nothing is undone, and you can \
+                 repeat it with a longer --timeout"
+            )
+        })?
     })
+}
+
+/// The future's result, or `None` if it takes too long.
+async fn within<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
+    Watch::default().until(pinion_runtime::now() + timeout, future).await
 }
 
 /// A cluster, and how it is shown.
@@ -99,6 +121,7 @@ impl Seen {
 
 impl Call {
     async fn run(&self, command: &ClusterCommand, keys: Vec<Vec<u8>>) -> anyhow::Result<ExitCode> {
+        self.check(command).await?;
         if self.dry_run
             && let Some(status) = self.preview(command, &keys).await?
         {
@@ -196,7 +219,8 @@ impl Call {
     }
 
     async fn stores(&self) -> anyhow::Result<()> {
-        let (stores, regions) = (self.seen().await?, self.cluster.regions().await?);
+        let (stores, regions) = futures_util::join!(self.seen(), self.cluster.regions());
+        let (stores, regions) = (stores?, regions?);
         let mut table = Table::new(&[
             "store",
             "state",

@@ -8,6 +8,7 @@
     reason = "the processes and files are real"
 )]
 
+mod absent_stores;
 mod bad_input;
 mod calls;
 mod client;

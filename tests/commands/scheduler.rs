@@ -18,7 +18,7 @@ fn listed(server: &Server, command: &str) -> Vec<Value> {
     lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
 }
 
-fn wait_for(what: &str, holds: impl Fn() -> bool) {
+pub(crate) fn wait_for(what: &str, holds: impl Fn() -> bool) {
     let begun = Instant::now();
     while !holds() {
         assert!(begun.elapsed() < WITHIN, "{what}");
@@ -122,6 +122,7 @@ fn a_cluster_goes_on_without_stores_that_are_lost() {
     refused("recover --lost 2 --yes", &["store 3 does not answer"]);
     refused("recover --lost 1,2,3 --yes", &["store 1 answers"]);
     refused("recover --lost 2,3,9 --yes", &["no store 9"]);
+    assert!(cluster(server, "recover --lost 2,3 --yes --dry-run").status.success());
 
     let recovered = cluster(server, "recover --lost 2,3 --yes");
     assert!(recovered.status.success(), "{}", text(&recovered.stderr));
@@ -190,6 +191,8 @@ fn a_store_is_drained_and_removed() {
     });
     refused(&servers[0], "labels 9 zone=a", &["no store 9"]);
     assert_refused(&cluster(&servers[0], "labels 2 zone"), 2, &["NAME=VALUE"]);
+    assert_refused(&cluster(&servers[0], "labels 2 zone=a zone=b"), 2, &["zone is given twice"]);
+    assert_refused(&cluster(&servers[0], "rules set none --replicas 0"), 2, &["--replicas"]);
     assert_refused(&cluster(&servers[0], "config set speed 9"), 2, &["no setting speed"]);
     assert_refused(&cluster(&servers[0], "config set balance 9"), 2, &["`on` or `off`"]);
     refused(&servers[0], "config set store_down_after 1s", &["from 10 to 604800, not 1"]);
@@ -249,6 +252,11 @@ fn a_dry_run_says_what_would_happen_and_changes_nothing() {
     let refused = |command: &str, said: &[&str]| {
         assert_refused(&cluster(&servers[0], &format!("{command} --dry-run")), 3, said);
     };
+    refused("drain 2", &["3 regions have no other place"]);
+    refused("split ", &["region 3 begins at"]);
+    refused("move-peer 3 1 2", &["has a voter on store 2 already"]);
+    refused("move-peer 3 8 9", &["no peer on store 8"]);
+    refused("recover --lost 2,3 --yes", &["nothing to recover"]);
     refused("add-peer 3 9", &["no store 9"]);
     refused("transfer-leader 3 9", &["no peer on store 9"]);
     refused("remove 2", &["has 3 regions", "drain it first"]);

@@ -72,13 +72,12 @@ impl Call {
                 let check = CheckChange::Labels(LabelStore { store, labels });
                 self.say_moves(self.cluster.check_change(check).await?, 0)?;
             }
-            ClusterCommand::Recover { .. } => return self.recover(&[], false).await.map(Some),
             _ => return Ok(None),
         }
         Ok(Some(ExitCode::SUCCESS))
     }
 
-    async fn region_of(&self, region: RegionId) -> anyhow::Result<RegionInfo> {
+    pub(super) async fn region_of(&self, region: RegionId) -> anyhow::Result<RegionInfo> {
         let regions = self.cluster.regions().await?;
         let found = regions.into_iter().find(|info| info.region.id == region);
         found.with_context(|| format!("there is no region {region}"))
@@ -120,10 +119,9 @@ impl Call {
             let region = &info.context("no region has this key")?.region;
             let is_border = region.start == stored;
             let key = super::region::bound(&stored, "-");
+            anyhow::ensure!(!is_border, "region {} begins at {key} already", region.id);
             if self.output == ClusterOutput::Json {
                 say(&json!({"region": region.id.0, "split_at": key, "is_border": is_border}))?;
-            } else if is_border {
-                say(&format_args!("region {} begins at {key} already", region.id))?;
             } else {
                 say(&format_args!("region {} would be split at {key}", region.id))?;
             }
@@ -132,6 +130,7 @@ impl Call {
     }
 
     async fn preview_removal(&self, store: StoreId) -> anyhow::Result<()> {
+        self.cluster.check_removal(store).await?;
         let look = DrainStore { store, dry_run: true, ..DrainStore::default() };
         let there = self.cluster.drain_store(look).await?;
         if self.output == ClusterOutput::Json {

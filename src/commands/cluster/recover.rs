@@ -13,12 +13,17 @@ impl Call {
     /// Says what is left of the cluster, and lets it go on without the lost stores if that is
     /// confirmed.
     pub(super) async fn recover(&self, lost: &[u64], confirmed: bool) -> anyhow::Result<ExitCode> {
-        let remains = self.cluster.remains().await?;
         if !confirmed {
+            let remains = self.cluster.remains().await?;
             self.show_remains(&remains)?;
             return Ok(ExitCode::from(if remains.is_whole() { 0 } else { exit::NOT_FOUND }));
         }
         let stores: Vec<StoreId> = lost.iter().copied().map(StoreId).collect();
+        if self.dry_run {
+            self.cluster.check_recovery(&stores).await?;
+            self.show_remains(&self.cluster.remains().await?)?;
+            return Ok(ExitCode::SUCCESS);
+        }
         let rest = self.cluster.recover(&stores).await?;
         let id = rest.id();
         if self.output == ClusterOutput::Json {

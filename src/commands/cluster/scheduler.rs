@@ -25,7 +25,7 @@ impl Call {
         let store = call.store;
         let begun = self.cluster.drain_store(call).await?;
         self.show_drain(store, &begun, &begun)?;
-        if !begun.without_place.is_empty() && !call.dry_run && !begun.is_draining {
+        if !begun.without_place.is_empty() && !call.allow_partial && !begun.is_draining {
             eprintln!(
                 "pinion: store {store} is not drained, because {} regions have no other place; \
                  --allow-partial drains the rest",

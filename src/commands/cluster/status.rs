@@ -1,23 +1,27 @@
 //! What is well and what is not.
 
-use super::{Call, named, say};
+use super::{Call, Seen, named, say, within};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::exit;
 use crate::commands::region;
 use pinion_client::{ChangeRules, RegionInfo, SchedulerState, StorePlacement};
-use pinion_types::Region;
 use pinion_types::region::voters_wanted;
+use pinion_types::{PeerRole, Region};
 use serde_json::json;
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// How often to look again while somebody waits.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// How long the scheduler may take to answer at least, also in the last look before the timeout.
+const SCHEDULER_MIN: Duration = Duration::from_secs(1);
 
 /// The state of a cluster.
 struct Health {
     stores: usize,
     down: Vec<u64>,
+    /// Stores that have left the cluster. Regions may still have voters there.
+    left: Vec<u64>,
     regions: Vec<RegionInfo>,
     replicas: u16,
     voters: usize,
@@ -30,10 +34,22 @@ struct Health {
 }
 
 impl Health {
+    /// The stores that no region can count on.
+    fn absent(&self) -> Vec<u64> {
+        [&self.down[..], &self.left].concat()
+    }
+
+    /// Whether a region still has a replica on a store that has left.
+    fn needs_left_store(&self) -> bool {
+        let mut peers = self.regions.iter().flat_map(|info| &info.region.peers);
+        peers.any(|peer| self.left.contains(&peer.store.0))
+    }
+
     /// What stores lack, each with the store.
     fn shortages(&self) -> impl Iterator<Item = (u64, &str)> {
         let stores = self.scheduler.iter().flat_map(|state| &state.stores);
-        let heard = stores.filter(|store| !self.down.contains(&store.store.0));
+        let absent = self.absent();
+        let heard = stores.filter(move |store| !absent.contains(&store.store.0));
         heard.flat_map(|store| {
             store.shortages.iter().map(|shortage| (store.store.0, shortage.as_str()))
         })
@@ -55,6 +71,7 @@ impl Health {
             && self.waiting.is_empty()
             && self.damaged.is_empty()
             && self.few.is_empty()
+            && !self.needs_left_store()
             && self.defects() == 0
             && self.shortages().next().is_none()
     }
@@ -64,19 +81,27 @@ impl Call {
     /// Says how the cluster is, and waits until it is well if that is asked for.
     pub(super) async fn status(&self, wait: bool) -> anyhow::Result<ExitCode> {
         let begun = pinion_runtime::now();
-        let mut health = self.health().await?;
+        let mut health = self.health(self.timeout).await?;
         while wait && !health.is_well() && begun.elapsed() < self.timeout {
             pinion_runtime::sleep(LOOK_EVERY).await;
-            health = self.health().await?;
+            health = self.health(self.timeout.saturating_sub(begun.elapsed())).await?;
         }
         self.show(&health)?;
         let code = if health.is_well() { 0 } else { exit::NOT_FOUND };
         Ok(ExitCode::from(code))
     }
 
-    async fn health(&self) -> anyhow::Result<Health> {
-        let (mut stores, regions) = (self.seen().await?, self.cluster.regions().await?);
-        stores.retain(|seen| !seen.has_left());
+    async fn health(&self, timeout: Duration) -> anyhow::Result<Health> {
+        let timeout = timeout.max(SCHEDULER_MIN);
+        let (stores, regions, rules, scheduler) = futures_util::join!(
+            self.seen(),
+            self.cluster.regions(),
+            within(timeout, self.cluster.rules(ChangeRules::None)),
+            within(timeout, self.cluster.scheduler()),
+        );
+        let regions = regions?;
+        let (left, stores): (Vec<_>, Vec<_>) = stores?.into_iter().partition(Seen::has_left);
+        let left: Vec<u64> = left.iter().map(|seen| seen.record.id.0).collect();
         let ids = |is_so: &dyn Fn(&&RegionInfo) -> bool| -> Vec<u64> {
             regions.iter().filter(is_so).map(|info| info.region.id.0).collect()
         };
@@ -87,7 +112,7 @@ impl Call {
         let wanted = voters_wanted(usize::from(replicas), stores.len());
         let down = stores.iter().filter(|seen| seen.info.is_none());
         // Where a rule has numbers of its own, the scheduler judges.
-        let rules = self.cluster.rules(ChangeRules::None).await.unwrap_or_default();
+        let rules = rules.and_then(Result::ok).unwrap_or_default();
         let has_own = |region: &Region| {
             let mut counted =
                 rules.iter().filter(|rule| rule.replicas.is_some() || rule.voters.is_some());
@@ -101,15 +126,16 @@ impl Call {
             leaderless: ids(&|info| !info.is_leader),
             waiting: ids(&|info| info.waits_for_voters),
             damaged: ids(&|info| info.is_damaged),
-            few: ids(&|info| voters(info) < wanted && !has_own(&info.region)),
-            scheduler: self.cluster.scheduler().await.ok(),
+            few: ids(&|info| voters(&info.region, &left) < wanted && !has_own(&info.region)),
+            scheduler: scheduler.and_then(Result::ok),
+            left,
             regions,
         })
     }
 
     fn show(&self, health: &Health) -> anyhow::Result<()> {
         let Health { regions, down, leaderless, waiting, damaged, few, .. } = health;
-        let losable = stores_that_may_be_lost(regions, down);
+        let losable = stores_that_may_be_lost(regions, &health.absent());
         let largest = regions.iter().max_by_key(|info| info.approximate_size_bytes);
         let operators = health.scheduler.as_ref().map_or(0, |state| state.operators.len());
         if self.output == ClusterOutput::Json {
@@ -167,6 +193,10 @@ impl Call {
 
 /// Says what is being done about what is wrong, and what else could be.
 fn advise(health: &Health) -> anyhow::Result<()> {
+    if !health.leaderless.is_empty() && !health.absent().is_empty() {
+        say(&"a region without a majority of its voters has no leader: start the missing stores \
+              again; if they are lost for good, see pinion cluster recover")?;
+    }
     let Some(state) = &health.scheduler else {
         return say(&"the scheduler does not answer: the system region has no leader");
     };
@@ -199,16 +229,26 @@ fn advise(health: &Health) -> anyhow::Result<()> {
 }
 
 /// How many more stores can be lost, whichever they are, before a region stops.
-fn stores_that_may_be_lost(regions: &[RegionInfo], down: &[u64]) -> usize {
+fn stores_that_may_be_lost(regions: &[RegionInfo], absent: &[u64]) -> usize {
     let spare = |info: &RegionInfo| {
-        let peers = info.region.peers.iter().filter(|peer| peer.role.is_voter_incoming());
-        let there = peers.filter(|peer| !down.contains(&peer.store.0)).count();
-        let majority = voters(info) / 2 + 1;
-        if info.is_leader { there.saturating_sub(majority) } else { 0 }
+        let halves = halves(&info.region, absent).into_iter().zip(halves(&info.region, &[]));
+        let spare = halves.map(|(there, all)| there.saturating_sub(all / 2 + 1)).min();
+        spare.filter(|_| info.is_leader).unwrap_or_default()
     };
     regions.iter().map(spare).min().unwrap_or_default()
 }
 
-fn voters(info: &RegionInfo) -> usize {
-    info.region.peers.iter().filter(|peer| peer.role.is_voter_incoming()).count()
+/// A region's voters that are not on absent stores. Of a joint configuration the weaker half
+/// counts.
+fn voters(region: &Region, absent: &[u64]) -> usize {
+    let [incoming, outgoing] = halves(region, absent);
+    incoming.min(outgoing)
+}
+
+/// The same for each half. Outside of a joint configuration the two are equal.
+fn halves(region: &Region, absent: &[u64]) -> [usize; 2] {
+    [PeerRole::is_voter_incoming, PeerRole::is_voter_outgoing].map(|votes| {
+        let voters = region.peers.iter().filter(|peer| votes(peer.role));
+        voters.filter(|peer| !absent.contains(&peer.store.0)).count()
+    })
 }

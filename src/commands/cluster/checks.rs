@@ -1,0 +1,59 @@
+//! What a command refuses before it asks for a change, with or without `--dry-run`.
+
+use super::{Call, within};
+use crate::cli::cluster::ClusterCommand;
+use anyhow::{bail, ensure};
+use pinion_client::{RegionId, StoreId};
+use pinion_types::PeerRole;
+use std::time::Duration;
+
+/// How long a check waits for the scheduler. Leaders can be transferred without it.
+const SCHEDULER_MAX: Duration = Duration::from_millis(500);
+
+/// The mistake in a command's arguments, if they have one that needs no cluster to be seen.
+pub(super) fn wrong_usage(command: &ClusterCommand) -> Option<String> {
+    match command {
+        ClusterCommand::MovePeer { from, to, .. } if from == to => {
+            Some(format!("the peer is to move from store {from} to the same store"))
+        }
+        ClusterCommand::Labels { labels, .. } => {
+            let count = |name: &String| labels.iter().filter(|(other, _)| other == name).count();
+            let (name, _) = labels.iter().find(|(name, _)| count(name) > 1)?;
+            Some(format!("the label {name} is given twice"))
+        }
+        _ => None,
+    }
+}
+
+impl Call {
+    /// Refuses a command that the stores would accept, but that would not do what it says.
+    pub(super) async fn check(&self, command: &ClusterCommand) -> anyhow::Result<()> {
+        match *command {
+            ClusterCommand::MovePeer { region, from, to } => {
+                self.check_move(RegionId(region), StoreId(from), StoreId(to)).await
+            }
+            ClusterCommand::TransferLeader { store, .. } => self.check_leader(StoreId(store)).await,
+            _ => Ok(()),
+        }
+    }
+
+    /// A move must keep the number of voters. One that is done, or partly done, may be repeated.
+    async fn check_move(&self, id: RegionId, from: StoreId, to: StoreId) -> anyhow::Result<()> {
+        let region = self.region_of(id).await?.region;
+        let has_arrived = region.peer_on(to).is_some_and(|peer| peer.role == PeerRole::Voter);
+        match region.peer_on(from) {
+            Some(_) => ensure!(!has_arrived, "region {id} has a voter on store {to} already"),
+            None => ensure!(has_arrived, "region {id} has no peer on store {from}"),
+        }
+        Ok(())
+    }
+
+    async fn check_leader(&self, store: StoreId) -> anyhow::Result<()> {
+        let state = within(SCHEDULER_MAX, self.cluster.scheduler()).await.and_then(Result::ok);
+        let mut stores = state.iter().flat_map(|state| &state.stores);
+        match stores.find(|there| there.store == store).and_then(|there| there.shortages.first()) {
+            Some(shortage) => bail!("store {store} cannot lead now: {shortage}"),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! What `pinion cluster` says and refuses while stores are dead or have left.
+
+use super::cluster::{cluster, three, three_with, wait_until};
+use super::process::{Server, assert_refused, scratch, text};
+use super::scheduler::wait_for;
+use serde_json::json;
+use std::time::{Duration, Instant};
+
+#[test]
+fn a_voter_on_a_lost_disk_does_not_count() {
+    let home = scratch();
+    let mut servers = three(home.path());
+    let (first, address) = (servers[0].address.clone(), servers[2].address.clone());
+    servers.pop();
+    // Store 4 takes the address of store 3, and dies before it has a voter of every region.
+    drop(Server::start_at(&home.path().join("4"), &address, &["--join", &first]));
+    wait_until(&first, |status| {
+        let is_seen = status["stores_down"] == json!([4]);
+        assert!(!is_seen || status["stores_that_may_be_lost"] == 0, "{status}");
+        is_seen && status["regions_without_leader"] == json!([])
+    });
+}
+
+#[test]
+fn a_store_is_down_if_another_one_answers_at_its_address() {
+    let home = scratch();
+    let mut servers = three(home.path());
+    let address = servers[2].address.clone();
+    servers.truncate(1);
+    let _second = Server::start_at(&home.path().join("2"), &address, &[]);
+    wait_until(&address, |status| status["stores_down"] == json!([3]));
+}
+
+#[test]
+fn commands_keep_their_timeout_and_the_last_running_store() {
+    let home = scratch();
+    let mut servers = three(home.path());
+    servers.truncate(1);
+    let server = &servers[0];
+    for command in ["remove-store 1", "remove-store 1 --dry-run"] {
+        assert_refused(&cluster(server, command), 3, &["no other store of the cluster answers"]);
+    }
+    wait_for("status gives no advice", || {
+        let said = text(&cluster(server, "status --timeout 1s").stdout);
+        said.contains("see pinion cluster recover")
+    });
+    let begun = Instant::now();
+    assert_eq!(cluster(server, "status --wait --timeout 4s").status.code(), Some(1));
+    assert!(begun.elapsed() < Duration::from_millis(7500), "{:?}", begun.elapsed());
+}
+
+#[test]
+fn a_drain_that_takes_long_ends_at_its_timeout() {
+    let home = scratch();
+    let config = home.path().join("slow.toml");
+    std::fs::write(&config, "[raft]\nsnapshot_rate = \"1M\"\n").unwrap();
+    let slow = ["--config", config.to_str().unwrap()];
+    let servers = three_with(home.path(), &slow);
+    let mut random = pinion_workload::Random::new(1);
+    let value: Vec<u8> = (0..7 << 17).flat_map(|_| random.below(1 << 63).to_le_bytes()).collect();
+    assert!(servers[0].raw_with_input(&["put", "key", "-"], &value).status.success());
+    let _fourth = Server::start(&home.path().join("4"), &["--join", &servers[0].address]);
+    let drain = |more: &str| cluster(&servers[0], &format!("drain 2 {more}"));
+    wait_for("the fourth store is no place", || drain("--dry-run").status.success());
+    assert_refused(&drain("--timeout 2s"), 3, &["not finished within 2s"]);
+}
