@@ -5,6 +5,7 @@ use crate::cluster::Cluster;
 use crate::pool;
 use crate::{ClientError, Error, Options, Refusal, RegionId, StoreId};
 use futures_util::future::join_all;
+use futures_util::{StreamExt as _, stream};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
 use pinion_runtime::now;
@@ -23,6 +24,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(300);
 /// How often in a row something must be missing until something is done about it. A store lists its
 /// regions core by core, and one that moves meanwhile may be in no list.
 const SEEN_MIN: u32 = 4;
+/// Regions that go on at the same time. Each takes about a second until it has a leader.
+const STEPS_MAX: usize = 32;
 /// So many of the lost stores may be new since an earlier attempt.
 const LOST_MAX: usize = 12;
 /// Ids of regions and peers that the stores which are left may not have heard of.
@@ -354,17 +357,12 @@ impl Cluster {
                 if stopped.is_empty() && (lost.0.is_empty() || lost.1 >= SEEN_MIN) {
                     return self.fill(&remains).await;
                 }
-                for there in remains.stopped().filter(|there| stopped[&there.region.id] >= SEEN_MIN)
-                {
-                    // Other regions may appear while one applies its log: they come next.
-                    let (store, peer) = there.newest;
-                    let step = RecoverStep::ContinueAlone {
-                        region: there.region.id,
-                        peer,
-                        keys: there.keys.clone(),
-                        version: remains.version_max + 1,
-                    };
-                    match self.recover_step(store, step).await {
+                // Other regions may appear while one applies its log: they come next.
+                let due = remains.stopped().filter(|there| stopped[&there.region.id] >= SEEN_MIN);
+                let steps = due.map(|there| self.continue_alone(there, remains.version_max + 1));
+                let mut steps = stream::iter(steps).buffer_unordered(STEPS_MAX);
+                while let Some(outcome) = steps.next().await {
+                    match outcome {
                         Ok(()) => failing = None,
                         Err(error) => {
                             let since = *failing.get_or_insert_with(now);
@@ -379,6 +377,11 @@ impl Cluster {
             }
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
+    }
+
+    async fn continue_alone(&self, there: &RegionRemains, version: u64) -> Result<(), Error> {
+        let ((store, peer), region, keys) = (there.newest, there.region.id, there.keys.clone());
+        self.recover_step(store, RecoverStep::ContinueAlone { region, peer, keys, version }).await
     }
 
     /// Makes empty regions where no copy is left.
