@@ -396,20 +396,24 @@ fn an_operator_ends_when_its_region_is_split_or_its_time_is_over() {
 #[test]
 fn nothing_is_planned_before_all_stores_have_told_their_regions() {
     let mut model = three_of_four();
-    let regions: Vec<_> = model.regions.keys().copied().collect();
+    // This region lacks replicas, so there is something to plan.
+    let lacking = model.regions.len() as u64 + 1;
+    model.region(lacking, GIB, "1*");
     let mut view = ClusterView::new(Settings::default(), model.now);
     std::mem::swap(&mut view, &mut model.view);
     (1..=5).for_each(|id| model.store(id, ""));
     // Store 5 never reports, and store 2 does so late.
     model.away.extend([StoreId(2), StoreId(5)]);
     model.report();
-    assert_eq!(model.plan(), Vec::<String>::new(), "{regions:?}");
+    assert_eq!(model.plan(), Vec::<String>::new());
     assert!(!model.view.is_complete(model.now));
     model.away.remove(&StoreId(2));
     model.report();
-    assert!(!model.view.is_complete(model.now), "store 5 is waited for");
+    assert_eq!(model.plan(), Vec::<String>::new(), "store 5 is waited for");
+    assert!(!model.view.is_complete(model.now));
     model.pass(10);
     assert!(model.view.is_complete(model.now));
+    assert_ne!(model.plan(), Vec::<String>::new());
 }
 
 #[test]

@@ -44,6 +44,7 @@ mod members;
 mod observer;
 mod reads;
 mod route;
+mod scheduler_refusals;
 mod scheduler_rows;
 mod slow_disks;
 mod snapshots;

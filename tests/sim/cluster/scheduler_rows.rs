@@ -17,13 +17,13 @@ use std::time::Duration;
 const STORES: u64 = 100;
 const REGIONS_EACH: u64 = 20;
 
-async fn connect(cluster: &Cluster<'_>) -> Client {
+pub(super) async fn connect(cluster: &Cluster<'_>) -> Client {
     let addresses: Vec<_> = cluster.stores.iter().map(Store::address).collect();
     let options = Options { call_timeout: Duration::from_secs(20), ..Options::default() };
     Client::connect(&addresses, options).await.unwrap()
 }
 
-fn three(story: impl AsyncFn(Cluster<'_>) + Send + Sync) {
+pub(super) fn three(story: impl AsyncFn(Cluster<'_>) + Send + Sync) {
     run(Config::new(1), |simulation: &Simulation| {
         let cluster = Cluster::start(simulation, &[1; 3]);
         cluster.wait_for_voters(3);

@@ -88,7 +88,7 @@ fn oracle_but(cluster: &Cluster<'_>, not: Option<usize>) -> Option<usize> {
     (0..STORES).filter(|place| Some(*place) != not).find(leads)
 }
 
-async fn next_oracle(cluster: &Cluster<'_>, not: Option<usize>) -> usize {
+pub(super) async fn next_oracle(cluster: &Cluster<'_>, not: Option<usize>) -> usize {
     loop {
         if let Some(place) = oracle_but(cluster, not) {
             return place;
