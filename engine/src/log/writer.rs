@@ -19,7 +19,10 @@ use std::time::Duration;
 const MARKER_WAIT: Duration = Duration::from_millis(10);
 /// Bytes of a group at most, unless one append is larger.
 const GROUP_BYTES_MAX: usize = 2 << 20;
-/// Bytes of a group from which on the next group does not wait for it, however fast the disk is.
+/// The next group does not wait for a group of more bytes than this, however fast the disk is.
+/// Too small: more writes for few callers. Too large: many callers and the disk work in turns.
+const OVERLAP_BYTES: usize = 4 << 10;
+/// Bytes from which on a group is no sign of a lightly used log.
 const LARGE_GROUP_BYTES: usize = 32 << 10;
 /// Each slower write raises the estimate of the fastest one by one part in so many.
 const FASTEST_RISE: u32 = 32;
@@ -120,7 +123,7 @@ struct InFlight {
     number: u64,
     begun: Instant,
     oldest: u64,
-    is_large: bool,
+    bytes: usize,
     written: bool,
     group: Rc<GroupState>,
 }
@@ -250,7 +253,8 @@ impl Writer {
     fn has_place(&self, config: &LogConfig) -> bool {
         let Some(last) = self.in_flight.back() else { return true };
         let is_slow = self.fastest.unwrap_or_default() >= config.overlap_from;
-        self.in_flight.len() < config.groups_in_flight_max && (is_slow || last.is_large)
+        self.in_flight.len() < config.groups_in_flight_max
+            && (is_slow || last.bytes > OVERLAP_BYTES)
     }
 
     fn is_wanted(&self, buffer_bytes_max: usize) -> bool {
@@ -423,7 +427,7 @@ impl Log {
                 number,
                 begun,
                 oldest,
-                is_large: bytes >= LARGE_GROUP_BYTES,
+                bytes,
                 written: false,
                 group: state,
             });
@@ -500,7 +504,7 @@ impl Log {
                 let (count, total) = self.0.write_times.get();
                 let took = group.begun.elapsed();
                 self.0.write_times.set((count + 1, total + took));
-                let (begun, is_large) = (group.begun, group.is_large);
+                let (begun, is_large) = (group.begun, group.bytes >= LARGE_GROUP_BYTES);
                 if !is_large && begun.since(writer.last_written) >= LIGHT_USE_GAP {
                     fs::favour_small_io(begun + FAVOURED_FOR);
                 }

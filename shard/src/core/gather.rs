@@ -23,7 +23,7 @@ use std::time::Duration;
 const WAIT_MAX: Duration = Duration::from_micros(500);
 /// A turn with so many commands waits for no more. The write is a small part of their cost, and
 /// the core has other calls to work on while the disk writes.
-const COMMANDS_ENOUGH: usize = 64;
+const COMMANDS_ENOUGH: usize = 32;
 /// How long a deferred command waits for others at most.
 const DEFERRED_MAX: Duration = Duration::from_millis(20);
 

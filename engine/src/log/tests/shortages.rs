@@ -102,6 +102,6 @@ fn small_groups_overlap_only_on_a_slow_disk() {
         })
     };
     assert!(!overlaps(200, 100));
-    assert!(overlaps(200, 64 << 10));
+    assert!(overlaps(200, 5000));
     assert!(overlaps(1000, 100));
 }
