@@ -159,8 +159,13 @@ pub(crate) fn run(arguments: &RedisArguments) -> Result<()> {
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-redis"));
     let build = |tree: &Tree| tree.build_release("pinion", "pinion", &[]);
-    let measure = |pinion: &Path| measure_pinion(arguments, pinion, &directory.join("pinion"));
-    let names = || ROWS.iter().map(|row| row.name.to_owned());
+    // Gets come first, so that both programs read the same data. After the puts, the program that
+    // writes faster would have more versions to search and more to flush.
+    let mut rows = ROWS;
+    rows.sort_by_key(|row| row.pinion.contains(&"put"));
+    let measure =
+        |pinion: &Path| measure_pinion(arguments, pinion, &directory.join("pinion"), &rows);
+    let names = || rows.iter().map(|row| row.name.to_owned());
     if arguments.against.run(build, |pinion| Ok(names().zip(measure(pinion)?).collect()))? {
         return Ok(std::fs::remove_dir_all(&directory)?);
     }
@@ -180,7 +185,7 @@ fn measure_mixed(arguments: &RedisArguments, pinion: &Path, directory: &Path) ->
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
         measure_redis(arguments, &directory.join("redis"), &mut figures)?;
-        let rates = measure_pinion(arguments, pinion, &directory.join("pinion"))?;
+        let rates = measure_pinion(arguments, pinion, &directory.join("pinion"), &ROWS)?;
         for ((_, ours), rate) in figures.rows.iter_mut().zip(rates) {
             ours.push(rate);
         }
@@ -250,8 +255,13 @@ fn start_pinion(
     Server::start(command.args(SERVER).arg(directory))
 }
 
-/// Operations a second of each of [`ROWS`].
-fn measure_pinion(arguments: &RedisArguments, pinion: &Path, directory: &Path) -> Result<Vec<f64>> {
+/// Operations a second of each row.
+fn measure_pinion(
+    arguments: &RedisArguments,
+    pinion: &Path,
+    directory: &Path,
+    rows: &[Row],
+) -> Result<Vec<f64>> {
     let (_server, address) = start_pinion(arguments, pinion, directory)?;
     let measure = |row: &Row| {
         let client = pinned(arguments.client_cpu, pinion);
@@ -259,7 +269,7 @@ fn measure_pinion(arguments: &RedisArguments, pinion: &Path, directory: &Path) -
         eprintln!("  pinion  {:40} {rate:10.0} a second", row.name);
         Ok(rate)
     };
-    ROWS.iter().map(measure).collect()
+    rows.iter().map(measure).collect()
 }
 
 /// What a user feels is what a store does that is not driven as fast as it goes. Here both run
