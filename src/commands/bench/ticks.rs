@@ -63,7 +63,10 @@ mod tests {
     fn each_worker_wakes_at_the_end_of_its_tick() {
         let woken = sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
-                let (ticks, start) = (Rc::new(Ticks::default()), now());
+                // A tick begins with each full second.
+                let seconds = now().since(Instant::default()).as_secs() + 1;
+                let start = Instant::default() + Duration::from_secs(seconds);
+                let ticks = Rc::new(Ticks::default());
                 let worker = |due_us| {
                     let ticks = ticks.clone();
                     spawn(async move {
