@@ -64,3 +64,17 @@ fn a_drain_that_takes_long_ends_at_its_timeout() {
     wait_for("the fourth store is no place", || drain("--dry-run").status.success());
     assert_refused(&drain("--timeout 2s"), 3, &["not finished within 2s"]);
 }
+
+#[test]
+fn many_regions_are_recovered_at_the_same_time() {
+    let home = scratch();
+    let mut servers = three(home.path());
+    let borders: Vec<String> = (10..40).map(|number| number.to_string()).collect();
+    assert!(cluster(&servers[0], &format!("split {}", borders.join(" "))).status.success());
+    wait_until(&servers[0].address, |status| status["regions"] == 33 && status["well"] == true);
+    servers.truncate(1);
+    // One after the other, the regions would take half a minute.
+    let recovered = cluster(&servers[0], "recover --lost 2,3 --yes --timeout 20s");
+    assert!(recovered.status.success(), "{}", text(&recovered.stderr));
+    assert!(servers[0].raw(&["put", "25", "value"]).status.success());
+}

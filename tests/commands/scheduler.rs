@@ -104,9 +104,6 @@ fn a_cluster_goes_on_without_stores_that_are_lost() {
     let home = scratch();
     let mut servers = three(home.path());
     assert!(servers[0].raw(&["put", "key", "value"]).status.success());
-    let borders: Vec<String> = (10..40).map(|number| number.to_string()).collect();
-    assert!(cluster(&servers[0], &format!("split {}", borders.join(" "))).status.success());
-    wait_until(&servers[0].address, |status| status["regions"] == 33 && is_well(status));
     let whole = cluster(&servers[0], "recover");
     assert!(whole.status.success(), "{}", text(&whole.stderr));
     assert!(text(&whole.stdout).contains("nothing to recover"), "{}", text(&whole.stdout));
@@ -119,7 +116,7 @@ fn a_cluster_goes_on_without_stores_that_are_lost() {
     let told = cluster(server, "recover");
     assert_eq!(told.status.code(), Some(1), "{}", text(&told.stderr));
     let told = text(&told.stdout);
-    assert!(told.contains("33 of 33 have no majority"), "{told}");
+    assert!(told.contains("3 of 3 have no majority"), "{told}");
     assert!(told.contains("recover --lost 2,3 --yes"), "{told}");
     let refused = |command: &str, said: &[&str]| assert_refused(&cluster(server, command), 3, said);
     refused("recover --lost 2 --yes", &["store 3 does not answer"]);
@@ -127,8 +124,7 @@ fn a_cluster_goes_on_without_stores_that_are_lost() {
     refused("recover --lost 2,3,9 --yes", &["no store 9"]);
     assert!(cluster(server, "recover --lost 2,3 --yes --dry-run").status.success());
 
-    // One after the other, the regions would take half a minute.
-    let recovered = cluster(server, "recover --lost 2,3 --yes --timeout 20s");
+    let recovered = cluster(server, "recover --lost 2,3 --yes");
     assert!(recovered.status.success(), "{}", text(&recovered.stderr));
     assert_eq!(text(&server.raw(&["get", "key"]).stdout), "value\n");
     assert!(server.raw(&["put", "key", "new"]).status.success());
