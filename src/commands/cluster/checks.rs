@@ -1,4 +1,4 @@
-//! What a command refuses before it asks for a change, with or without `--dry-run`.
+//! A command makes these checks before it asks for a change, with or without `--dry-run`.
 
 use super::{Call, within};
 use crate::cli::cluster::ClusterCommand;
