@@ -20,6 +20,8 @@ const SLOW_FILL_BYTES: usize = 64 << 10;
 /// The pause between two such writes while the present segment has room: whoever waits for a group
 /// would wait for the zeros before it.
 const FILL_PAUSE: Duration = Duration::from_millis(3);
+/// A log that has written no group for so long has no callers that the zeros could delay.
+const IDLE_AFTER: Duration = Duration::from_millis(20);
 /// The name of a file that is being filled, or removed.
 pub(super) const PROVISIONAL: &str = "spare.tmp";
 /// Dead segments that are kept to be written again, however many are in use.
@@ -50,6 +52,17 @@ pub(super) struct Spare {
     pub(super) number: u64,
     pub(super) file: File,
     pub(super) size: u64,
+}
+
+/// How fast a new segment is filled with zeros.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Pace {
+    /// With pauses, because groups are being written.
+    Slow,
+    /// Like any other large write.
+    Free,
+    /// Even if small writes have to wait: the segment is needed soon.
+    Hurried,
 }
 
 /// Why there is no next segment.
@@ -391,8 +404,7 @@ impl Log {
             },
             None => {
                 let provisional = directory.join(PROVISIONAL);
-                let in_hurry = || self.0.segments.borrow().is_in_hurry();
-                fill(&provisional, bytes, in_hurry).await?;
+                fill(&provisional, bytes, || self.pace()).await?;
                 fs::rename(&provisional, &path).await.map_err(failed)?;
             }
         }
@@ -407,6 +419,13 @@ impl Log {
         segments.last_number = number;
         segments.spare = Some(Spare { number, file, size: bytes });
         Ok(())
+    }
+
+    fn pace(&self) -> Pace {
+        if self.0.segments.borrow().is_in_hurry() {
+            return Pace::Hurried;
+        }
+        if self.0.writer.borrow().is_idle_for(IDLE_AFTER) { Pace::Free } else { Pace::Slow }
     }
 
     /// Removes dead segments that are not needed to be written again; one after the other, oldest
@@ -442,20 +461,21 @@ impl Log {
 }
 
 /// Makes a file of zeros, every block of it written and durable.
-async fn fill(path: &Path, bytes: u64, in_hurry: impl Fn() -> bool) -> Result<(), Error> {
+async fn fill(path: &Path, bytes: u64, pace: impl Fn() -> Pace) -> Result<(), Error> {
     let failed = |source| Error::io(path, source);
     let filled = async {
         let file = OpenOptions::write().create().truncate().open(path).await.map_err(failed)?;
         file.allocate(bytes).await.map_err(failed)?;
         let mut offset = 0;
         while offset < bytes {
-            let len_max = if in_hurry() { FILL_BYTES } else { SLOW_FILL_BYTES };
+            let len_max = if pace() == Pace::Slow { SLOW_FILL_BYTES } else { FILL_BYTES };
             let len = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(len_max);
             file.write_at(Buffer::zeroed(len), offset).await.map_err(failed)?;
             offset += len as u64;
-            match in_hurry() {
-                true => fs::hurry_large_writes(),
-                false => pinion_runtime::sleep(FILL_PAUSE).await,
+            match pace() {
+                Pace::Slow => pinion_runtime::sleep(FILL_PAUSE).await,
+                Pace::Free => {}
+                Pace::Hurried => fs::hurry_large_writes(),
             }
         }
         file.sync_data().await.map_err(failed)

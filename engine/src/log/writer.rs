@@ -212,6 +212,11 @@ impl Writer {
         Durable { oldest: self.durable_oldest, through: self.durable_through }
     }
 
+    /// Whether no group was on its way to the disk for so long.
+    pub(super) fn is_idle_for(&self, time: Duration) -> bool {
+        self.in_flight.is_empty() && self.last_written.elapsed() >= time
+    }
+
     /// The pending group's bytes, to be appended to.
     pub(super) fn body(&mut self) -> &mut Vec<u8> {
         &mut self.pending.body
