@@ -8,7 +8,8 @@ use crate::calls::link::{MESSAGES_MAX, region_message_words};
 use crate::convert::consensus::ENTRIES_MAX;
 use crate::{LinkLimits, RegionMessage};
 use pinion_raft::MessageKind;
-use pinion_types::{PeerId, RegionId};
+use pinion_types::map::HashMap;
+use pinion_types::{LogIndex, PeerId, RegionId, Term};
 use std::collections::VecDeque;
 
 /// Bytes of large messages that may join a batch of urgent ones: a call is only acted on when it
@@ -16,6 +17,10 @@ use std::collections::VecDeque;
 const JOINING_BYTES_MAX: usize = 64 << 10;
 /// Entries of a message at most; together with as many as fit in a batch the receiver takes them.
 const MESSAGE_ENTRIES_MAX: usize = ENTRIES_MAX as usize / 2;
+/// How many of the last large messages are searched for one that a new append replaces.
+const REPLACED_AMONG: usize = 8;
+/// Leaders for which the last acknowledgement is remembered. With one more, all are forgotten.
+const ACKNOWLEDGED_MAX: usize = 1024;
 
 /// Whom a message is for.
 pub(super) type Receiver = (RegionId, PeerId);
@@ -25,15 +30,23 @@ pub(super) type Receiver = (RegionId, PeerId);
 pub(super) struct Queue {
     urgent: Lane,
     large: Lane,
+    /// What was last acknowledged to each leader.
+    acknowledged: HashMap<Receiver, (Term, LogIndex)>,
+}
+
+/// One queue.
+#[derive(Default)]
+struct Lane {
+    messages: VecDeque<Queued>,
+    bytes: usize,
     /// How many messages do not wait for others to go along with.
     hurried: usize,
 }
 
-/// One queue, with the bytes of each message and of all.
-#[derive(Default)]
-struct Lane {
-    messages: VecDeque<(usize, RegionMessage)>,
+struct Queued {
+    message: RegionMessage,
     bytes: usize,
+    is_hurried: bool,
 }
 
 /// What goes as one call.
@@ -53,6 +66,7 @@ impl Queue {
         limits: &LinkLimits,
     ) -> Result<(), Receiver> {
         let bytes = region_message_words(&message) * 8;
+        let is_hurried = !is_empty_append(&message) && !self.repeats_acknowledgement(&message);
         let (lane, bytes_max) = if is_urgent(&message) {
             (&mut self.urgent, limits.urgent_bytes_max)
         } else {
@@ -64,10 +78,25 @@ impl Queue {
         if is_too_large || is_full {
             return Err(receiver(&message));
         }
-        self.hurried += usize::from(!may_wait(&message));
+        lane.remove_replaced_by(&message);
+        lane.hurried += usize::from(is_hurried);
         lane.bytes += bytes;
-        lane.messages.push_back((bytes, message));
+        lane.messages.push_back(Queued { message, bytes, is_hurried });
         Ok(())
+    }
+
+    /// Whether a message acknowledges what its leader was told already, as the response to an
+    /// append without entries does. No commit waits for it.
+    fn repeats_acknowledgement(&mut self, message: &RegionMessage) -> bool {
+        let response = &message.message;
+        if message.gone || response.kind != MessageKind::AppendResponse || response.reject {
+            return false;
+        }
+        if self.acknowledged.len() == ACKNOWLEDGED_MAX {
+            self.acknowledged.clear();
+        }
+        let position = (response.term, response.index);
+        self.acknowledged.insert(receiver(message), position) == Some(position)
     }
 
     /// Takes what goes as one call, of the queues that may send. Empty when there is nothing.
@@ -88,25 +117,24 @@ impl Queue {
                 if batch.messages.is_empty() { limits.batch_bytes_max } else { JOINING_BYTES_MAX };
             batch.large_bytes = self.large.take(&mut batch.messages, count_max, bytes_max);
         }
-        self.hurried -= batch.messages.iter().filter(|message| !may_wait(message)).count();
         batch
     }
 
     /// Whether there are messages, all of which may wait a little for others.
     pub(super) fn may_wait(&self) -> bool {
-        self.hurried == 0 && !self.is_empty()
+        self.urgent.hurried + self.large.hurried == 0 && !self.is_empty()
     }
 
     /// Empties the queue. Whom the messages were for.
     pub(super) fn clear(&mut self) -> Vec<Receiver> {
         let urgent = std::mem::take(&mut self.urgent);
         let large = std::mem::take(&mut self.large);
-        self.hurried = 0;
+        self.acknowledged.clear();
         urgent
             .messages
             .iter()
             .chain(&large.messages)
-            .map(|(_, message)| receiver(message))
+            .map(|queued| receiver(&queued.message))
             .collect()
     }
 
@@ -121,6 +149,22 @@ impl Queue {
 }
 
 impl Lane {
+    /// Removes an append without entries if `new` is an append that says all that it says.
+    fn remove_replaced_by(&mut self, new: &RegionMessage) {
+        if new.gone || new.message.kind != MessageKind::Append {
+            return;
+        }
+        let place = |of: &RegionMessage| (receiver(of), of.message.term, of.message.index);
+        let is_replaced =
+            |old: &Queued| is_empty_append(&old.message) && place(&old.message) == place(new);
+        let from_end = self.messages.iter().rev().take(REPLACED_AMONG).position(is_replaced);
+        if let Some(old) =
+            from_end.and_then(|at| self.messages.remove(self.messages.len() - 1 - at))
+        {
+            self.bytes -= old.bytes;
+        }
+    }
+
     /// Moves messages to `batch` while they fit; the first of a batch always does. How many bytes
     /// they are.
     fn take(
@@ -132,12 +176,12 @@ impl Lane {
         let mut taken = 0;
         while batch.len() < count_max {
             let fits = |bytes: usize| batch.is_empty() || taken + bytes <= bytes_max;
-            let Some((bytes, message)) = self.messages.pop_front_if(|(bytes, _)| fits(*bytes))
-            else {
+            let Some(queued) = self.messages.pop_front_if(|queued| fits(queued.bytes)) else {
                 break;
             };
-            taken += bytes;
-            batch.push(message);
+            taken += queued.bytes;
+            self.hurried -= usize::from(queued.is_hurried);
+            batch.push(queued.message);
         }
         self.bytes -= taken;
         taken
@@ -149,9 +193,9 @@ pub(super) fn receiver(message: &RegionMessage) -> Receiver {
     (message.region, message.to.id)
 }
 
-/// Whether a message may wait for others: an append without entries. It tells a follower what is
-/// committed, as the next append does too, or asks how far the follower's log goes.
-fn may_wait(message: &RegionMessage) -> bool {
+/// Whether a message is an append without entries. It tells a follower what is committed, as the
+/// next append does too, or asks how far the follower's log goes. So it may wait for others.
+fn is_empty_append(message: &RegionMessage) -> bool {
     let consensus = &message.message;
     !message.gone && consensus.kind == MessageKind::Append && consensus.entries.is_empty()
 }
@@ -183,7 +227,6 @@ fn is_urgent(message: &RegionMessage) -> bool {
 mod tests {
     use super::*;
     use pinion_raft::{Entry, Message};
-    use pinion_types::LogIndex;
 
     fn message(kind: MessageKind, index: u64, bytes: usize) -> RegionMessage {
         let entries = vec![Entry { data: vec![0; bytes].into(), ..Entry::default() }];
@@ -207,6 +250,35 @@ mod tests {
         assert_eq!(indexes(&queue.take(true, true, &limits)), [3, 5, 1]);
         assert_eq!(indexes(&queue.take(true, true, &limits)), [2, 4]);
         assert!(queue.is_empty() && queue.bytes() == 0);
+    }
+
+    #[test]
+    fn an_append_replaces_one_without_entries_for_the_same_peer_and_index() {
+        let (mut queue, limits) = (Queue::default(), LinkLimits::default());
+        for (region, index, entries) in [(1, 5, 0), (2, 5, 0), (1, 4, 0), (1, 5, 1), (1, 5, 1)] {
+            let mut append = message(MessageKind::Append, index, 10);
+            append.region = RegionId(region);
+            append.message.entries.truncate(entries);
+            queue.push(append, &limits).unwrap();
+        }
+        let sent = queue.take(true, true, &limits).messages;
+        let sent: Vec<_> = sent.iter().map(|sent| (sent.region.0, sent.message.index.0)).collect();
+        assert_eq!(sent, [(2, 5), (1, 4), (1, 5), (1, 5)]);
+        assert_eq!(queue.bytes(), 0);
+    }
+
+    #[test]
+    fn only_a_repeated_acknowledgement_waits_for_other_messages() {
+        let (mut queue, limits) = (Queue::default(), LinkLimits::default());
+        let waits = [(5, false), (5, false), (5, true), (6, false)].map(|(index, reject)| {
+            let mut response = message(MessageKind::AppendResponse, index, 0);
+            response.message.reject = reject;
+            queue.push(response, &limits).unwrap();
+            let waits = queue.may_wait();
+            assert_eq!(indexes(&queue.take(true, true, &limits)), [index]);
+            waits
+        });
+        assert_eq!(waits, [false, true, false, false]);
     }
 
     #[test]
