@@ -33,6 +33,8 @@ use std::cell::{Cell, RefCell};
 pub(crate) const MEMTABLE_BYTES_MAX: usize = arena::ARENA_BYTES_MAX / 2;
 /// Operations of a batch whose places in the index are fetched from memory together.
 const TOUCHED_AHEAD: usize = 32;
+/// Operations of a batch that are too few for that.
+const SMALL_BATCH: usize = 2;
 
 /// A tree's newest writes.
 pub(crate) struct Memtable {
@@ -78,7 +80,7 @@ impl Memtable {
         let mut sequence = self.last_sequence.get();
         let mut ahead = batch.iter();
         for (number, operation) in batch.iter().enumerate() {
-            if number.is_multiple_of(TOUCHED_AHEAD) && batch.len() > 2 {
+            if number.is_multiple_of(TOUCHED_AHEAD) && batch.len() > SMALL_BATCH {
                 content.touch(ahead.by_ref().take(TOUCHED_AHEAD));
             }
             sequence += 1;
@@ -87,6 +89,15 @@ impl Memtable {
         self.allocated_bytes.set(content.allocated_bytes());
         self.last_sequence.set(sequence);
         self.applied.set(applied);
+    }
+
+    /// Prefetches the places of the operations of small batches. [`write`](Self::write) does that
+    /// itself for a larger batch.
+    pub(crate) fn touch_small(&self, batches: &[BatchView<'_>]) {
+        let content = self.content.borrow();
+        for batches in batches.chunks(TOUCHED_AHEAD / SMALL_BATCH) {
+            content.touch(batches.iter().filter(|batch| batch.len() <= SMALL_BATCH).flatten());
+        }
     }
 
     /// The last Raft entry whose writes are here.
@@ -125,18 +136,20 @@ impl Memtable {
         let family = &content.families[place_of(family)];
         let covered =
             if family.tombstones.is_empty() { 0 } else { family.tombstones.newest_over(key, at) };
-        let found = family.index.seek(&content.arena, key, at).and_then(|place| {
-            let entry = content.arena.entry(family.index.entry(place));
-            (entry.key == key).then(|| Found {
-                sequence: entry.sequence,
-                kind: entry.kind,
-                value: if entry.kind == EntryKind::Put {
-                    Value::copied(entry.value)
-                } else {
-                    Value::default()
-                },
-            })
-        });
+        let place = family.index.seek(&content.arena, key, at);
+        let found =
+            place.filter(|place| family.index.may_have_key(*place, key)).and_then(|place| {
+                let entry = content.arena.entry(family.index.entry(place));
+                (entry.key == key).then(|| Found {
+                    sequence: entry.sequence,
+                    kind: entry.kind,
+                    value: if entry.kind == EntryKind::Put {
+                        Value::copied(entry.value)
+                    } else {
+                        Value::default()
+                    },
+                })
+            });
         (found, covered)
     }
 

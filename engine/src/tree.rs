@@ -217,6 +217,12 @@ impl Tree {
         }
     }
 
+    /// Prefetches what [`write`](Self::write) of these batches looks at. Several small batches then
+    /// wait for the memory about as long as one.
+    pub fn touch_batches(&self, batches: &[BatchView<'_>]) {
+        self.0.view.borrow().active.touch_small(batches);
+    }
+
     /// The value of a stored key, when nothing must be read for it; `None` asks for
     /// [`get`](Self::get).
     #[inline]

@@ -18,6 +18,7 @@ mod glommio_machine;
 pub mod machine;
 pub mod mailbox;
 pub mod net;
+mod prefetch;
 pub mod random;
 pub mod signal;
 pub mod sim;
@@ -25,6 +26,7 @@ pub mod task;
 pub mod time;
 mod watch;
 
+pub use prefetch::prefetch;
 pub use random::random_u64;
 pub use task::{JoinHandle, Lane, TimeSlice, should_yield, spawn, spawn_in, yield_now};
 pub use time::{Instant, now, processor_time, sleep, wall_clock};

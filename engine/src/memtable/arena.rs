@@ -92,9 +92,8 @@ impl Arena {
     pub(super) fn touch(&self, position: Position) {
         let (chunk, offset) = place_of(position);
         let bytes = &self.chunks[chunk];
-        std::hint::black_box(
-            TOUCHED_LINES.map(|line| bytes.get(offset + line * CACHE_LINE_BYTES).copied()),
-        );
+        let lines = TOUCHED_LINES.map(|line| bytes.get(offset + line * CACHE_LINE_BYTES));
+        lines.into_iter().flatten().for_each(pinion_runtime::prefetch);
     }
 
     /// The entry's key and sequence.

@@ -17,6 +17,7 @@
 //! node leaves the node full: ascending inserts fill nodes whole.
 
 use super::arena::{Arena, Position};
+use pinion_runtime::prefetch;
 use std::cmp::Ordering;
 
 /// Entries of a node at most. Searched as eight runs of eight.
@@ -70,16 +71,14 @@ impl Node {
     /// the numbers are compared.
     #[inline]
     fn touch(&self) {
-        std::hint::black_box([0, 16, 32, 48].map(|at| self.entries[at].0));
+        self.entries.iter().step_by(16).for_each(prefetch);
     }
 
     /// Asks the memory for all that a search looks at but the entries themselves.
     #[inline]
     fn touch_all(&self) {
-        std::hint::black_box((
-            [0, 8, 16, 24, 32, 40, 48, 56].map(|at| self.prefixes[at]),
-            self.len,
-        ));
+        self.prefixes.iter().step_by(8).for_each(prefetch);
+        prefetch(&self.len);
         self.touch();
     }
 
@@ -497,8 +496,9 @@ impl Index {
             }
             for (number, key) in numbers.iter().zip(keys) {
                 let node = &self.leaves.get(*number).node;
-                let at = node.first_from(prefix_of(key, node.skip - 1));
-                if at < node.len() {
+                let prefix = prefix_of(key, node.skip - 1);
+                let at = node.first_from(prefix);
+                if at < node.len() && node.prefixes[at] == prefix {
                     arena.touch(node.entries[at]);
                 }
             }
@@ -519,6 +519,14 @@ impl Index {
 
     pub(super) fn last(&self) -> Option<Place> {
         self.last.and_then(|_| self.last_of(self.last_leaf))
+    }
+
+    /// Whether the entry that [`seek`](Self::seek) has found for `key` may have that key. Its
+    /// number tells that, so the entry itself is not read.
+    #[inline]
+    pub(super) fn may_have_key(&self, place: Place, key: &[u8]) -> bool {
+        let node = &self.leaves.get(place.leaf).node;
+        node.prefixes[place.slot as usize] == prefix_of(key, node.skip)
     }
 
     /// Whether the leaf is as it was when the place was found.
