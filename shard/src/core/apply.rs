@@ -91,10 +91,13 @@ impl Shard {
     /// Reports to Raft, the log and the engine how far the peer has applied its log. Raft may then
     /// have more work for it.
     fn after_applying(&self, peer: &Rc<Peer>) {
-        peer.acknowledge_applied();
+        let has_applied = peer.acknowledge_applied();
         let engine = &self.0.engine;
         engine.log().applied(peer.id(), peer.tree().applied().0);
-        engine.after_writes();
+        // This looks at all regions of the core, which is too much for each heartbeat.
+        if has_applied {
+            engine.after_writes();
+        }
         let (now, write_time) = (self.0.metrics.turn_at.get(), engine.log().fastest_write_time());
         self.0.gathering.answered(peer.take_answered(), now, write_time);
         if peer.has_work() && peer.takes_turns() {

@@ -6,8 +6,12 @@
 //! longer than two writes take at best. A lone caller never waits, and neither does a write that
 //! comes to an idle core. PostgreSQL's `commit_delay` is the same idea with a fixed time.
 //!
-//! A command that no caller hurries for is *deferred*: it begins no turn, and goes with the next
-//! command that does.
+//! Transactions are not waited for: they take a timestamp and read before they write again. Other
+//! callers may not come back either, if they pause or write to another store. So after a wait in
+//! vain some turns do not wait, and their number doubles with each such wait.
+//!
+//! A command that no caller hurries for is *deferred*: it begins no turn, and shares the entry of
+//! its region's next command.
 
 use crate::core::Shard;
 use crate::core::event::Event;
@@ -26,6 +30,11 @@ const WAIT_MAX: Duration = Duration::from_micros(500);
 const COMMANDS_ENOUGH: usize = 32;
 /// How long a deferred command waits for others at most.
 const DEFERRED_MAX: Duration = Duration::from_millis(20);
+/// Deferred commands of a core at most. Each takes a place among its connection's calls.
+const DEFERRED_COUNT_MAX: usize = 32;
+/// Waits that are skipped after one in vain, at most. Too small: more commands wait in vain. Too
+/// large: callers that do come back soon are noticed later.
+const SKIPPED_MAX: u32 = 128;
 
 /// The commands that the next turn has, and those that it waits for.
 #[derive(Default)]
@@ -35,7 +44,10 @@ pub(crate) struct Gathering {
     expected: Cell<usize>,
     until: Cell<Instant>,
     complete: Event,
-    /// Peers with deferred commands.
+    /// How many of the next waits are skipped, and how many will be after the next wait in vain.
+    skipped: Cell<u32>,
+    backoff: Cell<u32>,
+    /// The peer of each deferred command.
     deferred: RefCell<Vec<Rc<Peer>>>,
     has_timer: Cell<bool>,
 }
@@ -65,31 +77,51 @@ impl Gathering {
     /// Waits until the next turn should begin. A turn without commands does not wait.
     pub(super) async fn wait(&self) {
         if self.proposed.get() > 0 && !self.is_complete() {
-            let left = self.until.get().since(now());
-            let complete = async {
-                while !self.is_complete() {
-                    self.complete.wait().await;
-                }
-            };
-            if !left.is_zero() {
-                select(pin!(complete), pin!(sleep(left))).await;
+            match self.skipped.get().checked_sub(1) {
+                Some(skipped) => self.skipped.set(skipped),
+                None => self.wait_for_callers().await,
             }
         }
         self.proposed.set(0);
     }
+
+    async fn wait_for_callers(&self) {
+        let left = self.until.get().since(now());
+        if left.is_zero() {
+            return;
+        }
+        let before = self.proposed.get();
+        let complete = async {
+            while !self.is_complete() {
+                self.complete.wait().await;
+            }
+        };
+        select(pin!(complete), pin!(sleep(left))).await;
+        // The wait has paid if most of the callers came.
+        if self.is_complete() || self.proposed.get() - before > self.expected.get() {
+            self.backoff.update(|backoff| backoff / 2);
+        } else {
+            self.skipped.set(self.backoff.get());
+            self.backoff.update(|backoff| (backoff * 2 + 1).min(SKIPPED_MAX));
+        }
+    }
 }
 
 impl Shard {
-    /// Queues a peer to which a caller has proposed a command.
+    /// Queues a peer to which a caller has proposed a command. Its deferred commands go along.
     pub(crate) fn enqueue_proposal(&self, peer: &Rc<Peer>) {
         self.0.gathering.note_proposal();
+        peer.end_deferral();
         self.enqueue(peer);
-        self.enqueue_deferred();
+        self.0.gathering.deferred.borrow_mut().retain(|other| !Rc::ptr_eq(other, peer));
     }
 
-    /// Queues a peer with the next proposal on this core, or after [`DEFERRED_MAX`].
+    /// Notes that a peer has a deferred command. It is proposed within [`DEFERRED_MAX`].
     pub(crate) fn defer(&self, peer: &Rc<Peer>) {
         self.0.gathering.deferred.borrow_mut().push(peer.clone());
+        if self.0.gathering.deferred.borrow().len() >= DEFERRED_COUNT_MAX {
+            return self.enqueue_deferred();
+        }
         if !self.0.gathering.has_timer.replace(true) {
             let shard = self.clone();
             pinion_runtime::spawn(async move {
@@ -103,7 +135,9 @@ impl Shard {
     /// Queues the peers with deferred commands now. A call does so before it waits for one.
     pub(crate) fn enqueue_deferred(&self) {
         for peer in self.0.gathering.deferred.take() {
-            self.enqueue(&peer);
+            if peer.end_deferral() {
+                self.enqueue(&peer);
+            }
         }
     }
 }
@@ -133,6 +167,24 @@ mod tests {
                 futures_util::join!(callers, turn).1
             })
         })
+    }
+
+    #[test]
+    fn turns_rarely_wait_for_callers_that_never_return() {
+        let waits = sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let (gathering, mut waits) = (Gathering::default(), Vec::new());
+                for turn in 0..400 {
+                    let begun = now();
+                    gathering.answered(4, begun, Duration::from_micros(200));
+                    gathering.note_proposal();
+                    gathering.wait().await;
+                    waits.extend((now() > begun).then_some(turn));
+                }
+                waits
+            })
+        });
+        assert_eq!(waits, [0, 1, 3, 7, 15, 31, 63, 127, 255, 384]);
     }
 
     #[test]

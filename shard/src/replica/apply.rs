@@ -21,6 +21,8 @@ use std::time::Duration;
 
 /// When a caller whose change of members met another change should come back.
 const CHANGE_WAIT: Duration = Duration::from_millis(100);
+/// Batches of an entry whose places in the memtable are prefetched together.
+const PREFETCHED_BATCHES: usize = 16;
 
 /// An entry that cannot be applied to the memtable alone. A separate task, which may wait, applies
 /// it.
@@ -117,7 +119,7 @@ impl Peer {
             return Ok(None);
         }
         match body {
-            Body::Commands(commands) => self.apply_commands(applying, commands),
+            Body::Commands(commands) => self.apply_commands(applying, &commands),
             Body::Split(new) => Ok(Some(Slow::Split(applying, new))),
             Body::Compact(index, term) => Ok(Some(Slow::Compact(applying, index, term))),
         }
@@ -126,22 +128,27 @@ impl Peer {
     fn apply_commands(
         &self,
         applying: Applying,
-        commands: Vec<Command>,
+        commands: &[Command],
     ) -> Result<Option<Slow>, ShardError> {
         let before = self.applied.get();
-        let count = commands.len();
-        for (number, command) in commands.into_iter().enumerate() {
-            let at = if number + 1 == count { applying.position } else { before };
-            match command {
-                Command::Write(bytes) => {
-                    let batch = WriteBatch::decode(&bytes)?;
-                    self.tree.borrow().write(batch, at);
-                    self.follow_locks(batch)?;
-                }
-                Command::CompareAndSwap(command) => {
-                    assert!(count == 1, "a condition is alone in its entry");
-                    return self.apply_condition(applying, command);
-                }
+        if let [Command::CompareAndSwap(command)] = commands {
+            return self.apply_condition(applying, command.clone());
+        }
+        let batches = commands.iter().map(|command| match command {
+            Command::Write(bytes) => WriteBatch::decode(bytes),
+            Command::CompareAndSwap(_) => unreachable!("a condition is alone in its entry"),
+        });
+        let batches: Vec<_> = batches.collect::<Result<_, _>>()?;
+        let mut left = batches.len();
+        for batches in batches.chunks(PREFETCHED_BATCHES) {
+            if batches.len() > 1 {
+                self.tree.borrow().touch_batches(batches);
+            }
+            for &batch in batches {
+                left -= 1;
+                let at = if left == 0 { applying.position } else { before };
+                self.tree.borrow().write(batch, at);
+                self.follow_locks(batch)?;
             }
         }
         self.wrote(applying.position);
@@ -249,11 +256,12 @@ impl Peer {
     /// another leader's get `staleCommand`.
     fn waiters_of(&self, entry: &Entry, now: Instant) -> Vec<Waiter> {
         let waiters = self.proposed.borrow_mut().take(entry.index, entry.term, now);
-        self.answered.update(|answered| answered + waiters.len());
+        let raw = waiters.iter().filter(|waiter| !waiter.is_transaction()).count();
+        self.answered.update(|answered| answered + raw);
         waiters
     }
 
-    /// The number of callers whose entries were applied since this was last called.
+    /// The number of callers, without transactions, whose entries were applied since the last call.
     pub(crate) fn take_answered(&self) -> usize {
         self.answered.take()
     }

@@ -84,6 +84,8 @@ pub(crate) struct Peer {
     /// The largest proposal, in bytes.
     entry_bytes_max: usize,
     pending: RefCell<Pending>,
+    /// Whether a pending command is not deferred. The deferred ones share its entry.
+    is_due: Cell<bool>,
     proposed: RefCell<Awaited>,
     /// Of the proposals that the next write to the log will have.
     turn_times: RefCell<Option<Rc<TurnTimes>>>,

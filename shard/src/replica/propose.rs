@@ -104,6 +104,10 @@ pub(super) struct Waiter {
 }
 
 impl Waiter {
+    pub(super) fn is_transaction(&self) -> bool {
+        self.latches.is_some()
+    }
+
     /// Tells the caller what became of its command, and releases the latches.
     pub(super) fn send(self, outcome: Outcome) {
         let Self { answer, latches, times } = self;
@@ -287,10 +291,19 @@ impl Peer {
     /// the region's epoch is different when the entry is applied; or if the proposal is too large
     /// for the log.
     pub(crate) fn propose(&self, proposal: Proposal) -> oneshot::Receiver<Ending> {
-        self.propose_latched(proposal, None)
+        let outcome = self.propose_latched(proposal, None);
+        self.end_deferral();
+        outcome
     }
 
-    /// The same for a proposal that holds latches until it is applied or refused.
+    /// Makes the queued commands part of the next turn. Returns whether there are any.
+    pub(crate) fn end_deferral(&self) -> bool {
+        self.is_due.set(!self.pending.borrow().is_empty());
+        self.is_due.get()
+    }
+
+    /// Queues a proposal that holds latches until it is applied or refused. It is deferred until
+    /// [`Self::end_deferral`] is called for it or for a later one.
     pub(crate) fn propose_latched(
         &self,
         proposal: Proposal,
@@ -312,10 +325,10 @@ impl Peer {
 
     /// Turns the queued commands into entries and gives them to Raft. The turn began at `now`.
     pub(crate) fn propose_pending(&self, now: Instant) {
-        let mut pending = self.pending.take();
-        if pending.is_empty() {
+        if !self.is_due.take() {
             return;
         }
+        let mut pending = self.pending.take();
         let times = Rc::new(TurnTimes { taken: now, durable: Cell::default() });
         self.turn_times.replace(Some(times.clone()));
         for making in pending.take_stale(self.term()) {

@@ -130,8 +130,8 @@ impl Peer {
         self.node.borrow().pending_snapshot() == Some(index)
     }
 
-    /// Reports to Raft how far its entries are applied.
-    pub(crate) fn acknowledge_applied(&self) {
+    /// Reports to Raft how far its entries are applied. Returns whether that is further now.
+    pub(crate) fn acknowledge_applied(&self) -> bool {
         let applied = self.applied.get().0;
         let mut waiting = self.to_acknowledge.borrow_mut();
         let done = waiting.partition_point(|response| response.index <= applied);
@@ -141,13 +141,12 @@ impl Peer {
                 let _ = node.step_local(response);
             }
         }
+        done > 0
     }
 
     /// Whether the peer has work for another turn.
     pub(crate) fn has_work(&self) -> bool {
-        !self.pending.borrow().is_empty()
-            || self.has_unasked_reads()
-            || self.node.borrow().has_ready()
+        self.is_due.get() || self.has_unasked_reads() || self.node.borrow().has_ready()
     }
 
     /// Marks the peer as queued. Returns `false` if it was queued already.

@@ -108,6 +108,7 @@ impl Peer {
             stamp: Stamp::new(meta.stamp_ms),
             entry_bytes_max: entry_bytes_max(log),
             pending: RefCell::new(Pending::default()),
+            is_due: Cell::new(false),
             proposed: RefCell::default(),
             turn_times: RefCell::default(),
             answered: Cell::new(0),

@@ -90,7 +90,16 @@ fn a_cleanup_is_deferred_until_somebody_needs_its_key() {
             begun.elapsed().as_millis()
         };
         let reader = async {
-            sleep(Duration::from_millis(5)).await;
+            // A write to another region of the core does not take the cleanup along.
+            let other = async {
+                sleep(Duration::from_millis(1)).await;
+                there
+                    .client
+                    .put(pinion_types::ColumnFamily::Default, b"raw", b"", None)
+                    .await
+                    .unwrap();
+            };
+            futures_util::join!(other, sleep(Duration::from_millis(5)));
             read(&there.client, b"key").await
         };
         let (cleaned_ms, value) = futures_util::join!(cleanup, reader);

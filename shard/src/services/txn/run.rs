@@ -82,7 +82,7 @@ impl Shard {
                 Tried::Blocked(lock) => {
                     drop((facts, room));
                     let released = wait_for_lock(&peer, &lock, patience_ends);
-                    if !self.0.metrics.wait(Stage::Lock, released).await {
+                    if !Box::pin(self.0.metrics.wait(Stage::Lock, released)).await {
                         return Err(TxnRefusal::Locked(lock));
                     }
                 }
