@@ -167,21 +167,22 @@ macro_rules! interface {
                 }
             }
 
-            /// Does the call `question`: the message that answers it.
-            pub(crate) async fn run(
+            /// Does the call `question`: the message that answers it. Each method has a future
+            /// of its own, so that a frequent one does not take the memory of the largest.
+            pub(crate) fn run<'a>(
                 self,
                 question: u32,
-                service: &impl $service,
-                room: &$crate::server::AnswerRoom,
-            ) -> $crate::interface::Message {
+                service: &'a impl $service,
+                room: &'a $crate::server::AnswerRoom,
+            ) -> futures_util::future::LocalBoxFuture<'a, $crate::interface::Message> {
                 // Some interfaces have no call that needs it.
                 let _ = room;
                 match self {
-                    $(Self::$call(call) => {
+                    $(Self::$call(call) => Box::pin(async move {
                         $(let $room = room;)?
                         let answer = service.$method(call $(, $room)?).await;
                         $crate::interface::write_answer(question, &answer)
-                    })*
+                    }),)*
                 }
             }
 

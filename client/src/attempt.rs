@@ -58,7 +58,8 @@ impl Cluster {
             Ok(connected) => connected,
             Err(error) => return Err(self.not_reached(entry, store, retry, error)),
         };
-        match self.wait(entry, store, address, is_write, retry, call(&connection)).await {
+        let call = pin!(call(&connection));
+        match self.wait(entry, store, address, is_write, retry, call).await {
             Ok(value) => {
                 entry.set_leader(store);
                 self.learn_cores(store, entry.region.id);

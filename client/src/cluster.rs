@@ -201,6 +201,19 @@ impl Cluster {
         store: StoreId,
         region: RegionId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
+        let address = self.known.stores.borrow().fresh_address(store, region);
+        match address.and_then(|address| Some((address, self.pool.ready(store, address)?))) {
+            Some(open) => Ok(open),
+            // This future is large, and would be part of every call's.
+            None => Box::pin(self.open_connection(store, region)).await,
+        }
+    }
+
+    async fn open_connection(
+        &self,
+        store: StoreId,
+        region: RegionId,
+    ) -> Result<(SocketAddr, Connection), ClientError> {
         let names = self.known.stores.borrow_mut().take_turn_to_look_up(store);
         if let Some(names) = names {
             // If that fails, the last addresses may still be right.

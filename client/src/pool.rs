@@ -35,6 +35,14 @@ pub(crate) struct Whom {
 }
 
 impl Pool {
+    /// The connection to the store at an address, if one is open.
+    pub(crate) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
+        match self.0.borrow().get(&(store, address))? {
+            Slot::Ready(connection) if !connection.is_closed() => Some(connection.clone()),
+            _ => None,
+        }
+    }
+
     /// A connection to the store at an address that can be used now.
     pub(crate) async fn get(
         &self,
@@ -42,13 +50,13 @@ impl Pool {
         whom: Whom,
         watch: &Watch,
     ) -> Result<Connection, ClientError> {
+        if let Some(connection) = self.ready(whom.store, address) {
+            return Ok(connection);
+        }
         let key = (whom.store, address);
         let connecting = {
             let mut slots = self.0.borrow_mut();
             match slots.get(&key) {
-                Some(Slot::Ready(connection)) if !connection.is_closed() => {
-                    return Ok(connection.clone());
-                }
                 Some(Slot::Connecting(connecting)) => connecting.clone(),
                 _ => {
                     let attempt = spawn(connect_to(address, whom, watch.clone()));

@@ -98,6 +98,13 @@ impl StoreList {
         addresses
     }
 
+    /// Where the core of a region listens, unless the store's names are to be looked up first.
+    pub(crate) fn fresh_address(&self, store: StoreId, region: RegionId) -> Option<SocketAddr> {
+        let known =
+            self.0.get(&store).filter(|known| known.lookup_at.is_none_or(|at| at > now()))?;
+        known.addresses.get(usize::from(self.core_of(store, region).0)).copied()
+    }
+
     /// The core of a store that a region is on; 0 where that is not known.
     pub(crate) fn core_of(&self, store: StoreId, region: RegionId) -> CoreId {
         let known = self.0.get(&store).and_then(|known| known.cores.get(&region));

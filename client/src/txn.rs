@@ -35,6 +35,7 @@ use pinion_txn::read::Fate;
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::{Cell, RefCell};
+use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -414,12 +415,17 @@ impl Transaction {
         check_size("a key's bytes", KEY_BYTES_MAX, key.len())?;
         let size = |change: &Change| key.len() + change.value().map_or(0, <[u8]>::len);
         let mut writes = self.writes.borrow_mut();
-        let before = writes.get(key).map_or(0, size);
+        let count = writes.len();
+        let entry = writes.entry(key.to_vec());
+        let (before, count) = match &entry {
+            Entry::Occupied(written) => (size(written.get()), count),
+            Entry::Vacant(_) => (0, count + 1),
+        };
         let bytes = self.bytes.get() - before + size(&change);
         check_size("a transaction's bytes", BYTES_MAX, bytes)?;
-        check_size("the number of a transaction's keys", KEYS_MAX, writes.len() + 1)?;
+        check_size("the number of a transaction's keys", KEYS_MAX, count)?;
         self.bytes.set(bytes);
-        writes.insert(key.to_vec(), change);
+        entry.insert_entry(change);
         Ok(())
     }
 

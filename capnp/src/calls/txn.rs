@@ -126,5 +126,9 @@ fn read_list<T, R>(
     read: impl FnMut(R) -> Result<T, DecodeError>,
 ) -> Result<Vec<T>, DecodeError> {
     crate::convert::check_length(what, len, u32::try_from(limit).unwrap_or(u32::MAX))?;
-    items.map(read).collect()
+    let mut list = Vec::with_capacity(len as usize);
+    for item in items.map(read) {
+        list.push(item?);
+    }
+    Ok(list)
 }

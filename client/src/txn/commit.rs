@@ -22,7 +22,7 @@ use bytes::Bytes;
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
-use pinion_capnp::txn::RefreshKeys;
+use pinion_capnp::txn::{InRegion, RefreshKeys};
 use pinion_runtime::{Instant, now};
 use pinion_txn::command::{self, BatchRollback, CheckTxnStatus, CommitPath, Prewritten, TxnStatus};
 use pinion_txn::read::Fate;
@@ -48,7 +48,7 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// Calls of one commit under way at most.
 pub(super) const CALLS_MAX: usize = 16;
 
-/// A commit under way.
+/// A commit under way. The futures of its rare steps are boxed, so that its own is small.
 struct Committing<'a> {
     cluster: &'a Cluster,
     transaction: &'a Transaction,
@@ -159,14 +159,14 @@ impl Committing<'_> {
                 }
                 Round::Conflict(rest, refusal) => {
                     left = rest;
-                    if !self.refresh(&refusal).await.unwrap_or(false) {
+                    if !Box::pin(self.refresh(&refusal)).await.unwrap_or(false) {
                         return self.give_up(&keys, refusal).await;
                     }
                 }
             }
         }
         if self.path == CommitPath::TwoPhase
-            && let Err(refusal) = self.commit_primary().await?
+            && let Err(refusal) = Box::pin(self.commit_primary()).await?
         {
             return self.give_up(&keys, refusal).await;
         }
@@ -223,24 +223,31 @@ impl Committing<'_> {
                     observed_ts: self.observed_ts,
                     primary: self.primary.clone(),
                     ttl_ms,
-                    mutations: mutations.clone(),
+                    mutations,
                     path: self.path.clone(),
                 };
-                let lock_wait = self.transaction.options.lock_wait;
-                let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
-                header.observed_ts = self.observed_ts;
-                // Each call judges by itself how long its answer takes.
-                let (cluster, retry, entry) = (self.cluster, self.retry.clone(), entry.clone());
-                calls.push(async move {
-                    (mutations, cluster.try_txn(&entry, &retry, header, prewrite).await)
-                });
+                calls.push((entry.clone(), prewrite));
             }
         }
-        let answers = match calls.len() {
-            1 => vec![calls.remove(0).await],
-            _ => stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await,
+        let answers = if let [_] = calls.as_slice() {
+            vec![self.send(calls.remove(0)).await]
+        } else {
+            let calls = stream::iter(calls).map(|call| self.send(call));
+            calls.buffer_unordered(CALLS_MAX).collect().await
         };
         self.judge(answers).await
+    }
+
+    /// Sends a prewrite once.
+    async fn send(&self, (entry, command): (Rc<Entry>, command::Prewrite)) -> Answered {
+        let lock_wait = self.transaction.options.lock_wait;
+        let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
+        header.observed_ts = self.observed_ts;
+        let call = InRegion { header, command };
+        let ask = async |connection: &pinion_capnp::Client| connection.ask_txn(&call).await;
+        // Each call judges by itself how long its answer takes.
+        let answer = self.cluster.at_leader(&entry, false, &self.retry.clone(), ask).await;
+        (call.command.mutations, answer)
     }
 
     /// The changes of a region in calls of bounded size.
@@ -304,7 +311,7 @@ impl Committing<'_> {
             }
         }
         for lock in blocked {
-            if let Err(refusal) = self.get_past(lock).await {
+            if let Err(refusal) = Box::pin(self.get_past(lock)).await {
                 return Round::Refused(refusal);
             }
         }
@@ -454,7 +461,7 @@ impl Committing<'_> {
         // One-phase and two-phase: the primary key decides. Async: any key that is not locked.
         for key in std::iter::once(&self.primary).chain(keys) {
             let rollback = BatchRollback { start_ts, keys: vec![key.clone()] };
-            match self.cluster.txn_at(key.stored(), &mut retry, &rollback).await {
+            match Box::pin(self.cluster.txn_at(key.stored(), &mut retry, &rollback)).await {
                 Ok(Ok(())) => {
                     self.cluster.resolve_regions(start_ts, None, keys.to_vec());
                     return Err(Error::from_txn(refusal));
@@ -474,7 +481,7 @@ impl Committing<'_> {
             }
         }
         // All keys are locked: the transaction is committed.
-        match self.cluster.txn_outcome(start_ts, &self.primary.caller_key()).await {
+        match Box::pin(self.cluster.txn_outcome(start_ts, &self.primary.caller_key())).await {
             Ok(Some(commit_ts)) => Ok(commit_ts),
             Ok(None) => Err(Error::from_txn(refusal)),
             Err(_) => Err(self.undetermined()),
@@ -510,7 +517,7 @@ async fn signs_of_life(
         };
         let mut retry = Retry::new(HEARTBEAT_EVERY);
         // If none arrives, others end the transaction, and its commit finds that.
-        drop(cluster.txn_at(primary.stored(), &mut retry, &heartbeat).await);
+        drop(Box::pin(cluster.txn_at(primary.stored(), &mut retry, &heartbeat)).await);
     }
 }
 

@@ -118,7 +118,7 @@ where
     match task {
         Task::Raw { method, request } => {
             let deadline = request.deadline;
-            let call = services.raw.call(request, room);
+            let call = pin!(services.raw.call(request, room));
             let answer = match deadline {
                 None => call.await,
                 Some(deadline) => within(deadline, call).await,
@@ -136,8 +136,8 @@ where
             turn.wait().await;
             load_answer(question, &loader.outcome())
         }
-        Task::Admin(call) => Box::pin(call.run(question, &services.admin, &room)).await,
-        Task::Link(call) => Box::pin(call.run(question, &services.link, &room)).await,
+        Task::Admin(call) => call.run(question, &services.admin, &room).await,
+        Task::Link(call) => call.run(question, &services.link, &room).await,
         Task::Txn(call) => {
             if let TxnKv::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)
@@ -145,7 +145,7 @@ where
                 let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
                 return write_answer(question, &answer);
             }
-            Box::pin(call.run(question, &services.txn, &room)).await
+            call.run(question, &services.txn, &room).await
         }
     }
 }
