@@ -91,6 +91,10 @@ pub(crate) struct BenchOptions {
     /// region. Only for `put` and `load` of transactional keys.
     #[arg(long)]
     pub(crate) one_call: bool,
+    /// Takes one account of each transfer from the keys before `user8`, and one from the rest.
+    /// After a split at that key, every transfer spans two regions. Only for `transfer`.
+    #[arg(long)]
+    pub(crate) across: bool,
     /// Reads a snapshot, a new one each second, instead of running transactions. Only for `get` of
     /// transactional keys.
     #[arg(long)]

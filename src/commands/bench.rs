@@ -100,6 +100,9 @@ fn wrong_usage(arguments: &BenchOptions, interface: Interface) -> Option<&'stati
             return Some("a transfer needs two records, of 8 bytes or more");
         }
     }
+    if arguments.across && arguments.workload != Workload::Transfer {
+        return Some("--across is for `pinion bench txn` with --workload transfer");
+    }
     let puts = matches!(arguments.workload, Workload::Put | Workload::Load);
     if arguments.one_call && (interface == Interface::Raw || !puts) {
         return Some("--one-call is for `pinion bench txn` with --workload put or load");
@@ -172,6 +175,7 @@ async fn load(
     let load = BenchOptions {
         workload: Workload::Load,
         one_call: false,
+        across: false,
         snapshot: false,
         connections: LOAD_CONNECTIONS,
         depth: 1,

@@ -1,25 +1,31 @@
 //! `cargo xtask bench overwrite`: the same transactional keys are written over for half an hour.
 //!
 //! Old versions must go as fast as new ones come, or the disk fills, and gets and scans have more
-//! and more versions to pass over. Each minute the writes pause, and gets and then scans are
-//! measured, as soon as the store has no work left from the writes; the last minutes are compared
-//! with early ones.
+//! and more versions to pass over. Every few seconds the writes pause, and gets and scans are
+//! measured. The last minutes are compared with early ones.
+//!
+//! A shared machine's speed changes by more than a tenth within half an hour. So the writes have a
+//! fixed rate, and the same reads go in turn to a control store whose keys are written only once.
+//! Processor time counts as a multiple of the control store's.
 
-use crate::server::{Server, figure, found, fresh, median};
+use crate::server::{Server, figure, fresh, median};
 use crate::workspace::{self, Tree};
-use crate::{reports, shell};
-use anyhow::{Result, ensure};
+use crate::{reports, shell, stores};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::Duration;
+use std::time::Instant;
 
 /// What is run, and where.
 #[derive(Args)]
 pub(crate) struct OverwriteArguments {
     /// How many minutes; 15 or more, so that early and last ones are apart
-    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u32).range(15..))]
-    minutes: u32,
+    #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(15..))]
+    minutes: u64,
+    /// Transactions a second while the writes run
+    #[arg(long, default_value_t = 10_000)]
+    rate: u64,
     /// Different keys
     #[arg(long, default_value_t = 10_000)]
     keys: u64,
@@ -32,25 +38,59 @@ pub(crate) struct OverwriteArguments {
 }
 
 /// How many minutes are compared, and the first of the early ones. Before, nothing is old yet.
-const COMPARED: usize = 5;
-const EARLY: usize = 5;
-/// How a minute is spent: writes, gets, scans. Compactions after the writes take the rest.
-const SECONDS: [&str; 3] = ["45s", "6s", "6s"];
-/// A store that takes less than this share of a processor has no work left.
-const IDLE_SHARE: f64 = 0.05;
+const COMPARED: u64 = 5;
+const EARLY: u64 = 5;
+/// How long the writes run between two samples, and how long each kind of read is measured.
+const WRITE_TIME: &str = "7s";
+const READ_TIME: &str = "400ms";
 const CONFIG: &str = "[txn]\nretention_seconds = 60\n";
 
-/// What was measured in one minute.
-struct Minute {
+/// What was measured in one pause of the writes.
+struct Sample {
+    /// Whole minutes since the start.
+    minute: u64,
     disk_mib: f64,
     get: Cost,
     scan: Cost,
 }
 
 /// What an operation costs.
+#[derive(Clone, Copy)]
 struct Cost {
     cpu_us: f64,
     p99_us: f64,
+    /// The processor time as a multiple of the control store's.
+    cpu_ratio: f64,
+}
+
+/// A store of one core that has all keys.
+struct Store<'a> {
+    arguments: &'a OverwriteArguments,
+    pinion: &'a Path,
+    name: &'static str,
+    server: Server,
+    address: String,
+}
+
+impl Store<'_> {
+    fn bench(&self, workload: &str, options: &[&str]) -> Result<String> {
+        let mut command = Command::new(self.pinion);
+        reports::record(&mut command, "overwrite", &[self.name, workload])?;
+        command.args(["bench", "txn", "--connect", &self.address, "--output", "json", "--no-load"]);
+        command.args(["--connections", "4", "--distribution", "uniform"]);
+        command.args(["--records", &self.arguments.keys.to_string()]);
+        command.args(["--value-size", &self.arguments.value_size.to_string()]);
+        shell::output(command.args(["--workload", workload]).args(options))
+    }
+
+    /// The processor time of a read and its p99, in microseconds.
+    fn read(&self, workload: &str, kind: &str) -> Result<(f64, f64)> {
+        let before = self.server.processor_seconds()?;
+        let printed = self.bench(workload, &["--depth", "4", "--duration", READ_TIME])?;
+        let spent = self.server.processor_seconds()? - before;
+        let latency = |name: &str| figure(&printed, &format!("/latency_us/{kind}/{name}"));
+        Ok((1e6 * spent / latency("calls")?, latency("p99")?))
+    }
 }
 
 /// Fails when the last minutes are worse than the early ones: by more than a tenth in disk use or
@@ -58,66 +98,44 @@ struct Cost {
 pub(crate) fn run(arguments: &OverwriteArguments) -> Result<()> {
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-overwrite"));
-    let pinion = Tree::here().build_release("pinion", "pinion", &[])?;
+    let built = Tree::here().build_release("pinion", "pinion", &[])?;
     fresh(&directory)?;
-    let (data, config) = (directory.join("data"), directory.join("pinion.toml"));
+    // A build during the half hour must not change the client.
+    let (pinion, config) = (directory.join("pinion"), directory.join("pinion.toml"));
+    std::fs::copy(built, &pinion)?;
     std::fs::write(&config, CONFIG)?;
-    found(&pinion, &data)?;
-    let mut command = Command::new(&pinion);
-    command.args(["server", "--cores", "1", "--cpus", "none"]);
-    command.arg("--config").arg(&config).arg("--data-dir").arg(&data);
-    let (server, address) = Server::start(&mut command)?;
-    let bench = |workload: &str, seconds: &str| {
-        let mut command = Command::new(&pinion);
-        reports::record(&mut command, "overwrite", &[workload])?;
-        command.args(["bench", "txn", "--connect", &address, "--output", "json", "--no-load"]);
-        command.args(["--connections", "4", "--depth", "4", "--distribution", "uniform"]);
-        command.args(["--records", &arguments.keys.to_string()]);
-        command.args(["--value-size", &arguments.value_size.to_string()]);
-        shell::output(command.args(["--workload", workload, "--duration", seconds]))
+    let start = |name| {
+        let options = ["--config", &config.to_string_lossy()];
+        let (server, address) = stores::start_one(&pinion, &directory.join(name), None, &options)?;
+        let store = Store { arguments, pinion: &pinion, name, server, address };
+        store.bench("load", &[]).map(|_| store)
     };
-    let cost = |workload: &str, kind: &str, seconds: &str| {
-        let before = server.processor_seconds()?;
-        let printed = bench(workload, seconds)?;
-        let spent = server.processor_seconds()? - before;
-        let latency = |name: &str| figure(&printed, &format!("/latency_us/{kind}/{name}"));
-        anyhow::Ok(Cost { cpu_us: 1e6 * spent / latency("calls")?, p99_us: latency("p99")? })
+    let (store, control) = (start("overwritten")?, start("control")?);
+    let cost = |workload, kind| {
+        let (cpu_us, p99_us) = store.read(workload, kind)?;
+        anyhow::Ok(Cost { cpu_us, p99_us, cpu_ratio: cpu_us / control.read(workload, kind)?.0 })
     };
-    let settle = || {
-        let mut last = server.processor_seconds()?;
-        loop {
-            std::thread::sleep(Duration::from_secs(1));
-            let now = server.processor_seconds()?;
-            if now - last < IDLE_SHARE {
-                return anyhow::Ok(());
-            }
-            last = now;
-        }
-    };
-    bench("load", "1s")?;
-    let mut minutes = Vec::new();
-    for number in 1..=arguments.minutes {
-        let written = figure(&bench("put", SECONDS[0])?, "/operations_per_second")?;
-        settle()?;
-        let minute = Minute {
-            disk_mib: disk_mib(&data)?,
-            get: cost("get", "read", SECONDS[1])?,
-            scan: cost("scan", "scan", SECONDS[2])?,
-        };
-        eprintln!(
-            "minute {number}: {written:.0} puts a second, {:.0} MiB; get {:.1} us of processor \
-             time, p99 {:.0} us; scan {:.1} us, p99 {:.0} us",
-            minute.disk_mib,
-            minute.get.cpu_us,
-            minute.get.p99_us,
-            minute.scan.cpu_us,
-            minute.scan.p99_us
-        );
-        minutes.push(minute);
+    let (begun, rate) = (Instant::now(), arguments.rate.to_string());
+    let minutes = std::iter::repeat_with(|| begun.elapsed().as_secs() / 60);
+    let mut samples = Vec::new();
+    for minute in minutes.take_while(|minute| *minute < arguments.minutes) {
+        store.bench("put", &["--depth", "64", "--rate", &rate, "--duration", WRITE_TIME])?;
+        store.server.wait_until_idle()?;
+        let disk_mib = disk_mib(&directory.join(store.name))?;
+        let (get, scan) = (cost("get", "read")?, cost("scan", "scan")?);
+        eprintln!("minute {}: {disk_mib:.0} MiB; get {get}; scan {scan}", minute + 1);
+        samples.push(Sample { minute, disk_mib, get, scan });
     }
-    drop(server);
+    drop((store, control));
     std::fs::remove_dir_all(&directory)?;
-    judge(&minutes)
+    judge(&samples, arguments.minutes)
+}
+
+impl std::fmt::Display for Cost {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        let Self { cpu_us, p99_us, cpu_ratio } = self;
+        write!(f, "{cpu_us:.1} us of processor time ({cpu_ratio:.2} x control), p99 {p99_us:.0} us")
+    }
 }
 
 /// What a folder takes on the disk.
@@ -128,26 +146,29 @@ fn disk_mib(directory: &Path) -> Result<f64> {
     Ok(kib / 1024.0)
 }
 
-fn judge(minutes: &[Minute]) -> Result<()> {
-    let early = &minutes[EARLY..EARLY + COMPARED];
-    let last = &minutes[minutes.len() - COMPARED..];
+fn judge(samples: &[Sample], minutes: u64) -> Result<()> {
     let rows = [
-        ("disk, MiB", 1.1, (|minute| minute.disk_mib) as fn(&Minute) -> f64),
-        ("get, us of processor time", 1.1, |minute| minute.get.cpu_us),
-        ("scan, us of processor time", 1.1, |minute| minute.scan.cpu_us),
-        ("get, p99, us", 2.0, |minute| minute.get.p99_us),
-        ("scan, p99, us", 2.0, |minute| minute.scan.p99_us),
+        ("disk, MiB", Some(1.1), (|sample| sample.disk_mib) as fn(&Sample) -> f64),
+        ("get, us of processor time", None, |sample| sample.get.cpu_us),
+        ("get, processor time / control", Some(1.1), |sample| sample.get.cpu_ratio),
+        ("scan, us of processor time", None, |sample| sample.scan.cpu_us),
+        ("scan, processor time / control", Some(1.1), |sample| sample.scan.cpu_ratio),
+        ("get, p99, us", Some(2.0), |sample| sample.get.p99_us),
+        ("scan, p99, us", Some(2.0), |sample| sample.scan.p99_us),
     ];
     println!("| row | minutes 6 to 10 | the last 5 | ratio | at most |");
     println!("| --- | ---: | ---: | ---: | ---: |");
     let mut worse = Vec::new();
     for (name, most, of) in rows {
-        let middle = |minutes: &[Minute]| {
-            median(&minutes.iter().map(of).collect::<Vec<_>>()).unwrap_or_default()
+        let middle = |first: u64| {
+            let is_within = |sample: &&Sample| (first..first + COMPARED).contains(&sample.minute);
+            let figures: Vec<_> = samples.iter().filter(is_within).map(of).collect();
+            median(&figures).context("five minutes went by without a sample")
         };
-        let (before, after) = (middle(early), middle(last));
-        println!("| {name} | {before:.1} | {after:.1} | {:.2} | {most} |", after / before);
-        if after > most * before {
+        let (before, after) = (middle(EARLY)?, middle(minutes - COMPARED)?);
+        let bound = most.as_ref().map(f64::to_string).unwrap_or_default();
+        println!("| {name} | {before:.2} | {after:.2} | {:.2} | {bound} |", after / before);
+        if most.is_some_and(|most| after > most * before) {
             worse.push(name);
         }
     }
@@ -161,16 +182,15 @@ mod tests {
 
     #[test]
     fn a_store_that_gets_slower_is_told() {
-        let minute = |cpu_us| Minute {
-            disk_mib: 9.0,
-            get: Cost { cpu_us, p99_us: 9.0 },
-            scan: Cost { cpu_us: 9.0, p99_us: 9.0 },
-        };
         let judged = |last| {
-            let minutes = (0..30).map(|at| minute(if at < 25 { 9.0 } else { last }));
-            judge(&minutes.collect::<Vec<_>>())
+            let scan = Cost { cpu_us: 9.0, p99_us: 9.0, cpu_ratio: 1.0 };
+            let samples = (0..30).map(|minute| {
+                let get = if minute < 25 { scan } else { Cost { cpu_ratio: last, ..scan } };
+                Sample { minute, disk_mib: 9.0, get, scan }
+            });
+            judge(&samples.collect::<Vec<_>>(), 30)
         };
-        assert!(judged(9.5).is_ok());
-        assert!(judged(10.5).is_err());
+        assert!(judged(1.05).is_ok());
+        assert!(judged(1.15).is_err());
     }
 }

@@ -10,6 +10,18 @@ use std::process::{Child, Command, Stdio};
 pub(crate) struct Server(Child);
 
 impl Server {
+    /// Waits until flushes and compactions are over: the process takes almost no processor time.
+    pub(crate) fn wait_until_idle(&self) -> Result<()> {
+        const LOOK: std::time::Duration = std::time::Duration::from_millis(250);
+        loop {
+            let before = self.processor_seconds()?;
+            std::thread::sleep(LOOK);
+            if self.processor_seconds()? - before < 0.05 * LOOK.as_secs_f64() {
+                return Ok(());
+            }
+        }
+    }
+
     /// Starts a server.
     pub(crate) fn spawn(command: &mut Command) -> Result<Self> {
         Ok(Self(command.spawn().with_context(|| format!("cannot start {command:?}"))?))

@@ -53,7 +53,8 @@ impl By {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Before {
     Nothing,
-    SplitTransactionalKeys,
+    /// The transactional keys are split at these first digits.
+    SplitTransactionalKeys(&'static str),
     SplitRawKeys,
     /// Each side gets an empty cluster, and writes keys that nearly never repeat.
     EmptyCluster,
@@ -79,7 +80,8 @@ const MANY: [&str; 4] = ["--connections", "4", "--depth", "256"];
 const FEW: [&str; 4] = ["--connections", "4", "--depth", "2"];
 /// 4 calls under way: how long one takes decides.
 const ALONE: [&str; 4] = ["--connections", "4", "--depth", "1"];
-const ROWS: [Row; 7] = [
+const ONE: [&str; 4] = ["--connections", "1", "--depth", "1"];
+const ROWS: [Row; 9] = [
     Row {
         name: "begin, get, put, commit / put",
         before: Before::Nothing,
@@ -117,10 +119,28 @@ const ROWS: [Row; 7] = [
         wanted: 5.0,
     },
     Row {
-        name: "p50 of a transfer between 16 regions / of a put in one",
-        before: Before::SplitTransactionalKeys,
+        name: "p50 of a transfer over two regions / of a put, 1 client",
+        before: Before::SplitTransactionalKeys("8"),
         raw: &["--workload", "put"],
-        txn: &["--workload", "transfer"],
+        txn: &["--workload", "transfer", "--across"],
+        clients: ONE,
+        by: By::Latency("update", "transfer"),
+        wanted: 3.0,
+    },
+    Row {
+        name: "the same, 4 clients",
+        before: Before::Nothing,
+        raw: &["--workload", "put"],
+        txn: &["--workload", "transfer", "--across"],
+        clients: ALONE,
+        by: By::Latency("update", "transfer"),
+        wanted: 3.0,
+    },
+    Row {
+        name: "the same, over two of 16 regions",
+        before: Before::SplitTransactionalKeys("12345679abcdef"),
+        raw: &["--workload", "put"],
+        txn: &["--workload", "transfer", "--across"],
         clients: ALONE,
         by: By::Latency("update", "transfer"),
         wanted: 3.0,
@@ -129,7 +149,7 @@ const ROWS: [Row; 7] = [
         name: "the same, with the puts in 16 regions too",
         before: Before::SplitRawKeys,
         raw: &["--workload", "put"],
-        txn: &["--workload", "transfer"],
+        txn: &["--workload", "transfer", "--across"],
         clients: ALONE,
         by: By::Latency("update", "transfer"),
         wanted: 3.0,
@@ -146,7 +166,7 @@ const ROWS: [Row; 7] = [
 ];
 /// Among so many keys, a key that is drawn is nearly always new.
 const ENDLESS_KEYS: u64 = 1 << 40;
-/// The borders of 16 regions. All but one transfer of 16 are between two of them.
+/// The borders of 16 regions.
 const BORDERS: &str = "123456789abcdef";
 
 /// What was measured of one row, a figure for each run.
@@ -172,7 +192,11 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
         }
         for (row, figures) in ROWS.iter().zip(&mut figures) {
             match row.before {
-                Before::SplitTransactionalKeys => stores::split(&pinion, bench.address(), BORDERS)?,
+                Before::SplitTransactionalKeys(borders) => {
+                    stores::split(&pinion, bench.address(), borders)?;
+                    // A split flushes the memtable. Gets bring the accounts into the cache.
+                    bench.run("txn", &[&["--workload", "get"], &BUSY[..]].concat())?;
+                }
                 Before::SplitRawKeys => stores::split_raw(&pinion, bench.address(), BORDERS)?,
                 Before::Nothing | Before::EmptyCluster => {}
             }
@@ -185,7 +209,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
             };
             let (raw, txn) =
                 row.by.figures(&measure("raw", row.raw)?, &measure("txn", row.txn)?)?;
-            eprintln!("  {:50} raw {raw:8.0}, transactions {txn:8.0}", row.name);
+            eprintln!("  {:56} raw {raw:8.0}, transactions {txn:8.0}", row.name);
             figures.raw.push(raw);
             figures.txn.push(txn);
             if row.txn.contains(&"timestamp") {
@@ -225,7 +249,11 @@ impl<'a> Bench<'a> {
 
     fn run(&self, interface: &str, row: &[&str]) -> Result<String> {
         let mut command = Command::new(self.pinion);
-        reports::record(&mut command, "txn", &[&[interface], row].concat())?;
+        // What an earlier row has left to flush and to compact is not this row's work.
+        self.stores.iter().try_for_each(|(server, _)| server.wait_until_idle())?;
+        let regions = stores::regions(self.pinion, self.address())?.len();
+        let cluster = format!("keys {} regions {regions}", self.keys);
+        reports::record(&mut command, "txn", &[&[interface], row, &[&cluster]].concat())?;
         command.args(["bench", interface, "--connect", self.address(), "--output", "json"]);
         command.args(["--distribution", "uniform", "--no-load", "--warmup", "1s"]);
         command.args(["--records", &self.keys.to_string()]);

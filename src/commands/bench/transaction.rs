@@ -22,18 +22,22 @@ pub(super) enum Step {
 
 impl Step {
     /// The steps of an operation.
-    pub(super) fn of(action: Action, generator: &mut Generator) -> Vec<Self> {
+    pub(super) fn of(
+        action: Action,
+        generator: &mut Generator,
+    ) -> impl Iterator<Item = Self> + use<> {
         let mut write = |record| Self::Write(key(record), generator.value().to_vec());
-        match action {
-            Action::Read(record) => vec![Self::Read(key(record))],
+        let (first, second) = match action {
+            Action::Read(record) => (Self::Read(key(record)), None),
             Action::Scan(record, limit) => {
-                vec![Self::Scan(TxnScan { start: key(record), end: Vec::new(), limit })]
+                (Self::Scan(TxnScan { start: key(record), end: Vec::new(), limit }), None)
             }
-            Action::Update(record) | Action::Insert(record) => vec![write(record)],
-            Action::ReadModifyWrite(record) => vec![Self::Read(key(record)), write(record)],
-            Action::Transfer(from, to) => vec![Self::Transfer(key(from), key(to))],
+            Action::Update(record) | Action::Insert(record) => (write(record), None),
+            Action::ReadModifyWrite(record) => (Self::Read(key(record)), Some(write(record))),
+            Action::Transfer(from, to) => (Self::Transfer(key(from), key(to)), None),
             Action::Timestamp => unreachable!("it is no step of a transaction"),
-        }
+        };
+        std::iter::once(first).chain(second)
     }
 
     async fn play(&self, transaction: &Transaction) -> Result<bool, Error> {

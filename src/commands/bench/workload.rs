@@ -30,6 +30,7 @@ pub(super) enum Action {
 pub(super) struct Generator {
     workload: Workload,
     distribution: Distribution,
+    across: bool,
     /// Records that there are, or that were planned to be inserted.
     records: u64,
     /// Records that a load still has to write.
@@ -52,6 +53,7 @@ impl Generator {
         Self {
             workload: arguments.workload,
             distribution: arguments.distribution,
+            across: arguments.across,
             records: if loads { 0 } else { arguments.records },
             to_load: if loads { arguments.records } else { 0 },
             zipfian: Zipfian::new(if is_zipfian { arguments.records } else { 1 }),
@@ -75,9 +77,20 @@ impl Generator {
             Workload::D | Workload::E => Action::Insert(self.insert()),
             Workload::F | Workload::Rmw => Action::ReadModifyWrite(self.choose()),
             Workload::Timestamp => Action::Timestamp,
+            Workload::Transfer if self.across => {
+                let (from, mut to) = (self.choose(), self.choose());
+                // With few records, all keys may be in one half.
+                for _ in 0..self.records {
+                    if is_in_upper_half(to) != is_in_upper_half(from) {
+                        break;
+                    }
+                    to = (to + 1) % self.records;
+                }
+                self.transfer(from, to)
+            }
             Workload::Transfer => {
                 let (from, to) = (self.choose(), self.choose());
-                Action::Transfer(from, if from == to { (to + 1) % self.records } else { to })
+                self.transfer(from, to)
             }
             Workload::Load => {
                 self.to_load = self.to_load.checked_sub(1)?;
@@ -95,6 +108,10 @@ impl Generator {
     pub(super) fn value(&mut self) -> &[u8] {
         let start = usize::try_from(self.random.below(POOL_BYTES as u64)).unwrap_or(0);
         &self.pool[start..start + self.value_size]
+    }
+
+    fn transfer(&self, from: u64, to: u64) -> Action {
+        Action::Transfer(from, if from == to { (to + 1) % self.records } else { to })
     }
 
     fn scan(&mut self) -> Action {
@@ -138,7 +155,15 @@ impl Generator {
 
 /// The key of a record: neighbours in number are nowhere near in order.
 pub(super) fn key(record: u64) -> Vec<u8> {
-    format!("user{:016x}", mix(record)).into_bytes()
+    // `format!` would allocate twice, and shows in the profile of batches.
+    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
+    let digits = mix(record).to_be_bytes().map(|byte| [digit(byte >> 4), digit(byte & 15)]);
+    [b"user", digits.as_flattened()].concat()
+}
+
+/// Whether a record's key is `user8` or later.
+fn is_in_upper_half(record: u64) -> bool {
+    mix(record) >> 63 == 1
 }
 
 /// A one-to-one scattering of 64 bits (the finaliser of splitmix64).
@@ -221,6 +246,16 @@ mod tests {
             panic!("{line}")
         };
         Generator::new(&arguments)
+    }
+
+    #[test]
+    fn transfers_across_have_an_account_on_each_side_of_user8() {
+        let mut generator = generator("--workload transfer --across --records 100");
+        for _ in 0..1000 {
+            let Some(Action::Transfer(from, to)) = generator.next() else { panic!("no transfer") };
+            assert_eq!(key(from), format!("user{:016x}", mix(from)).into_bytes());
+            assert_ne!(*key(from) < *b"user8".as_slice(), *key(to) < *b"user8".as_slice());
+        }
     }
 
     #[test]
