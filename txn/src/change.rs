@@ -30,6 +30,9 @@ impl Mutation {
     /// If a key is named more than once and one of its mutations has a condition or is a check: it
     /// would be unclear which state the condition is about.
     pub fn normalized(mutations: Vec<Self>) -> Result<Vec<Self>, TxnRefusal> {
+        if mutations.is_sorted_by(|a, b| a.key < b.key) {
+            return Ok(mutations);
+        }
         let mut mutations = mutations;
         mutations.sort_by(|a, b| a.key.cmp(&b.key));
         let is_plain = |there: &Self| there.condition.is_none() && there.change != Change::Check;

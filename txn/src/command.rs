@@ -143,7 +143,7 @@ fn replace_version<V: Deref<Target = [u8]>>(
         );
         let past = NewVersion { start_ts: old.start_ts, other_ts: commit_ts, value: old.value() };
         let value = past.value.unwrap_or_default();
-        to.put(ColumnFamily::Default, &key.at(old.commit_ts), [&past.head(), value]);
+        to.put(ColumnFamily::Default, &key.at_inline(old.commit_ts), [&past.head(), value]);
     }
     to.put(ColumnFamily::Write, key.stored(), [&new.head(), new.value.unwrap_or_default()]);
 }

@@ -59,7 +59,12 @@ impl Key {
     /// The stored key of the past version that was committed at `ts`, and of the outcome record of
     /// the transaction that began at `ts`.
     pub fn at(&self, ts: Timestamp) -> Vec<u8> {
-        let mut stored = Vec::with_capacity(self.0.len() + TIMESTAMP_LEN);
+        self.at_inline(ts).to_vec()
+    }
+
+    /// The same without an allocation, unless the key is long.
+    pub(crate) fn at_inline(&self, ts: Timestamp) -> SmallVec<[u8; 64]> {
+        let mut stored = SmallVec::with_capacity(self.0.len() + TIMESTAMP_LEN);
         stored.extend_from_slice(&self.0);
         stored.extend_from_slice(&(!ts.0).to_be_bytes());
         stored

@@ -132,3 +132,37 @@ fn a_scan_over_many_deleted_keys_pauses_and_goes_on() {
     let pair = (KEY.to_vec(), "value".into());
     assert_eq!(scan(&keys[19_999].end()), (vec![pair], ScanEnd::Complete));
 }
+
+/// A one-phase commit of these keys, by a transaction that has read nothing.
+fn blind_puts(start_ts: u64, keys: &[&[u8]]) -> Prewrite {
+    let mutation = |key: &&[u8]| Mutation::new(Key::new(key), Change::Put("value".into()));
+    let (primary, mutations) = (Key::new(keys[0]), keys.iter().map(mutation).collect());
+    Prewrite { read_ts: None, primary, mutations, ..put(start_ts, CommitPath::OnePhase) }
+}
+
+#[test]
+fn a_repeated_one_phase_commit_is_recognized_whichever_of_its_versions_were_replaced() {
+    let keys: [&[u8]; 2] = [b"a", b"b"];
+    for replaced in [&keys[..1], &keys[1..], &keys] {
+        let (mut region, mut clock) = region(100);
+        region.run(&blind_puts(5, &keys), &mut clock).unwrap();
+        region.run(&blind_puts(10, &keys), &mut clock).unwrap();
+        region.run(&blind_puts(20, replaced), &mut clock).unwrap();
+        let again = region.run(&blind_puts(10, &keys), &mut clock);
+        assert_eq!(again, Err(Undecided::Refused(TxnRefusal::Committed(Timestamp(11)))));
+    }
+}
+
+#[test]
+fn a_repeated_one_phase_commit_is_recognized_without_the_record_of_its_check() {
+    let (mut region, mut clock) = region(100);
+    let mut commit = blind_puts(10, &[b"a", b"b"]);
+    commit.mutations[0].change = Change::Check;
+    for prewrite in [&blind_puts(5, &[b"a"]), &commit, &blind_puts(20, &[b"b"])] {
+        region.run(prewrite, &mut clock).unwrap();
+    }
+    clock.raise_safe_points(Timestamp(15), Timestamp(15));
+    region.remove(ColumnFamily::Lock, &Key::new(b"a").at(Timestamp(10)));
+    let again = region.run(&commit, &mut clock);
+    assert_eq!(again, Err(Undecided::Refused(TxnRefusal::Committed(Timestamp(11)))));
+}

@@ -24,6 +24,8 @@ pub struct Facts<V> {
 pub(super) enum Needs {
     /// That there is a lock.
     Lock,
+    /// The same, for a transaction that is known to have written no version.
+    LockOfUncommitted,
     /// The lock's value too.
     LockValue,
     /// The lock's value, and the version that it would replace.
@@ -42,10 +44,14 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         let mut facts = Self { newest: None, lock, own_lock: None, outcome: None };
         if !facts.is_own(start_ts) {
             facts.newest = read::newest(region, key).await?;
-            facts.outcome = read::outcome(region, key, start_ts, facts.newest.as_ref()).await?;
+            let versions = facts
+                .newest
+                .as_ref()
+                .filter(|newest| needs != Needs::LockOfUncommitted || newest.start_ts == start_ts);
+            facts.outcome = read::outcome(region, key, start_ts, versions).await?;
             return Ok(facts);
         }
-        if needs != Needs::Lock {
+        if matches!(needs, Needs::LockValue | Needs::LockValueAndNewest) {
             facts.own_lock = read::lock(region, key).await?;
         }
         if needs == Needs::LockValueAndNewest {
@@ -72,6 +78,13 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
     /// Whether the transaction that began at `start_ts` has locked the key.
     pub(super) fn is_own(&self, start_ts: Timestamp) -> bool {
         self.lock.as_ref().is_some_and(|lock| lock.start_ts == start_ts)
+    }
+
+    /// Whether the transaction has neither locked nor changed the key. The key's value is older
+    /// than the transaction, so garbage collection cannot have removed a version that it wrote.
+    pub(super) fn has_no_trace_of(&self, start_ts: Timestamp) -> bool {
+        let is_older = self.newest.as_ref().is_some_and(|newest| newest.commit_ts <= start_ts);
+        is_older && self.outcome.is_none()
     }
 
     /// The lock of another transaction than this one.

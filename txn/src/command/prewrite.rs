@@ -76,8 +76,17 @@ impl Command for Prewrite {
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = Vec::with_capacity(self.mutations.len());
-        for key in self.keys() {
-            facts.push(Facts::read(region, key, self.start_ts, Needs::Lock).await?);
+        // A transaction commits all its keys or none. One key without a trace of it saves the
+        // search among the past versions of the others, which are mostly on disk.
+        let mut needs = Needs::Lock;
+        for Mutation { key, change, .. } in &self.mutations {
+            let found = Facts::read(region, key, self.start_ts, needs).await?;
+            // A check leaves only an outcome record, which may be removed before the versions.
+            let leaves_version = self.path == CommitPath::OnePhase && *change != Change::Check;
+            if leaves_version && found.has_no_trace_of(self.start_ts) {
+                needs = Needs::LockOfUncommitted;
+            }
+            facts.push(found);
         }
         Ok(facts)
     }
