@@ -87,6 +87,9 @@ struct Header {
 
   issuedTs @2 :UInt64;
   # The largest timestamp that the caller knows to be issued; it saves the store a question.
+  # Pass only what `getTimestamps` has returned, or 0. The store believes a value up to a second
+  # ahead of the oracle. With a made-up one, the region's next commits are in the future, and other
+  # clients do not see them for that long.
 
   timeoutMs @3 :UInt32;
   # When the caller stops waiting; 0 is for ever.
@@ -279,6 +282,9 @@ struct PrewriteRequest {
   # that is prewritten 5 s after its start needs more than 5000. `heartbeat` prolongs it.
 
   mutations @5 :List(Mutation);
+  # Of several changes of a key the last one counts. A key that has a condition or a check is
+  # refused if it is named twice. A value may be empty.
+
   union {
     # How the transaction commits. All its calls say the same.
 
@@ -431,6 +437,8 @@ struct Range {
 struct AtomicWriteRequest {
   header @0 :Header;
   mutations @1 :List(Mutation);
+  # Of several changes of a key the last one counts. A key that has a condition or a check is
+  # refused if it is named twice. A value may be empty.
 }
 
 struct CommitAnswer {

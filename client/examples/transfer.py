@@ -15,6 +15,16 @@ import sys
 import capnp
 
 ACCOUNTS = [b"account/alice", b"account/bob"]
+# Errors after which nothing was changed, and the same store can be asked again.
+PASSING = ("conditionFailed", "locked", "serverBusy", "staleCommand", "epochNotMatch")
+
+
+async def pause_after(error):
+    """Waits a moment if another try may succeed, and raises the error otherwise."""
+    kind = error.store.which() if error.which() == "store" else error.which()
+    if kind not in PASSING:
+        raise RuntimeError(f"the store refused: {error}")
+    await asyncio.sleep(0.01)
 
 
 async def transfer(txn, amount):
@@ -24,9 +34,9 @@ async def transfer(txn, amount):
     patient = {"lockWaitMs": 100}
     while True:
         found = await txn.get(header=patient, keys=ACCOUNTS)
-        if found.which() == "error" and found.error.which() == "locked":
+        if found.which() == "error":
+            await pause_after(found.error)
             continue
-        assert found.which() == "results", found
         accounts = found.results
         balances = [int(there.value) if there.which() == "value" else 100 for there in accounts]
         if balances[0] < amount:
@@ -45,8 +55,7 @@ async def transfer(txn, amount):
         )
         if answer.which() == "committedTs":
             return balances
-        # Somebody else was faster: read again.
-        assert answer.error.which() in ("conditionFailed", "locked"), answer
+        await pause_after(answer.error)
 
 
 async def main(address, schemas):
@@ -59,6 +68,6 @@ async def main(address, schemas):
 
 
 if __name__ == "__main__":
-    own_schemas = pathlib.Path(__file__).parents[2] / "capnp/schema"
+    own_schemas = pathlib.Path(__file__).parent / "../../capnp/schema"
     schemas = sys.argv[2] if len(sys.argv) > 2 else own_schemas
     asyncio.run(capnp.run(main(sys.argv[1], schemas)))

@@ -92,7 +92,7 @@ pub(crate) struct BenchOptions {
     #[arg(long)]
     pub(crate) one_call: bool,
     /// Takes one account of each transfer from the keys before `user8`, and one from the rest.
-    /// After a split at that key, every transfer spans two regions. Only for `transfer`.
+    /// After `pinion cluster split --txn user8`, every transfer spans two regions.
     #[arg(long)]
     pub(crate) across: bool,
     /// Reads a snapshot, a new one each second, instead of running transactions. Only for `get` of

@@ -104,6 +104,7 @@ pub(crate) enum TxnCommand {
         key: Bytes,
         /// Versions at most.
         #[arg(long, default_value_t = 100, value_name = "N")]
+        #[arg(value_parser = clap::builder::RangedU64ValueParser::<usize>::new().range(1..))]
         limit: usize,
     },
     /// Removes the locks of transactions whose clients are gone. Prints what became of each.
@@ -133,7 +134,7 @@ pub(crate) enum TxnCommand {
         #[arg(long, value_name = "NAME")]
         release: Option<String>,
     },
-    /// Says what became of a transaction: committed and when, or rolled back.
+    /// Settles a transaction whose outcome is unknown, and says whether it was committed.
     ///
     /// An error of an unknown outcome names both arguments. A transaction that has not begun to
     /// commit is rolled back by this. A wrong timestamp or key also gives `rolled back`.

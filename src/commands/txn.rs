@@ -328,6 +328,12 @@ impl Call {
         let report = match hold {
             None => self.client.safe_points().await?,
             Some(Hold { owner, at, lasts }) => {
+                if lasts.is_zero() {
+                    let barriers = self.client.safe_points().await?.barriers;
+                    if barriers.iter().all(|barrier| barrier.owner != owner) {
+                        eprintln!("pinion: there is no barrier named {owner:?}");
+                    }
+                }
                 let ts = match at {
                     Some(ts) => ts,
                     None => self.held_by(&owner).await?,

@@ -117,6 +117,10 @@ fn what_makes_no_sense_is_refused_and_changes_nothing() {
     assert_refused(&server.txn(&["safe-point", "--hold", "me"]), 2, &["--for"]);
     assert_eq!(server.told(&["scan"]), "");
     server.told(&["safe-point", "--hold", "me", "--for", "1h"]);
+    let renewed = server.txn(&["safe-point", "--hold", "me", "--for", "1h", "--at", &tomorrow]);
+    assert_refused(&renewed, 3, &["in the future"]);
+    assert!(text(&server.txn(&["safe-point", "--release", "em"]).stderr).contains("no barrier"));
+    assert_refused(&server.txn(&["history", "k", "--limit", "0"]), 2, &["--limit"]);
     assert!(server.told(&["safe-point"]).contains("me holds"));
     assert!(!server.told(&["safe-point", "--release", "me"]).contains("me holds"));
 }

@@ -23,6 +23,14 @@ impl Mutation {
         Self { key, change, condition: None }
     }
 
+    /// The timestamp that its condition names, if any.
+    pub(crate) fn condition_ts(&self) -> Option<Timestamp> {
+        match self.condition {
+            Some(Condition::UnchangedSince(ts)) => Some(ts),
+            _ => None,
+        }
+    }
+
     /// The mutations in the order of their keys, each key once. Of several changes of a key the
     /// last one counts.
     ///

@@ -171,6 +171,10 @@ impl TxnService for Shard {
     }
 
     async fn set_gc_barrier(&self, barrier: GcBarrier) -> Result<SafePointsReport, Refusal> {
+        // It would replace the owner's barrier, and keep nothing.
+        if barrier.ttl_ms > 0 && barrier.ts > self.timestamp().await?.first {
+            return Err(Refusal::invalid(format!("timestamp {} is in the future", barrier.ts)));
+        }
         self.ask_system_region(ClusterCall::SetBarrier(barrier)).await?.safe_points()
     }
 }

@@ -284,7 +284,7 @@ pub(super) async fn work(client: Cluster, run: Rc<Run>) {
     let mut done = now();
     while let Some(planned) = run.next_time(done).await {
         let Some(step) = run.next_step() else { return };
-        let sent = if run.schedule.is_some() { now() } else { planned };
+        let sent = if planned > done { now() } else { done };
         let outcome = match step.work {
             Work::Calls(calls) => run.make_calls(&client, calls).await,
             Work::Transaction(steps) => {

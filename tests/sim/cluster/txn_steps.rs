@@ -75,6 +75,16 @@ fn put(key: &[u8], condition: Option<Condition>) -> Mutation {
 }
 
 #[test]
+fn a_condition_with_a_timestamp_from_the_future_is_refused() {
+    alone(async |there| {
+        let mutations = vec![put(b"key", Some(Condition::UnchangedSince(Timestamp::MAX)))];
+        let answer = there.ask(AtomicWrite { observed_ts: Timestamp::ZERO, mutations }).await;
+        assert!(matches!(answer, Ok(Err(TxnRefusal::FromFuture(_)))), "{answer:?}");
+        assert_eq!(read(&there.client, b"key").await, None);
+    });
+}
+
+#[test]
 fn a_cleanup_is_deferred_until_somebody_needs_its_key() {
     alone(async |there| {
         let region =

@@ -27,7 +27,7 @@ impl Command for AtomicWrite {
     }
 
     fn latest_ts(&self) -> Timestamp {
-        self.observed_ts
+        self.mutations.iter().filter_map(Mutation::condition_ts).fold(self.observed_ts, Ord::max)
     }
 
     fn only_deletes(&self) -> bool {

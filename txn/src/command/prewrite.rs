@@ -63,7 +63,8 @@ impl Command for Prewrite {
     }
 
     fn latest_ts(&self) -> Timestamp {
-        self.snapshot_ts().max(self.observed_ts)
+        let conditions = self.mutations.iter().filter_map(Mutation::condition_ts);
+        conditions.fold(self.snapshot_ts().max(self.observed_ts), Ord::max)
     }
 
     fn only_deletes(&self) -> bool {
