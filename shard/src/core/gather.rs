@@ -6,8 +6,10 @@
 //! longer than two writes take at best. A lone caller never waits, and neither does a write that
 //! comes to an idle core. PostgreSQL's `commit_delay` is the same idea with a fixed time.
 //!
-//! Transactions are not waited for: they take a timestamp and read before they write again. Other
-//! callers may not come back either, if they pause or write to another store. So after a wait in
+//! A transaction reads before it writes. So a turn with commits waits for the transactions that
+//! have just read on this core. A raw command never waits for those.
+//!
+//! Callers may not come, if they pause, only read, or write to another store. So after a wait in
 //! vain some turns do not wait, and their number doubles with each such wait.
 //!
 //! A command that no caller hurries for is *deferred*: it begins no turn, and shares the entry of
@@ -15,9 +17,10 @@
 
 use crate::core::Shard;
 use crate::core::event::Event;
-use crate::replica::Peer;
+use crate::replica::{Peer, is_transactional};
 use futures_util::future::select;
 use pinion_runtime::{Instant, now, sleep};
+use pinion_types::{RegionId, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
@@ -28,77 +31,82 @@ const WAIT_MAX: Duration = Duration::from_micros(500);
 /// A turn with so many commands waits for no more. The write is a small part of their cost, and
 /// the core has other calls to work on while the disk writes.
 const COMMANDS_ENOUGH: usize = 32;
+/// The same two bounds for transactions, and their wait in writes of the log. They come later than
+/// raw callers, because their clients work between the read and the commit.
+const TXN_WAIT_MAX: Duration = Duration::from_millis(1);
+const TXN_COMMANDS_ENOUGH: usize = 48;
+const TXN_WAIT_WRITES: u32 = 6;
 /// How long a deferred command waits for others at most.
 const DEFERRED_MAX: Duration = Duration::from_millis(20);
 /// Deferred commands of a core at most. Each takes a place among its connection's calls.
 const DEFERRED_COUNT_MAX: usize = 32;
 /// Waits that are skipped after one in vain, at most. Too small: more commands wait in vain. Too
 /// large: callers that do come back soon are noticed later.
-const SKIPPED_MAX: u32 = 128;
+const SKIPPED_MAX: u32 = 255;
 
 /// The commands that the next turn has, and those that it waits for.
 #[derive(Default)]
 pub(crate) struct Gathering {
-    proposed: Cell<usize>,
-    /// Callers that were answered and have not proposed again. They are expected `until` then.
-    expected: Cell<usize>,
-    until: Cell<Instant>,
-    complete: Event,
-    /// How many of the next waits are skipped, and how many will be after the next wait in vain.
-    skipped: Cell<u32>,
-    backoff: Cell<u32>,
+    raw: Callers<COMMANDS_ENOUGH>,
+    transactions: Callers<TXN_COMMANDS_ENOUGH>,
+    /// The last transactional read. A transaction sends one prewrite to each region.
+    last_read: Cell<(RegionId, Timestamp)>,
+    changed: Event,
     /// The peer of each deferred command.
     deferred: RefCell<Vec<Rc<Peer>>>,
     has_timer: Cell<bool>,
 }
 
-impl Gathering {
-    /// Notes that callers were answered at `now`, by a core whose disk takes `write_time`.
-    pub(super) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
-        if callers > 0 {
-            let earlier = if now < self.until.get() { self.expected.get() } else { 0 };
-            self.expected.set(earlier + callers);
-            self.until.set(now + (write_time * 2).min(WAIT_MAX));
-        }
+/// Callers of one kind. A turn that has the commands of `ENOUGH` of them waits for no more.
+#[derive(Default)]
+struct Callers<const ENOUGH: usize> {
+    proposed: Cell<usize>,
+    /// Callers that should propose soon. They are expected `until` then.
+    expected: Cell<usize>,
+    until: Cell<Instant>,
+    /// How many of the next waits are skipped, and how many will be after the next wait in vain.
+    skipped: Cell<u32>,
+    backoff: Cell<u32>,
+}
+
+impl<const ENOUGH: usize> Callers<ENOUGH> {
+    fn expect(&self, callers: usize, now: Instant, within: Duration) {
+        let earlier = if now < self.until.get() { self.expected.get() } else { 0 };
+        self.expected.set(earlier + callers);
+        self.until.set(now + within);
     }
 
     fn note_proposal(&self) {
         self.proposed.update(|proposed| proposed + 1);
         self.expected.update(|expected| expected.saturating_sub(1));
-        if self.is_complete() {
-            self.complete.ring();
-        }
     }
 
     fn is_complete(&self) -> bool {
-        self.expected.get() == 0 || self.proposed.get() >= COMMANDS_ENOUGH
+        self.expected.get() == 0 || self.proposed.get() >= ENOUGH
     }
 
-    /// Waits until the next turn should begin. A turn without commands does not wait.
-    pub(super) async fn wait(&self) {
-        if self.proposed.get() > 0 && !self.is_complete() {
-            match self.skipped.get().checked_sub(1) {
-                Some(skipped) => self.skipped.set(skipped),
-                None => self.wait_for_callers().await,
-            }
+    /// Waits for the expected callers, if one has proposed, or until `must_end` holds.
+    async fn wait(&self, changed: &Event, must_end: impl Fn() -> bool) {
+        let (before, is_over) = (self.proposed.get(), || self.is_complete() || must_end());
+        if before == 0 || is_over() {
+            return;
         }
-        self.proposed.set(0);
-    }
-
-    async fn wait_for_callers(&self) {
+        if let Some(skipped) = self.skipped.get().checked_sub(1) {
+            self.skipped.set(skipped);
+            return self.expected.set(0);
+        }
         let left = self.until.get().since(now());
         if left.is_zero() {
             return;
         }
-        let before = self.proposed.get();
-        let complete = async {
-            while !self.is_complete() {
-                self.complete.wait().await;
+        let over = async {
+            while !is_over() {
+                changed.wait().await;
             }
         };
-        select(pin!(complete), pin!(sleep(left))).await;
-        // The wait has paid if most of the callers came.
-        if self.is_complete() || self.proposed.get() - before > self.expected.get() {
+        select(pin!(over), pin!(sleep(left))).await;
+        // The wait has paid if most of the callers came. The others are not expected any more.
+        if self.is_complete() || self.proposed.get() - before > self.expected.take() {
             self.backoff.update(|backoff| backoff / 2);
         } else {
             self.skipped.set(self.backoff.get());
@@ -107,13 +115,61 @@ impl Gathering {
     }
 }
 
+impl Gathering {
+    /// Notes that raw callers were answered at `now`, by a core whose disk takes `write_time`.
+    pub(super) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
+        if callers > 0 {
+            self.raw.expect(callers, now, (write_time * 2).min(WAIT_MAX));
+        }
+    }
+
+    /// The same for a read of a region at a timestamp.
+    fn has_read(&self, read: (RegionId, Timestamp), now: Instant, write_time: Duration) {
+        if self.last_read.replace(read) != read {
+            self.transactions.expect(1, now, (write_time * TXN_WAIT_WRITES).min(TXN_WAIT_MAX));
+        }
+    }
+
+    fn note_proposal(&self) {
+        self.raw.note_proposal();
+        if self.raw.is_complete() || self.transactions.proposed.get() > 0 {
+            self.changed.ring();
+        }
+    }
+
+    fn note_txn_proposal(&self) {
+        self.transactions.note_proposal();
+        if self.transactions.is_complete() {
+            self.changed.ring();
+        }
+    }
+
+    /// Waits until the next turn should begin. A turn without commands does not wait.
+    pub(super) async fn wait(&self) {
+        self.transactions.wait(&self.changed, || self.raw.proposed.get() > 0).await;
+        self.raw.wait(&self.changed, || false).await;
+        self.transactions.proposed.set(0);
+        self.raw.proposed.set(0);
+    }
+}
+
 impl Shard {
+    /// Notes that a transaction has read a region at `read_ts`, and may commit soon.
+    pub(crate) fn expect_commit(&self, region: RegionId, read_ts: Timestamp) {
+        let write_time = self.0.engine.log().fastest_write_time();
+        self.0.gathering.has_read((region, read_ts), self.0.metrics.arrived(), write_time);
+    }
+
     /// Queues a peer to which a caller has proposed a command. Its deferred commands go along.
     pub(crate) fn enqueue_proposal(&self, peer: &Rc<Peer>) {
-        self.0.gathering.note_proposal();
+        if is_transactional(&peer.region()) {
+            self.0.gathering.note_txn_proposal();
+            self.0.gathering.deferred.borrow_mut().retain(|other| !Rc::ptr_eq(other, peer));
+        } else {
+            self.0.gathering.note_proposal();
+        }
         peer.end_deferral();
         self.enqueue(peer);
-        self.0.gathering.deferred.borrow_mut().retain(|other| !Rc::ptr_eq(other, peer));
     }
 
     /// Notes that a peer has a deferred command. It is proposed within [`DEFERRED_MAX`].
@@ -145,6 +201,7 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::FutureExt as _;
     use pinion_runtime::sim;
 
     /// After `answered` callers had their answers, `returning` of them propose, 10 us apart.
@@ -169,12 +226,37 @@ mod tests {
         })
     }
 
+    /// Transactions read at these timestamps, and one commits. `next` happens 100 us later. Returns
+    /// how long the turn waits, in hundreds of microseconds.
+    fn commit_waited(reads: &'static [u64], next: fn(&Gathering)) -> u128 {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async move {
+                let (gathering, begun) = (Gathering::default(), now());
+                for &ts in reads {
+                    gathering.has_read((RegionId(1), Timestamp(ts)), begun, WAIT_MAX);
+                }
+                gathering.note_txn_proposal();
+                let other = sleep(Duration::from_micros(100)).map(|()| next(&gathering));
+                let turn = gathering.wait().map(|()| begun.elapsed().as_micros() / 100);
+                futures_util::join!(other, turn).1
+            })
+        })
+    }
+
+    #[test]
+    fn a_commit_waits_for_the_other_transactions_that_have_read() {
+        assert_eq!(commit_waited(&[7, 7], |_| {}), 0, "one transaction has read twice");
+        assert_eq!(commit_waited(&[7, 8], Gathering::note_txn_proposal), 1, "the other commits");
+        assert_eq!(commit_waited(&[7, 8], |_| {}), 10, "the other only reads");
+        assert_eq!(commit_waited(&[7, 8], Gathering::note_proposal), 1, "a raw command comes");
+    }
+
     #[test]
     fn turns_rarely_wait_for_callers_that_never_return() {
         let waits = sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async {
                 let (gathering, mut waits) = (Gathering::default(), Vec::new());
-                for turn in 0..400 {
+                for turn in 0..1000 {
                     let begun = now();
                     gathering.answered(4, begun, Duration::from_micros(200));
                     gathering.note_proposal();
@@ -184,7 +266,7 @@ mod tests {
                 waits
             })
         });
-        assert_eq!(waits, [0, 1, 3, 7, 15, 31, 63, 127, 255, 384]);
+        assert_eq!(waits, [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 767]);
     }
 
     #[test]

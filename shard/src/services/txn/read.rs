@@ -64,6 +64,7 @@ impl Shard {
         if !may_read {
             return None;
         }
+        self.expect_commit(peer.id(), at);
         let Some(record) = peer.tree().get_cached(ColumnFamily::Write, key.stored())? else {
             return Some(answer(None));
         };
