@@ -164,6 +164,8 @@ const ROWS: [Row; 9] = [
         wanted: 0.5,
     },
 ];
+/// How long a new cluster takes puts before the first row.
+const WARMUP_SECONDS: u64 = 15;
 /// Among so many keys, a key that is drawn is nearly always new.
 const ENDLESS_KEYS: u64 = 1 << 40;
 /// The borders of 16 regions.
@@ -189,6 +191,11 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
         let mut bench = start(arguments.keys)?;
         for interface in ["raw", "txn"] {
             bench.run(interface, &["--workload", "load", "--batch", "100"])?;
+        }
+        // A new store writes its first log segments with zeros, from the third second of load on.
+        // Only the second side of the first row would pay for that.
+        for _ in 0..WARMUP_SECONDS.div_ceil(arguments.seconds + 1) {
+            bench.run("raw", &[&["--workload", "put"], &BUSY[..]].concat())?;
         }
         for (row, figures) in ROWS.iter().zip(&mut figures) {
             match row.before {
@@ -262,11 +269,13 @@ impl<'a> Bench<'a> {
         shell::output(command.args(row))
     }
 
-    /// How long a timestamp takes when they are asked for at this rate.
+    /// How long a timestamp takes when they are asked for at this rate. Each worker asks for 16
+    /// at once: pacing a million single calls a second would take the client's whole processor.
     fn timestamp_p99_ms(&self, rate: f64) -> Result<f64> {
         let rate = format!("{rate:.0}");
-        let half = [&["--workload", "timestamp", "--rate", &rate], &MANY[..]].concat();
-        Ok(figure(&self.run("txn", &half)?, "/latency_us/timestamp/p99")? / 1000.0)
+        let half =
+            [&["--workload", "timestamp", "--batch", "16", "--rate", &rate], &MANY[..]].concat();
+        Ok(figure(&self.run("txn", &half)?, "/latency_us/batch/p99")? / 1000.0)
     }
 }
 

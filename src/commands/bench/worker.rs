@@ -62,7 +62,7 @@ enum Work {
     Changes(Changes),
     /// Gets of the worker's snapshot.
     Gets(Vec<Vec<u8>>),
-    /// So many timestamps, one after the other.
+    /// So many timestamps, all at the same time.
     Timestamps(u64),
 }
 
@@ -272,10 +272,10 @@ impl Run {
 }
 
 async fn take_timestamps(client: &Cluster, count: u64) -> Result<(), Error> {
-    for _ in 0..count {
-        client.timestamp().await?;
+    if count == 1 {
+        return client.timestamp().await.map(drop);
     }
-    Ok(())
+    futures_util::future::try_join_all((0..count).map(|_| client.timestamp())).await.map(drop)
 }
 
 /// Makes calls until the run ends or the cluster cannot be reached.
