@@ -23,7 +23,7 @@ pub(crate) struct OverwriteArguments {
     /// How many minutes; 15 or more, so that early and last ones are apart
     #[arg(long, default_value_t = 30, value_parser = clap::value_parser!(u64).range(15..))]
     minutes: u64,
-    /// Transactions a second while the writes run
+    /// Keys a second while the writes run, 20 in each transaction
     #[arg(long, default_value_t = 10_000)]
     rate: u64,
     /// Different keys
@@ -119,7 +119,10 @@ pub(crate) fn run(arguments: &OverwriteArguments) -> Result<()> {
     let minutes = std::iter::repeat_with(|| begun.elapsed().as_secs() / 60);
     let mut samples = Vec::new();
     for minute in minutes.take_while(|minute| *minute < arguments.minutes) {
-        store.bench("put", &["--depth", "64", "--rate", &rate, "--duration", WRITE_TIME])?;
+        store.bench(
+            "put",
+            &["--depth", "4", "--batch", "20", "--rate", &rate, "--duration", WRITE_TIME],
+        )?;
         store.server.wait_until_idle()?;
         let disk_mib = disk_mib(&directory.join(store.name))?;
         let (get, scan) = (cost("get", "read")?, cost("scan", "scan")?);

@@ -245,6 +245,12 @@ pub(super) struct Place {
     version: u32,
 }
 
+impl Place {
+    pub(super) fn begins_leaf(self) -> bool {
+        self.slot == 0
+    }
+}
+
 /// The way down to a leaf: each inner node and the child that was taken.
 struct Path {
     steps: [(u32, u32); HEIGHT_MAX],
@@ -541,6 +547,21 @@ impl Index {
         let leaf = self.leaves.get(place.leaf);
         let slot = place.slot + 1;
         if slot < leaf.node.len { Some(Place { slot, ..place }) } else { self.first_of(leaf.next) }
+    }
+
+    /// The last version of `key` in the leaf of a current place, which has a version of it.
+    #[inline]
+    pub(super) fn last_version(&self, arena: &Arena, place: Place, key: &[u8]) -> Place {
+        let (node, slot) = (&self.leaves.get(place.leaf).node, place.slot as usize);
+        let later = &node.prefixes[slot + 1..node.len()];
+        let tied = later.iter().take_while(|prefix| **prefix == node.prefixes[slot]).count();
+        let is_version = |entry: &Position| arena.key(*entry).0 == key;
+        // Entries whose numbers tie mostly have the same key.
+        let versions = match &node.entries[slot + 1..][..tied] {
+            [.., last] if is_version(last) => tied,
+            entries => entries.partition_point(is_version),
+        };
+        Place { slot: count(slot + versions), ..place }
     }
 
     /// The entry before a current place.

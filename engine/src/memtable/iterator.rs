@@ -76,6 +76,26 @@ impl MemtableIterator {
         self.load();
     }
 
+    /// Goes to the first entry of the next key, without reading the current key's older versions.
+    #[inline]
+    pub(crate) fn next_key(&mut self) {
+        self.place = self.place.and_then(|place| {
+            let content = self.memtable.content.borrow();
+            let (index, arena) = (&content.families[self.family].index, &content.arena);
+            if index.is_current(place) {
+                let next = index.next(index.last_version(arena, place, &self.key))?;
+                // The versions may go on in the next leaf.
+                if !next.begins_leaf() || arena.key(index.entry(next)).0 != self.key {
+                    index.touch_run(arena, next);
+                    return Some(next);
+                }
+            }
+            // No entry has the sequence 0.
+            index.seek(arena, &self.key, 0)
+        });
+        self.load();
+    }
+
     /// Goes to the entry before the current one.
     #[inline]
     pub(crate) fn previous(&mut self) {

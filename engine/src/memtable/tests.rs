@@ -66,6 +66,25 @@ fn filled(seed: u64, count: u64, shapes: u64) -> (Rc<Memtable>, Versions) {
 }
 
 #[test]
+fn a_step_to_the_next_key_passes_all_older_versions() {
+    for (seed, shapes) in [(1, 1), (2, 2), (3, 5)] {
+        let (memtable, model) = filled(seed, 20_000, shapes);
+        let mut newest: Vec<_> = model.keys().collect();
+        newest.dedup_by_key(|(key, _)| key.clone());
+        let mut iterator = MemtableIterator::new(memtable.clone(), Default);
+        iterator.seek(&[], u64::MAX);
+        for (key, sequence) in newest {
+            assert_eq!((iterator.entry().key, iterator.entry().sequence), (&key[..], sequence.0));
+            if sequence.0 % 7 == 0 {
+                put(&memtable, &key[1..], b"changes the leaf");
+            }
+            iterator.next_key();
+        }
+        assert!(!iterator.is_valid());
+    }
+}
+
+#[test]
 fn entries_are_in_order_in_both_directions() {
     for (seed, shapes) in [(1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 5)] {
         let (memtable, model) = filled(seed, 20_000, shapes);

@@ -29,7 +29,8 @@ pub(crate) enum Direction {
 impl Source {
     /// All entries of one family of a memtable that is written to no more.
     pub(crate) fn memtable(memtable: Rc<Memtable>, family: ColumnFamily) -> Self {
-        Self::Memtable(MemtableSource::new(memtable, family, u64::MAX))
+        let source = MemtableSource::new(memtable, family, u64::MAX);
+        Self::Memtable(MemtableSource { has_all_versions: true, ..source })
     }
 
     #[inline]
@@ -110,17 +111,21 @@ impl Source {
 pub(crate) struct MemtableSource {
     iterator: MemtableIterator,
     at: u64,
+    /// Whether a step forward goes to a key's older versions too. Only a flush needs them.
+    has_all_versions: bool,
 }
 
 impl MemtableSource {
+    /// The source of a reader at the sequence `at`.
     pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily, at: u64) -> Self {
-        Self { iterator: MemtableIterator::new(memtable, family), at }
+        Self { iterator: MemtableIterator::new(memtable, family), at, has_all_versions: false }
     }
 
     #[inline]
     fn step(&mut self, direction: Direction) {
         match direction {
-            Direction::Forward => self.iterator.next(),
+            Direction::Forward if self.has_all_versions => self.iterator.next(),
+            Direction::Forward => self.iterator.next_key(),
             Direction::Backward => self.iterator.previous(),
         }
         self.skip_invisible(direction);
