@@ -215,8 +215,8 @@ impl ClusterView {
     /// Takes in what a leader says of its region.
     ///
     /// # Errors
-    /// If something newer is known of the region or of a part of its range. Nothing has changed
-    /// then.
+    /// If something newer is known of the region or of a part of its range, or if the range has no
+    /// keys. Nothing has changed then.
     pub fn report_region(
         &mut self,
         report: RegionReport,
@@ -226,6 +226,10 @@ impl ClusterView {
         if let Some(known) = self.reported.get(id)
             && (report.region.epoch.is_stale(known.region.epoch) || report.term < known.term)
         {
+            return Err(StaleRegion(id));
+        }
+        // A range without keys would break the order of the map.
+        if !report.region.contains(&report.region.start) {
             return Err(StaleRegion(id));
         }
         let version = report.region.epoch.version;

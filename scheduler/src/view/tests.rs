@@ -411,3 +411,12 @@ fn the_rest_of_a_heartbeat_is_refused_after_a_newer_one() {
     assert_eq!(view.hear(heartbeat, Duration::ZERO), Ok(Heard::TellAll));
     assert_eq!(view.regions().count(), 32);
 }
+
+#[test]
+fn a_region_without_keys_is_refused() {
+    let mut view = three_regions();
+    for bounds in [("c", "a"), ("c", "c")] {
+        assert!(take(&mut view, report(9, bounds, epoch(5, 1), &[1])).is_err(), "{bounds:?}");
+    }
+    assert!(view.region(RegionId(2)).is_some());
+}

@@ -41,7 +41,9 @@ impl Shard {
         report: CleanReport,
     ) -> Result<SafePointsReport, Refusal> {
         if let Some((store, clock_ms)) = report.clock {
-            self.0.oracle.clocks.borrow_mut().hear(store, clock_ms, monotonic());
+            if store == self.0.store || self.0.links.is_listed(store) {
+                self.0.oracle.clocks.borrow_mut().hear(store, clock_ms, monotonic());
+            }
             self.note_sign_of_life(peer, store);
         }
         self.load_safe_points(peer).await?;

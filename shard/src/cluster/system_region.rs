@@ -235,6 +235,12 @@ impl Shard {
     }
 
     async fn give_ids(&self, peer: &Rc<Peer>, count: u64) -> Result<u64, Refusal> {
+        /// More than any split needs. An id is never given out again.
+        const IDS_AT_ONCE_MAX: u64 = 1 << 20;
+        if count > IDS_AT_ONCE_MAX {
+            let what = "the number of new ids".to_owned();
+            return Err(Refusal::TooLarge { what, limit: IDS_AT_ONCE_MAX, got: count });
+        }
         for _ in 0..TRIES_MAX {
             let there = self.read_metadata(peer, &metadata::ids_key()).await?;
             let first = match &there {

@@ -123,6 +123,9 @@ fn the_only_voter_is_neither_removed_nor_led_by_others() {
             );
             let hello = liar.hello(Store::id(1)).await;
             let link = LinkClient::connect(cluster.stores[0].address(), &hello).await.unwrap();
+            let all_ids = pinion_capnp::link::AllocateIds { count: u64::MAX / 2 };
+            let refused = link.ask(&all_ids).await.unwrap_err();
+            assert!(refused.to_string().contains("the number of new ids"), "{refused}");
             let term = liar.victim().term;
             for (what, lie) in liar.lies() {
                 link.ask(&Messages(vec![lie])).await.unwrap();
