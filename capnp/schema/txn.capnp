@@ -95,7 +95,8 @@ struct Header {
   # When the caller stops waiting; 0 is for ever.
 
   lockWaitMs @4 :UInt32;
-  # How long the store waits for another transaction's lock before it answers `locked`.
+  # How long the store waits for another transaction's lock before it answers `locked`: 10 s at
+  # most, and not at all while it is busy.
 
   known @5 :List(KnownTransaction);
   # What the caller has learned about transactions whose locks it met, at most 64.

@@ -40,6 +40,11 @@ impl Admission {
         Some(Admitted { admission: self.clone(), bytes })
     }
 
+    /// Whether more than half of either bound is taken.
+    pub fn is_half_full(&self) -> bool {
+        self.calls.get() > self.limits.calls_max / 2 || self.bytes.get() > self.limits.bytes_max / 2
+    }
+
     /// The calls in progress.
     pub fn calls(&self) -> usize {
         self.calls.get()

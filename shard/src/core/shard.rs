@@ -447,6 +447,12 @@ impl Shard {
         peers
     }
 
+    /// What the locks of all regions of this core take in memory, in bytes.
+    pub(crate) fn locks_bytes(&self) -> usize {
+        let peers = self.0.peers.borrow();
+        peers.values().map(|peer| peer.with_locks(pinion_txn::LockTable::byte_len)).sum()
+    }
+
     /// Adds a peer and tells all cores where its region is.
     pub(crate) fn add_peer(&self, peer: &Rc<Peer>) {
         self.hold_peer(peer);

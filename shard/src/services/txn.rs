@@ -43,6 +43,10 @@ const CALL_BYTES: usize = 256;
 /// Locks that one call resolves at most. Each of their commits also writes the version that it
 /// replaces.
 const LOCKS_RESOLVED_MAX: usize = 128;
+/// How long a call waits for locks at most, whatever its header says.
+const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
+/// Bytes of the copies of the primary key in the locks of one prewrite: 256 of the largest key.
+const PRIMARY_COPIES_BYTES_MAX: usize = 4 << 20;
 /// When a caller should come back whose region has no leader that serves yet.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
@@ -74,7 +78,7 @@ impl TxnService for Shard {
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
-        let bytes = change_bytes(&call.command.mutations);
+        let bytes = change_bytes(&call.command.mutations).max(primary_copies_bytes(&call.command)?);
         self.at_region(call, bytes, Effect::Writes, async |shard, header, command| {
             shard.run_command(&header, &command).await
         })
@@ -208,6 +212,9 @@ impl Shard {
         run: impl AsyncFnOnce(Self, Header, C) -> Result<T, TxnRefusal> + Send + 'static,
     ) -> TxnAnswer<T> {
         let _admitted = self.admit(CALL_BYTES + bytes)?;
+        // Calls that wait for locks leave room for the others, above all for those that end locks.
+        let wait_max = if self.0.admission.is_half_full() { Duration::ZERO } else { LOCK_WAIT_MAX };
+        call.header.lock_wait = call.header.lock_wait.min(wait_max);
         let (region, core) = self.region_of(&call)?;
         call.header.context.get_or_insert_default().region = region;
         let InRegion { header, command } = call;
@@ -290,4 +297,18 @@ fn latest_named(header: &Header, ts: Timestamp) -> Timestamp {
 
 fn change_bytes(mutations: &[pinion_txn::Mutation]) -> usize {
     mutations.iter().map(|mutation| mutation.change.value().map_or(0, <[u8]>::len)).sum()
+}
+
+/// Each lock has a copy of the primary key, so a small prewrite can write many bytes.
+fn primary_copies_bytes(prewrite: &command::Prewrite) -> Result<usize, Refusal> {
+    if prewrite.path == command::CommitPath::OnePhase {
+        return Ok(0);
+    }
+    let bytes = prewrite.primary.caller_key().len() * prewrite.mutations.len();
+    if bytes > PRIMARY_COPIES_BYTES_MAX {
+        let what = "the primary key's bytes times the keys of a prewrite".to_owned();
+        let limit = PRIMARY_COPIES_BYTES_MAX as u64;
+        return Err(Refusal::TooLarge { what, limit, got: bytes as u64 });
+    }
+    Ok(bytes)
 }

@@ -5,7 +5,7 @@ use super::transactions::{Client, begin, connect, read};
 use crate::seeds;
 use bytes::Bytes;
 use pinion_capnp::interface::{Call, Method};
-use pinion_capnp::txn::{GetKeys, Header, InRegion, ResolveLocks, TxnKv};
+use pinion_capnp::txn::{GetKeys, Header, InRegion, ResolveLocks, ScanKeys, TxnKv};
 use pinion_capnp::{ClientError, Context};
 use pinion_client::{Changes, Error, Options, Refusal, Timestamp, TxnRefusal, Zone};
 use pinion_runtime::sim::{Config, run};
@@ -24,6 +24,7 @@ const DAY_MS: u64 = 86_400_000;
 
 /// One store, with a client and a plain connection.
 struct Alone<'a> {
+    cluster: &'a Cluster<'a>,
     store: &'a Store,
     client: Client,
     connection: pinion_capnp::Client,
@@ -38,7 +39,7 @@ fn alone(test: impl AsyncFnOnce(Alone<'_>) + Send) {
             // So the region knows the time, and needs no timestamp for what follows.
             client.atomic_write(Changes::default().put(b"first", b"")).await.unwrap();
             let connection = cluster.client(0).await;
-            test(Alone { store: &cluster.stores[0], client, connection }).await;
+            test(Alone { cluster: &cluster, store: &cluster.stores[0], client, connection }).await;
         });
     });
 }
@@ -81,6 +82,65 @@ fn a_condition_with_a_timestamp_from_the_future_is_refused() {
         let answer = there.ask(AtomicWrite { observed_ts: Timestamp::ZERO, mutations }).await;
         assert!(matches!(answer, Ok(Err(TxnRefusal::FromFuture(_)))), "{answer:?}");
         assert_eq!(read(&there.client, b"key").await, None);
+    });
+}
+
+#[test]
+fn scans_that_wait_for_a_lock_leave_room_for_the_call_that_ends_it() {
+    alone(async |there| {
+        let start_ts = there.lock(&[b"key"]).await.unwrap();
+        let read_ts = there.client.timestamp().await.unwrap();
+        // Falling sizes take the last byte of any bound. A connection runs few large scans at once.
+        let sizes = std::iter::repeat_n(22, 64).chain((0..22).rev()).chain([0; 64]);
+        for bits in sizes {
+            let command = ScanKeys {
+                read_ts,
+                bytes_max: 1 << bits,
+                limit: 10,
+                start: Vec::new(),
+                end: Vec::new(),
+                is_reverse: false,
+                keys_only: false,
+            };
+            let header = Header { lock_wait: Duration::from_hours(1), ..Header::default() };
+            let connection = there.cluster.client(0).await;
+            pinion_runtime::spawn(async move {
+                drop(connection.ask_txn(&InRegion { header, command }).await);
+            });
+        }
+        sleep(SHORT).await;
+        let rollback = BatchRollback { start_ts, keys: vec![Key::new(b"key")] };
+        assert_eq!(there.ask(rollback).await, Ok(Ok(())));
+    });
+}
+
+#[test]
+fn the_locks_of_all_regions_of_a_core_share_one_bound() {
+    alone(async |there| {
+        there.client.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
+        sleep(PATIENCE).await;
+        let start_ts = there.client.timestamp().await.unwrap();
+        // Each lock takes 4 KiB, so 32 take 1/512 of the bound.
+        let prewrite = |call: usize, keys: usize| Prewrite {
+            start_ts,
+            read_ts: None,
+            observed_ts: Timestamp::ZERO,
+            primary: Key::new(&[b'p'; 4096]),
+            ttl_ms: DAY_MS,
+            mutations: (0..keys)
+                .map(|key| put(format!("{}{call}-{key}", ["a", "z"][call % 2]).as_bytes(), None))
+                .collect(),
+            path: CommitPath::TwoPhase,
+        };
+        let refused = there.ask(prewrite(0, 1025)).await.unwrap_err();
+        assert!(refused.to_string().contains("the primary key's bytes"), "{refused}");
+        let mut call = 0;
+        while there.ask(prewrite(call, 32)).await.unwrap().is_ok() {
+            call += 1;
+            assert!(call < 512);
+        }
+        assert!(matches!(there.ask(prewrite(call + 1, 1)).await, Ok(Err(TxnRefusal::Locked(_)))));
+        there.client.atomic_write(Changes::default().put(b"needs no lock", b"")).await.unwrap();
     });
 }
 

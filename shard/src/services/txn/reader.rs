@@ -2,7 +2,7 @@
 
 use crate::error::ShardError;
 use crate::replica::Peer;
-use pinion_engine::batch::WriteBatch;
+use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_txn::reader::Entry;
@@ -97,6 +97,18 @@ impl Cursor for TreeCursor {
 
 /// The writes of a command as a batch.
 pub(super) struct Batch(pub(super) WriteBatch);
+
+impl Batch {
+    /// Whether it adds locks. A command that does so writes nothing else.
+    pub(super) fn has_locks(&self) -> bool {
+        let first = self.0.view().iter().next();
+        let Some(Operation::Put { family: ColumnFamily::Lock, key, .. }) = first else {
+            return false;
+        };
+        // The key of an outcome record ends with a timestamp.
+        matches!(Key::split(key), Some((_, None)))
+    }
+}
 
 impl WriteSink for Batch {
     fn put(&mut self, family: ColumnFamily, key: &[u8], value: [&[u8]; 2]) {

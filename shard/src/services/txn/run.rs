@@ -19,9 +19,9 @@ use crate::services::checks;
 use pinion_capnp::txn::Header;
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::Instant;
-use pinion_txn::Key;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
+use pinion_txn::{Key, LockTable};
 use pinion_types::{LockInfo, Outcome, Refusal, Timestamp, TxnRefusal};
 use std::future::poll_fn;
 use std::ops::Deref;
@@ -29,7 +29,8 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes that a region's locks take in memory at most. Above them, new locks are refused.
+/// Bytes that the locks of a core's regions take in memory at most. Above them, new locks are
+/// refused. A core with little memory allows twice the bytes of its admitted calls.
 const LOCKS_BYTES_MAX: usize = 64 << 20;
 /// How old what a core knows of the oracle's time may be where it commits something.
 const TIME_AGE_MAX: Duration = Duration::from_secs(1);
@@ -110,7 +111,7 @@ impl Shard {
                 Ok(decided) if !batch.0.is_empty() => {
                     self.check_failure()?;
                     if command.adds_data() {
-                        self.check_room_for_locks(peer, command, facts)?;
+                        self.check_room_for_locks(&batch, command, facts)?;
                     }
                     let may_wait = command.is_cleanup()
                         && facts.len() <= DEFERRED_KEYS_MAX
@@ -188,12 +189,12 @@ impl Shard {
         Ok(())
     }
 
-    /// Refuses to lock more if the disk is nearly full, or if the region's locks take too much
+    /// Refuses to lock more if the disk is nearly full, or if the core's locks take too much
     /// memory: every replica keeps them. Who is refused for that finds out what becomes of the
     /// oldest transaction, and so ends one whose client is gone.
     fn check_room_for_locks(
         &self,
-        peer: &Peer,
+        batch: &Batch,
         command: &impl Command,
         facts: &[Facts<impl Deref<Target = [u8]>>],
     ) -> Result<(), TxnRefusal> {
@@ -205,10 +206,13 @@ impl Shard {
         } else {
             self.check_writes()?;
         }
-        let oldest = peer.with_locks(|locks| match locks.byte_len() > LOCKS_BYTES_MAX {
-            true => locks.transactions_before(Timestamp::MAX, 1).pop(),
-            false => None,
-        });
+        let bytes_max = LOCKS_BYTES_MAX.min(self.0.limits.admission.bytes_max.saturating_mul(2));
+        if !batch.has_locks() || self.locks_bytes() <= bytes_max {
+            return Ok(());
+        }
+        let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();
+        let oldest = self.peers().into_iter().filter_map(|peer| peer.with_locks(oldest_of));
+        let oldest = oldest.min_by_key(|lock| lock.start_ts);
         oldest.map_or(Ok(()), |lock| Err(TxnRefusal::Locked(lock)))
     }
 }
