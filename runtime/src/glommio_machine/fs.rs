@@ -125,9 +125,13 @@ impl File {
     }
 
     pub(crate) async fn write_at(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
-        let favoured = HURRIED_UNTIL.get()..FAVOURED_UNTIL.get();
-        if self.is_synced || buffer.len() <= PIECE_BYTES || !favoured.contains(&crate::now()) {
-            return self.write_whole(buffer, offset).await;
+        let (begun, favoured) = (crate::now(), HURRIED_UNTIL.get()..FAVOURED_UNTIL.get());
+        if self.is_synced || buffer.len() <= PIECE_BYTES || !favoured.contains(&begun) {
+            let buffer = self.write_whole(buffer, offset).await?;
+            if self.is_synced {
+                super::ticker::note_write(begun, buffer.len());
+            }
+            return Ok(buffer);
         }
         let file = self.clone();
         // In a task, because a write goes on when its future is dropped.
