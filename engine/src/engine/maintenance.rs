@@ -90,6 +90,9 @@ pub(crate) struct Maintenance {
     waiting: RefCell<Option<WaitingStep>>,
     /// How much damage was found at the last look.
     damage_seen: Cell<u64>,
+    /// A writer has found no pressure, and nothing was written since. The other writers of its
+    /// group need not look at all regions again.
+    has_no_pressure: Cell<bool>,
 }
 
 impl Maintenance {
@@ -149,6 +152,7 @@ impl Engine {
 
     /// To be called after writes: wakes the tasks when there is something to do for them.
     pub fn after_writes(&self) {
+        self.0.maintenance.has_no_pressure.set(false);
         if self.flush_wanted().is_some() {
             self.0.maintenance.ring();
         }
@@ -174,10 +178,12 @@ impl Engine {
     }
 
     /// How long a writer should wait before its write is taken; `None` when the core is too far
-    /// behind to take any.
+    /// behind to take any. It knows of the writes up to the last [`Self::after_writes`].
     pub fn write_delay(&self) -> Option<Duration> {
-        let pressure = self.pressure();
+        let has_no_pressure = &self.0.maintenance.has_no_pressure;
+        let pressure = if has_no_pressure.get() { 0.0 } else { self.pressure() };
         if pressure <= 1.0 {
+            has_no_pressure.set(true);
             return Some(Duration::ZERO);
         }
         fs::hurry_large_writes();

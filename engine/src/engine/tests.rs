@@ -237,3 +237,22 @@ fn room_is_noticed_though_the_memtable_that_found_none_is_gone() {
         });
     });
 }
+
+#[test]
+fn writers_are_delayed_as_soon_as_the_memtables_are_over_their_budget() {
+    sim::run(sim::Config::new(1), |simulation| {
+        simulation.block_on(async {
+            let (engine, none) = (start_with_first().await.engine, Some(std::time::Duration::ZERO));
+            engine.flush_region(FIRST).await.unwrap();
+            assert_eq!(engine.write_delay(), none);
+            let tree = engine.tree(FIRST).unwrap();
+            for number in 0..70 {
+                let mut batch = WriteBatch::new();
+                batch.put(Values, &key(number), &[7; 1000]);
+                drop(append(&engine, FIRST, &tree, batch, Durability::Buffered));
+            }
+            engine.after_writes();
+            assert_ne!(engine.write_delay(), none);
+        });
+    });
+}
