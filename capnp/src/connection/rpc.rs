@@ -17,11 +17,14 @@ const EXCEPTION_WORDS: usize = 32;
 /// Bytes of an exception's text at most.
 const REASON_BYTES_MAX: usize = 4096;
 
+/// The reason in the `Abort` of a store that stops. Clients compare it, so it must not change.
+pub(crate) const STOPPING: &str = "the store is stopping; unanswered calls were not executed";
+
 /// An `Abort`: the connection ends, and why.
-pub(crate) fn abort(reason: &str) -> Builder<HeapAllocator> {
+pub(crate) fn abort(kind: exception::Type, reason: &str) -> Builder<HeapAllocator> {
     let mut builder = message(EXCEPTION_WORDS + reason.len() / 8);
     let exception = builder.init_root::<message::Builder<'_>>().init_abort();
-    write_exception(exception, exception::Type::Failed, reason);
+    write_exception(exception, kind, reason);
     builder
 }
 

@@ -74,6 +74,9 @@ pub enum ConnectionError {
     /// There was no room for all connections.
     #[error(transparent)]
     Crowded(#[from] Crowded),
+    /// The pool was closed, and all calls that had begun were answered.
+    #[error("{}", super::rpc::STOPPING)]
+    Stopping,
 }
 
 impl From<capnp::Error> for ConnectionError {
@@ -106,5 +109,10 @@ where
     let start = |question, task| work::run(services.clone(), room.clone(), question, task);
     let judge = |hello: &LinkHello| services.link.hello(hello);
     let mut connection = Connection::new(stream, limits, pool.join(), &room, start, judge);
-    poll_fn(|context| connection.poll(context)).await
+    let ended = poll_fn(|context| connection.poll(context)).await;
+    if matches!(ended, Err(ConnectionError::Stopping)) {
+        // A closed socket answers late calls with a reset, which could overtake the `Abort`.
+        pinion_runtime::sleep(pool::CLOSE_WAIT).await;
+    }
+    ended
 }

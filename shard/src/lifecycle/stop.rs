@@ -12,7 +12,7 @@ use std::time::Duration;
 const DRAIN_MAX: Duration = Duration::from_secs(2);
 /// How long to answer calls after that. They were sent before their callers knew of the stop, and
 /// without an answer a caller cannot know what has become of its write.
-const LINGER: Duration = Duration::from_millis(500);
+const LINGER: Duration = Duration::from_millis(400);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 impl Shard {
@@ -46,5 +46,9 @@ impl Shard {
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
         pinion_runtime::sleep(LINGER).await;
+        // A client that has not called meanwhile knows nothing of the stop yet.
+        if let Some(pool) = self.0.metrics.connections() {
+            pool.close().await;
+        }
     }
 }

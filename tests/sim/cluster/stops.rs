@@ -1,7 +1,8 @@
 //! Stories about stores that are stopped as an operator does it.
 
 use super::stories::{Story, tell_of};
-use pinion_capnp::admin;
+use pinion_capnp::{ClientError, admin};
+use pinion_types::ColumnFamily;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -91,5 +92,21 @@ fn a_split_that_a_stopping_store_cannot_complete_is_left_to_its_next_start() {
         story.cluster.restart(leaving, 2).await;
         let last = format!("k5{:04}", 10_000 - splits);
         story.demand_on(leaving, &[(b"k1", last.as_bytes())]).await;
+    });
+}
+
+#[test]
+fn no_write_to_a_stopping_store_has_an_unknown_outcome() {
+    tell_of(SEEDS, 0, async |story| {
+        story.lead_from(1).await;
+        let connection = story.cluster.client(0).await;
+        let writing = async {
+            // A put is on its way at every moment.
+            while !connection.is_closed() {
+                let put = connection.put(ColumnFamily::Default, b"k1", b"late", None).await;
+                assert!(matches!(put, Err(ClientError::Refused(_))), "{put:?}");
+            }
+        };
+        futures_util::join!(story.cluster.stop(0), writing);
     });
 }

@@ -4,10 +4,10 @@
 //! callers together.
 
 use super::ClientError;
-use crate::RawReply;
 use crate::connection::frame::{MessageReader, ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 use crate::convert::DecodeError;
+use crate::{RawReply, Refusal};
 use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::{cap_descriptor, exception, message, payload, return_};
 use futures_util::io::{AsyncRead, AsyncWrite};
@@ -191,7 +191,13 @@ impl State {
     fn handle(&mut self, reader: &MessageReader<'_>) -> Result<(), ClientError> {
         match reader.get_root::<message::Reader<'_>>()?.which() {
             Ok(message::Return(returned)) => self.handle_return(returned?),
-            Ok(message::Abort(exception)) => Err(exception_error(exception?)?),
+            Ok(message::Abort(exception)) => {
+                let exception = exception?;
+                if exception.get_reason()? == rpc::STOPPING {
+                    self.close(&Refusal::ShuttingDown.into());
+                }
+                Err(exception_error(exception)?)
+            }
             Ok(message::Unimplemented(_)) => Err(ClientError::Protocol(
                 "the server does not implement a message of this client".into(),
             )),

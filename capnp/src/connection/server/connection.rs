@@ -16,6 +16,7 @@ use crate::connection::rpc;
 use crate::interface::Message;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::{Limits, LinkHello, Refusal};
+use capnp_rpc::rpc_capnp::exception;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
 use std::future::Future;
@@ -109,7 +110,10 @@ where
         }
         self.membership.begin_turn(now);
         let turn = match membership {
-            Ok(()) => self.poll_rounds(context, now),
+            Ok(()) => match self.poll_rounds(context, now) {
+                Poll::Pending if self.is_to_stop() => Poll::Ready(Err(ConnectionError::Stopping)),
+                turn => turn,
+            },
             Err(error) => Poll::Ready(Err(error)),
         };
         if is_link {
@@ -126,6 +130,15 @@ where
             Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
             Poll::Pending => self.poll_watch(context, now),
         }
+    }
+
+    fn is_to_stop(&self) -> bool {
+        self.membership.is_pool_closed() && self.is_quiet() && !self.exports.has_link()
+    }
+
+    /// Whether all calls that have begun are answered.
+    fn is_quiet(&self) -> bool {
+        self.calls.len() == 0 && self.send.len() == 0
     }
 
     fn poll_rounds(
@@ -288,16 +301,16 @@ where
 
     /// Tells the peer why the connection ends, if the socket takes it at once.
     fn say_why(&mut self, context: &mut Context<'_>, error: &ConnectionError) {
-        if matches!(
-            error,
+        let kind = match error {
             ConnectionError::Frame(_)
-                | ConnectionError::Protocol(_)
-                | ConnectionError::Idle(_)
-                | ConnectionError::Crowded(_)
-        ) {
-            self.send.push(&rpc::abort(&error.to_string()));
-            let _ = Pin::new(&mut self.stream).poll_write(context, self.send.pending());
-        }
+            | ConnectionError::Protocol(_)
+            | ConnectionError::Idle(_)
+            | ConnectionError::Crowded(_) => exception::Type::Failed,
+            ConnectionError::Stopping => exception::Type::Disconnected,
+            _ => return,
+        };
+        self.send.push(&rpc::abort(kind, &error.to_string()));
+        let _ = Pin::new(&mut self.stream).poll_write(context, self.send.pending());
     }
 
     /// Gives memory back that a connection without calls does not need.
@@ -321,7 +334,7 @@ where
         if self.watch.unsent_since.is_some_and(|since| now.since(since) >= write) {
             return Poll::Ready(Err(ConnectionError::SlowReader(write)));
         }
-        let is_quiet = self.calls.len() == 0 && self.send.len() == 0;
+        let is_quiet = self.is_quiet();
         if is_quiet && !idle.is_zero() && now.since(self.watch.received) >= idle {
             return Poll::Ready(Err(ConnectionError::Idle(idle)));
         }

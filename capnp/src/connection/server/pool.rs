@@ -19,6 +19,8 @@ use std::time::Duration;
 const INTRODUCTION: Duration = Duration::from_secs(1);
 /// A connection that has called keeps its place for this long after its last message.
 const SILENCE_MAX: Duration = Duration::from_mins(1);
+/// How long clients get to learn that the pool is closed: more than a round trip.
+pub(super) const CLOSE_WAIT: Duration = Duration::from_millis(100);
 
 /// The connections of one core.
 pub struct Pool {
@@ -32,6 +34,7 @@ pub struct Pool {
     turns: Rc<Turns>,
     /// When the connection began its turn that runs.
     turn_began: Cell<Instant>,
+    is_closed: Cell<bool>,
 }
 
 /// Bytes that the connections of a pool have carried, those that are closed too.
@@ -77,6 +80,7 @@ impl Pool {
             traffic: Cell::default(),
             turns: Rc::default(),
             turn_began: Cell::default(),
+            is_closed: Cell::new(false),
         })
     }
 
@@ -135,6 +139,15 @@ impl Pool {
         Some(least)
     }
 
+    /// Ends each client's connection as soon as it has no call under way. The client learns that
+    /// its later calls were not executed, as from HTTP/2's GOAWAY. Takes 100 ms.
+    pub async fn close(&self) {
+        self.is_closed.set(true);
+        let task = |member: &Rc<Member>| member.task.take();
+        self.members.borrow().values().filter_map(task).for_each(Waker::wake);
+        pinion_runtime::sleep(CLOSE_WAIT).await;
+    }
+
     pub(super) fn join(self: &Rc<Self>) -> Membership {
         let id = self.next.replace(self.next.get() + 1);
         let member = Rc::new(Member {
@@ -181,6 +194,11 @@ impl Membership {
     /// The connection begins a turn.
     pub(super) fn begin_turn(&self, now: Instant) {
         self.pool.turn_began.set(now);
+    }
+
+    /// Whether [`Pool::close`] was called.
+    pub(super) fn is_pool_closed(&self) -> bool {
+        self.pool.is_closed.get()
     }
 
     /// The turns of all connections.
