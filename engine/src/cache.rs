@@ -36,6 +36,8 @@ use std::rc::Rc;
 
 /// The least budget in bytes: below it, a single reader could hold everything.
 pub const BUDGET_MIN: usize = 256 << 10;
+/// With so many reads under way, further ones take only their own block. This bounds their memory.
+const FILLING_READS_MAX: usize = 32;
 
 /// Names a block: its table's number in this cache, and its offset in the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -106,6 +108,13 @@ impl BlockCache {
             misses: self.misses.get(),
             ..self.state.borrow().stats()
         }
+    }
+
+    /// Whether a reader should also bring blocks that nobody has asked for: a quarter of the budget
+    /// is unused, so they evict nothing.
+    pub(crate) fn is_filling(&self) -> bool {
+        let CacheStats { used_bytes, budget_bytes, .. } = self.stats();
+        used_bytes <= budget_bytes / 4 * 3 && self.reading.borrow().len() <= FILLING_READS_MAX
     }
 
     /// A number for a table whose blocks are to be cached, never given before.

@@ -1,6 +1,7 @@
 //! An open table.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+mod around;
 mod open;
 mod verify;
 
@@ -204,11 +205,8 @@ impl Table {
         let Some(index) = partition.search(target) else { return Ok(None) };
         let Some(section) = partition.section(index) else { return Ok(None) };
         let key = self.block_key(section.offset);
-        let block = self
-            .0
-            .cache
-            .get_or_read(key, partition.home(index), || self.read_block(section))
-            .await?;
+        let read = || self.read_around(&partition, index, section);
+        let block = self.0.cache.get_or_read(key, partition.home(index), read).await?;
         Ok(find(block, target))
     }
 
