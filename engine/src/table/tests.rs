@@ -174,24 +174,24 @@ fn large_index_and_filter_give_way_when_the_cache_is_small() {
 fn a_get_caches_undamaged_neighbours_only_while_the_cache_has_room() {
     on_core(|directory| async move {
         let key = |number: u8| [b'k', number];
-        // Each entry fills a block.
-        let entries: Vec<_> = (0..24).map(|at| Entry::put(key(at), 7, [at; 5000])).collect();
+        // Each entry fills a block, and each block a page.
+        let entries: Vec<_> = (0..24).map(|at| Entry::put(key(at), 7, [at; 4000])).collect();
         let path = directory.join("1.sst");
         let options = TableOptions { compression: Compression::None, ..TableOptions::default() };
         write(&path, options, &entries, &[]).await;
-        // This damages blocks 3 and 4.
+        // This damages block 3.
         let file = OpenOptions::write().open(&path).await.unwrap();
-        file.write_at(Buffer::zeroed(ALIGNMENT), 4 * ALIGNMENT as u64).await.unwrap();
+        file.write_at(Buffer::zeroed(ALIGNMENT), 3 * ALIGNMENT as u64).await.unwrap();
         let cache = BlockCache::new(1 << 20);
         let table = open(&path, &cache).await.unwrap();
         let get = async |at| table.get(&key(at), hash_key(&key(at)), 9).await;
         let is_cached = |at: &u8| {
             matches!(table.get_cached(&key(*at), hash_key(&key(*at)), 9), Lookup::Found(_))
         };
-        assert_eq!(*get(6).await.unwrap().unwrap().value, [6; 5000]);
+        assert_eq!(*get(6).await.unwrap().unwrap().value, [6; 4000]);
         assert!(get(3).await.is_err());
         let _others = cache.reserve_always(800 << 10);
         assert!(get(20).await.unwrap().is_some());
-        assert_eq!((0..24).filter(is_cached).collect::<Vec<_>>(), [0, 1, 2, 5, 6, 7, 20]);
+        assert_eq!((0..24).filter(is_cached).collect::<Vec<_>>(), [0, 1, 2, 4, 5, 6, 7, 20]);
     });
 }
