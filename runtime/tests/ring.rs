@@ -67,7 +67,7 @@ fn operations_that_nobody_waits_for_leave_others_alone() {
         let (mut near, mut far) = connections(1).await.pop().unwrap();
         for turn in 0..500_u32 {
             let mut bytes = [0; 4];
-            // The kernel watches both ends for data when they are dropped.
+            // glommio watches a new connection for data until it is handed over.
             let unwanted = connections(1).await;
             pinion_runtime::yield_now().await;
             drop(unwanted);
@@ -153,6 +153,123 @@ fn a_large_write_goes_in_pieces_while_small_ones_are_favoured() {
         assert!(begun.elapsed() >= Duration::from_millis(16), "a pause follows each piece");
         assert!(std::fs::read(&path).unwrap()[ALIGNMENT..] == buffer[..]);
         std::fs::remove_file(path).unwrap();
+    })
+    .unwrap();
+}
+
+/// The bytes of a stream. Their period is a prime, so a lost or repeated piece shows.
+fn pattern(len: usize) -> Vec<u8> {
+    (0..251).cycle().take(len).collect()
+}
+
+/// Many connections at once share reads and writes, whose buffers have 1,024 bytes.
+#[test]
+fn connections_that_are_served_together_keep_their_bytes_in_order() {
+    const SIZES: [usize; 10] = [1, 90, 1023, 7, 1024, 3, 1025, 500, 5000, 2];
+    machine::block_on(async {
+        let pairs = connections(30).await.into_iter().zip([7, 1024, 16_384].into_iter().cycle());
+        let talk = |((mut near, mut far), room): ((TcpStream, TcpStream), usize)| {
+            pinion_runtime::spawn(async move {
+                let mut buffer = vec![0; room];
+                while let count @ 1.. = far.read(&mut buffer).await.unwrap() {
+                    far.write_all(&buffer[..count]).await.unwrap();
+                }
+            });
+            pinion_runtime::spawn(async move {
+                for size in SIZES.repeat(5) {
+                    let mut echo = vec![0; size];
+                    near.write_all(&pattern(size)).await.unwrap();
+                    near.read_exact(&mut echo).await.unwrap();
+                    assert_eq!(echo, pattern(size));
+                }
+            })
+        };
+        join_all(pairs.map(talk)).await;
+    })
+    .unwrap();
+}
+
+/// The last bytes and the end arrive together, and the kernel reports them once.
+#[test]
+fn a_reader_gets_the_last_write_of_a_dropped_socket_and_then_its_end() {
+    machine::block_on(async {
+        let (mut near, far): (Vec<_>, Vec<_>) = connections(5).await.into_iter().unzip();
+        let read = |mut far: TcpStream| {
+            pinion_runtime::spawn(async move {
+                let mut all = Vec::new();
+                far.read_to_end(&mut all).await.unwrap();
+                all
+            })
+        };
+        let reading: Vec<_> = far.into_iter().map(read).collect();
+        for part in [b"first", b" last"] {
+            pinion_runtime::sleep(Duration::from_millis(5)).await;
+            for near in &mut near {
+                // Without data to read, the kernel polls the socket.
+                assert!(futures_util::poll!(near.read(&mut [0])).is_pending());
+                near.write_all(part).await.unwrap();
+            }
+        }
+        drop(near);
+        assert_eq!(join_all(reading).await, [b"first last"; 5]);
+    })
+    .unwrap();
+}
+
+#[test]
+fn small_writes_wait_for_room_in_a_full_socket_and_lose_nothing() {
+    machine::block_on(async {
+        let (mut near, mut far) = connections(1).await.pop().unwrap();
+        let (bytes, written) = (pattern(32 << 20), Rc::new(Cell::new(0)));
+        let (to_write, count) = (bytes.clone(), written.clone());
+        pinion_runtime::spawn(async move {
+            for piece in to_write.chunks(1000) {
+                near.write_all(piece).await.unwrap();
+                count.update(|count| count + piece.len());
+            }
+            near.close().await.unwrap();
+        });
+        pinion_runtime::sleep(Duration::from_millis(200)).await;
+        assert!(written.get() < bytes.len(), "nobody has read, so the writer must wait");
+        let mut all = Vec::new();
+        far.read_to_end(&mut all).await.unwrap();
+        assert!(all == bytes);
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_write_that_failed_on_the_ring_fails_a_later_one() {
+    machine::block_on(async {
+        let (mut near, far) = connections(1).await.pop().unwrap();
+        let (mut other, _open) = connections(1).await.pop().unwrap();
+        drop(far);
+        for _ in 0..100 {
+            // The first write of a turn is a system call, and the second goes to the ring.
+            other.write_all(&[1]).await.unwrap();
+            if near.write_all(&[1]).await.is_err() {
+                return;
+            }
+            pinion_runtime::sleep(Duration::from_millis(1)).await;
+        }
+        panic!("writes to a closed connection go on succeeding");
+    })
+    .unwrap();
+}
+
+/// The alarm of the far timer is set first, and stays.
+#[test]
+fn near_timers_do_not_wait_for_the_alarm_of_a_far_one() {
+    machine::block_on(async {
+        let begun = pinion_runtime::now();
+        let far = pinion_runtime::spawn(pinion_runtime::sleep(Duration::from_secs(2)));
+        // The core sleeps for this with no other timer.
+        pinion_runtime::fs::exists(Path::new(".")).await.unwrap();
+        for ms in [50, 1, 5, 20] {
+            pinion_runtime::sleep(Duration::from_millis(ms)).await;
+        }
+        assert!(begun.elapsed() < Duration::from_millis(1500), "{:?}", begun.elapsed());
+        far.await;
     })
     .unwrap();
 }

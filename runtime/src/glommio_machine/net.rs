@@ -1,9 +1,10 @@
 //! TCP through io_uring; names of hosts through the system's resolver.
 
+use super::ring;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
-use std::os::fd::{FromRawFd, IntoRawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
@@ -74,8 +75,10 @@ impl TcpListener {
 }
 
 /// A connected socket, with TCP_NODELAY.
-pub(crate) struct TcpStream {
-    inner: glommio::net::TcpStream,
+pub(crate) enum TcpStream {
+    OnRing(ring::Stream),
+    /// Where glommio uses its own rings.
+    Glommio(Box<glommio::net::TcpStream>),
 }
 
 impl TcpStream {
@@ -83,40 +86,62 @@ impl TcpStream {
         Self::prepared(glommio::net::TcpStream::connect(address).await.map_err(io::Error::from)?)
     }
 
-    fn prepared(inner: glommio::net::TcpStream) -> io::Result<Self> {
-        inner.set_nodelay(true).map_err(io::Error::from)?;
-        Ok(Self { inner })
+    fn prepared(stream: glommio::net::TcpStream) -> io::Result<Self> {
+        stream.set_nodelay(true).map_err(io::Error::from)?;
+        // SAFETY: the descriptor is open while `stream` is.
+        let descriptor = unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) };
+        // glommio does not give its descriptor away. If none is left for a duplicate, it keeps the
+        // socket.
+        Ok(match ring::is_one().then(|| descriptor.try_clone_to_owned()) {
+            Some(Ok(duplicate)) => Self::OnRing(ring::Stream::new(duplicate.into())),
+            _ => Self::Glommio(Box::new(stream)),
+        })
     }
 
     pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
-        self.inner.peer_addr().map_err(io::Error::from)
+        match self {
+            Self::OnRing(stream) => stream.peer_addr(),
+            Self::Glommio(stream) => stream.peer_addr().map_err(io::Error::from),
+        }
     }
 }
 
 impl AsyncRead for TcpStream {
     fn poll_read(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_read(cx, buf)
+        match self.get_mut() {
+            Self::OnRing(stream) => stream.poll_read(cx, buf),
+            Self::Glommio(stream) => Pin::new(stream).poll_read(cx, buf),
+        }
     }
 }
 
 impl AsyncWrite for TcpStream {
     fn poll_write(
-        mut self: Pin<&mut Self>,
+        self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.inner).poll_write(cx, buf)
+        match self.get_mut() {
+            Self::OnRing(stream) => stream.poll_write(cx, buf),
+            Self::Glommio(stream) => Pin::new(stream).poll_write(cx, buf),
+        }
     }
 
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_flush(cx)
+    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::OnRing(stream) => stream.poll_flush(cx),
+            Self::Glommio(stream) => Pin::new(stream).poll_flush(cx),
+        }
     }
 
-    fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.inner).poll_close(cx)
+    fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        match self.get_mut() {
+            Self::OnRing(stream) => stream.poll_close(cx),
+            Self::Glommio(stream) => Pin::new(stream).poll_close(cx),
+        }
     }
 }

@@ -1,6 +1,7 @@
 //! The one ring of a core that the kernel knows, behind those that glommio sees.
 
 use super::guest::{Completion, GuestRing, Parameters, Submission};
+use super::sockets::{self, Sockets};
 use io_uring::types::{CancelBuilder, SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue};
 use std::io;
@@ -19,6 +20,14 @@ const MORE: u32 = 1 << 1;
 /// same one apart, and in the highest byte the number of glommio's ring.
 const OPERATION_SHIFT: u32 = 32;
 const GUEST_SHIFT: u32 = 56;
+/// `user_data` of an alarm. Like [`sockets::TAG`], it names no ring of glommio's.
+const ALARM: u64 = 0xfe << GUEST_SHIFT;
+/// A timer that is at least so far away gets an alarm. A nearer one is often cancelled before its
+/// time, and its alarm would wake the core for nothing.
+const ALARM_FROM: Duration = Duration::from_millis(2);
+/// An alarm serves a timer if it is late by no more than one part in so many of the wait. glommio
+/// names each timer by the time that is left, so its deadline differs a little each time.
+const ALARM_SLACK: u32 = 64;
 /// Tasks that run between two looks at the clock.
 const TASKS_A_LOOK: u32 = 16;
 /// How long a core that ends waits for its operations to stop.
@@ -32,6 +41,15 @@ pub(super) struct CoreRing {
     /// `user_data` of each operation that the kernel has, by glommio's; 0 for none.
     operations: Vec<u64>,
     begun: u32,
+    pub(super) sockets: Sockets,
+    /// When the kernel's timeouts end, the next one last. Unlike the timeout of a wait, an alarm
+    /// stays set from one wait to the next: on a virtual machine the host has to serve each change
+    /// of the processor's next timer.
+    alarms: Vec<Instant>,
+    /// The kernel reads the newest alarm's time from here.
+    alarm_time: Box<Timespec>,
+    /// A task was woken or an alarm has ended without glommio's knowledge, so it must not sleep.
+    has_news: bool,
     has_buffers: bool,
     /// When glommio last looked at its rings. The clock is not read for each timer.
     now: Instant,
@@ -74,6 +92,10 @@ impl CoreRing {
             waits: Vec::new(),
             operations: Vec::new(),
             begun: 0,
+            sockets: Sockets::default(),
+            alarms: Vec::new(),
+            alarm_time: Box::default(),
+            has_news: false,
             has_buffers: false,
             now: Instant::now(),
             tasks: 0,
@@ -141,6 +163,7 @@ impl CoreRing {
         self.guests[guest].flush_overflow();
         if looks {
             self.now = Instant::now();
+            self.sockets.has_written = false;
             // glommio goes round without tasks, and without waiting, while it polls a device.
             if self.tasks == self.tasks_at_look && !self.kernel.submission().is_empty() {
                 self.kernel.submit()?;
@@ -232,28 +255,71 @@ impl CoreRing {
         pushed.expect("there is room for all submissions of one of glommio's rings");
     }
 
-    /// Gives glommio the completions that are there.
+    /// Moves the queued operations of sockets to the kernel's ring, in their order.
+    fn queue_sockets(&mut self) -> io::Result<()> {
+        while let Some(entry) = self.sockets.queued.front() {
+            // SAFETY: `sockets` keeps what the operation refers to until it has its completion.
+            if unsafe { self.kernel.submission().push(entry) }.is_ok() {
+                self.sockets.queued.pop_front();
+            } else if self.kernel.submit()? == 0 {
+                return Err(io::Error::from_raw_os_error(libc::EAGAIN));
+            }
+        }
+        Ok(())
+    }
+
+    /// Submits the queued operations of sockets now. A write to a socket with room has ended then.
+    pub(super) fn flush_sockets(&mut self) {
+        // What the kernel does not take now it is offered again before the next task.
+        let _ = self.take_completions();
+    }
+
+    /// Gives glommio the completions that are there, and wakes the tasks of sockets.
     fn take_completions(&mut self) -> io::Result<()> {
         let submissions = self.kernel.submission();
+        // The kernel may have more for this thread than it could write into the ring.
         let is_asked = submissions.taskrun() || submissions.cq_overflow();
         drop(submissions);
-        if is_asked {
-            // The kernel has more for this thread than it could write into the ring.
+        if is_asked || !self.sockets.queued.is_empty() {
+            self.queue_sockets()?;
             self.kernel.submit()?;
         }
+        loop {
+            self.hand_out_completions();
+            self.has_news |= self.sockets.read_arrivals();
+            if self.sockets.queued.is_empty() {
+                return Ok(());
+            }
+            // This ends, because a socket is not read again before its task has run.
+            self.queue_sockets()?;
+            self.kernel.submit()?;
+        }
+    }
+
+    fn hand_out_completions(&mut self) {
         for completion in self.kernel.completion() {
             let user_data = completion.user_data();
             let id = user_data & ((1 << OPERATION_SHIFT) - 1);
-            if id > 0 && completion.flags() & MORE == 0 {
-                self.operations[id as usize] = 0;
+            let (result, flags) = (completion.result(), completion.flags());
+            let is_last = flags & MORE == 0;
+            match user_data - id {
+                sockets::TAG => {
+                    let place = u32::try_from(id).expect("it is the low half");
+                    self.has_news |= self.sockets.complete(place, result, is_last);
+                }
+                ALARM => {
+                    self.alarms.pop();
+                    self.has_news = true;
+                }
+                _ => {
+                    if id > 0 && is_last {
+                        self.operations[id as usize] = 0;
+                    }
+                    let completion = Completion { user_data: id, result, flags };
+                    self.guests[(user_data >> GUEST_SHIFT) as usize].complete(completion);
+                }
             }
-            self.guests[(user_data >> GUEST_SHIFT) as usize].complete(Completion {
-                user_data: id,
-                result: completion.result(),
-                flags: completion.flags(),
-            });
         }
-        Ok(())
     }
 
     /// Waits until a ring of glommio's has `wanted` completions. One of them is that of a ring that
@@ -265,17 +331,18 @@ impl CoreRing {
                 Until::Completed(ring) => self.guests[ring].completed() > 0,
                 _ => false,
             };
-            if self.guests[guest].completed() >= wanted || self.waits.iter().any(has_completed) {
+            if self.guests[guest].completed() >= wanted
+                || self.waits.iter().any(has_completed)
+                || self.has_news
+            {
+                self.has_news = false;
                 self.end_watches();
                 return Ok(());
             }
-            let timers = self.waits.iter().filter_map(|wait| match wait.until {
-                Until::Time(time) => Some(time),
-                _ => None,
-            });
-            let entered = match timers.min() {
-                Some(next) => {
-                    let left = Timespec::from(next.saturating_duration_since(self.now));
+            let timeout = self.set_alarm();
+            let entered = match timeout {
+                Some(left) => {
+                    let left = Timespec::from(left);
                     let arguments = SubmitArgs::new().timespec(&left);
                     self.kernel.submitter().submit_with_args(1, &arguments)
                 }
@@ -288,6 +355,31 @@ impl CoreRing {
                 Err(error) => return Err(error),
             }
         }
+    }
+
+    /// Sets an alarm for the next timer, unless one is set. Returns the wait's own timeout, if the
+    /// timer is too near for an alarm.
+    fn set_alarm(&mut self) -> Option<Duration> {
+        let timers = self.waits.iter().filter_map(|wait| match wait.until {
+            Until::Time(time) => Some(time),
+            _ => None,
+        });
+        let next = timers.min()?;
+        let left = next.saturating_duration_since(self.now);
+        if self.alarms.last().is_some_and(|alarm| *alarm <= next + left / ALARM_SLACK) {
+            return None;
+        }
+        if left < ALARM_FROM {
+            return Some(left);
+        }
+        *self.alarm_time = Timespec::from(left);
+        let alarm = opcode::Timeout::new(&raw const *self.alarm_time).build().user_data(ALARM);
+        // SAFETY: the time lives as long as the ring.
+        if unsafe { self.kernel.submission().push(&alarm) }.is_err() {
+            return Some(left);
+        }
+        self.alarms.push(next);
+        None
     }
 
     /// Ends the timers that are over.
@@ -320,10 +412,13 @@ impl CoreRing {
     /// Before a task runs: tells the kernel what is to be done meanwhile, and ends the timer by
     /// which glommio leaves its tasks to look at its rings.
     pub(super) fn before_task(&mut self) {
-        if !self.kernel.submission().is_empty() {
-            // What the kernel does not take now it is offered again before the next task.
+        // What the kernel does not take now it is offered again before the next task.
+        if !self.kernel.submission().is_empty() || self.sockets.is_due() {
+            let _ = self.queue_sockets();
             let _ = self.kernel.submit();
         }
+        // glommio runs all ready tasks before it sleeps.
+        self.has_news = false;
         self.tasks += 1;
         if self.tasks.is_multiple_of(TASKS_A_LOOK) {
             self.end_timers();
@@ -334,10 +429,13 @@ impl CoreRing {
     /// executor. A write to a disk cannot be stopped, only waited for.
     pub(super) fn stop(&mut self) {
         let deadline = Instant::now() + END_WAIT;
+        let _ = self.queue_sockets();
         let _ = self.kernel.submit();
         // That there is none is no error here.
         let _ = self.kernel.submitter().register_sync_cancel(None, CancelBuilder::any());
-        while self.take_completions().is_ok() && self.operations.iter().any(|&known| known > 0) {
+        while self.take_completions().is_ok()
+            && (self.operations.iter().any(|&known| known > 0) || !self.sockets.is_idle())
+        {
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
                 return;

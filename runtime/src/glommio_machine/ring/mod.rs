@@ -6,7 +6,8 @@
 //! through functions of its own, and a binary that is linked with `--wrap` for them (`link.rs`)
 //! calls the functions here instead. They give glommio rings that are only memory ([`guest`]), keep
 //! its timers themselves, and hand the rest to one ring of the kernel's ([`core_ring`]). A turn
-//! then takes one system call, and none while there is other work.
+//! then takes one system call, and none while there is other work. Connected sockets use that ring
+//! directly ([`stream`], [`sockets`]).
 //!
 //! The seam is the kernel's interface, which does not change: a newer glommio may use other
 //! operations, and they go to the kernel as they are. Its third ring, for devices that are polled,
@@ -17,6 +18,8 @@
 
 mod core_ring;
 mod guest;
+mod sockets;
+mod stream;
 
 use core_ring::CoreRing;
 use guest::Parameters;
@@ -24,6 +27,7 @@ use std::cell::RefCell;
 use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::io;
 use std::marker::PhantomData;
+pub(super) use stream::Stream;
 
 /// A ring that is polled for completions; linux/io_uring.h.
 const SETUP_IOPOLL: u32 = 1 << 0;

@@ -1,0 +1,323 @@
+//! The operations of a core's connected sockets on its ring.
+//!
+//! A socket has one multishot poll for as long as it is open. The poll is edge-triggered: it
+//! reports each arrival once, so a socket counts as readable until a read has emptied it.
+//!
+//! A lone read or write is an ordinary system call. When many connections have small messages at
+//! the same time, their reads share one call of `io_uring_enter`, and so do their writes. That
+//! saves the calls, and the kernel's code and ours evict each other from the processor's caches
+//! less.
+//!
+//! Invariants:
+//! - An operation keeps its socket and its buffer alive until its last completion.
+//! - A socket has at most one read and one write on the ring, each of at most [`SMALL_BYTES`].
+//! - The ring reads only for a task that waits. What nobody asks for stays in the socket.
+
+use crate::glommio_machine::fs::FAVOURED_UNTIL;
+use crate::{Instant, now};
+use io_uring::{opcode, squeue, types};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::io;
+use std::net::TcpStream;
+use std::os::fd::AsRawFd;
+use std::rc::Rc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+/// The most bytes of a read or a write that shares a system call. It costs a copy of them.
+pub(super) const SMALL_BYTES: usize = 1024;
+/// How long a write waits for others while tasks are ready. Too small: more system calls. Too
+/// large: answers leave later.
+const WRITE_WAIT: Duration = Duration::from_micros(40);
+/// Unused buffers that a core keeps.
+const BUFFERS_KEPT: usize = 128;
+/// The highest byte of `user_data`, for all operations here. The low half is the operation's place.
+pub(super) const TAG: u64 = 0xff << 56;
+/// Events after which no read waits any more. The kernel does not report them a second time.
+const ENDED: i32 = (libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR) as i32;
+
+/// What a stream and its operations share.
+pub(super) struct Socket {
+    pub(super) stream: TcpStream,
+    /// A read has emptied the socket, and nothing has arrived since.
+    pub(super) is_empty: Cell<bool>,
+    pub(super) has_ended: Cell<bool>,
+    /// Whether the last read was small. The next one probably is too.
+    pub(super) reads_little: Cell<bool>,
+    /// What the ring has read, until the stream takes it.
+    pub(super) received: RefCell<Option<io::Result<Vec<u8>>>>,
+    /// Why a write on the ring failed. No later write may follow the bytes that were lost.
+    pub(super) write_error: Cell<Option<i32>>,
+    pub(super) reader: Waiter,
+    pub(super) writer: Waiter,
+    /// The places of its operations on the ring.
+    pub(super) poll: Cell<Option<u32>>,
+    pub(super) read: Cell<Option<u32>>,
+    /// A write, or a poll for room to write.
+    pub(super) write: Cell<Option<u32>>,
+}
+
+impl Socket {
+    pub(super) fn new(stream: TcpStream) -> Self {
+        Self {
+            stream,
+            is_empty: Cell::new(false),
+            has_ended: Cell::new(false),
+            reads_little: Cell::new(false),
+            received: RefCell::new(None),
+            write_error: Cell::new(None),
+            reader: Waiter::default(),
+            writer: Waiter::default(),
+            poll: Cell::new(None),
+            read: Cell::new(None),
+            write: Cell::new(None),
+        }
+    }
+
+    fn descriptor(&self) -> types::Fd {
+        types::Fd(self.stream.as_raw_fd())
+    }
+
+    /// Where the socket notes the place of an operation of this kind.
+    fn place_of(&self, kind: &Kind) -> &Cell<Option<u32>> {
+        match kind {
+            Kind::Poll => &self.poll,
+            Kind::Read(_) => &self.read,
+            Kind::Write(_) | Kind::Room => &self.write,
+        }
+    }
+}
+
+/// The task that waits for one direction of a socket.
+#[derive(Default)]
+pub(super) struct Waiter {
+    waker: RefCell<Option<Waker>>,
+    is_waiting: Cell<bool>,
+}
+
+impl Waiter {
+    pub(super) fn wait(&self, context: &Context<'_>) {
+        let mut waker = self.waker.borrow_mut();
+        if !waker.as_ref().is_some_and(|known| known.will_wake(context.waker())) {
+            *waker = Some(context.waker().clone());
+        }
+        self.is_waiting.set(true);
+    }
+
+    pub(super) fn forget(&self) {
+        self.is_waiting.set(false);
+        self.waker.take();
+    }
+
+    /// Returns whether a task was waiting.
+    fn wake(&self) -> bool {
+        self.is_waiting.take() && self.waker.borrow().as_ref().map(Waker::wake_by_ref).is_some()
+    }
+}
+
+enum Kind {
+    /// The multishot poll for arrivals.
+    Poll,
+    /// A poll for room to write.
+    Room,
+    Read(Vec<u8>),
+    Write(Vec<u8>),
+}
+
+/// The socket operations of one ring.
+#[derive(Default)]
+pub(super) struct Sockets {
+    /// By place. A place is free again after its operation's last completion.
+    operations: Vec<Option<(Rc<Socket>, Kind)>>,
+    free: Vec<u32>,
+    /// Submissions that are not in the kernel's ring yet, in order.
+    pub(super) queued: VecDeque<squeue::Entry>,
+    /// Until when `queued` may wait. `None` if it must not.
+    due: Option<Instant>,
+    /// Whether a socket was written to since the executor last ran out of tasks.
+    pub(super) has_written: bool,
+    /// Sockets with small arrivals, whose readers wait and are not woken yet.
+    arrived: Vec<Rc<Socket>>,
+    buffers: Vec<Vec<u8>>,
+}
+
+impl Sockets {
+    /// Lets the kernel report each arrival, and at once what has arrived before.
+    pub(super) fn poll(&mut self, socket: &Rc<Socket>) {
+        let events = (i32::from(libc::POLLIN) | ENDED).cast_unsigned();
+        let poll = opcode::PollAdd::new(socket.descriptor(), events).multi(true);
+        self.begin(socket, Kind::Poll, poll.build());
+        self.due = None;
+    }
+
+    /// Wakes the writer when the socket has room.
+    pub(super) fn poll_room(&mut self, socket: &Rc<Socket>) {
+        let poll = opcode::PollAdd::new(socket.descriptor(), libc::POLLOUT as u32);
+        self.begin(socket, Kind::Room, poll.build());
+        self.due = None;
+    }
+
+    /// Writes a copy of `bytes` soon, together with the writes of other sockets. If the socket is
+    /// full, the kernel waits for room. Returns `false` if the caller should write by itself.
+    pub(super) fn queue_write(&mut self, socket: &Rc<Socket>, bytes: &[u8]) -> bool {
+        // The first write goes at once, so that a lone caller never waits.
+        let is_first = !std::mem::replace(&mut self.has_written, true);
+        if is_first || !(1..=SMALL_BYTES).contains(&bytes.len()) {
+            return false;
+        }
+        if self.queued.is_empty() {
+            let now = now();
+            // A light connection's answer must not wait for the turn of a heavy one.
+            if now < FAVOURED_UNTIL.get() {
+                return false;
+            }
+            self.due = Some(now + WRITE_WAIT);
+        }
+        let mut buffer = self.buffer();
+        buffer.extend_from_slice(bytes);
+        let send = opcode::Send::new(socket.descriptor(), buffer.as_ptr(), length(bytes.len()));
+        let send = send.flags(libc::MSG_WAITALL | libc::MSG_NOSIGNAL);
+        self.begin(socket, Kind::Write(buffer), send.build());
+        true
+    }
+
+    /// Cancels the operations that would keep a socket open. A queued write is still tried once.
+    pub(super) fn cancel(&mut self, socket: &Rc<Socket>) {
+        for place in [socket.poll.get(), socket.write.get()].into_iter().flatten() {
+            // A socket may outlive the ring that had its operations.
+            let there = self.operations.get(place as usize).and_then(Option::as_ref);
+            if there.is_some_and(|(owner, _)| Rc::ptr_eq(owner, socket)) {
+                let cancel = opcode::AsyncCancel::new(TAG | u64::from(place));
+                self.queued.push_back(cancel.build().user_data(TAG | u64::from(u32::MAX)));
+                self.due = None;
+            }
+        }
+    }
+
+    /// Whether the kernel must hear of the queued operations before the next task runs.
+    pub(super) fn is_due(&self) -> bool {
+        !self.queued.is_empty() && self.due.is_none_or(|due| now() >= due)
+    }
+
+    /// Whether no operation refers to a buffer.
+    pub(super) fn is_idle(&self) -> bool {
+        let has_buffer = |(_, kind): &(_, Kind)| matches!(kind, Kind::Read(_) | Kind::Write(_));
+        !self.operations.iter().flatten().any(has_buffer)
+    }
+
+    /// Handles a completion of the operation at `place`. Returns whether it has woken a task.
+    /// [`Self::read_arrivals`] must follow the last of a series of completions.
+    pub(super) fn complete(&mut self, place: u32, result: i32, is_last: bool) -> bool {
+        // A cancellation has no place.
+        let Some(there) = self.operations.get_mut(place as usize) else { return false };
+        if !is_last {
+            let (socket, _) = there.as_ref().expect("a place is taken until its last completion");
+            let socket = socket.clone();
+            return self.note_arrival(socket, result);
+        }
+        let (socket, kind) = there.take().expect("a place is taken until its last completion");
+        self.free.push(place);
+        socket.place_of(&kind).set(None);
+        match kind {
+            // The reader tries to read, and then asks for a new poll.
+            Kind::Poll => self.note_arrival(socket, result),
+            Kind::Room => socket.writer.wake(),
+            Kind::Read(buffer) => self.end_read(&socket, buffer, result),
+            Kind::Write(buffer) => {
+                if usize::try_from(result) != Ok(buffer.len()) {
+                    socket.write_error.set(Some(if result < 0 { -result } else { libc::EPIPE }));
+                }
+                self.give_back(buffer);
+                socket.writer.wake()
+            }
+        }
+    }
+
+    fn note_arrival(&mut self, socket: Rc<Socket>, events: i32) -> bool {
+        socket.is_empty.set(false);
+        if events > 0 && events & ENDED != 0 {
+            socket.has_ended.set(true);
+        }
+        let may_read_ahead = socket.reads_little.get()
+            && socket.poll.get().is_some()
+            && socket.read.get().is_none()
+            && socket.received.borrow().is_none();
+        if may_read_ahead && socket.reader.is_waiting.take() {
+            self.arrived.push(socket);
+            return false;
+        }
+        socket.reader.wake()
+    }
+
+    /// Queues a read for each socket with small arrivals, if there are several. Otherwise wakes the
+    /// one reader, and returns whether there was one.
+    pub(super) fn read_arrivals(&mut self) -> bool {
+        let mut arrived = std::mem::take(&mut self.arrived);
+        let (is_alone, mut has_woken) = (arrived.len() == 1, false);
+        for socket in arrived.drain(..) {
+            socket.reader.is_waiting.set(true);
+            if is_alone {
+                has_woken = socket.reader.wake();
+                continue;
+            }
+            // Set before the read, so that no completion can overwrite the news of an arrival.
+            socket.is_empty.set(true);
+            let mut buffer = self.buffer();
+            let (start, len) = (buffer.as_mut_ptr(), length(SMALL_BYTES));
+            let read = opcode::Recv::new(socket.descriptor(), start, len).flags(libc::MSG_DONTWAIT);
+            self.begin(&socket, Kind::Read(buffer), read.build());
+            self.due = None;
+        }
+        self.arrived = arrived;
+        has_woken
+    }
+
+    fn end_read(&mut self, socket: &Socket, mut buffer: Vec<u8>, result: i32) -> bool {
+        match usize::try_from(result) {
+            Ok(count @ 1..) => {
+                // SAFETY: the kernel has written `count` bytes, and had room for `SMALL_BYTES`.
+                unsafe { buffer.set_len(count) };
+                if count == SMALL_BYTES {
+                    socket.is_empty.set(false);
+                }
+                socket.received.replace(Some(Ok(buffer)));
+            }
+            Ok(0) => socket.has_ended.set(true),
+            Err(_) if result == -libc::EAGAIN => self.give_back(buffer),
+            Err(_) => {
+                socket.is_empty.set(false);
+                socket.received.replace(Some(Err(io::Error::from_raw_os_error(-result))));
+            }
+        }
+        socket.reader.wake()
+    }
+
+    fn begin(&mut self, socket: &Rc<Socket>, kind: Kind, entry: squeue::Entry) {
+        let place = self.free.pop().unwrap_or_else(|| {
+            self.operations.push(None);
+            length(self.operations.len() - 1)
+        });
+        let before = socket.place_of(&kind).replace(Some(place));
+        assert!(before.is_none(), "a socket has one operation of each kind");
+        self.operations[place as usize] = Some((socket.clone(), kind));
+        self.queued.push_back(entry.user_data(TAG | u64::from(place)));
+    }
+
+    /// An empty buffer with room for [`SMALL_BYTES`].
+    fn buffer(&mut self) -> Vec<u8> {
+        self.buffers.pop().unwrap_or_else(|| Vec::with_capacity(SMALL_BYTES))
+    }
+
+    /// Keeps a buffer of [`Self::buffer`] for the next operation.
+    pub(super) fn give_back(&mut self, mut buffer: Vec<u8>) {
+        if self.buffers.len() < BUFFERS_KEPT {
+            buffer.clear();
+            self.buffers.push(buffer);
+        }
+    }
+}
+
+fn length(count: usize) -> u32 {
+    u32::try_from(count).expect("buffers are small, and descriptors are few")
+}
