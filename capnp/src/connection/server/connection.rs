@@ -147,7 +147,7 @@ where
         now: Instant,
     ) -> Poll<Result<(), ConnectionError>> {
         let slice = TimeSlice::begin(now);
-        for _ in 0..ROUNDS_MAX {
+        for round in 0..ROUNDS_MAX {
             let started = self.start_calls(now)?;
             let received = self.poll_receive(context, now)?;
             if received {
@@ -162,7 +162,8 @@ where
             if !(started || received || collected || sent) {
                 return Poll::Pending;
             }
-            if slice.is_over() {
+            // Most turns have work for one round, and need not read the clock.
+            if round > 0 && slice.is_over() {
                 break;
             }
         }
@@ -262,8 +263,7 @@ where
             let has_room = self.send.len() < self.limits.answer_bytes_max;
             let Poll::Ready((_, message)) = self.calls.poll_next(context, has_room) else { break };
             self.send.push(&message);
-            any = true;
-            if slice.is_over() {
+            if std::mem::replace(&mut any, true) && slice.is_over() {
                 break;
             }
         }
