@@ -3,14 +3,16 @@
 //! Most callers send their next write as soon as the last one is answered. If the first of them
 //! began a write of the log alone, the others would wait for that write and then for their own. So
 //! after callers were answered, the next turn waits until as many have proposed again, but no
-//! longer than two writes take at best. A lone caller never waits, and neither does a write that
+//! longer than three writes take at best. A lone caller never waits, and neither does a write that
 //! comes to an idle core. PostgreSQL's `commit_delay` is the same idea with a fixed time.
 //!
 //! A transaction reads before it writes. So a turn with commits waits for the transactions that
 //! have just read on this core. A raw command never waits for those.
 //!
 //! Callers may not come, if they pause, only read, or write to another store. So after a wait in
-//! vain some turns do not wait, and their number doubles with each such wait.
+//! vain some turns do not wait, and their number doubles with each such wait. A wait for raw
+//! callers is also in vain if they came no faster than before it. Such callers do not depend on the
+//! answers, and waiting for them only delays the others.
 //!
 //! A command that no caller hurries for is *deferred*: it begins no turn, and shares the entry of
 //! its region's next command.
@@ -30,12 +32,18 @@ use std::time::Duration;
 const WAIT_MAX: Duration = Duration::from_micros(500);
 /// A turn with so many commands waits for no more. The write is a small part of their cost, and
 /// the core has other calls to work on while the disk writes.
-const COMMANDS_ENOUGH: usize = 32;
-/// The same two bounds for transactions, and their wait in writes of the log. They come later than
-/// raw callers, because their clients work between the read and the commit.
+const COMMANDS_ENOUGH: usize = 40;
+/// The wait in writes of the log.
+const WAIT_WRITES: u32 = 3;
+/// The same three bounds for transactions. They come later than raw callers, because their clients
+/// work between the read and the commit.
 const TXN_WAIT_MAX: Duration = Duration::from_millis(1);
 const TXN_COMMANDS_ENOUGH: usize = 48;
 const TXN_WAIT_WRITES: u32 = 6;
+/// A wait for raw callers has paid if they came so many times faster than before it, or if they
+/// came at most so far apart: the core is busy then, and each write that it saves counts.
+const FASTER_TIMES: u128 = 2;
+const BUSY_GAP: Duration = Duration::from_micros(25);
 /// How long a deferred command waits for others at most.
 const DEFERRED_MAX: Duration = Duration::from_millis(20);
 /// Deferred commands of a core at most. Each takes a place among its connection's calls.
@@ -52,6 +60,8 @@ pub(crate) struct Gathering {
     /// The last transactional read. A transaction sends one prewrite to each region.
     last_read: Cell<(RegionId, Timestamp)>,
     changed: Event,
+    /// When the last turn with raw commands began.
+    raw_turn_at: Cell<Instant>,
     /// The peer of each deferred command.
     deferred: RefCell<Vec<Rc<Peer>>>,
     has_timer: Cell<bool>,
@@ -67,6 +77,24 @@ struct Callers<const ENOUGH: usize> {
     /// How many of the next waits are skipped, and how many will be after the next wait in vain.
     skipped: Cell<u32>,
     backoff: Cell<u32>,
+}
+
+/// The commands that came before a wait and during it.
+#[derive(Clone, Copy)]
+struct Arrivals {
+    begun: Instant,
+    before: usize,
+    during: usize,
+}
+
+impl Arrivals {
+    /// Whether the commands came fast during the wait, which ends now. Those before it came since
+    /// `last_turn`.
+    fn were_fast(self, last_turn: Instant) -> bool {
+        let gap_before = self.begun.since(last_turn).as_nanos() / self.before as u128;
+        let gap_max = (gap_before / FASTER_TIMES).max(BUSY_GAP.as_nanos());
+        self.begun.elapsed().as_nanos() <= gap_max * self.during as u128
+    }
 }
 
 impl<const ENOUGH: usize> Callers<ENOUGH> {
@@ -85,8 +113,14 @@ impl<const ENOUGH: usize> Callers<ENOUGH> {
         self.expected.get() == 0 || self.proposed.get() >= ENOUGH
     }
 
-    /// Waits for the expected callers, if one has proposed, or until `must_end` holds.
-    async fn wait(&self, changed: &Event, must_end: impl Fn() -> bool) {
+    /// Waits for the expected callers, if one has proposed, or until `must_end` holds. `has_paid`
+    /// judges a wait in which they came, by the commands before it and during it.
+    async fn wait(
+        &self,
+        changed: &Event,
+        must_end: impl Fn() -> bool,
+        has_paid: impl FnOnce(Arrivals) -> bool,
+    ) {
         let (before, is_over) = (self.proposed.get(), || self.is_complete() || must_end());
         if before == 0 || is_over() {
             return;
@@ -95,7 +129,8 @@ impl<const ENOUGH: usize> Callers<ENOUGH> {
             self.skipped.set(skipped);
             return self.expected.set(0);
         }
-        let left = self.until.get().since(now());
+        let begun = now();
+        let left = self.until.get().since(begun);
         if left.is_zero() {
             return;
         }
@@ -106,7 +141,9 @@ impl<const ENOUGH: usize> Callers<ENOUGH> {
         };
         select(pin!(over), pin!(sleep(left))).await;
         // The wait has paid if most of the callers came. The others are not expected any more.
-        if self.is_complete() || self.proposed.get() - before > self.expected.take() {
+        let during = self.proposed.get() - before;
+        let have_come = self.is_complete() || during > self.expected.take();
+        if have_come && has_paid(Arrivals { begun, before, during }) {
             self.backoff.update(|backoff| backoff / 2);
         } else {
             self.skipped.set(self.backoff.get());
@@ -119,7 +156,7 @@ impl Gathering {
     /// Notes that raw callers were answered at `now`, by a core whose disk takes `write_time`.
     pub(super) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
         if callers > 0 {
-            self.raw.expect(callers, now, (write_time * 2).min(WAIT_MAX));
+            self.raw.expect(callers, now, (write_time * WAIT_WRITES).min(WAIT_MAX));
         }
     }
 
@@ -146,10 +183,13 @@ impl Gathering {
 
     /// Waits until the next turn should begin. A turn without commands does not wait.
     pub(super) async fn wait(&self) {
-        self.transactions.wait(&self.changed, || self.raw.proposed.get() > 0).await;
-        self.raw.wait(&self.changed, || false).await;
+        self.transactions.wait(&self.changed, || self.raw.proposed.get() > 0, |_| true).await;
+        let were_fast = |arrivals: Arrivals| arrivals.were_fast(self.raw_turn_at.get());
+        self.raw.wait(&self.changed, || false, were_fast).await;
         self.transactions.proposed.set(0);
-        self.raw.proposed.set(0);
+        if self.raw.proposed.take() > 0 {
+            self.raw_turn_at.set(now());
+        }
     }
 }
 
@@ -202,15 +242,16 @@ impl Shard {
 mod tests {
     use super::*;
     use futures_util::FutureExt as _;
+    use futures_util::future::Either;
     use pinion_runtime::sim;
 
     /// After `answered` callers had their answers, `returning` of them propose, 10 us apart.
-    /// Returns how long the first one waits, in tens of microseconds. A write takes 200 us.
+    /// Returns how long the first one waits, in tens of microseconds. A write takes 150 us.
     fn waited(answered: usize, returning: usize) -> u128 {
         sim::run(sim::Config::new(1), |simulation| {
             simulation.block_on(async move {
                 let (gathering, begun) = (Gathering::default(), now());
-                gathering.answered(answered, begun, Duration::from_micros(200));
+                gathering.answered(answered, begun, Duration::from_micros(150));
                 let callers = async {
                     for _ in 0..returning {
                         gathering.note_proposal();
@@ -269,12 +310,44 @@ mod tests {
         assert_eq!(waits, [0, 1, 3, 7, 15, 31, 63, 127, 255, 511, 767]);
     }
 
+    /// Three commands come during each write of 300 us, and three more `gap_us` apart after it.
+    /// Returns how many of 1,000 turns wait for those.
+    fn turns_that_wait(gap_us: u64) -> usize {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async move {
+                let (gathering, mut waits) = (Gathering::default(), 0);
+                let write_time = Duration::from_micros(300);
+                for _ in 0..1000 {
+                    (0..3).for_each(|_| gathering.note_proposal());
+                    sleep(write_time).await;
+                    let begun = now();
+                    gathering.answered(3, begun, write_time);
+                    let callers = async {
+                        loop {
+                            sleep(Duration::from_micros(gap_us)).await;
+                            gathering.note_proposal();
+                        }
+                    };
+                    let Either::Left(_) = select(pin!(gathering.wait()), pin!(callers)).await;
+                    waits += usize::from(now() > begun);
+                }
+                waits
+            })
+        })
+    }
+
     #[test]
-    fn a_turn_waits_for_answered_callers_but_no_longer_than_two_writes_take() {
+    fn turns_rarely_wait_for_callers_that_keep_their_own_pace() {
+        assert_eq!(turns_that_wait(40), 1000, "they come because of the answers");
+        assert_eq!(turns_that_wait(100), 11, "they come as often as before");
+    }
+
+    #[test]
+    fn a_turn_waits_for_answered_callers_but_no_longer_than_three_writes_take() {
         assert_eq!(waited(0, 1), 0, "an idle core");
         assert_eq!(waited(1, 1), 0, "a lone caller");
         assert_eq!(waited(4, 0), 0, "a turn for messages");
         assert_eq!(waited(4, 4), 3, "all return");
-        assert_eq!(waited(4, 3), 40, "one does not");
+        assert_eq!(waited(4, 3), 45, "one does not");
     }
 }
