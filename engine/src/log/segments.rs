@@ -8,17 +8,20 @@
 use super::format::{BLOCK, segment_name};
 use super::{Log, LogConfig};
 use crate::Error;
+use futures_util::future::select;
 use pinion_runtime::fs::{self, Buffer, File, OpenOptions};
+use pinion_runtime::{now, sleep};
 use std::collections::VecDeque;
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::time::Duration;
 
 /// Bytes of zeros that are written at a time, in a hurry and otherwise.
 const FILL_BYTES: usize = 256 << 10;
 const SLOW_FILL_BYTES: usize = 64 << 10;
-/// The pause between two such writes while the present segment has room: whoever waits for a group
-/// would wait for the zeros before it.
+/// The least pause between two such writes while the present segment has room: whoever waits for a
+/// group would wait for the zeros before it.
 const FILL_PAUSE: Duration = Duration::from_millis(3);
 /// A log that has written no group for so long has no callers that the zeros could delay.
 const IDLE_AFTER: Duration = Duration::from_millis(20);
@@ -319,7 +322,7 @@ impl Log {
                 Ok(()) => log.no_longer_short(),
                 // Whoever asks meanwhile would find things as they are.
                 Err(error) if error.may_pass() => {
-                    pinion_runtime::sleep(log.is_short(&error)).await;
+                    sleep(log.is_short(&error)).await;
                 }
                 Err(error) => log.fail(&error),
             }
@@ -404,7 +407,7 @@ impl Log {
             },
             None => {
                 let provisional = directory.join(PROVISIONAL);
-                fill(&provisional, bytes, || self.pace()).await?;
+                self.fill(&provisional, bytes).await?;
                 fs::rename(&provisional, &path).await.map_err(failed)?;
             }
         }
@@ -458,33 +461,37 @@ impl Log {
             }
         }
     }
-}
 
-/// Makes a file of zeros, every block of it written and durable.
-async fn fill(path: &Path, bytes: u64, pace: impl Fn() -> Pace) -> Result<(), Error> {
-    let failed = |source| Error::io(path, source);
-    let filled = async {
-        let file = OpenOptions::write().create().truncate().open(path).await.map_err(failed)?;
-        file.allocate(bytes).await.map_err(failed)?;
-        let mut offset = 0;
+    /// Makes a file of zeros, every block of it written and durable.
+    async fn fill(&self, path: &Path, bytes: u64) -> Result<(), Error> {
+        let filled = self.write_zeros(path, bytes).await;
+        if filled.is_err() {
+            // What could not be filled must not take the room that somebody else needs. It may not
+            // even exist.
+            let _ = fs::remove_file(path).await;
+        }
+        filled.map_err(|source| Error::io(path, source))
+    }
+
+    async fn write_zeros(&self, path: &Path, bytes: u64) -> std::io::Result<()> {
+        let file = OpenOptions::write().create().truncate().open(path).await?;
+        file.allocate(bytes).await?;
+        let (mut offset, mut zeros) = (0, None);
         while offset < bytes {
-            let len_max = if pace() == Pace::Slow { SLOW_FILL_BYTES } else { FILL_BYTES };
+            let len_max = if self.pace() == Pace::Slow { SLOW_FILL_BYTES } else { FILL_BYTES };
             let len = usize::try_from(bytes - offset).unwrap_or(usize::MAX).min(len_max);
-            file.write_at(Buffer::zeroed(len), offset).await.map_err(failed)?;
+            let same = zeros.filter(|zeros: &Buffer| zeros.len() == len);
+            zeros = Some(file.write_at(same.unwrap_or_else(|| Buffer::zeroed(len)), offset).await?);
             offset += len as u64;
-            match pace() {
-                Pace::Slow => pinion_runtime::sleep(FILL_PAUSE).await,
+            match self.pace() {
+                Pace::Slow => {
+                    let gap = self.wait_for_gap(now() + FILL_PAUSE);
+                    select(pin!(gap), pin!(sleep(IDLE_AFTER))).await;
+                }
                 Pace::Free => {}
                 Pace::Hurried => fs::hurry_large_writes(),
             }
         }
-        file.sync_data().await.map_err(failed)
+        file.sync_data().await
     }
-    .await;
-    if filled.is_err() {
-        // What could not be filled must not take the room that somebody else needs. It may not even
-        // exist.
-        let _ = fs::remove_file(path).await;
-    }
-    filled
 }

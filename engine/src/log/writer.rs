@@ -167,6 +167,8 @@ pub(super) struct Writer {
     fastest: Option<Duration>,
     /// When the last write ended.
     last_written: Instant,
+    /// The task in [`Log::wait_for_gap`], and from when on a gap is of use to it.
+    waiting_for_gap: Option<(Instant, Waker)>,
     marker_waits: bool,
     failed: bool,
     closed: bool,
@@ -185,6 +187,7 @@ impl Writer {
             told: next_group - 1,
             fastest: None,
             last_written: Instant::default(),
+            waiting_for_gap: None,
             marker_waits: false,
             failed: false,
             closed: false,
@@ -351,6 +354,19 @@ impl Log {
         .await;
     }
 
+    /// Waits until a group becomes durable at `earliest` or later. The disk is free for a moment
+    /// then, and the core is awake anyway.
+    pub(super) async fn wait_for_gap(&self, earliest: Instant) {
+        std::future::poll_fn(|cx| {
+            if self.0.writer.borrow().last_written >= earliest {
+                return Poll::Ready(());
+            }
+            self.0.writer.borrow_mut().waiting_for_gap = Some((earliest, cx.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+    }
+
     /// How long the disk has taken for a write of the log, on average since this was last
     /// forgotten. If one takes longer than that and has not ended, its time counts. `None` if there
     /// was no write.
@@ -384,7 +400,12 @@ impl Log {
             let log = self.clone();
             pinion_runtime::spawn(async move {
                 log.0.writing_soon.set(false);
-                log.write_pending();
+                // The first group needs no task besides this one.
+                if let Some(write) = log.is_place_for_wanted().then(|| log.begin_group()).flatten()
+                {
+                    log.write_pending();
+                    write.await;
+                }
             });
         }
     }
@@ -404,6 +425,12 @@ impl Log {
 
     /// Writes the pending group; false when it must wait for a segment.
     fn write_group(&self) -> bool {
+        self.begin_group().map(pinion_runtime::spawn).is_some()
+    }
+
+    /// Gives the pending group its place in a segment, if there is one. Returns its write, which a
+    /// task must own: it runs to its end whoever gives up waiting.
+    fn begin_group(&self) -> Option<impl Future<Output = ()> + use<>> {
         let body_len = self.0.writer.borrow().next().body.len() - GROUP_HEADER;
         let bytes = group_bytes(body_len);
         let number = self.0.writer.borrow().next_group;
@@ -413,7 +440,7 @@ impl Log {
             let Some((segment, size, file)) = next else {
                 self.0.segments.borrow_mut().is_awaited = true;
                 self.prepare_spare();
-                return false;
+                return None;
             };
             self.write_segment_header(segment, size, file, number);
             place = self.0.segments.borrow_mut().place_for(bytes);
@@ -453,16 +480,14 @@ impl Log {
         buffer[..group.len()].copy_from_slice(&group);
         buffer[group.len()..].fill(0);
         let log = self.clone();
-        // The task owns the write: it runs to its end whoever gives up waiting.
-        pinion_runtime::spawn(async move {
+        Some(async move {
             match file.write_at(buffer, offset).await {
                 Ok(_) => log.written(number),
                 Err(source) => {
                     log.fail(&Error::io(&log.0.segments.borrow().path_of(segment), source));
                 }
             }
-        });
-        true
+        })
     }
 
     /// Writes the header of a segment that the log has come to.
@@ -514,6 +539,8 @@ impl Log {
                     fs::favour_small_io(begun + FAVOURED_FOR);
                 }
                 writer.last_written = begun + took;
+                let gap = writer.waiting_for_gap.take_if(|(earliest, _)| begun + took >= *earliest);
+                gap.into_iter().for_each(|(_, task)| task.wake());
                 let before = writer.fastest.unwrap_or(took);
                 writer.fastest = Some(took.min(before + before / FASTEST_RISE));
             }
