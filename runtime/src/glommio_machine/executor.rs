@@ -3,7 +3,7 @@
 use super::fs;
 use super::nudge::{Nudge, Started};
 use super::ring;
-use super::task::{LANES, Lanes};
+use super::task::{AWAKE, LANES, Lanes};
 use crate::machine::MachineConfig;
 use crate::task::{self, Work};
 use glommio::{CpuSet, Latency, LocalExecutorBuilder, Placement, PoolPlacement, Shares};
@@ -128,6 +128,7 @@ fn run_work(builder: LocalExecutorBuilder, work: Work) -> io::Result<()> {
     let started = nudge.as_ref().map(Nudge::started);
     executor.run(in_lanes(started, work));
     ring::stop();
+    AWAKE.take();
     drop(executor);
     Ok(())
 }

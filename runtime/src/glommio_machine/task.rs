@@ -2,10 +2,11 @@
 
 use crate::Instant;
 use crate::task::{Lane, Work};
+use glommio::timer::Timer;
 use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 thread_local! {
@@ -15,6 +16,8 @@ thread_local! {
     static SLICE_START_CPU: Cell<Option<Duration>> = const { Cell::new(Some(Duration::ZERO)) };
     /// How long it may run from then on.
     static SLICE: Cell<Duration> = const { Cell::new(SLICE_LATENCY) };
+    /// The timer of [`stay_awake`].
+    pub(super) static AWAKE: Cell<Option<Timer>> = const { Cell::new(None) };
     /// The queues of this thread's executor, once `executor` has made them.
     pub(super) static LANES: Cell<Option<Lanes>> = const { Cell::new(None) };
 }
@@ -46,8 +49,20 @@ impl Future for OnRing {
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         super::ring::before_task();
-        self.0.as_mut().poll(cx)
+        let polled = self.0.as_mut().poll(cx);
+        if super::ring::has_first_news() {
+            stay_awake();
+        }
+        polled
     }
+}
+
+/// Keeps glommio from preparing to sleep when its tasks are done. That would cost two passes of its
+/// reactor and a system call. It does not sleep if a timer has ended meanwhile.
+fn stay_awake() {
+    let mut timer = Timer::new(NEXT_TURN);
+    let _ = Pin::new(&mut timer).poll(&mut Context::from_waker(Waker::noop()));
+    AWAKE.set(Some(timer));
 }
 
 /// How long a task of the latency lane may run before it should let others run. Such tasks are
@@ -72,7 +87,7 @@ const NEXT_TURN: Duration = Duration::from_micros(1);
 /// the next tick of the scheduler, up to 4 ms.
 pub(crate) async fn yield_now() {
     std::thread::yield_now();
-    glommio::timer::Timer::new(NEXT_TURN).await;
+    Timer::new(NEXT_TURN).await;
     SLICE_START.set(crate::now());
     SLICE_START_CPU.set(Some(cpu_time()));
     SLICE.set(next_slice());

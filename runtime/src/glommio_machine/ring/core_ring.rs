@@ -50,6 +50,8 @@ pub(super) struct CoreRing {
     alarm_time: Box<Timespec>,
     /// A task was woken or an alarm has ended without glommio's knowledge, so it must not sleep.
     has_news: bool,
+    /// Whether [`Self::has_first_news`] was true since glommio last looked at its rings.
+    has_told: bool,
     has_buffers: bool,
     /// When glommio last looked at its rings. The clock is not read for each timer.
     now: Instant,
@@ -96,6 +98,7 @@ impl CoreRing {
             alarms: Vec::new(),
             alarm_time: Box::default(),
             has_news: false,
+            has_told: false,
             has_buffers: false,
             now: Instant::now(),
             tasks: 0,
@@ -164,6 +167,7 @@ impl CoreRing {
         if looks {
             self.now = Instant::now();
             self.sockets.has_written = false;
+            self.has_told = false;
             // glommio goes round without tasks, and without waiting, while it polls a device.
             if self.tasks == self.tasks_at_look && !self.kernel.submission().is_empty() {
                 self.kernel.submit()?;
@@ -423,6 +427,13 @@ impl CoreRing {
         if self.tasks.is_multiple_of(TASKS_A_LOOK) {
             self.end_timers();
         }
+    }
+
+    /// See [`super::has_first_news`].
+    pub(super) fn has_first_news(&mut self) -> bool {
+        let is_first = !self.has_told && self.kernel.submission().taskrun();
+        self.has_told |= is_first;
+        is_first
     }
 
     /// Stops all operations and waits until they have ended: what they refer to goes with the

@@ -76,6 +76,14 @@ pub(super) fn before_task() {
     with_ring(CoreRing::before_task);
 }
 
+/// Whether the kernel has completions for this thread. Returns `true` at most once until glommio
+/// has looked at its rings.
+pub(super) fn has_first_news() -> bool {
+    let mut has_news = false;
+    with_ring(|ring| has_news = ring.has_first_news());
+    has_news
+}
+
 /// Does `work` with the thread's ring, if its executor uses one.
 fn with_ring(work: impl FnOnce(&mut CoreRing)) {
     STATE.with_borrow_mut(|state| {
