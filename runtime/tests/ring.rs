@@ -9,8 +9,9 @@ use pinion_runtime::machine;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use std::cell::Cell;
 use std::path::Path;
+use std::pin::pin;
 use std::rc::Rc;
-use std::task::Poll;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 /// More than the completions that one of glommio's rings has room for.
@@ -272,4 +273,30 @@ fn near_timers_do_not_wait_for_the_alarm_of_a_far_one() {
         far.await;
     })
     .unwrap();
+}
+
+/// The writer may get an error or wait, as the kernel allows.
+#[test]
+fn a_writer_does_not_spin_if_its_peer_shuts_down_and_reads_nothing() {
+    for piece in [1000, 100_000] {
+        let polls = machine::block_on(async move {
+            let (mut near, mut far) = connections(1).await.pop().unwrap();
+            far.close().await.unwrap();
+            let polls = Rc::new(Cell::new(0));
+            let counted = polls.clone();
+            pinion_runtime::spawn(async move {
+                let bytes = vec![0; piece];
+                let mut writing = pin!(async { while near.write_all(&bytes).await.is_ok() {} });
+                let count = |context: &mut Context<'_>| {
+                    counted.update(|polls| polls + 1);
+                    writing.as_mut().poll(context)
+                };
+                std::future::poll_fn(count).await;
+            });
+            pinion_runtime::sleep(Duration::from_millis(300)).await;
+            polls.get()
+        })
+        .unwrap();
+        assert!(polls < 100, "polled {polls} times");
+    }
 }

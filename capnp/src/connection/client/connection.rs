@@ -361,8 +361,11 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error.into())),
             }
         }
-        if state.ending && state.send.len() == 0 {
-            return Poll::Ready(Ok(()));
+        if state.ending
+            && state.send.len() == 0
+            && let Poll::Ready(flushed) = Pin::new(&mut *stream).poll_flush(context)
+        {
+            return Poll::Ready(flushed.map_err(ClientError::from));
         }
         match Pin::new(&mut *stream).poll_read(context, receive.spare()) {
             Poll::Pending => break,

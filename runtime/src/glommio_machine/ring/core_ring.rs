@@ -170,10 +170,12 @@ impl CoreRing {
             self.has_told = false;
             // glommio goes round without tasks, and without waiting, while it polls a device.
             if self.tasks == self.tasks_at_look && !self.kernel.submission().is_empty() {
-                self.kernel.submit()?;
+                let _ = self.kernel.submit();
             }
             self.tasks_at_look = self.tasks;
-            self.take_completions()?;
+            // After an error glommio would not count the submissions that were taken. The next
+            // look or wait tries again.
+            let _ = self.take_completions();
         }
         if wanted > 0 {
             self.wait(guest, wanted)?;

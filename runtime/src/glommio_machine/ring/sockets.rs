@@ -37,6 +37,9 @@ pub(super) const TAG: u64 = 0xff << 56;
 /// Events after which no read waits any more. The kernel does not report them a second time.
 const ENDED: i32 = (libc::POLLRDHUP | libc::POLLHUP | libc::POLLERR) as i32;
 
+/// Events after which a write does not wait.
+const WRITE_ENDS: i32 = (libc::POLLOUT | libc::POLLHUP | libc::POLLERR) as i32;
+
 /// What a stream and its operations share.
 pub(super) struct Socket {
     pub(super) stream: TcpStream,
@@ -49,6 +52,8 @@ pub(super) struct Socket {
     pub(super) received: RefCell<Option<io::Result<Vec<u8>>>>,
     /// Why a write on the ring failed. No later write may follow the bytes that were lost.
     pub(super) write_error: Cell<Option<i32>>,
+    /// The stream is gone, so a write that finds no room is given up.
+    is_dropped: Cell<bool>,
     pub(super) reader: Waiter,
     pub(super) writer: Waiter,
     /// The places of its operations on the ring.
@@ -67,6 +72,7 @@ impl Socket {
             reads_little: Cell::new(false),
             received: RefCell::new(None),
             write_error: Cell::new(None),
+            is_dropped: Cell::new(false),
             reader: Waiter::default(),
             writer: Waiter::default(),
             poll: Cell::new(None),
@@ -84,7 +90,7 @@ impl Socket {
         match kind {
             Kind::Poll => &self.poll,
             Kind::Read(_) => &self.read,
-            Kind::Write(_) | Kind::Room => &self.write,
+            Kind::Write(_) | Kind::Room(_) => &self.write,
         }
     }
 }
@@ -119,8 +125,8 @@ impl Waiter {
 enum Kind {
     /// The multishot poll for arrivals.
     Poll,
-    /// A poll for room to write.
-    Room,
+    /// A poll for room, and the rest of a write on the ring that found none.
+    Room(Vec<u8>),
     Read(Vec<u8>),
     Write(Vec<u8>),
 }
@@ -151,15 +157,15 @@ impl Sockets {
         self.due = None;
     }
 
-    /// Wakes the writer when the socket has room.
-    pub(super) fn poll_room(&mut self, socket: &Rc<Socket>) {
+    /// Waits until the socket has room. Then writes `rest`, and wakes the writer.
+    pub(super) fn poll_room(&mut self, socket: &Rc<Socket>, rest: Vec<u8>) {
         let poll = opcode::PollAdd::new(socket.descriptor(), libc::POLLOUT as u32);
-        self.begin(socket, Kind::Room, poll.build());
+        self.begin(socket, Kind::Room(rest), poll.build());
         self.due = None;
     }
 
-    /// Writes a copy of `bytes` soon, together with the writes of other sockets. If the socket is
-    /// full, the kernel waits for room. Returns `false` if the caller should write by itself.
+    /// Writes a copy of `bytes` soon, together with the writes of other sockets. Returns
+    /// `false` if the caller should write by itself.
     pub(super) fn queue_write(&mut self, socket: &Rc<Socket>, bytes: &[u8]) -> bool {
         // The first write goes at once, so that a lone caller never waits.
         let is_first = !std::mem::replace(&mut self.has_written, true);
@@ -176,14 +182,21 @@ impl Sockets {
         }
         let mut buffer = self.buffer();
         buffer.extend_from_slice(bytes);
-        let send = opcode::Send::new(socket.descriptor(), buffer.as_ptr(), length(bytes.len()));
-        let send = send.flags(libc::MSG_WAITALL | libc::MSG_NOSIGNAL);
-        self.begin(socket, Kind::Write(buffer), send.build());
+        self.write(socket, buffer);
         true
+    }
+
+    /// The kernel must not wait for room by itself: it would block a thread for a socket that the
+    /// peer has shut down.
+    fn write(&mut self, socket: &Rc<Socket>, bytes: Vec<u8>) {
+        let send = opcode::Send::new(socket.descriptor(), bytes.as_ptr(), length(bytes.len()));
+        let send = send.flags(libc::MSG_DONTWAIT | libc::MSG_NOSIGNAL);
+        self.begin(socket, Kind::Write(bytes), send.build());
     }
 
     /// Cancels the operations that would keep a socket open. A queued write is still tried once.
     pub(super) fn cancel(&mut self, socket: &Rc<Socket>) {
+        socket.is_dropped.set(true);
         for place in [socket.poll.get(), socket.write.get()].into_iter().flatten() {
             // A socket may outlive the ring that had its operations.
             let there = self.operations.get(place as usize).and_then(Option::as_ref);
@@ -222,16 +235,39 @@ impl Sockets {
         match kind {
             // The reader tries to read, and then asks for a new poll.
             Kind::Poll => self.note_arrival(socket, result),
-            Kind::Room => socket.writer.wake(),
+            Kind::Room(rest) => self.end_room(&socket, rest, result),
             Kind::Read(buffer) => self.end_read(&socket, buffer, result),
-            Kind::Write(buffer) => {
-                if usize::try_from(result) != Ok(buffer.len()) {
-                    socket.write_error.set(Some(if result < 0 { -result } else { libc::EPIPE }));
-                }
-                self.give_back(buffer);
-                socket.writer.wake()
-            }
+            Kind::Write(buffer) => self.end_write(&socket, buffer, result),
         }
+    }
+
+    fn end_write(&mut self, socket: &Rc<Socket>, mut bytes: Vec<u8>, result: i32) -> bool {
+        match usize::try_from(result) {
+            Ok(count) => drop(bytes.drain(..count)),
+            Err(_) if result == -libc::EAGAIN => {}
+            Err(_) => socket.write_error.set(Some(-result)),
+        }
+        if bytes.is_empty() || socket.write_error.get().is_some() || socket.is_dropped.get() {
+            self.give_back(bytes);
+            return socket.writer.wake();
+        }
+        self.poll_room(socket, bytes);
+        false
+    }
+
+    fn end_room(&mut self, socket: &Rc<Socket>, rest: Vec<u8>, events: i32) -> bool {
+        if events < 0 {
+            socket.write_error.set(Some(-events));
+        } else if events & WRITE_ENDS == 0 {
+            // io_uring ends each poll at once if the peer has shut its side down. There is no way
+            // to wait for room then, and trying again would take the whole core.
+            socket.write_error.set(Some(libc::EPIPE));
+        } else if !rest.is_empty() && !socket.is_dropped.get() {
+            self.write(socket, rest);
+            self.due = None;
+            return false;
+        }
+        socket.writer.wake()
     }
 
     fn note_arrival(&mut self, socket: Rc<Socket>, events: i32) -> bool {
