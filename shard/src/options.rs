@@ -10,6 +10,10 @@ use std::time::Duration;
 pub struct ShardLimits {
     /// Calls in progress, by number and by bytes.
     pub admission: AdmissionLimits,
+    /// Bytes that the locks of the core's regions take in memory; above them, new locks are
+    /// refused. Default an eighth of the core's memory. Too small: large transactions cannot
+    /// commit. Too large: the store takes more memory than it was given.
+    pub locks_bytes_max: usize,
     /// Entries that a region's log keeps below its applied index before it is compacted. Default
     /// 16384. Too small: compaction runs often. Too large: memory for the log's index. Counterpart:
     /// TiKV's `raft-log-gc-count-limit`.
@@ -55,6 +59,8 @@ pub struct ShardLimits {
 }
 
 impl ShardLimits {
+    /// The most that a store sets `locks_bytes_max` to.
+    pub const LOCKS_BYTES_MAX: usize = 64 << 20;
     /// The default of `scan_entries_max`.
     pub const SCAN_ENTRIES_MAX: u64 = 2_000_000;
 

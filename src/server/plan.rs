@@ -102,6 +102,7 @@ pub(super) fn shard(config: &Config) -> ShardLimits {
                 .min(part_of_core(config) / 8)
                 .max(limits.message_max.bytes()),
         },
+        locks_bytes_max: (part_of_core(config) / 8).min(ShardLimits::LOCKS_BYTES_MAX),
         log_entries_max: config.raft.log_entries_max,
         log_bytes_max: config.raft.log_size_max.0,
         scan_bytes_max: limits.scan_bytes_max.bytes(),

@@ -33,6 +33,7 @@ pub(crate) fn options(core: CoreId) -> EngineOptions {
 pub(crate) fn limits() -> ShardLimits {
     ShardLimits {
         admission: AdmissionLimits { calls_max: 1000, bytes_max: 16 << 20 },
+        locks_bytes_max: 32 << 20,
         log_entries_max: 50,
         log_bytes_max: 64 << 10,
         scan_bytes_max: 1 << 20,

@@ -70,6 +70,7 @@ pub(crate) fn limits() -> ShardLimits {
     ShardLimits {
         replicas: REPLICAS,
         admission: AdmissionLimits { calls_max: 1000, bytes_max: 16 << 20 },
+        locks_bytes_max: 32 << 20,
         log_entries_max: 100,
         log_bytes_max: 256 << 10,
         scan_bytes_max: 1 << 20,

@@ -286,10 +286,10 @@ impl Committing<'_> {
                 Ok(Ok(Prewritten::Locked(min_commit_ts))) => {
                     self.min_commit_ts = self.min_commit_ts.max(min_commit_ts);
                 }
-                // The region's locks take all the memory that they may, and its own are the oldest:
+                // The core's locks take all the memory that they may, and its own are the oldest:
                 // younger transactions give way.
                 Ok(Err(refusal @ TxnRefusal::Locked(_))) if self.is_own(&refusal) => {
-                    let why = "the region has no memory for more locks: change fewer keys at once";
+                    let why = "the store has no memory for more locks: change fewer keys at once";
                     let why = ClientError::Refused(Refusal::invalid(why));
                     failure = Some(Failure::Again(why, Pause::Growing));
                     left.extend(mutations);

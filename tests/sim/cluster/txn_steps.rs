@@ -120,7 +120,7 @@ fn the_locks_of_all_regions_of_a_core_share_one_bound() {
         there.client.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
         sleep(PATIENCE).await;
         let start_ts = there.client.timestamp().await.unwrap();
-        // Each lock takes 4 KiB, so 32 take 1/512 of the bound.
+        // Each lock takes 4 KiB, so 32 take 1/256 of the bound.
         let prewrite = |call: usize, keys: usize| Prewrite {
             start_ts,
             read_ts: None,
@@ -137,7 +137,7 @@ fn the_locks_of_all_regions_of_a_core_share_one_bound() {
         let mut call = 0;
         while there.ask(prewrite(call, 32)).await.unwrap().is_ok() {
             call += 1;
-            assert!(call < 512);
+            assert!(call < 256);
         }
         assert!(matches!(there.ask(prewrite(call + 1, 1)).await, Ok(Err(TxnRefusal::Locked(_)))));
         there.client.atomic_write(Changes::default().put(b"needs no lock", b"")).await.unwrap();

@@ -29,9 +29,6 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes that the locks of a core's regions take in memory at most. Above them, new locks are
-/// refused. A core with little memory allows twice the bytes of its admitted calls.
-const LOCKS_BYTES_MAX: usize = 64 << 20;
 /// How old what a core knows of the oracle's time may be where it commits something.
 const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 /// Timestamps that a command asks for at most. One is enough, unless others name timestamps that
@@ -206,8 +203,7 @@ impl Shard {
         } else {
             self.check_writes()?;
         }
-        let bytes_max = LOCKS_BYTES_MAX.min(self.0.limits.admission.bytes_max.saturating_mul(2));
-        if !batch.has_locks() || self.locks_bytes() <= bytes_max {
+        if !batch.has_locks() || self.locks_bytes() <= self.0.limits.locks_bytes_max {
             return Ok(());
         }
         let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();
