@@ -267,18 +267,18 @@ impl Engine {
     }
 
     /// The region whose entries hold the oldest log, and whether the first of them is flushed, when
-    /// the log is over its bound.
+    /// the log is over its bound. Within the bound, a small region that would let it grow so far.
     fn holds_log_past_bound(&self) -> Option<(RegionId, bool)> {
-        if self.0.log.live_bytes() <= self.0.options.replay_bytes_max {
-            return None;
-        }
-        let (oldest, _) = self.0.log.oldest_unreleased()?;
+        let oldest = match self.0.log.live_bytes() > self.0.options.replay_bytes_max {
+            true => self.0.log.oldest_unreleased()?.0,
+            false => self.0.log.small_holder()?,
+        };
         let region = self.region(oldest)?;
         Some((oldest, region.tree.flushed().0 >= self.0.log.first_index(oldest)))
     }
 
-    /// Waits until the log is over its bound because of entries that are flushed; gives the region
-    /// whose log is to be compacted. `None` when the engine closes.
+    /// Waits until the log is over its bound, or is held by a small region, because of entries that
+    /// are flushed; gives the region whose log is to be compacted. `None` when the engine closes.
     pub async fn log_past_bound(&self) -> Option<RegionId> {
         while !self.0.closing.get() {
             let seen = self.0.maintenance.work.rings.get();

@@ -256,3 +256,39 @@ fn writers_are_delayed_as_soon_as_the_memtables_are_over_their_budget() {
         });
     });
 }
+
+#[test]
+fn a_small_region_that_holds_the_oldest_segment_is_flushed_before_the_log_reaches_its_bound() {
+    const LARGE: RegionId = RegionId(2);
+    const SEGMENT_BYTES: u64 = 24 << 20;
+    let test = async || {
+        let options = EngineOptions {
+            log: LogConfig { segment_bytes: SEGMENT_BYTES, ..LogConfig::default() },
+            tree: TreeOptions::default(),
+            memtables_bytes_max: usize::MAX,
+            replay_bytes_max: u64::MAX,
+            ..options()
+        };
+        fs::create_dir_durably("/", "store").await.unwrap();
+        let (engine, _) = Opening::open(options).await.unwrap().finish(|_| true).await.unwrap();
+        engine.bootstrap(Bytes::from_static(b"identity"), vec![new_tree(FIRST)]).await.unwrap();
+        // This is too much to be written again.
+        write(&engine, FIRST, 0..3, &vec![1; 100 << 10]).await;
+        let payload = Bytes::from(vec![2; 1 << 20]);
+        for index in (1..=26).map(LogIndex) {
+            let entry =
+                Record::Entry { stream: LARGE, index, term: TERM, kind: 0, payload: &payload };
+            engine.log().append(&[entry], Durability::Sync).await.unwrap();
+        }
+        assert_eq!(engine.log().small_holder(), None, "a large stream holds the segment too");
+        engine.log().remove_stream(LARGE);
+        engine.after_writes();
+        assert_eq!(engine.log().small_holder(), Some(FIRST));
+        assert_eq!(engine.log_past_bound().await, Some(FIRST));
+        let (applied, term) = engine.tree(FIRST).unwrap().applied();
+        engine.compact_log(FIRST, applied, term, new_tree(FIRST).meta);
+        pinion_runtime::sleep(std::time::Duration::from_secs(1)).await;
+        assert!(engine.log().live_bytes() < SEGMENT_BYTES);
+    };
+    sim::run(sim::Config::new(1), |simulation| simulation.block_on(test()));
+}

@@ -152,6 +152,8 @@ struct Inner {
     failure: RefCell<Option<String>>,
     /// A rewrite of what is small in the oldest segment is on its way.
     reclaiming: Cell<bool>,
+    /// See [`Log::small_holder`].
+    small_holder: Cell<Option<RegionId>>,
     /// A task is about to give the pending group to the disk.
     writing_soon: Cell<bool>,
     segments_reused: Cell<u64>,

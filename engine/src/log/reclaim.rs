@@ -3,7 +3,7 @@
 //! A segment may go when nothing in it is needed. What is small and needed (hard states,
 //! compactions, adoptions, edits, a few entries) is written again with the sequence that it has,
 //! synced, and then the segment goes. Many entries that are needed pin it: their tree is to be
-//! flushed and their stream compacted (`oldest_unreleased`).
+//! flushed and their stream compacted (`oldest_unreleased`, `small_holder`).
 
 use super::format::{GROUP_HEADER, Record};
 use super::stream::{Place, Slot};
@@ -14,6 +14,9 @@ use pinion_types::{LogIndex, RegionId};
 
 /// Bytes of entries that are written again to free a segment; less where segments are small.
 const REWRITE_BYTES_MAX: usize = 256 << 10;
+/// Streams are small if together they take one part in so many of a segment. Too small: larger
+/// trees are flushed early. Too large: a slow stream lets the log grow to its bound.
+const SMALL_SHARE: u64 = 64;
 
 /// A record to be written again.
 enum Rewrite {
@@ -29,11 +32,14 @@ impl Log {
     /// Frees what can be freed.
     pub(crate) fn reclaim(&self) {
         loop {
+            self.0.small_holder.set(None);
             if self.0.reclaiming.get() || self.failure().is_some() {
                 return;
             }
             let Some(end) = self.end_of_oldest() else { return };
-            let Some(rewrites) = self.needed_before(end) else { return };
+            let Some(rewrites) = self.needed_before(end) else {
+                return self.0.small_holder.set(self.largest_if_all_are_small(end));
+            };
             if !rewrites.is_empty() {
                 self.0.reclaiming.set(true);
                 let log = self.clone();
@@ -51,6 +57,32 @@ impl Log {
             let superseded_through = self.0.writer.borrow().last_group();
             self.0.segments.borrow_mut().free_oldest(superseded_through);
         }
+    }
+
+    /// A small stream that keeps the oldest segment in use, if no large one does. It has too many
+    /// entries to be written again, and would keep every later segment too until it is flushed and
+    /// compacted.
+    pub(crate) fn small_holder(&self) -> Option<RegionId> {
+        self.0.small_holder.get()
+    }
+
+    /// The largest of the streams that have entries below group `end`, if they are small together.
+    /// `None` also if one is damaged: neither a flush nor a compaction would help.
+    fn largest_if_all_are_small(&self, end: u64) -> Option<RegionId> {
+        let state = self.0.state.borrow();
+        let mut left = self.0.config.segment_bytes / SMALL_SHARE;
+        let mut largest = None;
+        for (id, stream) in &state.streams {
+            if stream.oldest_entry_group().is_some_and(|group| group < end) {
+                let before = left;
+                for (_, slot) in stream.entries() {
+                    let bytes = u64::from(slot.place.len) + super::RECORD_OVERHEAD_BYTES as u64;
+                    left = left.checked_sub(bytes).filter(|_| slot.is_whole)?;
+                }
+                largest = largest.max(Some((before - left, *id)));
+            }
+        }
+        largest.map(|(_, id)| id)
     }
 
     /// The first group behind the oldest segment, if there is one behind, and all of the oldest is

@@ -135,12 +135,8 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
             end = group.end;
         }
         let is_last = position + 1 == live.len();
-        if is_last
-            || reading
-                .groups
-                .iter()
-                .any(|(at, group)| *at == position && group.number > reading.durable)
-        {
+        let mut groups = reading.groups.iter();
+        if is_last || groups.any(|(at, group)| *at == position && group.number > reading.durable) {
             // What a process that was killed had written and not synced is found like anything
             // else, and is built upon from here on.
             file.sync_data().await.map_err(|source| Error::io(&segment.path, source))?;
@@ -175,6 +171,7 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         write_times: Cell::default(),
         failure: RefCell::default(),
         reclaiming: Cell::new(false),
+        small_holder: Cell::new(None),
         writing_soon: Cell::new(false),
         segments_reused: Cell::new(0),
         records_rewritten: Cell::new(0),

@@ -540,7 +540,9 @@ impl Log {
                 }
                 writer.last_written = begun + took;
                 let gap = writer.waiting_for_gap.take_if(|(earliest, _)| begun + took >= *earliest);
-                gap.into_iter().for_each(|(_, task)| task.wake());
+                if let Some((_, task)) = gap {
+                    task.wake();
+                }
                 let before = writer.fastest.unwrap_or(took);
                 writer.fastest = Some(took.min(before + before / FASTEST_RISE));
             }

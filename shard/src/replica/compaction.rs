@@ -81,8 +81,9 @@ impl Peer {
 
     /// Returns the position to compact the log through because the core's log exceeds its bound by
     /// `bytes_past`: everything that is applied. What the receivers of a snapshot need is kept
-    /// until the excess is [`FILL_BYTES_FACTOR`] times the snapshot's bytes. Returns the position
-    /// once, until that compaction is applied.
+    /// until the excess is [`FILL_BYTES_FACTOR`] times the snapshot's bytes. Without an excess,
+    /// followers that can be reached are waited for too. Returns the position once, until that
+    /// compaction is applied.
     pub(crate) fn compaction_past_bound(
         &self,
         log: &Log,
@@ -90,6 +91,9 @@ impl Peer {
     ) -> Option<(LogIndex, Term)> {
         let first = log.first_index(self.id);
         let filled = match self.is_leader() {
+            true if bytes_past == 0 => {
+                self.slowest_match().min(self.filled_through(first, |_| true))
+            }
             true => self.filled_through(first, |bytes| {
                 bytes_past <= bytes.saturating_mul(FILL_BYTES_FACTOR)
             }),
