@@ -310,7 +310,8 @@ where
             _ => return,
         };
         self.send.push(&rpc::abort(kind, &error.to_string()));
-        let _ = Pin::new(&mut self.stream).poll_write(context, self.send.pending());
+        // A socket may take the message in several parts.
+        let _ = self.poll_send(context, now());
     }
 
     /// Gives memory back that a connection without calls does not need.
