@@ -339,7 +339,9 @@ mod tests {
     #[test]
     fn turns_rarely_wait_for_callers_that_keep_their_own_pace() {
         assert_eq!(turns_that_wait(40), 1000, "they come because of the answers");
-        assert_eq!(turns_that_wait(100), 11, "they come as often as before");
+        // The first turn has none before it to compare with. The other waits are those after 1, 2,
+        // 4 and up to 256 turns.
+        assert_eq!(turns_that_wait(100), 12, "they come as often as before");
     }
 
     #[test]
