@@ -41,8 +41,8 @@ use std::time::Duration;
 
 /// Bytes of keys and values that a transaction may write: 256 MiB.
 const BYTES_MAX: usize = 256 << 20;
-/// Keys that a transaction may write: the locks of short keys fit the memory that a core has
-/// for locks.
+/// Keys that a transaction may write: the locks of short keys fit the 64 MiB that a core has for
+/// locks. A store with little memory allows fewer.
 const KEYS_MAX: usize = 200_000;
 /// Bytes of a caller's key at most. The stores' setting may allow less.
 const KEY_BYTES_MAX: usize = 16 << 10;

@@ -20,8 +20,8 @@ use std::time::Duration;
 /// Bytes of zeros that are written at a time, in a hurry and otherwise.
 const FILL_BYTES: usize = 256 << 10;
 const SLOW_FILL_BYTES: usize = 64 << 10;
-/// The least pause between two such writes while the present segment has room: whoever waits for a
-/// group would wait for the zeros before it.
+/// The least pause between two such writes while the present segment has room: each of them delays
+/// the group that follows it.
 const FILL_PAUSE: Duration = Duration::from_millis(3);
 /// A log that has written no group for so long has no callers that the zeros could delay.
 const IDLE_AFTER: Duration = Duration::from_millis(20);
@@ -466,8 +466,8 @@ impl Log {
     async fn fill(&self, path: &Path, bytes: u64) -> Result<(), Error> {
         let filled = self.write_zeros(path, bytes).await;
         if filled.is_err() {
-            // What could not be filled must not take the room that somebody else needs. It may not
-            // even exist.
+            // A partly filled file takes room that other files need. It may not exist; ignore the
+            // error.
             let _ = fs::remove_file(path).await;
         }
         filled.map_err(|source| Error::io(path, source))

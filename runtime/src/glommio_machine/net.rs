@@ -77,7 +77,7 @@ impl TcpListener {
 /// A connected socket, with TCP_NODELAY.
 pub(crate) enum TcpStream {
     OnRing(ring::Stream),
-    /// Where glommio uses its own rings.
+    /// glommio keeps the socket: it uses its own rings, or no descriptor was free.
     Glommio(Box<glommio::net::TcpStream>),
 }
 

@@ -276,7 +276,7 @@ impl CoreRing {
 
     /// Submits the queued operations of sockets now. A write to a socket with room has ended then.
     pub(super) fn flush_sockets(&mut self) {
-        // What the kernel does not take now it is offered again before the next task.
+        // After an error the operations stay queued, and the next look submits them.
         let _ = self.take_completions();
     }
 
@@ -296,7 +296,8 @@ impl CoreRing {
             if self.sockets.queued.is_empty() {
                 return Ok(());
             }
-            // This ends, because a socket is not read again before its task has run.
+            // A socket is not read again before its task has run, and a write is repeated only
+            // after the kernel has reported room. So this loop ends.
             self.queue_sockets()?;
             self.kernel.submit()?;
         }
