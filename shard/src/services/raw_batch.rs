@@ -182,19 +182,22 @@ impl Shard {
 /// Asks the processor to load the memory that the reads of a batch will need.
 fn touch(peer: &Peer, operations: &Operations) {
     for family in ColumnFamily::ALL {
-        let reads = operations.iter().filter(|operation| {
+        let is_read = |operation: &Operation<'_>| {
             operation.family == family && matches!(operation.kind, OperationKind::Get)
-        });
-        let (mut bytes, mut ends, mut stored) = (Vec::new(), Vec::new(), Vec::new());
-        for Operation { key, .. } in reads {
-            bytes.extend_from_slice(Zone::Raw.stored_in(key, &mut stored));
-            ends.push(bytes.len());
+        };
+        let keys = || operations.iter().filter(is_read).map(|operation| operation.key);
+        let (count, len) = keys().fold((0, 0), |(count, len), key| (count + 1, len + key.len()));
+        if count < 2 {
+            continue;
         }
-        if ends.len() > 1 {
-            let starts = std::iter::once(0).chain(ends.iter().copied());
-            let keys: Vec<_> = starts.zip(&ends).map(|(start, end)| &bytes[start..*end]).collect();
-            peer.tree().touch(family, &keys);
+        let mut bytes = Vec::with_capacity(count + len);
+        for key in keys() {
+            bytes.push(Zone::Raw.prefix());
+            bytes.extend_from_slice(key);
         }
+        let (mut rest, mut stored) = (bytes.as_slice(), Vec::with_capacity(count));
+        stored.extend(keys().filter_map(|key| rest.split_off(..=key.len())));
+        peer.tree().touch(family, &stored);
     }
 }
 

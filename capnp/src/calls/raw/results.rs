@@ -6,6 +6,8 @@ use std::fmt;
 /// Bytes of a batch's values at most: far more than a batch should ask for, and far less than what
 /// the messages of Cap'n Proto's own libraries may have. One value always fits.
 pub const VALUES_BYTES_MAX: usize = 16 << 20;
+/// Bytes that are allocated at most for values that may follow.
+const RESERVED_BYTES_MAX: usize = 16 << 10;
 
 /// What came of one operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,11 +48,6 @@ impl Results {
         Self { bytes: Vec::new(), items: vec![Item::Done; count] }
     }
 
-    /// Makes room for `bytes` more bytes of values.
-    pub fn reserve(&mut self, bytes: usize) {
-        self.bytes.reserve(bytes);
-    }
-
     /// The write at `index` is durable.
     pub fn set_done(&mut self, index: usize) {
         self.items[index] = Item::Done;
@@ -69,6 +66,10 @@ impl Results {
             let what = "the bytes of a batch's values, with this one,".into();
             let (limit, got) = (VALUES_BYTES_MAX as u64, together as u64);
             return self.set_error(index, Refusal::TooLarge { what, limit, got });
+        }
+        if self.bytes.capacity() == 0 {
+            // The values of a batch are mostly of one size. Growing step by step would copy them.
+            self.bytes.reserve((value.len() * (self.len() - index)).min(RESERVED_BYTES_MAX));
         }
         let start = position(&self.bytes);
         self.bytes.extend_from_slice(value);
