@@ -1,11 +1,17 @@
 //! Rules of transactions that matter only after a certain order of events, each with that order.
 
-use pinion_txn::command::{BatchRollback, CommitPath, Prewrite, Prewritten, Undecided};
+use pinion_txn::command::{
+    BatchRollback, Commit, CommitPath, Prewrite, Prewritten, ResolveLock, Undecided,
+};
 use pinion_txn::read::{self, KnownTransactions};
-use pinion_txn::scan::{ScanEnd, ScanRange};
+use pinion_txn::reader::Entry;
+use pinion_txn::scan::{self, ScanEnd, ScanRange};
 use pinion_txn::testing::{MapRegion, now};
-use pinion_txn::{Change, Clock, Key, Mutation};
-use pinion_types::{ColumnFamily, Timestamp, TxnRefusal};
+use pinion_txn::{Change, Clock, Key, LockTable, Mutation, Reader};
+use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
+use std::cell::RefCell;
+use std::future::ready;
+use std::ops::{ControlFlow, Range};
 
 const KEY: &[u8] = b"key";
 
@@ -165,4 +171,92 @@ fn a_repeated_one_phase_commit_is_recognized_without_the_record_of_its_check() {
     region.remove(ColumnFamily::Lock, &Key::new(b"a").at(Timestamp(10)));
     let again = region.run(&commit, &mut clock);
     assert_eq!(again, Err(Undecided::Refused(TxnRefusal::Committed(Timestamp(11)))));
+}
+
+#[test]
+fn a_transaction_keeps_to_its_commit_path() {
+    let asynchronous = || CommitPath::Async { secondaries: vec![b"other".to_vec().into()] };
+    for (first, second) in [
+        (asynchronous(), CommitPath::TwoPhase),
+        (asynchronous(), CommitPath::OnePhase),
+        (CommitPath::TwoPhase, asynchronous()),
+        (CommitPath::TwoPhase, CommitPath::OnePhase),
+    ] {
+        let (mut region, mut clock) = region(100);
+        region.run(&put(9, first), &mut clock).unwrap();
+        let before = region.clone();
+        let refusal = Refusal::invalid("the transaction has begun to commit in another way");
+        assert_eq!(region.run(&put(9, second), &mut clock), Err(TxnRefusal::from(refusal).into()));
+        assert_eq!(region, before);
+    }
+}
+
+#[test]
+fn a_commit_before_its_start_or_below_its_lock_is_refused() {
+    let (mut region, mut clock) = region(100);
+    clock.admit_read(Timestamp(50)).unwrap();
+    region.run(&put(9, CommitPath::TwoPhase), &mut clock).unwrap();
+    let (before, start_ts) = (region.clone(), Timestamp(9));
+    let too_low = Undecided::Refused(TxnRefusal::CommitTsTooLow(Timestamp(51)));
+    for commit_ts in [5, 9, 50].map(Timestamp) {
+        let keys = vec![Key::new(KEY)];
+        let commit = Commit { start_ts, commit_ts, keys: keys.clone() };
+        assert_eq!(region.run(&commit, &mut clock).unwrap_err(), too_low);
+        let resolve = ResolveLock { start_ts, commit_ts: Some(commit_ts), keys };
+        assert_eq!(region.run(&resolve, &mut clock).unwrap_err(), too_low);
+        assert_eq!(region, before);
+    }
+}
+
+/// A region that changes while it is read.
+struct Changing(RefCell<MapRegion>);
+
+impl Reader for Changing {
+    type Error = <MapRegion as Reader>::Error;
+    type Value = <MapRegion as Reader>::Value;
+    type Cursor = <MapRegion as Reader>::Cursor;
+
+    fn locks<T>(&self, look: impl FnOnce(&LockTable) -> T) -> T {
+        self.0.borrow().locks(look)
+    }
+
+    fn get(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+    ) -> impl Future<Output = Result<Option<Self::Value>, Self::Error>> {
+        ready(now(Reader::get(&*self.0.borrow(), family, key)))
+    }
+
+    fn first(
+        &self,
+        family: ColumnFamily,
+        range: Range<&[u8]>,
+    ) -> impl Future<Output = Result<Option<Entry<Self::Value>>, Self::Error>> {
+        ready(now(self.0.borrow().first(family, range)))
+    }
+
+    fn scan(&self, family: ColumnFamily, range: Range<&[u8]>, is_reverse: bool) -> Self::Cursor {
+        Reader::scan(&*self.0.borrow(), family, range, is_reverse)
+    }
+}
+
+#[test]
+fn a_scan_does_not_miss_a_lock_that_is_committed_while_it_reads() {
+    let (mut region, mut clock) = region(100);
+    region.run(&blind_puts(5, &[b"a"]), &mut clock).unwrap();
+    region.run(&put(9, CommitPath::TwoPhase), &mut clock).unwrap();
+    let region = Changing(RefCell::new(region));
+    let commit =
+        Commit { start_ts: Timestamp(9), commit_ts: Timestamp(10), keys: vec![Key::new(KEY)] };
+    let take = |_: &Key, _: &[u8], _| {
+        region.0.borrow_mut().run(&commit, &mut clock).unwrap();
+        ControlFlow::Continue(())
+    };
+    let range = ScanRange { start: b"x", end: b"y", is_reverse: false };
+    let known = KnownTransactions::default();
+    let ended = now(scan::scan(&region, range, Timestamp(20), &known, take)).unwrap();
+    // Its view of the versions is from before the commit, so it must come again for this key.
+    assert!(matches!(&ended, ScanEnd::Blocked(lock) if lock.key == KEY), "{ended:?}");
+    assert!(region.locks(LockTable::is_empty));
 }

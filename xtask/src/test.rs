@@ -140,7 +140,7 @@ pub(crate) struct ExploreArguments {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// For how long, in seconds; of transactions, each configuration
+    /// For how long, in seconds. Of transactions, each configuration; without it, to its end
     #[arg(long)]
     seconds: Option<u64>,
 }
@@ -166,7 +166,8 @@ fn explore_txn(arguments: &ExploreArguments) -> Result<()> {
         "--nocapture",
         "--test-threads=1",
     ]);
-    cargo.env("PINION_TXN_SECONDS", arguments.seconds.unwrap_or(60).to_string());
+    let seconds = arguments.seconds.map_or("all".to_owned(), |seconds| seconds.to_string());
+    cargo.env("PINION_TXN_SECONDS", seconds);
     if let Some(config) = &arguments.config {
         cargo.env("PINION_TXN_CONFIG", config);
     }

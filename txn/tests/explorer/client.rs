@@ -1,6 +1,6 @@
 //! What clients do: read, prewrite, commit, and draw their conclusions from answers.
 
-use crate::config::{Kind, bits};
+use crate::config::{Demand, Kind, Reading, bits};
 use crate::state::{Call, Flight, Model, Phase, Seen, State, Told};
 use crate::steps::Steps;
 use bytes::Bytes;
@@ -9,18 +9,22 @@ use pinion_txn::command::{
     Undecided,
 };
 use pinion_txn::read::{self, Found, Refreshed};
+use pinion_txn::scan;
 use pinion_txn::testing::{MapRegion, Writes, now};
-use pinion_txn::{Change, Clock, Mutation};
+use pinion_txn::{Change, Clock, Condition, Mutation};
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// For how long a transaction lives: longer than any exploration.
 pub(crate) const TTL_MS: u64 = 1 << 20;
+/// The value that transaction 0 writes.
+pub(crate) const FIRST_VALUE: u8 = 1;
 
 impl Model {
     pub(crate) fn client(&self, s: &State, id: usize, out: &mut Steps) {
         match s.txns[id].phase {
             Phase::Waiting => self.begin(s, id, out),
             Phase::Reading if s.txns[id].kind == Kind::GetNewest => self.get_newest(s, id, out),
+            Phase::Reading if self.program(id).reading != Reading::Gets => self.scan(s, id, out),
             Phase::Reading => {
                 for key in bits(self.program(id).reads) {
                     if s.txns[id].seen[key].is_none() {
@@ -57,6 +61,9 @@ impl Model {
                 n.tell(id, Told::Aborted);
             }
             Kind::AtomicWrite => {
+                if program.demands.contains(&Some(Demand::Unchanged)) {
+                    n.txns[id].first_read_ts = self.issue(&mut n);
+                }
                 n.txns[id].phase = Phase::Committing;
                 self.send(&mut n, id, program.keys(), false, false);
             }
@@ -247,16 +254,21 @@ impl Model {
         let txn = &s.txns[id];
         let (from, to) = (txn.seen[key].unwrap().at, txn.read_ts);
         let region = s.region_of(key);
+        let is_range = self.program(id).reading != Reading::Gets;
+        let keys = if is_range { self.unread(s, id, region) } else { 1 << key };
         let mut n = s.clone();
         admit(&mut n.regions[region].clock, to).unwrap();
-        if !s.must_wait(key, to) {
+        if !bits(keys).any(|key| s.must_wait(key, to)) {
             let data = &s.regions[region].data;
-            let keys = [self.keys[key].clone()];
-            let known = s.known();
-            let refreshed = read::refresh(data, &keys, (from, to), txn.start_ts, &known);
-            match now(refreshed).unwrap() {
+            let (own, known) = (txn.start_ts, s.known());
+            let (start, end) = self.range(keys);
+            let refreshed = match is_range {
+                true => now(scan::refresh_range(data, &start..&end, (from, to), own, &known)),
+                false => now(read::refresh(data, &self.masked(keys), (from, to), own, &known)),
+            };
+            match refreshed.unwrap() {
                 Ok(Refreshed::Unchanged) if n.regions[region].clock.check_read(from).is_ok() => {
-                    n.txns[id].seen[key].as_mut().unwrap().at = to;
+                    bits(keys).for_each(|key| n.txns[id].seen[key].as_mut().unwrap().at = to);
                     self.advance(&mut n, id);
                     return out.push(n, "refreshes", id, key);
                 }
@@ -391,8 +403,14 @@ impl Model {
             Err(Undecided::Refused(refusal)) => Some(refusal),
         };
         n.txns[id].change_call(call, None);
+        if let Some(TxnRefusal::ConditionFailed(key)) = &refusal {
+            n.wrong = n.wrong.or(self.judge_failed_condition(s, id, key));
+        }
         if n.txns[id].phase == Phase::Committing {
             match refusal {
+                Some(TxnRefusal::ConditionFailed(_)) if txn.kind == Kind::AtomicWrite => {
+                    n.tell(id, Told::Aborted);
+                }
                 Some(TxnRefusal::Committed(commit_ts)) => {
                     n.tell(id, Told::Committed(commit_ts));
                 }
@@ -427,8 +445,16 @@ impl Model {
             () if program.deletes >> key & 1 == 1 => Change::Delete,
             () => Change::Put(Bytes::copy_from_slice(&[self.value_of(id, key)])),
         };
-        let mutations =
-            bits(call.keys).map(|key| Mutation::new(self.keys[key].clone(), change(key)));
+        let condition = |demand| match demand {
+            Demand::Absent => Condition::Absent,
+            Demand::Exists => Condition::Exists,
+            Demand::Equals => Condition::Equals(Bytes::from_static(&[FIRST_VALUE])),
+            Demand::Unchanged => Condition::UnchangedSince(txn.first_read_ts),
+        };
+        let mutations = bits(call.keys).map(|key| Mutation {
+            condition: program.demands[key].map(condition),
+            ..Mutation::new(self.keys[key].clone(), change(key))
+        });
         let (mutations, observed_ts) = (mutations.collect(), txn.observed_ts);
         let path = match txn.kind {
             Kind::AtomicWrite => {
@@ -490,7 +516,7 @@ impl Model {
 }
 
 /// Admits a read at a timestamp that was issued.
-fn admit(clock: &mut Clock, at: Timestamp) -> Result<(), TxnRefusal> {
+pub(crate) fn admit(clock: &mut Clock, at: Timestamp) -> Result<(), TxnRefusal> {
     clock.learn_issued(at);
     clock.admit_read(at)
 }

@@ -1,11 +1,14 @@
 //! What an exploration is about: a line of words, so that one can be written on the command line.
 //!
 //! `regions=1|2`, `split`, `changes=N`, `loses`, `doubles`, `expires`, `refreshes`, `parts`,
-//! `recent`, `collects=N`, and for each transaction words joined by commas:
+//! `recent`, `collects=N`, `moves=N`, and for each transaction words joined by commas:
 //!
 //! - how it commits: `one` phase, `async`, `two` phases; or `write` for changes without a
 //!   transaction, `get` for a read of the newest versions, `read` for a snapshot;
 //! - `r01` reads keys 0 and 1, `w1` writes key 1, `d0` deletes key 0, `c0` checks key 0;
+//! - `scan` or `reverse`: it reads its keys as a range, and refreshes them as one;
+//! - conditions on keys that it changes or checks: `absent0`, `exists0`, `equals0` (the value that
+//!   transaction 0 writes), `unchanged0` (since it began);
 //! - `p1`: its primary key is key 1;
 //! - `after0`: it begins when transaction 0 is over, by the same client;
 //! - `told0`: the same by another client.
@@ -23,11 +26,33 @@ pub(crate) enum Kind {
     GetNewest,
 }
 
+/// How a transaction reads its keys.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Reading {
+    Gets,
+    Scan,
+    ReverseScan,
+}
+
+/// A condition on a key.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) enum Demand {
+    Absent,
+    Exists,
+    /// It has the value that transaction 0 writes.
+    Equals,
+    /// Nobody has changed it since the caller began.
+    Unchanged,
+}
+
 /// One transaction, or another call.
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
     pub(crate) kind: Kind,
     pub(crate) reads: u8,
+    pub(crate) reading: Reading,
+    /// By key.
+    pub(crate) demands: [Option<Demand>; KEYS],
     /// The keys that it gives a value or deletes.
     pub(crate) changes: u8,
     /// Of `changes`, those that it deletes.
@@ -54,10 +79,12 @@ impl Program {
         let mut kind = None;
         let (mut reads, mut writes, mut deletes, mut checks) = (0, 0, 0, 0);
         let (mut primary, mut previous) = (None, None);
+        let (mut reading, mut demands) = (Reading::Gets, [None; KEYS]);
         for word in words.split(',') {
             let (name, digits) = word.split_at(word.find(char::is_numeric).unwrap_or(word.len()));
             let keys = digits.bytes().fold(0, |keys, digit| keys | 1 << (digit - b'0'));
             let number = || digits.parse::<usize>().unwrap();
+            let mut demand = |demand| bits(keys).for_each(|key| demands[key] = Some(demand));
             match name {
                 "one" => kind = Some(Kind::OnePhase),
                 "async" => kind = Some(Kind::Async),
@@ -68,6 +95,12 @@ impl Program {
                 "w" => writes = keys,
                 "d" => deletes = keys,
                 "c" => checks = keys,
+                "scan" => reading = Reading::Scan,
+                "reverse" => reading = Reading::ReverseScan,
+                "absent" => demand(Demand::Absent),
+                "exists" => demand(Demand::Exists),
+                "equals" => demand(Demand::Equals),
+                "unchanged" => demand(Demand::Unchanged),
                 "p" => primary = Some(number()),
                 "after" => previous = Some((number(), true)),
                 "told" => previous = Some((number(), false)),
@@ -79,6 +112,8 @@ impl Program {
         Self {
             kind: kind.unwrap_or_else(|| panic!("{words} does not say how it commits")),
             reads,
+            reading,
+            demands,
             changes,
             deletes,
             checks,
@@ -113,6 +148,8 @@ pub(crate) struct Config {
     pub(crate) is_recent: bool,
     /// How often the safe points may rise.
     pub(crate) collects: u8,
+    /// How often the oracle may move to another store. Its answers to leaders may then come late.
+    pub(crate) moves_max: u8,
 }
 
 impl Config {
@@ -132,6 +169,7 @@ impl Config {
                 "parts" => config.parts = true,
                 "recent" => config.is_recent = true,
                 "collects" => config.collects = number(),
+                "moves" => config.moves_max = number(),
                 _ => config.programs.push(Program::parse(word)),
             }
         }

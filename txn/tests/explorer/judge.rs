@@ -1,6 +1,7 @@
 //! What must hold in every state.
 
-use crate::config::{Kind, bits};
+use crate::client::FIRST_VALUE;
+use crate::config::{Demand, Kind, bits};
 use crate::state::{Model, State, Told, Txn};
 use pinion_txn::read::Fate;
 use pinion_txn::record::{OutcomeRecord, Version};
@@ -36,6 +37,37 @@ impl Model {
         committed.max().map_or(0, |(_, id)| self.value_of(id, key))
     }
 
+    /// Whether a transaction's condition on a key is true at a timestamp, by what is committed.
+    fn holds(&self, s: &State, id: usize, key: usize, at: Timestamp) -> bool {
+        let value = self.shown(s, key, at, id);
+        match self.program(id).demands[key] {
+            None => true,
+            Some(Demand::Absent) => value == 0,
+            Some(Demand::Exists) => value != 0,
+            Some(Demand::Equals) => value == FIRST_VALUE,
+            Some(Demand::Unchanged) => s.txns.iter().enumerate().all(|(other, txn)| {
+                let is_change = other != id && self.program(other).changes >> key & 1 == 1;
+                let is_between = |ts| s.txns[id].first_read_ts < ts && ts <= at;
+                !(is_change && txn.truth.is_some_and(is_between))
+            }),
+        }
+    }
+
+    /// A call is refused for a condition only if that is false now.
+    pub(crate) fn judge_failed_condition(
+        &self,
+        s: &State,
+        id: usize,
+        key: &[u8],
+    ) -> Option<&'static str> {
+        let key = self.place_of(key);
+        // Behind the GC safe point, nobody knows whether a key without a version was changed.
+        let is_unknown = self.program(id).demands[key] == Some(Demand::Unchanged)
+            && s.txns[id].first_read_ts < s.gc_safe_point;
+        let is_wrong = !is_unknown && self.holds(s, id, key, Timestamp::MAX);
+        is_wrong.then_some("refused for a condition that holds")
+    }
+
     fn judge_commit(&self, s: &State, id: usize) -> Option<&'static str> {
         let (program, txn) = (self.program(id), &s.txns[id]);
         let commit_ts = txn.truth?;
@@ -51,6 +83,9 @@ impl Model {
             let has_snapshot = is_txn && !program.is_blind();
             if has_snapshot && changes.any(|(_, other)| other.truth.is_some_and(is_between)) {
                 return Some("another's commit lies between its snapshot and its commit");
+            }
+            if !self.holds(s, id, key, commit_ts) {
+                return Some("a condition is false at the timestamp of its commit");
             }
             if let Some(wrong) = self.judge_record(s, id, key, commit_ts) {
                 return Some(wrong);

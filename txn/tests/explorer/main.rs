@@ -3,12 +3,13 @@
 //!
 //! The rules are those of the crate: what a region decides, writes, shows and removes comes from
 //! its commands and reads. The explorer adds what is around them: clients, leaders that change,
-//! splits, answers that are lost, calls that arrive twice or late, locks that expire, and safe
-//! points that rise.
+//! splits, answers that are lost, calls that arrive twice or late, locks that expire, safe points
+//! that rise, and an oracle that moves.
 //!
-//! `cargo xtask explore txn` runs it for longer, and runs a configuration of one's own. `config`
+//! `cargo xtask explore txn` runs each configuration to its end, or one of one's own. `config`
 //! says how one is written. From the environment:
-//! - `PINION_TXN_SECONDS`: for how long each configuration is explored, 2 by default;
+//! - `PINION_TXN_SECONDS`: for how long each configuration is explored, 2 by default; `all`
+//!   for as long as it takes;
 //! - `PINION_TXN_CONFIG`: one configuration, in the place of the list.
 
 #![expect(clippy::unwrap_used, reason = "a test's helpers panic as the test does")]
@@ -17,6 +18,7 @@ mod client;
 mod config;
 mod judge;
 mod others;
+mod ranges;
 mod search;
 mod state;
 mod steps;
@@ -64,8 +66,11 @@ impl Model {
 /// Explores a configuration and says what came out.
 fn run(line: &str) -> search::Report {
     let seconds = std::env::var("PINION_TXN_SECONDS").ok();
-    let seconds = seconds.map_or(2.0, |seconds| seconds.parse().unwrap());
-    let report = search::explore(&Model::new(line), Duration::from_secs_f64(seconds));
+    let time = match seconds.as_deref().unwrap_or("2") {
+        "all" => Duration::MAX,
+        seconds => Duration::from_secs_f64(seconds.parse().unwrap()),
+    };
+    let report = search::explore(&Model::new(line), time);
     let result = match &report.wrong {
         Some((wrong, way)) => {
             for (what, who, key) in way {
@@ -89,6 +94,13 @@ fn check(lines: &[&str]) {
     );
 }
 
+/// Explores a list, unless one configuration is asked for.
+fn check_suite(lines: &[&str]) {
+    if std::env::var_os("PINION_TXN_CONFIG").is_none() {
+        check(lines);
+    }
+}
+
 #[test]
 fn two_transactions_in_any_order() {
     match std::env::var("PINION_TXN_CONFIG") {
@@ -99,14 +111,25 @@ fn two_transactions_in_any_order() {
 
 #[test]
 fn three_transactions_in_any_order() {
-    if std::env::var_os("PINION_TXN_CONFIG").is_none() {
-        check(suites::THREE);
-    }
+    check_suite(suites::THREE);
 }
 
 #[test]
 fn transactions_while_versions_are_removed() {
-    if std::env::var_os("PINION_TXN_CONFIG").is_none() {
-        check(suites::COLLECTING);
-    }
+    check_suite(suites::COLLECTING);
+}
+
+#[test]
+fn transactions_that_read_ranges() {
+    check_suite(suites::RANGES);
+}
+
+#[test]
+fn changes_on_conditions() {
+    check_suite(suites::CONDITIONS);
+}
+
+#[test]
+fn transactions_while_the_oracle_moves() {
+    check_suite(suites::MOVING);
 }

@@ -51,7 +51,7 @@ impl Known {
 /// every state can come to an end.
 #[expect(clippy::disallowed_methods, reason = "the explorer itself runs in real time")]
 pub(crate) fn explore(model: &Model, time: Duration) -> Report {
-    let end = Instant::now() + time;
+    let begun = Instant::now();
     let mut known = Known::default();
     let mut queue = VecDeque::from([(model.initial(), 0)]);
     known.add(&queue[0].0, 0, ("", 0, 0)).unwrap();
@@ -62,7 +62,7 @@ pub(crate) fn explore(model: &Model, time: Duration) -> Report {
             is_complete: false,
             wrong: wrong.map(|wrong| (wrong, known.way_to(at))),
         };
-        if Instant::now() > end {
+        if begun.elapsed() > time {
             return report(&known, None, 0);
         }
         let mut steps = Steps::default();

@@ -110,6 +110,16 @@ pub(crate) struct Region {
     pub(crate) flights: Vec<Flight>,
     /// Up to here the scheduler knows that no older transaction has a lock here.
     pub(crate) clean: Timestamp,
+    /// The oracle's answer to a new leader, while it is on its way.
+    pub(crate) answer: Option<OracleAnswer>,
+}
+
+/// What the oracle tells a new leader.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
+pub(crate) struct OracleAnswer {
+    pub(crate) issued: Timestamp,
+    pub(crate) txn_safe_point: Timestamp,
+    pub(crate) gc_safe_point: Timestamp,
 }
 
 /// The whole world.
@@ -119,6 +129,9 @@ pub(crate) struct State {
     pub(crate) txns: Vec<Txn>,
     /// The latest timestamp that was issued.
     pub(crate) issued: Timestamp,
+    /// Where the present oracle began: the durable upper bound of the one before.
+    pub(crate) oracle_start: Timestamp,
+    pub(crate) moves: u8,
     pub(crate) txn_safe_point: Timestamp,
     pub(crate) gc_safe_point: Timestamp,
     pub(crate) rounds: u8,
@@ -146,6 +159,7 @@ impl Model {
             clock,
             flights: Vec::new(),
             clean: Timestamp::ZERO,
+            answer: None,
         };
         let txn = |program: &Program| Txn {
             phase: Phase::Waiting,
@@ -171,6 +185,8 @@ impl Model {
             regions: vec![region; self.config.regions],
             txns: self.config.programs.iter().map(txn).collect(),
             issued: self.tick(),
+            oracle_start: Timestamp::ZERO,
+            moves: 0,
             txn_safe_point: Timestamp::ZERO,
             gc_safe_point: Timestamp::ZERO,
             rounds: 0,
@@ -186,7 +202,7 @@ impl Model {
 
     /// Issues a timestamp.
     pub(crate) fn issue(&self, state: &mut State) -> Timestamp {
-        state.issued = Timestamp(state.issued.0 + self.tick().0);
+        state.issued = Timestamp(state.issued.0 + self.tick().0).max(state.oracle_start);
         state.issued
     }
 

@@ -1,12 +1,15 @@
 //! What regions and the oracle do: apply what is decided, change leaders, split, remove garbage.
 
 use crate::config::{KEYS, Kind, bits};
-use crate::state::{Call, Model, Phase, Region, State, Told};
+use crate::state::{Call, Model, OracleAnswer, Phase, Region, State, Told};
 use crate::steps::Steps;
 use pinion_txn::Clock;
 use pinion_txn::command::Prewritten;
 use pinion_txn::garbage::{Verdict, judge};
 use pinion_types::Timestamp;
+
+/// How far a new oracle may begin ahead of the last timestamp, in milliseconds.
+const BOUND_AHEAD_MS: u64 = 1000;
 
 impl Model {
     pub(crate) fn region(&self, s: &State, region: usize, out: &mut Steps) {
@@ -24,12 +27,7 @@ impl Model {
             out.push(n, "applies", region, 0);
         }
         if !there.clock.is_started() {
-            let mut n = s.clone();
-            let issued = self.issue(&mut n);
-            let clock = &mut n.regions[region].clock;
-            clock.start(issued, s.txn_safe_point);
-            clock.raise_safe_points(Timestamp::ZERO, s.gc_safe_point);
-            out.push(n, "hears from the oracle", region, 0);
+            self.start_clock(s, region, out);
         }
         for survivors in 0..=there.flights.len() {
             if s.changes < self.config.changes_max {
@@ -52,6 +50,25 @@ impl Model {
         if self.config.collects > 0 {
             collect(s, region, out);
         }
+    }
+
+    /// A new leader asks the oracle. Where that may move, the answer arrives in a step of its own.
+    fn start_clock(&self, s: &State, region: usize, out: &mut Steps) {
+        let mut n = s.clone();
+        let on_its_way = n.regions[region].answer.take();
+        let answer = on_its_way.unwrap_or_else(|| OracleAnswer {
+            issued: self.issue(&mut n),
+            txn_safe_point: s.txn_safe_point,
+            gc_safe_point: s.gc_safe_point,
+        });
+        if on_its_way.is_none() && self.config.moves_max > 0 {
+            n.regions[region].answer = Some(answer);
+            return out.push(n, "asks the oracle", region, 0);
+        }
+        let clock = &mut n.regions[region].clock;
+        clock.start(answer.issued, answer.txn_safe_point);
+        clock.raise_safe_points(Timestamp::ZERO, answer.gc_safe_point);
+        out.push(n, "hears from the oracle", region, 0);
     }
 
     /// The first entry in flight takes effect.
@@ -106,6 +123,8 @@ impl Model {
         }
         let clock = &mut s.regions[region].clock;
         *clock = Clock::new(clock.gc_safe_point());
+        // An answer to an earlier leader's question does not count.
+        s.regions[region].answer = None;
     }
 
     /// After a split, clients group the keys of their calls by the new regions.
@@ -126,8 +145,17 @@ impl Model {
         }
     }
 
-    /// The safe points rise, and versions are removed.
+    /// The oracle moves, and the safe points rise.
     pub(crate) fn oracle(&self, s: &State, out: &mut Steps) {
+        if s.moves < self.config.moves_max {
+            // The new one has what is durable: the upper bound and the safe points. Regions must
+            // tell it again that they are clean.
+            let mut n = s.clone();
+            n.moves += 1;
+            n.oracle_start = s.issued.max(s.oracle_start).plus_ms(BOUND_AHEAD_MS);
+            n.regions.iter_mut().for_each(|region| region.clean = Timestamp::ZERO);
+            out.push(n, "is a new oracle", 0, 0);
+        }
         if s.txn_safe_point == s.gc_safe_point && s.rounds < self.config.collects {
             // The present time without a retention: the hardest case.
             for is_later in [false, true] {

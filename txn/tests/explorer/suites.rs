@@ -39,3 +39,36 @@ pub(crate) const COLLECTING: &[&str] = &[
     "changes=1 expires collects=1 async,w01 write,d0 read,r01",
     "collects=1 write,d0 write,w0 read,r0",
 ];
+
+/// Scans, and refreshes of what was scanned.
+pub(crate) const RANGES: &[&str] = &[
+    "changes=1 loses expires async,w01 read,scan,r01",
+    "split changes=1 loses expires two,w01 read,reverse,r01",
+    "regions=1 parts expires async,w01 write,d0 read,scan,r01",
+    "regions=1 parts expires two,w01,p1 one,w1 read,reverse,r01",
+    "regions=1 changes=1 loses expires refreshes one,scan,r0,w1 two,w01",
+    "regions=1 expires refreshes two,scan,r0,w1 write,w1 async,w0",
+    "split expires refreshes one,scan,r01,w0 async,reverse,r01,w01,p1",
+    "regions=1 collects=1 write,w0 write,d0,w1 read,scan,r01",
+];
+
+/// Conditions on values, and on when a key was changed.
+pub(crate) const CONDITIONS: &[&str] = &[
+    "changes=1 loses doubles expires async,w01,absent01 two,w01,absent01,p1",
+    "split changes=1 loses expires one,w01,absent0 write,w0,c1,absent1",
+    "changes=1 expires async,w01 write,w0,equals0 write,w0,equals0",
+    "changes=1 expires write,w0 async,w1,c0,exists0 write,d0",
+    "regions=1 changes=1 write,w0 write,w1,c0,equals0 one,w0",
+    "changes=1 loses expires two,w01 write,w0,unchanged0",
+    "collects=1 write,w0,unchanged0 write,w0 write,d0,after1",
+    "changes=1 loses collects=1 one,w0,absent0 write,d0,exists0",
+];
+
+/// With an oracle that moves to another store.
+pub(crate) const MOVING: &[&str] = &[
+    "moves=1 changes=1 loses expires async,w01 read,r01",
+    "moves=1 split expires refreshes one,r0,w01 two,r1,w01,p1",
+    "moves=1 changes=1 write,w0 write,w1,after0 read,r01,told1",
+    "moves=2 recent changes=1 one,w0 get,r0,told0",
+    "moves=1 changes=1 expires collects=1 async,r0,w01 write,d0",
+];
