@@ -9,6 +9,7 @@ mod server;
 
 use clap::Parser;
 use cli::{Cli, Mode};
+use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Cores allocate and free small things all the time: puts are a tenth faster with it than with the
@@ -23,7 +24,8 @@ fn main() -> ExitCode {
     match run(Cli::parse().mode) {
         Ok(code) => code,
         Err(error) => {
-            eprintln!("pinion: {error:#}");
+            // `eprintln!` panics if the error is that nobody reads the output any more.
+            let _ = writeln!(std::io::stderr(), "pinion: {error:#}");
             let refused = error.downcast_ref::<pinion_client::Error>();
             let is_unknown = refused.is_some_and(pinion_client::Error::is_undetermined);
             ExitCode::from(if is_unknown { cli::exit::UNKNOWN } else { cli::exit::ERROR })

@@ -53,6 +53,8 @@ pub(crate) struct Known {
     /// How often a store said that it was busy.
     pub(crate) busy: Cell<u64>,
     pub(crate) clocks: Clocks,
+    /// Tasks that remove the locks of transactions which are over.
+    pub(crate) cleanups: Cell<usize>,
 }
 
 impl Known {
@@ -109,6 +111,7 @@ impl Cluster {
                 leaving: RefCell::default(),
                 busy: Cell::default(),
                 clocks: Clocks::default(),
+                cleanups: Cell::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());

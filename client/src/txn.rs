@@ -90,6 +90,8 @@ handles! {
         start_ts: Timestamp => start_ts, start_ts,
         primary: &[u8] => primary.to_vec(), &primary
     ) -> Option<Timestamp>;
+    /// Waits until the locks of finished transactions are gone; see [`Cluster::finish_cleanups`].
+    finish_cleanups() -> ();
 }
 
 impl crate::Client {

@@ -225,7 +225,11 @@ impl Call {
                     }
                     Ok(())
                 };
-                self.client.transact(self.options.clone(), work).await?;
+                let committed = self.client.transact(self.options.clone(), work).await;
+                if self.client.finish_cleanups().await.is_err() {
+                    eprintln!("pinion: some locks are left; `pinion txn resolve` removes them");
+                }
+                committed?;
                 self.printer.done()
             }
             Request::Locks { older, limit } => self.locks(older, limit).await,

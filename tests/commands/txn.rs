@@ -71,13 +71,14 @@ fn who_holds_a_state_again_keeps_the_same() {
 }
 
 #[test]
-fn a_scan_goes_on_after_each_page() {
+fn a_large_transaction_leaves_no_locks_and_is_scanned_page_by_page() {
     let home = scratch();
     let server = Server::start(&home.path().join("store"), &[]);
     let lines: Vec<_> = (0..5000).map(|key| format!("put\t{key:04}\tv\n")).collect();
     let file = home.path().join("lines");
     std::fs::write(&file, lines.concat()).unwrap();
     server.told(&["run", file.to_str().unwrap()]);
+    assert_eq!(server.told(&["locks"]), "");
     let count = |limit: &str| server.told(&["scan", "--limit", limit]).lines().count();
     assert_eq!((count("1000000"), count("4097"), count("7")), (5000, 4097, 7));
 }

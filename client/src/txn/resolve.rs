@@ -17,6 +17,9 @@ use pinion_txn::read::Fate;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
 
+/// How often [`Cluster::finish_cleanups`] looks whether they are done.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
 /// What became of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TxnOutcome {
@@ -194,7 +197,7 @@ impl Cluster {
         }
     }
 
-    /// The same in the regions of several keys.
+    /// The same in the regions of several keys, in the background.
     pub(super) fn resolve_regions(
         &self,
         start_ts: Timestamp,
@@ -202,12 +205,31 @@ impl Cluster {
         keys: Vec<Key>,
     ) {
         let cluster = self.clone();
+        self.known.cleanups.update(|count| count + 1);
         drop(pinion_runtime::spawn(async move {
             let parts = cluster.part_by_region(keys, Key::stored).await;
             let parts: Vec<Part<Key>> = parts.unwrap_or_default();
             let calls =
                 parts.iter().map(|(_, keys)| cluster.resolve_region(start_ts, commit_ts, &keys[0]));
             stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
+            cluster.known.cleanups.update(|count| count - 1);
         }));
+    }
+
+    /// Waits until this client has removed the locks of its finished transactions. A commit returns
+    /// before that. Call it before the program ends: otherwise the next reader of each key has to
+    /// remove the lock.
+    ///
+    /// # Errors
+    /// [`Refusal::TimedOut`] if that takes longer than a call may. No commit is undone by that.
+    pub async fn finish_cleanups(&self) -> Result<(), Error> {
+        let deadline = self.retry().deadline;
+        while self.known.cleanups.get() > 0 {
+            if pinion_runtime::now() >= deadline {
+                return Err(Error::Refused(Refusal::TimedOut));
+            }
+            pinion_runtime::sleep(LOOK_EVERY).await;
+        }
+        Ok(())
     }
 }
