@@ -69,6 +69,25 @@ def test_two_phases(run):
     run(test)
 
 
+def test_a_commit_before_its_start_is_refused(run):
+    async def test(store):
+        key = b"too early"
+        start = (await store.txn.getTimestamps(count=1)).issued.firstTs
+        put = [{"key": key, "put": b"value"}]
+        locked = await store.txn.prewrite(
+            startTs=start, readTs=start, primary=key, ttlMs=60_000, mutations=put
+        )
+        assert locked.which() != "error", locked
+        early = await store.txn.commit(startTs=start, commitTs=start - 1, keys=[key])
+        assert early.error.commitTsTooLow > start
+        lowest = early.error.commitTsTooLow
+        done = await store.txn.commit(startTs=start, commitTs=lowest, keys=[key])
+        assert done.which() != "error", done
+        assert await get(store.txn, key) == b"value"
+
+    run(test)
+
+
 def test_what_makes_no_sense_changes_nothing(run):
     async def test(store):
         put = {"key": b"refused", "put": b"value"}

@@ -1,8 +1,10 @@
 //! What may come between two steps of a transaction, each on one store.
 
+use super::members::USUAL_DISK;
 use super::stores::{Cluster, Store};
 use super::transactions::{Client, begin, connect, read};
 use crate::seeds;
+use crate::store::limits;
 use bytes::Bytes;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{GetKeys, Header, InRegion, ResolveLocks, ScanKeys, TxnKv};
@@ -10,6 +12,7 @@ use pinion_capnp::{ClientError, Context};
 use pinion_client::{Changes, Error, Options, Refusal, Timestamp, TxnRefusal, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
+use pinion_shard::ShardLimits;
 use pinion_txn::command::{AtomicWrite, BatchRollback, Commit, CommitPath, Prewrite, Prewritten};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use std::time::Duration;
@@ -31,9 +34,13 @@ struct Alone<'a> {
 }
 
 fn alone(test: impl AsyncFnOnce(Alone<'_>) + Send) {
+    alone_with(limits(), test);
+}
+
+fn alone_with(limits: ShardLimits, test: impl AsyncFnOnce(Alone<'_>) + Send) {
     seeds::log_if_asked();
     run(Config::new(1), |simulation| {
-        let cluster = Cluster::start(simulation, &[1]);
+        let cluster = Cluster::start_with(simulation, &[1], limits);
         simulation.block_on(async {
             let client = connect(&cluster).await;
             // So the region knows the time, and needs no timestamp for what follows.
@@ -67,6 +74,27 @@ impl Alone<'_> {
             path: CommitPath::TwoPhase,
         };
         self.ask(prewrite).await.unwrap().map(|_| start_ts)
+    }
+
+    /// Gives `key` the value `old`, in a table that is not in the cache.
+    async fn write_to_disk(&self, key: &[u8]) {
+        self.client.atomic_write(Changes::default().put(key, b"old")).await.unwrap();
+        // A split flushes the memtable.
+        self.client.split_in(Zone::Transactional, &[b"z".to_vec()]).await.unwrap();
+        sleep(PATIENCE).await;
+        // The new leader hears from the oracle.
+        self.client.atomic_write(Changes::default().put(b"y", b"")).await.unwrap();
+    }
+
+    /// Makes a call whose first read or write on the disk takes this long. Later ones do not.
+    async fn held_by_disk<T>(&self, time: Duration, call: impl Future<Output = T>) -> T {
+        let host = &self.store.host;
+        host.set_io_latency(time..time + SHORT);
+        let speed_up = async {
+            sleep(Duration::from_millis(2)).await;
+            host.set_io_latency(USUAL_DISK);
+        };
+        futures_util::join!(call, speed_up).0
     }
 }
 
@@ -342,5 +370,86 @@ fn a_transaction_commits_though_its_region_is_split_meanwhile() {
         other.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
         transaction.commit().await.unwrap();
         assert_eq!(read(&there.client, b"z").await.as_deref(), Some(&b"1"[..]));
+    });
+}
+
+#[test]
+fn a_commit_is_above_a_read_that_came_while_it_waited_for_the_disk() {
+    alone(async |there| {
+        there.write_to_disk(b"key").await;
+        let start_ts = there.client.timestamp().await.unwrap();
+        let prewrite = Prewrite {
+            start_ts,
+            read_ts: Some(start_ts),
+            observed_ts: Timestamp::ZERO,
+            primary: Key::new(b"key"),
+            ttl_ms: 60_000,
+            mutations: vec![put(b"key", None)],
+            path: CommitPath::OnePhase,
+        };
+        let reader = async {
+            sleep(SHORT).await;
+            let read_ts = there.client.timestamp().await.unwrap();
+            let get = GetKeys { keys: vec![Key::new(b"key")], read_ts: Some(read_ts) };
+            (read_ts, there.ask(get).await.unwrap().unwrap().remove(0).value)
+        };
+        let writer = there.held_by_disk(SLOW_DISK.start, there.ask(prewrite));
+        let (written, (read_ts, value)) = futures_util::join!(writer, reader);
+        assert_eq!(value.as_deref(), Some(&b"old"[..]));
+        let Ok(Ok(Prewritten::Committed(commit_ts))) = written else { panic!("{written:?}") };
+        assert!(commit_ts > read_ts, "committed at {commit_ts}, after a read at {read_ts}");
+    });
+}
+
+#[test]
+fn a_read_is_refused_if_the_gc_safe_point_passes_it_while_it_waits_for_the_disk() {
+    let retention = Duration::from_secs(2);
+    alone_with(ShardLimits { retention, ..limits() }, async |there| {
+        there.write_to_disk(b"key").await;
+        let read_ts = there.client.timestamp().await.unwrap();
+        let command = GetKeys { keys: vec![Key::new(b"key")], read_ts: Some(read_ts) };
+        let call = InRegion { header: Header::default(), command };
+        let (wait, begun) = (10 * retention, now());
+        let connection = there.connection.with_timeout(2 * wait);
+        let reader = async {
+            let answer = there.held_by_disk(wait, connection.ask_txn(&call)).await;
+            (answer, begun.elapsed())
+        };
+        // An idle cluster keeps its safe points.
+        let others = async {
+            while begun.elapsed() < wait {
+                sleep(10 * SHORT).await;
+                there.client.timestamp().await.unwrap();
+            }
+        };
+        let ((answer, waited), ()) = futures_util::join!(reader, others);
+        assert!(waited >= wait, "{answer:?} after {waited:?}");
+        assert!(matches!(answer, Ok(Err(TxnRefusal::TooOld(_)))), "{answer:?}");
+    });
+}
+
+#[test]
+fn a_scan_waits_for_a_commit_in_flight_below_it() {
+    alone(async |there| {
+        there.client.timestamp().await.unwrap();
+        let write = there.client.atomic_write(Changes::default().put(b"key", b"new"));
+        let scanner = async {
+            sleep(SHORT).await;
+            let read_ts = there.client.timestamp().await.unwrap();
+            let scan = ScanKeys {
+                read_ts,
+                bytes_max: 1000,
+                limit: 10,
+                start: b"k".to_vec(),
+                end: Vec::new(),
+                is_reverse: false,
+                keys_only: false,
+            };
+            (read_ts, there.ask(scan).await.unwrap().unwrap())
+        };
+        let writer = there.held_by_disk(SLOW_DISK.start, write);
+        let (commit_ts, (read_ts, page)) = futures_util::join!(writer, scanner);
+        assert!(commit_ts.unwrap() <= read_ts);
+        assert_eq!(page.pairs.len(), 1);
     });
 }
