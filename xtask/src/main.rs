@@ -32,6 +32,7 @@ mod stores;
 mod test;
 mod torture;
 mod txn;
+mod usage;
 mod workspace;
 
 use anyhow::Result;

@@ -6,15 +6,17 @@
 //!
 //! A shared machine's speed changes by more than a tenth within half an hour. So the writes have a
 //! fixed rate, and the same reads go in turn to a control store whose keys are written only once.
-//! Processor time counts as a multiple of the control store's.
+//! Processor time counts as a multiple of the control store's. The stores are bound to one
+//! processor and their client to another: a call costs much more if they happen to be apart than if
+//! they are not.
 
-use crate::server::{Server, figure, fresh, median};
+use crate::server::{Server, figure, fresh, median, pinned};
+use crate::usage::Counters;
 use crate::workspace::{self, Tree};
 use crate::{reports, shell, stores};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Instant;
 
 /// What is run, and where.
@@ -42,7 +44,9 @@ const COMPARED: u64 = 5;
 const EARLY: u64 = 5;
 /// How long the writes run between two samples, and how long each kind of read is measured.
 const WRITE_TIME: &str = "7s";
-const READ_TIME: &str = "400ms";
+const READ_TIME: &str = "300ms";
+const STORE_CPU: usize = 0;
+const CLIENT_CPU: usize = 1;
 const CONFIG: &str = "[txn]\nretention_seconds = 60\n";
 
 /// What was measured in one pause of the writes.
@@ -61,6 +65,8 @@ struct Cost {
     p99_us: f64,
     /// The processor time as a multiple of the control store's.
     cpu_ratio: f64,
+    /// The part of the machine's time that the host took meanwhile.
+    stolen_percent: f64,
 }
 
 /// A store of one core that has all keys.
@@ -74,7 +80,7 @@ struct Store<'a> {
 
 impl Store<'_> {
     fn bench(&self, workload: &str, options: &[&str]) -> Result<String> {
-        let mut command = Command::new(self.pinion);
+        let mut command = pinned(CLIENT_CPU, self.pinion);
         reports::record(&mut command, "overwrite", &[self.name, workload])?;
         command.args(["bench", "txn", "--connect", &self.address, "--output", "json", "--no-load"]);
         command.args(["--connections", "4", "--distribution", "uniform"]);
@@ -83,13 +89,30 @@ impl Store<'_> {
         shell::output(command.args(["--workload", workload]).args(options))
     }
 
-    /// The processor time of a read and its p99, in microseconds.
-    fn read(&self, workload: &str, kind: &str) -> Result<(f64, f64)> {
-        let before = self.server.processor_seconds()?;
+    /// What a read costs, before it is compared with the control store.
+    fn read(&self, workload: &str, kind: &str) -> Result<Cost> {
+        let counters = || Counters::read(self.server.id(), std::process::id(), self.pinion);
+        let before = counters()?;
         let printed = self.bench(workload, &["--depth", "4", "--duration", READ_TIME])?;
-        let spent = self.server.processor_seconds()? - before;
         let latency = |name: &str| figure(&printed, &format!("/latency_us/{kind}/{name}"));
-        Ok((1e6 * spent / latency("calls")?, latency("p99")?))
+        let usage = counters()?.for_each_of(&before, latency("calls")?);
+        let (cpu_us, stolen_percent) = (usage.server_us, usage.stolen_percent);
+        Ok(Cost { cpu_us, p99_us: latency("p99")?, cpu_ratio: 1.0, stolen_percent })
+    }
+
+    /// Reads here before and after the control store, so that a change of the machine's speed
+    /// counts for both.
+    fn read_beside(&self, control: &Self, workload: &str, kind: &str) -> Result<Cost> {
+        let read = |store: &Self| store.read(workload, kind);
+        let (first, other, other_again) = (read(self)?, read(control)?, read(control)?);
+        let last = read(self)?;
+        let cpu_us = first.cpu_us.midpoint(last.cpu_us);
+        Ok(Cost {
+            cpu_us,
+            p99_us: first.p99_us.midpoint(last.p99_us),
+            cpu_ratio: cpu_us / other.cpu_us.midpoint(other_again.cpu_us),
+            stolen_percent: first.stolen_percent.midpoint(last.stolen_percent),
+        })
     }
 }
 
@@ -107,14 +130,14 @@ pub(crate) fn run(arguments: &OverwriteArguments) -> Result<()> {
     let start = |name| {
         let options = ["--config", &config.to_string_lossy()];
         let (server, address) = stores::start_one(&pinion, &directory.join(name), None, &options)?;
+        let (cpu, id) = (STORE_CPU.to_string(), server.id().to_string());
+        let bind = ["--all-tasks", "--cpu-list", "--pid", &cpu, &id];
+        shell::output(&mut shell::command("taskset", bind))?;
         let store = Store { arguments, pinion: &pinion, name, server, address };
         store.bench("load", &[]).map(|_| store)
     };
     let (store, control) = (start("overwritten")?, start("control")?);
-    let cost = |workload, kind| {
-        let (cpu_us, p99_us) = store.read(workload, kind)?;
-        anyhow::Ok(Cost { cpu_us, p99_us, cpu_ratio: cpu_us / control.read(workload, kind)?.0 })
-    };
+    let cost = |workload, kind| store.read_beside(&control, workload, kind);
     let (begun, rate) = (Instant::now(), arguments.rate.to_string());
     let minutes = std::iter::repeat_with(|| begun.elapsed().as_secs() / 60);
     let mut samples = Vec::new();
@@ -136,7 +159,7 @@ pub(crate) fn run(arguments: &OverwriteArguments) -> Result<()> {
 
 impl std::fmt::Display for Cost {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let Self { cpu_us, p99_us, cpu_ratio } = self;
+        let Self { cpu_us, p99_us, cpu_ratio, .. } = self;
         write!(f, "{cpu_us:.1} us of processor time ({cpu_ratio:.2} x control), p99 {p99_us:.0} us")
     }
 }
@@ -158,6 +181,7 @@ fn judge(samples: &[Sample], minutes: u64) -> Result<()> {
         ("scan, processor time / control", Some(1.1), |sample| sample.scan.cpu_ratio),
         ("get, p99, us", Some(2.0), |sample| sample.get.p99_us),
         ("scan, p99, us", Some(2.0), |sample| sample.scan.p99_us),
+        ("stolen time, %", None, |sample| sample.get.stolen_percent),
     ];
     println!("| row | minutes 6 to 10 | the last 5 | ratio | at most |");
     println!("| --- | ---: | ---: | ---: | ---: |");
@@ -186,7 +210,7 @@ mod tests {
     #[test]
     fn a_store_that_gets_slower_is_told() {
         let judged = |last| {
-            let scan = Cost { cpu_us: 9.0, p99_us: 9.0, cpu_ratio: 1.0 };
+            let scan = Cost { cpu_us: 9.0, p99_us: 9.0, cpu_ratio: 1.0, stolen_percent: 0.0 };
             let samples = (0..30).map(|minute| {
                 let get = if minute < 25 { scan } else { Cost { cpu_ratio: last, ..scan } };
                 Sample { minute, disk_mib: 9.0, get, scan }

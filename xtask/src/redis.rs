@@ -7,7 +7,6 @@
 pub(crate) mod client;
 mod single;
 mod slow_disk;
-mod usage;
 
 use crate::against::AgainstArguments;
 use crate::server::{

@@ -5,9 +5,9 @@
 //! That window is ahead of the client's own by the few milliseconds that the client needs to start.
 
 use super::slow_disk::SlowDisk;
-use super::usage::{Counters, Usage};
 use super::{HALF_LOAD_DEPTH, RedisArguments, Table, add_bench, start_pinion, start_redis};
 use crate::server::{Server, figure, median, operations_per_second, pinned};
+use crate::usage::{Counters, Usage};
 use crate::{reports, shell};
 use anyhow::{Result, ensure};
 use std::path::Path;

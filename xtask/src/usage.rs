@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 /// The counters at one moment.
-pub(super) struct Counters {
+pub(crate) struct Counters {
     at: Instant,
     server: Duration,
     client: Duration,
@@ -17,22 +17,22 @@ pub(super) struct Counters {
     all_ticks: f64,
 }
 
-/// What a put cost between two readings of the counters.
+/// What a call cost between two readings of the counters.
 #[derive(Clone, Copy)]
-pub(super) struct Usage {
+pub(crate) struct Usage {
     /// It excludes the kernel's own threads, such as the one that writes the file system's journal.
-    pub(super) server_us: f64,
-    pub(super) client_us: f64,
+    pub(crate) server_us: f64,
+    pub(crate) client_us: f64,
     /// Requests of all processes to the device. Not a number if the folder is on no block device.
-    pub(super) writes: f64,
-    pub(super) flushes: f64,
+    pub(crate) writes: f64,
+    pub(crate) flushes: f64,
     /// The part of all processors' time that the host kept from this machine.
-    pub(super) stolen_percent: f64,
+    pub(crate) stolen_percent: f64,
 }
 
 impl Counters {
     /// Reads the counters of two processes, and of the device that holds `directory`.
-    pub(super) fn read(server: u32, client: u32, directory: &Path) -> Result<Self> {
+    pub(crate) fn read(server: u32, client: u32, directory: &Path) -> Result<Self> {
         let mut device = device_folder(directory)?;
         // The kernel counts flushes only for a whole disk.
         if device.join("partition").exists() {
@@ -46,15 +46,19 @@ impl Counters {
         Ok(Self { at: Instant::now(), server, client, writes, flushes, stolen_ticks, all_ticks })
     }
 
-    /// What a put has cost since `before`, at `rate` puts a second.
-    pub(super) fn since(&self, before: &Self, rate: f64) -> Usage {
-        let puts = rate * (self.at - before.at).as_secs_f64();
+    /// What a call has cost since `before`, at `rate` calls a second.
+    pub(crate) fn since(&self, before: &Self, rate: f64) -> Usage {
+        self.for_each_of(before, rate * (self.at - before.at).as_secs_f64())
+    }
+
+    /// What each of so many calls since `before` has cost.
+    pub(crate) fn for_each_of(&self, before: &Self, calls: f64) -> Usage {
         let stolen_ticks = self.stolen_ticks - before.stolen_ticks;
         Usage {
-            server_us: self.server.saturating_sub(before.server).as_secs_f64() * 1e6 / puts,
-            client_us: self.client.saturating_sub(before.client).as_secs_f64() * 1e6 / puts,
-            writes: (self.writes - before.writes) / puts,
-            flushes: (self.flushes - before.flushes) / puts,
+            server_us: self.server.saturating_sub(before.server).as_secs_f64() * 1e6 / calls,
+            client_us: self.client.saturating_sub(before.client).as_secs_f64() * 1e6 / calls,
+            writes: (self.writes - before.writes) / calls,
+            flushes: (self.flushes - before.flushes) / calls,
             stolen_percent: stolen_ticks * 100.0 / (self.all_ticks - before.all_ticks),
         }
     }
