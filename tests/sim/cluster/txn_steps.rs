@@ -393,7 +393,10 @@ fn a_commit_is_above_a_read_that_came_while_it_waited_for_the_disk() {
             let get = GetKeys { keys: vec![Key::new(b"key")], read_ts: Some(read_ts) };
             (read_ts, there.ask(get).await.unwrap().unwrap().remove(0).value)
         };
-        let writer = there.held_by_disk(SLOW_DISK.start, there.ask(prewrite));
+        // A region that had to ask the oracle would commit above the reader for that reason.
+        let header = Header { issued_ts: start_ts, ..Header::default() };
+        let call = InRegion { header, command: prewrite };
+        let writer = there.held_by_disk(SLOW_DISK.start, there.connection.ask_txn(&call));
         let (written, (read_ts, value)) = futures_util::join!(writer, reader);
         assert_eq!(value.as_deref(), Some(&b"old"[..]));
         let Ok(Ok(Prewritten::Committed(commit_ts))) = written else { panic!("{written:?}") };

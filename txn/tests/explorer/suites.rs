@@ -47,7 +47,7 @@ pub(crate) const RANGES: &[&str] = &[
     "regions=1 parts expires async,w01 write,d0 read,scan,r01",
     "regions=1 parts expires two,w01,p1 one,w1 read,reverse,r01",
     "regions=1 changes=1 loses expires refreshes one,scan,r0,w1 two,w01",
-    "regions=1 expires refreshes two,scan,r0,w1 write,w1 async,w0",
+    "regions=1 loses expires refreshes two,scan,r0,w1 write,w1 async,w0",
     "split expires refreshes one,scan,r01,w0 async,reverse,r01,w01,p1",
     "regions=1 collects=1 write,w0 write,d0,w1 read,scan,r01",
 ];
