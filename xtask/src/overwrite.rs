@@ -6,9 +6,9 @@
 //!
 //! A shared machine's speed changes by more than a tenth within half an hour. So the writes have a
 //! fixed rate, and the same reads go in turn to a control store whose keys are written only once.
-//! Processor time counts as a multiple of the control store's. The stores are bound to one
-//! processor and their client to another: a call costs much more if they happen to be apart than if
-//! they are not.
+//! Processor time counts as a multiple of the control store's. The stores and their client are
+//! bound to one processor. On two they would wake each other all the time, and on a virtual machine
+//! the host decides what that costs.
 
 use crate::server::{Server, figure, fresh, median, pinned};
 use crate::usage::Counters;
@@ -45,8 +45,8 @@ const EARLY: u64 = 5;
 /// How long the writes run between two samples, and how long each kind of read is measured.
 const WRITE_TIME: &str = "7s";
 const READ_TIME: &str = "300ms";
-const STORE_CPU: usize = 0;
-const CLIENT_CPU: usize = 1;
+/// The processor of the stores and of their client.
+const CPU: usize = 0;
 const CONFIG: &str = "[txn]\nretention_seconds = 60\n";
 
 /// What was measured in one pause of the writes.
@@ -80,7 +80,7 @@ struct Store<'a> {
 
 impl Store<'_> {
     fn bench(&self, workload: &str, options: &[&str]) -> Result<String> {
-        let mut command = pinned(CLIENT_CPU, self.pinion);
+        let mut command = pinned(CPU, self.pinion);
         reports::record(&mut command, "overwrite", &[self.name, workload])?;
         command.args(["bench", "txn", "--connect", &self.address, "--output", "json", "--no-load"]);
         command.args(["--connections", "4", "--distribution", "uniform"]);
@@ -130,7 +130,7 @@ pub(crate) fn run(arguments: &OverwriteArguments) -> Result<()> {
     let start = |name| {
         let options = ["--config", &config.to_string_lossy()];
         let (server, address) = stores::start_one(&pinion, &directory.join(name), None, &options)?;
-        let (cpu, id) = (STORE_CPU.to_string(), server.id().to_string());
+        let (cpu, id) = (CPU.to_string(), server.id().to_string());
         let bind = ["--all-tasks", "--cpu-list", "--pid", &cpu, &id];
         shell::output(&mut shell::command("taskset", bind))?;
         let store = Store { arguments, pinion: &pinion, name, server, address };
