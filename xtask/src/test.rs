@@ -140,7 +140,7 @@ pub(crate) struct ExploreArguments {
     /// The first seed
     #[arg(long, default_value_t = 1)]
     from: u64,
-    /// For how long, in seconds. Of transactions, each configuration; without it, to its end
+    /// Time limit in seconds. For txn it applies to each configuration, and the default is none
     #[arg(long)]
     seconds: Option<u64>,
 }

@@ -17,7 +17,7 @@ pub(crate) struct Counters {
     all_ticks: f64,
 }
 
-/// What a call cost between two readings of the counters.
+/// The mean cost of one call, between two readings of the counters.
 #[derive(Clone, Copy)]
 pub(crate) struct Usage {
     /// It excludes the kernel's own threads, such as the one that writes the file system's journal.

@@ -17,7 +17,7 @@ use pinion_txn::read::Fate;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
 
-/// How often [`Cluster::finish_cleanups`] looks whether they are done.
+/// How often [`Cluster::finish_cleanups`] checks for running cleanups.
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// What became of a transaction.
@@ -216,9 +216,9 @@ impl Cluster {
         }));
     }
 
-    /// Waits until this client has removed the locks of its finished transactions. A commit returns
-    /// before that. Call it before the program ends: otherwise the next reader of each key has to
-    /// remove the lock.
+    /// Waits for the background tasks that remove the locks of this client's finished transactions.
+    /// Call it before the program ends: otherwise the next reader of each key has to remove the
+    /// lock. A task that cannot reach its region gives up, and that is no error here.
     ///
     /// # Errors
     /// [`Refusal::TimedOut`] if that takes longer than a call may. No commit is undone by that.

@@ -489,7 +489,7 @@ impl Index {
             for levels_below in (0..self.height).rev() {
                 for (number, key) in numbers.iter_mut().zip(keys) {
                     let inner = self.inners.get(*number);
-                    // What is common to all keys holds their first byte.
+                    // `skip` counts the first byte, which the caller has left out.
                     *number =
                         inner.children[inner.node.first_from(prefix_of(key, inner.node.skip - 1))];
                 }

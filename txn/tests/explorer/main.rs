@@ -6,8 +6,8 @@
 //! splits, answers that are lost, calls that arrive twice or late, locks that expire, safe points
 //! that rise, and an oracle that moves.
 //!
-//! `cargo xtask explore txn` runs each configuration to its end, or one of one's own. `config`
-//! says how one is written. From the environment:
+//! `cargo xtask explore txn` runs each configuration to its end; `--config` gives it another one.
+//! The module `config` says how one is written. From the environment:
 //! - `PINION_TXN_SECONDS`: for how long each configuration is explored, 2 by default; `all`
 //!   for as long as it takes;
 //! - `PINION_TXN_CONFIG`: one configuration, in the place of the list.
