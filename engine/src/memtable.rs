@@ -17,6 +17,7 @@
 mod arena;
 mod index;
 mod iterator;
+mod node;
 mod tombstones;
 
 pub(crate) use self::iterator::MemtableIterator;
@@ -24,6 +25,7 @@ pub(crate) use self::tombstones::TombstoneSet;
 
 use self::arena::Arena;
 use self::index::Index;
+use self::node::Access;
 use crate::batch::{BatchView, Operation};
 use crate::table::{EntryKind, EntryRef, Found, Value};
 use pinion_types::{ColumnFamily, LogIndex, Term};
@@ -157,7 +159,8 @@ impl Memtable {
     /// once.
     pub(crate) fn touch(&self, family: ColumnFamily, keys: &[&[u8]]) {
         let content = self.content.borrow();
-        content.families[place_of(family)].index.touch(&content.arena, family.as_byte(), keys);
+        let index = &content.families[place_of(family)].index;
+        index.touch(&content.arena, family.as_byte(), keys, Access::Read);
     }
 
     /// The first and the last key of a family's entries.
@@ -205,7 +208,7 @@ impl Content {
         for family in ColumnFamily::ALL {
             let (keys, count) = &by_family[place_of(family)];
             let index = &self.families[place_of(family)].index;
-            index.touch(&self.arena, family.as_byte(), &keys[..*count]);
+            index.touch(&self.arena, family.as_byte(), &keys[..*count], Access::Insert);
         }
     }
 

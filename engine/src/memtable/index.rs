@@ -12,159 +12,27 @@
 //! - entries are never removed, and a node keeps its number; whenever a leaf's entries change place
 //!   its `version` grows, so that who remembers a place in it can tell.
 //!
-//! Cost: at 500,000 entries four nodes deep. A node's search is sixteen comparisons without a
-//! branch, and its cache lines are asked for at once. An entry that comes in at the end of a full
-//! node leaves the node full: ascending inserts fill nodes whole.
+//! Cost: at 500,000 entries four nodes deep. An entry that comes in at the end of a full node
+//! leaves the node full: ascending inserts fill nodes whole.
 
 use super::arena::{Arena, Position};
-use pinion_runtime::prefetch;
+use super::node::{Access, FANOUT, Node, compare, prefix_of, skip_of};
 use std::cmp::Ordering;
 
-/// Entries of a node at most. Searched as eight runs of eight.
-const FANOUT: usize = 64;
-const RUN: usize = 8;
 /// Levels of a tree at most: even half full nodes hold all positions that there are in six.
 const HEIGHT_MAX: usize = 8;
 /// Nodes are allocated this many at a time.
 const NODES_PER_CHUNK_BITS: u32 = 4;
-/// While the numbers of a node's entries have fewer than this many leading bits in common, they are
-/// good enough.
-const SHARED_BITS_MAX: u32 = 24;
-/// The highest number that a key's bytes make.
-const PREFIX_MAX: u64 = u64::MAX >> 1;
-/// Keys whose way down is looked for together: their cache lines fill a core's fetches under way
-/// several times.
-const TOUCHED_TOGETHER: usize = 16;
+/// Keys whose way down is looked for together. Too few: the processor waits for the first of their
+/// cache lines.
+const TOUCHED_TOGETHER: usize = 32;
+/// Entries that are prefetched together for an iterator.
+const TOUCHED_RUN: usize = 16;
 /// No leaf.
 const NONE: u32 = u32::MAX;
 
-#[derive(Clone)]
-struct Node {
-    /// Numbers made of the keys' bytes from `skip` on ([`prefix_of`]); the highest behind the last
-    /// entry.
-    prefixes: [u64; FANOUT],
-    /// In a leaf the entries, in an inner node the first entry of each child but the first.
-    entries: [Position; FANOUT],
-    len: u32,
-    skip: u32,
-}
-
-impl Node {
-    fn new(skip: u32) -> Self {
-        Self {
-            prefixes: [PREFIX_MAX; FANOUT],
-            entries: [Position::default(); FANOUT],
-            len: 0,
-            skip,
-        }
-    }
-
-    fn len(&self) -> usize {
-        self.len as usize
-    }
-
-    fn is_full(&self) -> bool {
-        self.len() == FANOUT
-    }
-
-    /// Asks the memory for the entries before it is known which of them is needed: it answers while
-    /// the numbers are compared.
-    #[inline]
-    fn touch(&self) {
-        self.entries.iter().step_by(16).for_each(prefetch);
-    }
-
-    /// Asks the memory for all that a search looks at but the entries themselves.
-    #[inline]
-    fn touch_all(&self) {
-        self.prefixes.iter().step_by(8).for_each(prefetch);
-        prefetch(&self.len);
-        self.touch();
-    }
-
-    /// The place of the first entry whose number is not below `prefix`.
-    #[inline]
-    fn first_from(&self, prefix: u64) -> usize {
-        let (runs, _) = self.prefixes.as_chunks::<RUN>();
-        let full_runs = index(runs.iter().map(|run| is_below(run[RUN - 1], prefix)).sum());
-        let within = match runs.get(full_runs) {
-            Some(run) => index(run.iter().map(|other| is_below(*other, prefix)).sum()),
-            None => 0,
-        };
-        (full_runs * RUN + within).min(self.len())
-    }
-
-    /// The place of the first entry that does not come before (`key`, `sequence`).
-    #[inline]
-    fn search(&self, arena: &Arena, key: &[u8], sequence: u64) -> usize {
-        let prefix = prefix_of(key, self.skip);
-        let first = self.first_from(prefix);
-        if self.prefixes.get(first) == Some(&prefix) {
-            self.search_tied(arena, first, key, sequence)
-        } else {
-            first
-        }
-    }
-
-    /// The same among the entries from `first` on whose number is that of `key`.
-    fn search_tied(&self, arena: &Arena, first: usize, key: &[u8], sequence: u64) -> usize {
-        let prefix = self.prefixes[first];
-        let tied = self.prefixes[first..self.len()].partition_point(|other| *other == prefix);
-        let before = |entry: &Position| compare(arena, *entry, key, sequence) == Ordering::Less;
-        match self.entries.get(first) {
-            // The newest version of a key comes before all others: one look is enough.
-            Some(entry) if tied > 0 && before(entry) => {
-                let rest = &self.entries[first + 1..first + tied];
-                first + 1 + rest.partition_point(before)
-            }
-            _ => first,
-        }
-    }
-
-    fn insert(&mut self, at: usize, prefix: u64, entry: Position) {
-        let len = self.len();
-        self.prefixes.copy_within(at..len, at + 1);
-        self.entries.copy_within(at..len, at + 1);
-        self.prefixes[at] = prefix;
-        self.entries[at] = entry;
-        self.len += 1;
-    }
-
-    /// Moves the entries from `at` on to a new node.
-    fn split_off(&mut self, at: usize) -> Self {
-        let mut right = Self::new(self.skip);
-        let moved = self.len() - at;
-        right.prefixes[..moved].copy_from_slice(&self.prefixes[at..at + moved]);
-        right.entries[..moved].copy_from_slice(&self.entries[at..at + moved]);
-        right.len = count(moved);
-        self.truncate(at);
-        right
-    }
-
-    fn truncate(&mut self, len: usize) {
-        self.prefixes[len..].fill(PREFIX_MAX);
-        self.len = count(len);
-    }
-
-    fn set_skip(&mut self, arena: &Arena, skip: u32) {
-        self.skip = skip;
-        let len = self.len();
-        for (prefix, entry) in self.prefixes.iter_mut().zip(&self.entries).take(len) {
-            *prefix = prefix_of(arena.key(*entry).0, skip);
-        }
-    }
-
-    /// Whether the entries' numbers have so much in common that they should begin further on.
-    fn is_coarse(&self) -> bool {
-        let len = self.len();
-        // The highest bit is never set.
-        len > 1 && (self.prefixes[0] ^ self.prefixes[len - 1]).leading_zeros() > SHARED_BITS_MAX + 1
-    }
-}
-
 struct Leaf {
     node: Node,
-    version: u32,
     previous: u32,
     next: u32,
 }
@@ -301,21 +169,19 @@ impl Index {
         }
         let (leaf_number, path) = self.descend(arena, key, sequence);
         let leaf = self.leaves.get_mut(leaf_number);
+        leaf.node.touch_runs(prefix_of(key, leaf.node.skip), Access::Insert);
         let at = leaf.node.search(arena, key, sequence);
         if leaf.node.is_full() {
             return self.split_leaf(arena, leaf_number, &path, at, entry);
-        }
-        if at < leaf.node.len() {
-            leaf.version = leaf.version.wrapping_add(1);
         }
         leaf.node.insert(at, prefix_of(key, leaf.node.skip), entry);
     }
 
     fn insert_first(&mut self, key: &[u8], entry: Position) {
         self.common = key.to_vec();
-        let mut node = Node::new(count(key.len()));
+        let mut node = Node::new(skip_of(key.len()));
         node.insert(0, prefix_of(key, node.skip), entry);
-        self.root = self.leaves.push(Leaf { node, version: 0, previous: NONE, next: NONE });
+        self.root = self.leaves.push(Leaf { node, previous: NONE, next: NONE });
         (self.first_leaf, self.last_leaf, self.last) = (self.root, self.root, Some(entry));
     }
 
@@ -338,7 +204,6 @@ impl Index {
         let leaf = self.leaves.get_mut(number);
         let middle = if at == FANOUT { FANOUT } else { FANOUT / 2 };
         let mut right = leaf.node.split_off(middle);
-        leaf.version = leaf.version.wrapping_add(1);
         if at >= middle {
             right.insert(at - middle, prefix_of(key, right.skip), entry);
         } else {
@@ -348,7 +213,7 @@ impl Index {
         let (next, previous) = (std::mem::replace(&mut leaf.next, new_number), number);
         refine(arena, &mut leaf.node, low, Some(separator));
         refine(arena, &mut right, Some(separator), high);
-        self.leaves.push(Leaf { node: right, version: 0, previous, next });
+        self.leaves.push(Leaf { node: right, previous, next });
         if next == NONE {
             self.last_leaf = new_number;
         } else {
@@ -406,7 +271,7 @@ impl Index {
 
     fn add_root(&mut self, arena: &Arena, separator: Position, child: u32) {
         assert!(self.height < HEIGHT_MAX, "a tree of all positions is lower");
-        let skip = count(self.common.len());
+        let skip = skip_of(self.common.len());
         let mut root = Inner { node: Node::new(skip), children: [NONE; FANOUT + 1] };
         root.children[0] = self.root;
         root.insert(0, prefix_of(arena.key(separator).0, skip), separator, child);
@@ -436,7 +301,7 @@ impl Index {
     fn shrink_common(&mut self, arena: &Arena, key: &[u8]) {
         let shared = shared_len(&self.common, key);
         self.common.truncate(shared);
-        let skip = count(shared);
+        let skip = skip_of(shared);
         for rightmost in [false, true] {
             let mut number = self.root;
             for _ in 0..self.height {
@@ -466,7 +331,7 @@ impl Index {
             number = inner.children[inner.node.search_child(arena, key, sequence)];
         }
         let leaf = self.leaves.get(number);
-        leaf.node.touch();
+        leaf.node.touch_runs(prefix_of(key, leaf.node.skip), Access::Read);
         let slot = leaf.node.search(arena, key, sequence);
         if slot < leaf.node.len() {
             Some(self.place(number, slot))
@@ -475,34 +340,33 @@ impl Index {
         }
     }
 
-    /// Asks the memory for what searches for keys will look at, for many keys at once: one search
-    /// after the other would wait for every node on its way. `first` is the first byte of all keys,
-    /// which they are given without.
+    /// Prefetches what searches for many keys will read. One search after the other would wait for
+    /// every node on its way. `first` is the first byte of all keys, which they are given without.
     ///
     /// Where numbers tie the way is a guess. Nothing depends on it.
-    pub(super) fn touch(&self, arena: &Arena, first: u8, keys: &[&[u8]]) {
+    pub(super) fn touch(&self, arena: &Arena, first: u8, keys: &[&[u8]], access: Access) {
         if self.last.is_none() || self.common.first() != Some(&first) {
             return;
         }
+        // What is common to all keys holds their first byte.
+        let prefix_in = |node: &Node, key| prefix_of(key, node.skip - 1);
         for keys in keys.chunks(TOUCHED_TOGETHER) {
             let mut numbers = [self.root; TOUCHED_TOGETHER];
-            for levels_below in (0..self.height).rev() {
+            for _ in 0..self.height {
                 for (number, key) in numbers.iter_mut().zip(keys) {
-                    let inner = self.inners.get(*number);
-                    // `skip` counts the first byte, which the caller has left out.
-                    *number =
-                        inner.children[inner.node.first_from(prefix_of(key, inner.node.skip - 1))];
-                }
-                for number in &numbers[..keys.len()] {
-                    match levels_below {
-                        0 => self.leaves.get(*number).node.touch_all(),
-                        _ => self.inners.get(*number).node.touch_all(),
-                    }
+                    let Inner { node, children } = self.inners.get(*number);
+                    *number = children[node.first_from(prefix_in(node, key))];
                 }
             }
-            for (number, key) in numbers.iter().zip(keys) {
-                let node = &self.leaves.get(*number).node;
-                let prefix = prefix_of(key, node.skip - 1);
+            let leaves = || numbers.iter().map(|number| self.leaves.get(*number)).zip(keys);
+            for (Leaf { node, .. }, _) in leaves() {
+                node.touch_header();
+            }
+            for (Leaf { node, .. }, key) in leaves() {
+                node.touch_runs(prefix_in(node, key), access);
+            }
+            for (Leaf { node, .. }, key) in leaves() {
+                let prefix = prefix_in(node, key);
                 let at = node.first_from(prefix);
                 if at < node.len() && node.prefixes[at] == prefix {
                     arena.touch(node.entries[at]);
@@ -538,7 +402,7 @@ impl Index {
     /// Whether the leaf is as it was when the place was found.
     #[inline]
     pub(super) fn is_current(&self, place: Place) -> bool {
-        self.leaves.get(place.leaf).version == place.version
+        self.leaves.get(place.leaf).node.version == place.version
     }
 
     /// The entry after a current place.
@@ -546,7 +410,11 @@ impl Index {
     pub(super) fn next(&self, place: Place) -> Option<Place> {
         let leaf = self.leaves.get(place.leaf);
         let slot = place.slot + 1;
-        if slot < leaf.node.len { Some(Place { slot, ..place }) } else { self.first_of(leaf.next) }
+        if (slot as usize) < leaf.node.len() {
+            Some(Place { slot, ..place })
+        } else {
+            self.first_of(leaf.next)
+        }
     }
 
     /// The last version of `key` in the leaf of a current place, which has a version of it.
@@ -583,9 +451,9 @@ impl Index {
     #[inline]
     pub(super) fn touch_run(&self, arena: &Arena, place: Place) {
         let slot = place.slot as usize;
-        if slot.is_multiple_of(TOUCHED_TOGETHER) {
+        if slot.is_multiple_of(TOUCHED_RUN) {
             let node = &self.leaves.get(place.leaf).node;
-            for entry in node.entries[slot..node.len()].iter().take(TOUCHED_TOGETHER) {
+            for entry in node.entries[slot..node.len()].iter().take(TOUCHED_RUN) {
                 arena.touch(*entry);
             }
         }
@@ -600,21 +468,7 @@ impl Index {
     }
 
     fn place(&self, leaf: u32, slot: usize) -> Place {
-        Place { leaf, slot: count(slot), version: self.leaves.get(leaf).version }
-    }
-}
-
-impl Node {
-    /// The child in which the first entry that does not come before (`key`, `sequence`) is, or
-    /// after which it is the first.
-    #[inline]
-    fn search_child(&self, arena: &Arena, key: &[u8], sequence: u64) -> usize {
-        let at = self.search(arena, key, sequence);
-        // A separator is the first entry of the child behind it: the entry itself is found there.
-        let is_separator = at < self.len()
-            && self.prefixes[at] == prefix_of(key, self.skip)
-            && compare(arena, self.entries[at], key, sequence) == Ordering::Equal;
-        at + usize::from(is_separator)
+        Place { leaf, slot: count(slot), version: self.leaves.get(leaf).node.version }
     }
 }
 
@@ -623,37 +477,11 @@ impl Node {
 fn refine(arena: &Arena, node: &mut Node, low: Option<Position>, high: Option<Position>) {
     let (Some(low), Some(high)) = (low, high) else { return };
     if node.is_coarse() {
-        let skip = count(shared_len(arena.key(low).0, arena.key(high).0));
+        let skip = skip_of(shared_len(arena.key(low).0, arena.key(high).0));
         if skip > node.skip {
             node.set_skip(arena, skip);
         }
     }
-}
-
-#[inline]
-fn compare(arena: &Arena, entry: Position, key: &[u8], sequence: u64) -> Ordering {
-    let (entry_key, entry_sequence) = arena.key(entry);
-    entry_key.cmp(key).then(sequence.cmp(&entry_sequence))
-}
-
-/// The first 63 bits of `key` from its byte `skip` on, as a number of the same order; zeros stand
-/// behind the end.
-#[inline]
-fn prefix_of(key: &[u8], skip: u32) -> u64 {
-    super::prefix_at(key, skip as usize) >> 1
-}
-
-/// 1 when `number` is below `other`, otherwise 0; both are of 63 bits, so that the difference's
-/// sign says it: every processor has that for several numbers at a time, a comparison of unsigned
-/// ones not.
-#[inline]
-fn is_below(number: u64, other: u64) -> u64 {
-    number.wrapping_sub(other) >> 63
-}
-
-#[inline]
-fn index(count: u64) -> usize {
-    usize::try_from(count).expect("64-bit machine")
 }
 
 fn shared_len(a: &[u8], b: &[u8]) -> usize {
