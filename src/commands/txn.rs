@@ -266,12 +266,17 @@ impl Call {
     /// Prints page after page of one snapshot.
     async fn scan(&self, mut scan: TxnScan, at: At) -> anyhow::Result<ExitCode> {
         let snapshot = self.client.snapshot(at).await?;
-        let mut left = scan.limit;
-        while left > 0 {
-            scan.limit = left.min(PAGE_PAIRS);
+        let (limit, mut left) = (scan.limit, scan.limit);
+        loop {
+            // One pair more tells whether the limit has cut the scan short.
+            scan.limit = left.saturating_add(1).min(PAGE_PAIRS);
             let pairs = snapshot.scan(scan.clone()).await?;
-            for (key, value) in &pairs {
+            for (key, value) in pairs.iter().take(left) {
                 self.printer.pair(key, value, false)?;
+            }
+            if pairs.len() > left {
+                warn_of_limit(limit, "pairs");
+                break;
             }
             left -= pairs.len();
             match pairs.last() {
@@ -285,11 +290,11 @@ impl Call {
     }
 
     async fn history(&self, key: &[u8], limit: usize) -> anyhow::Result<ExitCode> {
-        let versions = self.client.history(key, limit).await?;
+        let versions = self.client.history(key, limit.saturating_add(1)).await?;
         if versions.is_empty() {
             return self.printer.not_found(key);
         }
-        for Version { commit_ts, value } in versions {
+        for Version { commit_ts, value } in at_most(limit, "versions", versions) {
             let value = value.map(|value| self.printer.show(&value));
             match self.printer.output {
                 Output::Json => json_line(&json!({"commit_ts": commit_ts.0, "value": value}))?,
@@ -308,7 +313,8 @@ impl Call {
     async fn resolve(&self, older: Duration, limit: usize) -> anyhow::Result<ExitCode> {
         let now = self.client.timestamp().await?;
         let older_ms = u64::try_from(older.as_millis())?;
-        for lock in self.client.locks(now.minus_ms(older_ms), limit).await? {
+        let locks = self.client.locks(now.minus_ms(older_ms), limit.saturating_add(1)).await?;
+        for lock in at_most(limit, "locks", locks) {
             let (outcome, commit_ts) = match self.client.resolve(&lock).await? {
                 TxnOutcome::Committed(commit_ts) => ("committed", Some(commit_ts.0)),
                 TxnOutcome::RolledBack => ("rolled back", None),
@@ -397,7 +403,8 @@ impl Call {
     async fn locks(&self, older: Duration, limit: usize) -> anyhow::Result<ExitCode> {
         let now = self.client.timestamp().await?;
         let older_ms = u64::try_from(older.as_millis())?;
-        for lock in self.client.locks(now.minus_ms(older_ms), limit).await? {
+        let locks = self.client.locks(now.minus_ms(older_ms), limit.saturating_add(1)).await?;
+        for lock in at_most(limit, "locks", locks) {
             let age_ms = now.physical_ms().saturating_sub(lock.start_ts.physical_ms());
             let (key, primary) = (self.printer.show(&lock.key), self.printer.show(&lock.primary));
             match self.printer.output {
@@ -414,4 +421,17 @@ impl Call {
         }
         Ok(ExitCode::SUCCESS)
     }
+}
+
+/// The first `limit` rows. Tells the user if there are more.
+fn at_most<T>(limit: usize, name: &str, mut rows: Vec<T>) -> Vec<T> {
+    if rows.len() > limit {
+        warn_of_limit(limit, name);
+        rows.truncate(limit);
+    }
+    rows
+}
+
+fn warn_of_limit(limit: usize, name: &str) {
+    eprintln!("pinion: there are more than {limit} {name}; raise --limit for the rest");
 }

@@ -43,6 +43,9 @@ fn a_key_has_its_past_and_is_no_raw_key() {
     let history = server.told(&["history", "k"]);
     let versions: Vec<_> = history.lines().map(|line| line.split_once('\t').unwrap().1).collect();
     assert_eq!(versions, ["deleted", "put\tnew", "put\told"]);
+    let cut = server.txn(&["history", "k", "--limit", "2"]);
+    assert_eq!(text(&cut.stdout).lines().count(), 2);
+    assert!(text(&cut.stderr).contains("more than 2 versions"));
     assert_eq!(server.told(&["locks"]), "");
 }
 
@@ -81,6 +84,9 @@ fn a_large_transaction_leaves_no_locks_and_is_scanned_page_by_page() {
     assert_eq!(server.told(&["locks"]), "");
     let count = |limit: &str| server.told(&["scan", "--limit", limit]).lines().count();
     assert_eq!((count("1000000"), count("4097"), count("7")), (5000, 4097, 7));
+    let warning = |limit: &str| text(&server.txn(&["scan", "--limit", limit]).stderr);
+    assert!(warning("4096").contains("more than 4096 pairs"));
+    assert_eq!(warning("5000"), "");
 }
 
 #[test]
