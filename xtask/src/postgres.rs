@@ -202,7 +202,11 @@ fn measure_postgres(arguments: &PostgresArguments, directory: &Path) -> Result<V
         let transfers = f64::from(u32::try_from(latencies.len())?);
         Ok(report("postgres", row, arguments, transfers, spent, p99(latencies)))
     };
-    ROWS.iter().map(measure).collect()
+    let figures = ROWS.iter().map(measure).collect();
+    // Killing the server would leave its child processes behind.
+    let mut stop = program("pg_ctl")?;
+    shell::output(stop.args(["stop", "--mode", "immediate", "--pgdata"]).arg(&data))?;
+    figures
 }
 
 /// The latency of each transfer that pgbench has logged.
