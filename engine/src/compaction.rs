@@ -30,7 +30,7 @@ use crate::tree::{
     LAST_LEVEL, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
 };
 use pinion_types::ColumnFamily;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
 /// What a step of compaction did.
@@ -47,6 +47,8 @@ pub enum CompactionStep {
 /// A tree's compaction that is under way, if one is.
 #[derive(Default)]
 pub(crate) struct Compactor {
+    /// The free bytes of the disk, while it is full.
+    last_room: Cell<Option<u64>>,
     turn: Rc<Turn>,
     job: RefCell<Option<Box<Job>>>,
 }
@@ -133,9 +135,17 @@ impl Tree {
         Ok(())
     }
 
+    /// Notes how many bytes are left on a full disk; `None` if it is not full. On a full disk, any
+    /// deletion makes a compaction due whose output fits.
+    pub(crate) fn set_last_room(&self, bytes: Option<u64>) {
+        self.0.compactor.last_room.set(bytes);
+        self.version().debt.set(None);
+    }
+
     fn conditions(&self) -> Conditions<'_> {
         let snapshots = self.snapshot_sequences();
-        Conditions { options: &self.0.env.options, snapshots, filter: self.filter() }
+        let last_room = self.0.compactor.last_room.get();
+        Conditions { options: &self.0.env.options, snapshots, filter: self.filter(), last_room }
     }
 
     async fn begin(

@@ -34,6 +34,8 @@ pub(super) struct Conditions<'a> {
     pub(super) snapshots: Vec<u64>,
     /// Knows what is garbage.
     pub(super) filter: Option<Filter>,
+    /// The free bytes of the disk, while it is full.
+    pub(super) last_room: Option<u64>,
 }
 
 impl Conditions<'_> {
@@ -85,6 +87,14 @@ impl Plan {
     fn input_bytes(&self) -> u64 {
         self.inputs().map(|table| table.bytes).sum()
     }
+
+    /// Bytes that it writes if each tombstone deletes a value of the mean size.
+    fn output_bytes(&self) -> u64 {
+        let metas = || self.inputs().map(|table| &table.reference.meta);
+        let tombstones: u64 = metas().map(|meta| meta.tombstones).sum();
+        let values = metas().map(|meta| meta.entries).sum::<u64>().saturating_sub(tombstones);
+        self.input_bytes() / values.max(1) * values.saturating_sub(tombstones)
+    }
 }
 
 fn most_urgent(
@@ -107,7 +117,8 @@ fn most_urgent(
         };
         return Some((score, plan));
     }
-    plan_deletion(family, levels, shape.base, conditions).map(|plan| (1.0, plan))
+    let plan = plan_deletion(family, levels, shape.base, conditions);
+    plan.or_else(|| plan_for_room(family, levels, shape.base, conditions)).map(|plan| (1.0, plan))
 }
 
 fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> Plan {
@@ -232,6 +243,23 @@ fn plan_deletion(
         true => Some(plan_table(family, levels, table, options)),
         false => Some(plan_anew(family, table)),
     }
+}
+
+/// On a full disk: a compaction that brings tombstones nearer to what they delete, however few they
+/// are. Its output must fit on the disk.
+fn plan_for_room(
+    family: ColumnFamily,
+    levels: &Levels,
+    base: usize,
+    conditions: &Conditions<'_>,
+) -> Option<Plan> {
+    let room = conditions.last_room.filter(|_| conditions.snapshots.is_empty())?;
+    let has_tombstones = |table: &&Rc<TableHandle>| table.reference.meta.tombstones > 0;
+    let newest =
+        levels.level(0).iter().find(has_tombstones).map(|_| plan_level0(family, levels, base));
+    let below = (1..LAST_LEVEL).flat_map(|level| levels.level(level).iter()).filter(has_tombstones);
+    let below = below.map(|table| plan_table(family, levels, table, conditions.options));
+    newest.into_iter().chain(below).find(|plan| plan.is_move || plan.output_bytes() <= room)
 }
 
 /// Writes a table anew in its level.

@@ -26,8 +26,10 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// How long a failed flush or compaction waits before it is tried again.
+/// How long a failed flush or compaction waits before it is tried again. The pause grows with
+/// each failure.
 const RETRY_WAIT: Duration = Duration::from_millis(250);
+const RETRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often the disk's free space is looked at.
 const SPACE_LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How often deletions are flushed while the disk is full.
@@ -405,11 +407,15 @@ impl Engine {
     }
 
     async fn space_loop(self) {
-        let mut tidied = now();
+        let (mut tidied, mut was_full) = (now(), false);
         while !self.0.closing.get() {
-            if self.0.maintenance.is_disk_full() && tidied.elapsed() >= TIDY_EVERY {
-                self.flush_deletions().await;
-                tidied = now();
+            let is_full = self.0.maintenance.is_disk_full();
+            if (is_full || was_full) && tidied.elapsed() >= TIDY_EVERY {
+                if is_full {
+                    self.flush_deletions().await;
+                }
+                self.tell_room(is_full.then(|| self.available_bytes()));
+                (tidied, was_full) = (now(), is_full);
             }
             // A reader that ends may have been the last one of a table, and wakes no task.
             if self.purge_wanted(RegionId(0)).is_some() {
@@ -451,6 +457,12 @@ impl Engine {
         self.0.maintenance.end_task();
     }
 
+    /// Tells the trees how many bytes are left on a full disk, or that it is not full any more.
+    fn tell_room(&self, bytes: Option<u64>) {
+        self.0.regions.borrow().values().for_each(|region| region.tree.set_last_room(bytes));
+        self.0.maintenance.ring();
+    }
+
     fn compaction_wanted(&self) -> Option<Rc<OpenRegion>> {
         let regions = self.0.regions.borrow();
         let most = regions
@@ -485,7 +497,8 @@ impl Engine {
                 let why = Some(why).filter(|_| !error.is_disk_full());
                 let waiting = why.map(|why| self.0.patience.note(why));
                 *self.0.maintenance.waiting.borrow_mut() = waiting;
-                pinion_runtime::sleep(RETRY_WAIT).await;
+                let factor = u32::try_from(failures).unwrap_or(u32::MAX);
+                pinion_runtime::sleep(RETRY_WAIT.saturating_mul(factor).min(RETRY_WAIT_MAX)).await;
             }
         }
     }

@@ -20,6 +20,7 @@
 //! description would take a newer one's place.
 
 use crate::Error;
+use crate::log::damaged_bytes;
 use crate::manifest::TreeState;
 use bytes::Bytes;
 use pinion_runtime::fs;
@@ -28,6 +29,9 @@ use std::path::Path;
 const MAGIC: &[u8; 4] = b"PNMF";
 const VERSION: u32 = 2;
 const HEADER_BYTES: usize = 40;
+/// Bytes of a file in which any damaged byte is corrected. At this length, other damage looks like
+/// one damaged byte in one case of 4,000.
+const MENDED_BYTES_MAX: usize = 4 << 10;
 /// The file's name within the region's directory.
 pub(crate) const FILE_NAME: &str = "MANIFEST";
 
@@ -51,6 +55,39 @@ impl ManifestFile {
         }
         let bytes = fs::read(&path).await.map_err(|source| Error::io(&path, source))?;
         Self::decode(&path, &bytes).map(Some)
+    }
+
+    /// The same for a start: if one byte alone is damaged, the checksum says what it was.
+    pub(crate) async fn read_mended(directory: &Path) -> Result<Option<Self>, Error> {
+        let error = match Self::read(directory).await {
+            Err(error) if error.damage().is_some() => error,
+            read => return read,
+        };
+        let path = directory.join(FILE_NAME);
+        let bytes = fs::read(&path).await.map_err(|source| Error::io(&path, source))?;
+        let Some(file) = Self::mend(&path, bytes) else { return Err(error) };
+        log::error!("{error}; the checksum says what the damaged byte was");
+        // If this fails, the next start corrects the byte again.
+        drop(file.write(directory).await);
+        Ok(Some(file))
+    }
+
+    fn mend(path: &Path, mut bytes: Vec<u8>) -> Option<Self> {
+        let (magic, rest) =
+            bytes.split_first_chunk_mut::<4>().filter(|(_, rest)| rest.len() >= 8)?;
+        *magic = *MAGIC;
+        match damaged_bytes(rest, VERSION.to_le_bytes())[..] {
+            [] => {}
+            // Another version is no damage. In a long file, some byte would explain any damage too
+            // often, so only a single bit counts there.
+            [(at @ 4.., was)]
+                if rest.len() <= MENDED_BYTES_MAX || (rest[at] ^ was).is_power_of_two() =>
+            {
+                rest[at] = was;
+            }
+            _ => return None,
+        }
+        Self::decode(path, &bytes).ok()
     }
 
     /// Replaces the manifest file of the region in `directory`; durable when it returns.
@@ -115,5 +152,28 @@ impl ManifestFile {
         let state =
             TreeState::from_bytes(state).map_err(|_| corrupt(40, "the state does not validate"))?;
         Ok(Self { generation: long(24), edits_through: long(32), meta, state })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_damaged_byte_is_corrected_and_two_are_not() {
+        let meta = Bytes::from_static(b"a region");
+        let whole = ManifestFile { generation: 3, meta, ..ManifestFile::default() }.encode();
+        let mended = |places: &[usize]| {
+            let mut bytes = whole.clone();
+            for place in places {
+                bytes[*place] ^= 0x5a;
+            }
+            ManifestFile::mend(Path::new(FILE_NAME), bytes).map(|file| file.encode())
+        };
+        for place in 0..whole.len() {
+            let is_version = (4..8).contains(&place);
+            assert_eq!(mended(&[place]), (!is_version).then(|| whole.clone()), "byte {place}");
+        }
+        assert_eq!(mended(&[20, 44]), None);
     }
 }

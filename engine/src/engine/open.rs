@@ -130,21 +130,32 @@ impl Engine {
         stream: RecoveredStream,
     ) -> Result<RecoveredRegion, Error> {
         let directory = self.region_directory(id);
-        let file = ManifestFile::read(&directory).await?.unwrap_or_default();
+        let file = ManifestFile::read_mended(&directory).await?.unwrap_or_default();
         if file.generation == stream.generation {
             // The records that had them may be gone from the log, and others with lower sequences
             // be there: what comes now must not look like what the file has.
             self.0.log.skip_sequences(id, file.edits_through);
         }
         let (state, meta) = replay_edits(file, &stream)?;
+        let failed = |source| Error::io(&directory, source);
+        if !fs::exists(&directory).await.map_err(failed)? && state.applied() >= stream.compacted {
+            // The log has the whole manifest. The tables that it names count as lost.
+            log::error!("region {id}: its directory {} is missing", directory.display());
+            let within = directory.strip_prefix(&self.0.options.data_dir);
+            let within = within.expect("a region is within the data directory");
+            fs::create_dir_durably(&self.0.options.data_dir, within).await.map_err(failed)?;
+        }
         let mut recovered =
             self.open_region(id, stream.generation, state, meta, stream.compacted).await?;
         recovered.damaged = stream.damaged;
         let region = self.region(id).expect("the region was just opened");
         // A start is the moment to shorten the next one: edits that pile up are checkpointed.
         if stream.edits.len() > self.0.options.edits_max {
-            region.manifest.checkpoint(|| region.tree.state()).await?;
-            count(&self.0.counters.checkpoints);
+            match region.manifest.checkpoint(|| region.tree.state()).await {
+                Ok(()) => count(&self.0.counters.checkpoints),
+                Err(error) if error.may_pass() => log::warn!("region {id}: {error}"),
+                Err(error) => return Err(error),
+            }
         }
         self.release(&region);
         Ok(recovered)

@@ -18,6 +18,8 @@ use super::format::{
 /// Where the checksum of a group or a header stands, and where the bytes begin that it covers.
 const CRC_AT: usize = 4;
 const COVERED_FROM: usize = 8;
+/// Where the header of a group has the length of its body.
+const LENGTH: std::ops::Range<usize> = 48..52;
 
 /// What of a group can be used.
 #[derive(Debug, PartialEq, Eq)]
@@ -31,6 +33,33 @@ pub(super) struct Mended {
 /// Mends the group that begins at the start of `bytes`. `is_due` recognises the group that belongs
 /// there by its header.
 pub(super) fn mend(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mended> {
+    mend_body(bytes, &is_due).or_else(|| mend_length(bytes, &is_due))
+}
+
+/// Mends a group in whose length one byte is damaged. The checksum covers as many bytes as that
+/// length says, so each possible length is tried.
+fn mend_length(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mended> {
+    GroupHeader::decode_unchecked(bytes).filter(&is_due)?;
+    let mut group = bytes.to_vec();
+    for position in LENGTH {
+        for was in 0..=u8::MAX {
+            group[position] = was;
+            let Some((header, body)) = GroupHeader::decode(&group) else { continue };
+            let records = decode_records(body).ok()?;
+            let is_whole = records.len() == header.records as usize;
+            return is_whole.then_some(Mended {
+                header,
+                records,
+                corrected: Some((position, was)),
+            });
+        }
+        group[position] = bytes[position];
+    }
+    None
+}
+
+/// Mends a group whose length is undamaged.
+fn mend_body(bytes: &[u8], is_due: impl Fn(&GroupHeader) -> bool) -> Option<Mended> {
     let header = GroupHeader::decode_unchecked(bytes)?;
     let group = bytes.get(..GROUP_HEADER.checked_add(header.body_len as usize)?)?;
     let mut corrected =
@@ -106,7 +135,7 @@ fn checksum_difference(bytes: &[u8]) -> u32 {
 
 /// Each single byte that could be the only damaged one, and what it was. Among few bytes there is
 /// rarely more than one. `bytes` begin with `magic` and a checksum of all behind it.
-fn damaged_bytes(bytes: &[u8], magic: [u8; CRC_AT]) -> Vec<(usize, u8)> {
+pub(crate) fn damaged_bytes(bytes: &[u8], magic: [u8; CRC_AT]) -> Vec<(usize, u8)> {
     let expected = &bytes[CRC_AT..COVERED_FROM];
     let got = crc32fast::hash(&bytes[COVERED_FROM..]).to_le_bytes();
     let mut found = Vec::new();
@@ -178,7 +207,6 @@ mod tests {
 
     #[test]
     fn one_damaged_byte_is_found_and_corrected() {
-        const LENGTH: std::ops::Range<usize> = 48..52;
         let whole = group(100);
         let (header, body) = GroupHeader::decode(&whole).unwrap();
         let records = decode_records(body).unwrap();
@@ -187,11 +215,6 @@ mod tests {
                 let mut damaged = whole.clone();
                 damaged[position] ^= change;
                 let mended = mend(&damaged, is_due);
-                if LENGTH.contains(&position) {
-                    // Nobody knows which bytes the checksum covers.
-                    assert_eq!(mended, None, "byte {position}");
-                    continue;
-                }
                 let corrected = Some((position, whole[position]));
                 let expected = Mended { header, records: records.clone(), corrected };
                 assert_eq!(mended, Some(expected), "byte {position}");

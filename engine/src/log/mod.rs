@@ -40,6 +40,7 @@ mod tests;
 
 pub use format::{ReadBody, ReadRecord, Record};
 pub use inspect::{GroupSummary, SegmentSummary, inspect};
+pub(crate) use mend::damaged_bytes;
 pub use recover::{Examined, Recovered, RecoveredStream, examine};
 pub use writer::Ticket;
 

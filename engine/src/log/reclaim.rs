@@ -130,6 +130,16 @@ impl Log {
         Some(rewrites)
     }
 
+    /// Leaves a damaged entry where it is. Its segment stays until the log reaches its bound, which
+    /// flushes the stream's tree and compacts the entry away.
+    fn note_damaged(&self, stream: RegionId, index: LogIndex, error: &Error) {
+        log::error!("region {stream}: entry {index} of the log is damaged: {error}");
+        let mut state = self.0.state.borrow_mut();
+        if let Some(slot) = state.streams.get_mut(&stream).and_then(|there| there.slot_mut(index)) {
+            slot.is_whole = false;
+        }
+    }
+
     async fn rewrite(&self, rewrites: Vec<Rewrite>) -> Result<(), Error> {
         let mut payloads = Vec::with_capacity(rewrites.len());
         for rewrite in &rewrites {
@@ -140,6 +150,10 @@ impl Log {
                     match found {
                         Ok(entries) => entries.into_iter().next().map(|entry| entry.payload),
                         Err(Error::NoSuchEntry { .. }) => None,
+                        Err(error) if error.damage().is_some() => {
+                            self.note_damaged(*stream, *index, &error);
+                            return Ok(());
+                        }
                         Err(error) => return Err(error),
                     }
                 }

@@ -139,8 +139,8 @@ impl Table {
         &self.0.properties.meta
     }
 
-    /// The mark from which on half of the entries that become garbage are; `None` if these are less
-    /// than half of the table.
+    /// The mark from which on more than half of the table's bytes or entries are garbage; `None`
+    /// if that never comes.
     pub fn garbage_from(&self) -> Option<u64> {
         self.0.garbage_from
     }

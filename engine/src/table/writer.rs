@@ -4,8 +4,10 @@
 //! ones are filled. Memory: two chunks in flight and one being filled, 8 bytes for each key until
 //! the filter is made, and the index, which is about one part in a hundred of the data.
 
+mod garbage;
 mod output;
 
+use self::garbage::Garbage;
 use self::output::Output;
 use super::block::BlockBuilder;
 use super::filter::Filter;
@@ -71,24 +73,6 @@ pub struct TableWriter {
     tombstones: Vec<RangeTombstone>,
     meta: TableMeta,
     garbage: Garbage,
-}
-
-/// Entries that become garbage one day.
-#[derive(Clone, Copy, Default)]
-struct Garbage {
-    entries: u64,
-    /// The sum of the marks from which on they are.
-    marks: u128,
-}
-
-impl Garbage {
-    /// From which mark on it pays to write a table of so many entries anew. That is the mean: about
-    /// half of the garbage goes then, and what stays has a later one.
-    fn due_from(self, entries: u64) -> Option<u64> {
-        let mean = self.marks.checked_div(self.entries.into())?;
-        let is_much = self.entries.saturating_mul(2) > entries;
-        u64::try_from(mean).ok().filter(|mean| is_much && *mean > 0)
-    }
 }
 
 impl TableWriter {
@@ -159,13 +143,13 @@ impl TableWriter {
             self.hashes.push(hash_key(entry.key));
         }
         self.count(&entry);
+        self.garbage.count(entry.key.len() + entry.value.len());
         self.output.is_behind()
     }
 
     /// Notes that the entry that was added last becomes garbage, and from which mark on.
     pub fn note_garbage(&mut self, from: u64) {
-        self.garbage.entries += 1;
-        self.garbage.marks += u128::from(from);
+        self.garbage.mark_last(from);
     }
 
     /// Sends full chunks to the device; waits while too many are on their way.
@@ -226,7 +210,7 @@ impl TableWriter {
         let properties = Properties { meta, data_end, partitions, top, filter, tombstones };
         let section = self.write_part(properties.encode()?, Compression::None);
         let file_len = self.output.position() + FOOTER_LEN as u64;
-        let garbage_from = self.garbage.due_from(properties.meta.entries);
+        let garbage_from = self.garbage.due_from();
         let footer = Footer {
             version: VERSION,
             salt: self.salt,
