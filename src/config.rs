@@ -26,6 +26,8 @@ pub(crate) const CORES_MAX: usize = 256;
 /// Bytes that a key may be allowed to have: with what stands before and behind it, and encoded for
 /// transactions, a table must take it.
 const KEY_MAX: u64 = pinion_capnp::limits::KEY_BYTES_MAX as u64;
+/// Bytes of the values of an answer at most. Cap'n Proto's libraries read messages of up to 64 MiB.
+const ANSWER_MAX: u64 = 60 << 20;
 const _: () = assert!((KEY_MAX / 8 + 1) * 9 + 16 <= pinion_engine::table::KEY_LEN_MAX as u64);
 
 /// The settings of a store, as its TOML file holds them.
@@ -182,9 +184,11 @@ pub(crate) struct TxnSection {
 pub(crate) struct LimitsSection {
     /// Bytes of a key. Default 4K, at most 16K. Longer keys can only be read and deleted.
     pub(crate) key_max: Size,
-    /// Bytes of a value. Default 8M. Longer values are refused. At most a quarter of a log segment.
+    /// Bytes of a value. Default 8M. Longer values are refused. At most a quarter of a log segment,
+    /// and at most 60M together with `scan_bytes_max`.
     pub(crate) value_max: Size,
-    /// Bytes of one message of a connection. Default 32M. A longer one closes its connection.
+    /// Bytes of one message of a connection. Default 32M. A longer one closes its connection. On
+    /// several cores with less than 18 times as much memory each, the limit is lower.
     pub(crate) message_max: Size,
     /// Bytes of a scan's answer. Default 4M. A scan that would bring more ends there and names the
     /// key to go on from.
@@ -552,6 +556,14 @@ impl Config {
             format!("limits.key_max is {}: 1 to {}", limits.key_max, Size(KEY_MAX)),
         );
         demand(limits.value_max.0 >= 1, "limits.value_max is 0".to_owned());
+        demand(
+            limits.value_max.0.saturating_add(limits.scan_bytes_max.0) <= ANSWER_MAX,
+            format!(
+                "limits.value_max and limits.scan_bytes_max are more than {} together: clients \
+                 could not read such an answer",
+                Size(ANSWER_MAX)
+            ),
+        );
         demand(
             limits.message_max.0 >= limits.value_max.0 + limits.key_max.0 + 4096,
             format!(

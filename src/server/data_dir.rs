@@ -7,6 +7,8 @@
 //! | 0 | 8 | magic `PINIONKV` |
 //! | 8 | 4 | format version of the directory, 1, little-endian |
 //! | 12 | 4 | crc32 of the bytes before, little-endian |
+//!
+//! The file `RESERVE` has no content. It keeps room for starts on a full disk.
 
 use anyhow::{Context, Result, bail};
 use pinion_runtime::fs::{self, DirLock};
@@ -17,6 +19,9 @@ const MAGIC: &[u8; 8] = b"PINIONKV";
 const VERSION: u32 = 1;
 const FORMAT_FILE: &str = "PINION";
 const LOCK_FILE: &str = "LOCK";
+const RESERVE_FILE: &str = "RESERVE";
+/// Bytes of the reserve. Too small: fewer starts on a disk that another program has filled.
+const RESERVE_BYTES: u64 = 16 << 20;
 
 /// Whether a store has used the directory: it is there, and of this format.
 ///
@@ -51,6 +56,22 @@ pub(crate) async fn open(path: &Path) -> Result<DirLock> {
     };
     make_format(path).await?;
     Ok(lock)
+}
+
+/// Gives half of the reserve back if the disk is full, and fills the reserve if it has room. Each
+/// start needs a new segment of the log, if only a small one.
+pub(crate) async fn adjust_reserve(path: &Path) -> io::Result<()> {
+    let file = fs::OpenOptions::write().create().open(path.join(RESERVE_FILE)).await?;
+    let (available, bytes) = (fs::available_bytes(path).await?, file.len().await?);
+    if available < RESERVE_BYTES / 2 {
+        file.set_len(bytes / 2).await?;
+        // The file system gives the blocks away only when that is durable.
+        file.sync_data().await?;
+    } else if available >= 4 * RESERVE_BYTES && bytes < RESERVE_BYTES {
+        file.allocate(RESERVE_BYTES).await?;
+        file.set_len(RESERVE_BYTES).await?;
+    }
+    Ok(())
 }
 
 /// Takes the directory of a stopped store for looking at it; nothing in it is changed but the lock.

@@ -24,6 +24,8 @@ const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
 /// Manifest edits in the log before a tree's manifest file is written anew.
 const EDITS_MAX: usize = 32;
+/// A connection takes up to so many times the size of a message: its buffer grows by doubling.
+const MESSAGE_FACTOR: usize = 3;
 
 /// Where the cores run.
 pub(super) fn machine(config: &Config) -> MachineConfig {
@@ -100,7 +102,7 @@ pub(super) fn shard(config: &Config) -> ShardLimits {
                 .inflight_bytes_max
                 .bytes()
                 .min(part_of_core(config) / 8)
-                .max(limits.message_max.bytes()),
+                .max(message_bytes_max(config)),
         },
         locks_bytes_max: (part_of_core(config) / 8).min(ShardLimits::LOCKS_BYTES_MAX),
         log_entries_max: config.raft.log_entries_max,
@@ -118,13 +120,23 @@ pub(super) fn shard(config: &Config) -> ShardLimits {
 
 /// What the connections of a core may do.
 pub(super) fn accept(config: &Config, places: Places) -> AcceptLimits {
-    // One connection alone takes up to three times a message: its buffer grows by doubling.
-    let least = 3 * config.limits.message_max.bytes();
-    AcceptLimits {
-        connection: connection(config),
-        connections_bytes_max: (part_of_core(config) / 6).max(least),
-        places,
-    }
+    let connections_bytes_max = connections_bytes_max(config);
+    AcceptLimits { connection: connection(config), connections_bytes_max, places }
+}
+
+/// Bytes that the connections of a core may hold. However small the memory is, the cores together
+/// have room for one message of the largest size, and each has room for the largest value.
+fn connections_bytes_max(config: &Config) -> usize {
+    let limits = &config.limits;
+    let of_message = MESSAGE_FACTOR * limits.message_max.bytes() / config.core_count();
+    let pair = limits.value_max.bytes() + limits.key_max.bytes();
+    let of_value = (MESSAGE_FACTOR + 1) * (pair + 4096).max(limits.scan_bytes_max.bytes());
+    (part_of_core(config) / 6).max(of_message).max(of_value)
+}
+
+/// Bytes of a message at most: the setting, or what a core's connections have room for.
+fn message_bytes_max(config: &Config) -> usize {
+    config.limits.message_max.bytes().min(connections_bytes_max(config) / MESSAGE_FACTOR)
 }
 
 fn connection(config: &Config) -> Limits {
@@ -136,10 +148,10 @@ fn connection(config: &Config) -> Limits {
             scan_bytes_max: limits.scan_bytes_max.bytes(),
             ..RequestLimits::default()
         },
-        message_bytes_max: limits.message_max.bytes(),
+        message_bytes_max: message_bytes_max(config),
         busy_percent: limits.busy_percent,
         calls_in_flight_max: limits.connection_calls_max,
-        bytes_in_flight_max: limits.message_max.bytes(),
+        bytes_in_flight_max: message_bytes_max(config),
         idle_timeout: Duration::from_secs(limits.idle_seconds_max),
         ..Limits::default()
     }

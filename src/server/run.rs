@@ -96,7 +96,11 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
         if !joins && !data_dir::is_used(&directory).await? {
             return Err(ShardError::NoCluster.into());
         }
-        data_dir::open(&directory).await
+        let lock = data_dir::open(&directory).await?;
+        if let Err(error) = data_dir::adjust_reserve(&directory).await {
+            log::warn!("no room is kept for a start on a full disk: {error}");
+        }
+        anyhow::Ok(lock)
     })??;
     if !config.listen.ip().is_loopback() {
         log::warn!(

@@ -157,3 +157,16 @@ fn a_damaged_block_is_an_error_and_the_rest_is_answered() {
     }
     assert!(refused > 0 && answered > refused, "{answered} answered, {refused} refused");
 }
+
+#[test]
+fn a_store_starts_without_the_directory_of_a_region() {
+    let home = scratch();
+    let directory = home.path().join("store");
+    let server = Server::start(&directory, &[]);
+    assert!(server.raw(&["put", "key", "in the log"]).status.success());
+    let region = super::cluster::region(&server, "key")["id"].to_string();
+    drop(server);
+    std::fs::remove_dir_all(directory.join("regions").join(region)).unwrap();
+    let server = Server::start(&directory, &[]);
+    assert_eq!(text(&server.raw(&["get", "key"]).stdout).trim(), "in the log");
+}

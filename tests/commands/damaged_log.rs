@@ -4,7 +4,9 @@
 use super::cluster::{three, wait_until};
 use super::copies::demand_equal_replicas;
 use super::process::{Server, scratch, text};
+use super::shortages::{put_large, small_segments};
 use pinion_client::{Client, Options};
+use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 const KEYS: usize = 20;
@@ -21,21 +23,22 @@ fn fill(server: &Server) {
     }
 }
 
-/// Changes bytes of a value wherever the log of a stopped store has it. `changed` are counted from
+/// Changes bytes of a value wherever the log of a store has it. `changed` are counted from
 /// the beginning of the value.
 fn damage(directory: &Path, number: usize, changed: &[usize]) {
     let value = value(number).into_bytes();
     let log = std::fs::read_dir(directory.join("cores/0/log")).unwrap();
     let mut found = 0;
     for path in log.map(|entry| entry.unwrap().path()) {
-        let mut bytes = std::fs::read(&path).unwrap();
+        // A store that runs renames its files.
+        let Ok(file) = std::fs::File::options().write(true).open(&path) else { continue };
+        let Ok(bytes) = std::fs::read(&path) else { continue };
         let places = bytes.windows(value.len()).enumerate().filter(|(_, there)| *there == value);
         let places: Vec<usize> = places.map(|(at, _)| at).collect();
         found += places.len();
         for at in places.iter().flat_map(|place| changed.iter().map(move |at| place + at)) {
-            bytes[at] ^= 0xff;
+            file.write_all_at(&[bytes[at] ^ 0xff], at as u64).unwrap();
         }
-        std::fs::write(&path, bytes).unwrap();
     }
     assert!(found > 0, "the log has the value");
 }
@@ -86,4 +89,21 @@ fn a_replica_with_a_damaged_log_is_filled_again() {
         let got = again.raw(&["get", &format!("key{number:03}")]);
         assert_eq!(text(&got.stdout).trim(), value(number), "{}", text(&got.stderr));
     }
+}
+
+#[test]
+fn damage_that_is_found_when_a_segment_is_freed_stops_nothing() {
+    let home = scratch();
+    let (directory, settings) = (home.path().join("store"), small_segments(home.path()));
+    let server = Server::start(&directory, &["--config", &settings, "--memory", "128M"]);
+    assert!(server.txn(&["put", "quiet", &value(3)]).status.success());
+    damage(&directory, 3, &[2, 7, 9]);
+    // The entry leaves the cache, and then all else in its segment is flushed.
+    for number in 0..48 {
+        let put = put_large(&server, number % 8);
+        assert!(put.status.success(), "{number}: {}", text(&put.stderr));
+    }
+    drop(server);
+    let server = Server::start(&directory, &["--config", &settings]);
+    assert_eq!(text(&server.txn(&["get", "quiet"]).stdout).trim(), value(3));
 }

@@ -1,8 +1,10 @@
 //! A full disk: writes are refused, reads go on, and writes too once there is room again. On a file
 //! system of its own, which takes root.
 
+use super::cluster::wait_until;
 use super::process::{Server, assert_refused, scratch, text};
 use super::shortages::{put_large, small_segments, until};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -90,4 +92,79 @@ fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
     // No other write comes.
     assert!(until(|| put(400)), "writes go on");
     assert!(server.raw(&["get", "large0"]).status.success());
+}
+
+#[test]
+fn keys_that_are_deleted_one_by_one_give_their_room_back() {
+    let home = scratch();
+    let Some(mounted) = Mounted::new(home.path(), 100) else { return };
+    let settings = small_segments(home.path());
+    let server = Server::start(&mounted.0.join("store"), &["--config", &settings]);
+    let taken = (0..300).find(|number| !put_large(&server, *number).status.success());
+    let taken = taken.expect("the disk never filled");
+    for number in 1..taken {
+        assert!(server.raw(&["delete", &format!("large{number}")]).status.success());
+    }
+    // A flush alone frees a few segments of the log.
+    assert!(until(|| free_mebibytes(&mounted) > taken / 2), "the room of {taken} values");
+    assert!(until(|| put_large(&server, 400).status.success()), "writes go on");
+    assert!(server.raw(&["get", "large0"]).status.success());
+}
+
+fn free_mebibytes(mounted: &Mounted) -> usize {
+    let shown = Command::new("df").args(["-m", "--output=avail"]).arg(&mounted.0).output().unwrap();
+    text(&shown.stdout).split_whitespace().last().unwrap().parse().unwrap()
+}
+
+#[test]
+fn stores_that_join_a_full_one_get_its_regions() {
+    let home = scratch();
+    let Some(mounted) = Mounted::new(home.path(), 100) else { return };
+    let full = Server::start(&mounted.0.join("store"), &["--config", &small_segments(home.path())]);
+    assert!(put_large(&full, 0).status.success());
+    // Less than the store keeps for itself.
+    let _rest = fill_up(&mounted, 4 << 20);
+    assert!(until(|| !full.raw(&["put", "small", "value"]).status.success()));
+    let options = ["--join", &full.address, "--config", &small_segments(home.path())];
+    let others = ["2", "3"].map(|name| Server::start(&home.path().join(name), &options));
+    wait_until(&full.address, |status| {
+        let few = status["regions_with_few_voters"].as_array();
+        status["stores"] == 3 && few.is_some_and(Vec::is_empty)
+    });
+    drop(full);
+    assert!(until(|| others[0].raw(&["get", "large0"]).status.success()));
+    assert!(until(|| put_large(&others[0], 400).status.success()), "writes go on");
+}
+
+/// Takes all free room but `left` bytes, as another program might.
+fn fill_up(mounted: &Mounted, left: u64) -> std::fs::File {
+    let path = mounted.0.join("ballast");
+    let mut ballast = std::fs::File::options().create(true).append(true).open(path).unwrap();
+    for bytes in [1 << 20, 1 << 10] {
+        while ballast.write_all(&vec![1; bytes]).is_ok() {}
+    }
+    ballast.set_len(ballast.metadata().unwrap().len().saturating_sub(left)).unwrap();
+    ballast.sync_all().unwrap();
+    ballast
+}
+
+#[test]
+fn a_store_starts_again_and_again_without_a_free_byte() {
+    let home = scratch();
+    let Some(mounted) = Mounted::new(home.path(), 140) else { return };
+    let directory = mounted.0.join("store");
+    let server = Server::start(&directory, &["--config", &small_segments(home.path())]);
+    assert!((0..12).all(|number| put_large(&server, number).status.success()));
+    drop(server);
+    // With this memtable, the replay would have to flush more than the reserve takes.
+    let settings = home.path().join("smaller.toml");
+    let before = std::fs::read_to_string(small_segments(home.path())).unwrap();
+    std::fs::write(&settings, before + "[tree]\nmemtable_size = \"1M\"\n").unwrap();
+    for _ in 0..3 {
+        let _rest = fill_up(&mounted, 0);
+        let server = Server::start(&directory, &["--config", settings.to_str().unwrap()]);
+        for key in ["large0", "large11"] {
+            assert!(server.raw(&["get", key]).status.success());
+        }
+    }
 }

@@ -99,3 +99,30 @@ fn call(client: &Client, caller: u32, stop: &AtomicBool) -> Vec<Vec<u8>> {
     }
     written
 }
+
+#[test]
+fn limits_are_lowered_one_store_after_the_other() {
+    let home = scratch();
+    let mut servers = three_of(PINION, home.path(), &[]);
+    let settings = home.path().join("lower.toml");
+    let lower = "[log]\nsegment_size = \"1M\"\n[limits]\nvalue_max = \"64K\"\nkey_max = \"100\"\n";
+    std::fs::write(&settings, lower).unwrap();
+    let (key, value) = (|number| format!("{number}{}", "k".repeat(1000)), vec![b'v'; 2 << 20]);
+    for number in 1..=3 {
+        // Its followers have the lower limits already, from the second round on.
+        let id = region(&servers[0], "k")["id"].to_string();
+        assert!(cluster(&servers[0], &format!("transfer-leader {id} {number}")).status.success());
+        let put = servers[0].raw_with_input(&["put", &key(number), "-"], &value);
+        assert!(put.status.success(), "{}", text(&put.stderr));
+        let address = servers[0].address.clone();
+        assert!(servers.remove(0).stop().success());
+        let options = ["--config", settings.to_str().unwrap()];
+        servers.push(Server::start_at(&home.path().join(number.to_string()), &address, &options));
+        wait_until(&address, |status| status["stores_down"].as_array().is_some_and(Vec::is_empty));
+    }
+    assert!(!servers[0].raw(&["put", &key(4), "small"]).status.success());
+    for key in [1, 2, 3].map(key) {
+        assert_eq!(servers[0].raw(&["get", &key]).stdout.len(), value.len() + 1);
+        assert!(servers[0].raw(&["delete", &key]).status.success());
+    }
+}

@@ -2,12 +2,16 @@
 
 use super::cluster::cluster;
 use super::full_disk::Mounted;
-use super::process::{PINION, Server, found, scratch, server, text};
+use super::process::{PINION, Server, found, run, scratch, server, text};
 use pinion_capnp::client::Client;
-use pinion_capnp::txn::{Get, GetKeys, Header};
+use pinion_capnp::txn::{Get, GetKeys, GetTimestamps, Header, ScanCall, ScanKeys};
+use pinion_capnp::{
+    Atomicity, Operation, OperationKind, Operations, RawCall, RawReply, RawRequest, Scan,
+};
 use pinion_txn::Key;
 use pinion_types::ColumnFamily;
 use std::io::{Read as _, Write as _};
+use std::iter::repeat;
 use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::os::fd::AsRawFd as _;
 use std::process::{Command, Output, Stdio};
@@ -232,5 +236,113 @@ fn answers_that_nobody_reads_take_bounded_memory() {
         assert!(asked.join().unwrap().unwrap() > CALLS / 2, "the answers were not read");
         assert!(most < RESIDENT_KIB_MAX, "{most} KiB at {core}");
         assert!(server.raw(&["get", "large"]).status.success());
+    }
+}
+
+/// Short calls with large answers, other than gets.
+fn short_calls() -> Vec<RawCall> {
+    let (key, value) = (b"large".to_vec(), b"other".to_vec());
+    let batch = |keys: &[&[u8]], writes: bool| {
+        let mut operations = Operations::default();
+        for key in keys {
+            operations.push(Operation { family: FAMILY, key, kind: OperationKind::Get });
+        }
+        if writes {
+            operations.push(Operation {
+                family: FAMILY,
+                key: b"lazy",
+                kind: OperationKind::Delete,
+            });
+        }
+        RawCall::Batch { operations, atomicity: Atomicity::PerRegion }
+    };
+    vec![
+        RawCall::CompareAndSwap { family: FAMILY, key, expected: None, value, ttl: None },
+        RawCall::Scan(Scan { limit: 1, bytes_max: 1, ..Scan::default() }),
+        batch(&[b"large"], true),
+        batch(&[b"large", b"nowhere", b"zero"], false),
+    ]
+}
+
+#[test]
+fn large_answers_to_short_calls_take_bounded_memory() {
+    const CALLS: usize = 200;
+    /// Twice what the store may take.
+    const RESIDENT_KIB_MAX: u64 = 512 << 10;
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &["--cores", "2", "--memory", "256M"]);
+    assert!(run(&["region", "--connect", &server.address, "split", "m", "y"]).status.success());
+    assert!(server.raw_with_input(&["put", "large", "-"], &vec![b'v'; 8 * MIB]).status.success());
+    for (core, call) in server.cores.iter().flat_map(|core| repeat(core).zip(short_calls())) {
+        let is_deaf = Arc::new(AtomicBool::new(false));
+        let (address, what) = (proxy(core.parse().unwrap(), &is_deaf), format!("{call:?}"));
+        let asked = std::thread::spawn(move || {
+            pinion_runtime::machine::block_on(async move {
+                let client = Client::connect(address).await.unwrap();
+                let request = RawRequest::new(call);
+                let bytes = match client.call(&request).await.unwrap() {
+                    RawReply::Swap { swapped: false, previous } => previous.unwrap().len(),
+                    RawReply::Page(page) => page.pairs.iter().map(|(_, value)| value.len()).sum(),
+                    RawReply::Results(results) => results.size_bytes(),
+                    other => panic!("{other:?}"),
+                };
+                assert_eq!(bytes, 8 * MIB);
+                is_deaf.store(true, Ordering::Relaxed);
+                let client = client.with_timeout(Duration::from_secs(1));
+                futures_util::future::join_all((0..CALLS).map(|_| client.call(&request))).await;
+            })
+        });
+        while !asked.is_finished() {
+            let resident = server.resident_kib();
+            assert!(resident < RESIDENT_KIB_MAX, "{resident} KiB for {what} at {core}");
+            std::thread::sleep(Duration::from_millis(10));
+        }
+        asked.join().unwrap().unwrap();
+    }
+}
+
+#[test]
+fn scans_that_nobody_reads_make_nobody_else_busy() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &["--cores", "2", "--memory", "256M"]);
+    let lines: Vec<_> =
+        (0..80).map(|key| format!("put\t{key}\t{}\n", "v".repeat(60_000))).collect();
+    let file = home.path().join("lines");
+    std::fs::write(&file, lines.concat()).unwrap();
+    assert!(server.txn(&["run", file.to_str().unwrap()]).status.success());
+    for core in &server.cores {
+        let is_deaf = Arc::new(AtomicBool::new(false));
+        let core = core.parse().unwrap();
+        let address = proxy(core, &is_deaf);
+        pinion_runtime::machine::block_on(async move {
+            let other = Client::connect(core).await.unwrap();
+            let read_ts = other.ask_txn(&GetTimestamps { count: 1 }).await.unwrap().first;
+            let scan = ScanKeys {
+                start: Vec::new(),
+                end: Vec::new(),
+                read_ts,
+                limit: 1000,
+                bytes_max: 4 * MIB,
+                is_reverse: false,
+                keys_only: false,
+            };
+            let scan = ScanCall { header: Header::default(), command: scan };
+            let client = Client::connect(address).await.unwrap();
+            let pairs = async |client: &Client| {
+                client.ask_txn(&scan).await.map(|page| page.unwrap().pairs.len())
+            };
+            assert_eq!(pairs(&client).await.unwrap(), 70);
+            is_deaf.store(true, Ordering::Relaxed);
+            let client = client.with_timeout(Duration::from_secs(1));
+            let unread = futures_util::future::join_all((0..100).map(|_| pairs(&client)));
+            let others = async {
+                for _ in 0..10 {
+                    pinion_runtime::sleep(Duration::from_millis(50)).await;
+                    assert_eq!(pairs(&other).await.unwrap(), 70);
+                }
+            };
+            futures_util::future::join(unread, others).await;
+        })
+        .unwrap();
     }
 }

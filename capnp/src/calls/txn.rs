@@ -62,7 +62,7 @@ interface! {
         /// Reads keys.
         @0 get(Get, room);
         /// Reads a range of keys.
-        @1 scan(ScanCall);
+        @1 scan(ScanCall, room);
         /// Locks the keys that a transaction changes, or changes them at once.
         @2 prewrite(Prewrite);
         /// Makes a transaction's locks visible.

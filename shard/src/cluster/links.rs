@@ -112,9 +112,13 @@ impl Shard {
         if let Some(link) = links.senders.borrow().get(&(store, core)) {
             return Some(link.clone());
         }
+        // The number comes from a message. A core without an address would be reached at the first.
+        let cores = links.known.borrow().get(&store)?.addresses.len();
+        if core != CoreId(0) && usize::from(core.0) >= cores {
+            return self.link(store, CoreId(0));
+        }
         let addresses = self.own_addresses();
-        let is_known =
-            links.known.borrow().contains_key(&store) && links.introduced.borrow().contains(&store);
+        let is_known = links.introduced.borrow().contains(&store);
         if addresses.is_empty() || !is_known {
             return None;
         }

@@ -199,7 +199,9 @@ impl Shard {
             return Ok(());
         }
         let change = ConfChange::joint(ConfChangeTransition::Auto, changes);
-        self.propose(peer, basis, Proposal::Change(change, seats)).await.map(drop)?;
+        // Replicas must be able to leave a full disk, so the change may use the reserve.
+        self.0.engine.log().check_space().map_err(|error| ShardError::from(error).refusal())?;
+        self.propose_at_once(peer, basis, Proposal::Change(change, seats)).await.map(drop)?;
         self.wait_until_not_joint(peer).await
     }
 

@@ -6,7 +6,8 @@
 //!   every replica must apply it;
 //! - its sender is on the list of stores;
 //! - its sender is a member of the region, or the region's members may have changed without this
-//!   store. They cannot have if this store has the only voter: every change needs its vote.
+//!   store. They cannot have if this store has the only voter or the leader, or if it hears a
+//!   leader that knows of no change.
 //!
 //! A message that fails a check is dropped like one that is lost, and nothing is changed.
 
@@ -14,9 +15,12 @@ use crate::core::Shard;
 use crate::records::command::{self, Body, Command};
 use crate::replica::Peer;
 use pinion_capnp::link::RegionMessage;
-use pinion_engine::batch::WriteBatch;
+use pinion_engine::batch::{Operation, WriteBatch};
+use pinion_engine::table::KEY_LEN_MAX;
 use pinion_raft::{ConfChange, Entry, MessageKind};
-use pinion_types::{PeerId, RegionId, StoreId};
+use pinion_txn::Key;
+use pinion_txn::record::Lock;
+use pinion_types::{ColumnFamily, PeerId, RegionId, StoreId};
 
 /// Ids, terms and positions are below this, so that counting on from them is safe.
 const COUNTER_MAX: u64 = 1 << 62;
@@ -50,6 +54,10 @@ pub(crate) fn check(addressed: &RegionMessage) -> Result<(), &'static str> {
     ];
     if counters.iter().any(|counter| *counter >= COUNTER_MAX) {
         return Err("a number is so high that it could not be counted on");
+    }
+    let (start, end) = (&addressed.start, &addressed.end);
+    if start.len().max(end.len()) > KEY_LEN_MAX || (!end.is_empty() && start >= end) {
+        return Err("no region can have its range");
     }
     if message.kind != MessageKind::Append {
         return if message.entries.is_empty() { Ok(()) } else { Err("it must not have entries") };
@@ -85,7 +93,9 @@ fn can_be_applied(entry: &Entry) -> bool {
         Ok((_, Body::Commands(commands))) => {
             let is_alone = commands.len() == 1;
             commands.iter().all(|command| match command {
-                Command::Write(batch) => WriteBatch::decode(batch).is_ok(),
+                Command::Write(batch) => {
+                    WriteBatch::decode(batch).is_ok_and(|batch| batch.iter().all(is_readable))
+                }
                 Command::CompareAndSwap(_) => is_alone,
             })
         }
@@ -94,6 +104,16 @@ fn can_be_applied(entry: &Entry) -> bool {
         }),
         Ok((_, Body::Compact(index, term))) => index < entry.index && term <= entry.term,
         Err(_) => false,
+    }
+}
+
+/// Whether an operation writes nothing that is read when it is applied, or something readable.
+fn is_readable(operation: Operation<'_>) -> bool {
+    match operation {
+        Operation::Put { family: ColumnFamily::Lock, key, value } => {
+            !matches!(Key::split(key), Some((_, None))) || Lock::decode(value).is_ok()
+        }
+        _ => true,
     }
 }
 
@@ -132,7 +152,8 @@ pub(crate) fn may_be_member(peer: &Peer, message: &RegionMessage) -> bool {
     let region = peer.region();
     match region.peers.iter().find(|member| member.id == message.from.id) {
         Some(member) => member.store == message.from.store,
-        None => !peer.is_only_voter(),
+        None if peer.is_uninitialized() => true,
+        None => message.epoch.conf_ver > region.epoch.conf_ver && !peer.knows_all_members(),
     }
 }
 
@@ -170,6 +191,14 @@ mod tests {
     }
 
     #[test]
+    fn a_lock_must_be_readable_and_a_raw_value_of_its_family_need_not() {
+        let put = |key| Operation::Put { family: ColumnFamily::Lock, key, value: b"garbage" };
+        let key = Key::new(b"key");
+        assert!(!is_readable(put(key.stored())));
+        assert!(is_readable(put(b"rkey")));
+    }
+
+    #[test]
     fn what_cannot_be_is_refused() {
         assert_eq!(check(&append(vec![entry(6, 11, b""), entry(7, 12, b"")])), Ok(()));
         for entries in [
@@ -192,6 +221,8 @@ mod tests {
         assert!(is_refused(|message| message.from.id = PeerId(6)));
         assert!(is_refused(|message| message.message.term = Term(u64::MAX)));
         assert!(is_refused(|message| message.epoch.conf_ver = u64::MAX));
+        assert!(is_refused(|message| (message.start, message.end) = (vec![2], vec![1])));
+        assert!(is_refused(|message| message.start = vec![1; 1 << 20]));
         assert!(is_refused(|message| {
             message.message.kind = MessageKind::Heartbeat;
             message.message.entries = vec![entry(7, 11, b"")];

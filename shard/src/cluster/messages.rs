@@ -28,6 +28,11 @@ const APPLYING_WAIT: Duration = Duration::from_millis(1);
 /// Requests for votes that are kept until their region is there. Of more, those of the lowest ids
 /// are dropped, as any message may be.
 const EARLY_REQUESTS_MAX: usize = 1024;
+/// Bytes of keys and context of a request that is kept. Without it the election takes a second.
+const EARLY_REQUEST_BYTES_MAX: usize = 4 << 10;
+/// Peers of a core that wait for their first snapshot. A message creates no further one until some
+/// have got theirs. Its sender tries again.
+const UNINITIALIZED_MAX: usize = 1024;
 
 impl Shard {
     /// Sends a peer's messages to the other members. Messages without an address are reported to
@@ -130,18 +135,22 @@ impl Shard {
             return;
         }
         let (own, conf_ver) = (peer.peer().id, peer.region().epoch.conf_ver);
-        // Nobody removes the only voter without its vote.
-        let may_be_removed = !peer.is_only_voter();
+        // Nobody removes the only voter without its vote. A leader applies its removal itself, or
+        // asks when it has lost its quorum.
+        let may_be_removed = || {
+            let is_credible = peer.has_member(message.from.id) || !peer.knows_all_members();
+            is_credible && !peer.is_only_voter() && !peer.is_leader()
+        };
         if message.to.id != own {
             // This store has a later peer of the region by now. The present one was removed and has
             // not heard of it.
-            if message.to.id > own && message.epoch.conf_ver > conf_ver && may_be_removed {
+            if message.to.id > own && message.epoch.conf_ver > conf_ver && may_be_removed() {
                 self.destroy(&peer);
             }
             return;
         }
         if message.gone {
-            if may_be_removed && (message.epoch.conf_ver > conf_ver || !peer.has_member(own)) {
+            if may_be_removed() && (message.epoch.conf_ver > conf_ver || !peer.has_member(own)) {
                 self.destroy(&peer);
             }
             return;
@@ -169,7 +178,11 @@ impl Shard {
         if !peer.hears(message.from.id) {
             return;
         }
-        let from = Sender { peer: message.from, core: message.from_core };
+        let from = Sender {
+            peer: message.from,
+            core: message.from_core,
+            conf_ver: message.epoch.conf_ver,
+        };
         let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
         peer.step(from, message.message);
         if may_commit {
@@ -218,6 +231,10 @@ impl Shard {
             }
             return;
         }
+        let waiting = self.peers().iter().filter(|peer| peer.is_uninitialized()).count();
+        if waiting + self.0.in_transition.borrow().len() >= UNINITIALIZED_MAX {
+            return log::debug!("region {region} gets no peer yet: {waiting} wait for snapshots");
+        }
         let is_early = self.has_keys_of(region, &message.start, &message.end);
         if is_early || !self.0.in_transition.borrow_mut().insert(region) {
             return self.keep_early_request(message);
@@ -236,6 +253,10 @@ impl Shard {
     /// the next election, a second later.
     fn keep_early_request(&self, message: RegionMessage) {
         log::debug!("core {}: region {} is not here yet", self.0.core, message.region);
+        let bytes = message.start.len() + message.end.len() + message.message.context.len();
+        if bytes > EARLY_REQUEST_BYTES_MAX || message.message.snapshot.is_some() {
+            return;
+        }
         let mut early = self.0.early_requests.borrow_mut();
         early.insert(message.region, message);
         if early.len() > EARLY_REQUESTS_MAX {

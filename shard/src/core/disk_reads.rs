@@ -7,7 +7,7 @@
 
 use crate::core::Shard;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
-use pinion_capnp::server::TakenRoom;
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_runtime::{Instant, now};
 use pinion_types::Refusal;
 use std::cell::Cell;
@@ -25,24 +25,99 @@ pub(crate) const BATCH_BYTES: usize = VALUES_BYTES_MAX;
 pub(crate) const FACTS_BYTES_MAX: usize = 17 << 20;
 /// What each key of a transactional read counts: its newest version, a past one, and a copy.
 const VERSIONS_BYTES: usize = 256 << 10;
+/// Bytes of an answer that a call may hold without room for them in its connection.
+pub(crate) const SMALL_ANSWER_BYTES_MAX: usize = 16 << 10;
 
-/// Whether a call may read from disk.
-pub(crate) enum Disk {
-    /// It runs in a task of its own, until its deadline.
-    Allowed(Option<Instant>),
-    /// It runs in its connection. If it needs the disk, it notes that here and is given up.
-    Refused(Cell<bool>),
+/// Raw scans of a core that are under way in their connections, and in tasks. Each may hold a value
+/// of the largest size twice. Too few: cold scans wait for each other.
+const SCANS_IN_CONNECTIONS_MAX: usize = 4;
+const SCANS_IN_TASKS_MAX: usize = 8;
+
+/// The turns of a core's raw scans. A connection may never give its turn back, so a scan that finds
+/// none there does not wait for one: it runs in a task.
+pub(crate) struct ScanTurns {
+    in_connections: AnswerRoom,
+    in_tasks: AnswerRoom,
 }
 
-impl Disk {
-    /// For a call that runs in its connection.
-    pub(crate) fn refused() -> Self {
-        Self::Refused(Cell::new(false))
+impl Default for ScanTurns {
+    fn default() -> Self {
+        Self {
+            in_connections: AnswerRoom::new(SCANS_IN_CONNECTIONS_MAX),
+            in_tasks: AnswerRoom::new(SCANS_IN_TASKS_MAX),
+        }
+    }
+}
+
+/// Where a raw call runs. That decides whether it may read from disk, and how large an answer it
+/// may hold. A call that needs more gives up before it has changed anything, and runs again.
+pub(crate) struct Execution {
+    place: Place,
+    answer_bytes_max: usize,
+    /// Set when the call gives up: the bytes of its answer, as far as they are known.
+    needs: Cell<Option<usize>>,
+}
+
+#[derive(Clone, Copy)]
+enum Place {
+    /// In a task of its own, until its deadline.
+    Task(Option<Instant>),
+    /// In its connection.
+    Connection(Answer),
+}
+
+/// What becomes of the answer of a call.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answer {
+    /// The connection sends it.
+    Sent,
+    /// It is kept until the other parts of a larger call are done.
+    Kept,
+}
+
+impl Execution {
+    pub(crate) fn in_connection(answer: Answer) -> Self {
+        let place = Place::Connection(answer);
+        Self { place, answer_bytes_max: SMALL_ANSWER_BYTES_MAX, needs: Cell::new(None) }
     }
 
-    /// Whether the call was given up because it needs the disk.
-    pub(crate) fn is_needed(&self) -> bool {
-        matches!(self, Self::Refused(is_needed) if is_needed.get())
+    pub(crate) fn in_task(deadline: Option<Instant>, answer_bytes_max: usize) -> Self {
+        Self { place: Place::Task(deadline), answer_bytes_max, needs: Cell::new(None) }
+    }
+
+    /// If the call has given up, the bytes that its answer had by then.
+    pub(crate) fn given_up(&self) -> Option<usize> {
+        self.needs.get()
+    }
+
+    /// Gives up if the call may not hold an answer of this size while it waits.
+    pub(crate) fn check_held(&self, bytes: usize) -> Result<(), Refusal> {
+        if bytes > self.answer_bytes_max { Err(self.give_up(bytes)) } else { Ok(()) }
+    }
+
+    /// The same for an answer that is still growing. A task reads on, to learn the whole size.
+    pub(crate) fn check_growing(&self, bytes: usize) -> Result<(), Refusal> {
+        match self.place {
+            Place::Connection(Answer::Kept) => self.check_held(bytes),
+            _ => Ok(()),
+        }
+    }
+
+    /// Waits for a turn in a task. Fails if the call has to run again there, or if its deadline has
+    /// passed.
+    async fn turn(&self, turns: &AnswerRoom, amount: usize) -> Result<TakenRoom, Refusal> {
+        let Place::Task(deadline) = self.place else { return Err(self.give_up(0)) };
+        let turn = turns.take(amount).await;
+        // The caller may have gone while this read waited.
+        match deadline.is_some_and(|deadline| now() >= deadline) {
+            true => Err(Refusal::TimedOut),
+            false => Ok(turn),
+        }
+    }
+
+    fn give_up(&self, bytes: usize) -> Refusal {
+        self.needs.set(Some(bytes));
+        Refusal::ServerBusy { retry_after: Duration::ZERO }
     }
 }
 
@@ -60,22 +135,20 @@ impl Shard {
     /// its deadline has passed.
     pub(crate) async fn turn_to_read(
         &self,
-        disk: &Disk,
+        execution: &Execution,
         bytes: usize,
     ) -> Result<TakenRoom, Refusal> {
-        match disk {
-            Disk::Allowed(deadline) => {
-                let turn = self.0.disk_reads.take(bytes).await;
-                // The caller may have gone while this read waited.
-                match deadline.is_some_and(|deadline| now() >= deadline) {
-                    true => Err(Refusal::TimedOut),
-                    false => Ok(turn),
-                }
-            }
-            Disk::Refused(is_needed) => {
-                is_needed.set(true);
-                Err(Refusal::ServerBusy { retry_after: Duration::ZERO })
-            }
+        execution.turn(&self.0.disk_reads, bytes).await
+    }
+
+    /// The same for a raw scan.
+    pub(crate) async fn turn_to_scan(&self, execution: &Execution) -> Result<TakenRoom, Refusal> {
+        let ScanTurns { in_connections, in_tasks } = &self.0.scans;
+        if matches!(execution.place, Place::Connection(_))
+            && let Some(turn) = in_connections.try_take(1)
+        {
+            return Ok(turn);
         }
+        execution.turn(in_tasks, 1).await
     }
 }

@@ -2,13 +2,17 @@
 //! that are behind need them.
 
 use crate::core::Shard;
+use crate::error::ShardError;
 use crate::replica::Peer;
 use pinion_types::LogIndex;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Bytes of entries that are loaded for one follower at a time. Too small: the follower waits for
 /// the disk more often. Too large: the entries push newer ones out of memory.
 const LOAD_BYTES_MAX: usize = 4 << 20;
+/// How long no entries are loaded while damaged ones are removed from the log.
+const COMPACTION_WAIT: Duration = Duration::from_secs(1);
 
 impl Shard {
     /// Starts to load the entries that a peer's Raft node needs. Does nothing if a task loads them
@@ -32,7 +36,7 @@ impl Shard {
                     || low < log.first_index(peer.id())
                     || high > log.last_index(peer.id()).next();
                 if let (Err(error), false) = (loaded, is_moot) {
-                    shard.fail_peer(&peer, &error.into());
+                    shard.fail_load(&peer, low, &error.into()).await;
                     break;
                 }
                 peer.entries_loaded();
@@ -41,5 +45,17 @@ impl Shard {
             }
             peer.ends_loading();
         });
+    }
+
+    /// Handles an error that came when entries from `low` on were loaded.
+    async fn fail_load(&self, peer: &Rc<Peer>, low: LogIndex, error: &ShardError) {
+        let applied = peer.applied();
+        if !error.is_damage() || !peer.is_only_voter() || low > applied.0 {
+            return self.fail_peer(peer, error);
+        }
+        // Nobody could replace this peer, and its tree has what the entries wrote.
+        log::error!("region {}: its learners get a snapshot instead: {error}", peer.id());
+        self.compact_log_through(peer, Some(applied));
+        pinion_runtime::sleep(COMPACTION_WAIT).await;
     }
 }

@@ -89,12 +89,20 @@ impl Shard {
         peer.recover_stamp(log).await?;
         let region = peer.region().clone();
         peer.set_locks(read_locks(&peer.tree(), &region).await?);
+        let mut can_flush = true;
         while peer.queue_replay(log).await? {
             while let Some(slow) = peer.apply_queued(usize::MAX, pinion_runtime::now())? {
                 Box::pin(self.apply_slow(peer, slow)).await?;
             }
             log.applied(peer.id(), peer.applied().0);
-            engine.make_room().await?;
+            match if can_flush { engine.make_room().await } else { Ok(()) } {
+                // The log's bound limits what the memtables take. They are flushed when it passes.
+                Err(error) if error.may_pass() => {
+                    log::warn!("region {}: its log is replayed into memory: {error}", peer.id());
+                    can_flush = false;
+                }
+                made => made?,
+            }
         }
         Ok(())
     }

@@ -10,7 +10,7 @@
 
 use crate::core::admission::Admission;
 use crate::core::appends::in_appends;
-use crate::core::disk_reads::{DISK_READS_BYTES_MAX, FACTS_BYTES_MAX};
+use crate::core::disk_reads::{DISK_READS_BYTES_MAX, FACTS_BYTES_MAX, ScanTurns};
 use crate::core::event::Event;
 use crate::core::gather::Gathering;
 use crate::core::links::Links;
@@ -91,6 +91,8 @@ pub(crate) struct Inner {
     pub(crate) calls_of_others: UnderWay,
     /// Reads from disk that calls wait for.
     pub(crate) disk_reads: AnswerRoom,
+    /// Bounds the raw scans that are under way.
+    pub(crate) scans: ScanTurns,
     /// Versions and locks that commands of transactions have read.
     pub(crate) facts: AnswerRoom,
     /// Rings when `failure` is set.
@@ -168,6 +170,7 @@ impl Shard {
             doubts: RefCell::new(parts.doubts),
             calls_of_others: UnderWay::default(),
             disk_reads: AnswerRoom::new(DISK_READS_BYTES_MAX),
+            scans: ScanTurns::default(),
             facts: AnswerRoom::new(FACTS_BYTES_MAX),
             fails: Event::default(),
             failure: RefCell::default(),

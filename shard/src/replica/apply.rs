@@ -8,6 +8,7 @@
 use super::locks::is_transactional;
 use super::propose::Waiter;
 use super::{Change, Peer, ReadValue};
+use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::error::ShardError;
 use crate::records::command::{self, Body, Command, CompareAndSwap, Header, NewRegion};
 use bytes::Bytes;
@@ -18,6 +19,11 @@ use pinion_runtime::Instant;
 use pinion_types::{LogIndex, Outcome, Refusal, Term};
 use std::rc::Rc;
 use std::time::Duration;
+
+/// The outcome of a compare-and-swap that has found a large value other than the expected one.
+/// Nothing was changed. The caller reads the value when its connection has room for it.
+pub(crate) const LARGE_MISMATCH: Refusal =
+    Refusal::ServerBusy { retry_after: Duration::from_millis(1) };
 
 /// When a caller whose change of members met another change should come back.
 const CHANGE_WAIT: Duration = Duration::from_millis(100);
@@ -176,8 +182,8 @@ impl Peer {
     /// Executes a compare-and-swap for which the present value of the key is known.
     fn decide(&self, applying: Applying, command: &CompareAndSwap, present: Option<&ReadValue>) {
         let present = present.filter(|present| !present.is_expired(applying.header.stamp_ms));
-        let previous = present.map(|present| Bytes::copy_from_slice(present));
-        let swapped = previous == command.expected;
+        let present = present.map(|present| &**present);
+        let swapped = present == command.expected.as_deref();
         let mut batch = WriteBatch::default();
         match &command.new {
             Some(new) if swapped => batch.put(command.family, &command.key, new),
@@ -186,9 +192,11 @@ impl Peer {
         }
         self.tree.borrow().write(batch.view(), applying.position);
         self.wrote(applying.position);
-        for waiter in applying.waiters {
-            waiter.send(Outcome::Swapped { swapped, previous: previous.clone() });
-        }
+        Self::answer(applying, || match present {
+            _ if swapped => Outcome::Swapped { swapped, previous: command.expected.clone() },
+            Some(large) if large.len() > SMALL_ANSWER_BYTES_MAX => Outcome::Refused(LARGE_MISMATCH),
+            _ => Outcome::Swapped { swapped, previous: present.map(Bytes::copy_from_slice) },
+        });
     }
 
     /// Reads the key of a compare-and-swap from disk and executes it.

@@ -21,14 +21,18 @@ const PROPOSALS_OUTLIVE_TICKS: u32 = 40;
 pub(crate) struct Sender {
     pub(crate) peer: pinion_types::Peer,
     pub(crate) core: CoreId,
+    /// The version of the region's members that it has applied.
+    pub(crate) conf_ver: u64,
 }
 
-/// Where a peer is: its store, the core that it last sent from, and when.
+/// Where a peer is: its store, the core that it last sent from, and when; and the version of the
+/// members that it had applied then.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Seat {
     store: StoreId,
     core: CoreId,
     heard: Instant,
+    conf_ver: u64,
 }
 
 /// The store and the core that each peer has last sent from.
@@ -61,6 +65,20 @@ impl Peer {
     /// Whether the peer is uninitialized: it knows nothing of its region and waits for a snapshot.
     pub(crate) fn is_uninitialized(&self) -> bool {
         self.region.borrow().peers.is_empty()
+    }
+
+    /// Whether the region cannot have members that this peer does not know. That is so if the peer
+    /// leads, or has just heard from a leader that knows of no later change.
+    pub(crate) fn knows_all_members(&self) -> bool {
+        let is_current = |seat: &Seat| {
+            seat.heard.elapsed() < self.silence_max
+                && seat.conf_ver <= self.region.borrow().epoch.conf_ver
+        };
+        let leader = self.leader().filter(|leader| self.has_member(leader.id));
+        self.is_only_voter()
+            || self.is_leader()
+            || leader
+                .is_some_and(|leader| self.seats.borrow().get(&leader.id).is_some_and(is_current))
     }
 
     /// One tick has passed.
@@ -106,11 +124,11 @@ impl Peer {
 
     fn remember(&self, from: Sender) {
         let mut seats = self.seats.borrow_mut();
-        let Sender { peer, core } = from;
+        let Sender { peer, core, conf_ver } = from;
         let is_known = seats.contains_key(&peer.id) || self.has_member(peer.id);
         if is_known || seats.len() < STRANGERS_MAX {
             let heard = pinion_runtime::now();
-            seats.insert(peer.id, Seat { store: peer.store, core, heard });
+            seats.insert(peer.id, Seat { store: peer.store, core, heard, conf_ver });
         }
     }
 

@@ -29,7 +29,7 @@ mod states;
 pub(crate) mod storage;
 mod trust;
 
-pub(crate) use apply::{Applying, Slow};
+pub(crate) use apply::{Applying, LARGE_MISMATCH, Slow};
 pub(crate) use group::{Sender, is_initial};
 pub(crate) use leadership::Leadership;
 pub(crate) use locks::is_transactional;

@@ -7,6 +7,7 @@ pub mod checks;
 mod link;
 pub mod raw;
 mod raw_batch;
+mod raw_swap;
 pub(crate) mod route;
 mod tasks;
 mod txn;

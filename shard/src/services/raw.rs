@@ -1,8 +1,9 @@
 //! Raw calls. A core checks the call, admits it, and passes it to the core that has the region.
-//! Calls with many operations are in `raw_batch`, and what runs in tasks is in `tasks`.
+//! Calls with many operations are in `raw_batch`, compare-and-swap is in `raw_swap`, and what runs
+//! in tasks is in `tasks`.
 
 use crate::core::Shard;
-use crate::core::disk_reads::{Disk, GET_BYTES};
+use crate::core::disk_reads::{Answer, Execution, GET_BYTES};
 use crate::core::metrics::CallKind;
 use crate::core::waits::Stage;
 use crate::records::command;
@@ -53,7 +54,7 @@ impl Shard {
     async fn serve(&self, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
         let _admitted = self.admit(size_bytes(&request.call))?;
         if request.context.is_some() {
-            return self.routed(&request, room).await;
+            return self.routed(&request, room, Answer::Sent).await;
         }
         // Boxes are for what is rarer or larger than a call for one key: each call in flight takes
         // as much memory as the largest future that is not boxed.
@@ -63,19 +64,24 @@ impl Shard {
                 Box::pin(self.delete_range(family, start, end, room)).await
             }
             RawCall::Batch { .. } => Box::pin(self.batch(request, room)).await,
-            _ => self.routed(&request, room).await,
+            _ => self.routed(&request, room, Answer::Sent).await,
         }
     }
 
     /// Passes a call to the core of its region, and tries again if the region moves or is split in
     /// the meantime. All keys of the call are in one region.
-    pub(super) async fn routed(&self, request: &RawRequest, room: &AnswerRoom) -> RawAnswer {
+    pub(super) async fn routed(
+        &self,
+        request: &RawRequest,
+        room: &AnswerRoom,
+        answer: Answer,
+    ) -> RawAnswer {
         for _ in 0..ROUTE_ATTEMPTS_MAX {
             let (region, core) = self.locate(request)?;
             let answer = if core == self.0.core {
-                let disk = Disk::refused();
-                let answer = self.execute_for(region, request, &disk).await;
-                match disk.is_needed() {
+                let execution = Execution::in_connection(answer);
+                let answer = self.execute_for(region, request, &execution).await;
+                match execution.given_up().is_some() {
                     true => Box::pin(self.execute_in_task(core, region, request, room)).await?,
                     false => answer,
                 }
@@ -113,18 +119,18 @@ impl Shard {
         &self,
         region: RegionId,
         request: &RawRequest,
-        disk: &Disk,
+        execution: &Execution,
     ) -> Result<RawAnswer, Moved> {
         self.0.metrics.is_for(region);
         let peer = self.peer(region).filter(|peer| !peer.is_leaving()).ok_or(Moved)?;
         if let Some(age_max) = replica_read(request) {
-            return Ok(Box::pin(self.execute_on_replica(&peer, request, age_max, disk)).await);
+            return Ok(Box::pin(self.execute_on_replica(&peer, request, age_max, execution)).await);
         }
         if !peer.is_leader() && !peer.is_alone() {
             return Ok(Err(peer.not_leader()));
         }
         match peer.serves() {
-            true => Ok(self.execute(&peer, request, disk).await),
+            true => Ok(self.execute(&peer, request, execution).await),
             false => Err(Moved),
         }
     }
@@ -135,7 +141,7 @@ impl Shard {
         peer: &Rc<Peer>,
         request: &RawRequest,
         age_max: Duration,
-        disk: &Disk,
+        execution: &Execution,
     ) -> RawAnswer {
         self.check_failure()?;
         if peer.is_uninitialized() || peer.is_gone() {
@@ -145,11 +151,16 @@ impl Shard {
             self.wait_until_readable(peer).await?;
         }
         checks::replica_context(peer, self.0.store, request.context.as_deref())?;
-        self.read(peer, request, true, disk).await
+        self.read(peer, request, true, execution).await
     }
 
     /// Executes a call on the peer of its region.
-    async fn execute(&self, peer: &Rc<Peer>, request: &RawRequest, disk: &Disk) -> RawAnswer {
+    async fn execute(
+        &self,
+        peer: &Rc<Peer>,
+        request: &RawRequest,
+        execution: &Execution,
+    ) -> RawAnswer {
         // A read is confirmed in a turn, and a core that has failed has no more turns.
         self.check_failure()?;
         if reads(&request.call) {
@@ -162,7 +173,7 @@ impl Shard {
         let has_context = request.context.is_some();
         match &request.call {
             RawCall::Get { .. } | RawCall::TimeToLive { .. } | RawCall::Scan(_) => {
-                self.read(peer, request, has_context, disk).await
+                self.read(peer, request, has_context, execution).await
             }
             RawCall::Put { family, key, value, ttl } => {
                 let key = key_of(peer, key)?;
@@ -187,20 +198,16 @@ impl Shard {
                 self.propose_deletion(peer, basis, batch).await
             }
             RawCall::Batch { operations, .. } => {
-                Box::pin(self.batch_in_region(peer, basis, operations, disk)).await
+                Box::pin(self.batch_in_region(peer, basis, operations, execution)).await
             }
             RawCall::CompareAndSwap { family, key, expected, value, ttl } => {
-                // When the entry is applied, its key is in memory. If it can't be read, no entry
-                // may depend on it.
-                let key = key_of(peer, key)?;
-                self.get(peer, *family, &key, disk).await?;
                 let command = command::CompareAndSwap {
                     family: *family,
-                    key: key.into(),
+                    key: key_of(peer, key)?.into(),
                     expected: expected.as_deref().map(Bytes::copy_from_slice),
                     new: Some([&envelope(peer, *ttl)[..], value].concat().into()),
                 };
-                self.propose(peer, basis, Proposal::CompareAndSwap(command)).await
+                Box::pin(self.compare_and_swap(peer, basis, command, execution)).await
             }
         }
     }
@@ -211,15 +218,15 @@ impl Shard {
         peer: &Rc<Peer>,
         request: &RawRequest,
         has_context: bool,
-        disk: &Disk,
+        execution: &Execution,
     ) -> RawAnswer {
         match &request.call {
             RawCall::Get { family, key } => {
-                let value = self.get(peer, *family, &key_of(peer, key)?, disk).await?;
+                let value = self.get(peer, *family, &key_of(peer, key)?, execution).await?;
                 Ok(RawReply::Value(value.map(|value| Bytes::copy_from_slice(&value))))
             }
             RawCall::TimeToLive { family, key } => {
-                let value = self.get(peer, *family, &key_of(peer, key)?, disk).await?;
+                let value = self.get(peer, *family, &key_of(peer, key)?, execution).await?;
                 Ok(RawReply::TimeToLive(match value.map(|value| value.expiry_ms()) {
                     None => Remaining::NotFound,
                     Some(None) => Remaining::Forever,
@@ -228,10 +235,12 @@ impl Shard {
                     )),
                 }))
             }
-            RawCall::Scan(scan) => Box::pin(self.scan_region(peer, scan, has_context)).await,
+            RawCall::Scan(scan) => {
+                Box::pin(self.scan_region(peer, scan, has_context, execution)).await
+            }
             RawCall::Batch { operations, .. } => {
                 let basis = peer.basis();
-                Box::pin(self.batch_in_region(peer, basis, operations, disk)).await
+                Box::pin(self.batch_in_region(peer, basis, operations, execution)).await
             }
             _ => Err(Refusal::Internal(
                 "a call that writes came to where reads are answered".to_owned(),
@@ -239,17 +248,17 @@ impl Shard {
         }
     }
 
-    async fn get(
+    pub(super) async fn get(
         &self,
         peer: &Rc<Peer>,
         family: ColumnFamily,
         key: &[u8],
-        disk: &Disk,
+        execution: &Execution,
     ) -> Result<Option<ReadValue>, Refusal> {
         let value = match peer.get_cached(family, key) {
             Some(found) => found,
             None => {
-                let _turn = self.turn_to_read(disk, GET_BYTES).await?;
+                let _turn = self.turn_to_read(execution, GET_BYTES).await?;
                 self.0.metrics.wait(Stage::Read, peer.get(family, key)).await
             }
         };
@@ -265,7 +274,19 @@ impl Shard {
         self.propose(peer, basis, Proposal::Write(batch.into_bytes())).await
     }
 
-    async fn scan_region(&self, peer: &Rc<Peer>, scan: &Scan, has_context: bool) -> RawAnswer {
+    async fn scan_region(
+        &self,
+        peer: &Rc<Peer>,
+        scan: &Scan,
+        has_context: bool,
+        execution: &Execution,
+    ) -> RawAnswer {
+        let epoch = peer.region().epoch;
+        let _turn = self.turn_to_scan(execution).await?;
+        // The region may have been split, removed or moved while the scan waited.
+        if peer.region().epoch.version != epoch.version || peer.is_gone() || peer.is_leaving() {
+            return Err(peer.epoch_not_match());
+        }
         let limits = ScanLimits {
             pairs: scan.limit,
             bytes: scan.bytes_max.min(self.0.limits.scan_bytes_max),
@@ -327,7 +348,7 @@ impl Shard {
                 false => {}
             }
             let request = RawRequest { context: None, deadline, call: RawCall::Scan(part) };
-            let got = match self.routed(&request, room).await {
+            let got = match self.routed(&request, room, Answer::Sent).await {
                 Ok(RawReply::Page(got)) => got,
                 Ok(_) => {
                     return Err(Refusal::Internal(
@@ -395,7 +416,7 @@ impl Shard {
             let last = ends_at(&scan, &border);
             let end = if last { scan.end.clone() } else { border.clone() };
             let call = RawCall::DeleteRange { family, start: scan.start.clone(), end };
-            match self.routed(&RawRequest::new(call), room).await {
+            match self.routed(&RawRequest::new(call), room, Answer::Sent).await {
                 Ok(_) => {}
                 // A split has moved the border.
                 Err(Refusal::KeyNotInRegion { .. }) if attempts < ROUTE_ATTEMPTS_MAX => {

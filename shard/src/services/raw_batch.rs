@@ -4,11 +4,12 @@
 use super::raw::envelope;
 use super::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::core::Shard;
-use crate::core::disk_reads::{BATCH_BYTES, Disk, GET_BYTES};
+use crate::core::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
 use crate::error::ShardError;
 use crate::records::value;
 use crate::replica::{Basis, Peer, ReadValue};
 use crate::services::checks;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{
     Atomicity, Operation, OperationKind, OperationResult, Operations, RawAnswer, RawCall, RawReply,
@@ -25,7 +26,7 @@ impl Shard {
     /// if the caller allows that.
     pub(super) async fn batch(&self, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
         if self.is_of_one_region(&request.call) {
-            let answer = self.routed(&request, room).await;
+            let answer = self.routed(&request, room, Answer::Sent).await;
             if !is_border_moved(&answer) {
                 return answer;
             }
@@ -59,37 +60,30 @@ impl Shard {
     ) -> RawAnswer {
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
         let mut results = Results::new(operations.len());
+        let mut charge = room.charge(0);
         let mut rest: Vec<usize> = (0..operations.len()).collect();
         for _ in 0..ROUTE_ATTEMPTS_MAX {
-            let mut parts = self.by_region(operations, &rest)?;
+            let parts = self.by_region(operations, &rest)?;
             if parts.len() > 1 && writes && atomicity == Atomicity::Whole {
                 return Err(Refusal::BatchSpansRegions);
             }
-            let calls: Vec<_> = parts
-                .iter()
-                .map(|indexes| {
-                    let mut part =
-                        Operations::with_capacity(indexes.len(), operations.size_bytes());
-                    for &index in indexes {
-                        part.push(operations.at(index));
-                    }
-                    RawRequest::new(RawCall::Batch { operations: part, atomicity })
-                })
-                .collect();
-            let answers = calls.iter().map(|call| self.routed(call, room));
-            let answers = futures_util::future::join_all(answers).await;
-            if let [answer] = answers.as_slice()
-                && rest.len() == operations.len()
-                && !is_border_moved(answer)
-            {
-                return answer.clone();
-            }
+            let execute = async |indexes: Vec<usize>| {
+                let call = RawCall::Batch { operations: part_of(operations, &indexes), atomicity };
+                if pinion_runtime::should_yield() {
+                    pinion_runtime::yield_now().await;
+                }
+                (self.routed(&RawRequest::new(call), room, Answer::Kept).await, indexes)
+            };
+            let mut answers: FuturesUnordered<_> = parts.into_iter().map(execute).collect();
             rest.clear();
-            for (indexes, answer) in parts.drain(..).zip(answers) {
+            // Each part may be as large as the whole answer, so none is kept longer than needed.
+            while let Some((answer, indexes)) = answers.next().await {
                 match is_border_moved(&answer) {
                     true => rest.extend(indexes),
+                    false if indexes.len() == operations.len() => return answer,
                     false => merge(&mut results, &indexes, answer),
                 }
+                drop(std::mem::replace(&mut charge, room.charge(results.size_bytes())));
             }
             if rest.is_empty() {
                 return Ok(RawReply::Results(results));
@@ -128,7 +122,7 @@ impl Shard {
         peer: &Rc<Peer>,
         basis: Basis,
         operations: &Operations,
-        disk: &Disk,
+        execution: &Execution,
     ) -> RawAnswer {
         let mut results = Results::done(operations.len());
         let mut batch = WriteBatch::default();
@@ -146,7 +140,10 @@ impl Shard {
             }
             match kind {
                 OperationKind::Get => match peer.get_cached(family, key) {
-                    Some(found) => set_found(&mut results, index, found),
+                    Some(found) => {
+                        set_found(&mut results, index, found);
+                        execution.check_growing(results.size_bytes())?;
+                    }
                     None => on_disk.push((index, family, key.to_vec())),
                 },
                 OperationKind::Put { value, ttl } => {
@@ -159,7 +156,7 @@ impl Shard {
             // Nothing was written since the first read, so this snapshot is the same state.
             let snapshot = peer.tree().snapshot();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
-            let _turn = self.turn_to_read(disk, bytes).await?;
+            let _turn = self.turn_to_read(execution, bytes).await?;
             for (index, family, key) in on_disk {
                 set_found(&mut results, index, peer.get_in(&snapshot, family, &key).await);
             }
@@ -169,6 +166,9 @@ impl Shard {
                 return Err(peer.epoch_not_match());
             }
         }
+        if !batch.is_empty() {
+            execution.check_held(results.size_bytes())?;
+        }
         let puts = |operation: Operation<'_>| matches!(operation.kind, OperationKind::Put { .. });
         if operations.iter().any(puts) {
             self.write(peer, basis, batch).await?;
@@ -177,6 +177,16 @@ impl Shard {
         }
         Ok(RawReply::Results(results))
     }
+}
+
+/// The operations with these indexes.
+fn part_of(operations: &Operations, indexes: &[usize]) -> Operations {
+    let bytes = operations.size_bytes() / operations.len().max(1) * indexes.len();
+    let mut part = Operations::with_capacity(indexes.len(), bytes);
+    for &index in indexes {
+        part.push(operations.at(index));
+    }
+    part
 }
 
 /// Asks the processor to load the memory that the reads of a batch will need.

@@ -3,7 +3,7 @@
 
 use super::raw::Moved;
 use crate::core::Shard;
-use crate::core::disk_reads::Disk;
+use crate::core::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use crate::core::mailbox::NoAnswer;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{RawAnswer, RawCall, RawReply, RawRequest};
@@ -11,8 +11,6 @@ use pinion_types::{CoreId, Refusal, RegionId};
 
 /// Room for an answer of unknown size that is taken if it is free.
 pub(super) const ROOM_AT_FIRST: usize = 64 << 10;
-/// Bytes of an answer that another core may send without room for them.
-pub(super) const SENT_AT_ONCE_MAX: usize = 16 << 10;
 
 /// The message in which the core of a region answers a call.
 enum Sent {
@@ -32,21 +30,26 @@ impl Shard {
         room: &AnswerRoom,
     ) -> Result<Result<RawAnswer, Moved>, Refusal> {
         let is_write = request.call.is_write();
-        // The connection was charged for a scan's answer when the scan came.
-        let is_charged = is_write || matches!(request.call, RawCall::Scan(_));
-        let mut taken = if is_charged { None } else { room.try_take(ROOM_AT_FIRST) };
+        let (mut taken, charged) = match &request.call {
+            // The connection was charged when the scan came. Its one last pair may be larger.
+            RawCall::Scan(scan) => (None, scan.bytes_max),
+            RawCall::Put { .. } | RawCall::Delete { .. } | RawCall::DeleteRange { .. } => (None, 0),
+            _ => (room.try_take(ROOM_AT_FIRST), 0),
+        };
         let mut bytes_max = match &taken {
-            _ if is_charged => usize::MAX,
             Some(_) => ROOM_AT_FIRST,
-            None => SENT_AT_ONCE_MAX,
+            None => charged + SMALL_ANSWER_BYTES_MAX,
         };
         loop {
             let request = request.clone();
             let sent = self.call(core, async move |shard| {
                 let _under_way = shard.0.calls_of_others.enter();
-                let disk = Disk::Allowed(request.deadline);
-                let answer = shard.execute_for(region, &request, &disk).await;
-                match answer.as_ref().map_or(0, answer_bytes) {
+                let execution = Execution::in_task(request.deadline, bytes_max);
+                let answer = shard.execute_for(region, &request, &execution).await;
+                match execution
+                    .given_up()
+                    .unwrap_or_else(|| answer.as_ref().map_or(0, answer_bytes))
+                {
                     bytes if bytes > bytes_max => Sent::TooLarge(bytes),
                     _ => Sent::Answer(answer),
                 }
@@ -66,10 +69,15 @@ impl Shard {
     }
 }
 
-/// Bytes of the values in an answer.
+/// Bytes of the values in an answer, if the call may be executed again for their sake. A batch that
+/// writes has checked them before it wrote. The previous value of a swap is the expected one, for
+/// which the connection was charged.
 fn answer_bytes(answer: &RawAnswer) -> usize {
     match answer {
-        Ok(RawReply::Value(Some(value))) => value.len(),
+        Ok(
+            RawReply::Value(Some(value)) | RawReply::Swap { swapped: false, previous: Some(value) },
+        ) => value.len(),
+        Ok(RawReply::Page(page)) => page.pairs.size_bytes(),
         Ok(RawReply::Results(results)) => results.size_bytes(),
         _ => 0,
     }

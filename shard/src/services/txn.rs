@@ -69,12 +69,8 @@ impl TxnService for Shard {
         Some(found)
     }
 
-    async fn scan(&self, call: ScanCall) -> TxnAnswer<TxnPage> {
-        let bytes = call.command.bytes_max;
-        self.at_region(call, bytes, Effect::Reads, async |shard, header, scan| {
-            shard.txn_scan(&header, &scan).await
-        })
-        .await
+    async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<TxnPage> {
+        self.read_with_room(call, room).await
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {

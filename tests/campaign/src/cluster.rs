@@ -159,9 +159,13 @@ impl Cluster {
 /// Gives every region its voters at once, which takes the stores a second for each of them.
 fn give_voters(client: &Client, plan: &Plan) -> Result<()> {
     let begun = Instant::now();
-    let voters = (1..=plan.stores).take(plan.voters).map(|store| StoreId(u64::from(store)));
-    let changes: Vec<_> =
-        voters.map(|store| PeerChange { store, kind: PeerChangeKind::AddVoter }).collect();
+    // The scheduler may have chosen other stores already.
+    let change = |store: u8| {
+        let is_voter = usize::from(store) <= plan.voters;
+        let kind = if is_voter { PeerChangeKind::AddVoter } else { PeerChangeKind::Remove };
+        PeerChange { store: StoreId(u64::from(store)), kind }
+    };
+    let changes: Vec<_> = (1..=plan.stores).map(change).collect();
     for info in client.blocking().regions()? {
         // Whoever leads it hears of new stores a moment later, and may be about to change something
         // itself.

@@ -9,7 +9,9 @@ use pinion_capnp::{LinkHello, Refusal, RegionMessage, admin};
 use pinion_raft::{Entry, Message, MessageKind};
 use pinion_runtime::sim::{Config, run};
 use pinion_shard::testing::{self, PeerState};
-use pinion_types::{ColumnFamily, CoreId, LogIndex, Peer, PeerId, RegionId, StoreId, Term};
+use pinion_types::{
+    ColumnFamily, CoreId, LogIndex, Peer, PeerId, PeerRole, RegionId, StoreId, Term,
+};
 use std::time::Duration;
 
 const KEY: &[u8] = b"precious";
@@ -146,4 +148,61 @@ fn the_only_voter_is_neither_removed_nor_led_by_others() {
             liar.check("all of them").await;
         });
     });
+}
+
+/// Changes some fields of a lie at random. The sender stays a peer that the region does not have.
+fn garbled(mut lie: RegionMessage) -> RegionMessage {
+    use MessageKind::{Append, AppendResponse, Heartbeat, PreVote, TimeoutNow, Vote};
+    const KINDS: [MessageKind; 6] = [Append, AppendResponse, Heartbeat, PreVote, TimeoutNow, Vote];
+    for _ in 0..3 {
+        let [field, choice, ..] = pinion_runtime::random_u64().to_le_bytes();
+        let number = [0, 1, 7, 1 << 20, 1 << 61, u64::MAX][usize::from(choice % 6)];
+        match field % 9 {
+            0 => lie.message.kind = KINDS[usize::from(choice % 6)],
+            1 => lie.message.term = Term(number),
+            2 => lie.message.index = LogIndex(number),
+            3 => lie.message.commit = LogIndex(number),
+            4 => lie.epoch.conf_ver = number,
+            5 => lie.epoch.version = number,
+            6 => lie.from_core = CoreId(choice.into()),
+            7 => lie.gone = true,
+            _ => lie.message.entries.clear(),
+        }
+    }
+    lie
+}
+
+#[test]
+fn a_region_with_a_leader_hears_no_stranger() {
+    for leader in [0, 2] {
+        run(Config::new(2), |simulation| {
+            let cluster = Cluster::start(simulation, &[1, 1, 1]);
+            simulation.block_on(async {
+                let client = cluster.client(0).await;
+                client.put(ColumnFamily::Default, KEY, b"data", None).await.unwrap();
+                let region = region_of(&cluster, KEY).expect("a region has the key");
+                let liar = Liar { cluster: &cluster, client, region };
+                let voters = |peer: &PeerState| {
+                    peer.region.peers.iter().filter(|peer| peer.role == PeerRole::Voter).count()
+                };
+                while voters(&liar.victim()) < 3 {
+                    pinion_runtime::sleep(EFFECT).await;
+                }
+                let transfer = admin::TransferLeader { region, to: Store::id(leader) };
+                liar.client.ask(&transfer).await.unwrap();
+                pinion_runtime::sleep(EFFECT).await;
+                let hello = liar.hello(Store::id(1)).await;
+                let link = LinkClient::connect(cluster.stores[0].address(), &hello).await.unwrap();
+                let before = liar.victim();
+                for (what, lie) in liar.lies() {
+                    let garbled = std::iter::repeat_n(lie.clone(), 500).map(garbled);
+                    link.ask(&Messages(garbled.chain([lie]).collect())).await.unwrap();
+                    pinion_runtime::sleep(EFFECT).await;
+                    let after = liar.victim();
+                    assert_eq!((after.own, after.term), (before.own, before.term), "{what}");
+                    assert_eq!(after.applied, before.applied, "{what}");
+                }
+            });
+        });
+    }
 }

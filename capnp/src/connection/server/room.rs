@@ -51,6 +51,12 @@ impl AnswerRoom {
         (self.0.waiting.borrow().is_empty() && self.fits(bytes)).then(|| self.taken(bytes, 0))
     }
 
+    /// Charges the connection for the part of an answer that a call has collected. This takes no
+    /// room, because the call may need that for the other parts.
+    pub fn charge(&self, bytes: usize) -> TakenRoom {
+        self.taken(0, bytes)
+    }
+
     /// Bytes of the answers that have room, as far as their size is known.
     pub(super) fn bytes(&self) -> usize {
         self.0.known.get()

@@ -6,23 +6,47 @@
 
 use super::Effect;
 use crate::core::Shard;
+use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::mailbox::NoAnswer;
-use crate::services::tasks::{ROOM_AT_FIRST, SENT_AT_ONCE_MAX};
+use crate::services::tasks::ROOM_AT_FIRST;
 use pinion_capnp::TxnAnswer;
 use pinion_capnp::server::AnswerRoom;
-use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, LockPage, ScanLocks, TxnCommand};
+use pinion_capnp::txn::{
+    Found, GetKeys, Header, InRegion, LockPage, ScanKeys, ScanLocks, TxnCommand, TxnPage,
+};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
+
+/// By how much the room of a scan grows with each attempt. Too small: more is read twice. Too
+/// large: connections are charged for memory that they do not use.
+const SCAN_ROOM_FACTOR: usize = 8;
+/// Bytes of the largest key and value. A page ends with the pair that passes its limit.
+const PAIR_BYTES_MAX: usize = 80 << 10;
 
 /// A read that does not know the size of its answer in advance.
 pub(super) trait Read: TxnCommand<Answer: Send> + Send {
-    /// Reads, on the core of the region.
-    async fn run(&self, shard: &Shard, header: &Header) -> Result<Self::Answer, TxnRefusal>;
+    /// Whether the read stops as soon as its answer is too large. Then it may run in its connection
+    /// although it waits for the disk.
+    const STOPS_EARLY: bool = false;
+
+    /// Reads, on the core of the region. An answer of more than `bytes_max` bytes is not used.
+    async fn run(
+        &self,
+        shard: &Shard,
+        header: &Header,
+        bytes_max: usize,
+    ) -> Result<Self::Answer, TxnRefusal>;
 
     /// Whether the read may wait for the disk while it holds a part of its answer.
     fn needs_task(&self) -> bool;
 
     /// Bytes of an answer, roughly.
     fn answer_bytes(answer: &Self::Answer) -> usize;
+
+    /// The room for the next attempt, after an answer of `bytes` bytes had none.
+    fn room_after(&self, bytes: usize) -> usize {
+        // With some more room, an answer that grows all the time is not read for ever.
+        bytes + bytes / 8
+    }
 }
 
 /// The message in which the core of a region answers a read.
@@ -42,14 +66,15 @@ impl Shard {
         let home = self.0.core;
         let deadline = call.header.timeout.map(|timeout| self.0.metrics.arrived() + timeout);
         let mut taken = room.try_take(ROOM_AT_FIRST);
-        let mut bytes_max = if taken.is_some() { ROOM_AT_FIRST } else { SENT_AT_ONCE_MAX };
+        let mut bytes_max = if taken.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX };
         loop {
             let sent =
                 self.at_region(call, 0, Effect::Reads, async move |shard, header, command| {
                     let is_in_task = shard.0.core != home;
                     let call = InRegion { header, command };
                     if is_in_task || !call.command.needs_task() {
-                        let bytes_max = if is_in_task { bytes_max } else { usize::MAX };
+                        let bytes_max =
+                            if is_in_task || C::STOPS_EARLY { bytes_max } else { usize::MAX };
                         return shard.read_at_most(call, bytes_max).await;
                     }
                     let sent = shard.call(home, async move |shard| {
@@ -80,17 +105,23 @@ impl Shard {
         call: InRegion<C>,
         bytes_max: usize,
     ) -> Result<Sent<C>, TxnRefusal> {
-        let answer = call.command.run(self, &call.header).await?;
+        let answer = call.command.run(self, &call.header, bytes_max).await?;
         Ok(match C::answer_bytes(&answer) {
-            // With some more room, an answer that grows all the time is not read for ever.
-            bytes if bytes > bytes_max => Sent::TooLarge(bytes + bytes / 8, Box::new(call)),
+            bytes if bytes > bytes_max => {
+                Sent::TooLarge(call.command.room_after(bytes), Box::new(call))
+            }
             _ => Sent::Answer(answer),
         })
     }
 }
 
 impl Read for GetKeys {
-    async fn run(&self, shard: &Shard, header: &Header) -> Result<Vec<Found>, TxnRefusal> {
+    async fn run(
+        &self,
+        shard: &Shard,
+        header: &Header,
+        _: usize,
+    ) -> Result<Vec<Found>, TxnRefusal> {
         shard.txn_get(header, self).await
     }
 
@@ -103,8 +134,34 @@ impl Read for GetKeys {
     }
 }
 
+impl Read for ScanKeys {
+    const STOPS_EARLY: bool = true;
+
+    async fn run(
+        &self,
+        shard: &Shard,
+        header: &Header,
+        bytes_max: usize,
+    ) -> Result<TxnPage, TxnRefusal> {
+        let scan = Self { bytes_max: self.bytes_max.min(bytes_max + 1), ..self.clone() };
+        shard.txn_scan(header, &scan).await
+    }
+
+    fn needs_task(&self) -> bool {
+        false
+    }
+
+    fn answer_bytes(answer: &TxnPage) -> usize {
+        answer.pairs.iter().map(|pair| pair.key.len() + pair.value.len()).sum()
+    }
+
+    fn room_after(&self, bytes: usize) -> usize {
+        (bytes * SCAN_ROOM_FACTOR).min(self.bytes_max + PAIR_BYTES_MAX).max(bytes)
+    }
+}
+
 impl Read for ScanLocks {
-    async fn run(&self, shard: &Shard, header: &Header) -> Result<LockPage, TxnRefusal> {
+    async fn run(&self, shard: &Shard, header: &Header, _: usize) -> Result<LockPage, TxnRefusal> {
         shard.txn_locks(header, self).await
     }
 
