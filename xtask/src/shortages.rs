@@ -27,8 +27,10 @@ const CALLERS: &str = "4";
 const CALLS_A_SECOND: &str = "500";
 const RECORDS: &str = "1000";
 
-const HEADING: &str = "| shortage or abuse | gets: p99, times the quiet one | puts | \
-                       memory, of the budget | over after |";
+const HEADING: &str = "| shortage or abuse | what other callers see meanwhile | \
+                       gets: p99, times the quiet one | puts | memory, of the budget | \
+                       when it is over |
+| --- | --- | ---: | ---: | ---: | --- |";
 
 /// What is played, and where.
 #[derive(Args)]
@@ -103,15 +105,20 @@ pub(crate) fn run(arguments: &ShortagesArguments) -> Result<()> {
     let rows: Vec<&Row> = rows::ROWS.iter().filter(chosen).collect();
     let names = || rows::ROWS.iter().map(|row| row.name).collect::<Vec<_>>().join(", ");
     ensure!(rows.len() >= arguments.rows.len().max(1), "the rows are {}", names());
-    let mut table = vec![HEADING.to_owned(), "| --- | ---: | ---: | ---: | ---: |".to_owned()];
+    let mut table = vec![HEADING.to_owned()];
     let mut broken = Vec::new();
     for row in rows {
         eprintln!("=== {}: {}", row.name, row.what);
         let runs = (0..arguments.runs).map(|_| play(row, arguments, &pinion));
         let seen = Seen::of_all(&runs.collect::<Result<Vec<_>>>().with_context(|| row.name)?);
         let puts = seen.puts.map_or("refused".to_owned(), |times| format!("{times:.1}"));
+        let answers = match row.refuses_puts {
+            true => "gets and deletes are answered, puts get `diskFull`",
+            false => "gets, puts and deletes are answered",
+        };
         table.push(format!(
-            "| {} | {:.1} | {puts} | {:.0} % | {:.0} s |",
+            "| {} | {answers} | {:.1} | {puts} | {:.0} % | puts are answered and \
+             `cluster status` is well after {:.0} s |",
             row.what,
             seen.gets,
             seen.resident * 100.0,
@@ -152,6 +159,7 @@ fn play(row: &Row, arguments: &ShortagesArguments, pinion: &Path) -> Result<Seen
     let quiet = stage.call(workload, &seconds)?;
     let trouble = (row.begin)(&mut stage)?;
     let during = stage.call(workload, &seconds)?;
+    stage.check_writes(row.refuses_puts)?;
     let resident = stage.resident_most()?;
     drop(trouble);
     let ended = Instant::now();
@@ -235,6 +243,21 @@ impl Stage {
         }
         let mib = |kib: u64| u32::try_from(kib >> 10).map(f64::from);
         Ok(mib(most)? / mib(self.memory << 10)?)
+    }
+
+    /// Checks that a delete is answered, and that a put is answered or says that the disk is full.
+    fn check_writes(&self, refuses_puts: bool) -> Result<()> {
+        let raw = |words: &[&str]| {
+            let mut command = Command::new(&self.pinion);
+            command.args(["raw", "--connect", &self.addresses()]).args(words);
+            command
+        };
+        shell::output(&mut raw(&["delete", "meanwhile"]))?;
+        let put = raw(&["put", "meanwhile", "value"]).output()?;
+        let said = String::from_utf8_lossy(&put.stderr);
+        let is_expected = if refuses_puts { said.contains("full") } else { put.status.success() };
+        ensure!(is_expected, "a put ends with {}: {said}", put.status);
+        Ok(())
     }
 
     /// Waits until a put is answered, and the cluster misses nothing.

@@ -25,11 +25,13 @@ pub(super) const ROWS: &[Row] = &[
     },
     Row {
         name: "full-disks",
-        what: "the disks of all stores are full",
-        stores: 1,
+        what: "the disks of all three stores are full",
+        stores: 3,
         refuses_puts: true,
         settings: "",
-        begin: |stage| Ok(Box::new(stage.disks[0].fill()?)),
+        begin: |stage| {
+            Ok(Box::new(stage.disks.iter().map(Disk::fill).collect::<Result<Vec<_>>>()?))
+        },
     },
     Row {
         name: "slow-disk",
@@ -109,7 +111,7 @@ pub(super) const ROWS: &[Row] = &[
 pub(super) fn disks_of(row: &str, home: &Path) -> Result<Vec<Disk>> {
     Ok(match row {
         "full-disk" => vec![Disk::small(home, 2)?],
-        "full-disks" => vec![Disk::small(home, 0)?],
+        "full-disks" => (0..3).map(|store| Disk::small(home, store)).collect::<Result<_>>()?,
         "slow-disk" => {
             setup::debian(&["fuse3", "libnbd-bin", "nbdkit"])?;
             vec![Disk::slowable(home, 2)?]
