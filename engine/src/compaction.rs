@@ -49,6 +49,8 @@ pub enum CompactionStep {
 pub(crate) struct Compactor {
     /// The free bytes of the disk, while it is full.
     last_room: Cell<Option<u64>>,
+    /// The last compaction failed because its output did not fit.
+    pub(crate) found_no_room: Cell<bool>,
     turn: Rc<Turn>,
     job: RefCell<Option<Box<Job>>>,
 }
@@ -112,6 +114,17 @@ impl Tree {
                 None => Ok(CompactionStep::Idle),
             },
         };
+        let found_no_room = &self.0.compactor.found_no_room;
+        match &step {
+            Ok(CompactionStep::Done(_)) => found_no_room.set(false),
+            Err(error) if error.is_disk_full() => found_no_room.set(true),
+            _ => {}
+        }
+        // The debt may be from before a snapshot or this failure. Whoever believed it would ask
+        // again and again, and never wait.
+        if matches!(step, Ok(CompactionStep::Idle) | Err(_)) {
+            version.debt.set(None);
+        }
         drop(version);
         drop(turn);
         self.purge_after_step().await;
@@ -145,7 +158,14 @@ impl Tree {
     fn conditions(&self) -> Conditions<'_> {
         let snapshots = self.snapshot_sequences();
         let last_room = self.0.compactor.last_room.get();
-        Conditions { options: &self.0.env.options, snapshots, filter: self.filter(), last_room }
+        let found_no_room = self.0.compactor.found_no_room.get();
+        Conditions {
+            options: &self.0.env.options,
+            snapshots,
+            filter: self.filter(),
+            last_room,
+            found_no_room,
+        }
     }
 
     async fn begin(

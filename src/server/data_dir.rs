@@ -67,7 +67,7 @@ pub(crate) async fn adjust_reserve(path: &Path) -> io::Result<()> {
         file.set_len(bytes / 2).await?;
         // The file system gives the blocks away only when that is durable.
         file.sync_data().await?;
-    } else if available >= 4 * RESERVE_BYTES && bytes < RESERVE_BYTES {
+    } else if available >= 2 * RESERVE_BYTES && bytes < RESERVE_BYTES {
         file.allocate(RESERVE_BYTES).await?;
         file.set_len(RESERVE_BYTES).await?;
     }

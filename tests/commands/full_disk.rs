@@ -97,7 +97,7 @@ fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
 #[test]
 fn keys_that_are_deleted_one_by_one_give_their_room_back() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 100) else { return };
+    let Some(mounted) = Mounted::new(home.path(), 160) else { return };
     let settings = small_segments(home.path());
     let server = Server::start(&mounted.0.join("store"), &["--config", &settings]);
     let taken = (0..300).find(|number| !put_large(&server, *number).status.success());
@@ -119,7 +119,7 @@ fn free_mebibytes(mounted: &Mounted) -> usize {
 #[test]
 fn stores_that_join_a_full_one_get_its_regions() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 100) else { return };
+    let Some(mounted) = Mounted::new(home.path(), 160) else { return };
     let full = Server::start(&mounted.0.join("store"), &["--config", &small_segments(home.path())]);
     assert!(put_large(&full, 0).status.success());
     // Less than the store keeps for itself.
@@ -151,7 +151,7 @@ fn fill_up(mounted: &Mounted, left: u64) -> std::fs::File {
 #[test]
 fn a_store_starts_again_and_again_without_a_free_byte() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 140) else { return };
+    let Some(mounted) = Mounted::new(home.path(), 200) else { return };
     let directory = mounted.0.join("store");
     let server = Server::start(&directory, &["--config", &small_segments(home.path())]);
     assert!((0..12).all(|number| put_large(&server, number).status.success()));

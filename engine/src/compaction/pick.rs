@@ -36,6 +36,8 @@ pub(super) struct Conditions<'a> {
     pub(super) filter: Option<Filter>,
     /// The free bytes of the disk, while it is full.
     pub(super) last_room: Option<u64>,
+    /// The last compaction failed because its output did not fit.
+    pub(super) found_no_room: bool,
 }
 
 impl Conditions<'_> {
@@ -259,7 +261,9 @@ fn plan_for_room(
         levels.level(0).iter().find(has_tombstones).map(|_| plan_level0(family, levels, base));
     let below = (1..LAST_LEVEL).flat_map(|level| levels.level(level).iter()).filter(has_tombstones);
     let below = below.map(|table| plan_table(family, levels, table, conditions.options));
-    newest.into_iter().chain(below).find(|plan| plan.is_move || plan.output_bytes() <= room)
+    // Tombstones may delete less than it seems. After a failure, nothing counts as deleted.
+    let bytes = if conditions.found_no_room { Plan::input_bytes } else { Plan::output_bytes };
+    newest.into_iter().chain(below).find(|plan| plan.is_move || bytes(plan) <= room)
 }
 
 /// Writes a table anew in its level.

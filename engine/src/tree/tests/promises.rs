@@ -562,3 +562,36 @@ fn a_search_over_deleted_keys_lets_other_tasks_run() {
         assert!(forward > 5 && backward > 5, "{forward} and {backward} turns");
     });
 }
+
+#[test]
+fn on_a_full_disk_few_deletions_are_compacted_if_the_output_fits() {
+    simulated(4, |directory| async move {
+        let options = TreeOptions::default();
+        let mut fixture = Fixture::new(directory, options).await;
+        for number in 0..100 {
+            fixture.put(&key(number), &[1; 1000]);
+        }
+        fixture.flush().await;
+        let mut batch = WriteBatch::new();
+        for number in 0..90 {
+            batch.delete(Values, &key(number));
+        }
+        fixture.write(&batch);
+        fixture.flush().await;
+        let tree = fixture.tree.clone();
+        let is_due_with = |room| {
+            tree.set_last_room(room);
+            tree.compaction_debt() > 0
+        };
+        assert_eq!([None, Some(1000), Some(50_000)].map(is_due_with), [false, false, true]);
+        // A debt that a snapshot has made void must not keep the engine asking for ever.
+        let snapshot = tree.snapshot();
+        assert!(!tree.compact_once().await.unwrap());
+        assert_eq!(tree.compaction_debt(), 0);
+        drop(snapshot);
+        tree.0.compactor.found_no_room.set(true);
+        assert_eq!([Some(50_000), Some(1 << 20)].map(is_due_with), [false, true]);
+        fixture.compact_all().await;
+        assert_eq!(tree.state().tables.iter().map(|table| table.meta.entries).sum::<u64>(), 10);
+    });
+}
