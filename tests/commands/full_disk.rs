@@ -4,6 +4,8 @@
 use super::cluster::wait_until;
 use super::process::{Server, assert_refused, scratch, text};
 use super::shortages::{put_large, small_segments, until};
+use pinion_capnp::client::Client;
+use pinion_types::ColumnFamily;
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -95,16 +97,20 @@ fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
 }
 
 #[test]
-fn keys_that_are_deleted_one_by_one_give_their_room_back() {
+fn single_keys_that_are_deleted_give_their_room_back() {
     let home = scratch();
     let Some(mounted) = Mounted::new(home.path(), 160) else { return };
     let settings = small_segments(home.path());
     let server = Server::start(&mounted.0.join("store"), &["--config", &settings]);
     let taken = (0..300).find(|number| !put_large(&server, *number).status.success());
     let taken = taken.expect("the disk never filled");
-    for number in 1..taken {
-        assert!(server.raw(&["delete", &format!("large{number}")]).status.success());
-    }
+    // One call makes one table. Several would make a compaction due by their number.
+    let keys: Vec<_> = (1..taken).map(|number| format!("large{number}").into_bytes()).collect();
+    let address = server.address.parse().unwrap();
+    let deleted = pinion_runtime::machine::block_on(async move {
+        Client::connect(address).await?.batch_delete(ColumnFamily::Default, &keys).await
+    });
+    deleted.unwrap().unwrap();
     // A flush alone frees a few segments of the log.
     assert!(until(|| free_mebibytes(&mounted) > taken / 2), "the room of {taken} values");
     assert!(until(|| put_large(&server, 400).status.success()), "writes go on");

@@ -336,9 +336,10 @@ fn scans_that_nobody_reads_make_nobody_else_busy() {
             let client = client.with_timeout(Duration::from_secs(1));
             let unread = futures_util::future::join_all((0..100).map(|_| pairs(&client)));
             let others = async {
-                for _ in 0..10 {
-                    pinion_runtime::sleep(Duration::from_millis(50)).await;
-                    assert_eq!(pairs(&other).await.unwrap(), 70);
+                for _ in 0..3 {
+                    pinion_runtime::sleep(Duration::from_millis(200)).await;
+                    let some = futures_util::future::try_join_all((0..6).map(|_| pairs(&other)));
+                    assert_eq!(some.await.unwrap(), [70; 6]);
                 }
             };
             futures_util::future::join(unread, others).await;
