@@ -120,8 +120,8 @@ impl Tree {
             Err(error) if error.is_disk_full() => found_no_room.set(true),
             _ => {}
         }
-        // The debt may be from before a snapshot or this failure. Whoever believed it would ask
-        // again and again, and never wait.
+        // The cached debt may be older than a snapshot or this failure. With a stale debt, the
+        // engine would pick this tree again and again without yielding.
         if matches!(step, Ok(CompactionStep::Idle) | Err(_)) {
             version.debt.set(None);
         }

@@ -18,7 +18,7 @@ use super::format::{
 /// Where the checksum of a group or a header stands, and where the bytes begin that it covers.
 const CRC_AT: usize = 4;
 const COVERED_FROM: usize = 8;
-/// Where the header of a group has the length of its body.
+/// The bytes of a group's header that hold the length of its body.
 const LENGTH: std::ops::Range<usize> = 48..52;
 
 /// What of a group can be used.

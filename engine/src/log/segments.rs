@@ -367,7 +367,7 @@ impl Log {
     pub(super) async fn make_first_spare(&self) -> Result<(), Error> {
         let mut bytes = self.0.segments.borrow().next_bytes();
         self.0.segments.borrow_mut().is_awaited = true;
-        // An attempt that fails gives its room back late, and other cores need room too.
+        // Take at most half of the free room: other cores and the first flush need room too.
         let available = fs::available_bytes(&self.0.directory).await.unwrap_or(u64::MAX);
         while bytes > available / 2 && bytes / 2 >= SEGMENT_BYTES_MIN {
             bytes = (bytes / 2).next_multiple_of(BLOCK as u64);

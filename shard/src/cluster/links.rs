@@ -112,7 +112,7 @@ impl Shard {
         if let Some(link) = links.senders.borrow().get(&(store, core)) {
             return Some(link.clone());
         }
-        // The number comes from a message. A core without an address would be reached at the first.
+        // A message may name any core. Cores without an address share the link to core 0.
         let cores = links.known.borrow().get(&store)?.addresses.len();
         if core != CoreId(0) && usize::from(core.0) >= cores {
             return self.link(store, CoreId(0));

@@ -107,7 +107,7 @@ fn can_be_applied(entry: &Entry) -> bool {
     }
 }
 
-/// Whether an operation writes nothing that is read when it is applied, or something readable.
+/// Whether a replica can apply the operation. It decodes the locks of transactions when it does.
 fn is_readable(operation: Operation<'_>) -> bool {
     match operation {
         Operation::Put { family: ColumnFamily::Lock, key, value } => {

@@ -1,4 +1,4 @@
-//! Reads of single keys from disk.
+//! Bounds on what reads hold in memory: reads from disk, raw scans, and large answers.
 //!
 //! A value that was read waits in memory until its call goes on, and a connection does not go on
 //! with a call while its peer takes no answers. So such reads are done in tasks of their own, which
@@ -49,8 +49,10 @@ impl Default for ScanTurns {
     }
 }
 
-/// Where a raw call runs. That decides whether it may read from disk, and how large an answer it
-/// may hold. A call that needs more gives up before it has changed anything, and runs again.
+/// A raw call runs in its connection or in a task. That decides whether it may read from disk, and
+/// how large an answer it may hold.
+///
+/// A call that needs more gives up before it has changed anything, and runs again.
 pub(crate) struct Execution {
     place: Place,
     answer_bytes_max: usize,

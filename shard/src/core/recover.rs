@@ -96,7 +96,7 @@ impl Shard {
             }
             log.applied(peer.id(), peer.applied().0);
             match if can_flush { engine.make_room().await } else { Ok(()) } {
-                // The log's bound limits what the memtables take. They are flushed when it passes.
+                // The log's bound limits the memtables. The engine flushes them after the shortage.
                 Err(error) if error.may_pass() => {
                     log::warn!("region {}: its log is replayed into memory: {error}", peer.id());
                     can_flush = false;

@@ -40,7 +40,7 @@ impl Garbage {
 #[derive(Default)]
 struct Sample {
     marks: Vec<u64>,
-    /// Where the marks of the last entry begin.
+    /// The index of the last entry's first mark.
     last_from: usize,
     /// The step is 2 to this power.
     step_bits: u32,
