@@ -9,13 +9,16 @@ mod server;
 
 use clap::Parser;
 use cli::{Cli, Mode};
+use mimalloc::MiMalloc;
+use pinion_runtime::CoreCached;
 use std::io::Write as _;
 use std::process::ExitCode;
 
-/// Cores allocate and free small things all the time: puts are a tenth faster with it than with the
-/// C library's allocator.
+/// Cores allocate and free small things all the time: puts are a tenth faster with mimalloc than
+/// with the C library's allocator.
 #[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+// SAFETY: this is the global allocator.
+static ALLOCATOR: CoreCached<MiMalloc> = unsafe { CoreCached::new(MiMalloc) };
 
 fn main() -> ExitCode {
     // The allocator asks for huge pages, and each core would hold several that are almost empty. If

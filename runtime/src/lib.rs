@@ -13,6 +13,7 @@
 //!   used again only after its completion was seen.
 //! - What crosses cores is `Send` and goes through a mailbox.
 
+mod allocator;
 pub mod fs;
 mod glommio_machine;
 pub mod machine;
@@ -26,6 +27,7 @@ pub mod task;
 pub mod time;
 mod watch;
 
+pub use allocator::CoreCached;
 pub use prefetch::prefetch;
 pub use random::random_u64;
 pub use task::{JoinHandle, Lane, TimeSlice, should_yield, spawn, spawn_in, yield_now};

@@ -121,6 +121,7 @@ fn run_here<T: 'static>(
 
 fn run_work(builder: LocalExecutorBuilder, work: Work) -> io::Result<()> {
     ask_for_short_slice();
+    let _caching = crate::allocator::begin();
     let _ring = ring::begin();
     let executor = builder.preempt_timer(PREEMPT_AFTER).make().map_err(io::Error::from)?;
     // With one ring the timer cannot fire before the first task, and nothing has to wake the core.
