@@ -11,6 +11,14 @@ use std::task::{Context, Poll};
 /// Connections that wait to be accepted at most.
 pub(crate) const BACKLOG_MAX: i32 = 1024;
 
+/// Until then, this core writes to each socket at once. Otherwise a small write may wait for the
+/// running tasks, to share a system call with others. It has no effect on a simulated network.
+pub fn write_promptly(until: crate::Instant) {
+    if !sim::is_simulated() {
+        real::PROMPT_UNTIL.set(until);
+    }
+}
+
 /// The addresses that `name` stands for: a host, by name or by IP address, and a port
 /// (`store-2.example:20160`). A name is looked up at each call, since its address may change, and
 /// never on the core's own thread, since a lookup may take many seconds.

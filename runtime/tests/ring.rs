@@ -300,3 +300,27 @@ fn a_writer_does_not_spin_if_its_peer_shuts_down_and_reads_nothing() {
         assert!(polls < 100, "polled {polls} times");
     }
 }
+
+/// Writes a byte to each of two connections after `prepare`. Returns whether the second byte has
+/// arrived before any other task could run.
+fn second_write_is_prompt(prepare: fn(pinion_runtime::Instant)) -> bool {
+    let writes = async move || {
+        let mut pairs = connections(2).await;
+        prepare(pinion_runtime::now() + Duration::from_mins(1));
+        for (near, _) in &mut pairs {
+            near.write_all(&[1]).await.unwrap();
+        }
+        // The kernel may deliver on another processor.
+        std::thread::sleep(Duration::from_millis(50));
+        futures_util::poll!(pairs[1].1.read(&mut [0])).is_ready()
+    };
+    // What `prepare` sets stays with the thread.
+    std::thread::spawn(move || machine::block_on(writes()).unwrap()).join().unwrap()
+}
+
+#[test]
+fn writes_share_a_system_call_unless_they_must_be_prompt() {
+    assert!(!second_write_is_prompt(|_| {}));
+    assert!(!second_write_is_prompt(pinion_runtime::fs::favour_small_io), "that is about the disk");
+    assert!(second_write_is_prompt(pinion_runtime::net::write_promptly));
+}

@@ -1,7 +1,9 @@
 //! TCP through io_uring; names of hosts through the system's resolver.
 
 use super::ring;
+use crate::Instant;
 use futures_util::io::{AsyncRead, AsyncWrite};
+use std::cell::Cell;
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
@@ -13,6 +15,11 @@ use std::task::{Context, Poll};
 const LOOKUPS_MAX: usize = 16;
 
 static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
+
+thread_local! {
+    /// Until when no write waits for those of other sockets.
+    pub(crate) static PROMPT_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
+}
 
 /// Asks the system's resolver, which blocks its thread: neither the core's nor the one helper
 /// thread that the core's files need.

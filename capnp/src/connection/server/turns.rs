@@ -11,11 +11,12 @@
 //! - heavy ones run only for a share of the time, if the core is more than half busy. The kernel
 //!   needs the processor to end a write, and a container or a virtual machine that reaches its
 //!   processor limit is stopped as a whole, for 10 ms or more;
+//! - no answer waits to share a system call with others;
 //! - flushes and compactions write in small pieces.
 //!
 //! If all connections have about the same load, none waits.
 
-use pinion_runtime::{Instant, fs, now, processor_time, sleep, yield_now};
+use pinion_runtime::{Instant, fs, net, now, processor_time, sleep, yield_now};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -153,6 +154,7 @@ impl Turns {
         {
             self.contended_until.set(begun + ACTIVE_FOR);
             fs::favour_small_io(begun + ACTIVE_FOR);
+            net::write_promptly(begun + ACTIVE_FOR);
         }
     }
 

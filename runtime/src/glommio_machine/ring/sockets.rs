@@ -13,7 +13,7 @@
 //! - A socket has at most one read and one write on the ring, each of at most [`SMALL_BYTES`].
 //! - The ring reads only for a task that waits. What nobody asks for stays in the socket.
 
-use crate::glommio_machine::fs::FAVOURED_UNTIL;
+use crate::glommio_machine::net::PROMPT_UNTIL;
 use crate::{Instant, now};
 use io_uring::{opcode, squeue, types};
 use std::cell::{Cell, RefCell};
@@ -175,7 +175,7 @@ impl Sockets {
         if self.queued.is_empty() {
             let now = now();
             // A light connection's answer must not wait for the turn of a heavy one.
-            if now < FAVOURED_UNTIL.get() {
+            if now < PROMPT_UNTIL.get() {
                 return false;
             }
             self.due = Some(now + WRITE_WAIT);
