@@ -29,8 +29,9 @@ impl ColumnFamily {
     }
 
     /// The family of a byte from disk or network; `None` when there is no such family.
+    #[inline]
     pub fn from_byte(byte: u8) -> Option<Self> {
-        Self::ALL.into_iter().find(|family| family.as_byte() == byte)
+        Self::ALL.get(usize::from(byte)).copied()
     }
 
     /// The family's name: `default`, `lock` or `write`.

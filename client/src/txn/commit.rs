@@ -134,7 +134,7 @@ impl Committing<'_> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         let mut left = mutations;
         while !left.is_empty() {
-            let round = match self.part(&left, &keys).await {
+            let round = match self.part(&mut left, &keys).await {
                 Ok(parts) => self.prewrite(parts).await,
                 Err(failure) => Round::Left(left.clone(), Some(failure)),
             };
@@ -175,13 +175,18 @@ impl Committing<'_> {
         Ok(self.min_commit_ts)
     }
 
-    /// Parts the changes by region, and chooses how to commit before the first are sent.
+    /// Parts the changes by region, and chooses how to commit before the first are sent. After
+    /// a failure they are still in `left`.
     async fn part(
         &mut self,
-        left: &[Mutation],
+        left: &mut Vec<Mutation>,
         keys: &[Key],
     ) -> Result<Vec<Part<Mutation>>, Failure> {
-        let parts = self.cluster.part_by_region(left.to_vec(), |there| there.key.stored()).await?;
+        let first = self.cluster.locate(left[0].key.stored()).await?;
+        let parts = match left.iter().all(|there| first.region.contains(there.key.stored())) {
+            true => vec![(first, std::mem::take(left))],
+            false => self.cluster.part_by_region(left.clone(), |there| there.key.stored()).await?,
+        };
         if self.path == CommitPath::OnePhase {
             self.path = self.choose_path(parts.len(), keys);
         }

@@ -96,6 +96,14 @@ impl Arena {
         lines.into_iter().flatten().for_each(pinion_runtime::prefetch);
     }
 
+    /// The same for its header and a short key, without the value.
+    #[inline]
+    pub(super) fn touch_key(&self, position: Position) {
+        let (chunk, offset) = place_of(position);
+        let ends = [0, CACHE_LINE_BYTES - UNIT].map(|end| self.chunks[chunk].get(offset + end));
+        ends.into_iter().flatten().for_each(pinion_runtime::prefetch);
+    }
+
     /// The entry's key and sequence.
     #[inline]
     pub(super) fn key(&self, position: Position) -> (&[u8], u64) {

@@ -369,7 +369,10 @@ impl Index {
                 let prefix = prefix_in(node, key);
                 let at = node.first_from(prefix);
                 if at < node.len() && node.prefixes[at] == prefix {
-                    arena.touch(node.entries[at]);
+                    match access {
+                        Access::Read => arena.touch(node.entries[at]),
+                        Access::Insert => arena.touch_key(node.entries[at]),
+                    }
                 }
             }
         }
