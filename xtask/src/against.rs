@@ -28,9 +28,13 @@ pub(crate) struct AgainstArguments {
 }
 
 impl AgainstArguments {
+    /// Whether a commit was named.
+    pub(crate) fn is_named(&self) -> bool {
+        self.against.is_some()
+    }
+
     /// Compares if a commit was named, and says whether one was. `build` makes a tree's program;
-    /// `measure` shows the rate
-    /// of each row, and gives it with the row's name.
+    /// `measure` shows the rate of each row, and gives it with the row's name.
     pub(crate) fn run(
         &self,
         build: impl Fn(&Tree) -> Result<PathBuf>,

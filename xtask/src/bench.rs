@@ -9,7 +9,7 @@ use crate::{
 };
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// What is measured, and for whom.
@@ -85,6 +85,17 @@ impl Bench {
             _ => None,
         }
     }
+
+    /// This tree's program, as the benchmark has built it.
+    fn program(&self) -> Result<PathBuf> {
+        match self {
+            Self::Redis(redis) if !redis.against.is_named() => redis.program.path(),
+            Self::Etcd(etcd) if !etcd.against.is_named() => etcd.program.path(),
+            Self::Postgres(postgres) => postgres.program.path(),
+            Self::Txn(txn) => txn.program.path(),
+            _ => workspace::build_release("pinion", "pinion", &[]),
+        }
+    }
 }
 
 /// Measures, and puts the reports of all rows on one page.
@@ -96,11 +107,9 @@ pub(crate) fn run(arguments: &BenchArguments) -> Result<()> {
     reports::begin(measurement)?;
     // A row that misses its bound is all the more worth a look.
     let measured = measure(&arguments.bench);
-    let program = match &arguments.bench {
-        Bench::Redis(redis) => redis.program.as_deref(),
-        _ => None,
-    };
-    let compared = reports::end(measurement, arguments.publish, program);
+    let compared = arguments.bench.program();
+    let compared =
+        compared.and_then(|pinion| reports::end(measurement, arguments.publish, &pinion));
     measured.and(compared)
 }
 

@@ -6,6 +6,7 @@
 //! through its leader alone; the ratio is to whichever of the two was faster.
 
 use crate::against::AgainstArguments;
+use crate::dist::ProgramArguments;
 use crate::server::{Server, figure, free_port, fresh, median, operations_per_second};
 use crate::workspace::{self, Tree};
 use crate::{reports, setup, shell, stores};
@@ -19,6 +20,7 @@ const MEMBERS: usize = 3;
 
 /// What is run, and where.
 #[derive(Args)]
+#[command(mut_arg("program", |program| program.conflicts_with("against")))]
 pub(crate) struct EtcdArguments {
     /// Alternating runs; the medians count
     #[arg(long, default_value_t = 5)]
@@ -36,7 +38,9 @@ pub(crate) struct EtcdArguments {
     #[arg(long)]
     directory: Option<PathBuf>,
     #[command(flatten)]
-    against: AgainstArguments,
+    pub(crate) program: ProgramArguments,
+    #[command(flatten)]
+    pub(crate) against: AgainstArguments,
 }
 
 /// One row of the table: the same work for both clusters, by 64 clients with one call each.
@@ -146,7 +150,7 @@ pub(crate) fn run(arguments: &EtcdArguments) -> Result<()> {
     }
     // The client's build reads the types that come with the second of these.
     setup::debian(&["etcd-server", "libprotobuf-dev", "protobuf-compiler"])?;
-    let pinion = build(&Tree::here())?;
+    let pinion = arguments.program.path()?;
     let client = Tree::here().build_peers("pinion-bench-etcd")?;
     let mut figures: [Figures; ROWS.len()] = Default::default();
     for run in 1..=arguments.runs {

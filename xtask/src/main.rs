@@ -10,6 +10,7 @@ mod busy;
 mod campaign;
 mod check;
 mod codegen;
+mod dist;
 mod etcd;
 mod fixture;
 mod fuzz;
@@ -60,6 +61,8 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Build the program for production, with profile-guided optimization: target/dist/pinion
+    Dist,
     /// Make the generated Rust of the Cap'n Proto schemas anew
     Codegen {
         /// Only compare: fails when the checked-in code is not what the schemas give
@@ -134,6 +137,7 @@ fn run(task: Task) -> Result<()> {
     match task {
         Task::Check => check::run(),
         Task::Test { arguments } => test::workspace(&arguments),
+        Task::Dist => dist::run(),
         Task::Codegen { check } => codegen::run(check),
         Task::Fixture(arguments) => fixture::make(&arguments),
         Task::Sim(arguments) => test::sim(&arguments),

@@ -8,8 +8,9 @@
 //! times, and the medians count. What decides is how many transfers a second of the server's
 //! processor time makes: on a small machine the clients take the rest.
 
+use crate::dist::ProgramArguments;
 use crate::server::{Server, figure, found, free_port, fresh, median};
-use crate::workspace::{self, Tree};
+use crate::workspace;
 use crate::{reports, setup, shell, stores};
 use anyhow::{Context as _, Result};
 use clap::Args;
@@ -35,6 +36,8 @@ pub(crate) struct PostgresArguments {
     /// Folder on a real disk for the data of both; the user postgres must be able to reach it
     #[arg(long)]
     directory: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) program: ProgramArguments,
 }
 
 /// One row of the table.
@@ -109,7 +112,7 @@ pub(crate) fn run(arguments: &PostgresArguments) -> Result<()> {
     setup::debian(&["postgresql", "util-linux"])?;
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-postgres"));
-    let pinion = Tree::here().build_release("pinion", "pinion", &[])?;
+    let pinion = arguments.program.path()?;
     let mut figures: [Figures; ROWS.len()] = Default::default();
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);

@@ -9,6 +9,7 @@ mod single;
 mod slow_disk;
 
 use crate::against::AgainstArguments;
+use crate::dist::ProgramArguments;
 use crate::server::{
     Server, figure, found, free_port, fresh, median, operations_per_second, pinned,
 };
@@ -27,6 +28,7 @@ const BATCHED_TIMES: u64 = 8;
 
 /// What is run, and where.
 #[derive(Args)]
+#[command(mut_arg("program", |program| program.conflicts_with("against")))]
 pub(crate) struct RedisArguments {
     /// The tables to measure, with commas between them
     #[arg(
@@ -36,9 +38,8 @@ pub(crate) struct RedisArguments {
         conflicts_with = "against"
     )]
     tables: Vec<Table>,
-    /// Measure this `pinion` program, as server and as client, instead of building one
-    #[arg(long, value_name = "PATH", conflicts_with = "against")]
-    pub(crate) program: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) program: ProgramArguments,
     /// Alternating runs; the medians count
     #[arg(long, default_value_t = 5)]
     runs: usize,
@@ -61,7 +62,7 @@ pub(crate) struct RedisArguments {
     #[arg(long)]
     directory: Option<PathBuf>,
     #[command(flatten)]
-    against: AgainstArguments,
+    pub(crate) against: AgainstArguments,
 }
 
 /// A group of rows.
@@ -168,7 +169,7 @@ pub(crate) fn run(arguments: &RedisArguments) -> Result<()> {
     if arguments.against.run(build, |pinion| Ok(names().zip(measure(pinion)?).collect()))? {
         return Ok(std::fs::remove_dir_all(&directory)?);
     }
-    let pinion = arguments.program.clone().map_or_else(|| build(&Tree::here()), Ok)?;
+    let pinion = arguments.program.path()?;
     if arguments.tables.contains(&Table::Mixed) {
         print_table(&measure_mixed(arguments, &pinion, &directory)?);
     }

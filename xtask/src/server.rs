@@ -1,7 +1,8 @@
 //! Servers under test, and what their clients print.
 
 use crate::shell;
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::{Pid, Signal, kill_process};
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -34,6 +35,14 @@ impl Server {
         let mut server = Self::spawn(command.stdout(Stdio::piped()))?;
         let address = ready_address(&mut server.0)?;
         Ok((server, address))
+    }
+
+    /// Asks the server to stop, and waits until it has.
+    pub(crate) fn stop(mut self) -> Result<()> {
+        kill_process(Pid::from_child(&self.0), Signal::TERM)?;
+        let status = self.0.wait()?;
+        ensure!(status.success(), "a server did not stop cleanly: {status}");
+        Ok(())
     }
 
     pub(crate) fn id(&self) -> u32 {

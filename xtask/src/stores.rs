@@ -22,9 +22,13 @@ pub(crate) fn start(pinion: &Path, directory: &Path, count: usize) -> Result<Vec
         let first = stores.first().map(|(_, address)| address.as_str());
         stores.push(start_one(pinion, &directory.join(number.to_string()), first, &[])?);
     }
-    let address = stores[0].1.clone();
-    wait("the stores are a whole cluster", || is_whole(pinion, &address, count))?;
+    wait_until_whole(pinion, &stores[0].1, count)?;
     Ok(stores)
+}
+
+/// Waits until every region of a cluster of `count` stores has its leader and all its voters.
+pub(crate) fn wait_until_whole(pinion: &Path, address: &str, count: usize) -> Result<()> {
+    wait("the stores are a whole cluster", || is_whole(pinion, address, count))
 }
 
 /// Starts a store. A new one joins the cluster of the store at `join`, or founds one.

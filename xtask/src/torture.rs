@@ -34,7 +34,7 @@ enum Torture {
         #[arg(long, default_value_t = 50)]
         cuts: u64,
         /// Leave O_DSYNC out, and demand that the cuts find it
-        #[arg(long)]
+        #[arg(long, conflicts_with = "program")]
         plant_no_dsync: bool,
         #[command(flatten)]
         common: Common,
@@ -49,16 +49,25 @@ struct Common {
     /// Chooses keys, values, and the moments of the kills
     #[arg(long)]
     seed: Option<u64>,
+    /// The `pinion` program, target/dist/pinion for example; by default a release build is made
+    #[arg(long, value_name = "PATH")]
+    program: Option<PathBuf>,
     /// Passed on to pinion server
     #[arg(last = true)]
     server_arguments: Vec<String>,
+}
+
+impl Common {
+    fn server(&self) -> Result<PathBuf> {
+        self.program.clone().map_or_else(|| workspace::build_release("pinion", "pinion", &[]), Ok)
+    }
 }
 
 pub(crate) fn run(arguments: &TortureArguments) -> Result<()> {
     let torture = workspace::build_release("pinion-torture", "pinion-torture", &[])?;
     match &arguments.torture {
         Torture::Kill { rounds, common } => {
-            let server = workspace::build_release("pinion", "pinion", &[])?;
+            let server = common.server()?;
             let mut command = Command::new(&torture);
             command.args(["kill", "--rounds", &rounds.to_string()]);
             shell::run(with_common(&mut command, common, &server))
@@ -77,7 +86,7 @@ pub(crate) fn run(arguments: &TortureArguments) -> Result<()> {
             if *plant_no_dsync {
                 return planted(&torture, &plugin, *cuts, common);
             }
-            let server = workspace::build_release("pinion", "pinion", &[])?;
+            let server = common.server()?;
             let mut command = Command::new(&torture);
             command.args(["device-check", "--plugin"]).arg(&plugin);
             shell::run(&mut command)?;

@@ -1,8 +1,9 @@
 //! `cargo xtask bench txn`: what a transaction costs beside the raw calls that do the same, over
 //! three stores of one core each.
 
+use crate::dist::ProgramArguments;
 use crate::server::{figure, fresh, median, operations_per_second};
-use crate::workspace::{self, Tree};
+use crate::workspace;
 use crate::{reports, shell, stores};
 use anyhow::Result;
 use clap::Args;
@@ -27,6 +28,8 @@ pub(crate) struct TxnArguments {
     /// Folder on a real disk for the data
     #[arg(long)]
     directory: Option<PathBuf>,
+    #[command(flatten)]
+    pub(crate) program: ProgramArguments,
 }
 
 /// What two measurements are compared by.
@@ -182,7 +185,7 @@ struct Figures {
 pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-txn"));
-    let pinion = Tree::here().build_release("pinion", "pinion", &[])?;
+    let pinion = arguments.program.path()?;
     let mut figures: [Figures; ROWS.len()] = Default::default();
     let mut timestamps_ms = Vec::new();
     for run in 1..=arguments.runs {

@@ -1,0 +1,154 @@
+//! `cargo xtask dist`: the program for production, built with profile-guided optimization.
+//!
+//! 1. Build a program that counts its branches.
+//! 2. Run it as stores and as their client ([`training`]).
+//! 3. Build the program again, with the counts.
+//!
+//! Each build has a target folder of its own, so a second call with the same sources does nothing.
+//! docs/decisions/0017-profile-guided-build.md says what it gains.
+
+mod training;
+
+use crate::server::fresh;
+use crate::{setup, shell, workspace};
+use anyhow::{Context, Result};
+use clap::Args;
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+/// Which program a benchmark measures.
+#[derive(Args)]
+pub(crate) struct ProgramArguments {
+    /// Measure this `pinion` program, as server and as client. By default it is that of `cargo
+    /// xtask dist`, which takes about three times as long to build as target/release/pinion
+    #[arg(long, value_name = "PATH")]
+    program: Option<PathBuf>,
+}
+
+impl ProgramArguments {
+    /// The path of the program. It is built if none was named.
+    pub(crate) fn path(&self) -> Result<PathBuf> {
+        let Some(program) = &self.program else { return build() };
+        program.canonicalize().with_context(|| format!("--program {}", program.display()))
+    }
+}
+
+/// Builds the program, and prints its path.
+pub(crate) fn run() -> Result<()> {
+    println!("{}", build()?.display());
+    Ok(())
+}
+
+fn build() -> Result<PathBuf> {
+    let compiler = Compiler::find()?;
+    // Before the builds, so that a missing tool does not waste them.
+    let profdata = compiler.profdata()?;
+    let folder = std::path::absolute(workspace::target().join("dist"))?;
+    let (counts, profile) = (folder.join("counts"), folder.join("pinion.profdata"));
+    let counting = compiler.build(&folder.join("counting"), "-Cprofile-generate=", &counts)?;
+    if !is_newer(&profile, &counting) {
+        let merged = folder.join("merged.profdata");
+        fresh(&counts)?;
+        training::run(&counting, &folder.join("stores"))?;
+        shell::run(Command::new(profdata).args(["merge", "--output"]).arg(&merged).arg(&counts))?;
+        // An interrupted merge must not count as a profile.
+        std::fs::rename(merged, &profile)?;
+    }
+    let optimized = compiler.build(&folder.join("optimized"), "-Cprofile-use=", &profile)?;
+    let program = folder.join("pinion");
+    if !is_newer(&program, &optimized) {
+        // A running program cannot be written to, but it can be replaced.
+        let copy = folder.join("pinion.new");
+        std::fs::copy(&optimized, &copy).with_context(|| copy.display().to_string())?;
+        std::fs::rename(copy, &program)?;
+    }
+    Ok(program)
+}
+
+/// Whether both files exist, and `file` was written after `other`.
+fn is_newer(file: &Path, other: &Path) -> bool {
+    let modified = |path: &Path| path.metadata().and_then(|metadata| metadata.modified()).ok();
+    modified(file).zip(modified(other)).is_some_and(|(file, other)| file > other)
+}
+
+/// The Rust compiler of this tree.
+#[derive(Debug, PartialEq, Eq)]
+struct Compiler {
+    /// The target triple of this machine.
+    host: String,
+    /// The major version of its LLVM.
+    llvm: String,
+}
+
+impl Compiler {
+    fn find() -> Result<Self> {
+        let printed = rustc("-vV")?;
+        Self::parse(&printed).with_context(|| format!("rustc names no host or LLVM: {printed}"))
+    }
+
+    fn parse(printed: &str) -> Option<Self> {
+        let field = |name| printed.lines().find_map(|line| line.strip_prefix(name));
+        let llvm = field("LLVM version: ")?.split('.').next()?;
+        Some(Self { host: field("host: ")?.to_owned(), llvm: llvm.to_owned() })
+    }
+
+    /// The tool that merges counts. Their format changes with the version of LLVM.
+    fn profdata(&self) -> Result<PathBuf> {
+        let tools = Path::new(rustc("--print=target-libdir")?.trim()).with_file_name("bin");
+        let of_rustup = tools.join("llvm-profdata");
+        if of_rustup.exists() {
+            return Ok(of_rustup);
+        }
+        setup::debian(&[&format!("llvm-{}", self.llvm)])
+            .context("llvm-profdata is missing; `rustup component add llvm-tools` installs it")?;
+        Ok(format!("llvm-profdata-{}", self.llvm).into())
+    }
+
+    /// Builds `pinion` in `target` with the compiler's `flag` for `path`, and returns the program.
+    fn build(&self, target: &Path, flag: &str, path: &Path) -> Result<PathBuf> {
+        let mut flag = OsString::from(flag);
+        flag.push(path);
+        let mut cargo = shell::cargo(["build", "--release", "--package", "pinion", "--bin"]);
+        // With a named target, build scripts and macros do not get the flag.
+        cargo.args(["pinion", "--target", &self.host, "--target-dir"]).arg(target);
+        // Unlike RUSTFLAGS, this variable takes a path with blanks.
+        shell::run(cargo.env("CARGO_ENCODED_RUSTFLAGS", flag))?;
+        Ok(target.join(&self.host).join("release/pinion"))
+    }
+}
+
+fn rustc(argument: &str) -> Result<String> {
+    shell::output(shell::command("rustc", [argument]).current_dir(workspace::root()))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::time::{Duration, SystemTime};
+
+    #[test]
+    fn the_compiler_names_its_host_and_its_llvm() {
+        let printed = "rustc 1.95.0\nhost: aarch64-unknown-linux-gnu\nLLVM version: 22.1.2\n";
+        let (host, llvm) = ("aarch64-unknown-linux-gnu".to_owned(), "22".to_owned());
+        assert_eq!(Compiler::parse(printed), Some(Compiler { host, llvm }));
+        assert_eq!(Compiler::parse("rustc 1.95.0\nhost: x"), None);
+        Compiler::find().unwrap();
+    }
+
+    #[test]
+    fn a_profile_that_is_missing_or_older_than_its_program_is_made_anew() {
+        let folder = tempfile::tempdir().unwrap();
+        let [profile, program] = ["profile", "program"].map(|name| folder.path().join(name));
+        let write = |path: &Path, second| {
+            let time = SystemTime::UNIX_EPOCH + Duration::from_secs(second);
+            std::fs::File::create(path).unwrap().set_modified(time).unwrap();
+        };
+        write(&program, 2);
+        assert!(!is_newer(&profile, &program));
+        write(&profile, 1);
+        assert!(!is_newer(&profile, &program));
+        write(&profile, 3);
+        assert!(is_newer(&profile, &program));
+    }
+}
