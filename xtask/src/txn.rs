@@ -3,6 +3,7 @@
 
 use crate::dist::ProgramArguments;
 use crate::server::{figure, fresh, median, operations_per_second};
+use crate::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks};
 use crate::workspace;
 use crate::{reports, shell, stores};
 use anyhow::Result;
@@ -169,6 +170,8 @@ const ROWS: [Row; 9] = [
 ];
 /// How long a new cluster takes puts before the first row.
 const WARMUP_SECONDS: u64 = 15;
+/// Measurements of the timestamps' latency in each run, so that some may find the machine quiet.
+const HALF_LOADS: usize = 3;
 /// Among so many keys, a key that is drawn is nearly always new.
 const ENDLESS_KEYS: u64 = 1 << 40;
 /// The borders of 16 regions.
@@ -179,6 +182,14 @@ const BORDERS: &str = "123456789abcdef";
 struct Figures {
     raw: Vec<f64>,
     txn: Vec<f64>,
+    stolen_percent: Vec<f64>,
+}
+
+/// One measurement of timestamps in an open loop.
+#[derive(Clone, Copy)]
+struct HalfLoad {
+    p99_ms: f64,
+    stolen_percent: f64,
 }
 
 /// Measures all rows, and how long a timestamp takes at half of the highest rate.
@@ -187,7 +198,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-txn"));
     let pinion = arguments.program.path()?;
     let mut figures: [Figures; ROWS.len()] = Default::default();
-    let mut timestamps_ms = Vec::new();
+    let mut half_loads = Vec::new();
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
         let start = |keys| Bench::start(arguments, &pinion, &directory, keys);
@@ -217,21 +228,39 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
                 }
                 bench.run(interface, &[workload, &row.clients[..]].concat())
             };
+            let before = Ticks::read()?;
             let (raw, txn) =
                 row.by.figures(&measure("raw", row.raw)?, &measure("txn", row.txn)?)?;
             eprintln!("  {:56} raw {raw:8.0}, transactions {txn:8.0}", row.name);
             figures.raw.push(raw);
             figures.txn.push(txn);
+            figures.stolen_percent.push(Ticks::read()?.stolen_percent_since(before));
             if row.txn.contains(&"timestamp") {
-                timestamps_ms.push(bench.timestamp_p99_ms(txn / 2.0)?);
+                for _ in 0..HALF_LOADS {
+                    half_loads.push(bench.timestamps_at(txn / 2.0)?);
+                }
             }
         }
     }
     std::fs::remove_dir_all(&directory)?;
     print_table(&figures);
-    let p99_ms = median(&timestamps_ms).unwrap_or_default();
-    println!("timestamps at half of their highest rate: p99 {p99_ms:.2} ms, wanted: below 1");
+    println!("{}", half_load_line(&half_loads));
     Ok(())
+}
+
+/// The median p99 of all measurements, and that of those on a quiet machine.
+fn half_load_line(all: &[HalfLoad]) -> String {
+    let p99_ms = |stolen_percent_max| {
+        let chosen = all.iter().filter(|load| load.stolen_percent < stolen_percent_max);
+        let chosen: Vec<_> = chosen.map(|load| load.p99_ms).collect();
+        median(&chosen).map(|p99_ms| format!("{p99_ms:.2} ms in {}", chosen.len()))
+    };
+    let quiet = p99_ms(QUIET_STOLEN_PERCENT_MAX).unwrap_or_else(|| "there were none".to_owned());
+    format!(
+        "timestamps at half of their highest rate: p99 {} measurements; without stolen time: \
+         {quiet} (wanted: below 1 ms)",
+        p99_ms(f64::INFINITY).unwrap_or_default()
+    )
 }
 
 /// A cluster that is measured.
@@ -274,28 +303,47 @@ impl<'a> Bench<'a> {
 
     /// How long a timestamp takes when they are asked for at this rate. Each worker asks for 16
     /// at once: pacing a million single calls a second would take the client's whole processor.
-    fn timestamp_p99_ms(&self, rate: f64) -> Result<f64> {
+    fn timestamps_at(&self, rate: f64) -> Result<HalfLoad> {
         let rate = format!("{rate:.0}");
         let half =
             [&["--workload", "timestamp", "--batch", "16", "--rate", &rate], &MANY[..]].concat();
-        Ok(figure(&self.run("txn", &half)?, "/latency_us/batch/p99")? / 1000.0)
+        let before = Ticks::read()?;
+        let p99_ms = figure(&self.run("txn", &half)?, "/latency_us/batch/p99")? / 1000.0;
+        let stolen_percent = Ticks::read()?.stolen_percent_since(before);
+        eprintln!("  {rate} timestamps a second: p99 {p99_ms:.2} ms, {stolen_percent:.1} % stolen");
+        Ok(HalfLoad { p99_ms, stolen_percent })
     }
 }
 
 fn print_table(figures: &[Figures; ROWS.len()]) {
-    println!("| row | raw | transactions | ratio | wanted |");
-    println!("| --- | ---: | ---: | ---: | ---: |");
-    for (row, Figures { raw, txn }) in ROWS.iter().zip(figures) {
+    println!("| row | raw | transactions | ratio | wanted | stolen, % |");
+    println!("| --- | ---: | ---: | ---: | ---: | ---: |");
+    for (row, Figures { raw, txn, stolen_percent }) in ROWS.iter().zip(figures) {
         let (raw, txn) = (median(raw).unwrap_or_default(), median(txn).unwrap_or_default());
         let (unit, bound) = match row.by {
             By::Rate => ("a second", "at least"),
             By::Latency(..) => ("us", "at most"),
         };
         println!(
-            "| {} | {raw:.0} {unit} | {txn:.0} {unit} | {:.2} | {bound} {} |",
+            "| {} | {raw:.0} {unit} | {txn:.0} {unit} | {:.2} | {bound} {} | {:.1} |",
             row.name,
             txn / raw,
-            row.wanted
+            row.wanted,
+            median(stolen_percent).unwrap_or_default()
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn measurements_without_stolen_time_are_shown_apart() {
+        let loads = [(9.0, 12.0), (4.0, 0.5), (0.7, 0.4)];
+        let loads = loads.map(|(p99_ms, stolen_percent)| HalfLoad { p99_ms, stolen_percent });
+        let line = half_load_line(&loads);
+        assert!(line.contains("4.00 ms in 3 measurements; without stolen time: 0.70 ms in 1 "));
+        assert!(half_load_line(&loads[..2]).contains("without stolen time: there were none"));
     }
 }

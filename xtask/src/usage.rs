@@ -6,6 +6,30 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+/// A run with less stolen time counts as one without: even a quiet host takes a little.
+pub(crate) const QUIET_STOLEN_PERCENT_MAX: f64 = 0.5;
+
+/// The time of all processors since the machine's start, in ticks.
+#[derive(Clone, Copy)]
+pub(crate) struct Ticks {
+    /// What the host gave to others.
+    stolen: f64,
+    all: f64,
+}
+
+impl Ticks {
+    pub(crate) fn read() -> Result<Self> {
+        let (stolen, all) = stolen_and_all(&std::fs::read_to_string("/proc/stat")?)
+            .context("/proc/stat has no stolen time")?;
+        Ok(Self { stolen, all })
+    }
+
+    /// The part of the time since `before` that the host kept from this machine.
+    pub(crate) fn stolen_percent_since(self, before: Self) -> f64 {
+        (self.stolen - before.stolen) * 100.0 / (self.all - before.all)
+    }
+}
+
 /// The counters at one moment.
 pub(crate) struct Counters {
     at: Instant,
@@ -13,8 +37,7 @@ pub(crate) struct Counters {
     client: Duration,
     writes: f64,
     flushes: f64,
-    stolen_ticks: f64,
-    all_ticks: f64,
+    ticks: Ticks,
 }
 
 /// The mean cost of one call, between two readings of the counters.
@@ -40,10 +63,9 @@ impl Counters {
         }
         let device = std::fs::read_to_string(device.join("stat")).unwrap_or_default();
         let (writes, flushes) = writes_and_flushes(&device).unwrap_or((f64::NAN, f64::NAN));
-        let (stolen_ticks, all_ticks) = stolen_and_all(&std::fs::read_to_string("/proc/stat")?)
-            .context("/proc/stat has no stolen time")?;
+        let ticks = Ticks::read()?;
         let (server, client) = (processor_time(server)?, processor_time(client)?);
-        Ok(Self { at: Instant::now(), server, client, writes, flushes, stolen_ticks, all_ticks })
+        Ok(Self { at: Instant::now(), server, client, writes, flushes, ticks })
     }
 
     /// What a call has cost since `before`, at `rate` calls a second.
@@ -53,13 +75,12 @@ impl Counters {
 
     /// What each of so many calls since `before` has cost.
     pub(crate) fn for_each_of(&self, before: &Self, calls: f64) -> Usage {
-        let stolen_ticks = self.stolen_ticks - before.stolen_ticks;
         Usage {
             server_us: self.server.saturating_sub(before.server).as_secs_f64() * 1e6 / calls,
             client_us: self.client.saturating_sub(before.client).as_secs_f64() * 1e6 / calls,
             writes: (self.writes - before.writes) / calls,
             flushes: (self.flushes - before.flushes) / calls,
-            stolen_percent: stolen_ticks * 100.0 / (self.all_ticks - before.all_ticks),
+            stolen_percent: self.ticks.stolen_percent_since(before.ticks),
         }
     }
 }
@@ -117,8 +138,7 @@ mod tests {
             client: Duration::from_millis(20) * seconds,
             writes: f64::from(500 * seconds),
             flushes: f64::from(250 * seconds),
-            stolen_ticks: f64::from(6 * seconds),
-            all_ticks: f64::from(200 * seconds),
+            ticks: Ticks { stolen: f64::from(6 * seconds), all: f64::from(200 * seconds) },
         };
         let Usage { server_us, client_us, writes, flushes, stolen_percent } =
             after(3).since(&after(1), 1000.0);

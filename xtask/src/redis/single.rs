@@ -7,7 +7,7 @@
 use super::slow_disk::SlowDisk;
 use super::{HALF_LOAD_DEPTH, RedisArguments, Table, add_bench, start_pinion, start_redis};
 use crate::server::{Server, figure, median, operations_per_second, pinned};
-use crate::usage::{Counters, Usage};
+use crate::usage::{Counters, QUIET_STOLEN_PERCENT_MAX, Usage};
 use crate::{reports, shell};
 use anyhow::{Result, ensure};
 use std::path::Path;
@@ -20,8 +20,6 @@ const WARMUP_MS: u64 = 1000;
 const CLOSED_RATIO_MIN: f64 = 1.1;
 /// Our p99 in an open loop, in the runs without stolen time.
 const OPEN_P99_US_MAX: f64 = 2000.0;
-/// A run with less stolen time counts as one without: even a quiet host takes a little.
-const QUIET_STOLEN_PERCENT_MAX: f64 = 0.5;
 
 const ROWS: [Row; 8] = [
     Row { table: Table::Closed, clients: 1, rate: None },
