@@ -40,7 +40,7 @@ impl<A> CoreCached<A> {
     ///
     /// # Safety
     /// The result is the program's global allocator. All values of this type share one cache for
-    /// each thread, and its blocks are given back to the global allocator.
+    /// each thread, so no other one may be used.
     pub const unsafe fn new(inner: A) -> Self {
         Self(inner)
     }
@@ -74,7 +74,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CoreCached<A> {
         let class = Class::of(layout);
         // SAFETY: the caller gives the block up, and it has the layout of its class, if it has one.
         unsafe {
-            if !class.is_some_and(|class| CACHE.with(|cache| cache.keep(class, block))) {
+            if !class.is_some_and(|class| CACHE.with(|cache| cache.keep(class, block, &self.0))) {
                 self.0.dealloc(block, class.map_or(layout, Class::layout));
             }
         }
@@ -103,7 +103,7 @@ unsafe impl<A: GlobalAlloc> GlobalAlloc for CoreCached<A> {
 
 /// Lets this thread keep freed blocks, until the result is dropped.
 pub(crate) fn begin() -> Caching {
-    CACHE.with(|cache| cache.is_on.set(true));
+    CACHE.with(|cache| cache.state.set(State::Keeping));
     Caching(PhantomData)
 }
 
@@ -112,10 +112,9 @@ pub(crate) struct Caching(PhantomData<*const ()>);
 
 impl Drop for Caching {
     fn drop(&mut self) {
-        CACHE.with(|cache| {
-            cache.clear();
-            cache.is_on.set(false);
-        });
+        CACHE.with(|cache| cache.state.set(State::Ending));
+        // Only the allocator can give the blocks back. It does so when the next block is freed.
+        drop(std::hint::black_box(Box::new(0_u8)));
     }
 }
 
@@ -157,9 +156,18 @@ struct Freed {
     next: *mut Self,
 }
 
+/// What a thread does with the blocks that it frees.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum State {
+    Off,
+    Keeping,
+    /// It keeps no more, and has not given back those that it has.
+    Ending,
+}
+
 /// The freed blocks of one thread.
 struct Cache {
-    is_on: Cell<bool>,
+    state: Cell<State>,
     bytes: Cell<usize>,
     /// The last freed block of each class, or null.
     newest: [Cell<*mut Freed>; CLASSES],
@@ -168,7 +176,7 @@ struct Cache {
 impl Cache {
     const fn new() -> Self {
         let newest = [const { Cell::new(null_mut()) }; CLASSES];
-        Self { is_on: Cell::new(false), bytes: Cell::new(0), newest }
+        Self { state: Cell::new(State::Off), bytes: Cell::new(0), newest }
     }
 
     /// Removes and returns the block of this class that was freed last.
@@ -184,15 +192,18 @@ impl Cache {
     /// Takes over a freed block. Returns `false` if this thread keeps none.
     ///
     /// # Safety
-    /// The block has the layout of `class`, and nobody uses it any more.
+    /// The block has the layout of `class`, and nobody uses it any more. It is from `inner`, like
+    /// all blocks in the cache.
     #[inline]
-    unsafe fn keep(&self, class: Class, block: *mut u8) -> bool {
-        if !self.is_on.get() {
-            return false;
+    unsafe fn keep(&self, class: Class, block: *mut u8, inner: &impl GlobalAlloc) -> bool {
+        let state = self.state.get();
+        // A full cache is emptied. Otherwise it could stay full of sizes that nobody needs.
+        if state == State::Ending || self.bytes.get() + class.bytes() > KEPT_BYTES_MAX {
+            // SAFETY: the caller's promise is the same.
+            unsafe { self.clear(inner) };
         }
-        // All blocks go, so that the sizes of an earlier load do not keep the room.
-        if self.bytes.get() + class.bytes() > KEPT_BYTES_MAX {
-            self.clear();
+        if state != State::Keeping {
+            return false;
         }
         #[expect(clippy::cast_ptr_alignment, reason = "all classes are aligned to two words")]
         let block = block.cast::<Freed>();
@@ -202,16 +213,20 @@ impl Cache {
         true
     }
 
-    /// Gives all blocks back to the inner allocator.
+    /// Gives all blocks back.
+    ///
+    /// # Safety
+    /// They are from `inner`.
     #[cold]
-    fn clear(&self) {
-        let was_on = self.is_on.replace(false);
+    unsafe fn clear(&self, inner: &impl GlobalAlloc) {
         for class in (0..CLASSES).map(Class) {
             while let Some(block) = self.take(class) {
-                // SAFETY: only the global allocator puts blocks here, and they have this layout.
-                unsafe { std::alloc::dealloc(block, class.layout()) };
+                // SAFETY: each block has the layout of its class.
+                unsafe { inner.dealloc(block, class.layout()) };
             }
         }
-        self.is_on.set(was_on);
+        if self.state.get() == State::Ending {
+            self.state.set(State::Off);
+        }
     }
 }

@@ -119,8 +119,17 @@ fn only_a_running_core_keeps_blocks_and_at_most_half_a_mebibyte() {
     };
     assert_eq!(kept_of(300), 0);
     let before = HELD.get();
-    let kept = machine::block_on(async move { [kept_of(10_000), kept_of(300)] }).unwrap();
-    assert!(kept[0] + kept[1] <= 512 << 10, "{kept:?}");
+    let overflow = async move {
+        assert!(kept_of(10_000) <= 512 << 10);
+        // The cache goes on after it was full. It may be emptied once more in the first round.
+        for _ in 0..3 {
+            kept_of(300);
+        }
+        let before = HELD.get();
+        let _blocks = [(); 300].map(|()| block(1000));
+        assert_eq!(HELD.get(), before);
+    };
+    machine::block_on(overflow).unwrap();
     let left = HELD.get() - before;
     assert!(left < 100 << 10, "{left} bytes are left after the core's end");
     assert_eq!(kept_of(300), 0);

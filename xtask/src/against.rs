@@ -19,7 +19,8 @@ const PROGRAMS: [&str; 3] = ["before", "now", "before, again"];
 #[derive(Args)]
 pub(crate) struct AgainstArguments {
     /// Compare this tree's program with that of an earlier commit, and with nothing else; fails
-    /// when a row is slower by more than 3 %, or than the earlier program differs from itself
+    /// when a row is slower by more than 3 %, or than the earlier program differs from itself. Both
+    /// are built without a profile
     #[arg(long, value_name = "COMMIT")]
     against: Option<String>,
     /// Rounds of that comparison; the medians count
@@ -28,11 +29,6 @@ pub(crate) struct AgainstArguments {
 }
 
 impl AgainstArguments {
-    /// Whether a commit was named.
-    pub(crate) fn is_named(&self) -> bool {
-        self.against.is_some()
-    }
-
     /// Compares if a commit was named, and says whether one was. `build` makes a tree's program;
     /// `measure` shows the rate of each row, and gives it with the row's name.
     pub(crate) fn run(

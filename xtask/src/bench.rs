@@ -9,7 +9,7 @@ use crate::{
 };
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 /// What is measured, and for whom.
@@ -86,14 +86,14 @@ impl Bench {
         }
     }
 
-    /// This tree's program, as the benchmark has built it.
-    fn program(&self) -> Result<PathBuf> {
+    /// The program that was measured, if the benchmark has come so far and can name one.
+    fn program(&self) -> Option<&Path> {
         match self {
-            Self::Redis(redis) if !redis.against.is_named() => redis.program.path(),
-            Self::Etcd(etcd) if !etcd.against.is_named() => etcd.program.path(),
-            Self::Postgres(postgres) => postgres.program.path(),
-            Self::Txn(txn) => txn.program.path(),
-            _ => workspace::build_release("pinion", "pinion", &[]),
+            Self::Redis(redis) => redis.program.found(),
+            Self::Etcd(etcd) => etcd.program.found(),
+            Self::Postgres(postgres) => postgres.program.found(),
+            Self::Txn(txn) => txn.program.found(),
+            _ => None,
         }
     }
 }
@@ -107,9 +107,7 @@ pub(crate) fn run(arguments: &BenchArguments) -> Result<()> {
     reports::begin(measurement)?;
     // A row that misses its bound is all the more worth a look.
     let measured = measure(&arguments.bench);
-    let compared = arguments.bench.program();
-    let compared =
-        compared.and_then(|pinion| reports::end(measurement, arguments.publish, &pinion));
+    let compared = reports::end(measurement, arguments.publish, arguments.bench.program());
     measured.and(compared)
 }
 

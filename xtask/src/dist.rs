@@ -7,13 +7,13 @@
 //! Each build has a target folder of its own, so a second call with the same sources does nothing.
 //! docs/decisions/0017-profile-guided-build.md says what it gains.
 
-mod training;
+pub(crate) mod training;
 
 use crate::server::fresh;
 use crate::{setup, shell, workspace};
 use anyhow::{Context, Result};
 use clap::Args;
-use std::ffi::OsString;
+use std::cell::OnceCell;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -24,13 +24,23 @@ pub(crate) struct ProgramArguments {
     /// xtask dist`, which takes about three times as long to build as target/release/pinion
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
+    #[arg(skip)]
+    found: OnceCell<PathBuf>,
 }
 
 impl ProgramArguments {
     /// The path of the program. It is built if none was named.
     pub(crate) fn path(&self) -> Result<PathBuf> {
-        let Some(program) = &self.program else { return build() };
-        program.canonicalize().with_context(|| format!("--program {}", program.display()))
+        let path = match &self.program {
+            Some(named) => named.canonicalize().with_context(|| named.display().to_string())?,
+            None => build()?,
+        };
+        Ok(self.found.get_or_init(|| path).clone())
+    }
+
+    /// What [`Self::path`] has returned, if it has.
+    pub(crate) fn found(&self) -> Option<&Path> {
+        self.found.get().map(PathBuf::as_path)
     }
 }
 
@@ -47,13 +57,16 @@ fn build() -> Result<PathBuf> {
     let folder = std::path::absolute(workspace::target().join("dist"))?;
     let (counts, profile) = (folder.join("counts"), folder.join("pinion.profdata"));
     let counting = compiler.build(&folder.join("counting"), "-Cprofile-generate=", &counts)?;
-    if !is_newer(&profile, &counting) {
+    let (trained_by, training) = (folder.join("training.txt"), include_str!("dist/training.rs"));
+    let is_same_training = std::fs::read_to_string(&trained_by).is_ok_and(|was| was == training);
+    if !is_same_training || !is_newer(&profile, &counting) {
         let merged = folder.join("merged.profdata");
         fresh(&counts)?;
-        training::run(&counting, &folder.join("stores"))?;
+        train(&counting, &folder.join("stores"))?;
         shell::run(Command::new(profdata).args(["merge", "--output"]).arg(&merged).arg(&counts))?;
         // An interrupted merge must not count as a profile.
         std::fs::rename(merged, &profile)?;
+        std::fs::write(trained_by, training)?;
     }
     let optimized = compiler.build(&folder.join("optimized"), "-Cprofile-use=", &profile)?;
     let program = folder.join("pinion");
@@ -64,6 +77,19 @@ fn build() -> Result<PathBuf> {
         std::fs::rename(copy, &program)?;
     }
     Ok(program)
+}
+
+/// Runs the training in a process of its own, which does not get the caller's settings.
+fn train(pinion: &Path, directory: &Path) -> Result<()> {
+    // Unlike the program's path, this link stays valid if the program is rebuilt meanwhile.
+    let mut command = Command::new(format!("/proc/{}/exe", std::process::id()));
+    command.arg("train").arg(pinion).arg(directory).env_remove("LLVM_PROFILE_FILE");
+    for (name, _) in std::env::vars_os() {
+        if name.to_string_lossy().starts_with("PINION_") {
+            command.env_remove(name);
+        }
+    }
+    shell::run(&mut command)
 }
 
 /// Whether both files exist, and `file` was written after `other`.
@@ -105,15 +131,16 @@ impl Compiler {
         Ok(format!("llvm-profdata-{}", self.llvm).into())
     }
 
-    /// Builds `pinion` in `target` with the compiler's `flag` for `path`, and returns the program.
+    /// Builds `pinion` in `target` with RUSTFLAGS and `flag` for `path`, and returns the program.
     fn build(&self, target: &Path, flag: &str, path: &Path) -> Result<PathBuf> {
-        let mut flag = OsString::from(flag);
-        flag.push(path);
+        let own = std::env::var("RUSTFLAGS").unwrap_or_default();
+        let flag = format!("{flag}{}", path.display());
+        let flags: Vec<_> = own.split_whitespace().chain([flag.as_str()]).collect();
         let mut cargo = shell::cargo(["build", "--release", "--package", "pinion", "--bin"]);
         // With a named target, build scripts and macros do not get the flag.
         cargo.args(["pinion", "--target", &self.host, "--target-dir"]).arg(target);
         // Unlike RUSTFLAGS, this variable takes a path with blanks.
-        shell::run(cargo.env("CARGO_ENCODED_RUSTFLAGS", flag))?;
+        shell::run(cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
         Ok(target.join(&self.host).join("release/pinion"))
     }
 }

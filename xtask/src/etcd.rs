@@ -40,7 +40,7 @@ pub(crate) struct EtcdArguments {
     #[command(flatten)]
     pub(crate) program: ProgramArguments,
     #[command(flatten)]
-    pub(crate) against: AgainstArguments,
+    against: AgainstArguments,
 }
 
 /// One row of the table: the same work for both clusters, by 64 clients with one call each.

@@ -114,6 +114,9 @@ enum Task {
     },
     /// Measure
     Bench(bench::BenchArguments),
+    /// Run a program that counts its branches under all loads; `dist` runs this
+    #[command(hide = true)]
+    Train { pinion: PathBuf, directory: PathBuf },
     /// Send single puts to Redis; `bench redis` runs this as its client
     #[command(hide = true)]
     RedisClient(redis::client::ClientArguments),
@@ -152,6 +155,7 @@ fn run(task: Task) -> Result<()> {
         Task::Interop { tested } => test::interop(tested),
         Task::Planted { names } => planted::run(&names),
         Task::Bench(arguments) => bench::run(&arguments),
+        Task::Train { pinion, directory } => dist::training::run(&pinion, &directory),
         Task::RedisClient(arguments) => redis::client::run(&arguments),
     }
 }

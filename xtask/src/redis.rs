@@ -62,7 +62,7 @@ pub(crate) struct RedisArguments {
     #[arg(long)]
     directory: Option<PathBuf>,
     #[command(flatten)]
-    pub(crate) against: AgainstArguments,
+    against: AgainstArguments,
 }
 
 /// A group of rows.

@@ -1,7 +1,8 @@
 //! Reports of what `pinion bench` measures within a benchmark of ours: one for each row of its
 //! table, and a page that compares them.
 
-use crate::{server, shell, workspace};
+use crate::workspace::{self, Tree};
+use crate::{server, shell};
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -34,8 +35,8 @@ pub(crate) fn record(command: &mut Command, measurement: &str, row: &[&str]) -> 
 }
 
 /// Compares the last report of each row on one page. If it is `published`, it also replaces the one
-/// that docs/performance.md links. `pinion` writes the page.
-pub(crate) fn end(measurement: &str, published: bool, pinion: &Path) -> Result<()> {
+/// that docs/performance.md links. `program` writes the page; by default this tree's is built.
+pub(crate) fn end(measurement: &str, published: bool, program: Option<&Path>) -> Result<()> {
     let reports = folder(measurement);
     let listed: std::io::Result<Vec<_>> = std::fs::read_dir(&reports)?.collect();
     let mut rows: Vec<_> = listed?.into_iter().map(|entry| entry.path()).collect();
@@ -43,6 +44,10 @@ pub(crate) fn end(measurement: &str, published: bool, pinion: &Path) -> Result<(
     rows.retain(|row| !row.to_string_lossy().split(['/', ' ']).any(|word| word == "load"));
     rows.sort();
     ensure!(!rows.is_empty(), "{} has no reports", reports.display());
+    let pinion = match program {
+        Some(program) => program.to_owned(),
+        None => Tree::here().build_release("pinion", "pinion", &[])?,
+    };
     let mut compare = Command::new(pinion);
     compare.arg("report").args(rows).arg("--reports").arg(&reports).args(["--name", PAGE]);
     shell::run(compare.stdout(Stdio::null()))?;

@@ -175,8 +175,8 @@ impl Committing<'_> {
         Ok(self.min_commit_ts)
     }
 
-    /// Parts the changes by region, and chooses how to commit before the first are sent. After
-    /// a failure they are still in `left`.
+    /// Groups the changes by region, and chooses how to commit before the first are sent. After a
+    /// failure, `left` still has all changes.
     async fn part(
         &mut self,
         left: &mut Vec<Mutation>,

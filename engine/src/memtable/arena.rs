@@ -96,7 +96,7 @@ impl Arena {
         lines.into_iter().flatten().for_each(pinion_runtime::prefetch);
     }
 
-    /// The same for its header and a short key, without the value.
+    /// Prefetches an entry's header and a short key, but not its value.
     #[inline]
     pub(super) fn touch_key(&self, position: Position) {
         let (chunk, offset) = place_of(position);

@@ -17,7 +17,7 @@ const LOOKUPS_MAX: usize = 16;
 static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
-    /// Until when no write waits for those of other sockets.
+    /// Before this time, no write waits for those of other sockets.
     pub(crate) static PROMPT_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
 }
 

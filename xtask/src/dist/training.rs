@@ -40,7 +40,7 @@ const LOADS: [(&str, u32); 18] = [
 
 /// Runs stores in `directory` under all loads: first one store, then three. A process writes its
 /// counts when it ends, unless it is killed.
-pub(super) fn run(pinion: &Path, directory: &Path) -> Result<()> {
+pub(crate) fn run(pinion: &Path, directory: &Path) -> Result<()> {
     fresh(directory)?;
     let start = |name: &str, cores, join| {
         stores::start_with_cores(pinion, cores, &directory.join(name), join, &[])
