@@ -20,7 +20,7 @@ struct Checking;
 impl Checking {
     /// The layout with room for its mark behind the block.
     fn guarded(layout: Layout) -> Layout {
-        Layout::from_size_align(layout.size() + 16, layout.align()).unwrap()
+        Layout::from_size_align(layout.size() + 16, layout.align()).expect("blocks are small")
     }
 }
 

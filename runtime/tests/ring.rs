@@ -304,7 +304,7 @@ fn a_writer_does_not_spin_if_its_peer_shuts_down_and_reads_nothing() {
 /// Writes a byte to each of two connections after `prepare`. Returns whether the second byte has
 /// arrived before any other task could run.
 fn second_write_is_prompt(prepare: fn(pinion_runtime::Instant)) -> bool {
-    let writes = async move || {
+    let writes = move || async move {
         let mut pairs = connections(2).await;
         prepare(pinion_runtime::now() + Duration::from_mins(1));
         for (near, _) in &mut pairs {
