@@ -250,7 +250,9 @@ fn a_dry_run_says_what_would_happen_and_changes_nothing() {
     said("rules set all --replicas 1", "about 1 regions would move");
     said("recover", "every region");
     let refused = |command: &str, said: &[&str]| {
-        assert_refused(&cluster(&servers[0], &format!("{command} --dry-run")), 3, said);
+        let output = cluster(&servers[0], &format!("{command} --dry-run"));
+        assert!(!output.status.success(), "{command}: {}", text(&output.stdout));
+        assert_refused(&output, 3, said);
     };
     refused("drain 2", &["3 regions have no other place"]);
     refused("split ", &["region 3 begins at"]);
@@ -263,7 +265,14 @@ fn a_dry_run_says_what_would_happen_and_changes_nothing() {
     refused("config set store_down_after 1s", &["from 10 to 604800, not 1"]);
     refused("rules remove eu", &["no rule eu"]);
     refused("labels 9 zone=a", &["no store 9"]);
-    refused("cancel 3", &["nothing is done with region 3"]);
+    // The scheduler spreads the leaders meanwhile, so the region may have an operator for a moment.
+    wait_for("there is always an operator to cancel", || {
+        let output = cluster(&servers[0], "cancel 3 --dry-run");
+        if !output.status.success() {
+            assert_refused(&output, 3, &["nothing is done with region 3"]);
+        }
+        !output.status.success()
+    });
     assert_eq!(state(), before);
 
     assert!(cluster(&servers[0], "split b c d e f g h").status.success());
