@@ -156,12 +156,12 @@ struct Freed {
     next: *mut Self,
 }
 
-/// What a thread does with the blocks that it frees.
+/// A thread keeps the blocks that it frees only while it runs a core.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum State {
     Off,
     Keeping,
-    /// It keeps no more, and has not given back those that it has.
+    /// The core has ended. The next free gives all kept blocks back.
     Ending,
 }
 

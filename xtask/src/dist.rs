@@ -38,7 +38,7 @@ impl ProgramArguments {
         Ok(self.found.get_or_init(|| path).clone())
     }
 
-    /// What [`Self::path`] has returned, if it has.
+    /// The result of an earlier call of [`Self::path`]. This builds nothing.
     pub(crate) fn found(&self) -> Option<&Path> {
         self.found.get().map(PathBuf::as_path)
     }
@@ -131,7 +131,7 @@ impl Compiler {
         Ok(format!("llvm-profdata-{}", self.llvm).into())
     }
 
-    /// Builds `pinion` in `target` with RUSTFLAGS and `flag` for `path`, and returns the program.
+    /// Builds `pinion` in `target` and returns it. `path` is the value of the compiler's `flag`.
     fn build(&self, target: &Path, flag: &str, path: &Path) -> Result<PathBuf> {
         let own = std::env::var("RUSTFLAGS").unwrap_or_default();
         let flag = format!("{flag}{}", path.display());

@@ -12,7 +12,7 @@ pub(crate) const QUIET_STOLEN_PERCENT_MAX: f64 = 0.5;
 /// The time of all processors since the machine's start, in ticks.
 #[derive(Clone, Copy)]
 pub(crate) struct Ticks {
-    /// What the host gave to others.
+    /// The host gave these ticks to other machines.
     stolen: f64,
     all: f64,
 }
