@@ -2,7 +2,7 @@
 
 use crate::Key;
 use crate::record::{LockKind, Version};
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::ops::Deref;
 
@@ -44,7 +44,8 @@ impl Mutation {
         let mut mutations = mutations;
         mutations.sort_by(|a, b| a.key.cmp(&b.key));
         let is_plain = |there: &Self| there.condition.is_none() && there.change != Change::Check;
-        let mut unique: Vec<Self> = Vec::with_capacity(mutations.len());
+        let given = mutations.len();
+        let mut unique: Vec<Self> = Vec::with_capacity(given);
         for mutation in mutations {
             match unique.last_mut().filter(|last| last.key == mutation.key) {
                 None => unique.push(mutation),
@@ -52,6 +53,14 @@ impl Mutation {
                 Some(_) => {
                     let text = format!("key {:?} is named twice, with a condition", mutation.key);
                     return Err(Refusal::invalid(text).into());
+                }
+            }
+        }
+        // The values that are left must not keep the memory of the others in a `ValueBuffer`.
+        if unique.len() < given {
+            for Self { change, .. } in &mut unique {
+                if let Change::Put(value) = change {
+                    *value = Bytes::copy_from_slice(value);
                 }
             }
         }
@@ -85,6 +94,31 @@ impl Change {
             Self::Put(value) => Some(value),
             Self::Delete | Self::Check => None,
         }
+    }
+}
+
+/// Memory for the values of many changes. Small values share an allocation, and lie side by side.
+#[derive(Default)]
+pub struct ValueBuffer(BytesMut);
+
+impl ValueBuffer {
+    /// Bytes of an allocation at most. One value keeps the whole allocation alive.
+    const SHARED_BYTES_MAX: usize = 8 << 10;
+    /// Bytes of a value that shares its allocation at most.
+    const SMALL_BYTES_MAX: usize = 512;
+
+    /// A copy of `value`. About `more` values of its size are expected to follow.
+    pub fn copy(&mut self, value: &[u8], more: usize) -> Bytes {
+        let fits = value.len() <= self.0.capacity();
+        if (more == 0 && !fits) || !(1..=Self::SMALL_BYTES_MAX).contains(&value.len()) {
+            return Bytes::copy_from_slice(value);
+        }
+        if !fits {
+            let expected = value.len().saturating_mul(more.saturating_add(1));
+            self.0 = BytesMut::with_capacity(expected.min(Self::SHARED_BYTES_MAX));
+        }
+        self.0.extend_from_slice(value);
+        self.0.split().freeze()
     }
 }
 
@@ -138,6 +172,24 @@ mod tests {
         let normalized = Mutation::normalized(given).unwrap();
         assert_eq!(normalized, [put(b"a", b"2"), put(b"b", b"3")]);
         assert_eq!(Mutation::normalized(vec![put(b"b", b"1"), delete.clone()]).unwrap(), [delete]);
+    }
+
+    #[test]
+    fn values_of_any_size_are_copied_and_small_ones_are_neighbours() {
+        let mut buffer = ValueBuffer::default();
+        let given = [100, 100, 0, 513, 100, 20_000, 512, 1].map(|len| vec![7; len]);
+        let copies = given.each_ref().map(|value| buffer.copy(value, 2));
+        assert_eq!(copies, given);
+        assert_eq!(copies[0].as_ptr_range().end, copies[1].as_ptr());
+    }
+
+    #[test]
+    fn a_value_does_not_keep_the_memory_of_changes_that_do_not_count() {
+        let mut buffer = ValueBuffer::default();
+        let given = [1, 0].map(|more| Change::Put(buffer.copy(b"value", more)));
+        let given = given.map(|change| Mutation::new(Key::new(b"a"), change));
+        let normalized = Mutation::normalized(given.to_vec()).unwrap();
+        assert!(matches!(&normalized[0].change, Change::Put(value) if value.is_unique()));
     }
 
     #[test]

@@ -16,28 +16,55 @@ use pinion_types::key::{Escaped, Zone};
 use pinion_types::{Timestamp, memcomparable};
 use smallvec::{SmallVec, smallvec};
 use std::borrow::Borrow;
+use std::cmp::Ordering;
 use std::fmt;
+use std::hash::{Hash, Hasher};
+use std::ops::Deref;
 use std::sync::Arc;
 
 /// Bytes that a timestamp adds to a stored key.
 const TIMESTAMP_LEN: usize = 8;
 
-/// A caller's key in its stored form, `x U`. Cheap to clone.
-#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Key(Arc<[u8]>);
+/// Bytes of a stored key that need no allocation. That is enough for a caller's key of 31 bytes.
+const INLINE_LEN: usize = 38;
+
+/// A caller's key in its stored form, `x U`. Cheap to clone. Keys are ordered by their bytes.
+#[derive(Clone)]
+pub struct Key(Repr);
+
+#[derive(Clone)]
+enum Repr {
+    /// Zeros follow the first `len` bytes.
+    Inline {
+        len: u8,
+        bytes: [u8; INLINE_LEN],
+    },
+    Shared(Arc<[u8]>),
+}
 
 impl Key {
     /// The key of this caller's key.
     pub fn new(caller_key: &[u8]) -> Self {
         let mut stored: SmallVec<[u8; 128]> = smallvec![Zone::Transactional.prefix()];
         memcomparable::for_each_group(caller_key, |group| stored.extend_from_slice(group));
-        Self(stored.as_slice().into())
+        Self::from_stored(&stored)
+    }
+
+    fn from_stored(stored: &[u8]) -> Self {
+        let mut bytes = [0; INLINE_LEN];
+        match (bytes.get_mut(..stored.len()), u8::try_from(stored.len())) {
+            (Some(place), Ok(len)) => {
+                place.copy_from_slice(stored);
+                Self(Repr::Inline { len, bytes })
+            }
+            _ => Self(Repr::Shared(stored.into())),
+        }
     }
 
     /// The key, and the timestamp if there is one, of a record's stored key; `None` if it is none.
     pub fn parse(stored: &[u8]) -> Option<(Self, Option<Timestamp>)> {
         let (key, timestamp) = Self::split(stored)?;
-        Some((Self(key.into()), timestamp))
+        Some((Self::from_stored(key), timestamp))
     }
 
     /// The same without a copy: the stored key of the newest version, and the timestamp.
@@ -52,8 +79,12 @@ impl Key {
     }
 
     /// The stored key of the newest version and of the lock.
+    #[inline]
     pub fn stored(&self) -> &[u8] {
-        &self.0
+        match &self.0 {
+            Repr::Inline { len, bytes } => &bytes[..usize::from(*len)],
+            Repr::Shared(bytes) => bytes,
+        }
     }
 
     /// The stored key of the past version that was committed at `ts`, and of the outcome record of
@@ -64,15 +95,15 @@ impl Key {
 
     /// The same without an allocation, unless the key is long.
     pub(crate) fn at_inline(&self, ts: Timestamp) -> SmallVec<[u8; 64]> {
-        let mut stored = SmallVec::with_capacity(self.0.len() + TIMESTAMP_LEN);
-        stored.extend_from_slice(&self.0);
+        let mut stored = SmallVec::with_capacity(self.stored().len() + TIMESTAMP_LEN);
+        stored.extend_from_slice(self.stored());
         stored.extend_from_slice(&(!ts.0).to_be_bytes());
         stored
     }
 
     /// The stored key after all records of this key.
     pub fn end(&self) -> Vec<u8> {
-        let mut end = self.0.to_vec();
+        let mut end = self.stored().to_vec();
         // The marker at the end of a memcomparable string is never the highest byte.
         if let Some(marker) = end.last_mut() {
             *marker += 1;
@@ -82,15 +113,59 @@ impl Key {
 
     /// The caller's key.
     pub fn caller_key(&self) -> Vec<u8> {
-        let encoded = Zone::Transactional.caller_key(&self.0);
-        encoded.and_then(memcomparable::decode).expect("a key is made from a caller's key")
+        self.caller_key_inline().to_vec()
+    }
+
+    /// The same without an allocation, unless the key is long.
+    pub fn caller_key_inline(&self) -> impl Deref<Target = [u8]> + use<> {
+        let encoded = Zone::Transactional.caller_key(self.stored()).unwrap_or_default();
+        let mut key = SmallVec::<[u8; 64]>::with_capacity(encoded.len());
+        memcomparable::for_each_part(encoded, |part| key.extend_from_slice(part));
+        key
+    }
+}
+
+impl Ord for Key {
+    #[inline]
+    fn cmp(&self, other: &Self) -> Ordering {
+        // Most keys differ in their first 16 bytes, which compare as a number.
+        let head = |key: &Self| match &key.0 {
+            Repr::Inline { bytes, .. } => bytes.first_chunk().copied().map(u128::from_be_bytes),
+            Repr::Shared(_) => None,
+        };
+        match (head(self), head(other)) {
+            (Some(own), Some(others)) if own != others => own.cmp(&others),
+            _ => self.stored().cmp(other.stored()),
+        }
+    }
+}
+
+impl PartialOrd for Key {
+    #[inline]
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl PartialEq for Key {
+    #[inline]
+    fn eq(&self, other: &Self) -> bool {
+        self.stored() == other.stored()
+    }
+}
+
+impl Eq for Key {}
+
+impl Hash for Key {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.stored().hash(state);
     }
 }
 
 // The order of keys is that of their stored bytes, so maps of keys can be asked by stored bytes.
 impl Borrow<[u8]> for Key {
     fn borrow(&self) -> &[u8] {
-        &self.0
+        self.stored()
     }
 }
 
@@ -111,6 +186,23 @@ mod tests {
         assert!(key.stored() < at(u64::MAX).as_slice());
         assert!(at(u64::MAX) < at(8) && at(8) < at(7) && at(7) < at(0));
         assert!(at(0) < key.end() && key.end().as_slice() <= longer.stored());
+    }
+
+    #[test]
+    fn short_and_long_keys_are_ordered_like_the_callers_keys() {
+        let mut given = Vec::new();
+        for len in 0..=INLINE_LEN + 2 {
+            for (fill, last) in [(0, 0), (0, 1), (0xff, 0), (0xff, 0xff)] {
+                given.push([vec![fill; len], vec![last]].concat());
+            }
+        }
+        for a in &given {
+            assert_eq!(&Key::new(a).caller_key(), a);
+            for b in &given {
+                assert_eq!(Key::new(a).cmp(&Key::new(b)), a.cmp(b), "{a:?} and {b:?}");
+                assert_eq!(Key::new(a) == Key::new(b), a == b, "{a:?} and {b:?}");
+            }
+        }
     }
 
     #[test]

@@ -4,60 +4,145 @@
 //!
 //! A command whose writes are decided and not applied yet is *in flight*. Readers at or above its
 //! timestamp wait for it.
+//!
+//! A latch belongs to a hash of 64 bits. If two keys had the same hash, their commands would only
+//! wait for each other. A read of a range looks at each command in flight, mostly at two numbers.
 
 use crate::Key;
+use foldhash::fast::RandomState;
 use pinion_types::Timestamp;
+use pinion_types::map::{Entry, HashMap};
 use std::cell::{Cell, RefCell};
-use std::collections::btree_map::Entry;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::poll_fn;
-use std::ops::{Bound, Range};
+use std::hash::BuildHasher as _;
+use std::ops::Range;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::task::{Context, Poll, Waker};
+
+/// Latches and commands in flight that an idle region keeps memory for: 7 KiB together.
+const LATCHES_KEPT: usize = 224;
+const IN_FLIGHT_KEPT: usize = 64;
 
 /// The latches of a region's leader. Clones are the same latches.
 #[derive(Clone, Default)]
-pub struct Latches(Rc<RefCell<BTreeMap<Key, Latch>>>);
+pub struct Latches(Rc<RefCell<Table>>);
 
-/// The command that has a key, and those that want it, in the order in which they came.
-struct Latch {
-    owner: Rc<Claim>,
-    waiting: VecDeque<Rc<Claim>>,
+#[derive(Default)]
+struct Table {
+    /// Its seed is random, because callers choose the keys. No order depends on it, so the
+    /// simulator still replays a run.
+    hasher: RandomState,
+    /// The command that has each latch.
+    owners: HashMap<u64, Rc<Claim>>,
+    /// The commands that want a latch, in the order in which they came. No queue is empty.
+    queues: HashMap<u64, VecDeque<Rc<Claim>>>,
+    /// The commands that are in flight, in no order.
+    in_flight: Vec<InFlight>,
 }
 
-/// What all latches of a command know of it.
+/// A command in flight, with the [`head`] of its first key and of its last one.
+struct InFlight {
+    first: u128,
+    last: u128,
+    claim: Rc<Claim>,
+}
+
+/// The first 16 bytes of a stored key as a number. A lower number means a lower key.
+fn head(stored: &[u8]) -> u128 {
+    let mut head = [0; 16];
+    let len = stored.len().min(head.len());
+    head[..len].copy_from_slice(&stored[..len]);
+    u128::from_be_bytes(head)
+}
+
+/// A command that has latches or wants them.
 #[derive(Default)]
 struct Claim {
+    /// Its keys, sorted.
+    keys: Vec<Key>,
     /// How many of its latches other commands still have. Its task is woken when none has.
     missing: Cell<usize>,
     task: Cell<Option<Waker>>,
     /// The command is in flight, and may commit at this timestamp.
-    in_flight: Cell<Option<Timestamp>>,
+    commit_ts: Cell<Option<Timestamp>>,
+    /// Its index in [`Table::in_flight`] while it is in flight.
+    place: Cell<usize>,
     /// Who waits for the command while it is in flight.
     readers: RefCell<Vec<Waker>>,
 }
 
-impl Latches {
-    /// Takes the latches of these keys, each named once, as soon as all are free. A caller that
-    /// drops the future gives up its place.
-    pub async fn acquire(&self, keys: Vec<Key>) -> LatchGuard {
-        let claim = Rc::new(Claim::default());
-        for key in &keys {
-            match self.0.borrow_mut().entry(key.clone()) {
-                Entry::Vacant(free) => {
-                    free.insert(Latch { owner: claim.clone(), waiting: VecDeque::new() });
-                }
-                Entry::Occupied(taken) if Rc::ptr_eq(&taken.get().owner, &claim) => {}
-                Entry::Occupied(taken) => {
-                    let waiting = &mut taken.into_mut().waiting;
-                    if !waiting.back().is_some_and(|last| Rc::ptr_eq(last, &claim)) {
-                        waiting.push_back(claim.clone());
-                        claim.missing.update(|missing| missing + 1);
-                    }
+impl Claim {
+    fn may_commit_by(&self, at: Timestamp) -> bool {
+        self.commit_ts.get().is_some_and(|commit_ts| commit_ts <= at)
+    }
+
+    fn has_key_in(&self, range: &Range<&[u8]>) -> bool {
+        let first = self.keys.partition_point(|key| key.stored() < range.start);
+        self.keys.get(first).is_some_and(|key| key.stored() < range.end)
+    }
+}
+
+impl Table {
+    fn latch_of(&self, key: &Key) -> u64 {
+        self.hasher.hash_one(key)
+    }
+
+    /// Gives a latch to a command, or puts the command at the end of its queue.
+    fn claim(&mut self, latch: u64, claim: &Rc<Claim>) {
+        match self.owners.entry(latch) {
+            Entry::Vacant(free) => drop(free.insert(claim.clone())),
+            Entry::Occupied(taken) if Rc::ptr_eq(taken.get(), claim) => {}
+            Entry::Occupied(_) => {
+                let queue = self.queues.entry(latch).or_default();
+                if !queue.back().is_some_and(|last| Rc::ptr_eq(last, claim)) {
+                    queue.push_back(claim.clone());
+                    claim.missing.update(|missing| missing + 1);
                 }
             }
         }
-        let guard = LatchGuard { latches: self.clone(), claim, keys };
+    }
+
+    /// Undoes [`Self::claim`]. Returns the task of a command that has all its latches now.
+    fn release(&mut self, latch: u64, claim: &Rc<Claim>) -> Option<Waker> {
+        let Entry::Occupied(mut owner) = self.owners.entry(latch) else { return None };
+        let is_owner = Rc::ptr_eq(owner.get(), claim);
+        let Some(queue) = self.queues.get_mut(&latch) else {
+            if is_owner {
+                owner.remove();
+            }
+            return None;
+        };
+        if !is_owner {
+            queue.retain(|waiting| !Rc::ptr_eq(waiting, claim));
+        }
+        let next = queue.pop_front_if(|_| is_owner);
+        if queue.is_empty() {
+            self.queues.remove(&latch);
+        }
+        let next = next?;
+        next.missing.update(|missing| missing - 1);
+        let task = (next.missing.get() == 0).then(|| next.task.take()).flatten();
+        owner.insert(next);
+        task
+    }
+}
+
+impl Latches {
+    /// Takes the latches of these keys as soon as all are free. A caller that drops the future
+    /// gives up its place.
+    pub async fn acquire(&self, mut keys: Vec<Key>) -> LatchGuard {
+        keys.sort_unstable();
+        let claim = Rc::new(Claim { keys, ..Claim::default() });
+        {
+            let mut table = self.0.borrow_mut();
+            table.owners.reserve(claim.keys.len());
+            for key in &claim.keys {
+                let latch = table.latch_of(key);
+                table.claim(latch, &claim);
+            }
+        }
+        let guard = LatchGuard { latches: self.clone(), claim };
         poll_fn(|context| {
             if guard.claim.missing.get() == 0 {
                 return Poll::Ready(());
@@ -78,44 +163,46 @@ impl Latches {
         range: Range<&[u8]>,
         at: Timestamp,
     ) -> impl Future<Output = bool> {
-        self.wait_within(range.start, Bound::Excluded(range.end.max(range.start)), at)
+        let (start, end) = (head(range.start), head(range.end));
+        self.wait_while(move |table| {
+            let near = table.in_flight.iter().filter(|it| it.first <= end && start <= it.last);
+            let mut claims = near.map(|it| &it.claim);
+            claims.find(|claim| claim.may_commit_by(at) && claim.has_key_in(&range))
+        })
     }
 
     /// The same for one key.
     pub fn wait_for_write(&self, key: &Key, at: Timestamp) -> impl Future<Output = bool> {
-        self.wait_within(key.stored(), Bound::Included(key.stored()), at)
+        self.wait_while(move |table| {
+            table.owners.get(&table.latch_of(key)).filter(|owner| owner.may_commit_by(at))
+        })
     }
 
-    fn wait_within(
+    /// Waits for as long as `find` finds a command in flight.
+    fn wait_while(
         &self,
-        start: &[u8],
-        end: Bound<&[u8]>,
-        at: Timestamp,
+        find: impl Fn(&Table) -> Option<&Rc<Claim>>,
     ) -> impl Future<Output = bool> {
         let mut has_waited = false;
-        poll_fn(move |context| {
-            let latches = self.0.borrow();
-            let there = latches.range::<[u8], _>((Bound::Included(start), end));
-            let mut owners = there.map(|(_, latch)| &latch.owner);
-            match owners.find(|owner| owner.in_flight.get().is_some_and(|ts| ts <= at)) {
-                None => Poll::Ready(has_waited),
-                Some(owner) => {
-                    owner.readers.borrow_mut().push(context.waker().clone());
-                    has_waited = true;
-                    Poll::Pending
-                }
+        poll_fn(move |context: &mut Context<'_>| match find(&self.0.borrow()) {
+            None => Poll::Ready(has_waited),
+            Some(claim) => {
+                claim.readers.borrow_mut().push(context.waker().clone());
+                has_waited = true;
+                Poll::Pending
             }
         })
     }
 
     /// Whether no command has the latch of a key.
     pub fn is_free(&self, key: &Key) -> bool {
-        !self.0.borrow().contains_key(key)
+        let table = self.0.borrow();
+        !table.owners.contains_key(&table.latch_of(key))
     }
 
     /// Whether no command has or wants a latch.
     pub fn is_idle(&self) -> bool {
-        self.0.borrow().is_empty()
+        self.0.borrow().owners.is_empty()
     }
 }
 
@@ -123,42 +210,49 @@ impl Latches {
 pub struct LatchGuard {
     latches: Latches,
     claim: Rc<Claim>,
-    keys: Vec<Key>,
 }
 
 impl LatchGuard {
     /// Whether another command waits for one of these latches.
     pub fn is_wanted(&self) -> bool {
-        let latches = self.latches.0.borrow();
-        self.keys.iter().filter_map(|key| latches.get(key)).any(|latch| !latch.waiting.is_empty())
+        let table = self.latches.0.borrow();
+        self.claim.keys.iter().any(|key| table.queues.contains_key(&table.latch_of(key)))
     }
 
     /// Marks the command's writes as in flight: they may commit at `commit_ts` or later. The mark
     /// ends with the guard.
     pub fn set_in_flight(&self, commit_ts: Timestamp) {
-        self.claim.in_flight.set(Some(commit_ts));
+        if self.claim.commit_ts.replace(Some(commit_ts)).is_none() {
+            let in_flight = &mut self.latches.0.borrow_mut().in_flight;
+            self.claim.place.set(in_flight.len());
+            let ends = [self.claim.keys.first(), self.claim.keys.last()];
+            let [first, last] = ends.map(|key| key.map_or(0, |key| head(key.stored())));
+            in_flight.push(InFlight { first, last, claim: self.claim.clone() });
+        }
     }
 }
 
 impl Drop for LatchGuard {
     fn drop(&mut self) {
         let mut woken = self.claim.readers.take();
-        for key in self.keys.drain(..) {
-            let mut latches = self.latches.0.borrow_mut();
-            let Entry::Occupied(mut entry) = latches.entry(key) else { continue };
-            let latch = entry.get_mut();
-            if !Rc::ptr_eq(&latch.owner, &self.claim) {
-                latch.waiting.retain(|waiting| !Rc::ptr_eq(waiting, &self.claim));
-            } else if let Some(next) = latch.waiting.pop_front() {
-                next.missing.update(|missing| missing - 1);
-                if next.missing.get() == 0 {
-                    woken.extend(next.task.take());
-                }
-                latch.owner = next;
-            } else {
-                entry.remove();
+        let mut table = self.latches.0.borrow_mut();
+        if self.claim.commit_ts.get().is_some() {
+            let place = self.claim.place.get();
+            table.in_flight.swap_remove(place);
+            if let Some(moved) = table.in_flight.get(place) {
+                moved.claim.place.set(place);
             }
         }
+        for key in &self.claim.keys {
+            let latch = table.latch_of(key);
+            woken.extend(table.release(latch, &self.claim));
+        }
+        if table.owners.is_empty() {
+            table.owners.shrink_to(LATCHES_KEPT);
+            table.queues.shrink_to_fit();
+            table.in_flight.shrink_to(IN_FLIGHT_KEPT);
+        }
+        drop(table);
         // A waker may run code that takes latches.
         woken.into_iter().for_each(Waker::wake);
     }
@@ -255,5 +349,40 @@ mod tests {
         drop(guard);
         assert_eq!(count.0.load(Ordering::Relaxed), 1);
         assert_eq!(poll(reader.as_mut(), &count), Poll::Ready(true));
+    }
+
+    #[test]
+    fn a_scan_finds_each_write_in_flight_whichever_ends_first() {
+        let latches = Latches::default();
+        let is_blocked = |start: &[u8], end: &[u8]| {
+            let (start, end) = (Key::new(start), Key::new(end));
+            let scan = latches.wait_for_writes(start.stored()..end.stored(), Timestamp(9));
+            poll(pin!(scan), &Arc::default()).is_pending()
+        };
+        let [first, second, third] = [[&b"e"[..], b"a"], [b"b", b"f"], [b"g", b"c"]]
+            .map(|named| now(latches.acquire(keys(&named))));
+        for guard in [&first, &second, &third] {
+            guard.set_in_flight(Timestamp(7));
+        }
+        assert!(is_blocked(b"a", b"b") && is_blocked(b"d", b"f") && !is_blocked(b"d", b"e"));
+        drop(first);
+        assert!(!is_blocked(b"a", b"b") && is_blocked(b"c", b"d"));
+        drop(third);
+        assert!(!is_blocked(b"c", b"f") && is_blocked(b"c", b"g"));
+        drop(second);
+        assert!(!is_blocked(b"a", b"z") && latches.is_idle());
+    }
+
+    #[test]
+    fn a_command_that_names_a_latch_twice_does_not_wait_for_itself() {
+        let (latches, count) = (Latches::default(), Arc::default());
+        let first = now(latches.acquire(keys(&[b"a", b"a"])));
+        let mut second = pin!(latches.acquire(keys(&[b"a", b"a"])));
+        assert!(poll(second.as_mut(), &count).is_pending() && first.is_wanted());
+        drop(first);
+        let Poll::Ready(second) = poll(second.as_mut(), &count) else { panic!("its key is free") };
+        assert!(!latches.is_free(&Key::new(b"a")) && !second.is_wanted());
+        drop(second);
+        assert!(latches.is_idle());
     }
 }

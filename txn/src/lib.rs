@@ -38,7 +38,7 @@ pub mod scan;
 #[doc(hidden)]
 pub mod testing;
 
-pub use change::{Change, Condition, Mutation};
+pub use change::{Change, Condition, Mutation, ValueBuffer};
 pub use clock::Clock;
 pub use key::Key;
 pub use lock_table::LockTable;

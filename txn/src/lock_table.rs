@@ -9,7 +9,7 @@ use std::ops::{Bound, Range};
 
 /// What a lock takes in memory besides its keys, in bytes: two entries of B-trees with their
 /// shares of nodes.
-const OVERHEAD_BYTES: usize = 160;
+const OVERHEAD_BYTES: usize = 200;
 
 /// A region's locks, by key and by transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

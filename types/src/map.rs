@@ -2,6 +2,7 @@
 //! byte for byte.
 
 use foldhash::fast::FixedState;
+pub use hashbrown::hash_map::Entry;
 
 /// A hash map with a fixed hash state. For keys that an adversary chooses, use an ordered map
 /// instead.

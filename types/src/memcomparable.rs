@@ -37,13 +37,20 @@ pub fn decode(encoded: &[u8]) -> Option<Vec<u8>> {
     if encoded_len(encoded)? != encoded.len() {
         return None;
     }
-    let groups = encoded.as_chunks::<{ GROUP_LEN + 1 }>().0;
-    let mut bytes = Vec::with_capacity(groups.len() * GROUP_LEN);
-    for [content @ .., end] in groups {
-        let filling = usize::from(FULL - end);
-        bytes.extend_from_slice(content.get(..GROUP_LEN.checked_sub(filling)?)?);
-    }
+    let mut bytes = Vec::with_capacity(encoded.len());
+    for_each_part(encoded, |part| bytes.extend_from_slice(part));
     Some(bytes)
+}
+
+/// Gives the bytes of an encoded string to `take`, group by group. It does not check the encoding.
+#[inline]
+pub fn for_each_part(encoded: &[u8], mut take: impl FnMut(&[u8])) {
+    for [content @ .., end] in encoded.as_chunks::<{ GROUP_LEN + 1 }>().0 {
+        match *end {
+            FULL => take(content),
+            end => take(&content[..GROUP_LEN.saturating_sub(usize::from(FULL - end))]),
+        }
+    }
 }
 
 /// How many bytes the encoded string takes that `bytes` begins with; `None` when it begins with

@@ -7,7 +7,7 @@ use crate::generated::txn_capnp as schema;
 use crate::limits::{KEY_BYTES_MAX, RequestLimits};
 use bytes::Bytes;
 use pinion_txn::command::BlockedReader;
-use pinion_txn::{Change, Condition, Key, Mutation};
+use pinion_txn::{Change, Condition, Key, Mutation, ValueBuffer};
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// How long a transaction may live at most without a sign of its client, from its start on: a day.
@@ -60,7 +60,7 @@ fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], DecodeError> {
 
 pub(super) fn write_keys(mut list: capnp::data_list::Builder<'_>, keys: &[Key]) {
     for (index, key) in (0..).zip(keys) {
-        list.set(index, &key.caller_key());
+        list.set(index, &key.caller_key_inline());
     }
 }
 
@@ -99,7 +99,7 @@ pub(super) fn write_mutations(
 ) {
     for (index, mutation) in (0..).zip(mutations) {
         let mut builder = list.reborrow().get(index);
-        builder.set_key(&mutation.key.caller_key());
+        builder.set_key(&mutation.key.caller_key_inline());
         match &mutation.change {
             Change::Put(value) => builder.set_put(value),
             Change::Delete => builder.set_delete(()),
@@ -120,9 +120,13 @@ pub(super) fn read_mutations(
     list: capnp::struct_list::Reader<'_, schema::mutation::Owned>,
     limits: &RequestLimits,
 ) -> Result<Vec<Mutation>, DecodeError> {
+    let (mut values, mut left) = (ValueBuffer::default(), list.len() as usize);
     let read = |reader: schema::mutation::Reader<'_>| {
+        left -= 1;
         let change = match reader.which()? {
-            schema::mutation::Put(value) => Change::Put(read_value(value?, limits)?),
+            schema::mutation::Put(value) => {
+                Change::Put(values.copy(check_value(value?, limits)?, left))
+            }
             schema::mutation::Delete(()) => Change::Delete,
             schema::mutation::Check(()) => Change::Check,
         };
@@ -131,7 +135,7 @@ pub(super) fn read_mutations(
             schema::condition::Exists(()) => Some(Condition::Exists),
             schema::condition::Absent(()) => Some(Condition::Absent),
             schema::condition::Equals(value) => {
-                Some(Condition::Equals(read_value(value?, limits)?))
+                Some(Condition::Equals(Bytes::copy_from_slice(check_value(value?, limits)?)))
             }
             schema::condition::UnchangedSince(ts) => Some(Condition::UnchangedSince(Timestamp(ts))),
         };
@@ -149,10 +153,10 @@ pub(super) fn read_mutations(
     })
 }
 
-pub(super) fn read_value(value: &[u8], limits: &RequestLimits) -> Result<Bytes, DecodeError> {
+fn check_value<'a>(value: &'a [u8], limits: &RequestLimits) -> Result<&'a [u8], DecodeError> {
     if value.len() > limits.txn_value_bytes_max {
         let (limit, got) = (limits.txn_value_bytes_max, value.len());
         return Err(too_large("the bytes of a transactional value", limit, got).into());
     }
-    Ok(Bytes::copy_from_slice(value))
+    Ok(value)
 }

@@ -164,7 +164,7 @@ impl TxnCommand for Prewrite {
     fn write(&self, header: &Header, mut params: schema::prewrite_request::Builder<'_>) {
         params.set_start_ts(self.start_ts.0);
         params.set_read_ts(self.read_ts.unwrap_or_default().0);
-        params.set_primary(&self.primary.caller_key());
+        params.set_primary(&self.primary.caller_key_inline());
         params.set_ttl_ms(self.ttl_ms);
         let count = list_length(self.mutations.len());
         write_mutations(params.reborrow().init_mutations(count), &self.mutations);
@@ -585,7 +585,7 @@ impl Call for GetTimestamps {
 
 impl GetTimestamps {
     /// A call for so many timestamps, if they are not too many.
-    pub(crate) fn checked(count: u32) -> Result<Self, Refusal> {
+    pub fn checked(count: u32) -> Result<Self, Refusal> {
         match count {
             1..=TIMESTAMPS_MAX => Ok(Self { count }),
             _ => Err(Refusal::invalid(format!(

@@ -145,7 +145,11 @@ impl Shard {
         for key in keys {
             self.past_deferred(leadership.latches.wait_for_write(key, at)).await;
         }
-        for (start, end) in ranges {
+        for (number, (start, end)) in ranges.iter().enumerate() {
+            // Each range is compared with all commands in flight.
+            if number > 0 && pinion_runtime::should_yield() {
+                pinion_runtime::yield_now().await;
+            }
             self.past_deferred(leadership.latches.wait_for_writes(start..end, at)).await;
         }
         Ok(self.wait_until_readable(peer).await?)
