@@ -178,7 +178,7 @@ macro_rules! interface {
                 // Some interfaces have no call that needs it.
                 let _ = room;
                 match self {
-                    $(Self::$call(call) => Box::pin(async move {
+                    $(Self::$call(call) => pinion_runtime::boxed(|| async move {
                         $(let $room = room;)?
                         let answer = service.$method(call $(, $room)?).await;
                         $crate::interface::write_answer(question, &answer)

@@ -14,6 +14,7 @@
 //! - What crosses cores is `Send` and goes through a mailbox.
 
 mod allocator;
+mod boxed;
 pub mod fs;
 mod glommio_machine;
 pub mod machine;
@@ -28,6 +29,7 @@ pub mod time;
 mod watch;
 
 pub use allocator::CoreCached;
+pub use boxed::boxed;
 pub use prefetch::prefetch;
 pub use random::random_u64;
 pub use task::{JoinHandle, Lane, TimeSlice, should_yield, spawn, spawn_in, yield_now};

@@ -91,6 +91,11 @@ interface! {
         @14 set_gc_barrier(GcBarrier);
     }
     and {
+        /// Announces a get that is called soon, so that the store can prefetch keys together.
+        fn expect_get(&self, call: &Get) {
+            let _ = call;
+        }
+
         /// Answers a get of one key if that needs no waiting. After `None` the connection calls
         /// [`get`](Self::get).
         fn get_at_once(&self, call: &Get) -> Option<Found> {

@@ -106,7 +106,7 @@ where
     T: TxnService,
 {
     let room = AnswerRoom::new(limits.answer_bytes_max);
-    let start = |question, task| work::run(services.clone(), room.clone(), question, task);
+    let start = |question, task| work::start(&services, &room, question, task);
     let judge = |hello: &LinkHello| services.link.hello(hello);
     let mut connection = Connection::new(stream, limits, pool.join(), &room, start, judge);
     let ended = poll_fn(|context| connection.poll(context)).await;

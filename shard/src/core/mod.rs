@@ -20,6 +20,7 @@ mod apply;
 pub(crate) mod disk_reads;
 pub(crate) mod event;
 mod events;
+mod expected_gets;
 mod failure;
 mod gather;
 pub(crate) mod links;

@@ -29,7 +29,7 @@ use pinion_capnp::txn::{
     Refresh, ResolveLock, Resolved, SafePointsReport, ScanCall, TxnCommand, TxnPage, answer_of,
 };
 use pinion_capnp::{TxnAnswer, TxnService};
-use pinion_runtime::Instant;
+use pinion_runtime::{Instant, boxed};
 use pinion_txn::Key;
 use pinion_txn::command::{self, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_types::key::Zone;
@@ -62,7 +62,14 @@ impl TxnService for Shard {
         self.read_with_room(call, room).await
     }
 
+    fn expect_get(&self, call: &Get) {
+        if let (Some(context), [key]) = (&call.header.context, call.command.keys.as_slice()) {
+            self.expect_key(context.region, key);
+        }
+    }
+
     fn get_at_once(&self, call: &Get) -> Option<Found> {
+        self.prefetch_expected();
         let (begun, _admitted) = (self.0.metrics.arrived(), self.admit(CALL_BYTES).ok()?);
         let found = self.txn_get_at_once(&call.header, &call.command)?;
         self.0.metrics.called(CallKind::TxnRead, begun, None, Waits::default());
@@ -217,7 +224,7 @@ impl Shard {
         let timeout = header.timeout;
         // The futures of calls are large. On the heap, this one is not copied each time that one
         // around it is moved.
-        let done = Box::pin(async {
+        let done = boxed(|| async {
             if core == self.0.core {
                 return answer_of(run(self.clone(), header, command).await);
             }

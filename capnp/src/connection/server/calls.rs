@@ -1,8 +1,8 @@
-//! The calls that a connection has in flight, polled in place.
+//! The calls that a connection has in flight, polled by the connection's task.
 //!
-//! A call's place, its waker included, is used again for later calls, so that a call costs no
-//! allocation and no task. When no call is in flight, all but a few places are given back: a client
-//! that once had many calls at the same time would otherwise hold memory for as many from then on.
+//! A call's place, with its waker, is used again for later calls. When no call is in flight, all
+//! but a few places are given back: a client that once had many calls at the same time would
+//! otherwise hold memory for as many from then on.
 //!
 //! Wakers have to be thread-safe by their contract, hence the atomics: a
 //! bit for each place, set by its waker and taken by the connection's turn.
@@ -35,7 +35,7 @@ pub(super) struct Calls<F> {
 }
 
 struct Place<F> {
-    future: Pin<Box<Option<F>>>,
+    future: Option<Pin<Box<F>>>,
     waker: Waker,
     question: u32,
     bytes: usize,
@@ -90,9 +90,9 @@ impl<F: Future> Calls<F> {
         self.bytes
     }
 
-    /// Bytes of memory that the calls take: those that they are charged, and their places.
+    /// Bytes of memory that the calls take: those that they are charged, their futures and places.
     pub(super) fn held_bytes(&self) -> usize {
-        self.bytes + self.places.len() * (size_of::<Option<F>>() + size_of::<Place<F>>())
+        self.bytes + self.len() * size_of::<F>() + self.places.len() * size_of::<Place<F>>()
     }
 
     /// Gives back all places but `kept`, if no call is in flight.
@@ -117,13 +117,13 @@ impl<F: Future> Calls<F> {
     /// # Panics
     /// When there are as many as there is room for, or the question is in flight already: the
     /// caller looks first.
-    pub(super) fn start(&mut self, question: u32, bytes: usize, future: F) {
+    pub(super) fn start(&mut self, question: u32, bytes: usize, future: Pin<Box<F>>) {
         let index = self.free.pop().unwrap_or_else(|| self.add_place());
         let place = &mut self.places[index];
         place.question = question;
         place.bytes = bytes;
         place.may_postpone = true;
-        place.future.as_mut().set(Some(future));
+        place.future = Some(future);
         self.bytes += bytes;
         let before = self.by_question.insert(question, index);
         assert!(before.is_none(), "question {question} is in flight already");
@@ -139,7 +139,7 @@ impl<F: Future> Calls<F> {
         let place = self.places.len();
         assert!(place < self.woken.bits.len() * 64, "no more calls than there is room for");
         self.places.push(Place {
-            future: Box::pin(None),
+            future: None,
             waker: waker(Arc::new(PlaceWaker { woken: self.woken.clone(), place })),
             question: 0,
             may_postpone: true,
@@ -158,7 +158,7 @@ impl<F: Future> Calls<F> {
 
     fn remove(&mut self, index: usize) {
         let place = &mut self.places[index];
-        place.future.as_mut().set(None);
+        place.future = None;
         self.bytes -= place.bytes;
         self.by_question.remove(&place.question);
         if std::mem::take(&mut place.is_postponed) {
@@ -190,7 +190,7 @@ impl<F: Future> Calls<F> {
             while let Some(index) = self.due.pop() {
                 // A waker may outlive its place.
                 let Some(place) = self.places.get_mut(index) else { continue };
-                let Some(future) = place.future.as_mut().as_pin_mut() else { continue };
+                let Some(future) = place.future.as_mut().map(Pin::as_mut) else { continue };
                 if !has_room && place.may_postpone {
                     if !std::mem::replace(&mut place.is_postponed, true) {
                         self.postponed.push(index);
@@ -243,7 +243,7 @@ mod tests {
     fn without_room_for_answers_only_calls_with_latches_go_on() {
         let mut calls = Calls::new(100);
         for question in 1..=4 {
-            calls.start(question, 10, std::future::ready(()));
+            calls.start(question, 10, Box::pin(std::future::ready(())));
         }
         calls.never_postpone(3);
         let mut context = Context::from_waker(Waker::noop());
@@ -259,7 +259,7 @@ mod tests {
     fn new_calls_are_polled_in_their_order() {
         let mut calls = Calls::new(100);
         for question in [5, 3, 9] {
-            calls.start(question, 10, std::future::ready(question * 2));
+            calls.start(question, 10, Box::pin(std::future::ready(question * 2)));
         }
         assert_eq!(calls.bytes(), 30);
         for question in [5, 3, 9] {
@@ -276,7 +276,7 @@ mod tests {
             let senders: Vec<_> = (0..200)
                 .map(|question| {
                     let (sender, receiver) = oneshot::channel();
-                    calls.start(question, 1, receiver);
+                    calls.start(question, 1, Box::pin(receiver));
                     sender
                 })
                 .collect();
@@ -298,10 +298,10 @@ mod tests {
             calls.start(
                 question,
                 100,
-                std::future::poll_fn(move |context| {
+                Box::pin(std::future::poll_fn(move |context| {
                     wakers.borrow_mut().push(context.waker().clone());
                     Poll::<()>::Pending
-                }),
+                })),
             );
         }
         assert!(poll(&mut calls).is_pending());
@@ -319,12 +319,12 @@ mod tests {
     fn a_canceled_call_is_dropped_and_its_place_is_free() {
         let mut calls = Calls::new(64);
         let (sender, receiver) = oneshot::channel::<()>();
-        calls.start(1, 7, receiver);
+        calls.start(1, 7, Box::pin(receiver));
         assert!(calls.cancel(1) && !calls.cancel(1));
         assert!(sender.is_canceled());
         assert_eq!((calls.len(), calls.bytes()), (0, 0));
         let (sender, receiver) = oneshot::channel::<()>();
-        calls.start(1, 7, receiver);
+        calls.start(1, 7, Box::pin(receiver));
         assert!(poll(&mut calls).is_pending());
         drop(sender);
         assert_eq!(poll(&mut calls), Poll::Ready((1, Err(oneshot::Canceled))));

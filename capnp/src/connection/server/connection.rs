@@ -66,7 +66,7 @@ impl<S, F, M, J> Connection<S, F, M, J>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Message>,
-    M: Fn(u32, Task) -> F,
+    M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello) -> Result<(), Refusal>,
 {
     pub(super) fn new(

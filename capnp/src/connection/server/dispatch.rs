@@ -27,6 +27,7 @@ use capnp_rpc::rpc_capnp::{call, disembargo, exception, message, message_target}
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::Instant;
 use std::future::Future;
+use std::pin::Pin;
 use std::rc::Rc;
 
 /// A call as it came: its question, and the bytes of its message.
@@ -41,7 +42,7 @@ impl<S, F, M, J> Connection<S, F, M, J>
 where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Message>,
-    M: Fn(u32, Task) -> F,
+    M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello) -> Result<(), Refusal>,
 {
     /// Does what the message says. An error ends the connection.

@@ -16,11 +16,11 @@ use crate::{
     RawService, Refusal, TxnService,
 };
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, now, sleep};
+use pinion_runtime::{Instant, boxed, now, sleep};
 use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::task::Poll;
 
@@ -99,11 +99,33 @@ impl Turn {
     }
 }
 
+/// The future of the call `question`. It is polled after all calls that came with it are started.
+pub(super) fn start<R, A, L, T>(
+    services: &Rc<Services<R, A, L, T>>,
+    room: &AnswerRoom,
+    question: u32,
+    task: Task,
+) -> Pin<Box<impl Future<Output = Message> + use<R, A, L, T>>>
+where
+    R: RawService,
+    A: AdminService,
+    L: LinkService,
+    T: TxnService,
+{
+    if let Task::Txn(call) = &task
+        && let TxnKv::Get(get) = &**call
+    {
+        services.txn.expect_get(get);
+    }
+    let (services, room) = (services.clone(), room.clone());
+    boxed(|| run(services, room, question, task))
+}
+
 /// Does the call `question`: the message that answers it.
 ///
 /// Raw calls are polled where they are. The other ones get a future of their own in memory, because
-/// the place of each call in flight is as large as the largest future.
-pub(super) async fn run<R, A, L, T>(
+/// this future is as large as the largest one in it.
+async fn run<R, A, L, T>(
     services: Rc<Services<R, A, L, T>>,
     room: AnswerRoom,
     question: u32,
