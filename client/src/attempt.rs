@@ -82,7 +82,7 @@ impl Cluster {
     ) -> Result<T, ClientError> {
         let begun = now();
         let mut call = pin!(call);
-        let doubt_at = retry.doubt_at();
+        let doubt_at = retry.doubt_at(begun);
         if let Some(answer) = self.known.watch.until(doubt_at, call.as_mut()).await {
             retry.answered();
             return answer;

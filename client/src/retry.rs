@@ -50,23 +50,19 @@ pub(crate) struct Retry {
 
 impl Retry {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self::with(timeout, now() + timeout)
+        Self::until(timeout, now() + timeout)
     }
 
-    /// Tries of a call that is part of something with a deadline.
-    pub(crate) fn until(deadline: Instant) -> Self {
-        Self::with(deadline.since(now()), deadline)
-    }
-
-    fn with(timeout: Duration, deadline: Instant) -> Self {
+    /// Tries of a call that is part of something which may take `timeout`, and ends at `deadline`.
+    pub(crate) fn until(timeout: Duration, deadline: Instant) -> Self {
         Self { timeout, deadline, tries: 0, doubts: Cell::new(0), at_once: 0, pauses: 0 }
     }
 
     /// Until when an answer is waited for before others are asked who leads; longer each time, so
     /// that what takes long is answered too.
-    pub(crate) fn doubt_at(&self) -> Instant {
+    pub(crate) fn doubt_at(&self, sent: Instant) -> Instant {
         let doubts = self.doubts.replace(self.doubts.get() + 1);
-        self.deadline.min(now() + DOUBT_AFTER * (1 << doubts.min(4)))
+        self.deadline.min(sent + DOUBT_AFTER * (1 << doubts.min(4)))
     }
 
     /// An answer came before that.

@@ -32,7 +32,7 @@ use bytes::Bytes;
 use pinion_capnp::txn::{AtomicWrite, InRegion};
 use pinion_txn::command;
 use pinion_txn::read::Fate;
-use pinion_txn::{Change, Condition, Key, Mutation};
+use pinion_txn::{Change, Condition, Key, Mutation, ValueBuffer};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::{Cell, RefCell};
 use std::collections::btree_map::Entry;
@@ -221,6 +221,7 @@ impl Cluster {
             snapshot: Snapshot::new(self.clone(), start_ts, &options),
             options,
             writes: RefCell::default(),
+            values: RefCell::default(),
             bytes: Cell::default(),
             seen: RefCell::default(),
         })
@@ -295,7 +296,9 @@ pub struct Transaction {
     snapshot: Snapshot,
     options: TxnOptions,
     /// What it does to keys.
-    writes: RefCell<BTreeMap<Vec<u8>, Change>>,
+    writes: RefCell<BTreeMap<Key, Change>>,
+    /// The memory of the values in `writes`.
+    values: RefCell<ValueBuffer>,
     /// Bytes of keys and values in `writes`.
     bytes: Cell<usize>,
     /// What it has read, to find out whether others have changed it.
@@ -305,7 +308,7 @@ pub struct Transaction {
 /// Keys and ranges that a transaction has read.
 #[derive(Default)]
 struct Seen {
-    keys: BTreeSet<Vec<u8>>,
+    keys: BTreeSet<Key>,
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -324,19 +327,20 @@ impl Transaction {
 
     /// A key's value.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        match self.writes.borrow().get(key) {
+        let key = Key::new(key);
+        match self.writes.borrow().get(&key) {
             Some(Change::Put(value)) => return Ok(Some(value.clone())),
             Some(Change::Delete) => return Ok(None),
             Some(Change::Check) | None => {}
         }
-        let value = self.snapshot.get(key).await?;
-        self.seen.borrow_mut().keys.insert(key.to_vec());
+        let value = self.snapshot.find_one(&key).await?.value;
+        self.seen.borrow_mut().keys.insert(key);
         Ok(value)
     }
 
     /// The values of several keys, in their order. Those of one region take one call.
     pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
-        let own = |key: &Vec<u8>| match self.writes.borrow().get(key) {
+        let own = |key: &Vec<u8>| match self.writes.borrow().get(&Key::new(key)) {
             Some(Change::Put(value)) => Some(Some(value.clone())),
             Some(Change::Delete) => Some(None),
             Some(Change::Check) | None => None,
@@ -345,7 +349,7 @@ impl Transaction {
         let asked = keys.iter().zip(&own).filter(|(_, own)| own.is_none());
         let asked: Vec<Vec<u8>> = asked.map(|(key, _)| key.clone()).collect();
         let mut found = self.snapshot.batch_get(&asked).await?.into_iter();
-        self.seen.borrow_mut().keys.extend(asked);
+        self.seen.borrow_mut().keys.extend(asked.iter().map(|key| Key::new(key)));
         Ok(own.into_iter().map(|own| own.unwrap_or_else(|| found.next().flatten())).collect())
     }
 
@@ -353,10 +357,10 @@ impl Transaction {
     pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
         let own: Vec<_> = {
             let writes = self.writes.borrow();
-            let is_within =
-                |key: &Vec<u8>| *key >= scan.start && (scan.end.is_empty() || *key < scan.end);
-            let own = writes.iter().filter(|(key, _)| is_within(key));
-            own.map(|(key, change)| (key.clone(), change.clone())).collect()
+            let end = Key::new(&scan.end);
+            let own = writes.range(Key::new(&scan.start)..);
+            let own = own.take_while(|(key, _)| scan.end.is_empty() || **key < end);
+            own.map(|(key, change)| (key.caller_key(), change.clone())).collect()
         };
         // Each own delete may hide a pair.
         let limit = scan.limit.saturating_add(own.len());
@@ -385,7 +389,13 @@ impl Transaction {
     /// At once if the key, the value or the transaction is too large.
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
         check_size("a transactional value's bytes", VALUE_BYTES_MAX, value.len())?;
-        self.write(key, Change::Put(Bytes::copy_from_slice(value)))
+        self.write(key, |others| {
+            Change::Put(match others {
+                Some(others) => self.values.borrow_mut().copy(value, others),
+                // A value that is replaced again and again must not fill shared memory.
+                None => Bytes::copy_from_slice(value),
+            })
+        })
     }
 
     /// Deletes a key when the transaction commits.
@@ -393,7 +403,7 @@ impl Transaction {
     /// # Errors
     /// As [`Self::put`].
     pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
-        self.write(key, Change::Delete)
+        self.write(key, |_| Change::Delete)
     }
 
     /// Demands that nobody else changes a key between the transaction's snapshot and its commit.
@@ -403,15 +413,16 @@ impl Transaction {
     /// # Errors
     /// As [`Self::put`].
     pub fn check(&self, key: &[u8]) -> Result<(), Error> {
-        let is_written = self.writes.borrow().contains_key(key);
+        let is_written = self.writes.borrow().contains_key(&Key::new(key));
         if !is_written {
-            self.write(key, Change::Check)?;
+            self.write(key, |_| Change::Check)?;
         }
-        self.seen.borrow_mut().keys.insert(key.to_vec());
+        self.seen.borrow_mut().keys.insert(Key::new(key));
         Ok(())
     }
 
-    fn write(&self, key: &[u8], change: Change) -> Result<(), Error> {
+    /// `change` gets the number of keys written so far, or `None` if this key is among them.
+    fn write(&self, key: &[u8], change: impl FnOnce(Option<usize>) -> Change) -> Result<(), Error> {
         if key.is_empty() {
             return Err(Refusal::invalid("the key is empty").into());
         }
@@ -419,10 +430,10 @@ impl Transaction {
         let size = |change: &Change| key.len() + change.value().map_or(0, <[u8]>::len);
         let mut writes = self.writes.borrow_mut();
         let count = writes.len();
-        let entry = writes.entry(key.to_vec());
-        let (before, count) = match &entry {
-            Entry::Occupied(written) => (size(written.get()), count),
-            Entry::Vacant(_) => (0, count + 1),
+        let entry = writes.entry(Key::new(key));
+        let (before, count, change) = match &entry {
+            Entry::Occupied(written) => (size(written.get()), count, change(None)),
+            Entry::Vacant(_) => (0, count + 1, change(Some(count))),
         };
         let bytes = self.bytes.get() - before + size(&change);
         check_size("a transaction's bytes", BYTES_MAX, bytes)?;

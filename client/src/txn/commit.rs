@@ -23,13 +23,16 @@ use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::{InRegion, RefreshKeys};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, boxed, now};
 use pinion_txn::command::{self, BatchRollback, CheckTxnStatus, CommitPath, Prewritten, TxnStatus};
 use pinion_txn::read::Fate;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
+use std::cell::Cell;
+use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
+use std::task::Poll;
 use std::time::Duration;
 
 /// Keys of a one-phase or an async commit at most.
@@ -62,6 +65,8 @@ struct Committing<'a> {
     min_commit_ts: Timestamp,
     /// Whether the transaction may be committed though no answer has said so.
     is_doubtful: bool,
+    /// Whether a prewrite that locks keys was sent.
+    may_have_locks: &'a Cell<bool>,
 }
 
 /// What a prewrite named, and its answer.
@@ -96,7 +101,7 @@ impl Transaction {
 
     /// Boxed, so that crates which commit do not compile all of this again.
     fn commit_writes(self) -> LocalBoxFuture<'static, Result<Timestamp, Error>> {
-        Box::pin(async move {
+        boxed(|| async move {
             let cluster = self.snapshot.cluster().clone();
             let observed_ts = match self.options.strict {
                 true => cluster.timestamp().await?,
@@ -104,10 +109,11 @@ impl Transaction {
             };
             let writes = self.writes.take().into_iter();
             let mutations: Vec<Mutation> =
-                writes.map(|(key, change)| Mutation::new(Key::new(&key), change)).collect();
+                writes.map(|(key, change)| Mutation::new(key, change)).collect();
             let value_len = |there: &&Mutation| there.change.value().map_or(0, <[u8]>::len);
             let primary = mutations.iter().min_by_key(value_len).expect("there are changes");
             let primary = primary.key.clone();
+            let may_have_locks = Cell::new(false);
             let mut commit = Committing {
                 cluster: &cluster,
                 transaction: &self,
@@ -118,8 +124,9 @@ impl Transaction {
                 observed_ts,
                 min_commit_ts: Timestamp::ZERO,
                 is_doubtful: false,
+                may_have_locks: &may_have_locks,
             };
-            let signs = signs_of_life(&cluster, &self, commit.primary.clone());
+            let signs = signs_of_life(&cluster, &self, commit.primary.clone(), &may_have_locks);
             let Either::Left((committed, _)) =
                 select(pin!(commit.run(mutations)), pin!(signs)).await;
             let commit_ts = committed?;
@@ -218,6 +225,7 @@ impl Committing<'_> {
     /// signs of life are for its lock.
     async fn prewrite(&mut self, mut parts: Vec<Part<Mutation>>) -> Round {
         parts.sort_by_key(|(entry, _)| !entry.region.contains(self.primary.stored()));
+        self.may_have_locks.set(self.path != CommitPath::OnePhase);
         let ttl_ms = ttl_ms(self.transaction.begun);
         let mut calls = Vec::new();
         for (entry, mutations) in parts {
@@ -358,11 +366,11 @@ impl Committing<'_> {
         let (mut keys, mut ranges): (Vec<Key>, Vec<_>) = {
             let seen = self.transaction.seen.borrow();
             if let TxnRefusal::Conflict { key, .. } = conflict
-                && seen.keys.contains(key)
+                && seen.keys.contains(&Key::new(key))
             {
                 return Ok(false);
             }
-            (seen.keys.iter().map(|key| Key::new(key)).collect(), seen.ranges.clone())
+            (seen.keys.iter().cloned().collect(), seen.ranges.clone())
         };
         let to_ts = self.cluster.timestamp().await?;
         while !keys.is_empty() {
@@ -506,12 +514,15 @@ fn ttl_ms(begun: Instant) -> u64 {
     TTL_MS.saturating_add(u64::try_from(begun.elapsed().as_millis()).unwrap_or(u64::MAX))
 }
 
-/// Keeps the locks of a transaction alive that takes long to commit.
+/// Keeps the locks of a transaction alive that takes long to commit. It must be polled after each
+/// poll of the commit: nothing wakes it when `may_have_locks` is set.
 async fn signs_of_life(
     cluster: &Cluster,
     transaction: &Transaction,
     primary: Key,
+    may_have_locks: &Cell<bool>,
 ) -> std::convert::Infallible {
+    poll_fn(|_| if may_have_locks.get() { Poll::Ready(()) } else { Poll::Pending }).await;
     loop {
         let due = now() + HEARTBEAT_EVERY;
         cluster.known.watch.until(due, std::future::pending::<()>()).await;

@@ -99,7 +99,10 @@ impl Snapshot {
 
     /// The tries of one read, or of a commit that follows the reads.
     pub(super) fn retry(&self) -> Retry {
-        self.deadline.map_or_else(|| Retry::new(self.timeout), Retry::until)
+        match self.deadline {
+            Some(deadline) => Retry::until(self.timeout, deadline),
+            None => Retry::new(self.timeout),
+        }
     }
 
     pub(super) fn cluster(&self) -> &Cluster {
@@ -113,17 +116,16 @@ impl Snapshot {
 
     /// A key's value.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
-        Ok(self.find_one(key).await?.value)
+        Ok(self.find_one(&Key::new(key)).await?.value)
     }
 
     /// The version of a key.
-    async fn find_one(&self, key: &[u8]) -> Result<Found, Error> {
+    pub(super) async fn find_one(&self, key: &Key) -> Result<Found, Error> {
         let mut retry = self.retry();
         let found = loop {
-            let key = Key::new(key);
             let answer = match self.cluster.locate(key.stored()).await {
                 Ok(entry) => {
-                    let get = GetKeys { keys: vec![key], read_ts: Some(self.read_ts) };
+                    let get = GetKeys { keys: vec![key.clone()], read_ts: Some(self.read_ts) };
                     let header = self.header(&entry, &retry);
                     self.cluster.try_txn(&entry, &retry, header, get).await
                 }
@@ -154,7 +156,7 @@ impl Snapshot {
     /// The versions of several keys, in their order.
     pub(super) async fn find(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
         if let [only] = keys {
-            return Ok(vec![self.find_one(only).await?]);
+            return Ok(vec![self.find_one(&Key::new(only)).await?]);
         }
         let mut retry = self.retry();
         let mut found = vec![Found::default(); keys.len()];

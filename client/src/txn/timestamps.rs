@@ -3,16 +3,14 @@
 
 use crate::Error;
 use crate::cluster::Cluster;
-use pinion_capnp::txn::GetTimestamps;
+use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX};
 use pinion_types::{Issued, Refusal, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
+use std::ops::RangeInclusive;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
-
-/// Transactions that share a question at most.
-const COUNT_MAX: usize = 1 << 16;
 
 /// What a client knows of timestamps, and who waits for one.
 #[derive(Default)]
@@ -21,24 +19,26 @@ pub(crate) struct Clocks {
     observed: Cell<Timestamp>,
     /// The largest one that it knows to be issued.
     issued: Cell<Timestamp>,
-    /// Questions that were not sent yet, oldest first. All but the last are full.
+    /// Questions that were not sent yet, oldest first. Only the last one is added to.
     unsent: RefCell<VecDeque<Rc<Question>>>,
     is_asking: Cell<bool>,
 }
 
-/// A question to the oracle, for a timestamp for each of those who wait.
+/// A question to the oracle, for the timestamps of all who wait.
 #[derive(Default)]
 struct Question {
+    /// Timestamps that it asks for.
+    count: Cell<u32>,
     /// Each has a place. A place is nothing while its owner is not waiting.
     waiting: RefCell<Vec<Option<Waker>>>,
     answer: RefCell<Option<Result<Issued, Error>>>,
 }
 
 impl Question {
-    /// The timestamp of who has this place.
+    /// The first timestamp of the answer, for the caller at this place.
     fn poll(&self, place: usize, cx: &mut Context<'_>) -> Poll<Result<Timestamp, Error>> {
         match &*self.answer.borrow() {
-            Some(Ok(issued)) => Poll::Ready(Ok(Timestamp(issued.first.0 + place as u64))),
+            Some(Ok(issued)) => Poll::Ready(Ok(issued.first)),
             Some(Err(error)) => Poll::Ready(Err(error.clone())),
             None => {
                 self.waiting.borrow_mut()[place] = Some(cx.waker().clone());
@@ -64,10 +64,11 @@ impl Clocks {
         self.issued.get()
     }
 
-    /// A place in the question that is sent next.
-    fn join_question(&self) -> (Rc<Question>, usize) {
+    /// Joins a question that was not sent yet. Returns it, the caller's place in it, and the offset
+    /// of the caller's first timestamp.
+    fn join_question(&self, count: u32) -> (Rc<Question>, usize, u32) {
         let mut unsent = self.unsent.borrow_mut();
-        let is_open = |last: &Rc<Question>| last.waiting.borrow().len() < COUNT_MAX;
+        let is_open = |last: &Rc<Question>| last.count.get() + count <= TIMESTAMPS_MAX;
         if !unsent.back().is_some_and(is_open) {
             unsent.push_back(Rc::default());
         }
@@ -76,7 +77,8 @@ impl Clocks {
         waiting.push(None);
         let place = waiting.len() - 1;
         drop(waiting);
-        (question, place)
+        let before = question.count.replace(question.count.get() + count);
+        (question, place, before)
     }
 
     /// A store has told the client of this commit.
@@ -88,11 +90,26 @@ impl Clocks {
 impl Cluster {
     /// A timestamp that is issued after this call.
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
-        let (question, place) = self.known.clocks.join_question();
+        self.first_of(1).await
+    }
+
+    /// `count` consecutive timestamps that are issued after this call.
+    ///
+    /// # Errors
+    /// At once unless `count` is 1 to 65,536.
+    pub async fn timestamps(&self, count: u32) -> Result<RangeInclusive<Timestamp>, Error> {
+        let count = GetTimestamps::checked(count)?.count;
+        let first = self.first_of(count).await?;
+        Ok(first..=Timestamp(first.0 + u64::from(count) - 1))
+    }
+
+    async fn first_of(&self, count: u32) -> Result<Timestamp, Error> {
+        let (question, place, before) = self.known.clocks.join_question(count);
         if !self.known.clocks.is_asking.replace(true) {
             drop(pinion_runtime::spawn(self.clone().ask_for_all()));
         }
-        poll_fn(|cx| question.poll(place, cx)).await
+        let first = poll_fn(|cx| question.poll(place, cx)).await?;
+        Ok(Timestamp(first.0 + u64::from(before)))
     }
 
     async fn ask_for_all(self) {
@@ -100,9 +117,7 @@ impl Cluster {
             let Some(question) = self.known.clocks.unsent.borrow_mut().pop_front() else {
                 return self.known.clocks.is_asking.set(false);
             };
-            let count = question.waiting.borrow().len();
-            let count = u32::try_from(count).expect("a question has a bound");
-            let issued = self.get_timestamps(count).await;
+            let issued = self.get_timestamps(question.count.get()).await;
             question.end(issued);
         }
     }

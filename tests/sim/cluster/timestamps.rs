@@ -5,7 +5,7 @@ use super::transactions::{Client, connect};
 use crate::seeds;
 use crate::store::REPLICAS;
 use futures_util::future::join_all;
-use pinion_capnp::txn::GetTimestamps;
+use pinion_capnp::txn::{GetTimestamps, TIMESTAMPS_MAX};
 use pinion_client::Timestamp;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, random_u64, sleep};
@@ -201,4 +201,30 @@ fn wake_replaced_oracle(seed: u64) {
 #[test]
 fn a_store_that_wakes_up_issues_no_timestamp_below_those_of_its_successor() {
     (1..20).for_each(wake_replaced_oracle);
+}
+
+#[test]
+fn callers_that_share_a_question_get_their_own_timestamps() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1; STORES]);
+        cluster.wait_for_voters(REPLICAS);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            // The larger ones do not fit the question of the others.
+            let counts = [3, 1, 16, TIMESTAMPS_MAX - 19, 2, TIMESTAMPS_MAX];
+            let ranges = join_all(counts.map(|count| client.timestamps(count))).await;
+            let mut latest = Timestamp::ZERO;
+            for (range, count) in ranges.into_iter().zip(counts) {
+                let (first, last) = range.unwrap().into_inner();
+                assert!(first > latest, "{first} was issued after {latest}");
+                assert_eq!(last.0 - first.0 + 1, u64::from(count));
+                latest = last;
+            }
+            assert!(client.timestamp().await.unwrap() > latest);
+            for count in [0, TIMESTAMPS_MAX + 1] {
+                let refused = client.timestamps(count).await.unwrap_err().to_string();
+                assert!(refused.contains("1 to 65536 timestamps"), "{refused}");
+            }
+        });
+    });
 }
