@@ -92,6 +92,10 @@ fn wrong_usage(arguments: &BenchOptions, interface: Interface) -> Option<&'stati
     if arguments.workload == Workload::Timestamp && interface == Interface::Raw {
         return Some("timestamps are for transactions: use `pinion bench txn`");
     }
+    let is_too_many = arguments.batch > pinion_capnp::txn::TIMESTAMPS_MAX as usize;
+    if arguments.workload == Workload::Timestamp && is_too_many {
+        return Some("a batch has 65536 timestamps at most");
+    }
     if arguments.workload == Workload::Transfer {
         if interface == Interface::Raw {
             return Some("a transfer is a transaction: use `pinion bench txn`");

@@ -1,6 +1,6 @@
 //! What the workloads are as transactions.
 
-use super::workload::{Action, Generator, key};
+use super::workload::{Action, Generator, Value, key};
 use pinion_client::{At, Changes, Cluster, Error, Snapshot, Transaction, TxnOptions, TxnScan};
 use pinion_runtime::Instant;
 use std::time::Duration;
@@ -10,14 +10,15 @@ const SNAPSHOT_AGE_MAX: Duration = Duration::from_secs(1);
 /// Bytes of a value that are a balance.
 const BALANCE_BYTES: usize = 8;
 
-/// One step of a transaction.
+/// One step of a transaction, with the numbers of its records.
 #[derive(Clone)]
 pub(super) enum Step {
-    Read(Vec<u8>),
-    Scan(TxnScan),
-    Write(Vec<u8>, Vec<u8>),
+    Read(u64),
+    /// So many pairs from a record on.
+    Scan(u64, usize),
+    Write(u64, Value),
     /// Moves one unit between the balances with which two values begin.
-    Transfer(Vec<u8>, Vec<u8>),
+    Transfer(u64, u64),
 }
 
 impl Step {
@@ -26,15 +27,13 @@ impl Step {
         action: Action,
         generator: &mut Generator,
     ) -> impl Iterator<Item = Self> + use<> {
-        let mut write = |record| Self::Write(key(record), generator.value().to_vec());
+        let mut write = |record| Self::Write(record, generator.kept_value());
         let (first, second) = match action {
-            Action::Read(record) => (Self::Read(key(record)), None),
-            Action::Scan(record, limit) => {
-                (Self::Scan(TxnScan { start: key(record), end: Vec::new(), limit }), None)
-            }
+            Action::Read(record) => (Self::Read(record), None),
+            Action::Scan(record, limit) => (Self::Scan(record, limit), None),
             Action::Update(record) | Action::Insert(record) => (write(record), None),
-            Action::ReadModifyWrite(record) => (Self::Read(key(record)), Some(write(record))),
-            Action::Transfer(from, to) => (Self::Transfer(key(from), key(to)), None),
+            Action::ReadModifyWrite(record) => (Self::Read(record), Some(write(record))),
+            Action::Transfer(from, to) => (Self::Transfer(from, to), None),
             Action::Timestamp => unreachable!("it is no step of a transaction"),
         };
         std::iter::once(first).chain(second)
@@ -42,10 +41,14 @@ impl Step {
 
     async fn play(&self, transaction: &Transaction) -> Result<bool, Error> {
         match self {
-            Self::Read(key) => return Ok(transaction.get(key).await?.is_some()),
-            Self::Scan(scan) => drop(transaction.scan(scan.clone()).await?),
-            Self::Write(key, value) => transaction.put(key, value)?,
+            Self::Read(record) => return Ok(transaction.get(&key(*record)).await?.is_some()),
+            Self::Scan(record, limit) => {
+                let (start, limit) = (key(*record).to_vec(), *limit);
+                transaction.scan(TxnScan { start, end: Vec::new(), limit }).await?;
+            }
+            Self::Write(record, value) => transaction.put(&key(*record), value.bytes())?,
             Self::Transfer(from, to) => {
+                let (from, to) = (&key(*from), &key(*to));
                 let (source, target) =
                     futures_util::try_join!(transaction.get(from), transaction.get(to))?;
                 let (Some(source), Some(target)) = (source, target) else { return Ok(false) };
@@ -69,7 +72,7 @@ fn with_balance(value: &[u8], change: impl FnOnce(u64) -> u64) -> Vec<u8> {
 /// What steps write, to be done without a transaction.
 pub(super) fn changes(steps: impl Iterator<Item = Step>) -> Changes {
     steps.fold(Changes::default(), |changes, step| match step {
-        Step::Write(key, value) => changes.put(&key, &value),
+        Step::Write(record, value) => changes.put(&key(record), value.bytes()),
         _ => unreachable!("what reads is refused before"),
     })
 }

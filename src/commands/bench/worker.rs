@@ -62,8 +62,8 @@ enum Work {
     Changes(Changes),
     /// Gets of the worker's snapshot.
     Gets(Vec<Vec<u8>>),
-    /// So many timestamps, all at the same time.
-    Timestamps(u64),
+    /// So many timestamps, in one call of the client.
+    Timestamps(u32),
 }
 
 impl Run {
@@ -136,11 +136,11 @@ impl Run {
         }
         let put = |record, generator: &mut Generator| RawCall::Put {
             family: FAMILY,
-            key: key(record),
+            key: key(record).to_vec(),
             value: generator.value().to_vec(),
             ttl: None,
         };
-        let get = |record| RawCall::Get { family: FAMILY, key: key(record) };
+        let get = |record| RawCall::Get { family: FAMILY, key: key(record).to_vec() };
         let (kind, calls) = match generator.next()? {
             Action::Read(record) => (Kind::Read, vec![get(record)]),
             Action::Update(record) => (Kind::Update, vec![put(record, &mut generator)]),
@@ -149,7 +149,8 @@ impl Run {
                 (Kind::ReadModifyWrite, vec![get(record), put(record, &mut generator)])
             }
             Action::Scan(record, limit) => {
-                let scan = Scan { family: FAMILY, start: key(record), limit, ..Scan::default() };
+                let scan =
+                    Scan { family: FAMILY, start: key(record).to_vec(), limit, ..Scan::default() };
                 (Kind::Scan, vec![RawCall::Scan(scan)])
             }
             Action::Transfer(..) | Action::Timestamp => unreachable!("it is refused before"),
@@ -175,7 +176,8 @@ impl Run {
         };
         let operations = actions.len() as u64;
         if actions.contains(&Action::Timestamp) {
-            return Some(Step { kind, operations, work: Work::Timestamps(operations) });
+            let count = u32::try_from(operations).unwrap_or(u32::MAX);
+            return Some(Step { kind, operations, work: Work::Timestamps(count) });
         }
         let steps = actions.into_iter().flat_map(|action| transaction::Step::of(action, generator));
         let work = match self.in_one_call {
@@ -187,7 +189,7 @@ impl Run {
 
     fn next_gets(&self, generator: &mut Generator) -> Option<Step> {
         let key_of = |action| match action {
-            Action::Read(record) => key(record),
+            Action::Read(record) => key(record).to_vec(),
             _ => unreachable!("what writes is refused before"),
         };
         let keys: Vec<_> =
@@ -271,13 +273,6 @@ impl Run {
     }
 }
 
-async fn take_timestamps(client: &Cluster, count: u64) -> Result<(), Error> {
-    if count == 1 {
-        return client.timestamp().await.map(drop);
-    }
-    futures_util::future::try_join_all((0..count).map(|_| client.timestamp())).await.map(drop)
-}
-
 /// Makes calls until the run ends or the cluster cannot be reached.
 pub(super) async fn work(client: Cluster, run: Rc<Run>) {
     let mut snapshot = None;
@@ -291,7 +286,7 @@ pub(super) async fn work(client: Cluster, run: Rc<Run>) {
                 transaction::run(&client, &steps).await.map(|absent| run.note_not_found(absent))
             }
             Work::Changes(changes) => client.atomic_write(changes).await.map(drop),
-            Work::Timestamps(count) => take_timestamps(&client, count).await,
+            Work::Timestamps(count) => client.timestamps(count).await.map(drop),
             Work::Gets(keys) => {
                 let got = transaction::get(&client, &mut snapshot, &keys, sent).await;
                 got.map(|absent| run.note_not_found(absent))

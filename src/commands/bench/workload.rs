@@ -4,6 +4,8 @@
 //! "Quickly Generating Billion-Record Synthetic Databases" (SIGMOD 1994) for the zipfian numbers.
 
 use crate::cli::bench::{BenchOptions, Distribution, Workload};
+use std::ops::Range;
+use std::rc::Rc;
 
 /// Pairs of the longest scan, as in YCSB.
 const SCAN_MAX: u64 = 100;
@@ -26,6 +28,19 @@ pub(super) enum Action {
     Timestamp,
 }
 
+/// A value of a [`Generator`].
+#[derive(Clone)]
+pub(super) struct Value {
+    pool: Rc<[u8]>,
+    place: Range<usize>,
+}
+
+impl Value {
+    pub(super) fn bytes(&self) -> &[u8] {
+        &self.pool[self.place.clone()]
+    }
+}
+
 /// A source of operations, the same for the same seed.
 pub(super) struct Generator {
     workload: Workload,
@@ -37,7 +52,7 @@ pub(super) struct Generator {
     to_load: u64,
     zipfian: Zipfian,
     random: Random,
-    pool: Vec<u8>,
+    pool: Rc<[u8]>,
     value_size: usize,
 }
 
@@ -106,8 +121,18 @@ impl Generator {
 
     /// A value, different each time.
     pub(super) fn value(&mut self) -> &[u8] {
+        let place = self.value_place();
+        &self.pool[place]
+    }
+
+    /// The same without a copy, for a transaction that may need it again.
+    pub(super) fn kept_value(&mut self) -> Value {
+        Value { place: self.value_place(), pool: self.pool.clone() }
+    }
+
+    fn value_place(&mut self) -> Range<usize> {
         let start = usize::try_from(self.random.below(POOL_BYTES as u64)).unwrap_or(0);
-        &self.pool[start..start + self.value_size]
+        start..start + self.value_size
     }
 
     fn transfer(&self, from: u64, to: u64) -> Action {
@@ -154,11 +179,13 @@ impl Generator {
 }
 
 /// The key of a record: neighbours in number are nowhere near in order.
-pub(super) fn key(record: u64) -> Vec<u8> {
+pub(super) fn key(record: u64) -> [u8; 20] {
     // `format!` would allocate twice, and shows in the profile of batches.
     let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
     let digits = mix(record).to_be_bytes().map(|byte| [digit(byte >> 4), digit(byte & 15)]);
-    [b"user", digits.as_flattened()].concat()
+    let mut key = *b"user0000000000000000";
+    key[4..].copy_from_slice(digits.as_flattened());
+    key
 }
 
 /// Whether a record's key is `user8` or later.
@@ -253,8 +280,8 @@ mod tests {
         let mut generator = generator("--workload transfer --across --records 100");
         for _ in 0..1000 {
             let Some(Action::Transfer(from, to)) = generator.next() else { panic!("no transfer") };
-            assert_eq!(key(from), format!("user{:016x}", mix(from)).into_bytes());
-            assert_ne!(*key(from) < *b"user8".as_slice(), *key(to) < *b"user8".as_slice());
+            assert_eq!(key(from), format!("user{:016x}", mix(from)).as_bytes());
+            assert_ne!(key(from)[..] < b"user8"[..], key(to)[..] < b"user8"[..]);
         }
     }
 
