@@ -758,3 +758,34 @@ fn the_size_of_segments_may_change_from_start_to_start() {
         }
     });
 }
+
+#[test]
+fn two_parties_of_callers_come_to_share_their_groups() {
+    const APPENDS: u64 = 40;
+    run("parties", async |directory| {
+        let config = LogConfig { overlap_from: std::time::Duration::MAX, ..config() };
+        let (log, _) = Log::open(&directory, config).await.unwrap();
+        log.forget_write_time();
+        let before = log.0.writer.borrow().last_group();
+        let last_index = Rc::new(Cell::new(0));
+        let caller = || {
+            let (log, last_index) = (log.clone(), last_index.clone());
+            pinion_runtime::spawn(async move {
+                for _ in 0..APPENDS {
+                    last_index.update(|index| index + 1);
+                    append(&log, last_index.get(), b"entry").await;
+                }
+            })
+        };
+        let first = [caller(), caller()];
+        // The second party begins while the first one's group is on its way.
+        while log.write_time().is_none() {
+            pinion_runtime::yield_now().await;
+        }
+        let second = [caller(), caller()];
+        futures_util::future::join_all(first.into_iter().chain(second)).await;
+        let groups = log.0.writer.borrow().last_group() - before;
+        assert!(groups < APPENDS * 3 / 2, "{groups} groups");
+        log.close().await.unwrap();
+    });
+}

@@ -555,12 +555,19 @@ impl Log {
             return;
         }
         let durable = self.0.writer.borrow_mut().acknowledge();
+        let woken: usize = durable.iter().map(|group| group.waiting.borrow().len()).sum();
         for group in durable {
             group.end(true);
         }
         // After the tickets: the log's owner answers its callers before it collects the next group.
         self.announce_place();
-        self.write_pending();
+        // Callers that were woken together mostly append again. If a small group went without
+        // them, two parties would take turns, and each caller would wait for two writes.
+        let is_small = self.0.writer.borrow().next().body.len() <= OVERLAP_BYTES;
+        match woken > 1 && is_small {
+            true => self.write_soon(),
+            false => self.write_pending(),
+        }
         self.mark_when_idle();
         self.prepare_spare();
     }
