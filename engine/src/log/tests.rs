@@ -763,7 +763,8 @@ fn the_size_of_segments_may_change_from_start_to_start() {
 fn two_parties_of_callers_come_to_share_their_groups() {
     const APPENDS: u64 = 40;
     run("parties", async |directory| {
-        let config = LogConfig { overlap_from: std::time::Duration::MAX, ..config() };
+        // All groups fit one segment: a wait for the next one would join the parties too.
+        let config = LogConfig { segment_bytes: 1 << 20, overlap_from: Duration::MAX, ..config() };
         let (log, _) = Log::open(&directory, config).await.unwrap();
         log.forget_write_time();
         let before = log.0.writer.borrow().last_group();
