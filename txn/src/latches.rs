@@ -6,7 +6,7 @@
 //! timestamp wait for it.
 //!
 //! A latch belongs to a hash of 64 bits. If two keys had the same hash, their commands would only
-//! wait for each other. A read of a range looks at each command in flight, mostly at two numbers.
+//! wait for each other. A read of a range takes time in proportion to the commands in flight.
 
 use crate::Key;
 use foldhash::fast::RandomState;
@@ -20,7 +20,7 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-/// Latches and commands in flight that an idle region keeps memory for: 7 KiB together.
+/// Latches and commands in flight that an idle region keeps memory for.
 const LATCHES_KEPT: usize = 224;
 const IN_FLIGHT_KEPT: usize = 64;
 

@@ -561,8 +561,8 @@ impl Log {
         }
         // After the tickets: the log's owner answers its callers before it collects the next group.
         self.announce_place();
-        // Callers that were woken together mostly append again. If a small group went without
-        // them, two parties would take turns, and each caller would wait for two writes.
+        // Callers that were woken together usually append again, so a small group waits for them.
+        // Otherwise two sets of callers alternate, and each caller waits for two writes.
         let is_small = self.0.writer.borrow().next().body.len() <= OVERLAP_BYTES;
         match woken > 1 && is_small {
             true => self.write_soon(),

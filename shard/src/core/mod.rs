@@ -7,6 +7,7 @@
 //!   stores;
 //! - [`admission`]: how many calls may be in progress;
 //! - `disk_reads`: which calls may read from disk;
+//! - `expected_gets`: prefetching for gets that arrive together;
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `failure`: what happens after an error that ends a core or a peer;
 //! - [`metrics`]: what the core counts of its work;
