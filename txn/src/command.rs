@@ -4,7 +4,8 @@
 //! A driver runs a command like this:
 //!
 //! 1. It latches the command's keys.
-//! 2. It calls `read`, which collects facts and may wait for the disk.
+//! 2. It calls `read`, which collects facts and may wait for the disk. If the command shares a
+//!    latch with commands in flight, the driver adds their versions to the facts.
 //! 3. In one step, without waiting in between: it checks that leader, term and range are still
 //!    those of step 1, calls `decide`, marks the writes as in flight, and proposes them.
 //! 4. It releases the latches when the writes are applied or refused.
@@ -34,7 +35,8 @@ pub use resolve_lock::ResolveLock;
 pub use rollback::BatchRollback;
 
 use crate::record::{Lock, LockKind, NewLock, NewVersion, OutcomeRecord, Version};
-use crate::{Clock, Key, Reader, WriteSink};
+use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
+use bytes::Bytes;
 use pinion_types::{ColumnFamily, LockInfo, Timestamp, TxnRefusal};
 use std::future::Future;
 use std::ops::Deref;
@@ -69,6 +71,12 @@ pub trait Command {
         false
     }
 
+    /// What the command writes, if that is only a new version of each key. Such commands share
+    /// their [latches](crate::latches).
+    fn one_phase(&self) -> Option<OnePhase<'_>> {
+        None
+    }
+
     /// Collects what is known about the command's keys, in their order.
     ///
     /// # Errors
@@ -89,6 +97,32 @@ pub trait Command {
         clock: &mut Clock,
         to: &mut impl WriteSink,
     ) -> Result<Decided<Self::Answer>, Undecided>;
+}
+
+/// A commit that gives each of its keys a new version, and neither writes nor removes a lock.
+#[derive(Clone, Copy, Debug)]
+pub struct OnePhase<'a> {
+    pub(crate) start_ts: Timestamp,
+    mutations: &'a [Mutation],
+}
+
+impl<'a> OnePhase<'a> {
+    /// The `start_ts` of versions that were written without a transaction.
+    pub(crate) const NO_TRANSACTION: Timestamp = Timestamp::ZERO;
+
+    /// `None` if a key is only checked.
+    fn new(start_ts: Timestamp, mutations: &'a [Mutation]) -> Option<Self> {
+        let has_check = mutations.iter().any(|mutation| matches!(mutation.change, Change::Check));
+        (!has_check).then_some(Self { start_ts, mutations })
+    }
+
+    /// The new value of each key; `None` for a delete.
+    pub(crate) fn values(self) -> impl Iterator<Item = Option<Bytes>> {
+        self.mutations.iter().map(|mutation| match &mutation.change {
+            Change::Put(value) => Some(value.clone()),
+            Change::Delete | Change::Check => None,
+        })
+    }
 }
 
 /// What a command comes to as soon as its writes are applied.

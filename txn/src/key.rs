@@ -14,7 +14,7 @@
 
 use pinion_types::key::{Escaped, Zone};
 use pinion_types::{Timestamp, memcomparable};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
@@ -25,8 +25,9 @@ use std::sync::Arc;
 /// Bytes that a timestamp adds to a stored key.
 const TIMESTAMP_LEN: usize = 8;
 
-/// Bytes of a stored key that need no allocation. That is enough for a caller's key of 31 bytes.
+/// Bytes of a stored key that need no allocation, and of the longest caller's key that fits them.
 const INLINE_LEN: usize = 38;
+const INLINE_CALLER_LEN: usize = 31;
 
 /// A caller's key in its stored form, `x U`. Cheap to clone. Keys are ordered by their bytes.
 #[derive(Clone)]
@@ -45,9 +46,19 @@ enum Repr {
 impl Key {
     /// The key of this caller's key.
     pub fn new(caller_key: &[u8]) -> Self {
-        let mut stored: SmallVec<[u8; 128]> = smallvec![Zone::Transactional.prefix()];
-        memcomparable::for_each_group(caller_key, |group| stored.extend_from_slice(group));
-        Self::from_stored(&stored)
+        let prefix = Zone::Transactional.prefix();
+        if caller_key.len() > INLINE_CALLER_LEN {
+            return Self::from_stored(
+                &[&[prefix], &memcomparable::encode(caller_key)[..]].concat(),
+            );
+        }
+        let (mut bytes, mut len) = ([0; INLINE_LEN], 1);
+        bytes[0] = prefix;
+        memcomparable::for_each_group(caller_key, |group| {
+            bytes[len..len + group.len()].copy_from_slice(group);
+            len += group.len();
+        });
+        Self(Repr::Inline { len: u8::try_from(len).expect("it fits the array"), bytes })
     }
 
     fn from_stored(stored: &[u8]) -> Self {
@@ -125,12 +136,21 @@ impl Key {
     }
 }
 
+/// The first 16 bytes of a stored key as a number. A lower number means a lower key.
+#[inline]
+pub(crate) fn head(stored: &[u8]) -> u128 {
+    let mut head = [0; 16];
+    let len = stored.len().min(head.len());
+    head[..len].copy_from_slice(&stored[..len]);
+    u128::from_be_bytes(head)
+}
+
 impl Ord for Key {
     #[inline]
     fn cmp(&self, other: &Self) -> Ordering {
         // Most keys differ in their first 16 bytes, which compare as a number.
         let head = |key: &Self| match &key.0 {
-            Repr::Inline { bytes, .. } => bytes.first_chunk().copied().map(u128::from_be_bytes),
+            Repr::Inline { bytes, .. } => Some(head(bytes)),
             Repr::Shared(_) => None,
         };
         match (head(self), head(other)) {

@@ -5,24 +5,39 @@
 //! A command whose writes are decided and not applied yet is *in flight*. Readers at or above its
 //! timestamp wait for it.
 //!
+//! One-phase commits share a latch, so that a key takes many commits in one write of the log. A
+//! *follower* gets the latch as soon as all commands before it, its *predecessors*, are in flight.
+//! It decides by the versions that they write. The driver has to keep three rules:
+//! - It applies a follower only if its predecessors were applied.
+//! - It does not propose a follower that [is outdated](LatchGuard::is_outdated).
+//! - It gives no answer that rests on their versions before they are applied.
+//!
 //! A latch belongs to a hash of 64 bits. If two keys had the same hash, their commands would only
 //! wait for each other. A read of a range takes time in proportion to the commands in flight.
 
+mod claim;
+
+use self::claim::{Claim, Progress};
 use crate::Key;
+use crate::command::{Command, Facts};
+use crate::key::head;
 use foldhash::fast::RandomState;
 use pinion_types::Timestamp;
 use pinion_types::map::{Entry, HashMap};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::hash::BuildHasher as _;
-use std::ops::Range;
+use std::ops::{Deref, Range};
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
 /// Latches and commands in flight that an idle region keeps memory for.
 const LATCHES_KEPT: usize = 224;
 const IN_FLIGHT_KEPT: usize = 64;
+/// Followers of one latch at most. Too small: a hot key takes few commits in a write of the log.
+/// Too large: each new follower is compared with many.
+const FOLLOWERS_MAX: usize = 128;
 
 /// The latches of a region's leader. Clones are the same latches.
 #[derive(Clone, Default)]
@@ -33,12 +48,20 @@ struct Table {
     /// Its seed is random, because callers choose the keys. No order depends on it, so the
     /// simulator still replays a run.
     hasher: RandomState,
-    /// The command that has each latch.
+    /// The first command that has each latch.
     owners: HashMap<u64, Rc<Claim>>,
-    /// The commands that want a latch, in the order in which they came. No queue is empty.
-    queues: HashMap<u64, VecDeque<Rc<Claim>>>,
+    /// No queue is empty.
+    queues: HashMap<u64, Queue>,
     /// The commands that are in flight, in no order.
     in_flight: Vec<InFlight>,
+}
+
+/// The commands that came after the owner of a latch, in their order.
+#[derive(Default)]
+struct Queue {
+    claims: VecDeque<Rc<Claim>>,
+    /// How many commands at the front share the latch with its owner. The others wait.
+    followers: usize,
 }
 
 /// A command in flight, with the [`head`] of its first key and of its last one.
@@ -48,59 +71,48 @@ struct InFlight {
     claim: Rc<Claim>,
 }
 
-/// The first 16 bytes of a stored key as a number. A lower number means a lower key.
-fn head(stored: &[u8]) -> u128 {
-    let mut head = [0; 16];
-    let len = stored.len().min(head.len());
-    head[..len].copy_from_slice(&stored[..len]);
-    u128::from_be_bytes(head)
-}
-
-/// A command that has latches or wants them.
-#[derive(Default)]
-struct Claim {
-    /// Its keys, sorted.
-    keys: Vec<Key>,
-    /// How many of its latches other commands still have. Its task is woken when none has.
-    missing: Cell<usize>,
-    task: Cell<Option<Waker>>,
-    /// The command is in flight, and may commit at this timestamp.
-    commit_ts: Cell<Option<Timestamp>>,
-    /// Its index in [`Table::in_flight`] while it is in flight.
-    place: Cell<usize>,
-    /// Who waits for the command while it is in flight.
-    readers: RefCell<Vec<Waker>>,
-}
-
-impl Claim {
-    fn may_commit_by(&self, at: Timestamp) -> bool {
-        self.commit_ts.get().is_some_and(|commit_ts| commit_ts <= at)
-    }
-
-    fn has_key_in(&self, range: &Range<&[u8]>) -> bool {
-        let first = self.keys.partition_point(|key| key.stored() < range.start);
-        self.keys.get(first).is_some_and(|key| key.stored() < range.end)
-    }
-}
-
 impl Table {
     fn latch_of(&self, key: &Key) -> u64 {
         self.hasher.hash_one(key)
     }
 
-    /// Gives a latch to a command, or puts the command at the end of its queue.
-    fn claim(&mut self, latch: u64, claim: &Rc<Claim>) {
+    /// Gives a latch to a command, or puts the command at the end of its queue. Returns whether
+    /// another command owns the latch.
+    fn claim(&mut self, latch: u64, claim: &Rc<Claim>) -> bool {
         match self.owners.entry(latch) {
             Entry::Vacant(free) => drop(free.insert(claim.clone())),
             Entry::Occupied(taken) if Rc::ptr_eq(taken.get(), claim) => {}
             Entry::Occupied(_) => {
-                let queue = self.queues.entry(latch).or_default();
+                let queue = &mut self.queues.entry(latch).or_default().claims;
                 if !queue.back().is_some_and(|last| Rc::ptr_eq(last, claim)) {
                     queue.push_back(claim.clone());
                     claim.missing.update(|missing| missing + 1);
+                    // Only this command can be admitted now, and its task is running.
+                    drop(self.admit_follower(latch));
                 }
+                return true;
             }
         }
+        false
+    }
+
+    /// The owner of a latch and its followers, in their order.
+    fn holders(&self, latch: u64) -> impl DoubleEndedIterator<Item = &Rc<Claim>> {
+        let followers = self.queues.get(&latch).map(|queue| queue.claims.range(..queue.followers));
+        self.owners.get(&latch).into_iter().chain(followers.into_iter().flatten())
+    }
+
+    /// Lets the first command that waits for a latch share it, if it may. Returns its task if it
+    /// has all its latches now.
+    fn admit_follower(&mut self, latch: u64) -> Option<Waker> {
+        let queue = self.queues.get(&latch).filter(|queue| queue.followers < FOLLOWERS_MAX)?;
+        let next = queue.claims.get(queue.followers)?;
+        if !self.holders(latch).rev().all(|holder| next.may_follow(holder)) {
+            return None;
+        }
+        let task = next.grant();
+        self.queues.entry(latch).and_modify(|queue| queue.followers += 1);
+        task
     }
 
     /// Undoes [`Self::claim`]. Returns the task of a command that has all its latches now.
@@ -113,36 +125,50 @@ impl Table {
             }
             return None;
         };
-        if !is_owner {
-            queue.retain(|waiting| !Rc::ptr_eq(waiting, claim));
-        }
-        let next = queue.pop_front_if(|_| is_owner);
-        if queue.is_empty() {
+        // The owner's place goes to the first of the queue.
+        let place = queue.claims.iter().position(|other| is_owner || Rc::ptr_eq(other, claim))?;
+        let removed = queue.claims.remove(place)?;
+        let was_follower = place < queue.followers;
+        queue.followers -= usize::from(was_follower);
+        if queue.claims.is_empty() {
             self.queues.remove(&latch);
         }
-        let next = next?;
-        next.missing.update(|missing| missing - 1);
-        let task = (next.missing.get() == 0).then(|| next.task.take()).flatten();
-        owner.insert(next);
-        task
+        if is_owner {
+            owner.insert(removed);
+            if !was_follower {
+                return owner.get().grant();
+            }
+        }
+        self.admit_follower(latch)
+    }
+
+    /// The last command in flight that writes a key.
+    fn last_writer(&self, key: &Key) -> Option<&Rc<Claim>> {
+        self.holders(self.latch_of(key)).rfind(|holder| holder.version(key).is_some())
     }
 }
 
 impl Latches {
-    /// Takes the latches of these keys as soon as all are free. A caller that drops the future
-    /// gives up its place.
-    pub async fn acquire(&self, mut keys: Vec<Key>) -> LatchGuard {
-        keys.sort_unstable();
-        let claim = Rc::new(Claim { keys, ..Claim::default() });
+    /// Takes the latches of a command's keys as soon as it may have all of them. A caller that
+    /// drops the future gives up its place.
+    pub fn acquire<C: Command>(
+        &self,
+        command: &C,
+    ) -> impl Future<Output = LatchGuard> + use<'_, C> {
+        self.wait_for(Claim::new(command.keys().cloned(), command.one_phase()))
+    }
+
+    async fn wait_for(&self, claim: Rc<Claim>) -> LatchGuard {
+        let mut has_queued = false;
         {
             let mut table = self.0.borrow_mut();
             table.owners.reserve(claim.keys.len());
             for key in &claim.keys {
                 let latch = table.latch_of(key);
-                table.claim(latch, &claim);
+                has_queued |= table.claim(latch, &claim);
             }
         }
-        let guard = LatchGuard { latches: self.clone(), claim };
+        let mut guard = LatchGuard { latches: self.clone(), claim, predecessors: Vec::new() };
         poll_fn(|context| {
             if guard.claim.missing.get() == 0 {
                 return Poll::Ready(());
@@ -151,6 +177,11 @@ impl Latches {
             Poll::Pending
         })
         .await;
+        if has_queued {
+            let table = self.0.borrow();
+            let of = |(index, key)| Some((index, table.last_writer(key)?.clone()));
+            guard.predecessors = guard.claim.keys.iter().enumerate().filter_map(of).collect();
+        }
         guard
     }
 
@@ -174,7 +205,7 @@ impl Latches {
     /// The same for one key.
     pub fn wait_for_write(&self, key: &Key, at: Timestamp) -> impl Future<Output = bool> {
         self.wait_while(move |table| {
-            table.owners.get(&table.latch_of(key)).filter(|owner| owner.may_commit_by(at))
+            table.holders(table.latch_of(key)).find(|holder| holder.may_commit_by(at))
         })
     }
 
@@ -187,7 +218,7 @@ impl Latches {
         poll_fn(move |context: &mut Context<'_>| match find(&self.0.borrow()) {
             None => Poll::Ready(has_waited),
             Some(claim) => {
-                claim.readers.borrow_mut().push(context.waker().clone());
+                claim.waiting.borrow_mut().push(context.waker().clone());
                 has_waited = true;
                 Poll::Pending
             }
@@ -210,10 +241,47 @@ impl Latches {
 pub struct LatchGuard {
     latches: Latches,
     claim: Rc<Claim>,
+    /// The index of each key that was in flight when the command got its latches, and the last
+    /// command that wrote it.
+    predecessors: Vec<(usize, Rc<Claim>)>,
 }
 
 impl LatchGuard {
-    /// Whether another command waits for one of these latches.
+    /// Replaces the newest versions in the command's facts by those of its predecessors.
+    pub fn add_versions_in_flight<V>(&self, facts: &mut [Facts<V>])
+    where
+        V: Deref<Target = [u8]> + From<Vec<u8>>,
+    {
+        for (index, predecessor) in &self.predecessors {
+            let version = predecessor.version(&self.claim.keys[*index]);
+            facts[*index].set_newest(version.expect("a predecessor writes the key"));
+        }
+    }
+
+    /// Whether a predecessor has ended without being applied. Then the command must begin again.
+    pub fn is_outdated(&self) -> bool {
+        self.predecessors.iter().any(|(_, other)| other.progress.get() == Progress::Failed)
+    }
+
+    /// Releases the latches of a command that writes nothing. Then waits until its predecessors
+    /// have ended, and returns whether all were applied.
+    pub async fn release(mut self) -> bool {
+        let predecessors = std::mem::take(&mut self.predecessors);
+        drop(self);
+        for (_, predecessor) in predecessors {
+            if !predecessor.wait_until_applied().await {
+                return false;
+            }
+        }
+        true
+    }
+
+    /// Notes that the command's writes are applied. Otherwise it has failed when the guard ends.
+    pub fn set_applied(&self) {
+        self.claim.progress.set(Progress::Applied);
+    }
+
+    /// Whether another command wants one of these latches, or shares one.
     pub fn is_wanted(&self) -> bool {
         let table = self.latches.0.borrow();
         self.claim.keys.iter().any(|key| table.queues.contains_key(&table.latch_of(key)))
@@ -222,19 +290,32 @@ impl LatchGuard {
     /// Marks the command's writes as in flight: they may commit at `commit_ts` or later. The mark
     /// ends with the guard.
     pub fn set_in_flight(&self, commit_ts: Timestamp) {
-        if self.claim.commit_ts.replace(Some(commit_ts)).is_none() {
-            let in_flight = &mut self.latches.0.borrow_mut().in_flight;
-            self.claim.place.set(in_flight.len());
-            let ends = [self.claim.keys.first(), self.claim.keys.last()];
-            let [first, last] = ends.map(|key| key.map_or(0, |key| head(key.stored())));
-            in_flight.push(InFlight { first, last, claim: self.claim.clone() });
+        let claim = &self.claim;
+        assert!(claim.commit_ts.replace(Some(commit_ts)).is_none(), "a command is decided once");
+        let mut table = self.latches.0.borrow_mut();
+        claim.place.set(table.in_flight.len());
+        let ends = [claim.keys.first(), claim.keys.last()];
+        let [first, last] = ends.map(|key| key.map_or(0, |key| head(key.stored())));
+        table.in_flight.push(InFlight { first, last, claim: claim.clone() });
+        if table.queues.is_empty() {
+            return;
         }
+        let admit = |key| {
+            let latch = table.latch_of(key);
+            table.admit_follower(latch)
+        };
+        let woken: Vec<_> = claim.keys.iter().filter_map(admit).collect();
+        drop(table);
+        woken.into_iter().for_each(Waker::wake);
     }
 }
 
 impl Drop for LatchGuard {
     fn drop(&mut self) {
-        let mut woken = self.claim.readers.take();
+        let mut woken = self.claim.waiting.take();
+        if self.claim.progress.get() == Progress::Open {
+            self.claim.progress.set(Progress::Failed);
+        }
         let mut table = self.latches.0.borrow_mut();
         if self.claim.commit_ts.get().is_some() {
             let place = self.claim.place.get();
@@ -259,130 +340,4 @@ impl Drop for LatchGuard {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-    use std::future::Future;
-    use std::pin::{Pin, pin};
-    use std::sync::Arc;
-    use std::sync::atomic::{AtomicUsize, Ordering};
-    use std::task::{Context, Wake};
-
-    #[derive(Default)]
-    struct Count(AtomicUsize);
-
-    impl Wake for Count {
-        fn wake(self: Arc<Self>) {
-            self.0.fetch_add(1, Ordering::Relaxed);
-        }
-    }
-
-    fn poll<F: Future>(future: Pin<&mut F>, count: &Arc<Count>) -> Poll<F::Output> {
-        future.poll(&mut Context::from_waker(&Waker::from(count.clone())))
-    }
-
-    fn now<F: Future>(future: F) -> F::Output {
-        match poll(pin!(future), &Arc::default()) {
-            Poll::Ready(output) => output,
-            Poll::Pending => panic!("it should not have to wait"),
-        }
-    }
-
-    fn keys(keys: &[&[u8]]) -> Vec<Key> {
-        keys.iter().map(|key| Key::new(key)).collect()
-    }
-
-    #[test]
-    fn commands_get_their_latches_in_the_order_in_which_they_come() {
-        let (latches, count) = (Latches::default(), Arc::new(Count::default()));
-        let first = now(latches.acquire(keys(&[b"a", b"b"])));
-        let mut second = pin!(latches.acquire(keys(&[b"b", b"c"])));
-        assert!(poll(second.as_mut(), &count).is_pending());
-        // `c` is free, but the second command has asked for it first.
-        let mut third = pin!(latches.acquire(keys(&[b"c"])));
-        assert!(poll(third.as_mut(), &count).is_pending());
-        drop(first);
-        assert_eq!(count.0.load(Ordering::Relaxed), 1, "the second command alone is woken");
-        let Poll::Ready(second) = poll(second.as_mut(), &count) else {
-            panic!("its keys are free")
-        };
-        assert!(poll(third.as_mut(), &count).is_pending());
-        drop(second);
-        let Poll::Ready(third) = poll(third.as_mut(), &count) else { panic!("its key is free") };
-        drop(third);
-        assert!(latches.is_idle());
-    }
-
-    #[test]
-    fn who_gives_up_leaves_its_place() {
-        let (latches, count) = (Latches::default(), Arc::new(Count::default()));
-        let first = now(latches.acquire(keys(&[b"a"])));
-        let mut third = {
-            let mut second = Box::pin(latches.acquire(keys(&[b"a", b"b"])));
-            assert!(poll(second.as_mut(), &count).is_pending());
-            let mut third = Box::pin(latches.acquire(keys(&[b"b"])));
-            assert!(poll(third.as_mut(), &count).is_pending());
-            third
-        };
-        assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        assert!(poll(third.as_mut(), &count).is_ready());
-        drop(first);
-        drop(third);
-        assert!(latches.is_idle());
-    }
-
-    #[test]
-    fn readers_wait_for_writes_that_may_commit_at_or_below_their_timestamp() {
-        let (latches, count) = (Latches::default(), Arc::new(Count::default()));
-        let key = Key::new(b"a");
-        let end = key.end();
-        let range = || key.stored()..end.as_slice();
-        let guard = now(latches.acquire(vec![key.clone()]));
-        assert!(!now(latches.wait_for_writes(range(), Timestamp(9))), "nothing is decided yet");
-        guard.set_in_flight(Timestamp(7));
-        assert!(!now(latches.wait_for_writes(range(), Timestamp(6))));
-        assert!(!now(latches.wait_for_writes(b"z"..b"a", Timestamp(9))), "an empty range");
-        let other = Key::new(b"b");
-        let other_end = other.end();
-        assert!(!now(latches.wait_for_writes(other.stored()..&other_end, Timestamp(9))));
-        let mut reader = pin!(latches.wait_for_writes(range(), Timestamp(7)));
-        assert!(poll(reader.as_mut(), &count).is_pending());
-        drop(guard);
-        assert_eq!(count.0.load(Ordering::Relaxed), 1);
-        assert_eq!(poll(reader.as_mut(), &count), Poll::Ready(true));
-    }
-
-    #[test]
-    fn a_scan_finds_each_write_in_flight_whichever_ends_first() {
-        let latches = Latches::default();
-        let is_blocked = |start: &[u8], end: &[u8]| {
-            let (start, end) = (Key::new(start), Key::new(end));
-            let scan = latches.wait_for_writes(start.stored()..end.stored(), Timestamp(9));
-            poll(pin!(scan), &Arc::default()).is_pending()
-        };
-        let [first, second, third] = [[&b"e"[..], b"a"], [b"b", b"f"], [b"g", b"c"]]
-            .map(|named| now(latches.acquire(keys(&named))));
-        for guard in [&first, &second, &third] {
-            guard.set_in_flight(Timestamp(7));
-        }
-        assert!(is_blocked(b"a", b"b") && is_blocked(b"d", b"f") && !is_blocked(b"d", b"e"));
-        drop(first);
-        assert!(!is_blocked(b"a", b"b") && is_blocked(b"c", b"d"));
-        drop(third);
-        assert!(!is_blocked(b"c", b"f") && is_blocked(b"c", b"g"));
-        drop(second);
-        assert!(!is_blocked(b"a", b"z") && latches.is_idle());
-    }
-
-    #[test]
-    fn a_command_that_names_a_latch_twice_does_not_wait_for_itself() {
-        let (latches, count) = (Latches::default(), Arc::default());
-        let first = now(latches.acquire(keys(&[b"a", b"a"])));
-        let mut second = pin!(latches.acquire(keys(&[b"a", b"a"])));
-        assert!(poll(second.as_mut(), &count).is_pending() && first.is_wanted());
-        drop(first);
-        let Poll::Ready(second) = poll(second.as_mut(), &count) else { panic!("its key is free") };
-        assert!(!latches.is_free(&Key::new(b"a")) && !second.is_wanted());
-        drop(second);
-        assert!(latches.is_idle());
-    }
-}
+mod tests;

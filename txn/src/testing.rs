@@ -18,9 +18,14 @@ use std::task::{Context, Poll, Waker};
 /// # Panics
 /// If it waits.
 pub fn now<F: Future>(future: F) -> F::Output {
+    try_now(future).expect("a future that never waits is waiting")
+}
+
+/// The output of a future, unless it waits.
+pub fn try_now<F: Future>(future: F) -> Option<F::Output> {
     match pin!(future).poll(&mut Context::from_waker(Waker::noop())) {
-        Poll::Ready(output) => output,
-        Poll::Pending => panic!("a future that never waits is waiting"),
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
     }
 }
 

@@ -26,7 +26,7 @@ use crate::Refusal;
 use crate::generated::txn_capnp as schema;
 use crate::interface::DecodeError;
 use crate::interface::interface;
-use pinion_txn::command;
+use pinion_txn::{Key, Mutation, command};
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
 
@@ -91,9 +91,10 @@ interface! {
         @14 set_gc_barrier(GcBarrier);
     }
     and {
-        /// Announces a get that is called soon, so that the store can prefetch keys together.
-        fn expect_get(&self, call: &Get) {
-            let _ = call;
+        /// Announces a call that reads a single key soon, so that the store can prefetch keys
+        /// together.
+        fn expect_read(&self, header: &Header, key: &Key) {
+            let _ = (header, key);
         }
 
         /// Answers a get of one key if that needs no waiting. After `None` the connection calls
@@ -102,6 +103,23 @@ interface! {
             let _ = call;
             None
         }
+    }
+}
+
+impl TxnKv {
+    /// The header and the key of a get or a write of a single key.
+    pub(crate) fn single_key(&self) -> Option<(&Header, &Key)> {
+        let (header, mutations) = match self {
+            Self::Get(InRegion { header, command }) => {
+                let [key] = command.keys.as_slice() else { return None };
+                return Some((header, key));
+            }
+            Self::Prewrite(InRegion { header, command }) => (header, &command.mutations),
+            Self::AtomicWrite(InRegion { header, command }) => (header, &command.mutations),
+            _ => return None,
+        };
+        let [Mutation { key, .. }] = mutations.as_slice() else { return None };
+        Some((header, key))
     }
 }
 

@@ -7,7 +7,7 @@
 //!   stores;
 //! - [`admission`]: how many calls may be in progress;
 //! - `disk_reads`: which calls may read from disk;
-//! - `expected_gets`: prefetching for gets that arrive together;
+//! - `expected_keys`: prefetching for gets and commits that arrive together;
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `failure`: what happens after an error that ends a core or a peer;
 //! - [`metrics`]: what the core counts of its work;
@@ -21,7 +21,7 @@ mod apply;
 pub(crate) mod disk_reads;
 pub(crate) mod event;
 mod events;
-mod expected_gets;
+mod expected_keys;
 mod failure;
 mod gather;
 pub(crate) mod links;

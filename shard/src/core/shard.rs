@@ -12,7 +12,7 @@ use crate::core::admission::Admission;
 use crate::core::appends::in_appends;
 use crate::core::disk_reads::{DISK_READS_BYTES_MAX, FACTS_BYTES_MAX, ScanTurns};
 use crate::core::event::Event;
-use crate::core::expected_gets::ExpectedGets;
+use crate::core::expected_keys::ExpectedKeys;
 use crate::core::gather::Gathering;
 use crate::core::links::Links;
 use crate::core::mailbox::{Message, SetAside};
@@ -96,7 +96,7 @@ pub(crate) struct Inner {
     pub(crate) scans: ScanTurns,
     /// Versions and locks that commands of transactions have read.
     pub(crate) facts: AnswerRoom,
-    pub(crate) expected_gets: ExpectedGets,
+    pub(crate) expected_keys: ExpectedKeys,
     /// Rings when `failure` is set.
     pub(crate) fails: Event,
     /// Why the core stopped serving, if it did.
@@ -174,7 +174,7 @@ impl Shard {
             disk_reads: AnswerRoom::new(DISK_READS_BYTES_MAX),
             scans: ScanTurns::default(),
             facts: AnswerRoom::new(FACTS_BYTES_MAX),
-            expected_gets: ExpectedGets::default(),
+            expected_keys: ExpectedKeys::default(),
             fails: Event::default(),
             failure: RefCell::default(),
             links: Links::default(),

@@ -108,9 +108,17 @@ impl Waiter {
         self.latches.is_some()
     }
 
+    /// Whether its command rests on the writes of one that was refused.
+    fn is_outdated(&self) -> bool {
+        self.latches.as_ref().is_some_and(LatchGuard::is_outdated)
+    }
+
     /// Tells the caller what became of its command, and releases the latches.
     pub(super) fn send(self, outcome: Outcome) {
         let Self { answer, latches, times } = self;
+        if let (Some(latches), Outcome::Done) = (&latches, &outcome) {
+            latches.set_applied();
+        }
         // The caller may have gone; ignore the error.
         let _ = answer.send(Ending { outcome, times });
         drop(latches);
@@ -338,6 +346,12 @@ impl Peer {
             let header = Header { stamp_ms: self.stamp.tick(), epoch: basis.epoch };
             let (data, waiters) = match making {
                 Making::Commands { builder, .. } if builder.count() == 0 => continue,
+                // Raft may refuse a large entry and accept a smaller one after it. If a command
+                // rests on refused writes, its whole entry is refused here.
+                Making::Commands { ref waiters, .. } if waiters.iter().any(Waiter::is_outdated) => {
+                    self.refuse_stale(making);
+                    continue;
+                }
                 Making::Commands { mut builder, waiters } => (builder.finish(header), waiters),
                 Making::Split { new, waiter } => {
                     (command::encode_split(header, &new), vec![waiter])
@@ -360,7 +374,7 @@ impl Peer {
         }
     }
 
-    /// Refuses commands that were checked in an earlier term.
+    /// Refuses commands that were checked in an earlier term, or against refused writes.
     fn refuse_stale(&self, making: Making) {
         if matches!(making, Making::Compact { .. }) {
             self.forget_compaction();

@@ -62,8 +62,8 @@ impl TxnService for Shard {
         self.read_with_room(call, room).await
     }
 
-    fn expect_get(&self, call: &Get) {
-        if let (Some(context), [key]) = (&call.header.context, call.command.keys.as_slice()) {
+    fn expect_read(&self, header: &Header, key: &Key) {
+        if let Some(context) = &header.context {
             self.expect_key(context.region, key);
         }
     }

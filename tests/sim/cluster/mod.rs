@@ -9,7 +9,7 @@
 //!   that come back with old copies of their directories;
 //! - `timestamps`: their order over stores that fail; `transactions`: a bank over such stores;
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
-//!   one; `garbage`: old versions of keys;
+//!   one; `hot_keys`: commits of one key that are in flight together; `garbage`: old versions;
 //! - `founding`, `growth` and `split_check`: clusters that get stores, and data; `healing`: what
 //!   the scheduler does when stores come and go;
 //! - `stores`: the cluster itself, its starts and restarts;
@@ -36,6 +36,7 @@ mod garbage;
 mod group_commit;
 mod growth;
 mod healing;
+mod hot_keys;
 mod isolation;
 mod lies;
 mod links;

@@ -18,26 +18,27 @@ use pinion_txn::{Change, Condition, Key, Mutation};
 use std::time::Duration;
 
 /// Longer than what needs no disk, and shorter than a write to a [`SLOW_DISK`].
-const SHORT: Duration = Duration::from_millis(20);
-const SLOW_DISK: std::ops::Range<Duration> = Duration::from_millis(200)..Duration::from_millis(201);
+pub(super) const SHORT: Duration = Duration::from_millis(20);
+pub(super) const SLOW_DISK: std::ops::Range<Duration> =
+    Duration::from_millis(200)..Duration::from_millis(201);
 /// How long a call waits for a lock here.
-const PATIENCE: Duration = Duration::from_secs(2);
+pub(super) const PATIENCE: Duration = Duration::from_secs(2);
 
 const DAY_MS: u64 = 86_400_000;
 
 /// One store, with a client and a plain connection.
-struct Alone<'a> {
-    cluster: &'a Cluster<'a>,
-    store: &'a Store,
-    client: Client,
+pub(super) struct Alone<'a> {
+    pub(super) cluster: &'a Cluster<'a>,
+    pub(super) store: &'a Store,
+    pub(super) client: Client,
     connection: pinion_capnp::Client,
 }
 
-fn alone(test: impl AsyncFnOnce(Alone<'_>) + Send) {
+pub(super) fn alone(test: impl AsyncFnOnce(Alone<'_>) + Send) {
     alone_with(limits(), test);
 }
 
-fn alone_with(limits: ShardLimits, test: impl AsyncFnOnce(Alone<'_>) + Send) {
+pub(super) fn alone_with(limits: ShardLimits, test: impl AsyncFnOnce(Alone<'_>) + Send) {
     seeds::log_if_asked();
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start_with(simulation, &[1], limits);
@@ -53,7 +54,7 @@ fn alone_with(limits: ShardLimits, test: impl AsyncFnOnce(Alone<'_>) + Send) {
 
 impl Alone<'_> {
     /// Makes a call, which waits for locks for a while.
-    async fn ask<C, A>(&self, command: C) -> Result<Result<A, TxnRefusal>, ClientError>
+    pub(super) async fn ask<C, A>(&self, command: C) -> Result<Result<A, TxnRefusal>, ClientError>
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,
     {
@@ -77,7 +78,7 @@ impl Alone<'_> {
     }
 
     /// Gives `key` the value `old`, in a table that is not in the cache.
-    async fn write_to_disk(&self, key: &[u8]) {
+    pub(super) async fn write_to_disk(&self, key: &[u8]) {
         self.client.atomic_write(Changes::default().put(key, b"old")).await.unwrap();
         // A split flushes the memtable.
         self.client.split_in(Zone::Transactional, &[b"z".to_vec()]).await.unwrap();
@@ -87,7 +88,7 @@ impl Alone<'_> {
     }
 
     /// Makes a call whose first read or write on the disk takes this long. Later ones do not.
-    async fn held_by_disk<T>(&self, time: Duration, call: impl Future<Output = T>) -> T {
+    pub(super) async fn held_by_disk<T>(&self, time: Duration, call: impl Future<Output = T>) -> T {
         let host = &self.store.host;
         host.set_io_latency(time..time + SHORT);
         let speed_up = async {
@@ -98,7 +99,7 @@ impl Alone<'_> {
     }
 }
 
-fn put(key: &[u8], condition: Option<Condition>) -> Mutation {
+pub(super) fn put(key: &[u8], condition: Option<Condition>) -> Mutation {
     let change = Change::Put(Bytes::from_static(b"value"));
     Mutation { condition, ..Mutation::new(Key::new(key), change) }
 }

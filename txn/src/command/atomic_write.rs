@@ -1,13 +1,10 @@
 //! Changes without a transaction, on conditions: all or nothing, in one round trip.
 
-use super::{Command, Decided, Facts, Undecided, replace_version};
+use super::{Command, Decided, Facts, OnePhase, Undecided, replace_version};
 use crate::record::NewVersion;
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use pinion_types::{Timestamp, TxnRefusal};
 use std::ops::Deref;
-
-/// The `start_ts` of versions that were written without a transaction.
-const NO_TRANSACTION: Timestamp = Timestamp::ZERO;
 
 /// Changes keys of one region if all conditions hold.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -36,6 +33,10 @@ impl Command for AtomicWrite {
 
     fn adds_data(&self) -> bool {
         true
+    }
+
+    fn one_phase(&self) -> Option<OnePhase<'_>> {
+        OnePhase::new(OnePhase::NO_TRANSACTION, &self.mutations)
     }
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
@@ -75,7 +76,7 @@ impl Command for AtomicWrite {
                 continue;
             }
             let value = mutation.change.value();
-            let new = NewVersion { start_ts: NO_TRANSACTION, other_ts: commit_ts, value };
+            let new = NewVersion { start_ts: OnePhase::NO_TRANSACTION, other_ts: commit_ts, value };
             replace_version(&mutation.key, facts.newest.as_ref(), new, to);
         }
         Ok(Decided { answer: commit_ts, visible_from: commit_ts })

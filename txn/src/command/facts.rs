@@ -1,19 +1,19 @@
 //! What a command finds on one of its keys.
 
-use crate::record::{Lock, LockSummary, OutcomeRecord, Version};
+use crate::record::{Lock, LockSummary, NewVersion, OutcomeRecord, Version};
 use crate::{Key, Reader, read};
 use pinion_types::Timestamp;
 use std::ops::Deref;
 
-/// The facts about one key. They stay true while the key is latched.
+/// The facts about one key. Locks are boxed, because most keys have none.
 #[derive(Clone, Debug)]
 pub struct Facts<V> {
     /// The newest version, unless the command does not need it.
     pub(super) newest: Option<Version<V>>,
     /// The lock.
-    pub(super) lock: Option<LockSummary>,
+    pub(super) lock: Option<Box<LockSummary>>,
     /// The lock with its value, if it is of the command's own transaction and the command needs it.
-    pub(super) own_lock: Option<Lock<V>>,
+    pub(super) own_lock: Option<Box<Lock<V>>>,
     /// What became of the command's own transaction on the key.
     pub(super) outcome: Option<OutcomeRecord>,
 }
@@ -40,7 +40,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         start_ts: Timestamp,
         needs: Needs,
     ) -> Result<Self, R::Error> {
-        let lock = region.locks(|locks| locks.get(key).cloned());
+        let lock = region.locks(|locks| locks.get(key).cloned().map(Box::new));
         let mut facts = Self { newest: None, lock, own_lock: None, outcome: None };
         if !facts.is_own(start_ts) {
             facts.newest = read::newest(region, key).await?;
@@ -52,7 +52,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
             return Ok(facts);
         }
         if matches!(needs, Needs::LockValue | Needs::LockValueAndNewest) {
-            facts.own_lock = read::lock(region, key).await?;
+            facts.own_lock = read::lock(region, key).await?.map(Box::new);
         }
         if needs == Needs::LockValueAndNewest {
             facts.newest = read::newest(region, key).await?;
@@ -65,9 +65,18 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         region: &R,
         key: &Key,
     ) -> Result<Self, R::Error> {
-        let lock = region.locks(|locks| locks.get(key).cloned());
+        let lock = region.locks(|locks| locks.get(key).cloned().map(Box::new));
         let newest = read::newest(region, key).await?;
         Ok(Self { newest, lock, own_lock: None, outcome: None })
+    }
+
+    /// Treats a version that is not applied yet as the newest one.
+    pub(crate) fn set_newest(&mut self, version: NewVersion<'_>)
+    where
+        V: From<Vec<u8>>,
+    {
+        let record = [&version.head(), version.value.unwrap_or_default()].concat();
+        self.newest = Some(Version::newest(record.into()).expect("it was just encoded"));
     }
 
     /// Bytes of the key's newest value, if it was read.
@@ -89,6 +98,6 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
 
     /// The lock of another transaction than this one.
     pub(super) fn other_lock(&self, start_ts: Timestamp) -> Option<&LockSummary> {
-        self.lock.as_ref().filter(|lock| lock.start_ts != start_ts)
+        self.lock.as_deref().filter(|lock| lock.start_ts != start_ts)
     }
 }

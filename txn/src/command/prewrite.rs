@@ -1,7 +1,9 @@
 //! Prewrite: the first phase of a commit, or all of it.
 
 use super::facts::Needs;
-use super::{Command, Decided, Facts, Undecided, ended, put_lock, put_outcome, replace_version};
+use super::{
+    Command, Decided, Facts, OnePhase, Undecided, ended, put_lock, put_outcome, replace_version,
+};
 use crate::record::{LockSummary, NewLock, NewVersion, OutcomeRecord};
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use bytes::Bytes;
@@ -73,6 +75,10 @@ impl Command for Prewrite {
 
     fn adds_data(&self) -> bool {
         true
+    }
+
+    fn one_phase(&self) -> Option<OnePhase<'_>> {
+        OnePhase::new(self.start_ts, &self.mutations).filter(|_| self.path == CommitPath::OnePhase)
     }
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {

@@ -4,14 +4,11 @@ use crate::config::{Demand, Kind, Reading, bits};
 use crate::state::{Call, Flight, Model, Phase, Seen, State, Told};
 use crate::steps::Steps;
 use bytes::Bytes;
-use pinion_txn::command::{
-    AtomicWrite, CheckTxnStatus, Commit, CommitPath, Decided, Prewrite, Prewritten, TxnStatus,
-    Undecided,
-};
+use pinion_txn::Clock;
+use pinion_txn::command::{CheckTxnStatus, Commit, Prewritten, TxnStatus, Undecided};
 use pinion_txn::read::{self, Found, Refreshed};
 use pinion_txn::scan;
-use pinion_txn::testing::{MapRegion, Writes, now};
-use pinion_txn::{Change, Clock, Condition, Mutation};
+use pinion_txn::testing::now;
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// For how long a transaction lives: longer than any exploration.
@@ -361,18 +358,27 @@ impl Model {
     /// A prewrite, or a write without a transaction, arrives at its leader.
     fn prewrite(&self, s: &State, id: usize, call: Call, out: &mut Steps) {
         let region = s.region_of(bits(call.keys).next().unwrap());
-        if !s.regions[region].clock.is_started() || s.is_latched(call.keys) {
+        if !s.regions[region].clock.is_started() {
             return;
         }
+        let command = self.command(s, id, call);
+        let Some((latches, _in_flight)) = self.latch(s, &s.regions[region], &command) else {
+            return;
+        };
+        let is_follower = s.is_latched(call.keys);
         let mut n = s.clone();
         let there = &mut n.regions[region];
         let txn = &s.txns[id];
-        let mut decided = self.decide(s, id, call, &there.data, &mut there.clock);
+        let mut decided = command.decide(&latches, &there.data, &mut there.clock);
         if decided == Err(Undecided::NeedsTimestamp) {
             let issued = self.issue(&mut n);
             let there = &mut n.regions[region];
             there.clock.learn_issued(issued);
-            decided = self.decide(s, id, call, &there.data, &mut there.clock);
+            decided = command.decide(&latches, &there.data, &mut there.clock);
+        }
+        // Without a write, its answer waits until its predecessors have ended.
+        if is_follower && !decided.as_ref().is_ok_and(|(_, writes)| !writes.0.is_empty()) {
+            return;
         }
         let mut step = "is refused";
         let refusal = match decided {
@@ -387,7 +393,8 @@ impl Model {
             Ok((decided, writes)) => {
                 let decided_call = Call { is_decided: true, ..call };
                 n.txns[id].change_call(call, Some(decided_call));
-                if txn.kind == Kind::AtomicWrite {
+                // What a follower has seen is not committed yet. It is judged with its commit.
+                if txn.kind == Kind::AtomicWrite && !is_follower {
                     self.note_conditions(&mut n, id, decided.visible_from);
                 }
                 n.regions[region].flights.push(Flight::new(id, decided_call, decided, writes));
@@ -429,63 +436,6 @@ impl Model {
             }
         }
         out.push(n, step, id, 0);
-    }
-
-    fn decide(
-        &self,
-        s: &State,
-        id: usize,
-        call: Call,
-        data: &MapRegion,
-        clock: &mut Clock,
-    ) -> Result<(Decided<Prewritten>, Writes), Undecided> {
-        let (program, txn) = (self.program(id), &s.txns[id]);
-        let change = |key: usize| match () {
-            () if program.checks >> key & 1 == 1 => Change::Check,
-            () if program.deletes >> key & 1 == 1 => Change::Delete,
-            () => Change::Put(Bytes::copy_from_slice(&[self.value_of(id, key)])),
-        };
-        let condition = |demand| match demand {
-            Demand::Absent => Condition::Absent,
-            Demand::Exists => Condition::Exists,
-            Demand::Equals => Condition::Equals(Bytes::from_static(&[FIRST_VALUE])),
-            Demand::Unchanged => Condition::UnchangedSince(txn.first_read_ts),
-        };
-        let mutations = bits(call.keys).map(|key| Mutation {
-            condition: program.demands[key].map(condition),
-            ..Mutation::new(self.keys[key].clone(), change(key))
-        });
-        let (mutations, observed_ts) = (mutations.collect(), txn.observed_ts);
-        let path = match txn.kind {
-            Kind::AtomicWrite => {
-                let write = AtomicWrite { observed_ts, mutations };
-                let (decided, writes) = data.decide(&write, clock)?;
-                let answer = Prewritten::Committed(decided.answer);
-                return Ok((Decided { answer, visible_from: decided.visible_from }, writes));
-            }
-            Kind::OnePhase => CommitPath::OnePhase,
-            Kind::TwoPhase | Kind::GetNewest => CommitPath::TwoPhase,
-            Kind::Async => {
-                let others = program.keys() & !(1 << program.primary);
-                let secondaries = self.masked(others);
-                let secondaries = secondaries.iter().map(|key| key.caller_key().into()).collect();
-                CommitPath::Async { secondaries }
-            }
-        };
-        let prewrite = Prewrite {
-            start_ts: txn.start_ts,
-            read_ts: match (program.is_blind(), call.is_refreshed) {
-                (true, _) => None,
-                (false, true) => Some(txn.read_ts),
-                (false, false) => Some(txn.first_read_ts),
-            },
-            observed_ts,
-            primary: self.keys[program.primary].clone(),
-            ttl_ms: TTL_MS,
-            mutations,
-            path,
-        };
-        data.decide(&prewrite, clock)
     }
 
     /// Notes on what a write without a transaction was decided: it must hold at its commit.

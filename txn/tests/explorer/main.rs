@@ -15,6 +15,7 @@
 #![expect(clippy::unwrap_used, reason = "a test's helpers panic as the test does")]
 
 mod client;
+mod commands;
 mod config;
 mod judge;
 mod others;
@@ -132,4 +133,18 @@ fn changes_on_conditions() {
 #[test]
 fn transactions_while_the_oracle_moves() {
     check_suite(suites::MOVING);
+}
+
+#[test]
+fn commits_that_follow_others_in_flight() {
+    // Two writes of one key begin, and are decided one after the other.
+    let model = Model::new("regions=1 write,w0 write,w0");
+    let mut states = vec![model.initial()];
+    for _ in 0..4 {
+        let mut steps = Steps::default();
+        states.iter().for_each(|state| model.next(state, &mut steps));
+        states = steps.0.into_iter().map(|(state, _)| state).collect();
+    }
+    assert!(states.iter().any(|state| state.regions[0].flights.len() == 2), "nobody follows");
+    check_suite(suites::FOLLOWING);
 }

@@ -72,3 +72,13 @@ pub(crate) const MOVING: &[&str] = &[
     "moves=2 recent changes=1 one,w0 get,r0,told0",
     "moves=1 changes=1 expires collects=1 async,r0,w01 write,d0",
 ];
+
+/// One-phase commits that are decided while earlier ones of their keys are in flight.
+pub(crate) const FOLLOWING: &[&str] = &[
+    "regions=1 changes=1 loses doubles one,w01 one,w0",
+    "split changes=1 one,w01 write,d0 read,r01",
+    "regions=1 changes=1 write,w0 write,w01 write,w0,equals0",
+    "regions=1 changes=1 write,w0 one,w01 get,r01",
+    "regions=1 refreshes one,w0 one,r1,w0 async,w01",
+    "regions=1 collects=1 write,d0 write,w0,absent0 read,r0",
+];

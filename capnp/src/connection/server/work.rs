@@ -113,9 +113,9 @@ where
     T: TxnService,
 {
     if let Task::Txn(call) = &task
-        && let TxnKv::Get(get) = &**call
+        && let Some((header, key)) = call.single_key()
     {
-        services.txn.expect_get(get);
+        services.txn.expect_read(header, key);
     }
     let (services, room) = (services.clone(), room.clone());
     boxed(|| run(services, room, question, task))

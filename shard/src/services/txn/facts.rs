@@ -3,6 +3,9 @@
 //! A command holds the present value of each of its keys until it is applied. A short call may name
 //! thousands of keys with large values. So a command that has read more than a little waits for
 //! room before it reads on, and one that would read too much is refused.
+//!
+//! A follower also copies the values that its predecessors write. Those take no room here: they
+//! were admitted with the predecessors' calls.
 
 use super::reader::{PeerReader, TreeCursor};
 use crate::core::Shard;
@@ -39,6 +42,7 @@ impl Shard {
             bytes: Cell::new(0),
             taken: Cell::new(None),
         };
+        self.prefetch_expected();
         reader.region.prefetch(command.keys());
         let facts = command.read(&reader).await.map_err(|error| error.refusal())?;
         let mut taken = reader.taken.take();

@@ -7,6 +7,9 @@
 //!   or refused.
 //! - Between the check of term and range and the proposal there is no `await`; an entry that is
 //!   proposed in a lost term is refused, and one that meets a split changes nothing.
+//! - A one-phase commit may rest on earlier ones that are still in flight. They have its term and
+//!   range, and come before it in the log. If Raft refuses one of them, the follower is refused
+//!   too.
 
 use super::RETRY_AFTER;
 use super::reader::Batch;
@@ -14,11 +17,12 @@ use crate::cluster::store_list::within;
 use crate::core::Shard;
 use crate::core::waits::Stage;
 use crate::error::ShardError;
-use crate::replica::{Leadership, Peer, Proposal};
+use crate::replica::{Ending, Leadership, Peer, Proposal};
 use crate::services::checks;
 use pinion_capnp::txn::Header;
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::Instant;
+use pinion_runtime::mailbox::oneshot;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
 use pinion_txn::{Key, LockTable};
@@ -44,7 +48,9 @@ const DEFERRED_KEYS_MAX: usize = 32;
 enum Tried<A> {
     /// The command is done.
     Done(A),
-    /// The term or the range has changed: look at the region anew.
+    /// Its writes are proposed. It has this answer if they are applied.
+    Proposed(A, oneshot::Receiver<Ending>),
+    /// The term or the range has changed, or a predecessor has failed: look at the region anew.
     Changed,
     /// Another transaction's lock is in the way.
     Blocked(LockInfo),
@@ -71,11 +77,20 @@ impl Shard {
             if command.adds_data() || !leadership.clock.borrow().is_started() {
                 self.learn_time(&leadership).await?;
             }
-            let keys = command.keys().cloned().collect();
-            let latches = self.past_deferred(leadership.latches.acquire(keys)).await;
-            let (facts, room) = self.read_facts(&peer, command).await?;
+            let latches = self.past_deferred(leadership.latches.acquire(command)).await;
+            let (mut facts, room) = self.read_facts(&peer, command).await?;
+            latches.add_versions_in_flight(&mut facts);
             match self.decide(&peer, &leadership, latches, command, &facts).await? {
                 Tried::Done(answer) => return Ok(answer),
+                Tried::Proposed(answer, ending) => {
+                    // The entry has the old values now, and `room` is kept for it.
+                    drop(facts);
+                    return match ending.await.map(|ending| self.0.metrics.proposed(ending)) {
+                        Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
+                        Ok(_) => Ok(answer),
+                        Err(_) => Err(Refusal::Undetermined.into()),
+                    };
+                }
                 Tried::Changed => {}
                 Tried::Blocked(lock) => {
                     drop((facts, room));
@@ -99,7 +114,7 @@ impl Shard {
     ) -> Result<Tried<C::Answer>, TxnRefusal> {
         let mut questions = 0;
         loop {
-            if !peer.is_led_by(leadership) {
+            if !peer.is_led_by(leadership) || latches.is_outdated() {
                 return Ok(Tried::Changed);
             }
             let mut batch = Batch(WriteBatch::with_capacity(facts.len() * KEY_BYTES_EXPECTED));
@@ -116,16 +131,12 @@ impl Shard {
                         && !peer.has_lock_waiters();
                     latches.set_in_flight(decided.visible_from);
                     let proposal = Proposal::Write(batch.0.into_bytes());
-                    let outcome = peer.propose_latched(proposal, Some(latches));
+                    let ending = peer.propose_latched(proposal, Some(latches));
                     match may_wait {
                         true => self.defer(peer),
                         false => self.enqueue_proposal(peer),
                     }
-                    return match outcome.await.map(|ending| self.0.metrics.proposed(ending)) {
-                        Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
-                        Ok(_) => Ok(Tried::Done(decided.answer)),
-                        Err(_) => Err(Refusal::Undetermined.into()),
-                    };
+                    return Ok(Tried::Proposed(decided.answer, ending));
                 }
                 // The answer rests on what is here, like that of a read.
                 Ok(decided) => Ok(decided.answer),
@@ -146,7 +157,9 @@ impl Shard {
                     continue;
                 }
             };
-            drop(latches);
+            if !latches.release().await {
+                return Ok(Tried::Changed);
+            }
             self.wait_until_readable(peer).await?;
             // A split in the meantime may have taken keys away, and another leader changed them.
             if !peer.is_led_by(leadership) {

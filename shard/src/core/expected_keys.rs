@@ -1,7 +1,7 @@
-//! Prefetches the keys of transactional gets that arrive together.
+//! Prefetches the keys of transactional gets and commits that arrive together.
 //!
 //! A lookup in a large memtable misses the processor's cache twice, one miss after the other. So a
-//! connection first announces all gets that it has received, and the first of them to run
+//! connection first announces all such calls that it has received, and the first of them to run
 //! prefetches for all. This only affects speed.
 
 use crate::core::Shard;
@@ -9,31 +9,31 @@ use pinion_txn::Key;
 use pinion_types::{ColumnFamily, RegionId};
 use std::cell::RefCell;
 
-/// Gets that are prefetched together at most. More would push each other out of the cache.
-const GETS_MAX: usize = 64;
+/// Keys that are prefetched together at most. More would push each other out of the cache.
+const KEYS_MAX: usize = 64;
 
-/// The gets that were announced and not prefetched yet.
+/// The keys that were announced and not prefetched yet.
 #[derive(Default)]
-pub(crate) struct ExpectedGets(RefCell<Vec<(RegionId, Key)>>);
+pub(crate) struct ExpectedKeys(RefCell<Vec<(RegionId, Key)>>);
 
 impl Shard {
     /// Notes that the newest version of a key is read soon.
     pub(crate) fn expect_key(&self, region: RegionId, key: &Key) {
-        let mut gets = self.0.expected_gets.0.borrow_mut();
-        if gets.len() < GETS_MAX {
-            gets.push((region, key.clone()));
+        let mut expected = self.0.expected_keys.0.borrow_mut();
+        if expected.len() < KEYS_MAX {
+            expected.push((region, key.clone()));
         }
     }
 
     /// Prefetches the expected keys, and forgets them.
     pub(crate) fn prefetch_expected(&self) {
-        let mut gets = self.0.expected_gets.0.borrow_mut();
-        for of_region in gets.chunk_by(|a, b| a.0 == b.0).filter(|gets| gets.len() > 1) {
+        let mut expected = self.0.expected_keys.0.borrow_mut();
+        for of_region in expected.chunk_by(|a, b| a.0 == b.0).filter(|keys| keys.len() > 1) {
             if let Some(peer) = self.peer(of_region[0].0) {
                 let keys: Vec<_> = of_region.iter().map(|(_, key)| key.stored()).collect();
                 peer.tree().touch(ColumnFamily::Write, &keys);
             }
         }
-        gets.clear();
+        expected.clear();
     }
 }

@@ -1,0 +1,98 @@
+//! What the latches know of one command.
+
+use crate::Key;
+use crate::command::OnePhase;
+use crate::record::NewVersion;
+use bytes::Bytes;
+use pinion_types::Timestamp;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::ops::Range;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+/// A command that has latches or wants them.
+#[derive(Default)]
+pub(super) struct Claim {
+    /// Its keys, sorted.
+    pub(super) keys: Vec<Key>,
+    /// Of a one-phase commit: its `start_ts`, and the new value of each key.
+    one_phase: Option<(Timestamp, Vec<Option<Bytes>>)>,
+    /// How many of its latches it does not have yet. Its task is woken when it has all.
+    pub(super) missing: Cell<usize>,
+    pub(super) task: Cell<Option<Waker>>,
+    /// The command is in flight, and may commit at this timestamp.
+    pub(super) commit_ts: Cell<Option<Timestamp>>,
+    /// Its index among the commands in flight.
+    pub(super) place: Cell<usize>,
+    pub(super) progress: Cell<Progress>,
+    /// Readers and followers that wait for its end.
+    pub(super) waiting: RefCell<Vec<Waker>>,
+}
+
+/// How far a command is.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Progress {
+    #[default]
+    Open,
+    Applied,
+    /// It was refused or given up, or its outcome is unknown.
+    Failed,
+}
+
+impl Claim {
+    pub(super) fn new(
+        keys: impl Iterator<Item = Key>,
+        one_phase: Option<OnePhase<'_>>,
+    ) -> Rc<Self> {
+        let mut keys: Vec<_> = keys.collect();
+        if !keys.is_sorted() {
+            assert!(one_phase.is_none(), "the changes of a command are normalized");
+            keys.sort_unstable();
+        }
+        let one_phase = one_phase.map(|commit| (commit.start_ts, commit.values().collect()));
+        Rc::new(Self { keys, one_phase, ..Self::default() })
+    }
+
+    /// Gives it one more latch. Returns its task if it has all of them now.
+    pub(super) fn grant(&self) -> Option<Waker> {
+        self.missing.update(|missing| missing - 1);
+        (self.missing.get() == 0).then(|| self.task.take()).flatten()
+    }
+
+    /// Whether it may share a latch with an earlier command. A commit that was sent again may not:
+    /// it looks for its first copy only among the versions that are applied.
+    pub(super) fn may_follow(&self, other: &Self) -> bool {
+        let (Some((own, _)), Some((others, _))) = (&self.one_phase, &other.one_phase) else {
+            return false;
+        };
+        other.commit_ts.get().is_some() && (own != others || *own == OnePhase::NO_TRANSACTION)
+    }
+
+    /// The version that it gives a key, if it is a one-phase commit in flight.
+    pub(super) fn version(&self, key: &Key) -> Option<NewVersion<'_>> {
+        let (start_ts, values) = self.one_phase.as_ref()?;
+        let value = values[self.keys.binary_search(key).ok()?].as_deref();
+        Some(NewVersion { start_ts: *start_ts, other_ts: self.commit_ts.get()?, value })
+    }
+
+    /// Waits for its end. Returns `false` if it has failed.
+    pub(super) fn wait_until_applied(&self) -> impl Future<Output = bool> {
+        poll_fn(|context| match self.progress.get() {
+            Progress::Open => {
+                self.waiting.borrow_mut().push(context.waker().clone());
+                Poll::Pending
+            }
+            ended => Poll::Ready(ended == Progress::Applied),
+        })
+    }
+
+    pub(super) fn may_commit_by(&self, at: Timestamp) -> bool {
+        self.commit_ts.get().is_some_and(|commit_ts| commit_ts <= at)
+    }
+
+    pub(super) fn has_key_in(&self, range: &Range<&[u8]>) -> bool {
+        let first = self.keys.partition_point(|key| key.stored() < range.start);
+        self.keys.get(first).is_some_and(|key| key.stored() < range.end)
+    }
+}
