@@ -69,8 +69,10 @@ struct Committing<'a> {
     may_have_locks: &'a Cell<bool>,
 }
 
+/// The answer to a prewrite.
+type Answer = Result<Result<Prewritten, TxnRefusal>, Failure>;
 /// What a prewrite named, and its answer.
-type Answered = (Vec<Mutation>, Result<Result<Prewritten, TxnRefusal>, Failure>);
+type Answered = (Vec<Mutation>, Answer);
 
 /// The outcome of a round of prewrites.
 enum Round {
@@ -92,58 +94,96 @@ impl Transaction {
     /// [`Error::is_retryable`] says whether another transaction may succeed. After
     /// [`Error::TxnUndetermined`] nobody knows yet whether this one has.
     pub async fn commit(self) -> Result<Timestamp, Error> {
-        let is_read_only = self.writes.borrow().is_empty();
-        match is_read_only {
-            true => Ok(self.snapshot.read_ts()),
-            false => self.commit_writes().await,
+        if self.writes.borrow().is_empty() {
+            return Ok(self.snapshot.read_ts());
         }
-    }
-
-    /// Boxed, so that crates which commit do not compile all of this again.
-    fn commit_writes(self) -> LocalBoxFuture<'static, Result<Timestamp, Error>> {
-        boxed(|| async move {
-            let cluster = self.snapshot.cluster().clone();
-            let observed_ts = match self.options.strict {
-                true => cluster.timestamp().await?,
-                false => cluster.known.clocks.observed(),
-            };
-            let writes = self.writes.take().into_iter();
-            let mutations: Vec<Mutation> =
-                writes.map(|(key, change)| Mutation::new(key, change)).collect();
-            let value_len = |there: &&Mutation| there.change.value().map_or(0, <[u8]>::len);
-            let primary = mutations.iter().min_by_key(value_len).expect("there are changes");
-            let primary = primary.key.clone();
-            let may_have_locks = Cell::new(false);
-            let mut commit = Committing {
-                cluster: &cluster,
-                transaction: &self,
-                retry: self.snapshot.retry(),
-                path: CommitPath::OnePhase,
-                primary,
-                read_ts: self.seen.borrow().has_any().then_some(self.snapshot.read_ts()),
-                observed_ts,
-                min_commit_ts: Timestamp::ZERO,
-                is_doubtful: false,
-                may_have_locks: &may_have_locks,
-            };
-            let signs = signs_of_life(&cluster, &self, commit.primary.clone(), &may_have_locks);
-            let Either::Left((committed, _)) =
-                select(pin!(commit.run(mutations)), pin!(signs)).await;
-            let commit_ts = committed?;
-            cluster.known.clocks.observe(commit_ts);
-            Ok(commit_ts)
-        })
+        let cluster = self.snapshot.cluster();
+        let observed_ts = match self.options.strict {
+            true => cluster.timestamp().await?,
+            false => cluster.known.clocks.observed(),
+        };
+        let writes = self.writes.take().into_iter();
+        let mutations: Vec<_> = writes.map(|(key, change)| Mutation::new(key, change)).collect();
+        let may_have_locks = Cell::new(false);
+        let mut commit = Committing::new(&self, &mutations, observed_ts, &may_have_locks);
+        // Most commits end with their first call. They need none of the large future of `go_on`.
+        let commit_ts = match commit.only_region(&mutations) {
+            None => commit.go_on(mutations, None).await?,
+            Some(entry) => match commit.send((entry, commit.command(mutations))).await {
+                (_, Ok(Ok(Prewritten::Committed(commit_ts)))) => commit_ts,
+                (mutations, answer) => commit.go_on(mutations, Some(answer)).await?,
+            },
+        };
+        cluster.known.clocks.observe(commit_ts);
+        Ok(commit_ts)
     }
 }
 
-impl Committing<'_> {
-    async fn run(&mut self, mutations: Vec<Mutation>) -> Result<Timestamp, Error> {
+impl<'a> Committing<'a> {
+    fn new(
+        transaction: &'a Transaction,
+        mutations: &[Mutation],
+        observed_ts: Timestamp,
+        may_have_locks: &'a Cell<bool>,
+    ) -> Self {
+        let Transaction { snapshot, seen, .. } = transaction;
+        let value_len = |there: &&Mutation| there.change.value().map_or(0, <[u8]>::len);
+        let primary = mutations.iter().min_by_key(value_len).expect("there are changes");
+        Self {
+            cluster: snapshot.cluster(),
+            transaction,
+            retry: snapshot.retry(),
+            path: CommitPath::OnePhase,
+            primary: primary.key.clone(),
+            read_ts: seen.borrow().has_any().then_some(snapshot.read_ts()),
+            observed_ts,
+            min_commit_ts: Timestamp::ZERO,
+            is_doubtful: false,
+            may_have_locks,
+        }
+    }
+
+    /// The region for a one-phase commit of these sorted changes, if it is known already.
+    fn only_region(&self, mutations: &[Mutation]) -> Option<Rc<Entry>> {
+        let entry = self.cluster.known.cache.borrow().find(mutations.first()?.key.stored())?;
+        let has_all = entry.region.contains(mutations.last()?.key.stored());
+        (has_all && self.fits_one_phase(mutations.len())).then_some(entry)
+    }
+
+    fn fits_one_phase(&self, keys: usize) -> bool {
+        keys <= KEYS_AT_ONCE_MAX && self.transaction.bytes.get() <= ONE_PHASE_BYTES_MAX
+    }
+
+    /// Commits all changes of the transaction. `first` is the answer to a one-phase commit of them,
+    /// if one was sent. Boxed, so that crates which commit do not compile all of this again.
+    fn go_on(
+        &mut self,
+        mutations: Vec<Mutation>,
+        first: Option<Answer>,
+    ) -> LocalBoxFuture<'_, Result<Timestamp, Error>> {
+        boxed(|| async move {
+            let primary = self.primary.clone();
+            let signs = signs_of_life(self.cluster, self.transaction, primary, self.may_have_locks);
+            let Either::Left((committed, _)) =
+                select(pin!(self.run(mutations, first)), pin!(signs)).await;
+            committed
+        })
+    }
+
+    async fn run(
+        &mut self,
+        mutations: Vec<Mutation>,
+        mut first: Option<Answer>,
+    ) -> Result<Timestamp, Error> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         let mut left = mutations;
         while !left.is_empty() {
-            let round = match self.part(&mut left, &keys).await {
-                Ok(parts) => self.prewrite(parts).await,
-                Err(failure) => Round::Left(left.clone(), Some(failure)),
+            let round = match first.take() {
+                Some(answer) => self.judge(vec![(std::mem::take(&mut left), answer)]).await,
+                None => match self.part(&mut left, &keys).await {
+                    Ok(parts) => self.prewrite(parts).await,
+                    Err(failure) => Round::Left(left.clone(), Some(failure)),
+                },
             };
             match round {
                 Round::Committed(commit_ts) => return Ok(commit_ts),
@@ -209,10 +249,10 @@ impl Committing<'_> {
     }
 
     fn choose_path(&self, regions: usize, keys: &[Key]) -> CommitPath {
-        let is_few = keys.len() <= KEYS_AT_ONCE_MAX;
-        if is_few && regions == 1 && self.transaction.bytes.get() <= ONE_PHASE_BYTES_MAX {
+        if regions == 1 && self.fits_one_phase(keys.len()) {
             return CommitPath::OnePhase;
         }
+        let is_few = keys.len() <= KEYS_AT_ONCE_MAX;
         let others = keys.iter().filter(|key| **key != self.primary);
         let secondaries: Vec<Bytes> = others.map(|key| key.caller_key().into()).collect();
         match is_few && secondaries.iter().map(Bytes::len).sum::<usize>() <= ASYNC_KEY_BYTES_MAX {
@@ -226,20 +266,10 @@ impl Committing<'_> {
     async fn prewrite(&mut self, mut parts: Vec<Part<Mutation>>) -> Round {
         parts.sort_by_key(|(entry, _)| !entry.region.contains(self.primary.stored()));
         self.may_have_locks.set(self.path != CommitPath::OnePhase);
-        let ttl_ms = ttl_ms(self.transaction.begun);
         let mut calls = Vec::new();
         for (entry, mutations) in parts {
             for mutations in self.chunks(mutations) {
-                let prewrite = command::Prewrite {
-                    start_ts: self.transaction.start_ts,
-                    read_ts: self.read_ts,
-                    observed_ts: self.observed_ts,
-                    primary: self.primary.clone(),
-                    ttl_ms,
-                    mutations,
-                    path: self.path.clone(),
-                };
-                calls.push((entry.clone(), prewrite));
+                calls.push((entry.clone(), self.command(mutations)));
             }
         }
         let answers = if let [_] = calls.as_slice() {
@@ -249,6 +279,19 @@ impl Committing<'_> {
             calls.buffer_unordered(CALLS_MAX).collect().await
         };
         self.judge(answers).await
+    }
+
+    /// The prewrite of some changes.
+    fn command(&self, mutations: Vec<Mutation>) -> command::Prewrite {
+        command::Prewrite {
+            start_ts: self.transaction.start_ts,
+            read_ts: self.read_ts,
+            observed_ts: self.observed_ts,
+            primary: self.primary.clone(),
+            ttl_ms: ttl_ms(self.transaction.begun),
+            mutations,
+            path: self.path.clone(),
+        }
     }
 
     /// Sends a prewrite once.

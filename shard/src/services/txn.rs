@@ -14,6 +14,7 @@ mod reader;
 mod room;
 mod run;
 
+use self::run::Started;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
@@ -29,9 +30,9 @@ use pinion_capnp::txn::{
     Refresh, ResolveLock, Resolved, SafePointsReport, ScanCall, TxnCommand, TxnPage, answer_of,
 };
 use pinion_capnp::{TxnAnswer, TxnService};
-use pinion_runtime::{Instant, boxed};
+use pinion_runtime::boxed;
 use pinion_txn::Key;
-use pinion_txn::command::{self, Prewritten, SecondaryLocks, TxnStatus};
+use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::pin::pin;
@@ -82,38 +83,23 @@ impl TxnService for Shard {
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
         let bytes = change_bytes(&call.command.mutations).max(primary_copies_bytes(&call.command)?);
-        self.at_region(call, bytes, Effect::Writes, async |shard, header, command| {
-            shard.run_command(&header, &command).await
-        })
-        .await
+        self.command_at_region(call, bytes).await
     }
 
     async fn commit(&self, call: Commit) -> TxnAnswer<()> {
-        self.at_region(call, 0, Effect::Writes, async |shard, header, command| {
-            shard.run_command(&header, &command).await
-        })
-        .await
+        self.command_at_region(call, 0).await
     }
 
     async fn batch_rollback(&self, call: BatchRollback) -> TxnAnswer<()> {
-        self.at_region(call, 0, Effect::Writes, async |shard, header, command| {
-            shard.run_command(&header, &command).await
-        })
-        .await
+        self.command_at_region(call, 0).await
     }
 
     async fn check_txn_status(&self, call: CheckTxnStatus) -> TxnAnswer<TxnStatus> {
-        self.at_region(call, 0, Effect::Writes, async |shard, header, command| {
-            shard.run_command(&header, &command).await
-        })
-        .await
+        self.command_at_region(call, 0).await
     }
 
     async fn check_secondary_locks(&self, call: CheckSecondaryLocks) -> TxnAnswer<SecondaryLocks> {
-        self.at_region(call, 0, Effect::Writes, async |shard, header, command| {
-            shard.run_command(&header, &command).await
-        })
-        .await
+        self.command_at_region(call, 0).await
     }
 
     async fn resolve_lock(&self, call: ResolveLock) -> TxnAnswer<Resolved> {
@@ -129,13 +115,14 @@ impl TxnService for Shard {
             keys.truncate(LOCKS_RESOLVED_MAX);
             loop {
                 let command = command::ResolveLock { start_ts, commit_ts, keys: keys.clone() };
-                match shard.run_command(&header, &command).await {
+                let started = shard.start_command(&header, &command).await;
+                match shard.finish(started).await {
                     // An entry of the log does not take the values of so many keys.
                     Err(TxnRefusal::Store(Refusal::TooLarge { .. })) if keys.len() > 1 => {
                         keys.truncate(keys.len() / 2);
                         has_more = true;
                     }
-                    resolved => return resolved.map(|locks| Resolved { locks, has_more }),
+                    resolved => return Ok(Started::Done(Resolved { locks: resolved?, has_more })),
                 }
             }
         })
@@ -143,25 +130,19 @@ impl TxnService for Shard {
     }
 
     async fn heartbeat(&self, call: Heartbeat) -> TxnAnswer<u64> {
-        self.at_region(call, 0, Effect::Writes, async |shard, header, command| {
-            shard.run_command(&header, &command).await
-        })
-        .await
+        self.command_at_region(call, 0).await
     }
 
     async fn refresh(&self, call: Refresh) -> TxnAnswer<()> {
         self.at_region(call, 0, Effect::Reads, async |shard, header, refresh| {
-            shard.txn_refresh(&header, &refresh).await
+            shard.txn_refresh(&header, &refresh).await.map(Started::Done)
         })
         .await
     }
 
     async fn atomic_write(&self, call: AtomicWrite) -> TxnAnswer<Timestamp> {
         let bytes = change_bytes(&call.command.mutations);
-        self.at_region(call, bytes, Effect::Writes, async |shard, header, command| {
-            shard.run_command(&header, &command).await
-        })
-        .await
+        self.command_at_region(call, bytes).await
     }
 
     async fn scan_locks(&self, call: Locks, room: &AnswerRoom) -> TxnAnswer<LockPage> {
@@ -187,64 +168,81 @@ impl TxnService for Shard {
 }
 
 impl Shard {
+    /// Runs a command that is counted with `bytes` on the core of its region.
+    fn command_at_region<C>(
+        &self,
+        call: InRegion<C>,
+        bytes: usize,
+    ) -> impl Future<Output = TxnAnswer<<C as Command>::Answer>>
+    where
+        C: TxnCommand + Command<Answer: Send + 'static> + Send,
+    {
+        self.at_region(call, bytes, Effect::Writes, async |shard, header, command| {
+            shard.start_command(&header, &command).await
+        })
+    }
+
     /// Does a call on the core of its region, within the call's time, and counts it.
-    async fn at_region<C: TxnCommand + Send, T: Send + 'static>(
+    ///
+    /// The future of `start` is large, and mostly ends at its first poll. So it is boxed and freed
+    /// early, and the next call finds that memory in the processor's cache. A command that waits for
+    /// its entry keeps only the small future around it.
+    fn at_region<C: TxnCommand + Send, T: Send + 'static>(
         &self,
         call: InRegion<C>,
         bytes: usize,
         effect: Effect,
-        run: impl AsyncFnOnce(Self, Header, C) -> Result<T, TxnRefusal> + Send + 'static,
-    ) -> TxnAnswer<T> {
+        start: impl AsyncFnOnce(Self, Header, C) -> Result<Started<T>, TxnRefusal> + Send + 'static,
+    ) -> impl Future<Output = TxnAnswer<T>> {
         let begun = self.0.metrics.arrived();
-        let running = pin!(self.run_at_region(call, begun, bytes, effect, run));
-        let (answer, waits) = self.0.metrics.watch(begun, running).await;
-        let kind = match effect {
-            Effect::Reads => CallKind::TxnRead,
-            Effect::Writes => CallKind::TxnWrite,
-        };
-        self.0.metrics.called(kind, begun, answer.as_ref().err(), waits);
-        answer
+        let deadline = call.header.timeout.map(|timeout| begun + timeout);
+        let starting = boxed(|| self.start_at_region(call, effect, start));
+        async move {
+            let running = pin!(async {
+                let _admitted = self.admit(CALL_BYTES + bytes)?;
+                let done = pin!(async {
+                    let started = starting.await;
+                    answer_of(self.finish(started).await)
+                });
+                let Some(deadline) = deadline else { return done.await };
+                self.0.watch.until(deadline, done).await.unwrap_or(Err(Refusal::TimedOut))
+            });
+            let (answer, waits) = self.0.metrics.watch(begun, running).await;
+            let kind = match effect {
+                Effect::Reads => CallKind::TxnRead,
+                Effect::Writes => CallKind::TxnWrite,
+            };
+            self.0.metrics.called(kind, begun, answer.as_ref().err(), waits);
+            answer
+        }
     }
 
-    async fn run_at_region<C: TxnCommand + Send, T: Send + 'static>(
+    /// Starts a call on the core of its region. Another core finishes it too.
+    async fn start_at_region<C: TxnCommand + Send, T: Send + 'static>(
         &self,
         mut call: InRegion<C>,
-        begun: Instant,
-        bytes: usize,
         effect: Effect,
-        run: impl AsyncFnOnce(Self, Header, C) -> Result<T, TxnRefusal> + Send + 'static,
-    ) -> TxnAnswer<T> {
-        let _admitted = self.admit(CALL_BYTES + bytes)?;
+        start: impl AsyncFnOnce(Self, Header, C) -> Result<Started<T>, TxnRefusal> + Send + 'static,
+    ) -> Result<Started<T>, TxnRefusal> {
         // Calls that wait for locks leave room for the others, above all for those that end locks.
         let wait_max = if self.0.admission.is_half_full() { Duration::ZERO } else { LOCK_WAIT_MAX };
         call.header.lock_wait = call.header.lock_wait.min(wait_max);
         let (region, core) = self.region_of(&call)?;
         call.header.context.get_or_insert_default().region = region;
         let InRegion { header, command } = call;
-        let timeout = header.timeout;
-        // The futures of calls are large. On the heap, this one is not copied each time that one
-        // around it is moved.
-        let done = boxed(|| async {
-            if core == self.0.core {
-                return answer_of(run(self.clone(), header, command).await);
-            }
-            let answer = self.call(core, async move |shard| {
-                let _under_way = shard.0.calls_of_others.enter();
-                run(shard.clone(), header, command).await
-            });
-            let refusal = match effect {
-                Effect::Reads => NoAnswer::for_read,
-                Effect::Writes => NoAnswer::for_write,
-            };
-            answer_of(Box::pin(answer).await.map_err(refusal)?)
-        });
-        match timeout {
-            None => done.await,
-            Some(timeout) => {
-                let done = self.0.watch.until(begun + timeout, done).await;
-                done.unwrap_or(Err(Refusal::TimedOut))
-            }
+        if core == self.0.core {
+            return start(self.clone(), header, command).await;
         }
+        let answer = self.call(core, async move |shard| {
+            let _under_way = shard.0.calls_of_others.enter();
+            let started = start(shard.clone(), header, command).await;
+            shard.finish(started).await
+        });
+        let refusal = match effect {
+            Effect::Reads => NoAnswer::for_read,
+            Effect::Writes => NoAnswer::for_write,
+        };
+        Box::pin(answer).await.map_err(refusal)?.map(Started::Done)
     }
 
     /// The region that a call is for, and its core.

@@ -5,6 +5,7 @@ use crate::command::OnePhase;
 use crate::record::NewVersion;
 use bytes::Bytes;
 use pinion_types::Timestamp;
+use smallvec::SmallVec;
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;
 use std::ops::Range;
@@ -15,9 +16,9 @@ use std::task::{Poll, Waker};
 #[derive(Default)]
 pub(super) struct Claim {
     /// Its keys, sorted.
-    pub(super) keys: Vec<Key>,
+    pub(super) keys: SmallVec<[Key; 1]>,
     /// Of a one-phase commit: its `start_ts`, and the new value of each key.
-    one_phase: Option<(Timestamp, Vec<Option<Bytes>>)>,
+    one_phase: Option<(Timestamp, SmallVec<[Option<Bytes>; 1]>)>,
     /// How many of its latches it does not have yet. Its task is woken when it has all.
     pub(super) missing: Cell<usize>,
     pub(super) task: Cell<Option<Waker>>,
@@ -45,7 +46,7 @@ impl Claim {
         keys: impl Iterator<Item = Key>,
         one_phase: Option<OnePhase<'_>>,
     ) -> Rc<Self> {
-        let mut keys: Vec<_> = keys.collect();
+        let mut keys: SmallVec<_> = keys.collect();
         if !keys.is_sorted() {
             assert!(one_phase.is_none(), "the changes of a command are normalized");
             keys.sort_unstable();

@@ -4,7 +4,7 @@
 //! has read stays in memory. As for raw calls, a read that can be large runs in a task. If its
 //! answer is large, it is read again when the connection has room for it.
 
-use super::Effect;
+use super::{Effect, Started};
 use crate::core::Shard;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::mailbox::NoAnswer;
@@ -75,13 +75,13 @@ impl Shard {
                     if is_in_task || !call.command.needs_task() {
                         let bytes_max =
                             if is_in_task || C::STOPS_EARLY { bytes_max } else { usize::MAX };
-                        return shard.read_at_most(call, bytes_max).await;
+                        return shard.read_at_most(call, bytes_max).await.map(Started::Done);
                     }
                     let sent = shard.call(home, async move |shard| {
                         let _under_way = shard.0.calls_of_others.enter();
                         shard.read_at_most(call, bytes_max).await
                     });
-                    sent.await.map_err(NoAnswer::for_read)?
+                    sent.await.map_err(NoAnswer::for_read)?.map(Started::Done)
                 });
             match sent.await? {
                 Ok(Sent::Answer(answer)) => return Ok(Ok(answer)),

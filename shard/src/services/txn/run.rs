@@ -19,6 +19,7 @@ use crate::core::waits::Stage;
 use crate::error::ShardError;
 use crate::replica::{Ending, Leadership, Peer, Proposal};
 use crate::services::checks;
+use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::Header;
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::Instant;
@@ -44,6 +45,18 @@ const KEY_BYTES_EXPECTED: usize = 384;
 /// after the other, and each would wait.
 const DEFERRED_KEYS_MAX: usize = 32;
 
+/// A call that is done, or only waits for its entry.
+pub(super) enum Started<A> {
+    Done(A),
+    Proposed {
+        /// The answer if the entry is applied.
+        answer: A,
+        ending: oneshot::Receiver<Ending>,
+        /// The room of the values that were read. The entry has a copy of them.
+        room: Option<TakenRoom>,
+    },
+}
+
 /// What became of a try.
 enum Tried<A> {
     /// The command is done.
@@ -57,13 +70,29 @@ enum Tried<A> {
 }
 
 impl Shard {
-    /// Runs a command on the region of a call. Waits for other transactions' locks for as long as
-    /// the call says.
-    pub(super) async fn run_command<C: Command>(
+    /// Waits for the entry of a call, if it has one.
+    pub(super) async fn finish<A>(
+        &self,
+        started: Result<Started<A>, TxnRefusal>,
+    ) -> Result<A, TxnRefusal> {
+        let (answer, ending, _room) = match started? {
+            Started::Done(answer) => return Ok(answer),
+            Started::Proposed { answer, ending, room } => (answer, ending, room),
+        };
+        match ending.await.map(|ending| self.0.metrics.proposed(ending)) {
+            Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
+            Ok(_) => Ok(answer),
+            Err(_) => Err(Refusal::Undetermined.into()),
+        }
+    }
+
+    /// Runs a command on the region of a call, up to its proposal. Waits for other transactions'
+    /// locks for as long as the call says.
+    pub(super) async fn start_command<C: Command>(
         &self,
         header: &Header,
         command: &C,
-    ) -> Result<C::Answer, TxnRefusal> {
+    ) -> Result<Started<C::Answer>, TxnRefusal> {
         self.check_header(header, command.latest_ts()).await?;
         self.wait_for_room().await?;
         let patience_ends = patience_ends(header);
@@ -81,15 +110,9 @@ impl Shard {
             let (mut facts, room) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
             match self.decide(&peer, &leadership, latches, command, &facts).await? {
-                Tried::Done(answer) => return Ok(answer),
+                Tried::Done(answer) => return Ok(Started::Done(answer)),
                 Tried::Proposed(answer, ending) => {
-                    // The entry has the old values now, and `room` is kept for it.
-                    drop(facts);
-                    return match ending.await.map(|ending| self.0.metrics.proposed(ending)) {
-                        Ok(Outcome::Refused(refusal)) => Err(refusal.into()),
-                        Ok(_) => Ok(answer),
-                        Err(_) => Err(Refusal::Undetermined.into()),
-                    };
+                    return Ok(Started::Proposed { answer, ending, room });
                 }
                 Tried::Changed => {}
                 Tried::Blocked(lock) => {
