@@ -8,6 +8,7 @@ use crate::workspace;
 use crate::{reports, shell, stores};
 use anyhow::Result;
 use clap::Args;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -17,6 +18,13 @@ pub(crate) struct TxnArguments {
     /// How often all rows are measured, each time in a new cluster; the medians count
     #[arg(long, default_value_t = 5)]
     runs: usize,
+    /// How often raw calls and transactions take turns in each row of a run. A noisy machine needs
+    /// many short turns
+    #[arg(long, default_value = "1")]
+    turns: NonZeroUsize,
+    /// Measure only so many rows, from the top of the table
+    #[arg(long)]
+    rows: Option<NonZeroUsize>,
     /// Seconds of each measurement
     #[arg(long, default_value_t = 5)]
     seconds: u64,
@@ -177,7 +185,7 @@ const ENDLESS_KEYS: u64 = 1 << 40;
 /// The borders of 16 regions.
 const BORDERS: &str = "123456789abcdef";
 
-/// What was measured of one row, a figure for each run.
+/// What was measured of one row, a figure for each turn of each run.
 #[derive(Default)]
 struct Figures {
     raw: Vec<f64>,
@@ -197,7 +205,8 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-txn"));
     let pinion = arguments.program.path()?;
-    let mut figures: [Figures; ROWS.len()] = Default::default();
+    let rows = ROWS.iter().take(arguments.rows.map_or(ROWS.len(), NonZeroUsize::get));
+    let mut figures: Vec<_> = rows.map(|_| Figures::default()).collect();
     let mut half_loads = Vec::new();
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
@@ -228,23 +237,27 @@ pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
                 }
                 bench.run(interface, &[workload, &row.clients[..]].concat())
             };
-            let before = Ticks::read()?;
-            let (raw, txn) =
-                row.by.figures(&measure("raw", row.raw)?, &measure("txn", row.txn)?)?;
-            eprintln!("  {:56} raw {raw:8.0}, transactions {txn:8.0}", row.name);
-            figures.raw.push(raw);
-            figures.txn.push(txn);
-            figures.stolen_percent.push(Ticks::read()?.stolen_percent_since(before));
-            if row.txn.contains(&"timestamp") {
+            for _ in 0..arguments.turns.get() {
+                let before = Ticks::read()?;
+                let (raw, txn) =
+                    row.by.figures(&measure("raw", row.raw)?, &measure("txn", row.txn)?)?;
+                eprintln!("  {:56} raw {raw:8.0}, transactions {txn:8.0}", row.name);
+                figures.raw.push(raw);
+                figures.txn.push(txn);
+                figures.stolen_percent.push(Ticks::read()?.stolen_percent_since(before));
+            }
+            if let Some(rate) = figures.txn.last().filter(|_| row.txn.contains(&"timestamp")) {
                 for _ in 0..HALF_LOADS {
-                    half_loads.push(bench.timestamps_at(txn / 2.0)?);
+                    half_loads.push(bench.timestamps_at(rate / 2.0)?);
                 }
             }
         }
     }
     std::fs::remove_dir_all(&directory)?;
     print_table(&figures);
-    println!("{}", half_load_line(&half_loads));
+    if !half_loads.is_empty() {
+        println!("{}", half_load_line(&half_loads));
+    }
     Ok(())
 }
 
@@ -315,7 +328,7 @@ impl<'a> Bench<'a> {
     }
 }
 
-fn print_table(figures: &[Figures; ROWS.len()]) {
+fn print_table(figures: &[Figures]) {
     println!("| row | raw | transactions | ratio | wanted | stolen, % |");
     println!("| --- | ---: | ---: | ---: | ---: | ---: |");
     for (row, Figures { raw, txn, stolen_percent }) in ROWS.iter().zip(figures) {
