@@ -57,3 +57,9 @@ fn a_run_removes_the_keys_that_it_wrote() {
         assert_eq!(keys(interface), 300);
     }
 }
+
+#[test]
+fn more_timestamps_than_one_call_gets_are_wrong_usage() {
+    let done = bench(&["txn", "--workload", "timestamp", "--batch", "65537"], Path::new("none"));
+    assert_refused(&done, 2, &["65536 timestamps at most"]);
+}

@@ -375,6 +375,27 @@ fn a_transaction_commits_though_its_region_is_split_meanwhile() {
 }
 
 #[test]
+fn a_one_phase_commit_that_goes_on_with_locks_keeps_them_alive() {
+    alone(async |there| {
+        let transaction = begin(&there.client).await;
+        transaction.put(b"a", b"1").unwrap();
+        transaction.put(b"z", b"1").unwrap();
+        let start_ts = there.lock(&[b"z"]).await.unwrap();
+        // By another client, so that this one does not know.
+        let other = connect(there.cluster).await;
+        other.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
+        let reader = async {
+            // Without signs of life, the lock of `a` has expired by then.
+            sleep(Duration::from_secs(6)).await;
+            assert_eq!(read(&other, b"a").await, None);
+            let rollback = BatchRollback { start_ts, keys: vec![Key::new(b"z")] };
+            there.ask(rollback).await.unwrap().unwrap();
+        };
+        futures_util::join!(transaction.commit(), reader).0.unwrap();
+    });
+}
+
+#[test]
 fn a_commit_is_above_a_read_that_came_while_it_waited_for_the_disk() {
     alone(async |there| {
         there.write_to_disk(b"key").await;

@@ -380,7 +380,6 @@ impl Model {
         if is_follower && !decided.as_ref().is_ok_and(|(_, writes)| !writes.0.is_empty()) {
             return;
         }
-        let mut step = "is refused";
         let refusal = match decided {
             Ok((decided, writes)) if writes.0.is_empty() => {
                 if let Prewritten::Committed(commit_ts) = decided.answer {
@@ -402,20 +401,26 @@ impl Model {
             }
             Err(Undecided::NeedsTimestamp) => {
                 n.wrong = Some("a new timestamp is not enough");
-                return out.push(n, step, id, 0);
+                return out.push(n, "is refused", id, 0);
             }
             // A write without a transaction waits.
             Err(Undecided::Blocked(_)) if txn.kind == Kind::AtomicWrite => return,
             Err(Undecided::Blocked(_)) => None,
             Err(Undecided::Refused(refusal)) => Some(refusal),
         };
-        n.txns[id].change_call(call, None);
         if let Some(TxnRefusal::ConditionFailed(key)) = &refusal {
             n.wrong = n.wrong.or(self.judge_failed_condition(s, id, key));
         }
+        Self::refuse(n, id, call, refusal, out);
+    }
+
+    /// The client learns that a prewrite is refused. Without a refusal, a lock was in its way.
+    fn refuse(mut n: State, id: usize, call: Call, refusal: Option<TxnRefusal>, out: &mut Steps) {
+        let mut step = "is refused";
+        n.txns[id].change_call(call, None);
         if n.txns[id].phase == Phase::Committing {
             match refusal {
-                Some(TxnRefusal::ConditionFailed(_)) if txn.kind == Kind::AtomicWrite => {
+                Some(TxnRefusal::ConditionFailed(_)) if n.txns[id].kind == Kind::AtomicWrite => {
                     n.tell(id, Told::Aborted);
                 }
                 Some(TxnRefusal::Committed(commit_ts)) => {

@@ -142,7 +142,9 @@ fn commits_that_follow_others_in_flight() {
     let mut states = vec![model.initial()];
     for _ in 0..4 {
         let mut steps = Steps::default();
-        states.iter().for_each(|state| model.next(state, &mut steps));
+        for state in &states {
+            model.next(state, &mut steps);
+        }
         states = steps.0.into_iter().map(|(state, _)| state).collect();
     }
     assert!(states.iter().any(|state| state.regions[0].flights.len() == 2), "nobody follows");
