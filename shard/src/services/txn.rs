@@ -185,8 +185,8 @@ impl Shard {
     /// Does a call on the core of its region, within the call's time, and counts it.
     ///
     /// The future of `start` is large, and mostly ends at its first poll. So it is boxed and freed
-    /// early, and the next call finds that memory in the processor's cache. A command that waits for
-    /// its entry keeps only the small future around it.
+    /// early, and the next call finds that memory in the processor's cache. A command that waits
+    /// for its entry keeps only the small future around it.
     fn at_region<C: TxnCommand + Send, T: Send + 'static>(
         &self,
         call: InRegion<C>,

@@ -1,3 +1,5 @@
+//! Who gets a latch when, who shares one, and whom readers wait for.
+
 use super::*;
 use crate::command::{AtomicWrite, CommitPath, Prewrite};
 use crate::testing::{MapRegion, now, try_now};
