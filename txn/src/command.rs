@@ -71,7 +71,7 @@ pub trait Command {
         false
     }
 
-    /// What the command writes, if that is only a new version of each key. Such commands share
+    /// The command's changes, if it only writes a new version of each key. Such commands share
     /// their [latches](crate::latches).
     fn one_phase(&self) -> Option<OnePhase<'_>> {
         None

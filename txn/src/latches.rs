@@ -7,7 +7,8 @@
 //!
 //! One-phase commits share a latch, so that a key takes many commits in one write of the log. A
 //! *follower* gets the latch as soon as all commands before it, its *predecessors*, are in flight.
-//! It decides by the versions that they write. The driver has to keep three rules:
+//! It decides by the versions that they write. (It is a command, not a follower of Raft.) The
+//! driver has to keep three rules:
 //! - It applies a follower only if its predecessors were applied.
 //! - It does not propose a follower that [is outdated](LatchGuard::is_outdated).
 //! - It gives no answer that rests on their versions before they are applied.

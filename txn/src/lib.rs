@@ -5,6 +5,7 @@
 //! phases: `read` collects facts from a [`Reader`], and may wait for the disk; `decide` chooses the
 //! timestamps and makes the writes, and cannot wait. The driver, a store, keeps the command's keys
 //! latched from before `read` until the writes are applied, so that the facts stay true.
+//! One-phase commits share latches, and also see each other's versions in flight.
 //!
 //! - [`record`]: versions, locks and outcome records as bytes, and [`key`], where they are stored;
 //! - [`read`] and [`scan`]: what a reader at a timestamp sees;

@@ -217,7 +217,7 @@ impl Shard {
         }
     }
 
-    /// Starts a call on the core of its region. Another core finishes it too.
+    /// Starts a call on the core of its region. If that is another core, it also ends there.
     async fn start_at_region<C: TxnCommand + Send, T: Send + 'static>(
         &self,
         mut call: InRegion<C>,

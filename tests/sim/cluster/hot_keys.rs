@@ -84,7 +84,7 @@ fn a_condition_fails_only_when_the_write_in_its_way_is_durable() {
     });
 }
 
-/// What a call for a key came to.
+/// The answer to an `atomicWrite`.
 type Answer = Result<Result<Timestamp, TxnRefusal>, ClientError>;
 
 /// Sends pairs of a large write and a small one of the same key, which do not fit one entry. All

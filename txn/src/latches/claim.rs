@@ -1,4 +1,4 @@
-//! What the latches know of one command.
+//! A command's keys, new values and progress, as the latches keep them.
 
 use crate::Key;
 use crate::command::OnePhase;

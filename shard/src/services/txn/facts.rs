@@ -4,8 +4,8 @@
 //! thousands of keys with large values. So a command that has read more than a little waits for
 //! room before it reads on, and one that would read too much is refused.
 //!
-//! A follower also copies the values that its predecessors write. Those take no room here: they
-//! were admitted with the predecessors' calls.
+//! A commit that shares a latch also copies the values that the commits before it write. Those
+//! take no room here: they were admitted with their own calls.
 
 use super::reader::{PeerReader, TreeCursor};
 use crate::core::Shard;
