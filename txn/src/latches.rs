@@ -6,11 +6,10 @@
 //! timestamp wait for it.
 //!
 //! One-phase commits share a latch, so that a key takes many commits in one write of the log. A
-//! *follower* gets the latch as soon as all commands before it, its *predecessors*, are in flight.
-//! It decides by the versions that they write. (It is a command, not a follower of Raft.) The
-//! driver has to keep three rules:
-//! - It applies a follower only if its predecessors were applied.
-//! - It does not propose a follower that [is outdated](LatchGuard::is_outdated).
+//! *successor* gets the latch as soon as all commands before it, its *predecessors*, are in flight.
+//! It decides by the versions that they write. The driver has to keep three rules:
+//! - It applies a successor only if its predecessors were applied.
+//! - It does not propose a successor that [is outdated](LatchGuard::is_outdated).
 //! - It gives no answer that rests on their versions before they are applied.
 //!
 //! A latch belongs to a hash of 64 bits. If two keys had the same hash, their commands would only
@@ -36,9 +35,9 @@ use std::task::{Context, Poll, Waker};
 /// Latches and commands in flight that an idle region keeps memory for.
 const LATCHES_KEPT: usize = 224;
 const IN_FLIGHT_KEPT: usize = 64;
-/// Followers of one latch at most. Too small: a hot key takes few commits in a write of the log.
-/// Too large: each new follower is compared with many.
-const FOLLOWERS_MAX: usize = 128;
+/// Successors of one latch at most. Too small: a hot key takes few commits in a write of the log.
+/// Too large: each new successor is compared with many.
+const SUCCESSORS_MAX: usize = 128;
 
 /// The latches of a region's leader. Clones are the same latches.
 #[derive(Clone, Default)]
@@ -62,7 +61,7 @@ struct Table {
 struct Queue {
     claims: VecDeque<Rc<Claim>>,
     /// How many commands at the front share the latch with its owner. The others wait.
-    followers: usize,
+    successors: usize,
 }
 
 /// A command in flight, with the [`head`] of its first key and of its last one.
@@ -89,7 +88,7 @@ impl Table {
                     queue.push_back(claim.clone());
                     claim.missing.update(|missing| missing + 1);
                     // Only this command can be admitted now, and its task is running.
-                    drop(self.admit_follower(latch));
+                    drop(self.admit_successor(latch));
                 }
                 return true;
             }
@@ -97,22 +96,23 @@ impl Table {
         false
     }
 
-    /// The owner of a latch and its followers, in their order.
+    /// The owner of a latch and its successors, in their order.
     fn holders(&self, latch: u64) -> impl DoubleEndedIterator<Item = &Rc<Claim>> {
-        let followers = self.queues.get(&latch).map(|queue| queue.claims.range(..queue.followers));
-        self.owners.get(&latch).into_iter().chain(followers.into_iter().flatten())
+        let successors =
+            self.queues.get(&latch).map(|queue| queue.claims.range(..queue.successors));
+        self.owners.get(&latch).into_iter().chain(successors.into_iter().flatten())
     }
 
     /// Lets the first command that waits for a latch share it, if it may. Returns its task if it
     /// has all its latches now.
-    fn admit_follower(&mut self, latch: u64) -> Option<Waker> {
-        let queue = self.queues.get(&latch).filter(|queue| queue.followers < FOLLOWERS_MAX)?;
-        let next = queue.claims.get(queue.followers)?;
+    fn admit_successor(&mut self, latch: u64) -> Option<Waker> {
+        let queue = self.queues.get(&latch).filter(|queue| queue.successors < SUCCESSORS_MAX)?;
+        let next = queue.claims.get(queue.successors)?;
         if !self.holders(latch).rev().all(|holder| next.may_follow(holder)) {
             return None;
         }
         let task = next.grant();
-        self.queues.entry(latch).and_modify(|queue| queue.followers += 1);
+        self.queues.entry(latch).and_modify(|queue| queue.successors += 1);
         task
     }
 
@@ -129,18 +129,18 @@ impl Table {
         // The owner's place goes to the first of the queue.
         let place = queue.claims.iter().position(|other| is_owner || Rc::ptr_eq(other, claim))?;
         let removed = queue.claims.remove(place)?;
-        let was_follower = place < queue.followers;
-        queue.followers -= usize::from(was_follower);
+        let was_successor = place < queue.successors;
+        queue.successors -= usize::from(was_successor);
         if queue.claims.is_empty() {
             self.queues.remove(&latch);
         }
         if is_owner {
             owner.insert(removed);
-            if !was_follower {
+            if !was_successor {
                 return owner.get().grant();
             }
         }
-        self.admit_follower(latch)
+        self.admit_successor(latch)
     }
 
     /// The last command in flight that writes a key.
@@ -303,7 +303,7 @@ impl LatchGuard {
         }
         let admit = |key| {
             let latch = table.latch_of(key);
-            table.admit_follower(latch)
+            table.admit_successor(latch)
         };
         let woken: Vec<_> = claim.keys.iter().filter_map(admit).collect();
         drop(table);

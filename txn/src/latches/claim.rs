@@ -27,7 +27,7 @@ pub(super) struct Claim {
     /// Its index among the commands in flight.
     pub(super) place: Cell<usize>,
     pub(super) progress: Cell<Progress>,
-    /// Readers and followers that wait for its end.
+    /// Readers and successors that wait for its end.
     pub(super) waiting: RefCell<Vec<Waker>>,
 }
 

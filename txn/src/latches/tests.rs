@@ -152,7 +152,7 @@ fn waits(future: impl Future) -> bool {
 }
 
 #[test]
-fn a_follower_sees_the_last_version_in_flight_of_each_key() {
+fn a_successor_sees_the_last_version_in_flight_of_each_key() {
     let latches = Latches::default();
     let _first = in_flight(&latches, &write(&[b"a", b"b"], b"1"), 7);
     let _second = in_flight(&latches, &write(&[b"b"], b"22"), 8);
@@ -163,7 +163,7 @@ fn a_follower_sees_the_last_version_in_flight_of_each_key() {
 }
 
 #[test]
-fn a_follower_is_woken_when_the_command_before_it_is_decided() {
+fn a_successor_is_woken_when_the_command_before_it_is_decided() {
     let (latches, count, command) = (Latches::default(), Arc::default(), write(&[b"a"], b""));
     let first = now(latches.acquire(&command));
     let (mut second, mut third) =
@@ -214,7 +214,7 @@ fn others_wait_for_all_who_share_a_latch_and_are_not_passed() {
 }
 
 #[test]
-fn a_follower_learns_whether_what_it_saw_was_applied() {
+fn a_successor_learns_whether_what_it_saw_was_applied() {
     for is_applied in [true, false] {
         let (latches, count, command) = (Latches::default(), Arc::default(), write(&[b"a"], b""));
         let first = in_flight(&latches, &command, 7);
@@ -233,9 +233,9 @@ fn a_follower_learns_whether_what_it_saw_was_applied() {
 }
 
 #[test]
-fn the_followers_of_a_latch_are_bounded() {
+fn the_successors_of_a_latch_are_bounded() {
     let (latches, count, command) = (Latches::default(), Arc::default(), write(&[b"a"], b""));
-    let all = (0..=FOLLOWERS_MAX as u64).map(|ts| in_flight(&latches, &command, ts));
+    let all = (0..=SUCCESSORS_MAX as u64).map(|ts| in_flight(&latches, &command, ts));
     let mut all: VecDeque<_> = all.collect();
     let mut next = pin!(latches.acquire(&command));
     assert!(poll(next.as_mut(), &count).is_pending());

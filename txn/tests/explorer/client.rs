@@ -365,7 +365,7 @@ impl Model {
         let Some((latches, _in_flight)) = self.latch(s, &s.regions[region], &command) else {
             return;
         };
-        let is_follower = s.is_latched(call.keys);
+        let is_successor = s.is_latched(call.keys);
         let mut n = s.clone();
         let there = &mut n.regions[region];
         let txn = &s.txns[id];
@@ -377,7 +377,7 @@ impl Model {
             decided = command.decide(&latches, &there.data, &mut there.clock);
         }
         // Without a write, its answer waits until its predecessors have ended.
-        if is_follower && !decided.as_ref().is_ok_and(|(_, writes)| !writes.0.is_empty()) {
+        if is_successor && !decided.as_ref().is_ok_and(|(_, writes)| !writes.0.is_empty()) {
             return;
         }
         let refusal = match decided {
@@ -392,8 +392,8 @@ impl Model {
             Ok((decided, writes)) => {
                 let decided_call = Call { is_decided: true, ..call };
                 n.txns[id].change_call(call, Some(decided_call));
-                // What a follower has seen is not committed yet. It is judged with its commit.
-                if txn.kind == Kind::AtomicWrite && !is_follower {
+                // What a successor has seen is not committed yet. It is judged with its commit.
+                if txn.kind == Kind::AtomicWrite && !is_successor {
                     self.note_conditions(&mut n, id, decided.visible_from);
                 }
                 n.regions[region].flights.push(Flight::new(id, decided_call, decided, writes));

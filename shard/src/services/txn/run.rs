@@ -8,7 +8,7 @@
 //! - Between the check of term and range and the proposal there is no `await`; an entry that is
 //!   proposed in a lost term is refused, and one that meets a split changes nothing.
 //! - A one-phase commit may rest on earlier ones that are still in flight. They have its term and
-//!   range, and come before it in the log. If Raft refuses one of them, the follower is refused
+//!   range, and come before it in the log. If Raft refuses one of them, the successor is refused
 //!   too.
 
 use super::RETRY_AFTER;
