@@ -50,20 +50,47 @@ impl Salt {
     }
 }
 
-/// Makes a frame for `offset` of what stands in `out`.
-pub(super) fn seal(out: &mut Vec<u8>, compression: Compression, salt: Salt, offset: u64) {
+/// Stops compressing for some blocks after a block that shrank too little. Values that are random,
+/// encrypted or compressed already would cost the time and save nothing.
+#[derive(Default)]
+pub(super) struct Skipping {
+    /// Blocks that are still skipped, and how many will be after the next failure.
+    left: u8,
+    backoff: u8,
+}
+
+impl Skipping {
+    /// Blocks that are skipped in a row at most. Too small: time is spent in vain. Too large: more
+    /// blocks stay large where the data begins to compress again.
+    const BLOCKS_MAX: u8 = 15;
+
+    /// [`seal`] for the next data block.
+    pub(super) fn seal(&mut self, out: &mut Vec<u8>, wanted: Compression, salt: Salt, offset: u64) {
+        if let Some(left) = self.left.checked_sub(1) {
+            self.left = left;
+            seal(out, Compression::None, salt, offset);
+        } else if seal(out, wanted, salt, offset) {
+            self.backoff = 0;
+        } else {
+            self.left = self.backoff;
+            self.backoff = (self.backoff * 2 + 1).min(Self::BLOCKS_MAX);
+        }
+    }
+}
+
+/// Makes a frame for `offset` of what stands in `out`. Returns whether it is compressed.
+pub(super) fn seal(out: &mut Vec<u8>, compression: Compression, salt: Salt, offset: u64) -> bool {
     let compressed = match compression {
         Compression::None => None,
         Compression::Lz4 => compress(out),
     };
-    match compressed {
-        Some(compressed) => {
-            *out = compressed;
-            out.push(1);
-        }
-        None => out.push(0),
+    let is_compressed = compressed.is_some();
+    if let Some(compressed) = compressed {
+        *out = compressed;
     }
+    out.push(is_compressed.into());
     out.extend_from_slice(&salt.checksum(offset, out).to_le_bytes());
+    is_compressed
 }
 
 fn compress(part: &[u8]) -> Option<Vec<u8>> {
@@ -136,6 +163,23 @@ mod tests {
         }
         assert!(sealed(&text, Compression::Lz4).len() < 200);
         assert_eq!(sealed(b"incompressible", Compression::Lz4).len(), 14 + TRAILER_LEN);
+    }
+
+    #[test]
+    fn compression_pauses_after_blocks_that_do_not_shrink() {
+        let mut skipping = Skipping::default();
+        let mut shrinks = |part: &[u8]| {
+            let mut frame = part.to_vec();
+            skipping.seal(&mut frame, Compression::Lz4, Salt(7), 0);
+            assert_eq!(unseal(&frame, Salt(7), 0, Path::new("t")).unwrap(), part);
+            frame.len() < part.len()
+        };
+        let text = b"the same words, ".repeat(100);
+        // The last of these blocks is tried, so the whole pause follows.
+        for (failures, pause) in [(1, 0), (2, 1), (4, 3), (16, 15), (32, 15), (1, 0)] {
+            assert!((0..failures).all(|_| !shrinks(b"incompressible")));
+            assert_eq!((0..100).position(|_| shrinks(&text)), Some(pause), "after {failures}");
+        }
     }
 
     #[test]

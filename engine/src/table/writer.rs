@@ -12,7 +12,7 @@ use self::output::Output;
 use super::block::BlockBuilder;
 use super::filter::Filter;
 use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, VERSION, header};
-use super::frame::{Compression, Salt, TRAILER_LEN, seal};
+use super::frame::{Compression, Salt, Skipping, TRAILER_LEN, seal};
 use super::index::{encode_pointer, separate};
 use super::{
     EntryKind, EntryRef, KEY_LEN_MAX, RangeTombstone, SEQUENCE_MAX, TableMeta, VALUE_LEN_MAX,
@@ -68,6 +68,7 @@ pub struct TableWriter {
     limit: usize,
     limit_max: usize,
     frame: Vec<u8>,
+    skipping: Skipping,
     index: IndexBuilder,
     hashes: Vec<u64>,
     tombstones: Vec<RangeTombstone>,
@@ -93,6 +94,7 @@ impl TableWriter {
             limit: 0,
             limit_max: 0,
             frame: Vec::new(),
+            skipping: Skipping::default(),
             index: IndexBuilder::default(),
             hashes: Vec::new(),
             tombstones: Vec::new(),
@@ -205,10 +207,10 @@ impl TableWriter {
         self.cover_tombstones();
         let mut ranges = std::mem::take(&mut self.tombstones);
         let part = tombstones::encode(&mut ranges);
-        let tombstones = self.write_part(part, Compression::None);
+        let tombstones = self.write_part(part);
         let meta = std::mem::take(&mut self.meta);
         let properties = Properties { meta, data_end, partitions, top, filter, tombstones };
-        let section = self.write_part(properties.encode()?, Compression::None);
+        let section = self.write_part(properties.encode()?);
         let file_len = self.output.position() + FOOTER_LEN as u64;
         let garbage_from = self.garbage.due_from();
         let footer = Footer {
@@ -300,7 +302,9 @@ impl TableWriter {
         };
         self.frame.clear();
         self.block.finish(&mut self.frame);
-        let section = self.write_frame(self.options.compression);
+        let offset = self.output.position();
+        self.skipping.seal(&mut self.frame, self.options.compression, self.salt, offset);
+        let section = self.write_frame();
         self.index.add(separator, section);
         if self.keeps_to_pages() {
             let padding = to_usize(
@@ -313,10 +317,9 @@ impl TableWriter {
         self.begin_block();
     }
 
-    /// Seals what stands in `frame` and appends it.
-    fn write_frame(&mut self, compression: Compression) -> Section {
+    /// Appends `frame`, which is sealed for this position.
+    fn write_frame(&mut self) -> Section {
         let offset = self.output.position();
-        seal(&mut self.frame, compression, self.salt, offset);
         self.output.append(&self.frame);
         Section {
             offset,
@@ -325,12 +328,13 @@ impl TableWriter {
     }
 
     /// Writes a part; one without bytes gets no frame.
-    fn write_part(&mut self, part: Vec<u8>, compression: Compression) -> Section {
+    fn write_part(&mut self, part: Vec<u8>) -> Section {
         if part.is_empty() {
             return Section::default();
         }
         self.frame = part;
-        self.write_frame(compression)
+        seal(&mut self.frame, Compression::None, self.salt, self.output.position());
+        self.write_frame()
     }
 
     async fn write_index(&mut self) -> Result<(Section, Section)> {
@@ -340,7 +344,7 @@ impl TableWriter {
         for Partition { last_key, last_sequence, block } in
             std::mem::take(&mut self.index.partitions)
         {
-            let section = self.write_part(block, Compression::None);
+            let section = self.write_part(block);
             top.separator = last_key;
             top.add_to_node(last_sequence, section);
             self.drain().await?;
@@ -351,7 +355,7 @@ impl TableWriter {
         if !top.node.is_empty() {
             top.node.finish(&mut part);
         }
-        Ok((Section { offset, len }, self.write_part(part, Compression::None)))
+        Ok((Section { offset, len }, self.write_part(part)))
     }
 
     async fn write_filter(&mut self) -> Result<Section> {
@@ -371,7 +375,7 @@ impl TableWriter {
         }
         let mut part = Vec::with_capacity(filter.byte_len() + TRAILER_LEN);
         filter.encode(&mut part);
-        let section = self.write_part(part, Compression::None);
+        let section = self.write_part(part);
         self.drain().await?;
         Ok(section)
     }
