@@ -71,6 +71,11 @@ interface TxnKv {
   setGcBarrier @14 GcBarrier -> SafePointsAnswer;
   # Keeps what is visible at a timestamp, for as long as the owner renews the barrier. Any store
   # answers.
+
+  getEach @15 GetEachRequest -> GetEachAnswer;
+  # Reads keys for many transactions, each key at its own timestamp. It never waits, and may skip
+  # any key: for example one that is locked, is on disk, was changed after its timestamp, or does
+  # not fit the answer. Read a skipped key with `get`, which waits or says why it refuses.
 }
 
 struct Header {
@@ -206,6 +211,37 @@ struct Found {
   }
   commitTs @2 :UInt64;
   # Since when the key has this value, or none; 0 if nothing is known of it.
+}
+
+struct GetEachRequest {
+  header @0 :Header;
+  gets @1 :List(KeyAt);
+  # At most 64.
+}
+
+struct KeyAt {
+  key @0 :Data;
+  readTs @1 :UInt64;
+  # Not 0.
+}
+
+struct GetEachAnswer {
+  union {
+    results @0 :List(FoundOrSkipped);
+    # One for each get, in their order.
+
+    error @1 :Error;
+  }
+}
+
+struct FoundOrSkipped {
+  union {
+    skipped @0 :Void;
+    notFound @1 :Void;
+    value @2 :Data;
+  }
+  commitTs @3 :UInt64;
+  # As in `Found`.
 }
 
 struct ScanRequest {

@@ -5,7 +5,7 @@ use crate::cache::{Cache, Entry};
 use crate::pool::{self, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
-use crate::txn::Clocks;
+use crate::txn::{Clocks, SharedGets};
 use crate::{Error, Options};
 use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
@@ -36,6 +36,8 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(1);
 pub struct Cluster {
     pub(crate) known: Rc<Known>,
     pub(crate) pool: Rc<Pool>,
+    /// Gets that go over the pool's connections together.
+    pub(crate) shared_gets: Rc<SharedGets>,
     pub(crate) options: Rc<Options>,
 }
 
@@ -116,7 +118,8 @@ impl Cluster {
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());
             pool.put(info.store, *address, connection);
-            let cluster = Self { known: Rc::new(known), pool, options: Rc::new(options) };
+            let (known, options) = (Rc::new(known), Rc::new(options));
+            let cluster = Self { known, pool, shared_gets: Rc::default(), options };
             cluster.learn_stores().await;
             return Ok(cluster);
         }
@@ -144,7 +147,7 @@ impl Cluster {
     /// turn.
     #[must_use]
     pub fn with_own_connections(&self) -> Self {
-        Self { pool: Rc::default(), ..self.clone() }
+        Self { pool: Rc::default(), shared_gets: Rc::default(), ..self.clone() }
     }
 
     pub(crate) fn retry(&self) -> Retry {

@@ -37,7 +37,8 @@ pub(crate) enum Pause {
 /// A call's tries.
 #[derive(Clone, Debug)]
 pub(crate) struct Retry {
-    timeout: Duration,
+    /// How long all tries may take.
+    pub(crate) timeout: Duration,
     /// When the call is over.
     pub(crate) deadline: Instant,
     /// Tries that failed so far.

@@ -8,6 +8,7 @@
 //! - `locks`: the locks of transactions under way;
 //! - `resolve`: what became of a transaction whose lock is in the way;
 //! - `snapshot`: reads;
+//! - `shared_gets`: one call for the gets of many transactions;
 //! - `versions`: which versions are kept, and what they are;
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
@@ -15,11 +16,13 @@ mod commit;
 mod locks;
 mod region;
 mod resolve;
+mod shared_gets;
 mod snapshot;
 mod timestamps;
 mod versions;
 
 pub use resolve::TxnOutcome;
+pub(crate) use shared_gets::SharedGets;
 pub use snapshot::{At, Snapshot, TxnScan};
 pub(crate) use timestamps::Clocks;
 pub use versions::Version;

@@ -156,6 +156,11 @@ pub fn calls(shard: &Shard) -> usize {
     shard.0.admission.calls()
 }
 
+/// The calls that a core has admitted so far.
+pub fn calls_admitted(shard: &Shard) -> u64 {
+    shard.0.admission.admitted()
+}
+
 /// The regions that a core has split because of their size.
 pub fn regions_split(shard: &Shard) -> u64 {
     shard.0.regions_split.get()

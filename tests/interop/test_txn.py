@@ -47,6 +47,18 @@ def test_a_snapshot_stays_as_it_is(run):
     run(test)
 
 
+def test_one_call_reads_keys_at_different_timestamps(run):
+    async def test(store):
+        put = [{"key": b"each", "put": b"value"}]
+        ts = (await store.txn.atomicWrite(mutations=put)).committedTs
+        gets = [(b"each", ts), (b"each", ts - 1), (b"each absent", ts)]
+        answer = await store.txn.getEach(gets=[{"key": key, "readTs": at} for key, at in gets])
+        assert [found.which() for found in answer.results] == ["value", "skipped", "notFound"]
+        assert (answer.results[0].value, answer.results[0].commitTs) == (b"value", ts)
+
+    run(test)
+
+
 def test_two_phases(run):
     async def test(store):
         start = (await store.txn.getTimestamps(count=1)).issued.firstTs

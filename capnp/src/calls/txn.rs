@@ -4,11 +4,13 @@
 //! - `request`: the calls and their parameters;
 //! - `parts`: what several calls have in common;
 //! - `answer`: what they return;
+//! - `get_each`: the gets of many transactions in one call;
 //! - `error`: why a call was refused, and locks.
 
 mod answer;
 mod error;
 mod garbage;
+mod get_each;
 mod in_region;
 mod parts;
 mod request;
@@ -17,6 +19,7 @@ mod tests;
 
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
+pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
 pub use request::{
     GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanKeys, ScanLocks, TIMESTAMPS_MAX,
@@ -32,6 +35,8 @@ use pinion_types::TxnRefusal;
 
 /// Reads keys.
 pub type Get = InRegion<GetKeys>;
+/// Reads keys for many transactions.
+pub type GetEach = InRegion<KeysAt>;
 /// Reads a range of keys.
 pub type ScanCall = InRegion<ScanKeys>;
 /// Locks the keys that a transaction changes, or changes them at once.
@@ -89,6 +94,8 @@ interface! {
         @13 safe_points(GetSafePoints);
         /// Keeps what is visible at a timestamp.
         @14 set_gc_barrier(GcBarrier);
+        /// Reads keys, each at its own timestamp. Skips those that it would have to wait for.
+        @15 get_each(GetEach, room);
     }
     and {
         /// Announces a call that reads a single key soon, so that the store can prefetch keys

@@ -4,11 +4,11 @@ use super::TxnOptions;
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
-use crate::retry::Retry;
+use crate::retry::{Failure, Retry};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::{Found, GetKeys, Header, ScanKeys};
-use pinion_runtime::Instant;
+use pinion_runtime::{Instant, boxed};
 use pinion_txn::Key;
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_types::key::Zone;
@@ -88,6 +88,8 @@ impl Cluster {
 
 impl Snapshot {
     pub(super) fn new(cluster: Cluster, read_ts: Timestamp, options: &TxnOptions) -> Self {
+        // Later writes of this client commit above the snapshot, even if it has not been read yet.
+        cluster.known.clocks.observe(read_ts);
         let (timeout, lock_wait) = (options.timeout, options.lock_wait);
         Self { cluster, read_ts, timeout, deadline: None, lock_wait, known: RefCell::default() }
     }
@@ -121,8 +123,31 @@ impl Snapshot {
 
     /// The version of a key.
     pub(super) async fn find_one(&self, key: &Key) -> Result<Found, Error> {
-        let mut retry = self.retry();
-        let found = loop {
+        let retry = self.retry();
+        let cached = self.cluster.known.cache.borrow().find(key.stored());
+        let shared = match &cached {
+            Some(entry) => {
+                self.cluster.get_shared(entry, (key.clone(), self.read_ts), &retry).await
+            }
+            None => Ok(None),
+        };
+        match shared {
+            Ok(Some(found)) => Ok(found),
+            shared => boxed(|| self.find_alone(key, retry, shared.err())).await,
+        }
+    }
+
+    /// The version of a key, by calls for it alone. `failed` is the failure of a shared call.
+    async fn find_alone(
+        &self,
+        key: &Key,
+        mut retry: Retry,
+        failed: Option<Failure>,
+    ) -> Result<Found, Error> {
+        if let Some(failure) = failed {
+            retry.after(failure).await?;
+        }
+        loop {
             let answer = match self.cluster.locate(key.stored()).await {
                 Ok(entry) => {
                     let get = GetKeys { keys: vec![key.clone()], read_ts: Some(self.read_ts) };
@@ -132,13 +157,11 @@ impl Snapshot {
                 Err(failure) => Err(failure),
             };
             match answer {
-                Ok(Ok(found)) => break found.into_iter().next().unwrap_or_default(),
+                Ok(Ok(found)) => return Ok(found.into_iter().next().unwrap_or_default()),
                 Ok(Err(refusal)) => Box::pin(self.go_on_after(refusal, &mut retry)).await?,
                 Err(failure) => retry.after(failure).await?,
             }
-        };
-        self.cluster.known.clocks.observe(self.read_ts);
-        Ok(found)
+        }
     }
 
     /// The header of a read in a region.
@@ -198,9 +221,6 @@ impl Snapshot {
                 }
             }
         }
-        // Later writes of this client must commit above all that it has read, deleted keys
-        // included.
-        self.cluster.known.clocks.observe(self.read_ts);
         Ok(found)
     }
 
@@ -243,7 +263,6 @@ impl Snapshot {
                 Err(failure) => retry.after(failure).await?,
             }
         }
-        self.cluster.known.clocks.observe(self.read_ts);
         Ok(pairs)
     }
 

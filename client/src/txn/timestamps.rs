@@ -81,7 +81,7 @@ impl Clocks {
         (question, place, before)
     }
 
-    /// A store has told the client of this commit.
+    /// Notes the timestamp of a commit or of a snapshot.
     pub(super) fn observe(&self, ts: Timestamp) {
         self.observed.set(self.observed.get().max(ts));
     }

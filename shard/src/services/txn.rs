@@ -26,8 +26,9 @@ use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, Found, GcBarrier, Get,
-    GetSafePoints, GetTimestamps, Header, Heartbeat, InRegion, LockPage, Locks, Place, Prewrite,
-    Refresh, ResolveLock, Resolved, SafePointsReport, ScanCall, TxnCommand, TxnPage, answer_of,
+    GetEach, GetSafePoints, GetTimestamps, Header, Heartbeat, InRegion, LockPage, Locks, Place,
+    Prewrite, Refresh, ResolveLock, Resolved, SafePointsReport, ScanCall, TxnCommand, TxnPage,
+    answer_of,
 };
 use pinion_capnp::{TxnAnswer, TxnService};
 use pinion_runtime::boxed;
@@ -75,6 +76,10 @@ impl TxnService for Shard {
         let found = self.txn_get_at_once(&call.header, &call.command)?;
         self.0.metrics.called(CallKind::TxnRead, begun, None, Waits::default());
         Some(found)
+    }
+
+    async fn get_each(&self, call: GetEach, room: &AnswerRoom) -> TxnAnswer<Vec<Option<Found>>> {
+        self.read_with_room(call, room).await
     }
 
     async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<TxnPage> {

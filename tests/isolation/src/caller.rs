@@ -1,6 +1,7 @@
 //! A client that runs random transactions, one after the other.
 
 use crate::history::{Access, Event, History, KEYS, Kind};
+use futures_util::future::try_join_all;
 use pinion_client::{At, Changes, Cluster, Condition, Error, TxnOptions, TxnScan};
 use pinion_runtime::{now, sleep};
 use pinion_workload::Random;
@@ -29,6 +30,14 @@ enum Step {
 }
 
 impl Step {
+    /// Its key, if it is a get.
+    fn got_key(self) -> Option<u64> {
+        match self {
+            Self::Get(key) => Some(key),
+            Self::Scan(_) | Self::Write(..) => None,
+        }
+    }
+
     /// What is known of it before it is done.
     fn planned(self) -> Vec<Access> {
         match self {
@@ -124,11 +133,18 @@ impl Caller {
         let options = TxnOptions { timeout: TIMEOUT, ..TxnOptions::default() };
         let transaction = self.client.begin(options).await?;
         let mut done = Vec::new();
-        for step in steps {
-            match *step {
-                Step::Get(key) => {
-                    let value = transaction.get(&self.history.key_name(key)).await?;
-                    done.push(Access::Read { key, found: Some(decode(value.as_deref())) });
+        let get = async |key| {
+            let value = transaction.get(&self.history.key_name(key)).await?;
+            Ok::<_, Error>(Access::Read { key, found: Some(decode(value.as_deref())) })
+        };
+        for steps in
+            steps.chunk_by(|a, b| a.got_key().zip(b.got_key()).is_some_and(|(a, b)| a <= b))
+        {
+            match steps[0] {
+                // Gets of ascending keys are made together, so that they share a call.
+                Step::Get(_) => {
+                    let keys = steps.iter().filter_map(|step| step.got_key());
+                    done.extend(try_join_all(keys.map(&get)).await?);
                 }
                 Step::Scan(first) => {
                     let keys = first..first + KEYS;

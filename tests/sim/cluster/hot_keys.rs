@@ -2,7 +2,7 @@
 
 use super::members::USUAL_DISK;
 use super::transactions::read;
-use super::txn_steps::{Alone, PATIENCE, SHORT, SLOW_DISK, alone, alone_with, put};
+use super::txn_steps::{Alone, PATIENCE, SHORT, SLOW_DISK, alone, alone_with, blind_prewrite, put};
 use crate::store::limits;
 use bytes::Bytes;
 use futures_util::future::join_all;
@@ -11,7 +11,7 @@ use pinion_capnp::txn::{Header, InRegion};
 use pinion_client::{Changes, ClientError, Refusal, Timestamp, TxnRefusal};
 use pinion_runtime::{now, sleep};
 use pinion_shard::ShardLimits;
-use pinion_txn::command::{AtomicWrite, CommitPath, Prewrite, Prewritten};
+use pinion_txn::command::{AtomicWrite, CommitPath, Prewritten};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use std::time::Duration;
 
@@ -44,15 +44,7 @@ fn commits_of_one_key_share_a_write_of_the_log_and_keep_all_versions() {
 fn a_commit_that_is_sent_again_finds_its_copy_behind_a_later_one() {
     alone(async |there| {
         let start_ts = there.client.timestamp().await.unwrap();
-        let prewrite = Prewrite {
-            start_ts,
-            read_ts: None,
-            observed_ts: Timestamp::ZERO,
-            primary: Key::new(b"key"),
-            ttl_ms: 60_000,
-            mutations: vec![put(b"key", None)],
-            path: CommitPath::OnePhase,
-        };
+        let prewrite = blind_prewrite(start_ts, &[b"key"], CommitPath::OnePhase);
         let later = async {
             sleep(SHORT).await;
             there.ask(write(vec![put(b"key", None)])).await.unwrap().unwrap();

@@ -9,7 +9,8 @@
 //!   that come back with old copies of their directories;
 //! - `timestamps`: their order over stores that fail; `transactions`: a bank over such stores;
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
-//!   one; `hot_keys`: commits of one key that are in flight together; `garbage`: old versions;
+//!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
+//!   travel in one call; `garbage`: old versions;
 //! - `founding`, `growth` and `split_check`: clusters that get stores, and data; `healing`: what
 //!   the scheduler does when stores come and go;
 //! - `stores`: the cluster itself, its starts and restarts;
@@ -47,6 +48,7 @@ mod reads;
 mod route;
 mod scheduler_refusals;
 mod scheduler_rows;
+mod shared_gets;
 mod slow_disks;
 mod snapshots;
 mod split_check;

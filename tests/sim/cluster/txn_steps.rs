@@ -9,7 +9,7 @@ use bytes::Bytes;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{GetKeys, Header, InRegion, ResolveLocks, ScanKeys, TxnKv};
 use pinion_capnp::{ClientError, Context};
-use pinion_client::{Changes, Error, Options, Refusal, Timestamp, TxnRefusal, Zone};
+use pinion_client::{At, Changes, Error, Options, Refusal, Timestamp, TxnRefusal, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
 use pinion_shard::ShardLimits;
@@ -58,22 +58,26 @@ impl Alone<'_> {
     where
         InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,
     {
-        let header = Header { lock_wait: PATIENCE, ..Header::default() };
+        self.ask_as_of(Timestamp::ZERO, command).await
+    }
+
+    /// The same for a caller that knows `issued_ts` to be issued.
+    pub(super) async fn ask_as_of<C, A>(
+        &self,
+        issued_ts: Timestamp,
+        command: C,
+    ) -> Result<Result<A, TxnRefusal>, ClientError>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,
+    {
+        let header = Header { issued_ts, lock_wait: PATIENCE, ..Header::default() };
         self.connection.ask_txn(&InRegion { header, command }).await
     }
 
     /// Locks keys for a transaction that commits in two phases.
-    async fn lock(&self, keys: &[&[u8]]) -> Result<Timestamp, TxnRefusal> {
+    pub(super) async fn lock(&self, keys: &[&[u8]]) -> Result<Timestamp, TxnRefusal> {
         let start_ts = self.client.timestamp().await.unwrap();
-        let prewrite = Prewrite {
-            start_ts,
-            read_ts: None,
-            observed_ts: Timestamp::ZERO,
-            primary: Key::new(keys[0]),
-            ttl_ms: 60_000,
-            mutations: keys.iter().map(|key| put(key, None)).collect(),
-            path: CommitPath::TwoPhase,
-        };
+        let prewrite = blind_prewrite(start_ts, keys, CommitPath::TwoPhase);
         self.ask(prewrite).await.unwrap().map(|_| start_ts)
     }
 
@@ -99,6 +103,19 @@ impl Alone<'_> {
     }
 }
 
+/// The prewrite of a transaction that has read nothing. The first key is its primary key.
+pub(super) fn blind_prewrite(start_ts: Timestamp, keys: &[&[u8]], path: CommitPath) -> Prewrite {
+    Prewrite {
+        start_ts,
+        read_ts: None,
+        observed_ts: Timestamp::ZERO,
+        primary: Key::new(keys[0]),
+        ttl_ms: 60_000,
+        mutations: keys.iter().map(|key| put(key, None)).collect(),
+        path,
+    }
+}
+
 pub(super) fn put(key: &[u8], condition: Option<Condition>) -> Mutation {
     let change = Change::Put(Bytes::from_static(b"value"));
     Mutation { condition, ..Mutation::new(Key::new(key), change) }
@@ -111,6 +128,20 @@ fn a_condition_with_a_timestamp_from_the_future_is_refused() {
         let answer = there.ask(AtomicWrite { observed_ts: Timestamp::ZERO, mutations }).await;
         assert!(matches!(answer, Ok(Err(TxnRefusal::FromFuture(_)))), "{answer:?}");
         assert_eq!(read(&there.client, b"key").await, None);
+    });
+}
+
+#[test]
+fn an_unread_snapshot_does_not_show_what_its_client_commits_later() {
+    alone(async |there| {
+        let transaction = begin(&there.client).await;
+        transaction.put(b"in a transaction", b"").unwrap();
+        sleep(SHORT).await;
+        let snapshot = there.client.snapshot(At::Now).await.unwrap();
+        there.client.atomic_write(Changes::default().put(b"alone", b"")).await.unwrap();
+        transaction.commit().await.unwrap();
+        assert_eq!(snapshot.get(b"alone").await.unwrap(), None);
+        assert_eq!(snapshot.get(b"in a transaction").await.unwrap(), None);
     });
 }
 

@@ -49,6 +49,7 @@ fn calls_read_back() {
     let keys = vec![key("a"), key("b")];
     read_back(&GetKeys { keys: keys.clone(), read_ts: None });
     read_back(&GetKeys { keys: keys.clone(), read_ts: Some(start_ts) });
+    read_back(&KeysAt(vec![(key("a"), start_ts), (key("a"), start_ts.next())]));
     read_back(&ScanKeys {
         start: b"a".to_vec(),
         end: Vec::new(),
@@ -151,6 +152,7 @@ fn answers_and_refusals_read_back() {
         is_async: true,
     };
     let found = Found { value: Some(Bytes::from_static(b"v")), commit_ts: ts };
+    answer_back(Ok(vec![Some(found.clone()), None, Some(Found::default())]));
     answer_back(Ok(vec![found, Found::default()]));
     let pair = TxnPair { key: b"a".to_vec(), value: Bytes::from_static(b"v"), commit_ts: ts };
     answer_back(Ok(TxnPage { pairs: vec![pair], resume: Some(b"b".to_vec()) }));

@@ -40,8 +40,9 @@ pub(super) enum Task {
 impl Task {
     /// Whether the call may hold latches, so that other callers wait until it goes on.
     pub(super) fn takes_latches(&self) -> bool {
+        use TxnKv::{Get, GetEach, Locks, Refresh, ScanCall};
         let Self::Txn(call) = self else { return false };
-        !matches!(**call, TxnKv::Get(_) | TxnKv::ScanCall(_) | TxnKv::Locks(_) | TxnKv::Refresh(_))
+        !matches!(**call, Get(_) | GetEach(_) | ScanCall(_) | Locks(_) | Refresh(_))
     }
 }
 

@@ -9,7 +9,7 @@
 
 use super::latest_named;
 use super::reader::PeerReader;
-use super::room::lock_bytes;
+use super::room::{lock_bytes, value_bytes};
 use super::run::{patience_ends, wait_for_lock};
 use crate::core::Shard;
 use crate::core::waits::Stage;
@@ -17,7 +17,7 @@ use crate::replica::{Leadership, Peer};
 use crate::services::checks;
 use bytes::Bytes;
 use pinion_capnp::txn::{
-    Found, GetKeys, Header, LockPage, RefreshKeys, ScanKeys, ScanLocks, TxnPage, TxnPair,
+    Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks, TxnPage, TxnPair,
 };
 use pinion_engine::table::Value;
 use pinion_txn::read::{self, Refreshed};
@@ -40,17 +40,50 @@ impl Shard {
         self.past_locks(header, async || self.try_get(header, get).await).await
     }
 
-    /// The most common read: one key that nobody has locked or is writing, whose newest version is
-    /// in memory and visible to the reader. It takes the same steps as any read, without a future.
-    /// `None` if a step would wait or refuse.
+    /// Answers a get of one key at a timestamp, if that [needs no waiting](Self::read_at_once).
     pub(super) fn txn_get_at_once(&self, header: &Header, get: &GetKeys) -> Option<Found> {
         let ([key], Some(at), Some(_)) = (get.keys.as_slice(), get.read_ts, &header.context) else {
             return None;
         };
+        let peer = self.txn_peer(header).ok()?;
+        self.read_at_once(&peer, header, key, at).inspect(|_| self.expect_commit(peer.id(), at))
+    }
+
+    /// Answers the gets that [need no waiting](Self::read_at_once), until their values have
+    /// `bytes_max` bytes.
+    pub(super) fn txn_get_each(
+        &self,
+        header: &Header,
+        KeysAt(gets): &KeysAt,
+        bytes_max: usize,
+    ) -> Result<Vec<Option<Found>>, TxnRefusal> {
+        let peer = self.txn_peer(header)?;
+        PeerReader(&peer).prefetch(gets.iter().map(|(key, _)| key));
+        let (mut answers, mut bytes) = (vec![None; gets.len()], 0);
+        for (answer, (key, at)) in answers.iter_mut().zip(gets) {
+            let found = self.read_at_once(&peer, header, key, *at);
+            bytes += found.as_ref().map_or(0, value_bytes);
+            if bytes > bytes_max {
+                break;
+            }
+            *answer = found.inspect(|_| self.expect_commit(peer.id(), *at));
+        }
+        Ok(answers)
+    }
+
+    /// The most common read: one key that nobody has locked or is writing, whose newest version is
+    /// in memory and visible to the reader. It takes the same steps as any read, without a future.
+    /// `None` if a step would wait or refuse.
+    fn read_at_once(
+        &self,
+        peer: &Peer,
+        header: &Header,
+        key: &Key,
+        at: Timestamp,
+    ) -> Option<Found> {
         if !self.is_expected(latest_named(header, at), self.0.metrics.arrived()) {
             return None;
         }
-        let peer = self.txn_peer(header).ok()?;
         checks::key_in_region(&peer.region(), key.stored()).ok()?;
         let leadership = peer.leadership();
         let mut clock = leadership.clock.borrow_mut();
@@ -64,7 +97,6 @@ impl Shard {
         if !may_read {
             return None;
         }
-        self.expect_commit(peer.id(), at);
         let Some(record) = peer.tree().get_cached(ColumnFamily::Write, key.stored())? else {
             return Some(answer(None));
         };

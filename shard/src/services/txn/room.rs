@@ -12,7 +12,7 @@ use crate::services::tasks::ROOM_AT_FIRST;
 use pinion_capnp::TxnAnswer;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{
-    Found, GetKeys, Header, InRegion, LockPage, ScanKeys, ScanLocks, TxnCommand, TxnPage,
+    Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand, TxnPage,
 };
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
@@ -130,7 +130,28 @@ impl Read for GetKeys {
     }
 
     fn answer_bytes(answer: &Vec<Found>) -> usize {
-        answer.iter().filter_map(|found| found.value.as_deref()).map(<[u8]>::len).sum()
+        answer.iter().map(value_bytes).sum()
+    }
+}
+
+impl Read for KeysAt {
+    const STOPS_EARLY: bool = true;
+
+    async fn run(
+        &self,
+        shard: &Shard,
+        header: &Header,
+        bytes_max: usize,
+    ) -> Result<Vec<Option<Found>>, TxnRefusal> {
+        shard.txn_get_each(header, self, bytes_max)
+    }
+
+    fn needs_task(&self) -> bool {
+        false
+    }
+
+    fn answer_bytes(answer: &Vec<Option<Found>>) -> usize {
+        answer.iter().flatten().map(value_bytes).sum()
     }
 }
 
@@ -172,6 +193,11 @@ impl Read for ScanLocks {
     fn answer_bytes(answer: &LockPage) -> usize {
         answer.locks.iter().map(lock_bytes).sum()
     }
+}
+
+/// Bytes of the value that a get has found.
+pub(super) fn value_bytes(found: &Found) -> usize {
+    found.value.as_deref().map_or(0, <[u8]>::len)
 }
 
 /// Bytes of a lock in an answer.
