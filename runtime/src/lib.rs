@@ -32,6 +32,8 @@ pub use allocator::CoreCached;
 pub use boxed::boxed;
 pub use prefetch::prefetch;
 pub use random::random_u64;
-pub use task::{JoinHandle, Lane, TimeSlice, should_yield, spawn, spawn_in, yield_now};
+pub use task::{
+    JoinHandle, Lane, TimeSlice, after_ready_tasks, should_yield, spawn, spawn_in, yield_now,
+};
 pub use time::{Instant, now, processor_time, sleep, wall_clock};
 pub use watch::Watch;

@@ -123,6 +123,20 @@ pub async fn yield_now() {
     if sim::is_simulated() { simulated::yield_now().await } else { real::yield_now().await }
 }
 
+/// Lets the tasks run that are ready already. It is much cheaper than [`yield_now`], because it
+/// does not look at sockets and disks.
+pub async fn after_ready_tasks() {
+    let mut has_waited = false;
+    std::future::poll_fn(|context| {
+        if std::mem::replace(&mut has_waited, true) {
+            return Poll::Ready(());
+        }
+        context.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
 /// How long a task that is written as a poll function has run since it was polled. Such a task lets
 /// others run by returning. [`should_yield`] is not for it, because that counts from the last
 /// [`yield_now`].

@@ -13,13 +13,11 @@ use crate::retry::{Failure, Pause, Retry};
 use futures_channel::oneshot;
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::{Found, KeysAt};
-use pinion_runtime::{Instant, spawn};
+use pinion_runtime::{Instant, after_ready_tasks, spawn};
 use pinion_txn::Key;
 use pinion_types::{RegionId, Timestamp};
 use std::cell::{Cell, RefCell};
-use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::Poll;
 use std::time::Duration;
 
 /// A shared call is in vain if the store skips more than this percentage of its keys. Each skipped
@@ -114,7 +112,7 @@ impl Cluster {
         // A task sends the call: a caller's future may be dropped, or not polled for a long time.
         match shared.join(region, get, caller, retry.deadline) {
             1 => {
-                let_ready_tasks_run().await;
+                after_ready_tasks().await;
                 drop(shared.take(region, |count| count == 1));
             }
             2 => drop(spawn(self.clone().send_group(entry.clone(), None))),
@@ -157,20 +155,6 @@ impl Cluster {
             }
         }
     }
-}
-
-/// Puts the task behind those that are ready. [`pinion_runtime::yield_now`] would also ask the
-/// kernel for news, which takes longer than a get.
-async fn let_ready_tasks_run() {
-    let mut has_yielded = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_yielded, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
 }
 
 #[cfg(test)]

@@ -392,7 +392,8 @@ impl Model {
             Ok((decided, writes)) => {
                 let decided_call = Call { is_decided: true, ..call };
                 n.txns[id].change_call(call, Some(decided_call));
-                // What a successor has seen is not committed yet. It is judged with its commit.
+                // A successor has read versions that are not committed yet. So the explorer checks
+                // its conditions later, when it commits.
                 if txn.kind == Kind::AtomicWrite && !is_successor {
                     self.note_conditions(&mut n, id, decided.visible_from);
                 }

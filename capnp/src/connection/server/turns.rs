@@ -16,12 +16,11 @@
 //!
 //! If all connections have about the same load, none waits.
 
-use pinion_runtime::{Instant, fs, net, now, processor_time, sleep, yield_now};
+use pinion_runtime::{Instant, after_ready_tasks, fs, net, now, processor_time, sleep, yield_now};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
-use std::future::poll_fn;
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
+use std::task::{Context, Waker};
 use std::time::Duration;
 
 /// How long heavy connections run until the executor looks for what has come. Too small: processor
@@ -205,23 +204,12 @@ fn pause(time: Duration, busy: Duration, busy_percent: u32) -> Duration {
     }
 }
 
-/// Lets the tasks run that are ready. Unlike [`yield_now`], it does not look at sockets and disks.
-async fn after_ready_tasks() {
-    let mut has_waited = false;
-    poll_fn(|context| {
-        if std::mem::replace(&mut has_waited, true) {
-            return Poll::Ready(());
-        }
-        context.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use pinion_runtime::sim;
+    use std::future::poll_fn;
+    use std::task::Poll;
 
     /// Runs a turn with so many calls, which takes 100 us. Returns whether it had to wait.
     async fn turn(turns: &Rc<Turns>, usage: &mut Usage, calls: usize) -> bool {
