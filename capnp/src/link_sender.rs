@@ -86,6 +86,8 @@ struct State {
     queue: Queue,
     /// After a failure, for a pause: nothing is taken.
     is_down: bool,
+    /// Since the last attempt to connect began, there is news of the other store.
+    may_be_back: bool,
     /// The last user is gone.
     ending: bool,
     task: Option<Waker>,
@@ -147,6 +149,14 @@ impl LinkSender {
         state.wake();
     }
 
+    /// Ends the pause after a failure, and lets pauses begin anew with the shortest. For when the
+    /// other store is known to have started, or to have a new address.
+    pub fn reset_backoff(&self) {
+        let mut state = self.0.0.state.borrow_mut();
+        state.may_be_back = true;
+        state.wake();
+    }
+
     /// Makes a call, on a connection apart from that of the messages. Several may be under way.
     pub async fn ask<C: Method<Link>>(&self, call: &C) -> Result<C::Answer, ClientError> {
         self.0.0.ask(call).await
@@ -173,6 +183,9 @@ async fn run(shared: Rc<Shared>) {
         .await
         .is_some()
     {
+        if std::mem::take(&mut shared.state.borrow_mut().may_be_back) {
+            pause = shared.limits.backoff_min;
+        }
         let mut opening = pin!(shared.open());
         let Some(opened) = shared.attend(|context| opening.as_mut().poll(context)).await else {
             return;
@@ -193,7 +206,11 @@ async fn run(shared: Rc<Shared>) {
         }
         shared.go_down(error);
         let mut rest = pin!(sleep(jittered(pause)));
-        if shared.attend(|context| rest.as_mut().poll(context)).await.is_none() {
+        let resting = shared.attend(|context| match shared.state.borrow().may_be_back {
+            true => Poll::Ready(()),
+            false => rest.as_mut().poll(context),
+        });
+        if resting.await.is_none() {
             return;
         }
         shared.state.borrow_mut().is_down = false;

@@ -50,7 +50,8 @@ pub struct LinkLimits {
     /// of this and the whole, by chance. Default 50 ms. Shorter ones burden a store that is
     /// starting, longer ones make a short trouble a long one.
     pub backoff_min: Duration,
-    /// The longest pause. Default 2 s. Longer ones keep a store that came back out of its groups.
+    /// The longest pause. Default 2 s. Longer ones keep a store out of its groups after a
+    /// partition.
     pub backoff_max: Duration,
 }
 

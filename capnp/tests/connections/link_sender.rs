@@ -320,6 +320,23 @@ fn a_store_that_comes_back_is_reached_again() {
 }
 
 #[test]
+fn news_of_a_store_ends_the_pause_of_its_link() {
+    let long = Duration::from_mins(1);
+    let limits = LinkLimits { backoff_min: long, backoff_max: long, ..LinkLimits::default() };
+    with_pair(1, hello(), limits, |pair| {
+        pair.host.crash();
+        pair.sender.send(message(MessageKind::Append, 1, 1000));
+        pair.run_for_ms(3000);
+        assert_eq!(pair.sender.statistics().failures, 1);
+        pair.host.start();
+        pair.host.spawn_core(CoreId(0), listen(pair.host.address(PORT), pair.receiver.clone()));
+        pair.run_for_ms(10);
+        pair.sender.reset_backoff();
+        assert!(pair.send_until_heard() < Duration::from_secs(1));
+    });
+}
+
+#[test]
 fn a_peer_that_does_not_read_costs_bounded_memory() {
     with_pair(1, hello(), LinkLimits::default(), |pair| {
         pair.send_until_heard();

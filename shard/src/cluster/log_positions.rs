@@ -472,6 +472,10 @@ impl Shard {
         }
         let note = move |shard: &Self| {
             shard.0.links.doubted.borrow_mut().insert(store, doubted.clone());
+            // The next store of a rolling restart may stop now, and then regions need this one.
+            if is_new_life {
+                shard.0.links.reset_backoff(store);
+            }
         };
         note(self);
         self.tell_others(note);

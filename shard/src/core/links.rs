@@ -138,6 +138,7 @@ impl Links {
             there.has_left = record.addresses.is_empty();
             there.record.version = record.version;
             there.listen(&record.addresses);
+            self.reset_backoff(record.id);
         }
         // This is for good, and does not change the version.
         let is_gone = record.is_removed && !there.record.is_removed;
@@ -153,8 +154,16 @@ impl Links {
         let is_news = there.record.addresses != addresses;
         if is_news {
             there.listen(addresses);
+            self.reset_backoff(store);
         }
         is_news
+    }
+
+    /// Lets the links to a store connect without waiting for the end of their pauses.
+    pub(crate) fn reset_backoff(&self, store: StoreId) {
+        let senders = self.senders.borrow();
+        let of_store = senders.range((store, CoreId(0))..=(store, CoreId(u16::MAX)));
+        of_store.for_each(|(_, sender)| sender.reset_backoff());
     }
 }
 

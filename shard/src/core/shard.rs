@@ -76,7 +76,8 @@ pub(crate) struct Inner {
     pub(crate) ending: Cell<bool>,
     /// The core accepts no more calls.
     pub(crate) draining: Cell<bool>,
-    pub(crate) drains: Event,
+    /// Rings when the core accepts no more connections.
+    pub(crate) closes: Event,
     pub(crate) stopping: Cell<bool>,
     /// Messages for cores whose mailboxes were full, in order.
     pub(crate) unsent: RefCell<BTreeMap<CoreId, VecDeque<Message>>>,
@@ -163,7 +164,7 @@ impl Shard {
             mailbox: parts.mailbox,
             ending: Cell::new(false),
             draining: Cell::new(false),
-            drains: Event::default(),
+            closes: Event::default(),
             stopping: Cell::new(false),
             unsent: RefCell::default(),
             positions: RefCell::default(),

@@ -148,28 +148,32 @@ pub(super) struct Pending(VecDeque<Dated>);
 /// before. Only when an entry is applied at that index is it known which one it is, since the
 /// earlier entry may still exist on another member.
 #[derive(Default)]
-pub(super) struct Awaited(VecDeque<Proposed>);
+pub(super) struct Awaited {
+    entries: VecDeque<Proposed>,
+    /// The term of the last entry that was applied.
+    applied_term: Term,
+}
 
 impl Awaited {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
     }
 
     fn push(&mut self, proposed: Proposed) {
-        let place = match self.0.back() {
+        let place = match self.entries.back() {
             Some(last) if last.index > proposed.index => {
-                self.0.partition_point(|there| there.index <= proposed.index)
+                self.entries.partition_point(|there| there.index <= proposed.index)
             }
-            _ => self.0.len(),
+            _ => self.entries.len(),
         };
-        self.0.insert(place, proposed);
+        self.entries.insert(place, proposed);
     }
 
     /// Removes and returns the callers that wait for the entry at `index`, which is applied now.
     /// Callers whose entry was replaced there are told that nothing was done.
     pub(super) fn take(&mut self, index: LogIndex, term: Term, applying: Instant) -> Vec<Waiter> {
         let mut found = Vec::new();
-        while let Some(first) = self.0.pop_front_if(|first| first.index <= index) {
+        while let Some(first) = self.entries.pop_front_if(|first| first.index <= index) {
             if (first.index, first.term) == (index, term) {
                 let TurnTimes { taken, durable } = &*first.times;
                 let times = EntryTimes { taken: *taken, durable: durable.get(), applying };
@@ -179,17 +183,23 @@ impl Awaited {
                 }
                 continue;
             }
-            for waiter in first.waiters {
-                waiter.send(Outcome::Refused(Refusal::StaleCommand));
-            }
+            first.refuse();
+        }
+        // The terms of a log never decrease, so no later entry of an earlier term will be applied.
+        // Its callers must not wait until the log reaches its index: nobody else may be writing.
+        if std::mem::replace(&mut self.applied_term, term) < term {
+            let (lost, kept): (VecDeque<_>, _) =
+                self.entries.drain(..).partition(|there| there.term < term);
+            self.entries = kept;
+            lost.into_iter().for_each(Proposed::refuse);
         }
         found
     }
 
     /// Removes and returns the callers that wait for entries up to `index`.
     fn take_through(&mut self, index: LogIndex) -> Vec<Waiter> {
-        let count = self.0.partition_point(|there| there.index <= index);
-        self.0.drain(..count).flat_map(|proposed| proposed.waiters).collect()
+        let count = self.entries.partition_point(|there| there.index <= index);
+        self.entries.drain(..count).flat_map(|proposed| proposed.waiters).collect()
     }
 }
 
@@ -199,6 +209,15 @@ pub(super) struct Proposed {
     pub(super) term: Term,
     pub(super) waiters: Vec<Waiter>,
     pub(super) times: Rc<TurnTimes>,
+}
+
+impl Proposed {
+    /// Tells the callers that the entry will never be applied.
+    fn refuse(self) {
+        for waiter in self.waiters {
+            waiter.send(Outcome::Refused(Refusal::StaleCommand));
+        }
+    }
 }
 
 impl Making {
@@ -441,6 +460,7 @@ impl Peer {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use futures_util::FutureExt as _;
     use pinion_engine::batch::WriteBatch;
 
     fn proposed(index: u64, term: u64) -> (Proposed, oneshot::Receiver<Ending>) {
@@ -461,6 +481,23 @@ mod tests {
         }
         assert_eq!(pending.take_stale(Term(4)).len(), 1);
         assert_eq!(pending.0.len(), 1);
+    }
+
+    #[test]
+    fn an_entry_is_refused_as_soon_as_one_of_a_later_term_is_applied_before_it() {
+        let mut awaited = Awaited::default();
+        let [lost, current] = [(9, 2), (9, 4)].map(|(index, term)| {
+            let (proposed, outcome) = proposed(index, term);
+            awaited.push(proposed);
+            outcome
+        });
+        let (mut lost, mut current) = (Box::pin(lost), Box::pin(current));
+        awaited.take(LogIndex(6), Term(2), Instant::default());
+        assert!(lost.as_mut().now_or_never().is_none(), "it may still be committed");
+        awaited.take(LogIndex(7), Term(4), Instant::default());
+        let outcome = lost.now_or_never().unwrap().unwrap().outcome;
+        assert!(matches!(outcome, Outcome::Refused(Refusal::StaleCommand)));
+        assert!(current.as_mut().now_or_never().is_none());
     }
 
     #[test]

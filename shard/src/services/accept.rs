@@ -99,8 +99,8 @@ impl Shard {
     /// Begins to serve connections, and to keep the store's place in its cluster. `addresses` are
     /// where others reach the store's cores, in their order.
     ///
-    /// Connections are accepted until the core takes no more calls: what is sent on a later one
-    /// would meet the end of the process.
+    /// Connections are accepted until the store stops and has completed its calls: what is sent on
+    /// a later one would meet the end of the process.
     pub fn accept(
         &self,
         listener: TcpListener,
@@ -133,11 +133,11 @@ impl Shard {
         let shard = self.clone();
         let mut door =
             Door { shard, pool, places, in_a_row: 0, refused: 0, patience, waiting: None };
-        let mut draining = std::pin::pin!(self.until_draining());
+        let mut closing = std::pin::pin!(self.until_closing());
         loop {
             let accepted = {
                 let accept = std::pin::pin!(listener.accept());
-                match select(accept, &mut draining).await {
+                match select(accept, &mut closing).await {
                     Either::Left((accepted, _)) => accepted,
                     Either::Right(_) => return,
                 }

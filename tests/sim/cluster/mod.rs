@@ -5,8 +5,8 @@
 //!   `members`: those about members, `snapshots`: about what members are sent, `slow_disks`: about
 //!   stores that are slower than what they are sent, `tombstones`: about those that were removed,
 //!   `links`: about links that are half whole, `reads`: about reads that are late, `catch_up`:
-//!   about members that are behind, `stops`: about stores that are stopped, `copies`: about stores
-//!   that come back with old copies of their directories;
+//!   about members that are behind, `stops`: about stores that are stopped, `rolling`: about
+//!   rolling restarts, `copies`: about stores that come back with old copies of their directories;
 //! - `timestamps`: their order over stores that fail; `transactions`: a bank over such stores;
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
@@ -45,6 +45,7 @@ mod lost_majority;
 mod members;
 mod observer;
 mod reads;
+mod rolling;
 mod route;
 mod scheduler_refusals;
 mod scheduler_rows;

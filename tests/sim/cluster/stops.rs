@@ -1,7 +1,9 @@
 //! Stories about stores that are stopped as an operator does it.
 
-use super::stories::{Story, tell_of};
-use pinion_capnp::{ClientError, admin};
+use super::stories::{FAMILY, Story, WITHIN, tell_of};
+use crate::store::PORT;
+use futures_util::future::join_all;
+use pinion_capnp::{Client, ClientError, Refusal, admin};
 use pinion_types::ColumnFamily;
 use std::cell::Cell;
 use std::time::Duration;
@@ -93,6 +95,51 @@ fn a_split_that_a_stopping_store_cannot_complete_is_left_to_its_next_start() {
         let last = format!("k5{:04}", 10_000 - splits);
         story.demand_on(leaving, &[(b"k1", last.as_bytes())]).await;
     });
+}
+
+/// A store of two cores leads the region, and has a write that waits for a quorum when it stops.
+/// The other stores can be reached again after `apart`, over new connections.
+fn stop_with_a_write_in_progress(apart: Duration) {
+    tell_of(SEEDS, 0, async |story| {
+        let (leaving, cluster) = (1, story.cluster);
+        cluster.stop(leaving).await;
+        cluster.restart(leaving, 2).await;
+        story.lead_from(leaving).await;
+        story.put(b"k1", b"early").await;
+        let client = cluster.client(leaving).await.with_timeout(2 * WITHIN);
+        story.part(|place| place == leaving);
+        let others = cluster.stores.iter().enumerate().filter(|(place, _)| *place != leaving);
+        let disturbing = async {
+            pinion_runtime::sleep(10 * LOOK_EVERY).await;
+            let healing = async {
+                pinion_runtime::sleep(apart).await;
+                // Messages for the region may come to the core that has no calls, too.
+                for port in [PORT, PORT + 1] {
+                    let address = cluster.stores[leaving].host.address(port);
+                    Client::connect(address).await.expect("every core still listens");
+                }
+                for (_, other) in others {
+                    cluster.simulation.cut_connections(&other.host, &cluster.stores[leaving].host);
+                }
+                cluster.simulation.heal_all();
+            };
+            futures_util::join!(cluster.stop(leaving), healing);
+        };
+        // Each is an entry of its own, so that some lie behind the end of a new leader's log.
+        let swap = async |key: u8| client.compare_and_swap(FAMILY, &[key], None, b"v", None).await;
+        let (outcomes, ()) = futures_util::join!(join_all((0..4).map(swap)), disturbing);
+        for outcome in outcomes {
+            let is_known =
+                matches!(outcome, Ok(_) | Err(ClientError::Refused(Refusal::StaleCommand)));
+            assert!(is_known, "{outcome:?}");
+        }
+    });
+}
+
+#[test]
+fn a_stopping_store_completes_its_writes_over_new_links() {
+    stop_with_a_write_in_progress(Duration::from_secs(1));
+    stop_with_a_write_in_progress(Duration::from_millis(2500));
 }
 
 #[test]
