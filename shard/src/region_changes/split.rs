@@ -77,9 +77,14 @@ impl Shard {
         let split = async move |shard: Self| {
             // Each replica flushes when it applies the split, and calls wait meanwhile. After this
             // flush the leader has little left to write then.
-            let flushed = shard.0.engine.flush_region(region).await;
-            flushed.map_err(|error| ShardError::from(error).refusal())?;
-            shard.split_here(region, keys).await
+            match shard.0.engine.flush_region(region).await {
+                Ok(()) => shard.split_here(region, keys).await,
+                // It has moved to another core, or was removed.
+                Err(pinion_engine::Error::NoSuchRegion { .. }) => {
+                    Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+                }
+                Err(error) => Err(ShardError::from(error).refusal()),
+            }
         };
         self.call(core, split).await.map_err(NoAnswer::for_write)?
     }

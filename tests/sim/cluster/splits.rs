@@ -285,3 +285,26 @@ fn a_store_that_is_split_while_it_installs_gets_both_halves() {
         assert_eq!(store.failure(), None);
     });
 }
+
+#[test]
+fn a_split_of_a_region_that_moves_to_another_core_is_tried_again() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[2]);
+        let store = &cluster.stores[0];
+        store.host.set_io_latency(SLOW_DISK);
+        simulation.block_on(async {
+            let options = pinion_client::Options::default();
+            let client =
+                pinion_client::Cluster::connect(&[store.address()], options).await.unwrap();
+            // A new store has all its regions on core 0, and soon moves one.
+            let before = client.region(b"k1").await.unwrap().core;
+            let begun = pinion_runtime::now();
+            while region_of(&cluster, b"k1").is_some() {
+                assert!(begun.elapsed() < WITHIN, "the region stays on core {before}");
+                pinion_runtime::sleep(WRITE_EVERY).await;
+            }
+            pinion_runtime::sleep(SLOW_DISK.start).await;
+            assert_eq!(client.split(&[b"k5".to_vec()]).await.unwrap().len(), 2);
+        });
+    });
+}
