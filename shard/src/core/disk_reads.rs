@@ -23,6 +23,9 @@ pub(crate) const BATCH_BYTES: usize = VALUES_BYTES_MAX;
 /// Bytes of versions and locks that one command reads at most: 256 of the largest versions fit. A
 /// core's commands that read much hold about as many together, and twice as many at most.
 pub(crate) const FACTS_BYTES_MAX: usize = 17 << 20;
+/// Bytes of large answers that a core's batches hold while they write. Too small: such batches wait
+/// for each other's writes. Too large: memory.
+pub(crate) const HELD_ANSWERS_BYTES_MAX: usize = VALUES_BYTES_MAX;
 /// What each key of a transactional read counts: its newest version, a past one, and a copy.
 const VERSIONS_BYTES: usize = 256 << 10;
 /// Bytes of an answer that a call may hold without room for them in its connection.

@@ -10,7 +10,9 @@
 
 use crate::core::admission::Admission;
 use crate::core::appends::in_appends;
-use crate::core::disk_reads::{DISK_READS_BYTES_MAX, FACTS_BYTES_MAX, ScanTurns};
+use crate::core::disk_reads::{
+    DISK_READS_BYTES_MAX, FACTS_BYTES_MAX, HELD_ANSWERS_BYTES_MAX, ScanTurns,
+};
 use crate::core::event::Event;
 use crate::core::expected_keys::ExpectedKeys;
 use crate::core::gather::Gathering;
@@ -93,6 +95,8 @@ pub(crate) struct Inner {
     pub(crate) calls_of_others: UnderWay,
     /// Reads from disk that calls wait for.
     pub(crate) disk_reads: AnswerRoom,
+    /// Large answers of batches that wait for their writes.
+    pub(crate) held_answers: AnswerRoom,
     /// Bounds the raw scans that are under way.
     pub(crate) scans: ScanTurns,
     /// Versions and locks that commands of transactions have read.
@@ -173,6 +177,7 @@ impl Shard {
             doubts: RefCell::new(parts.doubts),
             calls_of_others: UnderWay::default(),
             disk_reads: AnswerRoom::new(DISK_READS_BYTES_MAX),
+            held_answers: AnswerRoom::new(HELD_ANSWERS_BYTES_MAX),
             scans: ScanTurns::default(),
             facts: AnswerRoom::new(FACTS_BYTES_MAX),
             expected_keys: ExpectedKeys::default(),

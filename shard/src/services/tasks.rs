@@ -44,6 +44,11 @@ impl Shard {
             let request = request.clone();
             let sent = self.call(core, async move |shard| {
                 let _under_way = shard.0.calls_of_others.enter();
+                // A write goes on when its caller has gone, and the connection's room is free then.
+                let _held = match is_write && bytes_max > ROOM_AT_FIRST {
+                    true => Some(shard.0.held_answers.take(bytes_max).await),
+                    false => None,
+                };
                 let execution = Execution::in_task(request.deadline, bytes_max);
                 let answer = shard.execute_for(region, &request, &execution).await;
                 match execution

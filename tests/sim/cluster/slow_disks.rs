@@ -3,10 +3,11 @@
 use super::members::{SLOW_DISK, USUAL_DISK};
 use super::stores::Cluster;
 use super::stories::{FAMILY, LOOK_EVERY, Story, tell_of};
-use futures_util::future::join_all;
-use pinion_capnp::admin;
+use futures_util::future::{join_all, select};
+use pinion_capnp::{Atomicity, Operation, OperationKind, Operations, RawCall, RawRequest, admin};
 use pinion_runtime::sim::{Config, run};
 use std::cell::Cell;
+use std::pin::pin;
 use std::time::Duration;
 
 const SEEDS: std::ops::Range<u64> = 1..4;
@@ -82,6 +83,44 @@ fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_room() {
             });
         });
     }
+}
+
+#[test]
+fn batches_whose_callers_have_gone_hold_few_large_answers_while_they_write() {
+    const BATCHES: u8 = 20;
+    /// A batch reads 6 MB, and a core holds two such answers.
+    const GETS: usize = 750;
+    const BYTES: usize = 8000;
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1]);
+        simulation.block_on(async {
+            let client = cluster.client(0).await.with_timeout(CAUGHT_UP_WITHIN);
+            client.put(FAMILY, b"large", &[7; BYTES], None).await.unwrap();
+            let write = Duration::from_millis(100);
+            cluster.stores[0].host.set_io_latency(write..write + write / 10);
+            for number in 0..BATCHES {
+                let mut operations = Operations::default();
+                let get = Operation { family: FAMILY, key: b"large", kind: OperationKind::Get };
+                (0..GETS).for_each(|_| operations.push(get));
+                operations.put(FAMILY, &[number], b"", None);
+                let call = RawCall::Batch { operations, atomicity: Atomicity::PerRegion };
+                let request = RawRequest::new(call);
+                // Dropping a call cancels it, and frees the room in its connection.
+                select(pin!(client.call(&request)), pin!(pinion_runtime::sleep(write / 50))).await;
+            }
+            // Each batch holds what it has read until its write is done.
+            let (mut written, mut most_at_once) = (0, 0);
+            let begun = pinion_runtime::now();
+            while written < usize::from(BATCHES) {
+                assert!(begun.elapsed() < CAUGHT_UP_WITHIN, "{written} batches were written");
+                pinion_runtime::sleep(write / 10).await;
+                let get = async |number| client.get(FAMILY, &[number]).await.unwrap();
+                let found = join_all((0..BATCHES).map(get)).await.into_iter().flatten().count();
+                most_at_once = most_at_once.max(found - std::mem::replace(&mut written, found));
+            }
+            assert!(most_at_once <= 2, "{most_at_once} batches were written together");
+        });
+    });
 }
 
 #[test]
