@@ -86,7 +86,7 @@ struct State {
     queue: Queue,
     /// After a failure, for a pause: nothing is taken.
     is_down: bool,
-    /// Since the last attempt to connect began, there is news of the other store.
+    /// The other store has restarted or moved since the last attempt to connect began.
     may_be_back: bool,
     /// The last user is gone.
     ending: bool,
@@ -149,8 +149,8 @@ impl LinkSender {
         state.wake();
     }
 
-    /// Ends the pause after a failure, and lets pauses begin anew with the shortest. For when the
-    /// other store is known to have started, or to have a new address.
+    /// Ends the current pause and resets the backoff. Call it when the other store has restarted or
+    /// has a new address.
     pub fn reset_backoff(&self) {
         let mut state = self.0.0.state.borrow_mut();
         state.may_be_back = true;

@@ -3,6 +3,7 @@
 //! - [`calls`], [`admin`]: calls over real sockets;
 //! - [`capnp_rpc`]: the same from capnp-rpc, the Rust library that others write clients with;
 //! - [`crowds`]: connections that together hold more memory than their core has;
+//! - [`closing`]: connections of a store that stops;
 //! - [`link`], [`link_sender`]: the calls between two stores, and the end that sends them;
 //! - [`garbage`]: what an adversary may send.
 
@@ -11,6 +12,7 @@
 mod admin;
 mod calls;
 mod capnp_rpc;
+mod closing;
 mod crowds;
 mod garbage;
 mod link;

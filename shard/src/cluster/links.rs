@@ -35,6 +35,9 @@ impl Shard {
             };
             match found {
                 Some(Ok(addresses)) => {
+                    if listed.addresses != addresses {
+                        self.0.links.reset_backoff(store);
+                    }
                     listed.addresses = addresses;
                     listed.looked_up = Some(pinion_runtime::now());
                 }

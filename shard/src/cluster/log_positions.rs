@@ -472,7 +472,7 @@ impl Shard {
         }
         let note = move |shard: &Self| {
             shard.0.links.doubted.borrow_mut().insert(store, doubted.clone());
-            // The next store of a rolling restart may stop now, and then regions need this one.
+            // In a rolling restart, regions soon need the restarted store for their quorum.
             if is_new_life {
                 shard.0.links.reset_backoff(store);
             }

@@ -2,8 +2,8 @@
 //! progress are completed. Later callers learn that the store is stopping and that nothing was done
 //! for them.
 //!
-//! A write in progress needs messages from other stores, which may come to any core, and over a
-//! link that is not open yet. So every core listens until no core has a call in progress.
+//! A write in progress needs messages from other stores. They may arrive at any core, and may need
+//! a new connection. So every core listens until no core has a call in progress.
 
 use crate::cluster::store_list::within;
 use crate::core::Shard;
@@ -11,11 +11,11 @@ use crate::error::ShardError;
 use futures_util::future::LocalBoxFuture;
 use std::time::Duration;
 
-/// How long after the stop began calls in progress are given up. Some of them may wait for a quorum
+/// The drain ends this long after the stop began, at the latest. Some calls may wait for a quorum
 /// that does not exist.
 const DRAIN_MAX: Duration = Duration::from_millis(4400);
-/// How long to answer calls after that. They were sent before their callers knew of the stop, and
-/// without an answer a caller cannot know what has become of its write.
+/// How long to answer calls after the drain. They were sent before their callers knew of the stop,
+/// and without an answer a caller cannot know what has become of its write.
 const LINGER: Duration = Duration::from_millis(400);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
@@ -33,9 +33,6 @@ impl Shard {
         self.hand_over_all().await;
         self.0.draining.set(true);
         within(DRAIN_MAX.saturating_sub(begun.elapsed()), self.until_all_cores_drained()).await;
-        if let calls @ 1.. = self.0.admission.calls() {
-            log::warn!("core {} stops with {calls} calls in progress", self.0.core);
-        }
         self.close_connections().await;
         self.0.stopping.set(true);
         Ok(self.0.engine.close().await?)
@@ -48,13 +45,13 @@ impl Shard {
 
     async fn until_all_cores_drained(&self) {
         for core in self.other_cores() {
-            // A core that does not answer has stopped, or has no room for the question.
-            let _ = self.call(core, async |shard| shard.until_drained().await).await;
+            // A core that does not answer has stopped.
+            let _ = self.call_at_once(core, async |shard| shard.until_drained().await).await;
         }
         self.until_drained().await;
     }
 
-    /// Waits until this core accepts no more calls and has completed those that it can.
+    /// Waits until this core accepts no more calls and has none in progress, or has failed.
     async fn until_drained(&self) {
         let has_calls = || self.0.admission.calls() + self.0.calls_of_others.calls() > 0;
         while (!self.0.draining.get() || has_calls()) && !self.has_failed() {
@@ -65,6 +62,9 @@ impl Shard {
     async fn close_connections(&self) {
         self.0.closes.ring();
         pinion_runtime::sleep(LINGER).await;
+        if let calls @ 1.. = self.0.admission.calls() {
+            log::warn!("core {} stops with {calls} calls in progress", self.0.core);
+        }
         // A client that has not called meanwhile knows nothing of the stop yet.
         if let Some(pool) = self.0.metrics.connections() {
             pool.close().await;

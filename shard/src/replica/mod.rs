@@ -225,7 +225,7 @@ impl Peer {
         self.to_apply.borrow_mut().clear();
         self.applied.set(position);
         self.compaction.set(Compaction::None);
-        self.abandon_through(position.0);
+        self.answer_after_snapshot(position);
         self.release_reads();
     }
 

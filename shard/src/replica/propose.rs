@@ -185,15 +185,19 @@ impl Awaited {
             }
             first.refuse();
         }
-        // The terms of a log never decrease, so no later entry of an earlier term will be applied.
-        // Its callers must not wait until the log reaches its index: nobody else may be writing.
+        self.refuse_before(term);
+        found
+    }
+
+    /// Refuses the entries of terms before `term`, which the applied log has reached. Terms in logs
+    /// never decrease, so they will never be applied. An idle log may never reach their indexes.
+    fn refuse_before(&mut self, term: Term) {
         if std::mem::replace(&mut self.applied_term, term) < term {
             let (lost, kept): (VecDeque<_>, _) =
                 self.entries.drain(..).partition(|there| there.term < term);
             self.entries = kept;
             lost.into_iter().for_each(Proposed::refuse);
         }
-        found
     }
 
     /// Removes and returns the callers that wait for entries up to `index`.
@@ -429,6 +433,12 @@ impl Peer {
         for waiter in self.proposed.borrow_mut().take_through(index) {
             waiter.send(Outcome::Refused(Refusal::Undetermined));
         }
+    }
+
+    /// Answers the callers whose outcome a snapshot at this position hides or decides.
+    pub(super) fn answer_after_snapshot(&self, (index, term): (LogIndex, Term)) {
+        self.abandon_through(index);
+        self.proposed.borrow_mut().refuse_before(term);
     }
 
     /// Gives an entry to Raft and records its callers. Returns whether Raft accepted it.

@@ -100,7 +100,7 @@ impl Shard {
     /// where others reach the store's cores, in their order.
     ///
     /// Connections are accepted until the store stops and has completed its calls: what is sent on
-    /// a later one would meet the end of the process.
+    /// a later connection would meet the end of the process.
     pub fn accept(
         &self,
         listener: TcpListener,

@@ -146,6 +146,8 @@ impl Shard {
                     pinion_runtime::sleep(delay).await;
                     return Ok(());
                 }
+                // The wait could outlast the store, and leave the caller without an answer.
+                None if self.0.draining.get() => return Err(Refusal::ShuttingDown),
                 None if waited >= ROOM_WAIT_MAX => {
                     return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
                 }

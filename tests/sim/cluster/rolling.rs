@@ -21,7 +21,7 @@ const REGIONS: u64 = 4;
 /// How long an operation of a disk and a message may take in the slowest seed, in microseconds.
 const DISK_MAX_US: u64 = 30_000;
 const NETWORK_MAX_US: u64 = 10_000;
-/// How long a store is down at most, in microseconds. The others try it ever more rarely.
+/// How long a store is down at most, in microseconds. The others' backoff grows meanwhile.
 const DOWN_MAX_US: u64 = 5_000_000;
 /// How long a caller thinks at most between two calls, in microseconds.
 const THINKS_MAX_US: u64 = 200_000;

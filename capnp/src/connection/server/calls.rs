@@ -149,6 +149,16 @@ impl<F: Future> Calls<F> {
         place
     }
 
+    /// Whether every call has been polled since it was added or found woken.
+    pub(super) fn are_all_waiting(&self) -> bool {
+        self.fresh.is_empty() && self.due.is_empty() && self.postponed.is_empty()
+    }
+
+    /// The questions in flight.
+    pub(super) fn questions(&self) -> impl Iterator<Item = u32> {
+        self.places.iter().filter(|place| place.future.is_some()).map(|place| place.question)
+    }
+
     /// Drops a call. Says whether it was in flight.
     pub(super) fn cancel(&mut self, question: u32) -> bool {
         let Some(index) = self.by_question.get(&question).copied() else { return false };

@@ -30,6 +30,8 @@ const ROUNDS_MAX: usize = 16;
 /// How often the watch looks at least and at most.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// The answer to a call that is still in flight when the pool closes.
+const GIVEN_UP: &str = "the store stopped during this call; it may have been executed";
 
 pub(super) struct Connection<S, F, M, J> {
     stream: S,
@@ -111,7 +113,10 @@ where
         self.membership.begin_turn(now);
         let turn = match membership {
             Ok(()) => match self.poll_rounds(context, now) {
-                Poll::Pending if self.is_to_stop() => Poll::Ready(Err(ConnectionError::Stopping)),
+                Poll::Pending if self.is_to_stop() => {
+                    self.give_up_calls();
+                    Poll::Ready(Err(ConnectionError::Stopping))
+                }
                 turn => turn,
             },
             Err(error) => Poll::Ready(Err(error)),
@@ -133,7 +138,19 @@ where
     }
 
     fn is_to_stop(&self) -> bool {
-        self.membership.is_pool_closed() && self.is_quiet() && !self.exports.has_link()
+        self.membership.is_pool_closed()
+            && self.send.len() == 0
+            && self.calls.are_all_waiting()
+            && !self.exports.has_link()
+    }
+
+    /// Answers the calls in flight with an exception. The `Abort` that follows says that unanswered
+    /// calls were not executed, and these may have been.
+    fn give_up_calls(&mut self) {
+        for question in self.calls.questions().collect::<Vec<_>>() {
+            self.calls.cancel(question);
+            self.send.push(&rpc::exception(question, exception::Type::Disconnected, GIVEN_UP));
+        }
     }
 
     /// Whether all calls that have begun are answered.

@@ -139,8 +139,8 @@ impl Pool {
         Some(least)
     }
 
-    /// Ends each client's connection as soon as it has no call under way. The client learns that
-    /// its later calls were not executed, as from HTTP/2's GOAWAY. Takes 100 ms.
+    /// Ends each client's connection. Calls that are still under way get an exception. The client
+    /// learns that its later calls were not executed, as from HTTP/2's GOAWAY. Takes 100 ms.
     pub async fn close(&self) {
         self.is_closed.set(true);
         let task = |member: &Rc<Member>| member.task.take();
