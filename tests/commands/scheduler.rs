@@ -277,7 +277,9 @@ fn a_dry_run_says_what_would_happen_and_changes_nothing() {
 
     assert!(cluster(&servers[0], "split b c d e f g h").status.success());
     refused("scatter m b", &["the range has no keys"]);
-    let spread = &listed(&servers[0], "scatter b i")[0];
+    let scattered = cluster(&servers[0], "scatter b i --output json");
+    assert!(scattered.status.success(), "{}", text(&scattered.stderr));
+    let spread: Value = serde_json::from_slice(&scattered.stdout).unwrap();
     let leads: Vec<u64> =
         (0..3).map(|store| spread["stores"][store]["leads"].as_u64().unwrap()).collect();
     assert_eq!((&spread["regions"], &spread["scattering"]), (&7.into(), &0.into()));

@@ -36,6 +36,10 @@ pub enum ScatterError {
     /// It has no region that the scheduler knows and may move.
     #[error("the scheduler knows no region with these keys")]
     NoRegion,
+    /// No leader has reported a region with these keys yet. That passes: after a split, the old
+    /// region may be reported before the new ones have leaders.
+    #[error("the regions with these keys are not reported yet")]
+    NotReported,
     /// There are too many regions.
     #[error(
         "the range has more than {SCATTER_REGIONS_MAX} regions: scatter parts of it, one after the \
@@ -263,7 +267,11 @@ impl ClusterView {
         let found = self.reported.overlapping(&range).map(|report| &report.region);
         let found = found.filter(|region| !is_system(region)).map(|region| region.id);
         let regions: Vec<RegionId> = found.take(SCATTER_REGIONS_MAX + 1).collect();
+        let has_keys = end.is_empty() || start < end;
         match regions.len() {
+            0 if has_keys && self.reported.overlapping(&range).next().is_none() => {
+                Err(ScatterError::NotReported)
+            }
             0 => Err(ScatterError::NoRegion),
             1..=SCATTER_REGIONS_MAX => Ok(regions),
             _ => Err(ScatterError::TooMany),

@@ -678,7 +678,8 @@ fn what_cannot_be_scattered_is_refused_and_what_cannot_move_is_given_up() {
     (1..=2).for_each(|store| model.store(store, ""));
     model.region(1, 0, "1*");
     (10..14).for_each(|region| model.region(region, 0, "1*"));
-    assert_eq!(model.view.scatter(b"r", b"", model.now), Err(ScatterError::NoRegion));
+    assert_eq!(model.view.scatter(b"r", b"", model.now), Err(ScatterError::NotReported));
+    assert_eq!(model.view.scatter(b"s", b"r", model.now), Err(ScatterError::NoRegion));
     model.settle();
     assert_eq!(model.view.scatter(b"\0", b"\x01", model.now), Err(ScatterError::NoRegion));
     // Nobody moves what a store leads that does not report.

@@ -18,6 +18,7 @@ use pinion_capnp::admin::{
     Scatter, SchedulerState, SettingState, Spread, StorePlacement,
 };
 use pinion_capnp::system_records::{ClusterSettings, PlacementRules, StoreSettings, SystemRecord};
+use pinion_scheduler::plan::ScatterError;
 use pinion_scheduler::settings::{BALANCE_OFF_FOR, SETTINGS, SettingInfo};
 use pinion_scheduler::view::{StoreConfig, StoreOverview, StoreState};
 use pinion_scheduler::{ClusterView, Heartbeat, HeartbeatReply, Operator, Rule, Settings};
@@ -280,14 +281,17 @@ impl Shard {
             let spread = shard.with_scheduler(&peer, |present| {
                 let now = monotonic();
                 if !present.view.is_complete(now) {
-                    return Ok(Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }));
+                    return Err(ScatterError::NotReported);
                 }
                 if !call.dry_run {
                     present.view.scatter(&call.start, &call.end, now)?;
                 }
-                present.view.spread(&call.start, &call.end).map(Ok)
+                present.view.spread(&call.start, &call.end)
             })?;
-            spread.unwrap_or_else(|error| Err(Refusal::invalid(error.to_string())))
+            spread.map_err(|error| match error {
+                ScatterError::NotReported => Refusal::ServerBusy { retry_after: RETRY_AFTER },
+                error => Refusal::invalid(error.to_string()),
+            })
         };
         self.at_system_leader(scatter).await
     }
