@@ -3,6 +3,7 @@
 
 use super::cluster::{cluster, region, three_of, wait_until};
 use super::process::{PINION, Server, run, scratch, text};
+use super::scheduler::wait_for;
 use pinion_client::{Client, ColumnFamily, OperationResult, Options};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -112,6 +113,8 @@ fn limits_are_lowered_one_store_after_the_other() {
         // Its followers have the lower limits already, from the second round on.
         let id = region(&servers[0], "k")["id"].to_string();
         assert!(cluster(&servers[0], &format!("transfer-leader {id} {number}")).status.success());
+        // Until it is elected, a client tries every store, and those with lower limits refuse.
+        wait_for("the store does not lead", || region(&servers[0], "k")["leader_store"] == number);
         let put = servers[0].raw_with_input(&["put", &key(number), "-"], &value);
         assert!(put.status.success(), "{}", text(&put.stderr));
         let address = servers[0].address.clone();
