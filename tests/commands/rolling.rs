@@ -113,7 +113,7 @@ fn limits_are_lowered_one_store_after_the_other() {
         // Its followers have the lower limits already, from the second round on.
         let id = region(&servers[0], "k")["id"].to_string();
         assert!(cluster(&servers[0], &format!("transfer-leader {id} {number}")).status.success());
-        // Until it is elected, a client tries every store, and those with lower limits refuse.
+        // Without a leader the client tries every store, and those with lower limits refuse.
         wait_for("the store does not lead", || region(&servers[0], "k")["leader_store"] == number);
         let put = servers[0].raw_with_input(&["put", &key(number), "-"], &value);
         assert!(put.status.success(), "{}", text(&put.stderr));

@@ -219,13 +219,5 @@ impl Here {
 
 /// Lets other ready tasks run.
 pub(crate) async fn yield_now() {
-    let mut yielded = false;
-    std::future::poll_fn(|cx| {
-        if std::mem::replace(&mut yielded, true) {
-            return Poll::Ready(());
-        }
-        cx.waker().wake_by_ref();
-        Poll::Pending
-    })
-    .await;
+    crate::after_ready_tasks().await;
 }

@@ -36,7 +36,7 @@ pub enum ScatterError {
     /// It has no region that the scheduler knows and may move.
     #[error("the scheduler knows no region with these keys")]
     NoRegion,
-    /// No leader has reported a region with these keys yet. That passes: after a split, the old
+    /// No leader has reported a region with these keys yet. Try again: after a split, the old
     /// region may be reported before the new ones have leaders.
     #[error("the regions with these keys are not reported yet")]
     NotReported,

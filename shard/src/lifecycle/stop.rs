@@ -12,7 +12,8 @@ use futures_util::future::LocalBoxFuture;
 use std::time::Duration;
 
 /// The drain ends this long after the stop began, at the latest. Some calls may wait for a quorum
-/// that does not exist.
+/// that does not exist. With [`LINGER`] and the closing of connections, a stop takes five seconds
+/// at most.
 const DRAIN_MAX: Duration = Duration::from_millis(4400);
 /// How long to answer calls after the drain. They were sent before their callers knew of the stop,
 /// and without an answer a caller cannot know what has become of its write.

@@ -12,8 +12,7 @@ use pinion_types::{CoreId, LogIndex, PeerId, PeerRole, Refusal, StoreId};
 const STRANGERS_MAX: usize = 16;
 
 /// After this many ticks a peer that no longer leads gives up the callers of its proposals. It may
-/// never learn whether the entries were committed: its log may now end before them, and nothing new
-/// may arrive.
+/// never learn whether the entries were committed: it may not hear from the new leader.
 const PROPOSALS_OUTLIVE_TICKS: u32 = 40;
 
 /// The peer that a message comes from, and the core of its store that it is on.

@@ -189,8 +189,8 @@ impl Awaited {
         found
     }
 
-    /// Refuses the entries of terms before `term`, which the applied log has reached. Terms in logs
-    /// never decrease, so they will never be applied. An idle log may never reach their indexes.
+    /// An entry of `term` was applied, so waiting entries of earlier terms never will be: terms in
+    /// a log never decrease. Refuses them now, because an idle log may never reach their indexes.
     fn refuse_before(&mut self, term: Term) {
         if std::mem::replace(&mut self.applied_term, term) < term {
             let (lost, kept): (VecDeque<_>, _) =
@@ -435,7 +435,8 @@ impl Peer {
         }
     }
 
-    /// Answers the callers whose outcome a snapshot at this position hides or decides.
+    /// Answers waiting callers after a snapshot at this position. For entries that it covers the
+    /// outcome is unknown. Entries beyond it are refused if they are of an earlier term.
     pub(super) fn answer_after_snapshot(&self, (index, term): (LogIndex, Term)) {
         self.abandon_through(index);
         self.proposed.borrow_mut().refuse_before(term);

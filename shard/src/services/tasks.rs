@@ -44,7 +44,8 @@ impl Shard {
             let request = request.clone();
             let sent = self.call(core, async move |shard| {
                 let _under_way = shard.0.calls_of_others.enter();
-                // A write goes on when its caller has gone, and the connection's room is free then.
+                // A canceled call frees its room in the connection, but this task keeps the answer
+                // until the write is done. So the core bounds such answers too.
                 let _held = match is_write && bytes_max > ROOM_AT_FIRST {
                     true => Some(shard.0.held_answers.take(bytes_max).await),
                     false => None,

@@ -26,6 +26,8 @@ const DOWN_MAX_US: u64 = 5_000_000;
 /// How long a caller thinks at most between two calls, in microseconds.
 const THINKS_MAX_US: u64 = 200_000;
 const WELL_WITHIN: Duration = Duration::from_secs(10);
+/// How long a put may take if it waits for no backoff.
+const PUT_WITHIN: Duration = Duration::from_millis(100);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 fn below(random: &mut Random, max_us: u64) -> Duration {
@@ -133,7 +135,7 @@ fn a_store_that_was_down_for_long_counts_for_the_quorum_as_soon_as_it_is_back() 
                 cluster.stop(lost).await;
                 let begun = now();
                 client.put(FAMILY, b"k1", b"value", None).await.unwrap();
-                assert!(begun.elapsed() < 5 * LOOK_EVERY, "seed {seed}: {:?}", begun.elapsed());
+                assert!(begun.elapsed() < PUT_WITHIN, "seed {seed}: {:?}", begun.elapsed());
             });
         });
     }

@@ -125,7 +125,7 @@ fn stop_with_a_write_in_progress(apart: Duration) {
             };
             futures_util::join!(cluster.stop(leaving), healing);
         };
-        // Each is an entry of its own, so that some lie behind the end of a new leader's log.
+        // Each is an entry of its own, so that some lie beyond the end of a new leader's log.
         let swap = async |key: u8| client.compare_and_swap(FAMILY, &[key], None, b"v", None).await;
         let (outcomes, ()) = futures_util::join!(join_all((0..4).map(swap)), disturbing);
         for outcome in outcomes {
