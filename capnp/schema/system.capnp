@@ -5,6 +5,9 @@
 
 @0xe2a81d7c4f5b9036;
 
+# `Label` and `Setting` are also in admin.capnp, which has no C++ namespace.
+$import "/capnp/c++.capnp".namespace("pinion_system");
+
 struct StoreSettings {
   # The stored key `\0d` and the store's id, big-endian: what an administrator has set.
 

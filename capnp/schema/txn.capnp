@@ -15,6 +15,9 @@
 
 @0x9d1c7e5b3a60f284;
 
+# Several names here are also in common.capnp and raw.capnp, which have no C++ namespace.
+$import "/capnp/c++.capnp".namespace("pinion_txn");
+
 using Common = import "common.capnp";
 
 interface TxnKv {
