@@ -14,5 +14,5 @@ pub(crate) mod region;
 pub(crate) mod report;
 pub(crate) mod server;
 mod table;
-mod text;
+pub(crate) mod text;
 pub(crate) mod txn;
