@@ -3,6 +3,7 @@
 mod cli;
 mod commands;
 mod config;
+mod lines;
 mod logging;
 mod reports;
 mod server;

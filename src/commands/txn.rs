@@ -3,7 +3,7 @@
 use super::connection::block_on;
 use super::printer::{Printer, json_line, line};
 use super::raw::{read_lines, value_argument};
-use super::text::Notation;
+use super::text::{self, Notation};
 use crate::cli::exit;
 use crate::cli::raw::Output;
 use crate::cli::txn::{AtArguments, TxnArguments, TxnCommand};
@@ -383,6 +383,7 @@ impl Call {
                 line(snapshots.as_bytes())?;
                 for GcBarrier { owner, ts, ttl_ms } in barriers {
                     let left = Duration::from_secs(ttl_ms / 1000);
+                    let owner = text::name(&owner);
                     line(format!("{owner} holds {ts}, for {left:?} more").as_bytes())?;
                 }
             }

@@ -55,10 +55,8 @@ impl Config {
         Ok(config)
     }
 
-    #[expect(clippy::disallowed_methods, reason = "no core runs yet")]
     fn from_file(path: &Path) -> Result<Self> {
-        let text = std::fs::read_to_string(path)
-            .with_context(|| format!("cannot read {}", path.display()))?;
+        let text = crate::lines::read_text(path)?;
         Self::from_toml(&text).with_context(|| format!("{}", path.display()))
     }
 
