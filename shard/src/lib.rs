@@ -6,6 +6,7 @@
 //! - [`cluster`]: other stores, and who keeps which region;
 //! - [`region_changes`]: splits, moves between cores, snapshots;
 //! - [`services`]: what can be asked;
+//! - [`probes`]: which stores answer, for monitoring;
 //! - [`lifecycle`]: start and stop.
 //!
 //! What is public and waits returns a boxed future. An `async fn` would be compiled again in every
@@ -20,6 +21,7 @@ pub mod error;
 pub mod lifecycle;
 pub mod options;
 mod places;
+pub mod probes;
 pub mod records;
 pub mod region_changes;
 mod replica;

@@ -62,6 +62,7 @@ impl Shard {
             txn_safe_point: safe_points.points.txn(),
             gc_safe_point: safe_points.points.gc(),
         };
+        self.0.metrics.timestamps_issued.update(|issued| issued + u64::from(count));
         Some((issued, present.oracle.wanted_bound_ms(now).is_some()))
     }
 

@@ -362,6 +362,8 @@ impl Shard {
     ) -> Vec<StoreId> {
         let (now, mut there) = (monotonic(), self.0.placement.scheduler.borrow_mut());
         if there.as_ref().is_none_or(|present| present.term != term) {
+            let begun = there.as_ref().map_or(0, |earlier| earlier.view.operators_begun());
+            self.0.metrics.earlier_operators.update(|earlier| earlier + begun);
             *there = Some(PresentScheduler {
                 term,
                 view: ClusterView::new(settings.clone(), now),

@@ -1,20 +1,22 @@
 //! What a core counts and measures of its own work, for whoever watches the store.
 //!
-//! Each core has its own counters, and only its thread changes them. Whoever wants to see them asks
-//! every core by its mailbox ([`Shard::metrics`]).
+//! Each core has its own counters, and only its thread changes them. Other threads get a copy, a
+//! [`CoreReport`]. Counters belong to the core and never to a region or a term, so they do not fall
+//! while the process lives.
 //!
 //! Bounds: the labels are those written here, so the number of series does not grow with keys,
 //! regions or callers. A look at the clock costs 35 ns, and is most of what there is to pay: a call
 //! takes one, when it has its answer. What calls wait for is in [`waits`].
 
 use crate::core::Shard;
+use crate::core::health::{CoreHealth, Probed, system_leader};
 use crate::core::waits::{self, Waits, Watching};
 use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
 use pinion_capnp::server::Pool;
 use pinion_runtime::{Instant, now};
 use pinion_txn::LockTable;
-use pinion_types::{CoreId, Refusal};
+use pinion_types::{CoreId, Refusal, StoreId};
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -137,6 +139,11 @@ pub struct Metrics {
     connections: OnceCell<Rc<Pool>>,
     /// When the core's present turn began, or the last write of its log ended.
     pub(crate) turn_at: Cell<Instant>,
+    /// Timestamps that the oracles on this core have issued, in all terms.
+    pub(crate) timestamps_issued: Cell<u64>,
+    /// Operators that the schedulers of earlier terms have begun on this core.
+    pub(crate) earlier_operators: Cell<u64>,
+    pub(crate) probed: RefCell<Probed>,
 }
 
 impl Metrics {
@@ -179,6 +186,22 @@ impl Metrics {
         }
     }
 }
+
+/// All results of [`reason`]. Each has its series from the start, because Prometheus sees no
+/// increase in the first sample of a series.
+const REASONS: [&str; 11] = [
+    "server_busy",
+    "disk_full",
+    "not_leader",
+    "not_here",
+    "region_changed",
+    "timed_out",
+    "undetermined",
+    "shutting_down",
+    "corruption",
+    "invalid",
+    "other",
+];
 
 /// What a refusal is counted as.
 fn reason(refusal: &Refusal) -> &'static str {
@@ -226,8 +249,54 @@ pub enum Measured {
     },
 }
 
+/// Everything that a core tells the status pages.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct CoreReport {
+    /// The store of the core.
+    pub store: StoreId,
+    /// The core.
+    pub core: CoreId,
+    /// Whether the core has stopped serving after an error.
+    pub has_failed: bool,
+    /// See [`Shard::takes_calls`].
+    pub takes_calls: bool,
+    /// Whether the core has failed to give a newer report in time.
+    pub is_stalled: bool,
+    /// The core's own metrics.
+    pub samples: Vec<Sample>,
+    /// The core's part of the cluster's health.
+    pub health: CoreHealth,
+}
+
+impl CoreReport {
+    /// The state of a core now. It takes a few passes over the core's regions.
+    pub fn of(shard: &Shard) -> Self {
+        Self {
+            store: shard.store(),
+            core: shard.core(),
+            has_failed: shard.has_failed(),
+            takes_calls: shard.takes_calls(),
+            is_stalled: false,
+            samples: shard.samples(),
+            health: CoreHealth::of(shard),
+        }
+    }
+
+    /// Makes this report stand for a core that no longer answers. Its counters, memory and files
+    /// stay as they were, but it leads no region: other stores elect new leaders meanwhile.
+    pub fn set_stalled(&mut self) {
+        self.is_stalled = true;
+        self.health.set_stalled();
+        for sample in self.samples.iter_mut().filter(|sample| sample.name == "regions_led") {
+            sample.value = Measured::Level(0.0);
+        }
+    }
+}
+
 /// A core's samples while they are put together.
-struct Samples(Vec<Sample>);
+#[derive(Default)]
+pub(super) struct Samples(pub(super) Vec<Sample>);
 
 impl Samples {
     fn add(&mut self, name: &'static str, help: &'static str, value: Measured) {
@@ -239,7 +308,7 @@ impl Samples {
     }
 
     #[expect(clippy::cast_precision_loss, reason = "bytes and counts are far below 2^53")]
-    fn level(&mut self, name: &'static str, help: &'static str, value: usize) {
+    pub(super) fn level(&mut self, name: &'static str, help: &'static str, value: usize) {
         self.add(name, help, Measured::Level(value as f64));
     }
 }
@@ -285,12 +354,14 @@ impl Shard {
                 value: metrics.calls[kind as usize].measured(),
             });
         }
-        for (reason, count) in metrics.refused.borrow().iter() {
+        let mut refused = BTreeMap::from(REASONS.map(|reason| (reason, 0)));
+        refused.extend(metrics.refused.borrow().iter());
+        for (reason, count) in refused {
             samples.0.push(Sample {
                 name: "calls_refused_total",
                 help: "Calls that were answered with a refusal",
                 label: Some(("reason", reason)),
-                value: Measured::Count(*count),
+                value: Measured::Count(count),
             });
         }
         for (stage, name) in waits::Stage::ALL {
@@ -321,14 +392,16 @@ impl Shard {
     fn add_cluster(&self, samples: &mut Samples) {
         let locks = self.peers().iter().map(|peer| peer.with_locks(LockTable::len)).sum();
         samples.level("txn_locks", "Locks of transactions that have not ended", locks);
-        // Stores that do not lead it have zeros: a dashboard can then add them all.
-        let oracle = self.0.oracle.present.borrow();
-        let issued = oracle.as_ref().map_or(0, |present| present.oracle.issued());
+        let issued = self.0.metrics.timestamps_issued.get();
         samples.count("timestamps_issued_total", "Timestamps issued by this store", issued);
         let scheduler = self.0.placement.scheduler.borrow();
-        let view = scheduler.as_ref().map(|present| &present.view);
-        let (begun, ended) =
-            view.map_or((0, 0), |view| (view.operators_begun(), view.operators_ended()));
+        let begun = scheduler.as_ref().map_or(0, |present| present.view.operators_begun());
+        // The operators of a scheduler end with its leadership.
+        let running =
+            scheduler.as_ref().filter(|present| system_leader(self) == Some(present.term));
+        let ended = running.map_or(begun, |present| present.view.operators_ended());
+        let [begun, ended] =
+            [begun, ended].map(|count| self.0.metrics.earlier_operators.get() + count);
         samples.count("operators_begun_total", "Changes of placement that were begun", begun);
         samples.count("operators_ended_total", "Those that have ended", ended);
     }

@@ -11,6 +11,7 @@
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `failure`: what happens after an error that ends a core or a peer;
 //! - [`metrics`]: what the core counts of its work;
+//! - [`health`]: the health of the cluster as this store sees it;
 //! - [`waits`]: what each call waits for, and the log's lines about slow ones;
 //! - [`router`]: the core of each region;
 //! - [`mailbox`]: calls from one core to another.
@@ -24,6 +25,7 @@ mod events;
 mod expected_keys;
 mod failure;
 mod gather;
+pub mod health;
 pub(crate) mod links;
 mod loads;
 pub mod mailbox;

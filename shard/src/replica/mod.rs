@@ -140,6 +140,11 @@ impl Peer {
         self.node.borrow().soft_state().role == pinion_raft::Role::Leader
     }
 
+    /// Ticks since the peer has led, or has heard from a leader.
+    pub(crate) fn ticks_without_leader(&self) -> usize {
+        self.silent_ticks.get() as usize
+    }
+
     /// The index and term of the last applied entry.
     pub(crate) fn applied(&self) -> (LogIndex, Term) {
         self.applied.get()

@@ -12,7 +12,7 @@
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
 //! - `founding`, `growth` and `split_check`: clusters that get stores, and data; `healing`: what
-//!   the scheduler does when stores come and go;
+//!   the scheduler does when stores come and go; `health`: what monitoring sees of that;
 //! - `stores`: the cluster itself, its starts and restarts;
 //! - `trouble`: what befalls stores, links and clocks; `disks`: what befalls disks;
 //!   `administrator`: what is asked of the regions meanwhile;
@@ -37,6 +37,7 @@ mod garbage;
 mod group_commit;
 mod growth;
 mod healing;
+mod health;
 mod hot_keys;
 mod isolation;
 mod lies;

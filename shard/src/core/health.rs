@@ -1,0 +1,255 @@
+//! The health of the cluster as one store sees it.
+//!
+//! A store judges by its own replicas and by the answers to its
+//! [probes](crate::probes). It needs neither a quorum nor the scheduler for that.
+//!
+//! Cost: one pass over a core's replicas for each [`CoreHealth::of`]. Calls pay nothing.
+
+use crate::core::Shard;
+use crate::core::metrics::{Sample, Samples};
+use crate::replica::Peer;
+use pinion_scheduler::Rule;
+use pinion_types::key::Zone;
+use pinion_types::region::voters_wanted;
+use pinion_types::{PeerRole, Region, StoreId};
+use std::collections::BTreeSet;
+
+/// A region without a leader for so many election timeouts has no quorum, even if the stores of
+/// its voters answer.
+const ELECTIONS_MAX: usize = 10;
+
+/// The result of the probes. Every core has a copy.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Probed {
+    /// Stores that belong to the cluster and do not answer.
+    pub(crate) down: BTreeSet<StoreId>,
+    /// The store that leads the system region, while it confirms that with a quorum.
+    pub(crate) scheduler: Option<StoreId>,
+    /// The highest setting `replicas` of the stores that answer.
+    pub(crate) replicas: usize,
+    /// The placement rules, as the scheduler last gave them.
+    pub(crate) rules: Vec<Rule>,
+}
+
+/// The regions that have a replica on a core, counted by what is wrong with them.
+#[derive(Clone, Copy, Debug, Default)]
+struct RegionCounts {
+    without_leader: usize,
+    without_quorum: usize,
+    missing_voters: usize,
+    few_voters: usize,
+    waiting: usize,
+    damaged: usize,
+}
+
+/// The findings of the scheduler about all regions of the cluster.
+#[derive(Clone, Copy, Debug, Default)]
+struct SchedulerCounts {
+    defects: usize,
+    without_leader: usize,
+}
+
+/// One core's part of [`StoreHealth`].
+#[derive(Clone, Debug, Default)]
+pub struct CoreHealth {
+    stores: usize,
+    stores_down: usize,
+    /// How many more stores may fail before one of this core's regions stops.
+    spare_stores: usize,
+    regions: RegionCounts,
+    /// Regions that have no quorum without this core.
+    dependent: usize,
+    reaches_scheduler: bool,
+    /// `None` unless the scheduler runs on this core.
+    scheduler: Option<SchedulerCounts>,
+    shortages: Vec<String>,
+}
+
+impl CoreHealth {
+    /// Judges the replicas of a core as they are now.
+    pub fn of(shard: &Shard) -> Self {
+        let (probed, links) = (shard.0.metrics.probed.borrow(), &shard.0.links);
+        let listed = links.stores().into_iter().chain([shard.store()]);
+        let stores = listed.filter(|store| !links.has_left(*store)).count();
+        let mut health = Self {
+            stores,
+            stores_down: probed.down.len(),
+            spare_stores: stores.saturating_sub(probed.down.len() + 1) / 2,
+            reaches_scheduler: probed.scheduler.is_some() || system_leader(shard).is_some(),
+            scheduler: SchedulerCounts::of(shard, &probed),
+            shortages: shard.0.engine.shortages(),
+            ..Self::default()
+        };
+        // An uninitialized peer does not know its region yet, and a removed one no longer does.
+        for peer in shard.peers().iter().filter(|peer| peer.has_member(peer.peer().id)) {
+            health.count(shard, &probed, peer);
+        }
+        health
+    }
+
+    fn count(&mut self, shard: &Shard, probed: &Probed, peer: &Peer) {
+        let region = peer.region();
+        let is_member = |store| !shard.0.links.has_left(store);
+        let is_up = |store| is_member(store) && !probed.down.contains(&store);
+        let others_suffice =
+            region.has_quorum(|voter| voter.store != shard.store() && is_up(voter.store));
+        let has_majority = match peer.is_mute() {
+            true => others_suffice,
+            false => region.has_quorum(|voter| is_up(voter.store)),
+        };
+        let (has_leader, has_quorum) = match peer.takes_turns() && !peer.is_silent() {
+            true if peer.is_leader() => (true, true),
+            true => {
+                // A learner never campaigns, so it remembers a leader that is long gone.
+                let elections = peer.ticks_without_leader() / shard.0.limits.raft.election_ticks;
+                let has_leader = peer.leader().is_some() && elections == 0;
+                (has_leader, has_leader || (has_majority && elections < ELECTIONS_MAX))
+            }
+            // This peer does not listen to its group at present, and would not hear a leader.
+            false => (has_majority, has_majority),
+        };
+        let (all, up) = (voters(&region, |_| true), voters(&region, is_up));
+        let wanted = voters_wanted(probed.replicas, self.stores);
+        let has_few = voters(&region, is_member).iter().any(|voters| *voters < wanted);
+
+        let counts = &mut self.regions;
+        counts.without_leader += usize::from(!has_leader);
+        counts.without_quorum += usize::from(!has_quorum);
+        counts.missing_voters += usize::from(up != all);
+        counts.few_voters += usize::from(has_few && !has_own_count(&region, &probed.rules));
+        counts.waiting += usize::from(peer.is_doubted());
+        counts.damaged += usize::from(peer.tree().is_damaged());
+        self.dependent += usize::from(!others_suffice);
+        for (up, all) in up.into_iter().zip(all) {
+            self.spare_stores = self.spare_stores.min(up.saturating_sub(all / 2 + 1));
+        }
+    }
+
+    /// Withdraws the findings that hold only while the core runs. The regions that cannot do
+    /// without it have stopped; the stores that have the other voters judge the rest.
+    pub fn set_stalled(&mut self) {
+        self.regions.without_leader = self.dependent;
+        self.regions.without_quorum = self.dependent;
+        self.reaches_scheduler = false;
+        self.scheduler = None;
+    }
+}
+
+impl SchedulerCounts {
+    fn of(shard: &Shard, probed: &Probed) -> Option<Self> {
+        let term = system_leader(shard)?;
+        let present = shard.0.placement.scheduler.borrow();
+        let view = &present.as_ref().filter(|present| present.term == term)?.view;
+        let down = view.stores().filter(|there| probed.down.contains(&there.store));
+        let without_leader = down.map(|there| there.leaders).sum();
+        Some(Self { defects: view.defects().count(), without_leader })
+    }
+}
+
+/// The term in which this core leads the system region, if it does.
+pub(super) fn system_leader(shard: &Shard) -> Option<pinion_types::Term> {
+    let region = shard.router().find(&[Zone::System.prefix()])?.region.id;
+    shard.peer(region).filter(|peer| peer.is_leader()).map(|peer| peer.term())
+}
+
+/// The voters on the stores that count, for each half of a joint configuration.
+fn voters(region: &Region, counts: impl Fn(StoreId) -> bool) -> [usize; 2] {
+    [PeerRole::is_voter_incoming, PeerRole::is_voter_outgoing].map(|votes| {
+        region.peers.iter().filter(|peer| votes(peer.role) && counts(peer.store)).count()
+    })
+}
+
+/// Whether a rule sets the number of a region's voters. The scheduler judges such regions.
+fn has_own_count(region: &Region, rules: &[Rule]) -> bool {
+    let sets_count = |rule: &&Rule| rule.replicas.or(rule.voters).is_some();
+    rules.iter().filter(sets_count).any(|rule| rule.covers(&region.start, &region.end))
+}
+
+/// The findings of all cores of a store, in the order of the cores.
+#[derive(Clone, Debug)]
+pub struct StoreHealth(Vec<CoreHealth>);
+
+impl FromIterator<CoreHealth> for StoreHealth {
+    fn from_iter<I: IntoIterator<Item = CoreHealth>>(cores: I) -> Self {
+        Self(cores.into_iter().collect())
+    }
+}
+
+impl StoreHealth {
+    /// A sentence for each reason why the cluster cannot serve every call. Empty if the system
+    /// region and all regions of this store have a quorum.
+    pub fn outages(&self) -> Vec<String> {
+        let stopped = self.sum(|core| core.regions.without_quorum);
+        let regions = (stopped > 0).then(|| format!("regions without a quorum: {stopped}"));
+        let system = (!self.reaches_scheduler())
+            .then(|| "no leader of the system region answers".to_owned());
+        regions.into_iter().chain(system).collect()
+    }
+
+    /// The gauges of the whole store. They are the same series whatever happens.
+    pub fn samples(&self) -> Vec<Sample> {
+        let mut samples = Samples::default();
+        self.add_stores(&mut samples);
+        self.add_regions(&mut samples);
+        self.add_scheduler(&mut samples);
+        samples.0
+    }
+
+    fn add_stores(&self, samples: &mut Samples) {
+        // Core 0 runs the probes.
+        let (stores, down) = self.0.first().map_or((0, 0), |core| (core.stores, core.stores_down));
+        samples.level("stores", "Stores that belong to the cluster", stores);
+        samples.level("stores_down", "Stores that do not answer this one", down);
+        let spare = self.0.iter().map(|core| match core.regions.without_quorum {
+            0 => core.spare_stores,
+            _ => 0,
+        });
+        let help = "How many more stores may fail before a region of this store stops";
+        samples.level("stores_that_may_be_lost", help, spare.min().unwrap_or(0));
+        let shortages: BTreeSet<_> = self.0.iter().flat_map(|core| &core.shortages).collect();
+        let help = "Shortages of this store, such as of disk space or file descriptors";
+        samples.level("shortages", help, shortages.len());
+    }
+
+    fn add_regions(&self, samples: &mut Samples) {
+        let mut add = |name, help, count: fn(&RegionCounts) -> usize| {
+            samples.level(name, help, self.sum(|core| count(&core.regions)));
+        };
+        let help = "Regions of this store that have no leader";
+        add("regions_without_leader", help, |regions| regions.without_leader);
+        let help = "Regions of this store that cannot elect a leader";
+        add("regions_without_quorum", help, |regions| regions.without_quorum);
+        let help = "Regions of this store with a voter on a store that is down or has left";
+        add("regions_with_missing_voters", help, |regions| regions.missing_voters);
+        let help = "Regions of this store with fewer voters than the setting replicas asks for";
+        add("regions_with_few_voters", help, |regions| regions.few_voters);
+        let help = "Replicas of this store that may have lost writes";
+        add("regions_that_wait_for_all_voters", help, |regions| regions.waiting);
+        let help = "Replicas of this store with damaged files";
+        add("regions_with_damaged_files", help, |regions| regions.damaged);
+    }
+
+    fn add_scheduler(&self, samples: &mut Samples) {
+        let help = "1 if the leader of the system region answers this store and has a quorum";
+        samples.level("scheduler_reachable", help, self.reaches_scheduler().into());
+        let own = self.0.iter().find_map(|core| core.scheduler);
+        samples.level(
+            "scheduler_running",
+            "1 if this store is the scheduler",
+            own.is_some().into(),
+        );
+        let own = own.unwrap_or_default();
+        let help = "Regions that wait for a repair of their placement; 0 on other stores";
+        samples.level("scheduler_regions_with_defects", help, own.defects);
+        let help = "Regions whose last leader is on a store that is down; 0 on other stores";
+        samples.level("scheduler_regions_without_leader", help, own.without_leader);
+    }
+
+    fn reaches_scheduler(&self) -> bool {
+        self.0.first().is_some_and(|core| core.reaches_scheduler)
+    }
+
+    fn sum(&self, count: impl Fn(&CoreHealth) -> usize) -> usize {
+        self.0.iter().map(count).sum()
+    }
+}
