@@ -1,7 +1,7 @@
 //! What the cores have counted, as the text that Prometheus reads.
 //!
 //! Times of all cores are added up, since a call does not care which core answers it; other figures
-//! have a label with their core. Format:
+//! of a core have a label with its number. Format:
 //! <https://prometheus.io/docs/instrumenting/exposition_formats/#text-based-format>.
 
 use pinion_shard::core::metrics::{Measured, Sample, bucket_ends};
@@ -13,11 +13,12 @@ use std::time::Duration;
 /// All names begin so.
 const PREFIX: &str = "pinion_";
 
-/// Whether a core with these samples has stopped serving.
-pub(super) fn has_failed(samples: &[Sample]) -> bool {
-    samples
-        .iter()
-        .any(|sample| sample.name == "core_failed" && sample.value != Measured::Level(0.0))
+/// The latest samples of a core.
+pub(super) struct CoreSamples<'a> {
+    pub(super) core: CoreId,
+    /// Whether the core has answered in time. If not, the samples are from its last answer.
+    pub(super) is_up: bool,
+    pub(super) samples: &'a [Sample],
 }
 
 /// One metric's name, type, explanation and lines.
@@ -27,8 +28,12 @@ struct Family {
     lines: String,
 }
 
-/// The samples of a store.
-pub(super) fn text(store: StoreId, cores: &[(CoreId, Option<Vec<Sample>>)]) -> String {
+/// The samples of a store as a whole, and those of its cores.
+pub(super) fn text<'a>(
+    store: StoreId,
+    of_store: &'a [Sample],
+    cores: impl IntoIterator<Item = CoreSamples<'a>>,
+) -> String {
     let mut families: BTreeMap<String, Family> = BTreeMap::new();
     let mut add = |name: &str, help, kind, line: &str| {
         let name = format!("{PREFIX}{name}");
@@ -39,20 +44,23 @@ pub(super) fn text(store: StoreId, cores: &[(CoreId, Option<Vec<Sample>>)]) -> S
     let version = env!("CARGO_PKG_VERSION");
     let info = format!("{PREFIX}store_info{{store=\"{store}\",version=\"{version}\"}} 1\n");
     add("store_info", "The store's id and the program's version", "gauge", &info);
-    let mut times: BTreeMap<_, (Vec<u64>, Duration)> = BTreeMap::new();
-    for (core, samples) in cores {
-        let up = format!("{PREFIX}core_up{{core=\"{core}\"}} {}\n", u8::from(samples.is_some()));
+    let mut groups = vec![(None, of_store)];
+    for CoreSamples { core, is_up, samples } in cores {
+        let up = format!("{PREFIX}core_up{{core=\"{core}\"}} {}\n", u8::from(is_up));
         add("core_up", "1 if the core answers within a second", "gauge", &up);
-        for Sample { name, help, label, value } in samples.iter().flatten() {
-            let more = label.map(|(name, value)| format!(",{name}=\"{value}\""));
-            let labels = format!("core=\"{core}\"{}", more.unwrap_or_default());
+        groups.push((Some(core), samples));
+    }
+    let mut times: BTreeMap<_, (Vec<u64>, Duration)> = BTreeMap::new();
+    for (core, samples) in groups {
+        for Sample { name, help, label, value } in samples {
+            let labels = labels(core, *label);
             match value {
                 Measured::Count(count) => {
-                    let line = format!("{PREFIX}{name}{{{labels}}} {count}\n");
+                    let line = format!("{PREFIX}{name}{labels} {count}\n");
                     add(name, help, "counter", &line);
                 }
                 Measured::Level(level) => {
-                    let line = format!("{PREFIX}{name}{{{labels}}} {level}\n");
+                    let line = format!("{PREFIX}{name}{labels} {level}\n");
                     add(name, help, "gauge", &line);
                 }
                 Measured::Times { counts, sum } => {
@@ -72,6 +80,14 @@ pub(super) fn text(store: StoreId, cores: &[(CoreId, Option<Vec<Sample>>)]) -> S
         let _ = write!(text, "# HELP {name} {help}\n# TYPE {name} {kind}\n{lines}");
     }
     text
+}
+
+/// The labels of a series in their braces, if it has any.
+fn labels(core: Option<CoreId>, label: Option<(&str, &str)>) -> String {
+    let core = core.map(|core| format!("core=\"{core}\""));
+    let label = label.map(|(name, value)| format!("{name}=\"{value}\""));
+    let all: Vec<_> = core.into_iter().chain(label).collect();
+    if all.is_empty() { String::new() } else { format!("{{{}}}", all.join(",")) }
 }
 
 /// The lines of one histogram: each bucket counts those before it, too.
@@ -106,10 +122,17 @@ mod tests {
                 Sample { name: "regions", help: "h", label: None, value: Measured::Level(2.0) },
             ]
         };
-        let cores =
-            [(CoreId(0), Some(samples(1))), (CoreId(1), Some(samples(2))), (CoreId(2), None)];
-        let text = text(StoreId(7), &cores);
+        let samples = [samples(1), samples(0), samples(2)];
+        let cores = samples.iter().zip(0..).map(|(samples, core)| CoreSamples {
+            core: CoreId(core),
+            is_up: core != 2,
+            samples,
+        });
+        let stores =
+            [Sample { name: "stores", help: "h", label: None, value: Measured::Level(3.0) }];
+        let text = text(StoreId(7), &stores, cores);
         for line in [
+            "pinion_stores 3",
             "# TYPE pinion_call_seconds histogram",
             "pinion_call_seconds_bucket{call=\"raw_get\",le=\"0.000016384\"} 3",
             "pinion_call_seconds_bucket{call=\"raw_get\",le=\"+Inf\"} 3",

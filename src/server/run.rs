@@ -1,6 +1,6 @@
 //! A store's life: every core starts, core 0 says that the store is ready, a signal stops them.
 
-use super::status::StatusPages;
+use super::status::{Reporter, StatusPort};
 use super::{data_dir, plan};
 use crate::cli::exit;
 use crate::config::Config;
@@ -60,9 +60,16 @@ enum Control {
 struct CoreKit {
     port: CorePort,
     control: (Sender<Control>, Receiver<Control>),
-    places: Places,
+    access: Access,
     /// Core 0's: it says when the store is ready, and stops the others.
     first: Option<(StopSignal, Announce)>,
+}
+
+/// The ways in which a core is reached once the store has started.
+struct Access {
+    places: Places,
+    /// `None` if the store has no status port.
+    reporter: Option<Reporter>,
 }
 
 /// Founds a cluster whose first store has the directory that the settings name. Returns its id.
@@ -122,10 +129,12 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
     });
     let places = Places::new(open_files_max);
     let cores = config.core_count();
+    let status = StatusPort::open(config.status_address(), cores, open_files_max);
+    let access =
+        || Access { places: places.clone(), reporter: status.as_ref().map(StatusPort::reporter) };
     let mut first = Some((stop, announce));
     let kits = ports(cores).into_iter().zip(mailbox::mesh(cores, 2 * cores + 2));
-    let kit =
-        |(port, control)| CoreKit { port, control, places: places.clone(), first: first.take() };
+    let kit = |(port, control)| CoreKit { port, control, access: access(), first: first.take() };
     let kits: Vec<_> = kits.map(kit).map(Some).collect();
     #[expect(
         clippy::disallowed_types,
@@ -143,7 +152,7 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
             run_core(config, core, kit).await
         }
     })?;
-    drop(lock);
+    drop((status, lock));
     // The first core's own error says more than those of the cores that stopped because of it.
     ended.into_iter().collect()
 }
@@ -163,9 +172,9 @@ async fn run_first_core(
     mut stop: StopSignal,
     announce: Announce,
 ) -> Result<()> {
-    let CoreKit { port, control: (sender, mut receiver), places, .. } = kit;
+    let CoreKit { port, control: (sender, mut receiver), access, .. } = kit;
     let started = {
-        let start = start_store(&config, port, &sender, &mut receiver, places, announce);
+        let start = start_store(&config, port, &sender, &mut receiver, access, announce);
         match select(std::pin::pin!(start), &mut stop).await {
             Either::Left((started, _)) => started.map(Some),
             Either::Right((signal, _)) => {
@@ -249,10 +258,9 @@ async fn start_store(
     port: CorePort,
     sender: &Sender<Control>,
     receiver: &mut Receiver<Control>,
-    places: Places,
+    access: Access,
     announce: Announce,
 ) -> Result<Shard> {
-    let status = StatusPages::serve(config.status_address());
     let listener = listen(config.listen, CoreId(0)).await?;
     let mut addresses = vec![listener.local_addr(); sender.cores()];
     for _ in others(sender) {
@@ -274,8 +282,7 @@ async fn start_store(
     for core in others(sender) {
         let _ = sender.try_send(core, Control::Serve);
     }
-    accept(config, &shard, listener, &addresses, places);
-    status.is_ready(shard.clone());
+    accept(config, &shard, listener, &addresses, access);
     announce(&ready_line(&shard, &addresses), &addresses);
     let (store, cluster, version) = (shard.store(), shard.cluster(), env!("CARGO_PKG_VERSION"));
     log::info!("store {store} of cluster {cluster:016x} serves, version {version}");
@@ -287,7 +294,7 @@ async fn start_store(
 }
 
 async fn run_other_core(config: Config, core: CoreId, kit: CoreKit) -> Result<()> {
-    let CoreKit { port, control: (sender, mut receiver), places, .. } = kit;
+    let CoreKit { port, control: (sender, mut receiver), access, .. } = kit;
     let listener = match listen(config.listen, core).await {
         Ok(listener) => listener,
         Err(error) => {
@@ -313,7 +320,7 @@ async fn run_other_core(config: Config, core: CoreId, kit: CoreKit) -> Result<()
     let _ = sender.try_send(CoreId(0), Control::Started(core, report));
     let Ok(shard) = started else { return Ok(()) };
     if matches!(receiver.recv().await, Control::Serve) {
-        accept(&config, &shard, listener, &addresses, places);
+        accept(&config, &shard, listener, &addresses, access);
         let stop =
             std::pin::pin!(async { while !matches!(receiver.recv().await, Control::Stop) {} });
         let failed = std::pin::pin!(shard.until_failed());
@@ -383,15 +390,18 @@ fn ready_line(shard: &Shard, addresses: &[SocketAddr]) -> String {
     format!("ready store={} listen={}", shard.store(), addresses.join(","))
 }
 
-/// Serves connections from now on.
+/// Serves connections and reports to the status pages from now on.
 fn accept(
     config: &Config,
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    places: Places,
+    Access { places, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);
+    if let Some(reporter) = reporter {
+        reporter.start(shard);
+    }
 }

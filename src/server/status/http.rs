@@ -1,0 +1,101 @@
+//! As much HTTP/1.1 as probes and Prometheus need: GET and HEAD, one request for each connection.
+
+/// Bytes of a request's head.
+const HEAD_BYTES_MAX: usize = 8 << 10;
+/// Headers of a request.
+const HEADERS_MAX: usize = 64;
+
+/// The code and the reason of a status line.
+pub(super) type Status = &'static str;
+
+pub(super) const OK: Status = "200 OK";
+pub(super) const BAD_REQUEST: Status = "400 Bad Request";
+pub(super) const NOT_FOUND: Status = "404 Not Found";
+const NOT_ALLOWED: Status = "405 Method Not Allowed";
+pub(super) const UNAVAILABLE: Status = "503 Service Unavailable";
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct Request {
+    /// The path with its query.
+    pub(super) target: String,
+    pub(super) is_head: bool,
+}
+
+/// Returns the request once its head is complete, or the status that refuses it.
+pub(super) fn parse(bytes: &[u8]) -> Result<Option<Request>, Status> {
+    let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
+    let mut head = httparse::Request::new(&mut headers);
+    if head.parse(bytes).map_err(|_| BAD_REQUEST)?.is_partial() {
+        return if bytes.len() < HEAD_BYTES_MAX { Ok(None) } else { Err(BAD_REQUEST) };
+    }
+    let is_head = match head.method {
+        Some("GET") => false,
+        Some("HEAD") => true,
+        _ => return Err(NOT_ALLOWED),
+    };
+    let target = head.path.unwrap_or_default();
+    // A proxy may send the whole URL (RFC 9112, section 3.2.2).
+    let of_url = target.strip_prefix("http://").and_then(|rest| rest.get(rest.find('/')?..));
+    Ok(Some(Request { target: of_url.unwrap_or(target).to_owned(), is_head }))
+}
+
+pub(super) struct Response {
+    pub(super) status: Status,
+    pub(super) text: String,
+}
+
+impl Response {
+    pub(super) fn refusal(status: Status) -> Self {
+        Self { status, text: format!("{status}\n") }
+    }
+
+    /// The response to HEAD has the same headers as that to GET, and no body.
+    pub(super) fn encode(&self, has_body: bool) -> String {
+        let (status, length) = (self.status, self.text.len());
+        let allow = if status == NOT_ALLOWED { "Allow: GET, HEAD\r\n" } else { "" };
+        let body = if has_body { self.text.as_str() } else { "" };
+        format!(
+            "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
+             Content-Length: {length}\r\nCache-Control: no-store\r\n{allow}\
+             Connection: close\r\n\r\n{body}"
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const REQUEST: &[u8] = b"GET http://a:1/metrics?x=1 HTTP/1.1\r\nHost: a\r\n\r\n";
+
+    #[test]
+    fn a_request_is_read_in_pieces() {
+        for length in 1..REQUEST.len() {
+            assert_eq!(parse(&REQUEST[..length]), Ok(None), "{length}");
+        }
+        let whole = Request { target: "/metrics?x=1".to_owned(), is_head: false };
+        assert_eq!(parse(REQUEST), Ok(Some(whole)));
+    }
+
+    #[test]
+    fn other_methods_other_protocols_and_endless_heads_are_refused() {
+        assert_eq!(parse(b"POST / HTTP/1.1\r\n\r\n"), Err(NOT_ALLOWED));
+        assert_eq!(parse(b"\x16\x03\x01 hello\r\n\r\n"), Err(BAD_REQUEST));
+        let endless = format!("GET /{}", "a".repeat(HEAD_BYTES_MAX));
+        assert_eq!(parse(endless.as_bytes()), Err(BAD_REQUEST));
+    }
+
+    #[test]
+    fn a_request_with_any_byte_changed_is_refused_or_read_as_it_was_sent() {
+        for place in 0..REQUEST.len() {
+            for byte in 0..=u8::MAX {
+                let mut changed = REQUEST.to_vec();
+                changed[place] = byte;
+                if let Ok(Some(Request { target, .. })) = parse(&changed) {
+                    let sent = String::from_utf8_lossy(&changed);
+                    assert!(sent.starts_with("GET ") && sent.contains(&format!("{target} HTTP")));
+                }
+            }
+        }
+    }
+}
