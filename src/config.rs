@@ -3,6 +3,7 @@
 
 pub(crate) mod size;
 mod sources;
+mod spelling;
 mod store_list;
 
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,7 @@ pub(crate) struct Config {
     /// Address of core 0's listener; core n listens on the port n above. Port 0 picks free ports.
     /// Default 127.0.0.1:20160. An address that others reach gives everybody who reaches it all the
     /// data: there is no authentication yet.
+    #[serde(deserialize_with = "spelling::address")]
     pub(crate) listen: SocketAddr,
     /// Host, a name or an IP address, under which other stores and clients reach this store.
     /// Default: that of `listen`. Must be set if `listen` is a wildcard (`0.0.0.0`) or an address
@@ -49,7 +51,7 @@ pub(crate) struct Config {
     /// Address of the status pages: `/metrics` for Prometheus, `/healthz` and `/readyz`. Default:
     /// 127.0.0.1:20180, or any free port if `listen` has port 0. They tell nothing of the data, but
     /// how many calls there are and how long they take. Counterpart: TiKV's `status-addr`.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "spelling::address")]
     pub(crate) status: Option<SocketAddr>,
     /// Stores of the cluster, `HOST:PORT` with commas in between. A new store joins their cluster;
     /// one that belongs to it looks for the others there if they have moved. The same list is right
@@ -78,9 +80,11 @@ pub(crate) struct Config {
     /// `max-replicas`.
     pub(crate) replicas: usize,
     /// What is logged to stderr: `error`, `warn`, `info`, `debug` or `trace`. Default `info`.
+    #[serde(deserialize_with = "spelling::choice")]
     pub(crate) log_level: LogLevel,
     /// How the log is written: `text` for people, `json` for programs, one object a line. Default
     /// `text`.
+    #[serde(deserialize_with = "spelling::choice")]
     pub(crate) log_format: LogFormat,
     /// The log of each core.
     pub(crate) log: LogSection,
@@ -301,6 +305,7 @@ pub(crate) enum LogLevel {
     /// What made something fail.
     Error,
     /// What somebody should look at.
+    #[value(alias = "warning")]
     Warn,
     /// Start, stop, and what changed.
     #[default]
@@ -341,7 +346,7 @@ impl FromStr for Cpus {
     fn from_str(text: &str) -> Result<Self, String> {
         let refused =
             || format!("{text:?} is neither `auto` nor `none` nor a list of processors (0,2,4-6)");
-        match text {
+        match text.trim().to_ascii_lowercase().as_str() {
             "auto" => return Ok(Self::Auto),
             "none" => return Ok(Self::None),
             _ => {}

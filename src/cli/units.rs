@@ -1,5 +1,6 @@
 //! Sizes, durations and ids as people write them.
 
+use crate::config::size::Size;
 use std::time::Duration;
 
 /// A cluster's id: up to 16 hexadecimal digits.
@@ -11,37 +12,22 @@ pub(crate) fn cluster_id(text: &str) -> Result<u64, String> {
     .ok_or_else(|| format!("`{text}` is no cluster's id: it has up to 16 hexadecimal digits"))
 }
 
-/// A number of bytes: `4096`, `64K`, `512M`, `2G` (powers of 1024; an `iB` or `B` behind is fine).
+/// A number of bytes, spelled as in the settings.
 pub(crate) fn size(text: &str) -> Result<u64, String> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let unit = text[digits.len()..].trim().trim_end_matches('B').trim_end_matches('i');
-    let shift = match unit.to_ascii_uppercase().as_str() {
-        "" => 0,
-        "K" => 10,
-        "M" => 20,
-        "G" => 30,
-        "T" => 40,
-        _ => return Err(format!("`{unit}` is no unit of size; use K, M, G or T")),
-    };
-    let number: u64 =
-        digits.parse().map_err(|_| format!("`{text}` is no size; write 512M, say"))?;
-    number.checked_mul(1 << shift).ok_or_else(|| format!("{text} is more than 64 bits hold"))
+    text.parse().map(|Size(bytes)| bytes)
 }
 
-/// A length of time: `500ms`, `10s`, `5m`, `2h`; a bare number is seconds.
+/// A length of time: `500ms`, `1.5s`, `1h30m`, `7d`; a bare number is seconds.
 pub(crate) fn duration(text: &str) -> Result<Duration, String> {
-    let digits = text.trim_end_matches(|c: char| !c.is_ascii_digit());
-    let number: u64 =
-        digits.parse().map_err(|_| format!("`{text}` is no duration; write 10s, say"))?;
-    let millis = match &text[digits.len()..] {
-        "ms" => 1,
-        "" | "s" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        unit => return Err(format!("`{unit}` is no unit of time; use ms, s, m or h")),
-    };
-    let millis = number.checked_mul(millis).ok_or_else(|| format!("{text} is too long"))?;
-    Ok(Duration::from_millis(millis))
+    let refused = || format!("`{text}` is no duration; write 10s, say, with ms, s, m, h or d");
+    let spelled = text.trim().trim_start_matches('+');
+    // The library has further units, and would take `5M` for five months.
+    if spelled.contains(|c: char| c.is_alphabetic() && !"dhms".contains(c)) {
+        return Err(refused());
+    }
+    let unit = if spelled.contains(char::is_alphabetic) { "" } else { "s" };
+    let time = humantime::parse_duration(&[spelled, unit].concat()).map_err(|_| refused())?;
+    u64::try_from(time.as_millis()).map(|_| time).map_err(|_| format!("{text} is too long"))
 }
 
 #[cfg(test)]
@@ -61,6 +47,9 @@ mod tests {
         assert_eq!(duration("500ms"), Ok(Duration::from_millis(500)));
         assert_eq!(duration("3"), Ok(Duration::from_secs(3)));
         assert_eq!(duration("2h"), Ok(Duration::from_hours(2)));
+        assert_eq!(duration("1.5"), Ok(Duration::from_millis(1500)));
+        assert_eq!(duration("1d12h"), Ok(Duration::from_hours(36)));
+        assert!(duration("5M").is_err() && duration("1h30").is_err());
         assert!(duration("1 day").is_err() && duration("").is_err());
     }
 }

@@ -31,8 +31,8 @@ pub(crate) async fn connect(
     };
     let (mut addresses, mut failed) = (Vec::new(), None);
     for store in stores.split(',') {
-        match resolve(store) {
-            Ok(address) => addresses.push(address),
+        match resolve(store.trim()) {
+            Ok(found) => addresses.extend(found),
             Err(error) => failed = Some(error),
         }
     }
@@ -49,9 +49,7 @@ impl ConnectArguments {
     }
 }
 
-/// The first address of a name with a port.
-pub(crate) fn resolve(name: &str) -> anyhow::Result<SocketAddr> {
-    let mut addresses =
-        name.to_socket_addrs().with_context(|| format!("`{name}` is no address"))?;
-    addresses.next().with_context(|| format!("`{name}` has no address"))
+/// All addresses of a name with a port. A store may listen on only one of them.
+fn resolve(name: &str) -> anyhow::Result<impl Iterator<Item = SocketAddr>> {
+    name.to_socket_addrs().with_context(|| format!("`{name}` is no address (HOST:PORT)"))
 }

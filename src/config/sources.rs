@@ -1,9 +1,8 @@
 //! Where settings come from, and how they are printed.
 
-use super::{Config, Cpus, LogLevel};
+use super::{Config, Cpus, spelling};
 use crate::cli::server::ServerArguments;
 use anyhow::{Context, Result, bail};
-use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
 use std::str::FromStr;
 
@@ -21,13 +20,13 @@ impl Config {
             config.data_dir.clone_from(data_dir);
         }
         if let Some(listen) = &arguments.listen {
-            config.listen = address(listen)?;
+            config.listen = spelling::resolve(listen)?;
         }
         if let Some(host) = &arguments.advertise {
             config.advertise = Some(host.clone());
         }
         if let Some(status) = &arguments.status {
-            config.status = Some(address(status)?);
+            config.status = Some(spelling::resolve(status)?);
         }
         if let Some(join) = &arguments.join {
             config.join = join.parse().map_err(anyhow::Error::msg).context("--join")?;
@@ -45,9 +44,8 @@ impl Config {
             config.memory = memory.parse().map_err(anyhow::Error::msg).context("--memory")?;
         }
         if let Some(level) = &arguments.log_level {
-            config.log_level = <LogLevel as clap::ValueEnum>::from_str(level, true)
-                .map_err(anyhow::Error::msg)
-                .context("--log-level")?;
+            config.log_level =
+                spelling::choose(level).map_err(anyhow::Error::msg).context("--log-level")?;
         }
         if let Some(format) = arguments.log_format {
             config.log_format = format;
@@ -106,14 +104,6 @@ impl Config {
     }
 }
 
-/// The first address that a name stands for.
-fn address(text: &str) -> Result<SocketAddr> {
-    let mut addresses = text
-        .to_socket_addrs()
-        .with_context(|| format!("{text:?} is not an address (127.0.0.1:20160)"))?;
-    addresses.next().with_context(|| format!("{text:?} stands for no address"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -134,6 +124,25 @@ mod tests {
         let text = config.documented().unwrap();
         assert_eq!(Config::from_toml(&text).unwrap(), config);
         assert!(text.contains("memory = \"3G\"") && text.contains("# What is logged"));
+    }
+
+    #[test]
+    fn the_file_takes_the_usual_spellings() {
+        let read = |text: &str| Config::from_toml(text).unwrap();
+        for (spelled, plain) in [
+            ("memory = 2147483648", "memory = '2G'"),
+            ("memory = 2e9", "memory = '2000000000'"),
+            ("log_level = 'WARNING'", "log_level = 'warn'"),
+            ("log_format = 'Json'", "log_format = 'json'"),
+            ("cpus = 'None'", "cpus = 'none'"),
+        ] {
+            assert_eq!(read(spelled), read(plain));
+        }
+        let named = read("listen = 'localhost:7'\nstatus = 'localhost:7'");
+        assert!(named.listen.ip().is_loopback() && named.status == Some(named.listen));
+        for wrong in ["memory = -1", "memory = 1.5", "log_level = 'loud'", "listen = 'localhost'"] {
+            assert!(Config::from_toml(wrong).unwrap_err().to_string().contains("line 1"));
+        }
     }
 
     #[test]
