@@ -2,8 +2,10 @@
 
 pub(crate) mod bench;
 pub(crate) mod cluster;
+pub(crate) mod file;
 pub(crate) mod raw;
 pub(crate) mod server;
+pub(crate) mod spelling;
 pub(crate) mod txn;
 mod units;
 
@@ -105,7 +107,7 @@ mod tests {
 
     #[test]
     fn the_command_line_is_consistent() {
-        Cli::command().debug_assert();
+        spelling::lenient(Cli::command()).debug_assert();
     }
 
     #[test]
@@ -123,6 +125,7 @@ mod tests {
     fn commands_in_the_documents_are_commands() {
         let documents = [
             include_str!("../README.md"),
+            include_str!("../docs/command-line.md"),
             include_str!("../docs/monitoring.md"),
             include_str!("../docs/operations.md"),
             include_str!("../docs/performance.md"),

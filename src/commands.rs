@@ -12,6 +12,7 @@ mod printer;
 pub(crate) mod raw;
 pub(crate) mod region;
 pub(crate) mod report;
+mod rows;
 pub(crate) mod server;
 mod table;
 pub(crate) mod text;

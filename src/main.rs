@@ -3,16 +3,16 @@
 mod cli;
 mod commands;
 mod config;
+mod failure;
 mod lines;
 mod logging;
 mod reports;
 mod server;
 
-use clap::Parser;
+use clap::{CommandFactory as _, FromArgMatches as _};
 use cli::{Cli, Mode};
 use mimalloc::MiMalloc;
 use pinion_runtime::CoreCached;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Cores allocate and free small things all the time: puts are a tenth faster with mimalloc than
@@ -25,16 +25,9 @@ fn main() -> ExitCode {
     // The allocator asks for huge pages, and each core would hold several that are almost empty. If
     // the kernel does not know this call, the process takes more memory, and that is all.
     let _ = rustix::thread::disable_transparent_huge_pages(true);
-    match run(Cli::parse().mode) {
-        Ok(code) => code,
-        Err(error) => {
-            // `eprintln!` panics if the error is that nobody reads the output any more.
-            let _ = writeln!(std::io::stderr(), "pinion: {error:#}");
-            let refused = error.downcast_ref::<pinion_client::Error>();
-            let is_unknown = refused.is_some_and(pinion_client::Error::is_undetermined);
-            ExitCode::from(if is_unknown { cli::exit::UNKNOWN } else { cli::exit::ERROR })
-        }
-    }
+    let matches = cli::spelling::lenient(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    run(cli.mode).unwrap_or_else(|error| failure::report(&error))
 }
 
 fn run(mode: Mode) -> anyhow::Result<ExitCode> {
@@ -50,7 +43,7 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Report(arguments) => commands::report::run(&arguments),
         Mode::Inspect(arguments) => commands::inspect::run(&arguments),
         Mode::Config(arguments) => commands::config::run(&arguments),
-        Mode::Completions(arguments) => Ok(commands::manual::completions(&arguments)),
+        Mode::Completions(arguments) => commands::manual::completions(&arguments),
         Mode::Man(arguments) => commands::manual::run(&arguments),
     }
 }

@@ -1,5 +1,7 @@
 //! Options of the modes that talk to a running store.
 
+use super::file::FileArguments;
+use crate::config::size::Size;
 use clap::{Args, Subcommand, ValueEnum};
 use pinion_types::ColumnFamily;
 use std::time::Duration;
@@ -92,12 +94,16 @@ pub(crate) enum RawCommand {
     Get {
         /// The key.
         key: Bytes,
+        /// Prints the value's bytes alone: no line end, no escapes, no hexadecimal, no JSON.
+        #[arg(long)]
+        exact: bool,
     },
     /// Writes a key.
     Put {
         /// The key.
         key: Bytes,
         /// The value; `-` reads it from standard input.
+        #[arg(allow_negative_numbers = true)]
         value: Bytes,
         /// How long the key lives; for ever without it.
         #[arg(long, value_parser = super::duration, value_name = "TIME")]
@@ -110,12 +116,9 @@ pub(crate) enum RawCommand {
     },
     /// Prints keys and values of a range.
     Scan {
-        /// First key of the range.
-        #[arg(long, value_name = "KEY")]
-        start: Option<Bytes>,
-        /// First key after the range.
-        #[arg(long, value_name = "KEY")]
-        end: Option<Bytes>,
+        /// The keys to print.
+        #[command(flatten)]
+        range: RangeArguments,
         /// Pairs at most.
         #[arg(long, default_value_t = 100, value_name = "N")]
         limit: u64,
@@ -129,31 +132,29 @@ pub(crate) enum RawCommand {
     /// Writes every pair of a file, all together.
     ///
     /// One pair a line: key, tab, value, escaped as `scan` prints them.
-    BatchPut {
-        /// The file; `-` is standard input.
-        file: std::path::PathBuf,
-        /// Lets the keys be of several regions; each region's part is then atomic by itself.
-        #[arg(long)]
-        per_region: bool,
-        /// How long the keys live; for ever without it.
-        #[arg(long, value_parser = super::duration, value_name = "TIME")]
-        ttl: Option<Duration>,
-    },
+    BatchPut(BatchPutArguments),
     /// Removes every key of a range.
     DeleteRange {
         /// First key to go; empty is the first of all.
-        start: Bytes,
+        #[arg(required_unless_present = "prefix")]
+        start: Option<Bytes>,
         /// First key to stay; empty is no end.
-        end: Bytes,
+        #[arg(required_unless_present = "prefix")]
+        end: Option<Bytes>,
+        /// Removes the keys that begin with this, instead of a range.
+        #[arg(long, value_name = "KEY", conflicts_with_all = ["start", "end"])]
+        prefix: Option<Bytes>,
     },
     /// Writes a key if its value is the expected one, and prints the value that was there.
     Cas {
         /// The key.
         key: Bytes,
         /// The new value; `-` reads it from standard input.
+        #[arg(allow_negative_numbers = true)]
         value: Bytes,
         /// The value that must be there.
         #[arg(long, value_name = "VALUE", required_unless_present = "absent")]
+        #[arg(allow_negative_numbers = true)]
         expect: Option<Bytes>,
         /// The key must not be there.
         #[arg(long, conflicts_with = "expect")]
@@ -167,6 +168,38 @@ pub(crate) enum RawCommand {
         /// The key.
         key: Bytes,
     },
+}
+
+/// The keys of a scan.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct RangeArguments {
+    /// First key of the range.
+    #[arg(long, value_name = "KEY")]
+    pub(crate) start: Option<Bytes>,
+    /// First key after the range.
+    #[arg(long, value_name = "KEY")]
+    pub(crate) end: Option<Bytes>,
+    /// Only keys that begin with this.
+    #[arg(long, value_name = "KEY")]
+    pub(crate) prefix: Option<Bytes>,
+}
+
+/// Options of `pinion raw batch-put`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct BatchPutArguments {
+    /// Takes a file of any length and keys of several regions, and writes them in batches. Each
+    /// region's part of a batch is atomic by itself.
+    #[arg(long)]
+    pub(crate) per_region: bool,
+    /// The size of a batch of --per-region.
+    #[arg(long, default_value = "8M", value_name = "SIZE", requires = "per_region")]
+    pub(crate) batch_size: Size,
+    /// How long the keys live; for ever without it.
+    #[arg(long, value_parser = super::duration, value_name = "TIME")]
+    pub(crate) ttl: Option<Duration>,
+    /// The file and its format.
+    #[command(flatten)]
+    pub(crate) input: FileArguments,
 }
 
 /// Options of `pinion region`.
@@ -197,6 +230,6 @@ pub(crate) enum RegionCommand {
 }
 
 pub(crate) fn family(name: &str) -> Result<ColumnFamily, String> {
-    ColumnFamily::from_name(name)
+    ColumnFamily::from_name(&name.to_ascii_lowercase())
         .ok_or_else(|| format!("no such family: {name:?}; there are default, lock and write"))
 }

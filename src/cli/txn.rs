@@ -1,6 +1,7 @@
 //! Options of `pinion txn`.
 
-use super::raw::{Bytes, ConnectArguments};
+use super::file::FileArguments;
+use super::raw::{Bytes, ConnectArguments, RangeArguments};
 use clap::{Args, Subcommand};
 use std::time::Duration;
 
@@ -36,6 +37,9 @@ pub(crate) enum TxnCommand {
     Get {
         /// The key.
         key: Bytes,
+        /// Prints the value's bytes alone: no line end, no escapes, no hexadecimal, no JSON.
+        #[arg(long)]
+        exact: bool,
         /// Which state is read; the present one without it.
         #[command(flatten)]
         at: AtArguments,
@@ -45,6 +49,7 @@ pub(crate) enum TxnCommand {
         /// The key.
         key: Bytes,
         /// The value; `-` reads it from standard input.
+        #[arg(allow_negative_numbers = true)]
         value: Bytes,
     },
     /// Removes a key.
@@ -54,12 +59,9 @@ pub(crate) enum TxnCommand {
     },
     /// Prints keys and values of a range, all of one moment.
     Scan {
-        /// First key of the range.
-        #[arg(long, value_name = "KEY")]
-        start: Option<Bytes>,
-        /// First key after the range.
-        #[arg(long, value_name = "KEY")]
-        end: Option<Bytes>,
+        /// The keys to print.
+        #[command(flatten)]
+        range: RangeArguments,
         /// Pairs at most.
         #[arg(long, default_value_t = 100, value_name = "N")]
         limit: usize,
@@ -72,9 +74,11 @@ pub(crate) enum TxnCommand {
         /// The key.
         key: Bytes,
         /// The new value; `-` reads it from standard input.
+        #[arg(allow_negative_numbers = true)]
         value: Bytes,
         /// The value that must be there.
         #[arg(long, value_name = "VALUE", required_unless_present = "absent")]
+        #[arg(allow_negative_numbers = true)]
         expect: Option<Bytes>,
         /// The key must not be there.
         #[arg(long, conflicts_with = "expect")]
@@ -84,10 +88,8 @@ pub(crate) enum TxnCommand {
     ///
     /// A line is a word and its arguments, separated by tabs, escaped as `scan` prints them: `put
     /// KEY VALUE`, `delete KEY`; and conditions: `exists KEY`, `absent KEY`, `equals KEY VALUE`.
-    Run {
-        /// The file; `-` is standard input.
-        file: std::path::PathBuf,
-    },
+    /// Blank lines and lines that begin with `#` are skipped.
+    Run(FileArguments),
     /// Prints the locks of transactions under way: key, transaction, primary key, age.
     Locks {
         /// Only locks of transactions that began at least this long ago.

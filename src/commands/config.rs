@@ -1,5 +1,6 @@
 //! `pinion config`: what the settings are, and whether they can be used.
 
+use super::printer;
 use crate::cli::exit;
 use crate::cli::server::{ConfigArguments, ConfigCommand};
 use crate::config::Config;
@@ -19,12 +20,12 @@ pub(crate) fn run(arguments: &ConfigArguments) -> anyhow::Result<ExitCode> {
         }
     };
     if print {
-        print!("{}", config.documented()?);
+        printer::print(config.documented()?.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
     match config.checked() {
         Ok(_) => {
-            println!("these settings can be used");
+            printer::line(b"these settings can be used")?;
             Ok(ExitCode::SUCCESS)
         }
         Err(error) => {

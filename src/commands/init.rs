@@ -4,6 +4,7 @@ use crate::cli::exit;
 use crate::cli::server::{InitArguments, ServerArguments};
 use crate::config::Config;
 use crate::server;
+use anyhow::Context as _;
 use std::process::ExitCode;
 
 /// Runs the mode.
@@ -20,6 +21,7 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(exit::USAGE));
         }
     };
-    println!("{:016x}", server::found(&config)?);
+    let id = format!("{:016x}", server::found(&config)?);
+    super::printer::line(id.as_bytes()).with_context(|| format!("cluster {id} is founded"))?;
     Ok(ExitCode::SUCCESS)
 }

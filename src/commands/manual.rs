@@ -1,15 +1,17 @@
 //! `pinion completions` and `pinion man`.
 
+use super::printer::print;
 use crate::cli::{Cli, CompletionsArguments, ManArguments};
 use anyhow::Context as _;
 use clap::CommandFactory;
-use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Prints a shell's completions.
-pub(crate) fn completions(arguments: &CompletionsArguments) -> ExitCode {
-    clap_complete::generate(arguments.shell, &mut Cli::command(), "pinion", &mut std::io::stdout());
-    ExitCode::SUCCESS
+pub(crate) fn completions(arguments: &CompletionsArguments) -> anyhow::Result<ExitCode> {
+    let mut script = Vec::new();
+    clap_complete::generate(arguments.shell, &mut Cli::command(), "pinion", &mut script);
+    print(&script)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 /// Prints the manual page, or writes every page to a directory.
@@ -20,7 +22,7 @@ pub(crate) fn run(arguments: &ManArguments) -> anyhow::Result<ExitCode> {
     } else {
         let mut page = Vec::new();
         clap_mangen::Man::new(Cli::command()).render(&mut page)?;
-        std::io::stdout().write_all(&page)?;
+        print(&page)?;
     }
     Ok(ExitCode::SUCCESS)
 }

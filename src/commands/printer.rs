@@ -1,8 +1,10 @@
 //! How keys, values and outcomes are printed: as text for people, or as a JSON object a line.
 
-use super::text::Notation;
+use super::text::{Notation, is_terminal};
 use crate::cli::exit;
 use crate::cli::raw::Output;
+use crate::failure::warn;
+use anyhow::Context as _;
 use pinion_client::Remaining;
 use serde_json::json;
 use std::io::Write as _;
@@ -15,14 +17,24 @@ pub(super) struct Printer {
 }
 
 impl Printer {
-    /// A value: as it is, or in hexadecimal, and a line's end.
-    pub(super) fn value(&self, key: &[u8], value: &[u8]) -> anyhow::Result<ExitCode> {
+    /// A value and a line's end; a terminal gets it escaped. With `exact`, the bytes alone.
+    pub(super) fn value(
+        &self,
+        key: &[u8],
+        value: Option<&[u8]>,
+        exact: bool,
+    ) -> anyhow::Result<ExitCode> {
+        let Some(value) = value else {
+            let output = if exact { Output::Plain } else { self.output };
+            return Self { output, ..*self }.not_found(key);
+        };
         match (self.output, self.notation) {
+            _ if exact => print(value)?,
             (Output::Json, _) => {
                 json_line(&json!({"key": self.show(key), "value": self.show(value)}))?;
             }
-            (Output::Plain, Notation::Hex) => line(self.show(value).as_bytes())?,
-            (Output::Plain, Notation::Plain) => line(value)?,
+            (Output::Plain, Notation::Plain) if !is_terminal() => line(value)?,
+            (Output::Plain, _) => line(self.show(value).as_bytes())?,
         }
         Ok(ExitCode::SUCCESS)
     }
@@ -32,7 +44,7 @@ impl Printer {
         if self.output == Output::Json {
             json_line(&json!({"key": self.show(key), "value": null}))?;
         } else {
-            eprintln!("pinion: no such key: {}", self.show(key));
+            warn(format_args!("no such key: {}", self.show(key)));
         }
         Ok(ExitCode::from(exit::NOT_FOUND))
     }
@@ -69,7 +81,7 @@ impl Printer {
                     line(previous.as_bytes())?;
                 }
                 if !swapped {
-                    eprintln!("pinion: not swapped");
+                    warn("not swapped");
                 }
             }
         }
@@ -96,7 +108,10 @@ impl Printer {
 
     /// Bytes as text.
     pub(super) fn show(&self, bytes: &[u8]) -> String {
-        self.notation.show(bytes)
+        match self.output {
+            Output::Plain => self.notation.display(bytes),
+            Output::Json => self.notation.show(bytes),
+        }
     }
 }
 
@@ -105,7 +120,16 @@ pub(super) fn json_line(value: &serde_json::Value) -> anyhow::Result<()> {
 }
 
 pub(super) fn line(bytes: &[u8]) -> anyhow::Result<()> {
+    print(&[bytes, b"\n"].concat())
+}
+
+/// Writes to standard output. It flushes, because an error at the exit would go unnoticed.
+pub(super) fn print(bytes: &[u8]) -> anyhow::Result<()> {
     let mut stdout = std::io::stdout().lock();
-    stdout.write_all(bytes)?;
-    Ok(stdout.write_all(b"\n")?)
+    stdout.write_all(bytes).and_then(|()| stdout.flush()).context("cannot write to standard output")
+}
+
+/// Says that a list was cut short.
+pub(super) fn warn_of_limit(limit: usize, name: &str) {
+    warn(format_args!("there are more than {limit} {name}; raise --limit for the rest"));
 }

@@ -1,26 +1,29 @@
 //! `pinion raw`: reads and writes raw keys of a running store.
 
+mod load;
+
 use super::connection::block_on;
-use super::printer::Printer;
+use super::printer::{Printer, warn_of_limit};
 use super::text::Notation;
 use crate::cli::exit;
-use crate::cli::raw::{RawArguments, RawCommand};
-use anyhow::Context as _;
-use pinion_client::{Atomicity, Cluster, Operations, Scan};
+use crate::cli::raw::{BatchPutArguments, RangeArguments, RawArguments, RawCommand};
+use crate::failure::warn;
+use anyhow::{Context as _, ensure};
+use load::Load;
+use pinion_client::{Cluster, Error, Refusal, Scan};
 use pinion_types::ColumnFamily;
-use std::ffi::{OsStr, OsString};
+use std::ffi::OsStr;
 use std::io::Read as _;
-use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &RawArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
-    let request = match Request::new(&arguments.command, notation) {
+    let request = match Request::new(&arguments.command, arguments.family, notation) {
         Ok(request) => request,
         Err(error) => {
-            eprintln!("pinion: {error:#}");
+            warn(format_args!("{error:#}"));
             return Ok(ExitCode::from(exit::USAGE));
         }
     };
@@ -34,42 +37,59 @@ pub(crate) fn run(arguments: &RawArguments) -> anyhow::Result<ExitCode> {
 
 /// A command with its keys and values as bytes.
 enum Request {
-    Get(Vec<u8>),
+    Get { key: Vec<u8>, exact: bool },
     Put(Vec<u8>, Vec<u8>, Option<Duration>),
     Delete(Vec<u8>),
     Scan { scan: Scan, limit: u64 },
-    BatchPut { pairs: Vec<(Vec<u8>, Vec<u8>)>, atomicity: Atomicity, ttl: Option<Duration> },
+    BatchPut(Box<Load>),
     DeleteRange(Vec<u8>, Vec<u8>),
     Cas { key: Vec<u8>, expected: Option<Vec<u8>>, value: Vec<u8>, ttl: Option<Duration> },
     Ttl(Vec<u8>),
 }
 
 impl Request {
-    fn new(command: &RawCommand, notation: Notation) -> anyhow::Result<Self> {
-        let bound = |key: &Option<OsString>| notation.argument(key.as_deref().unwrap_or_default());
+    fn new(command: &RawCommand, family: ColumnFamily, notation: Notation) -> anyhow::Result<Self> {
+        if let RawCommand::Put { ttl, .. }
+        | RawCommand::Cas { ttl, .. }
+        | RawCommand::BatchPut(BatchPutArguments { ttl, .. }) = command
+            && *ttl == Some(Duration::ZERO)
+        {
+            warn("warning: with --ttl 0 a key expires at once; without --ttl it lives for ever");
+        }
         Ok(match command {
-            RawCommand::Get { key } => Self::Get(notation.argument(key)?),
+            RawCommand::Get { key, exact } => {
+                Self::Get { key: notation.argument(key)?, exact: *exact }
+            }
             RawCommand::Put { key, value, ttl } => {
                 Self::Put(notation.argument(key)?, value_argument(value, notation)?, *ttl)
             }
             RawCommand::Delete { key } => Self::Delete(notation.argument(key)?),
-            RawCommand::Scan { start, end, limit, reverse, keys_only } => {
+            RawCommand::Scan { range, limit, reverse, keys_only } => {
+                let (start, end) = notation.range(range)?;
                 let scan = Scan {
-                    start: bound(start)?,
-                    end: bound(end)?,
+                    start,
+                    end,
                     reverse: *reverse,
                     keys_only: *keys_only,
                     ..Scan::default()
                 };
                 Self::Scan { scan, limit: *limit }
             }
-            RawCommand::BatchPut { file, per_region, ttl } => Self::BatchPut {
-                pairs: read_pairs(file, notation)?,
-                atomicity: if *per_region { Atomicity::PerRegion } else { Atomicity::Whole },
-                ttl: *ttl,
-            },
-            RawCommand::DeleteRange { start, end } => {
-                Self::DeleteRange(notation.argument(start)?, notation.argument(end)?)
+            RawCommand::BatchPut(arguments) => {
+                Self::BatchPut(Box::new(Load::open(arguments, family, notation)?))
+            }
+            RawCommand::DeleteRange { start, end, prefix } => {
+                // A shell variable that is not set must not remove everything.
+                ensure!(
+                    prefix.as_ref().is_none_or(|prefix| !prefix.is_empty()),
+                    "--prefix is empty; `delete-range '' ''` removes all keys"
+                );
+                let (start, end, prefix) = (start.clone(), end.clone(), prefix.clone());
+                let (start, end) = notation.range(&RangeArguments { start, end, prefix })?;
+                if start == end && !end.is_empty() {
+                    warn("warning: the range is empty, since its end is the first key to stay");
+                }
+                Self::DeleteRange(start, end)
             }
             RawCommand::Cas { key, value, expect, absent: _, ttl } => Self::Cas {
                 key: notation.argument(key)?,
@@ -92,38 +112,6 @@ pub(super) fn value_argument(value: &OsStr, notation: Notation) -> anyhow::Resul
     Ok(bytes)
 }
 
-/// The pairs of a file: key, tab, value on each line.
-fn read_pairs(file: &Path, notation: Notation) -> anyhow::Result<Vec<(Vec<u8>, Vec<u8>)>> {
-    read_lines(file, notation, |line| {
-        let tab = line.iter().position(|&byte| byte == b'\t');
-        let tab = tab.context("there is no tab between key and value")?;
-        Ok((notation.field(&line[..tab])?, notation.field(&line[tab + 1..])?))
-    })
-}
-
-/// What each line of a file means; `-` is standard input. Empty lines mean nothing.
-pub(super) fn read_lines<T>(
-    file: &Path,
-    notation: Notation,
-    read: impl Fn(&[u8]) -> anyhow::Result<T>,
-) -> anyhow::Result<Vec<T>> {
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the command line reads its input; no core is there to block"
-    )]
-    let bytes = if file == Path::new("-") {
-        value_argument(OsStr::new("-"), notation)?
-    } else {
-        std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?
-    };
-    let lines = bytes.split(|&byte| byte == b'\n').enumerate().filter(|(_, line)| !line.is_empty());
-    lines
-        .map(|(index, line)| {
-            read(line).with_context(|| format!("line {} of {}", index + 1, file.display()))
-        })
-        .collect()
-}
-
 /// A connection, and how its answers are printed.
 struct Call {
     client: Cluster,
@@ -135,10 +123,9 @@ impl Call {
     async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
         let (client, family) = (&self.client, self.family);
         match request {
-            Request::Get(key) => match client.get(family, &key).await? {
-                Some(value) => self.printer.value(&key, &value),
-                None => self.printer.not_found(&key),
-            },
+            Request::Get { key, exact } => {
+                self.printer.value(&key, client.get(family, &key).await?.as_deref(), exact)
+            }
             Request::Put(key, value, ttl) => {
                 client.put(family, &key, &value, ttl).await?;
                 self.printer.done()
@@ -148,12 +135,16 @@ impl Call {
                 self.printer.done()
             }
             Request::Scan { scan, limit } => self.scan(Scan { family, ..scan }, limit).await,
-            Request::BatchPut { pairs, atomicity, ttl } => {
-                self.batch_put(&pairs, atomicity, ttl).await
+            Request::BatchPut(load) => {
+                load.write(client).await?;
+                self.printer.done()
             }
             Request::DeleteRange(start, end) => {
-                client.delete_range(family, &start, &end).await?;
-                self.printer.done()
+                match client.delete_range(family, &start, &end).await {
+                    Ok(()) => self.printer.done(),
+                    Err(error @ Error::Refused(Refusal::InvalidArgument(_))) => Err(error.into()),
+                    Err(error) => Err(error).context("the range may be removed in part"),
+                }
             }
             Request::Cas { key, expected, value, ttl } => {
                 let swap =
@@ -166,33 +157,22 @@ impl Call {
         }
     }
 
-    async fn batch_put(
-        &self,
-        pairs: &[(Vec<u8>, Vec<u8>)],
-        atomicity: Atomicity,
-        ttl: Option<Duration>,
-    ) -> anyhow::Result<ExitCode> {
-        let mut operations = Operations::with_capacity(pairs.len(), 0);
-        for (key, value) in pairs {
-            operations.put(self.family, key, value, ttl);
-        }
-        let results = self.client.run_batch(operations, atomicity).await?;
-        if let Some(error) = results.first_error() {
-            return Err(error.clone()).context("not all pairs were written");
-        }
-        self.printer.done()
-    }
-
     /// Asks for page after page until the limit or the range's end.
     async fn scan(&self, mut scan: Scan, limit: u64) -> anyhow::Result<ExitCode> {
-        let mut left = usize::try_from(limit)?;
-        while left > 0 {
-            scan.limit = left;
+        let limit = usize::try_from(limit)?;
+        let mut left = limit;
+        loop {
+            // One pair more tells whether the limit has cut the scan short.
+            scan.limit = left.saturating_add(1);
             let page = self.client.scan(scan.clone()).await?;
-            for (key, value) in page.pairs.iter() {
+            for (key, value) in page.pairs.iter().take(left) {
                 self.printer.pair(key, value, scan.keys_only)?;
             }
-            left -= page.pairs.len().min(left);
+            if page.pairs.len() > left {
+                warn_of_limit(limit, "pairs");
+                break;
+            }
+            left -= page.pairs.len();
             match page.resume {
                 None => break,
                 Some(resume) if scan.reverse => scan.end = resume,

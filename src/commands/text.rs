@@ -1,9 +1,12 @@
 //! Keys and values as text: escaped or hexadecimal, both ways.
 
+use crate::cli::raw::RangeArguments;
 use anyhow::{Context as _, bail};
 use pinion_types::key::Escaped;
-use std::ffi::OsStr;
+use std::ffi::{OsStr, OsString};
+use std::io::IsTerminal as _;
 use std::os::unix::ffi::OsStrExt as _;
+use std::sync::LazyLock;
 
 /// How keys and values are written.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -27,6 +30,24 @@ impl Notation {
         }
     }
 
+    /// The start and the end of a range, narrowed to its prefix. An empty end is no end.
+    pub(crate) fn range(self, range: &RangeArguments) -> anyhow::Result<(Vec<u8>, Vec<u8>)> {
+        let bytes = |key: &Option<OsString>| self.argument(key.as_deref().unwrap_or_default());
+        let (prefix, end) = (bytes(&range.prefix)?, bytes(&range.end)?);
+        let ends = after(&prefix).into_iter().chain((!end.is_empty()).then_some(end));
+        let (start, end) = (bytes(&range.start)?.max(prefix), ends.min().unwrap_or_default());
+        if range.prefix.is_some() && !end.is_empty() && start > end {
+            bail!("no key with this --prefix lies between --start and --end");
+        }
+        Ok((start, end))
+    }
+
+    /// Like `show`, but a terminal gets printable characters beyond ASCII as they are. JSON must
+    /// use `show`.
+    pub(crate) fn display(self, bytes: &[u8]) -> String {
+        if self == Self::Plain && is_terminal() { readable(bytes) } else { self.show(bytes) }
+    }
+
     /// The bytes of a field of a file.
     pub(crate) fn field(self, text: &[u8]) -> anyhow::Result<Vec<u8>> {
         match self {
@@ -44,6 +65,25 @@ impl Notation {
             }
         }
     }
+}
+
+/// The first key after all keys with this prefix, if there is one.
+pub(crate) fn after(prefix: &[u8]) -> Option<Vec<u8>> {
+    let last = prefix.iter().rposition(|&byte| byte != u8::MAX)?;
+    Some([&prefix[..last], &[prefix[last] + 1]].concat())
+}
+
+/// Whether standard output is a terminal.
+pub(crate) fn is_terminal() -> bool {
+    static IS_TERMINAL: LazyLock<bool> = LazyLock::new(|| std::io::stdout().is_terminal());
+    *IS_TERMINAL
+}
+
+/// The beginning of a user's input, for a message. Backslashes appear as they were typed.
+pub(crate) fn excerpt(text: &[u8]) -> String {
+    const BYTES_MAX: usize = 60;
+    let shown = readable(&text[..text.len().min(BYTES_MAX)]).replace(r"\\", r"\");
+    format!("`{shown}{}`", if text.len() > BYTES_MAX { "..." } else { "" })
 }
 
 /// A name that a user chose, made safe for a terminal. Backslashes, control characters and
@@ -83,10 +123,9 @@ fn is_printable(character: char) -> bool {
 fn from_hex(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     let digits =
         str::from_utf8(text).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()));
-    let shown = Escaped(text);
-    let digits = digits.with_context(|| format!("{shown:?} is not hexadecimal"))?;
+    let digits = digits.with_context(|| format!("{} is not hexadecimal", excerpt(text)))?;
     if !digits.len().is_multiple_of(2) {
-        bail!("{shown:?} has an odd number of hexadecimal digits");
+        bail!("{} has an odd number of hexadecimal digits", excerpt(text));
     }
     let pairs = (0..digits.len()).step_by(2);
     Ok(pairs
@@ -109,11 +148,13 @@ fn unescape(text: &[u8]) -> anyhow::Result<Vec<u8>> {
                 bytes.push(b'\\');
                 rest = after;
             }
-            [b'x', high, low, after @ ..] => {
+            [b'x', high, low, after @ ..]
+                if high.is_ascii_hexdigit() && low.is_ascii_hexdigit() =>
+            {
                 bytes.extend(from_hex(&[*high, *low])?);
                 rest = after;
             }
-            _ => bail!("{:?} has a backslash that is neither `\\\\` nor `\\xNN`", Escaped(text)),
+            _ => bail!("{} has a backslash that is neither `\\\\` nor `\\xNN`", excerpt(text)),
         }
     }
     Ok(bytes)

@@ -1,19 +1,21 @@
 //! `pinion txn`: reads and writes transactional keys of a running cluster.
 
+mod file;
+
 use super::connection::block_on;
-use super::printer::{Printer, json_line, line};
-use super::raw::{read_lines, value_argument};
+use super::printer::{Printer, json_line, line, warn_of_limit};
+use super::raw::value_argument;
 use super::text::{self, Notation};
 use crate::cli::exit;
 use crate::cli::raw::Output;
 use crate::cli::txn::{AtArguments, TxnArguments, TxnCommand};
+use crate::failure::warn;
 use anyhow::{bail, ensure};
 use pinion_client::{
     At, Cluster, Error, GcBarrier, SafePointsReport, Timestamp, Transaction, TxnOptions,
     TxnOutcome, TxnRefusal, TxnScan, Version,
 };
 use serde_json::json;
-use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -27,7 +29,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
     let request = match Request::new(&arguments.command, notation) {
         Ok(request) => request,
         Err(error) => {
-            eprintln!("pinion: {error:#}");
+            warn(format_args!("{error:#}"));
             return Ok(ExitCode::from(exit::USAGE));
         }
     };
@@ -40,7 +42,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
             Ok(code) => Ok(code),
             Err(error) => match error.downcast_ref::<Error>() {
                 Some(Error::Txn(TxnRefusal::ConditionFailed(_))) => {
-                    eprintln!("pinion: {error:#}");
+                    warn(format_args!("{error:#}"));
                     Ok(ExitCode::from(exit::NOT_FOUND))
                 }
                 Some(Error::TxnUndetermined { start_ts, primary }) => {
@@ -48,16 +50,21 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
                     let hex = if arguments.hex { " --hex" } else { "" };
                     // For a shell.
                     let primary = notation.show(primary).replace('\'', "\\x27");
-                    eprintln!(
-                        "pinion: {error:#}; ask with: pinion txn --connect {store}{hex} outcome \
+                    warn(format_args!(
+                        "{error:#}; ask with: pinion txn --connect {store}{hex} outcome \
                          {start_ts} '{primary}'"
-                    );
+                    ));
                     Ok(ExitCode::from(exit::UNKNOWN))
                 }
                 // A read of the past, or a question about a transaction: another try is no use.
-                Some(Error::Txn(TxnRefusal::TooOld(_))) => Err(error),
+                Some(Error::Txn(TxnRefusal::TooOld(_))) => bail!(
+                    "{error:#}; old versions are kept for the retention (the setting \
+                     txn.retention_seconds, {} by default); to keep a state for longer, run \
+                     `pinion txn safe-point --hold NAME --for TIME` before it is too old",
+                    crate::config::TxnSection::default().retention_seconds
+                ),
                 Some(refused) if refused.is_retryable() => {
-                    eprintln!("pinion: {error:#}; nothing was changed, run it again");
+                    warn(format_args!("{error:#}; nothing was changed, run it again"));
                     Ok(ExitCode::from(exit::AGAIN))
                 }
                 _ => Err(error),
@@ -68,7 +75,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
 
 /// A command with its keys and values as bytes.
 enum Request {
-    Get(Vec<u8>, At),
+    Get { key: Vec<u8>, at: At, exact: bool },
     Scan(TxnScan, At),
     Run(Vec<Step>),
     Locks { older: Duration, limit: usize },
@@ -100,16 +107,18 @@ enum Step {
 
 impl Request {
     fn new(command: &TxnCommand, notation: Notation) -> anyhow::Result<Self> {
-        let bound = |key: &Option<OsString>| notation.argument(key.as_deref().unwrap_or_default());
         Ok(match command {
-            TxnCommand::Get { key, at } => Self::Get(notation.argument(key)?, which(*at)),
+            TxnCommand::Get { key, at, exact } => {
+                Self::Get { key: notation.argument(key)?, at: which(*at), exact: *exact }
+            }
             TxnCommand::Put { key, value } => Self::Run(vec![Step::Put(
                 notation.argument(key)?,
                 value_argument(value, notation)?,
             )]),
             TxnCommand::Delete { key } => Self::Run(vec![Step::Delete(notation.argument(key)?)]),
-            TxnCommand::Scan { start, end, limit, at } => {
-                let scan = TxnScan { start: bound(start)?, end: bound(end)?, limit: *limit };
+            TxnCommand::Scan { range, limit, at } => {
+                let (start, end) = notation.range(range)?;
+                let scan = TxnScan { start, end, limit: *limit };
                 Self::Scan(scan, which(*at))
             }
             TxnCommand::Cas { key, value, expect, absent: _ } => {
@@ -120,9 +129,7 @@ impl Request {
                 };
                 Self::Run(vec![condition, Step::Put(key, value_argument(value, notation)?)])
             }
-            TxnCommand::Run { file } => {
-                Self::Run(read_lines(file, notation, |line| read_step(line, notation))?)
-            }
+            TxnCommand::Run(input) => Self::Run(file::read(input, notation)?),
             TxnCommand::Locks { older, limit } => {
                 Self::Locks { older: older.unwrap_or_default(), limit: *limit }
             }
@@ -134,6 +141,7 @@ impl Request {
             }
             TxnCommand::SafePoint { hold, lasts, at, release } => {
                 let owner = hold.clone().or_else(|| release.clone());
+                ensure!(owner.is_some() || lasts.is_none(), "--for holds nothing without --hold");
                 ensure!(
                     hold.is_none() || lasts.is_none_or(|lasts| lasts >= Duration::from_millis(1)),
                     "--for takes 1ms at least; --release lets go"
@@ -160,23 +168,6 @@ fn which(at: AtArguments) -> At {
         (None, Some(age)) => At::Age(age),
         (None, None) => At::Now,
     }
-}
-
-/// A line of a transaction.
-fn read_step(line: &[u8], notation: Notation) -> anyhow::Result<Step> {
-    let fields: Vec<&[u8]> = line.split(|&byte| byte == b'\t').collect();
-    let read = |place: usize| notation.field(fields[place]);
-    Ok(match (fields[0], fields.len()) {
-        (b"put", 3) => Step::Put(read(1)?, read(2)?),
-        (b"delete", 2) => Step::Delete(read(1)?),
-        (b"exists", 2) => Step::Exists(read(1)?),
-        (b"absent", 2) => Step::Absent(read(1)?),
-        (b"equals", 3) => Step::Equals(read(1)?, read(2)?),
-        _ => bail!(
-            "a line is `put KEY VALUE`, `delete KEY`, `exists KEY`, `absent KEY` or `equals KEY \
-             VALUE`, separated by tabs"
-        ),
-    })
 }
 
 impl Step {
@@ -213,10 +204,10 @@ struct Call {
 impl Call {
     async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
         match request {
-            Request::Get(key, at) => match self.client.snapshot(at).await?.get(&key).await? {
-                Some(value) => self.printer.value(&key, &value),
-                None => self.printer.not_found(&key),
-            },
+            Request::Get { key, at, exact } => {
+                let value = self.client.snapshot(at).await?.get(&key).await?;
+                self.printer.value(&key, value.as_deref(), exact)
+            }
             Request::Scan(scan, at) => self.scan(scan, at).await,
             Request::Run(steps) => {
                 let work = async |transaction: &Transaction| {
@@ -227,7 +218,7 @@ impl Call {
                 };
                 let committed = self.client.transact(self.options.clone(), work).await;
                 if self.client.finish_cleanups().await.is_err() {
-                    eprintln!("pinion: some locks are left; `pinion txn resolve` removes them");
+                    warn("some locks are left; `pinion txn resolve` removes them");
                 }
                 committed?;
                 self.printer.done()
@@ -240,7 +231,10 @@ impl Call {
                 let committed = self.client.txn_outcome(start_ts, &primary).await?;
                 match self.printer.output {
                     Output::Json => {
-                        json_line(&json!({"committed": committed.map(|committed| committed.0)}))?;
+                        json_line(&json!({
+                            "committed": committed.map(|ts| ts.0),
+                            "committed_string": committed.map(|ts| ts.0.to_string()),
+                        }))?;
                     }
                     Output::Plain => {
                         let text = committed.map_or_else(
@@ -255,7 +249,10 @@ impl Call {
             Request::Timestamp => {
                 let timestamp = self.client.timestamp().await?;
                 match self.printer.output {
-                    Output::Json => json_line(&json!({"timestamp": timestamp.0}))?,
+                    Output::Json => json_line(&json!({
+                        "timestamp": timestamp.0,
+                        "timestamp_string": timestamp.0.to_string(),
+                    }))?,
                     Output::Plain => line(timestamp.to_string().as_bytes())?,
                 }
                 Ok(ExitCode::SUCCESS)
@@ -297,7 +294,11 @@ impl Call {
         for Version { commit_ts, value } in at_most(limit, "versions", versions) {
             let value = value.map(|value| self.printer.show(&value));
             match self.printer.output {
-                Output::Json => json_line(&json!({"commit_ts": commit_ts.0, "value": value}))?,
+                Output::Json => json_line(&json!({
+                    "commit_ts": commit_ts.0,
+                    "commit_ts_string": commit_ts.0.to_string(),
+                    "value": value,
+                }))?,
                 Output::Plain => {
                     let text = value.map_or_else(
                         || format!("{commit_ts}\tdeleted"),
@@ -325,8 +326,10 @@ impl Call {
                 Output::Json => json_line(&json!({
                     "key": key,
                     "start_ts": lock.start_ts.0,
+                    "start_ts_string": lock.start_ts.0.to_string(),
                     "outcome": outcome,
                     "commit_ts": commit_ts,
+                    "commit_ts_string": commit_ts.map(|ts| ts.to_string()),
                 }))?,
                 Output::Plain => line(format!("{key}\t{}\t{outcome}", lock.start_ts).as_bytes())?,
             }
@@ -341,7 +344,7 @@ impl Call {
                 if lasts.is_zero() {
                     let barriers = self.client.safe_points().await?.barriers;
                     if barriers.iter().all(|barrier| barrier.owner != owner) {
-                        eprintln!("pinion: there is no barrier named {owner:?}");
+                        warn(format_args!("there is no barrier named {owner:?}"));
                     }
                 }
                 let ts = match at {
@@ -362,11 +365,18 @@ impl Call {
                     json!({
                         "owner": barrier.owner,
                         "timestamp": barrier.ts.0,
+                        "timestamp_string": barrier.ts.0.to_string(),
                         "ttl_ms": barrier.ttl_ms,
                     })
                 });
                 let holds: Vec<_> = holds.collect();
-                json_line(&json!({"transactions": txn.0, "snapshots": gc.0, "held": holds}))?;
+                json_line(&json!({
+                    "transactions": txn.0,
+                    "transactions_string": txn.0.to_string(),
+                    "snapshots": gc.0,
+                    "snapshots_string": gc.0.to_string(),
+                    "held": holds,
+                }))?;
             }
             Output::Plain => {
                 let (txn_age, gc_age) = (age(txn), age(gc));
@@ -412,6 +422,7 @@ impl Call {
                 Output::Json => json_line(&json!({
                     "key": key,
                     "start_ts": lock.start_ts.0,
+                    "start_ts_string": lock.start_ts.0.to_string(),
                     "primary": primary,
                     "age_ms": age_ms,
                 }))?,
@@ -431,8 +442,4 @@ fn at_most<T>(limit: usize, name: &str, mut rows: Vec<T>) -> Vec<T> {
         rows.truncate(limit);
     }
     rows
-}
-
-fn warn_of_limit(limit: usize, name: &str) {
-    eprintln!("pinion: there are more than {limit} {name}; raise --limit for the rest");
 }

@@ -1,6 +1,8 @@
 //! Calls that cannot be done, and their exit statuses: 1 not found or not swapped, 2 wrong usage, 3
 //! refused.
 
+mod files;
+
 use super::process::{Server, assert_refused, run, scratch, text};
 
 #[test]

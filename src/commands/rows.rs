@@ -1,0 +1,238 @@
+//! Reads the rows of `raw batch-put` and `txn run`. docs/command-line.md describes the format.
+//!
+//! A malformed row is an error at once. A row that can mean two things is only noted, because
+//! later rows may show that the file is a dump. Callers ask [`Rows::settled`] before they write.
+
+mod doubts;
+mod quotes;
+#[cfg(test)]
+mod tests;
+
+use super::text::{Notation, excerpt};
+use crate::cli::file::{ExtraCells, FileArguments};
+use crate::failure::warn;
+use crate::lines::Lines;
+use anyhow::{Context as _, bail, ensure};
+use doubts::Doubts;
+use pinion_capnp::limits::KEY_BYTES_MAX;
+use std::io::Read;
+use std::os::fd::AsFd as _;
+
+/// The cells of a row, without their quotes but still escaped.
+pub(super) type Cells = Vec<Vec<u8>>;
+/// A key and its value.
+pub(super) type Pair = (Vec<u8>, Vec<u8>);
+
+impl FileArguments {
+    /// Opens the file, or standard input.
+    #[expect(clippy::disallowed_types, reason = "the command line reads its input; no core runs")]
+    pub(super) fn open(&self) -> anyhow::Result<std::fs::File> {
+        match self.file.as_os_str() == "-" {
+            true => std::io::stdin().as_fd().try_clone_to_owned().map(Into::into),
+            false => std::fs::File::open(&self.file),
+        }
+        .with_context(|| format!("cannot read {}", self.name()))
+    }
+
+    /// The file's name for messages.
+    pub(super) fn name(&self) -> String {
+        match self.file.as_os_str() == "-" {
+            true => "standard input".to_owned(),
+            false => super::text::name(&self.file.to_string_lossy()),
+        }
+    }
+}
+
+/// The rows of a file.
+pub(super) struct Rows {
+    lines: Lines,
+    format: FileArguments,
+    separator: u8,
+    notation: Notation,
+    /// The line on which the current row begins.
+    pub(super) line: u64,
+    /// Rows read so far, the header included.
+    count: u64,
+    doubts: Doubts,
+    /// Each kind of warning with its first line, and how many of them were printed.
+    warnings: Vec<(&'static str, u64)>,
+    warned: usize,
+}
+
+impl Rows {
+    pub(super) fn new(
+        input: impl Read + 'static,
+        format: &FileArguments,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            lines: Lines::new(input, &format.name())?,
+            format: format.clone(),
+            separator: format.separator.unwrap_or(b'\t'),
+            notation,
+            line: 0,
+            count: 0,
+            doubts: Doubts::default(),
+            warnings: Vec::new(),
+            warned: 0,
+        })
+    }
+
+    /// Reads the next row as a key and its value.
+    pub(super) fn pair(&mut self) -> anyhow::Result<Option<Pair>> {
+        // A key may begin with `#`.
+        let separator = self.separator;
+        let is_comment =
+            |line: &[u8]| line.trim_ascii_start().starts_with(b"#") && !line.contains(&separator);
+        let pair = self.read(is_comment, |rows, cells| {
+            if cells.len() < 2 {
+                let separator = separator_name(separator);
+                bail!("there is no {separator} between key and value{}", rows.advice(cells));
+            }
+            if !(rows.format.header || rows.format.no_header) {
+                rows.doubts.look_for_titles(rows.line, &cells[0], &cells[1], rows.is_plain());
+            }
+            rows.look_for_quotes(cells, true);
+            if cells[0] == b"#" || cells[0].starts_with(b"# ") {
+                rows.note("the line has a separator, so it is a pair and no comment");
+            }
+            if cells.len() > 2 && rows.format.extra_cells.is_none() {
+                // Scripts write tabs into values. Further cells of a spreadsheet are columns.
+                let is_padded = cells.last().is_some_and(Vec::is_empty);
+                ensure!(rows.is_plain() && !is_padded, EXTRA_CELLS);
+                rows.note("the value includes further cells; --extra-cells ignore leaves them out");
+            }
+            Ok((rows.key(&cells[0])?, rows.value(&cells[1..])?))
+        });
+        // A quoted cell of several lines shows as a malformed row, and is the real cause.
+        pair.or_else(|error| self.refuse_doubt().and(Err(error)))
+    }
+
+    /// Gives the next row to `parse`, and adds the line to its errors. Skips blank rows, comments
+    /// and the header.
+    pub(super) fn read<T>(
+        &mut self,
+        is_comment: impl Fn(&[u8]) -> bool,
+        parse: impl FnOnce(&mut Self, &[Vec<u8>]) -> anyhow::Result<T>,
+    ) -> anyhow::Result<Option<T>> {
+        while let Some(line) = self.lines.read()? {
+            self.line = self.lines.number;
+            if self.line <= self.format.skip_lines || is_comment(&line) {
+                continue;
+            }
+            let cells: Cells = match self.format.quotes {
+                true => quotes::split(line, self.separator, &mut self.lines)
+                    .with_context(|| self.lines.place(self.line))?,
+                false => line.split(|&byte| byte == self.separator).map(<[u8]>::to_vec).collect(),
+            };
+            // A dump may have a key that consists of spaces.
+            let may_be_pair = self.is_plain() && cells.len() == 2 && !cells[0].is_empty();
+            if !may_be_pair && cells.iter().all(|cell| cell.trim_ascii().is_empty()) {
+                continue;
+            }
+            self.count += 1;
+            if !(self.format.header && self.count == 1) {
+                return parse(self, &cells).map(Some).with_context(|| self.lines.place(self.line));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Fails if the rows so far can mean two things. Otherwise it prints the new warnings.
+    pub(super) fn settled(&mut self) -> anyhow::Result<()> {
+        self.refuse_doubt()?;
+        for (warning, line) in &self.warnings[self.warned..] {
+            warn(format_args!("warning: {}: {warning}", self.lines.place(*line)));
+        }
+        self.warned = self.warnings.len();
+        Ok(())
+    }
+
+    /// Notes cells, the first of which is a key, that a spreadsheet may have quoted.
+    pub(super) fn look_for_quotes(&mut self, cells: &[Vec<u8>], may_be_dump: bool) {
+        if !(self.format.quotes || self.format.no_quotes) {
+            self.doubts.look_for_quotes(self.line, cells, self.is_plain());
+            self.doubts.is_dump &= may_be_dump;
+        }
+    }
+
+    /// The bytes of a key's cell.
+    pub(super) fn key(&mut self, cell: &[u8]) -> anyhow::Result<Vec<u8>> {
+        let key = self.field(cell)?;
+        ensure!(!key.is_empty(), "the key is empty");
+        ensure!(key.len() <= KEY_BYTES_MAX, "no store takes a key of {} bytes", key.len());
+        Ok(key)
+    }
+
+    /// The bytes of a value's cell, and of those after it unless they are to be ignored.
+    pub(super) fn value(&mut self, cells: &[Vec<u8>]) -> anyhow::Result<Vec<u8>> {
+        match self.format.extra_cells {
+            Some(ExtraCells::Ignore) => self.field(&cells[0]),
+            _ => self.field(&cells.join(&self.separator)),
+        }
+    }
+
+    /// The end of the message for a row of the wrong shape: the options that may make it readable.
+    pub(super) fn advice(&self, cells: &[Vec<u8>]) -> String {
+        let mut advice = vec![format!(": the line is {}", excerpt(&cells.join(&self.separator)))];
+        let other = b"\t;,|= :".iter().find(|&byte| cells.len() == 1 && cells[0].contains(byte));
+        if let Some(&other) = other {
+            let name = separator_name(other);
+            advice.push(format!("if the cells are separated by {name}, pass --separator {name}"));
+        }
+        let has_quotes = cells.iter().any(|cell| cell.starts_with(b"\"") || cell.ends_with(b"\""));
+        if has_quotes && !self.format.quotes {
+            advice.push("if cells are quoted, pass --quotes".to_owned());
+        }
+        if self.count == 1 {
+            advice.push(format!("if it is a title, pass --header or --skip-lines {}", self.line));
+        }
+        advice.join("; ")
+    }
+
+    fn field(&mut self, cell: &[u8]) -> anyhow::Result<Vec<u8>> {
+        match str::from_utf8(cell) {
+            Ok(text) if text.trim() == text => {}
+            Ok(_) => self.note("a cell begins or ends with a space, which is kept"),
+            Err(_) => self.note("the text is not UTF-8; its bytes are kept as they are"),
+        }
+        match self.notation {
+            Notation::Hex => self.notation.field(cell),
+            Notation::Plain if self.format.no_escapes => Ok(cell.to_vec()),
+            Notation::Plain => self.notation.field(cell).map_err(|error| {
+                anyhow::anyhow!("{error}; write a backslash as `\\\\`, or pass --no-escapes")
+            }),
+        }
+    }
+
+    /// Whether the file has the line ends, the encoding and the separator that `scan` prints.
+    fn is_plain(&self) -> bool {
+        self.lines.is_plain && self.separator == b'\t' && !self.format.quotes
+    }
+
+    fn refuse_doubt(&self) -> anyhow::Result<()> {
+        match self.doubts.first(self.is_plain()) {
+            Some((line, doubt)) => bail!("{}: {doubt}", self.lines.place(line)),
+            None => Ok(()),
+        }
+    }
+
+    fn note(&mut self, warning: &'static str) {
+        if self.warnings.iter().all(|(known, _)| *known != warning) {
+            self.warnings.push((warning, self.line));
+        }
+    }
+}
+
+/// The refusal of a row with too many cells.
+pub(super) const EXTRA_CELLS: &str = "the row has too many cells; pass --extra-cells ignore to \
+    leave the others out, or --extra-cells keep if they are part of a value";
+
+/// A separator as `--separator` takes it in a shell.
+fn separator_name(separator: u8) -> String {
+    match separator {
+        b'\t' => "tab".to_owned(),
+        b' ' => "space".to_owned(),
+        other => format!("'{}'", char::from(other)),
+    }
+}

@@ -1,0 +1,90 @@
+use super::*;
+use clap::Parser;
+use std::io::Cursor;
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    format: FileArguments,
+}
+
+fn pairs(text: &str, options: &str) -> anyhow::Result<Vec<Pair>> {
+    let format = Command::parse_from(format!("load f {options}").split_whitespace()).format;
+    let mut rows = Rows::new(Cursor::new(text.to_owned()), &format, Notation::Plain)?;
+    let pairs = std::iter::from_fn(|| rows.pair().transpose()).collect::<Result<_, _>>()?;
+    rows.refuse_doubt().map(|()| pairs)
+}
+
+fn read(text: &str, options: &str) -> String {
+    let pairs = pairs(text, options).unwrap().into_iter();
+    let pairs: Vec<_> = pairs.map(|(key, value)| [key, value].join(&b'=')).collect();
+    String::from_utf8(pairs.join(&b'&')).unwrap()
+}
+
+#[test]
+fn an_ambiguous_file_is_refused_with_the_option_that_settles_it() {
+    for (text, line, option, expected) in [
+        ("\"a\"\t\"1\"\n", 1, "--quotes", "a=1"),
+        ("\"a\"\t\"1\"\n", 1, "--no-quotes", "\"a\"=\"1\""),
+        ("\"a\"\t1\n\"b\"\t2\n", 1, "--quotes", "a=1&b=2"),
+        ("a\t1\nb\t\"5\"\" disk\"\n", 2, "--quotes", "a=1&b=5\" disk"),
+        ("a\t\"x\ty\"\n", 1, "--quotes", "a=x\ty"),
+        ("a\t\"x\r\n\r\ny\"\r\nb\t\r\n", 1, "--quotes", "a=x\n\ny&b="),
+        ("a\t\"x\ny\"\n", 2, "--quotes", "a=x\ny"),
+        ("Key\tValue\na\t1\n", 1, "--header", "a=1"),
+        ("Key\tValue\na\t1\n", 1, "--no-header", "Key=Value&a=1"),
+        ("Export\t\n\t\nid\tname\na\t1\n", 3, "--skip-lines 3", "a=1"),
+        ("My export\t\n\t\na\t1\n", 1, "--header", "a=1"),
+        ("Export\na\t1\n", 1, "--skip-lines 1", "a=1"),
+        ("\na;1,5\n", 2, "--separator ';'", "a=1,5"),
+        ("a 1\n", 1, "--separator space", "a=1"),
+        ("a\t1\t\n", 1, "--extra-cells ignore", "a=1"),
+        ("a\t1\t2\r\n", 1, "--extra-cells keep", "a=1\t2"),
+        ("a\tD:\\xml\n", 1, "--no-escapes", "a=D:\\xml"),
+    ] {
+        let error = format!("{:#}", pairs(text, "").unwrap_err());
+        assert!(error.starts_with(&format!("line {line} of f: ")), "{error}");
+        assert!(error.contains(option), "{error}");
+        assert_eq!(read(text, &option.replace('\'', "")), expected);
+    }
+}
+
+#[test]
+fn data_that_resembles_quotes_titles_or_comments_is_data() {
+    for text in [
+        "a\t\"a JSON string\"\nb\t\"\"",
+        "\"a\"\t1\nb\t2",
+        "\"a\"\t\"1\"\nb\t{\"c\":2}",
+        "key\tvalue",
+        "key\tvalue\nkey2\tvalue2",
+        " \t\n# a\t1,2;3",
+    ] {
+        assert_eq!(read(text, ""), text.replace('\t', "=").replace('\n', "&"));
+    }
+    assert_eq!(read("# note\n\t\n  \na\t1\t2\n", ""), "a=1\t2");
+}
+
+#[test]
+fn broken_quotes_are_refused() {
+    for (text, cause) in [("a\t\"1\nb\t2\n", "never closed"), ("a\t\"1\"2\n", "closing quote")] {
+        let error = format!("{:#}", pairs(text, "--quotes").unwrap_err());
+        assert!(error.starts_with("line 1") && error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn no_short_pair_is_misread_from_a_dump_or_from_quoted_cells() {
+    let pieces = ["", "\"", "#", " ", "\t", "\n", "\\", "a", "\u{feff}"];
+    let cells: Vec<_> = pieces.iter().flat_map(|a| pieces.map(|b| [a, b].concat())).collect();
+    let show = |cell: &str| Notation::Plain.show(cell.as_bytes());
+    let quote = |cell: &str| format!("\"{}\"", show(cell).replace('"', "\"\""));
+    for key in &cells[1..] {
+        for value in &cells {
+            let expected = format!("{key}={value}");
+            let options = if key == "\"\"" { "--no-quotes" } else { "" };
+            assert_eq!(read(&format!("{}\t{}\n", show(key), show(value)), options), expected);
+            let quoted = format!("{}\t{}\r\n", quote(&format!("k{key}")), quote(value));
+            assert_eq!(read(&quoted, "--quotes"), format!("k{expected}"));
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Reads the file of `pinion txn run`.
+
+use super::Step;
+use crate::cli::file::{ExtraCells, FileArguments};
+use crate::commands::rows::{EXTRA_CELLS, Rows};
+use crate::commands::text::{Notation, excerpt};
+use crate::failure::warn;
+use anyhow::{bail, ensure};
+use pinion_types::map::HashSet;
+
+/// The steps of a transaction's file.
+pub(super) fn read(input: &FileArguments, notation: Notation) -> anyhow::Result<Vec<Step>> {
+    let mut rows = Rows::new(input.open()?, input, notation)?;
+    let is_comment = |line: &[u8]| matches!(line.trim_ascii_start(), [] | [b'#', ..]);
+    let (mut steps, mut keys, mut padded) = (Vec::new(), HashSet::default(), Vec::new());
+    while let Some(step) = rows.read(is_comment, |rows, cells| {
+        let step = read_step(rows, cells, input.extra_cells)?;
+        keys.insert(cells[1].clone());
+        if matches!(step, Step::Absent(_)) && cells[1].ends_with(b" ") {
+            padded.push((rows.line, cells[1].clone()));
+        }
+        Ok(step)
+    })? {
+        steps.push(step);
+    }
+    // An unseen space at the end of the line would make `absent` hold, and protect nothing.
+    if let Some((line, key)) = padded.iter().find(|(_, key)| keys.contains(key.trim_ascii_end())) {
+        bail!(
+            "line {line} of {}: the key {} ends with a space, and another line has it without; \
+             remove the space, or write it as `\\x20`",
+            input.name(),
+            excerpt(key)
+        );
+    }
+    rows.settled()?;
+    if steps.is_empty() {
+        warn(format_args!("{} has no steps; nothing is changed", input.name()));
+    }
+    Ok(steps)
+}
+
+fn read_step(rows: &mut Rows, row: &[Vec<u8>], extra: Option<ExtraCells>) -> anyhow::Result<Step> {
+    type Make = fn(Vec<u8>, Vec<u8>) -> Step;
+    let cells = &row[1..];
+    let (count, make): (usize, Make) = match (row[0].to_ascii_lowercase().trim_ascii(), cells) {
+        (b"put", [_, _, ..]) => (2, Step::Put),
+        (b"equals", [_, _, ..]) => (2, Step::Equals),
+        (b"delete", [_, ..]) => (1, |key, _| Step::Delete(key)),
+        (b"exists", [_, ..]) => (1, |key, _| Step::Exists(key)),
+        (b"absent", [_, ..]) => (1, |key, _| Step::Absent(key)),
+        _ => bail!(
+            "expected `put KEY VALUE`, `delete KEY`, `exists KEY`, `absent KEY` or `equals KEY \
+             VALUE`, separated by tabs{}",
+            rows.advice(row)
+        ),
+    };
+    let cells = match extra {
+        Some(ExtraCells::Keep) if count == 2 => cells,
+        Some(ExtraCells::Ignore) => &cells[..count],
+        _ => {
+            // A spreadsheet fills short rows up with empty cells.
+            ensure!(cells[count..].iter().all(|cell| cell.trim_ascii().is_empty()), EXTRA_CELLS);
+            &cells[..count]
+        }
+    };
+    rows.look_for_quotes(cells, false);
+    let value = if count == 2 { rows.value(&cells[1..])? } else { Vec::new() };
+    Ok(make(rows.key(&cells[0])?, value))
+}
