@@ -1,6 +1,6 @@
 //! The demo as it is met first: what it prints can be pasted, and nothing is left of it.
 
-use super::process::{PINION, assert_refused, run, scratch, text};
+use super::process::{Log, PINION, assert_refused, run, scratch, text};
 use std::io::{BufRead as _, BufReader};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
@@ -11,6 +11,7 @@ struct Demo {
     child: Child,
     listen: String,
     commands: Vec<String>,
+    _log: Log,
 }
 
 /// Held while a demo starts: two that start at the same moment can both see the same port free.
@@ -22,6 +23,7 @@ impl Demo {
         let mut demo = Command::new(PINION);
         demo.args(["demo", "--cores", "1", "--stores", &stores.to_string()])
             .env("TMPDIR", temporary);
+        let log = Log::capture(&mut demo);
         let mut child = demo.stdout(Stdio::piped()).spawn().unwrap();
         let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
         let ready = lines.next().unwrap();
@@ -30,7 +32,7 @@ impl Demo {
             assert!(lines.next().unwrap().starts_with(&format!("ready store={number} ")));
         }
         let commands = lines.skip(1).take_while(|line| line.starts_with("  ")).collect();
-        Self { child, listen, commands }
+        Self { child, listen, commands, _log: log }
     }
 
     /// Ctrl-C.
@@ -56,13 +58,14 @@ fn a_demo_goes_on_when_nobody_reads_what_it_prints() {
     let alone = STARTS.lock().unwrap();
     let mut demo = Command::new(PINION);
     demo.args(["demo", "--cores", "1", "--stores", "2"]).env("TMPDIR", temporary.path());
+    let log = Log::capture(&mut demo);
     let mut child = demo.stdout(Stdio::piped()).spawn().unwrap();
     let mut ready = String::new();
     // As `head -1` does.
     BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
     let listen = ready.trim().strip_prefix("ready store=1 listen=").expect(&ready).to_owned();
     drop(alone);
-    let demo = Demo { child, listen, commands: Vec::new() };
+    let demo = Demo { child, listen, commands: Vec::new(), _log: log };
     let status = ["cluster", "--connect", &demo.listen, "--timeout", "20s", "status", "--wait"];
     let status = run(&status);
     assert!(status.status.success(), "{}{}", text(&status.stdout), text(&status.stderr));

@@ -1,5 +1,8 @@
 //! The real binary: servers and commands.
 
+mod log;
+
+pub(crate) use log::Log;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
@@ -13,6 +16,7 @@ pub(crate) struct Server {
     pub(crate) address: String,
     /// Where each of its cores listens.
     pub(crate) cores: Vec<String>,
+    _log: Log,
 }
 
 impl Server {
@@ -31,12 +35,13 @@ impl Server {
 
     /// Runs a server's command and waits until it is ready.
     pub(crate) fn begin(mut command: Command) -> Self {
+        let log = Log::capture(&mut command);
         let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
         let mut ready = String::new();
         BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
         let addresses = ready.trim().rsplit_once("listen=").expect(&ready).1;
         let cores: Vec<_> = addresses.split(',').map(str::to_owned).collect();
-        Self { child, address: cores[0].clone(), cores }
+        Self { child, address: cores[0].clone(), cores, _log: log }
     }
 
     /// `pinion raw` with these arguments.
