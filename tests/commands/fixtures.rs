@@ -1,6 +1,7 @@
 //! Data directories that earlier versions wrote, and this one: every one is opened, and everything
 //! in it is found. `cargo xtask fixture` made them.
 
+mod state;
 mod unpack;
 
 use super::process::{PINION, Server, run, scratch, text};
@@ -131,12 +132,21 @@ fn open(fixture: &Path) {
     demand_variety(home.path());
     let expected = listed(&fixture.with_extension("txt"));
     assert!(expected.len() > 300, "{} keys", expected.len());
+    // The fixtures from before the first release with transactions have no such file.
+    let state = Some(fixture.with_extension("json")).filter(|path| path.exists());
+    let state = state.map(|path| fs::read_to_string(path).unwrap().parse().unwrap());
     for life in 0..2 {
         let servers = [start(home.path(), 1), start(home.path(), 2)];
         let found = found(&servers);
         let differs = expected.iter().find(|(key, value)| found.get(*key) != Some(*value));
         assert!(differs.is_none(), "life {life}: {differs:?} is not what is found");
         assert_eq!(found.len(), expected.len(), "life {life}: there is more than should be");
+        if let Some(listed) = &state {
+            state::check_untouched(&servers, listed);
+            if life == 1 {
+                state::check_versions(&servers, listed);
+            }
+        }
         // It is not only read.
         assert!(servers[1].raw(&["put", "fresh", "new"]).status.success());
         assert_eq!(text(&servers[0].raw(&["get", "fresh"]).stdout), "new\n");

@@ -9,6 +9,7 @@
 //! there is with the program of the day.
 
 mod pack;
+mod state;
 
 use crate::server::Server;
 use crate::shell;
@@ -39,6 +40,9 @@ pub(crate) struct FixtureArguments {
     /// Let the program of this commit write the fixture, and not this tree's
     #[arg(long, value_name = "COMMIT")]
     at: Option<String>,
+    /// Let this program write the fixture, and build none
+    #[arg(long, value_name = "FILE", conflicts_with = "at")]
+    program: Option<PathBuf>,
 }
 
 /// What a key was last given: a text, or zeros.
@@ -66,8 +70,11 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     if packed.exists() {
         bail!("{} is there: what a version wrote is never written anew", packed.display());
     }
-    let tree = arguments.at.as_deref().map_or_else(|| Ok(Tree::here()), Tree::at)?;
-    let program = tree.build_release("pinion", "pinion", &[])?;
+    let program = match (&arguments.program, &arguments.at) {
+        (Some(program), _) => program.clone(),
+        (None, Some(commit)) => Tree::at(commit)?.build_release("pinion", "pinion", &[])?,
+        (None, None) => workspace::build_release("pinion", "pinion", &[])?,
+    };
     let home = workspace::target().join("fixture");
     crate::server::fresh(&home)?;
     // Who else uses the addresses has it too: a run of the test, or of this.
@@ -75,26 +82,30 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     alone.lock()?;
     let mut maker =
         Maker { program, home: home.clone(), model: BTreeMap::new(), regions: String::new() };
-    maker.work()?;
+    let state = maker.work()?;
     // The third store is not needed: two of three are most.
     fs::remove_dir_all(home.join("3"))?;
     let mut bytes = Vec::new();
     pack::pack(&home, &["LOCK"], &mut bytes)?;
     fs::write(&packed, &bytes)?;
     fs::write(&listed, maker.listing())?;
+    fs::write(packed.with_extension("json"), state)?;
     println!("{}: {} KiB", packed.display(), bytes.len() >> 10);
     Ok(())
 }
 
 impl Maker {
     /// Everything that a directory is to hold, in an order in which much of it is still in the log
-    /// at the end.
-    fn work(&mut self) -> Result<()> {
+    /// at the end. Returns the content of `NAME.json`.
+    fn work(&mut self) -> Result<String> {
         let mut stores = Vec::new();
         for number in 1..=3 {
             stores.push(self.start(number)?);
         }
         self.wait_for_voters()?;
+        state::administer(self)?;
+        let mut transactions = state::Transactions::default();
+        transactions.write(self, "flushed")?;
         self.fill("a", 0..80)?;
         self.delete_some("a")?;
         self.split("a-40")?;
@@ -125,10 +136,12 @@ impl Maker {
         }
         self.raw("default", &["put", "brief", "for a century", "--ttl", "876000h"])?;
         self.model.insert(("default", "brief".to_owned()), Given::Text("for a century".to_owned()));
+        transactions.write(self, "logged")?;
+        let state = state::listing(self, &transactions)?;
         self.regions = self.list_regions()?;
         // By SIGKILL, one right after the other.
         drop(stores);
-        Ok(())
+        Ok(state)
     }
 
     fn address(number: u32) -> String {

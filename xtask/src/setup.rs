@@ -2,13 +2,15 @@
 
 use crate::{shell, workspace};
 use anyhow::{Context, Result, bail};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Makes sure that these Debian packages are installed.
 pub(crate) fn debian(packages: &[&str]) -> Result<()> {
-    let missing: Vec<&str> =
+    let mut missing: Vec<&str> =
         packages.iter().copied().filter(|package| !installed(package)).collect();
+    missing.sort_unstable();
+    missing.dedup();
     if missing.is_empty() {
         return Ok(());
     }
@@ -54,10 +56,11 @@ pub(crate) fn is_root() -> Result<bool> {
 /// A Python of our own with the packages of `requirements`, made once; gives the path of its
 /// interpreter.
 pub(crate) fn python(requirements: &str) -> Result<PathBuf> {
+    let owner = Path::new(requirements).parent().unwrap_or(Path::new(""));
+    let folder = workspace::target().join("venv").join(owner);
     let requirements = workspace::root().join(requirements);
     let wanted = std::fs::read_to_string(&requirements)
         .with_context(|| format!("cannot read {}", requirements.display()))?;
-    let folder = workspace::target().join("python");
     let interpreter = folder.join("bin/python");
     let stamp = folder.join("requirements.txt");
     if std::fs::read_to_string(&stamp).is_ok_and(|made| made == wanted) {
