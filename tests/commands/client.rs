@@ -1,6 +1,9 @@
 //! The client library as programs use it that know nothing of our runtime: from a plain thread, and
 //! from tokio.
 
+#[path = "../released/mod.rs"]
+mod released;
+
 use super::process::{Server, scratch};
 use pinion_client::{Client, ColumnFamily, Error, Operations, Options};
 

@@ -1,0 +1,339 @@
+# What stores say to each other.
+#
+# This schema evolves by appending alone, so that stores of neighbouring versions understand each
+# other. It is no API for clients.
+
+@0xb7f31c0a5d2e9846;
+
+using Admin = import "admin.capnp";
+using Common = import "common.capnp";
+using Raw = import "raw.capnp";
+using Txn = import "txn.capnp";
+
+struct LinkHello {
+  # Who opens a link, and to whom.
+
+  clusterId @0 :UInt64;
+  # The sender's cluster. Another one than the receiver's is `clusterNotMatch`.
+
+  fromStoreId @1 :UInt64;
+  # The sender. Neither 0 nor the receiver itself.
+
+  fromCore @2 :UInt16;
+  # The core of the sender that speaks on this link.
+
+  toStoreId @3 :UInt64;
+  # Whom the sender means to reach. Another store is `storeNotMatch`.
+
+  addresses @4 :List(Text);
+  # Where each core of the sender listens, in the order of the cores.
+}
+
+struct LinkAnswer {
+  union {
+    link @0 :Link;
+    # The receiver is who it was taken for.
+
+    error @1 :Common.Error;
+  }
+}
+
+interface Link {
+  # One core of a store speaks to one core of another.
+
+  messages @0 (messages :List(RegionMessage)) -> ();
+  # Delivers messages, in their order. The answer says that they were taken, not that they were
+  # acted on: it is the sender's flow control. Any message may be lost.
+
+  snapshotOffer @1 SnapshotOffer -> OfferAnswer;
+  # Announces the files of a snapshot. Answers how much of them is there already, from an earlier
+  # try.
+
+  snapshotChunk @2 SnapshotChunk -> Raw.DoneAnswer;
+  # Part of a file of an offered snapshot. Keep a few in flight.
+
+  snapshotDone @3 SnapshotKey -> Raw.DoneAnswer;
+  # All chunks were sent. Answers when the files were verified and the snapshot's message was handed
+  # to the peer.
+
+  snapshotAbort @4 SnapshotKey -> ();
+  # The snapshot is not wanted any more.
+
+  allocateIds @5 (count :UInt64) -> IdsAnswer;
+  # Ids that were never given before, for regions and peers.
+
+  getTimestamps @6 (count :UInt32) -> Txn.TimestampAnswer;
+  # Issues `count` consecutive timestamps, for all who wait for one on a core.
+
+  reportClean @7 CleanReport -> Txn.SafePointsAnswer;
+  # Says where no older transaction is left. Answers up to where garbage may be removed.
+
+  setGcBarrier @8 Txn.GcBarrier -> Txn.SafePointsAnswer;
+  # Passes a caller's barrier on.
+
+  storeHeartbeat @9 StoreHeartbeat -> HeartbeatAnswer;
+  # Tells the scheduler how a store stands, and what has changed in the regions that it leads. The
+  # answer says what to do with them.
+
+  holdRegion @10 (regionId :UInt64) -> Raw.DoneAnswer;
+  # An administrator is about to change a region. The scheduler leaves it alone for an hour, except
+  # that lost replicas are replaced.
+}
+
+struct StoreHeartbeat {
+  storeId @0 :UInt64;
+  capacityBytes @1 :UInt64;
+  # How many bytes of regions the store could hold: what it has, and what is free on its disk.
+  cores @2 :UInt32;
+  receivesMax @3 :UInt32;
+  sendsMax @4 :UInt32;
+  # Snapshots that the store can receive and send at the same time.
+  sequence @5 :UInt64;
+  # Larger than that of each earlier heartbeat.
+  previous @6 :UInt64;
+  # The sequence number of the heartbeat after which the regions have changed; 0 if the store begins
+  # to tell all of them.
+  regions @7 :List(RegionReport);
+  # Regions that the store leads and that have changed, at most 1,000.
+  noLongerLed @8 :List(UInt64);
+  hasMore @9 :Bool;
+  # The next heartbeat goes on with the list.
+  regionsLed @10 :UInt64;
+  digest @11 :UInt64;
+  # How many regions the store leads, and the sum of a hash of each one's id and epoch.
+  refusesWrites @12 :Bool;
+  # The store's disk is full, or the store is stopping: it should not lead.
+  replicas @13 :UInt32;
+  # How many stores should keep each region, by the store's configuration; 0 if the regions that it
+  # leads are left to the administrator.
+  writeUs @14 :UInt32;
+  # How long the disk has taken for a write of the log since the last heartbeat, on average, in
+  # microseconds; 0 if there was none.
+  shortages @15 :List(Text);
+  # Each shortage of the store, such as a full disk, and the work that waits for it; at most 8 texts
+  # of at most 500 bytes.
+}
+
+struct RegionReport {
+  region @0 :Common.Region;
+  term @1 :UInt64;
+  approximateSizeBytes @2 :UInt64;
+  approximateKeys @3 :UInt64;
+  peersPending @4 :List(UInt64);
+  # Peers that lag behind or wait for a snapshot, by their ids.
+}
+
+struct HeartbeatAnswer {
+  union {
+    heard :group {
+      tellAll @0 :Bool;
+      # Something was lost: the store is to tell all regions that it leads.
+      steps @1 :List(Step);
+      slowCallMs @3 :UInt32;
+      # The store logs calls that take longer; 0 if none.
+    }
+    error @2 :Common.Error;
+  }
+}
+
+struct Step {
+  # What the leader of a region is to do next. A step that arrives twice is done once.
+
+  regionId @0 :UInt64;
+  epoch @1 :Common.Epoch;
+  # In another epoch, the leader refuses the step.
+  union {
+    changePeers @2 :List(Admin.PeerChange);
+    # All changes or none.
+    transferLeader @3 :UInt64;
+    # The store whose voter is to lead.
+  }
+}
+
+struct CleanReport {
+  # No transaction that began before `upTo` has a lock in these ranges, or will ever have one.
+
+  upTo @0 :UInt64;
+  ranges @1 :List(Txn.Range);
+  # Of stored keys; an empty end is that of all keys. At most 1,000.
+
+  storeId @2 :UInt64;
+  clockMs @3 :UInt64;
+  # The sender, and what its wall clock shows: milliseconds since the Unix epoch. 0 for a question
+  # that is no store's report.
+}
+
+struct RegionMessage {
+  # A message from a region's peer to another one.
+
+  regionId @0 :UInt64;
+
+  epoch @1 :Common.Epoch;
+  # The region's, as the sender knows it.
+
+  from @2 :Common.Peer;
+  to @3 :Common.Peer;
+
+  start @4 :Data;
+  end @5 :Data;
+  # The sender's range, in stored keys. Filled only in messages that may create the receiver's peer.
+
+  fromCore @6 :UInt16;
+  # The core that the sending peer is on.
+
+  union {
+    raft @7 :RaftMessage;
+
+    gone @8 :Void;
+    # The peer `to` is no longer a member of the region as of `epoch`: its store is to delete it.
+  }
+}
+
+enum MessageKind {
+  # What a message of consensus is about; `MessageKind` of the crate pinion-raft says which fields
+  # each kind uses.
+
+  propose @0;
+  append @1;
+  appendResponse @2;
+  vote @3;
+  voteResponse @4;
+  preVote @5;
+  preVoteResponse @6;
+  snapshot @7;
+  heartbeat @8;
+  heartbeatResponse @9;
+  transferLeader @10;
+  timeoutNow @11;
+  readIndex @12;
+  readIndexResponse @13;
+}
+
+struct RaftMessage {
+  # A message of consensus. What a peer says to its own storage never travels and has no kind here.
+
+  kind @0 :MessageKind;
+  reject @1 :Bool;
+  # The answer is no.
+  to @2 :UInt64;
+  from @3 :UInt64;
+  # Ids of peers, which differ.
+  term @4 :UInt64;
+  # The sender's term; that of the election for votes; 0 for a message that belongs to no term.
+  logTerm @5 :UInt64;
+  # The term of the entry at `index`.
+  index @6 :UInt64;
+  # A position in the log.
+  commit @7 :UInt64;
+  # The sender's commit index, as far as the receiver may use it.
+  rejectHint @8 :UInt64;
+  # Where a rejected append should be tried next.
+  priority @9 :Int64;
+  # The candidate's.
+  lease @10 :UInt64;
+  # When a heartbeat was sent, by its leader's clock, in nanoseconds; 0 where leases have no part in
+  # it.
+  entries @11 :List(Entry);
+  # In order and without gaps.
+  snapshot @12 :Snapshot;
+  # Null in a message without one.
+  context @13 :Data;
+  # Names a read or the kind of an election.
+}
+
+enum EntryKind {
+  # What an entry's data means.
+
+  normal @0;
+  confChange @1;
+  confChangeV2 @2;
+}
+
+struct Entry {
+  # One entry of the log.
+
+  term @0 :UInt64;
+  index @1 :UInt64;
+  kind @2 :EntryKind;
+  data @3 :Data;
+}
+
+struct Snapshot {
+  # Where a snapshot stands.
+
+  index @0 :UInt64;
+  term @1 :UInt64;
+  # The last entry that it covers.
+  confState @2 :ConfState;
+  # The configuration at `index`.
+  data @3 :Data;
+  # The region's own, small: the files travel by themselves.
+}
+
+struct ConfState {
+  # A configuration: ids of peers.
+
+  voters @0 :List(UInt64);
+  # In a joint configuration those of the incoming half.
+  learners @1 :List(UInt64);
+  votersOutgoing @2 :List(UInt64);
+  # Empty when the configuration is not joint.
+  learnersNext @3 :List(UInt64);
+  # Voters of the outgoing half that become learners when the joint configuration is left.
+  autoLeave @4 :Bool;
+  # The leader leaves the joint configuration by itself.
+}
+
+struct SnapshotKey {
+  # Names one snapshot on its way to one peer.
+
+  regionId @0 :UInt64;
+  toPeerId @1 :UInt64;
+  index @2 :UInt64;
+  term @3 :UInt64;
+  # The last entry that it covers.
+}
+
+struct SnapshotFile {
+  # A file of a snapshot.
+
+  number @0 :UInt64;
+  sizeBytes @1 :UInt64;
+  # In an offer the whole file; in the answer what is there of it, from its start.
+}
+
+struct SnapshotOffer {
+  message @0 :RegionMessage;
+  # Of consensus, and of the kind `snapshot`. It is handed to the peer when the files are complete.
+  description @1 :Data;
+  # What the receiver needs to make a tree of the files.
+  files @2 :List(SnapshotFile);
+}
+
+struct OfferAnswer {
+  union {
+    there @0 :List(SnapshotFile);
+    # Files that are not named begin at 0.
+    error @1 :Common.Error;
+  }
+}
+
+struct SnapshotChunk {
+  key @0 :SnapshotKey;
+  file @1 :UInt64;
+  # The file's number.
+  offset @2 :UInt64;
+  # Where in the file the data begins, in bytes.
+  crc32 @3 :UInt32;
+  # The data's checksum: CRC-32 as in Ethernet and zlib.
+  data @4 :Data;
+  # At most 4 MiB.
+}
+
+struct IdsAnswer {
+  union {
+    first @0 :UInt64;
+    # The ids are `first`, `first + 1`, and so on.
+    error @1 :Common.Error;
+  }
+}

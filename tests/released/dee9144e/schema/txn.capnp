@@ -1,0 +1,547 @@
+# Transactions: snapshot isolation over all regions.
+#
+# This schema is public API. It evolves by appending alone.
+#
+# Keys here are the caller's keys, without zone byte: 1 byte to 4 KiB, or what the server's setting
+# `limits.key_max` says. A value has up to 64 KiB. Raw and transactional keys are different keys,
+# even if their bytes are the same.
+#
+# A transaction is known by its start timestamp, which `getTimestamps` issues. It reads a snapshot,
+# locks the keys that it changes by `prewrite`, and is committed by `commit` at its primary key, or
+# by the prewrites alone. Whoever meets a lock asks `checkTxnStatus` what became of its transaction.
+# docs/transactions.md tells the whole story.
+#
+# Every call but `atomicWrite` may be sent again after its answer was lost.
+
+@0x9d1c7e5b3a60f284;
+
+using Common = import "common.capnp";
+
+interface TxnKv {
+  # Each call is for keys of one region, and is done as a whole or not at all. Clients that know
+  # where regions are name the region in the header; otherwise it is the region of the first key.
+
+  get @0 GetRequest -> GetAnswer;
+  # Reads keys.
+
+  scan @1 ScanRequest -> ScanAnswer;
+  # Reads a range of keys.
+
+  prewrite @2 PrewriteRequest -> PrewriteAnswer;
+  # Locks the keys that a transaction changes. In one phase, commits it.
+
+  commit @3 CommitRequest -> DoneAnswer;
+  # Makes a transaction's locks visible. At the primary key this decides about a transaction with
+  # two-phase commit.
+
+  batchRollback @4 KeysRequest -> DoneAnswer;
+  # Rolls the caller's own transaction back on keys. A key that is locked for an async commit is
+  # refused with `locked`: roll back a key that is not locked, then call `resolveLock`.
+
+  checkTxnStatus @5 StatusRequest -> StatusAnswer;
+  # What became of a transaction, asked at its primary key.
+
+  checkSecondaryLocks @6 SecondaryLocksRequest -> SecondaryLocksAnswer;
+  # Whether keys of a transaction with async commit are locked.
+
+  resolveLock @7 ResolveLockRequest -> ResolveLockAnswer;
+  # Commits or rolls back every lock that a transaction has in the region, some at a time. The
+  # header must name the region.
+
+  heartbeat @8 HeartbeatRequest -> HeartbeatAnswer;
+  # Prolongs a transaction's life.
+
+  refresh @9 RefreshRequest -> DoneAnswer;
+  # Whether what a transaction has read is unchanged.
+
+  atomicWrite @10 AtomicWriteRequest -> CommitAnswer;
+  # Changes keys without a transaction, if conditions hold. After a lost answer nobody knows whether
+  # it was done, and a second call would write over what others wrote meanwhile. With the condition
+  # `unchangedSince` on each key the second call is refused if the first one was done.
+
+  scanLocks @11 ScanLocksRequest -> ScanLocksAnswer;
+  # The locks in a range of keys.
+
+  getTimestamps @12 (count :UInt32) -> TimestampAnswer;
+  # Issues `count` consecutive timestamps, 1 to 65,536. No header: any store answers.
+
+  safePoints @13 () -> SafePointsAnswer;
+  # Which transactions and snapshots are still served. Any store answers.
+
+  setGcBarrier @14 GcBarrier -> SafePointsAnswer;
+  # Keeps what is visible at a timestamp, for as long as the owner renews the barrier. Any store
+  # answers.
+
+  getEach @15 GetEachRequest -> GetEachAnswer;
+  # Reads keys for many transactions, each key at its own timestamp. It never waits, and may skip
+  # any key: for example one that is locked, is on disk, was changed after its timestamp, or does
+  # not fit the answer. Read a skipped key with `get`, which waits or says why it refuses.
+}
+
+struct Header {
+  # What every call says of itself.
+
+  context @0 :Common.Context;
+  # The region that the caller means. Without it, that of the call's first key, and of a reverse
+  # scan's last keys. While regions split or move, a call without a region may be refused with
+  # `epochNotMatch`, `keyNotInRegion` or `regionNotFound`: nothing was done, call again.
+
+  observedTs @1 :UInt64;
+  # The largest timestamp that the caller was told by any store. What the call changes is committed
+  # above it, so that one client's changes keep their order.
+
+  issuedTs @2 :UInt64;
+  # The largest timestamp that the caller knows to be issued; it saves the store a question.
+  # Pass only what `getTimestamps` has returned, or 0. The store believes a value up to a second
+  # ahead of the oracle. With a made-up one, the region's next commits are in the future, and other
+  # clients do not see them for that long.
+
+  timeoutMs @3 :UInt32;
+  # When the caller stops waiting; 0 is for ever.
+
+  lockWaitMs @4 :UInt32;
+  # How long the store waits for another transaction's lock before it answers `locked`: 10 s at
+  # most, and not at all while it is busy.
+
+  known @5 :List(KnownTransaction);
+  # What the caller has learned about transactions whose locks it met, at most 64.
+}
+
+struct KnownTransaction {
+  startTs @0 :UInt64;
+  union {
+    committedTs @1 :UInt64;
+    # It is committed at this timestamp.
+
+    notUntilTs @2 :UInt64;
+    # It does not commit at or below this timestamp; the largest possible one: it is rolled back.
+  }
+}
+
+struct LockInfo {
+  # A lock that is in somebody's way.
+
+  key @0 :Data;
+  primary @1 :Data;
+  # Where to ask what became of the transaction.
+
+  startTs @2 :UInt64;
+  ttlMs @3 :UInt64;
+  # For how long the transaction lives after its start without a sign of its client.
+
+  minCommitTs @4 :UInt64;
+  # It commits at this timestamp or later.
+
+  isAsync @5 :Bool;
+  # It is committed as soon as all its keys are locked.
+}
+
+struct Error {
+  # Why a call was not done. Of a refused call nothing is done.
+
+  union {
+    store @0 :Common.Error;
+    # As raw calls are refused: `notLeader`, `epochNotMatch`, `serverBusy` …
+
+    locked @1 :LockInfo;
+    # Another transaction has locked a key. Ask what became of it, or come back.
+
+    conflict :group {
+      # A key was changed after the transaction's snapshot.
+      key @2 :Data;
+      startTs @3 :UInt64;
+      # The transaction that changed it; 0 for none.
+      commitTs @4 :UInt64;
+    }
+
+    committed @5 :UInt64;
+    # The transaction of this call is committed already, at this timestamp.
+
+    rolledBack @6 :Void;
+    # The transaction of this call is rolled back already.
+
+    lockNotFound @7 :Data;
+    # This key has no lock of the transaction, and nothing is known of it there.
+
+    commitTsTooLow @8 :UInt64;
+    # The transaction commits at this timestamp or later.
+
+    conditionFailed @9 :Data;
+    # The condition on this key does not hold.
+
+    refreshFailed @10 :Data;
+    # This key was changed since it was read.
+
+    tooOld @11 :UInt64;
+    # Timestamps below this one are no longer served.
+
+    fromFuture @12 :UInt64;
+    # The timestamp was never issued. This is the latest one.
+
+    tooLarge :group {
+      what @13 :Text;
+      limit @14 :UInt64;
+      got @15 :UInt64;
+    }
+  }
+}
+
+struct GetRequest {
+  header @0 :Header;
+  keys @1 :List(Data);
+  # At most 256.
+
+  readTs @2 :UInt64;
+  # 0 reads the newest versions: without a question for a timestamp, all of one moment.
+}
+
+struct GetAnswer {
+  union {
+    results @0 :List(Found);
+    # One for each key, in their order.
+
+    error @1 :Error;
+  }
+}
+
+struct Found {
+  union {
+    notFound @0 :Void;
+    value @1 :Data;
+  }
+  commitTs @2 :UInt64;
+  # Since when the key has this value, or none; 0 if nothing is known of it.
+}
+
+struct GetEachRequest {
+  header @0 :Header;
+  gets @1 :List(KeyAt);
+  # At most 64.
+}
+
+struct KeyAt {
+  key @0 :Data;
+  readTs @1 :UInt64;
+  # Not 0.
+}
+
+struct GetEachAnswer {
+  union {
+    results @0 :List(FoundOrSkipped);
+    # One for each get, in their order.
+
+    error @1 :Error;
+  }
+}
+
+struct FoundOrSkipped {
+  union {
+    skipped @0 :Void;
+    notFound @1 :Void;
+    value @2 :Data;
+  }
+  commitTs @3 :UInt64;
+  # As in `Found`.
+}
+
+struct ScanRequest {
+  header @0 :Header;
+  start @1 :Data;
+  end @2 :Data;
+  # `[start, end)`; an empty end is that of all keys. What is outside of the region is left out.
+
+  readTs @3 :UInt64;
+  limit @4 :UInt32;
+  # Pairs at most; 0 is the store's own bound.
+
+  bytesMax @5 :UInt32;
+  # Bytes of keys and values at most; 0 is the store's own bound. The first pair always comes.
+
+  reverse @6 :Bool;
+  keysOnly @7 :Bool;
+}
+
+struct ScanAnswer {
+  union {
+    page :group {
+      pairs @0 :List(Pair);
+      resumeKey @1 :Data;
+      # Where the range goes on: the start of the next call, or the end if `reverse` is set. Null
+      # when all of it was seen.
+      # A page without pairs may have one, too.
+    }
+    error @2 :Error;
+  }
+}
+
+struct Pair {
+  key @0 :Data;
+  value @1 :Data;
+  commitTs @2 :UInt64;
+}
+
+struct Mutation {
+  key @0 :Data;
+  union {
+    put @1 :Data;
+    # The key gets this value.
+
+    delete @2 :Void;
+    check @3 :Void;
+    # The key stays as it is until the transaction commits.
+  }
+  condition @4 :Condition;
+}
+
+struct Condition {
+  # What must hold of a key's newest version.
+
+  union {
+    none @0 :Void;
+    exists @1 :Void;
+    absent @2 :Void;
+    equals @3 :Data;
+    unchangedSince @4 :UInt64;
+    # The key was not changed after this timestamp.
+  }
+}
+
+struct PrewriteRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  readTs @2 :UInt64;
+  # The timestamp of the transaction's snapshot; not below `startTs`. 0 if the transaction has read
+  # nothing: then no change of others is a conflict.
+
+  primary @3 :Data;
+  ttlMs @4 :UInt64;
+  # For how long, from `startTs` on, nobody else may roll the transaction back; a day at most. One
+  # that is prewritten 5 s after its start needs more than 5000. `heartbeat` prolongs it.
+
+  mutations @5 :List(Mutation);
+  # Of several changes of a key the last one counts. A key that has a condition or a check is
+  # refused if it is named twice. A value may be empty.
+
+  union {
+    # How the transaction commits. All its calls say the same.
+
+    twoPhase @6 :Void;
+    async @7 :List(Data);
+    # All keys but the primary key. Calls without the primary key may leave the list empty.
+
+    onePhase @8 :Void;
+    # The call names all keys of the transaction.
+  }
+}
+
+struct PrewriteAnswer {
+  union {
+    minCommitTs @0 :UInt64;
+    # The keys are locked. The transaction commits at this timestamp or later.
+
+    committedTs @1 :UInt64;
+    # In one phase: the transaction is committed.
+
+    error @2 :Error;
+  }
+}
+
+struct CommitRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  commitTs @2 :UInt64;
+  keys @3 :List(Data);
+}
+
+struct KeysRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  keys @2 :List(Data);
+}
+
+struct DoneAnswer {
+  union {
+    done @0 :Void;
+    error @1 :Error;
+  }
+}
+
+struct BlockedReader {
+  # Who has met a lock of a transaction, and asks about it.
+
+  readTs @0 :UInt64;
+  # It wants the transaction to commit above this timestamp, which must be issued.
+
+  ttlMs @1 :UInt64;
+  # Of the lock that it met.
+}
+
+struct StatusRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  primary @2 :Data;
+  reader @3 :BlockedReader;
+  # Null if the transaction's own client asks. Then nothing is changed.
+}
+
+struct StatusAnswer {
+  union {
+    committedTs @0 :UInt64;
+    rolledBack @1 :Void;
+    locked @2 :LockInfo;
+    # Its primary key is locked, and it commits above the reader.
+
+    lockedAsync :group {
+      # It is committed if these keys are locked too.
+      lock @3 :LockInfo;
+      secondaries @4 :List(Data);
+    }
+
+    notLocked @5 :Void;
+    # Its primary key is not locked yet. If it will be, it commits above the reader.
+
+    error @6 :Error;
+  }
+}
+
+struct SecondaryLocksRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  keys @2 :List(Data);
+  reader @3 :BlockedReader;
+}
+
+struct SecondaryLocksAnswer {
+  union {
+    committedTs @0 :UInt64;
+    rolledBack @1 :Void;
+    allLocked @2 :UInt64;
+    # The largest `minCommitTs` of the locks.
+
+    notLocked @3 :Void;
+    error @4 :Error;
+  }
+}
+
+struct ResolveLockRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  commitTs @2 :UInt64;
+  # 0: the transaction is rolled back.
+}
+
+struct ResolveLockAnswer {
+  union {
+    resolved @0 :UInt64;
+    # How many locks there were.
+
+    error @1 :Error;
+  }
+  more @2 :Bool;
+  # The region has more locks of the transaction: call again.
+}
+
+struct HeartbeatRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  primary @2 :Data;
+  ttlMs @3 :UInt64;
+}
+
+struct HeartbeatAnswer {
+  union {
+    ttlMs @0 :UInt64;
+    error @1 :Error;
+  }
+}
+
+struct RefreshRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  fromTs @2 :UInt64;
+  toTs @3 :UInt64;
+  # Whether a key was changed after `fromTs` and not after `toTs`, by another transaction.
+
+  keys @4 :List(Data);
+  ranges @5 :List(Range);
+}
+
+struct Range {
+  start @0 :Data;
+  end @1 :Data;
+}
+
+struct AtomicWriteRequest {
+  header @0 :Header;
+  mutations @1 :List(Mutation);
+  # Of several changes of a key the last one counts. A key that has a condition or a check is
+  # refused if it is named twice. A value may be empty.
+}
+
+struct CommitAnswer {
+  union {
+    committedTs @0 :UInt64;
+    error @1 :Error;
+  }
+}
+
+struct ScanLocksRequest {
+  header @0 :Header;
+  start @1 :Data;
+  end @2 :Data;
+  startedBefore @3 :UInt64;
+  # Only locks of transactions that began before this timestamp; 0 for all.
+
+  limit @4 :UInt32;
+}
+
+struct ScanLocksAnswer {
+  union {
+    page :group {
+      locks @0 :List(LockInfo);
+      resumeKey @1 :Data;
+      # As in `ScanAnswer`.
+    }
+    error @2 :Error;
+  }
+}
+
+struct TimestampAnswer {
+  union {
+    issued :group {
+      firstTs @0 :UInt64;
+      txnSafePoint @1 :UInt64;
+      # Transactions that began before it are refused.
+
+      gcSafePoint @2 :UInt64;
+      # Snapshots below it are no longer served.
+    }
+    error @3 :Common.Error;
+  }
+}
+
+struct GcBarrier {
+  owner @0 :Text;
+  # A name of 1 to 256 bytes. A later barrier of the same owner replaces this one.
+
+  ts @1 :UInt64;
+  # Snapshots at this timestamp and later ones stay readable. Not below the txn safe point.
+
+  ttlMs @2 :UInt64;
+  # For how long; 0 removes the barrier. In answers what is left.
+}
+
+struct SafePointsAnswer {
+  union {
+    points :group {
+      txn @0 :UInt64;
+      # Transactions that began before it are refused.
+
+      gc @1 :UInt64;
+      # Snapshots below it are no longer served.
+
+      barriers @2 :List(GcBarrier);
+    }
+    error @3 :Common.Error;
+  }
+}

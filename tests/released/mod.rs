@@ -1,0 +1,8 @@
+//! Rust programs written for earlier releases. They must compile and run unchanged; see
+//! docs/compatibility.md. They are part of the test binary `commands`.
+
+#[macro_use]
+mod uses;
+
+#[path = "dee9144e/rust/mod.rs"]
+mod release_dee9144e;

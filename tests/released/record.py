@@ -1,0 +1,38 @@
+"""Records a release: `cargo xtask released --record NAME`."""
+
+import shutil
+import sys
+import tempfile
+from pathlib import Path
+
+from offers import LISTS
+from program import RELEASES, SCHEMAS
+
+RUNS = 3
+
+
+def steady_facts(observe):
+    """The facts of a list, which must be the same in every run."""
+    runs = []
+    for _ in range(RUNS):
+        with tempfile.TemporaryDirectory() as home:
+            runs.append(set(observe(Path(home))))
+    if unsteady := set.union(*runs) - set.intersection(*runs):
+        sys.exit("these facts differ from run to run:\n" + "\n".join(sorted(unsteady)))
+    return sorted(runs[0])
+
+
+def main(release):
+    folder = RELEASES / release
+    if folder.exists():
+        sys.exit(f"{folder} exists: a release is recorded once")
+    lists = {name: steady_facts(observe) for name, observe in LISTS.items()}
+    shutil.copytree(SCHEMAS, folder / "schema")
+    (folder / "offers").mkdir()
+    for name, facts in lists.items():
+        (folder / f"offers/{name}.txt").write_text("".join(f"{fact}\n" for fact in facts))
+        print(f"{name}: {len(facts)} facts")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

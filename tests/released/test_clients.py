@@ -1,0 +1,40 @@
+"""Clients of earlier releases in Python and C++, against a store of today."""
+
+import subprocess
+import sys
+
+import pytest
+from program import PATIENCE_SECONDS, RELEASES, SCHEMAS, Store
+
+
+def each_client(name):
+    clients = sorted(RELEASES.glob(f"*/{name}"))
+    assert clients
+    return pytest.mark.parametrize("client", clients, ids=lambda client: client.parent.name)
+
+
+def assert_runs(*command):
+    assert subprocess.check_output(command, text=True, timeout=PATIENCE_SECONDS) == "done\n"
+
+
+@each_client("client.py")
+@pytest.mark.parametrize("schemas", ["released", "current"])
+def test_python_client_runs(client, schemas, tmp_path):
+    folder = SCHEMAS if schemas == "current" else client.parent / "schema"
+    with Store(tmp_path / "store") as store:
+        assert_runs(sys.executable, client, store.address, folder)
+
+
+@each_client("client.cpp")
+def test_cpp_client_compiles_with_the_current_schemas_and_runs(client, tmp_path):
+    schemas = sorted(path.name for path in SCHEMAS.glob("*.capnp"))
+    generate = ["capnp", "compile", "--no-standard-import", "-Iinclude", f"-oc++:{tmp_path}"]
+    subprocess.run(generate + schemas, cwd=SCHEMAS, check=True)
+    # A single translation unit compiles fastest, and shows every name that is defined twice.
+    sources = [client, *(f"{schema}.c++" for schema in schemas)]
+    (tmp_path / "all.cpp").write_text("".join(f'#include "{source}"\n' for source in sources))
+    build = ["g++", "-std=c++17", "-O0", "-I.", "all.cpp", "-o", "client", "-pthread"]
+    libraries = ["-lcapnp-rpc", "-lcapnp", "-lkj-async", "-lkj"]
+    subprocess.run(build + libraries, cwd=tmp_path, check=True)
+    with Store(tmp_path / "store") as store:
+        assert_runs(tmp_path / "client", store.address)
