@@ -55,12 +55,14 @@ struct Arguments {
 enum Task {
     /// Formatting, lints, documentation, dependencies and the repository's own rules
     Check,
-    /// Every test of the workspace, with all the set-up that they need
+    /// Every test of the workspace and of tests/released, with all the set-up that they need
     Test {
         /// Passed on to cargo test
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Check that the commands, schemas and clients of earlier releases still work
+    Released(test::ReleasedArguments),
     /// Build the program for production, with profile-guided optimization: target/dist/pinion
     Dist,
     /// Make the generated Rust of the Cap'n Proto schemas anew
@@ -140,6 +142,7 @@ fn run(task: Task) -> Result<()> {
     match task {
         Task::Check => check::run(),
         Task::Test { arguments } => test::workspace(&arguments),
+        Task::Released(arguments) => test::released(&arguments),
         Task::Dist => dist::run(),
         Task::Codegen { check } => codegen::run(check),
         Task::Fixture(arguments) => fixture::make(&arguments),

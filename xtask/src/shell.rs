@@ -2,8 +2,8 @@
 
 use crate::orphans;
 use anyhow::{Context, Result, anyhow, bail};
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
+use std::io::{BufRead, BufReader, PipeReader};
+use std::process::{Child, Command, Stdio};
 use std::thread;
 
 /// A command with its program and arguments.
@@ -54,22 +54,30 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
     String::from_utf8(output.stdout).with_context(|| format!("`{line}` printed what is not UTF-8"))
 }
 
-/// Runs `command`, passes its output through line by line, and shows each line to `each`. The
-/// answer is whether it succeeded.
+/// Starts `command` with its standard output and standard error in one pipe, which keeps their
+/// order.
+pub(crate) fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
+    let (reader, writer) = std::io::pipe()?;
+    let child = command.stdout(writer.try_clone()?).stderr(writer).spawn();
+    // The reader sees the end only when `command` has dropped its copies of the writer.
+    command.stdout(Stdio::null()).stderr(Stdio::null());
+    Ok((child.with_context(|| format!("cannot run `{}`", show(command)))?, reader))
+}
+
+/// Runs `command`, passes both of its streams through line by line, and shows each line to `each`.
+/// The answer is whether it succeeded.
 pub(crate) fn watch(command: &mut Command, mut each: impl FnMut(&str)) -> Result<bool> {
     let line = show(command);
     eprintln!("$ {line}");
-    let mut child =
-        command.stdout(Stdio::piped()).spawn().with_context(|| format!("cannot run `{line}`"))?;
-    let stdout = child.stdout.take().context("the child's output was asked for")?;
+    let (mut child, output) = spawn(command)?;
     let end = thread::spawn(move || {
         let status = child.wait();
         // The output ends with the last process that may write to it.
         orphans::kill();
         status
     });
-    for text in BufReader::new(stdout).lines() {
-        let text = text?;
+    for text in BufReader::new(output).split(b'\n') {
+        let text = String::from_utf8_lossy(&text?).into_owned();
         println!("{text}");
         each(&text);
     }

@@ -1,49 +1,96 @@
 //! Tests: the workspace's own, the simulator's campaigns, golden scripts, and other languages.
 
+mod results;
+
 use crate::{setup, shell, workspace};
 use anyhow::{Result, ensure};
 use clap::{Args, ValueEnum};
-use std::path::PathBuf;
+use results::Results;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// `cargo xtask test`: every test of the workspace.
+/// `cargo xtask test`: every test of the workspace and, unless `arguments` select some, those of
+/// tests/released. A failure does not end the run.
 pub(crate) fn workspace(arguments: &[String]) -> Result<()> {
-    // The test that the generated code is fresh runs the schema compiler; the rows in real time
-    // make networks, which they need root for.
-    setup::debian(&["capnproto", "iproute2", "nftables"])?;
-    let mut counts = Counts::default();
-    let passed = shell::watch(shell::cargo(["test", "--workspace"]).args(arguments), |line| {
-        counts.add(line);
-    })?;
-    println!("{} passed, {} failed", counts.passed, counts.failed);
-    ensure!(passed && counts.failed == 0, "tests failed");
-    ensure!(counts.passed > 0, "no test ran");
+    // Tests run the schema compiler, make networks, and mount file systems.
+    let packages = ["capnproto", "iproute2", "nftables", "e2fsprogs", "mount"];
+    let is_whole = arguments.is_empty();
+    setup::debian(&[&packages[..], if is_whole { CPP_PACKAGES } else { &[] }].concat())?;
+    let mut results = Results::default();
+    let passed = shell::watch(&mut cargo_test(arguments), |line| results.add_cargo(line))?;
+    if !passed && results.failed() == 0 {
+        results.fail("cargo failed, but not in a test", "cargo test --workspace");
+    }
+    // Cargo has built the program if it has run a test.
+    if is_whole && results.passed > 0 {
+        let (server, failed) = (workspace::target().join("debug/pinion"), results.failed());
+        if let Err(error) = run_released(&server, &mut results)
+            && results.failed() == failed
+        {
+            results.fail(&format!("{error:#}"), "cargo xtask released");
+        }
+    }
+    println!("{results}");
+    ensure!(results.failed() == 0, "tests failed");
+    ensure!(results.passed > 0, "no test ran");
     Ok(())
 }
 
-/// How many tests passed and failed, summed over the binaries of a run.
-#[derive(Default)]
-struct Counts {
-    passed: u64,
-    failed: u64,
+/// `cargo test` with the output that [`Results`] reads.
+fn cargo_test(arguments: &[String]) -> Command {
+    let mut cargo = shell::cargo(["test", "--workspace", "--no-fail-fast"]);
+    // Cargo refuses a flag that is given twice.
+    cargo.args(arguments.iter().filter(|argument| *argument != "--no-fail-fast"));
+    cargo.env("CARGO_TERM_COLOR", "never");
+    cargo
 }
 
-impl Counts {
-    /// Takes a line that ends a test binary's output: `test result: ok. 3 passed; 0 failed; …`.
-    fn add(&mut self, line: &str) {
-        let Some((_, rest)) =
-            line.strip_prefix("test result: ").and_then(|rest| rest.split_once(". "))
-        else {
-            return;
-        };
-        for part in rest.split("; ") {
-            match part.split_once(' ') {
-                Some((count, "passed")) => self.passed += count.parse().unwrap_or(0),
-                Some((count, "failed")) => self.failed += count.parse().unwrap_or(0),
-                _ => {}
-            }
+/// Debian's packages for a C++ client.
+const CPP_PACKAGES: &[&str] = &["capnproto", "g++", "libcapnp-dev"];
+
+/// Which program `cargo xtask released` examines.
+#[derive(Args)]
+pub(crate) struct ReleasedArguments {
+    /// Do not test: record what the program offers, as the new folder tests/released/NAME
+    #[arg(long, value_name = "NAME")]
+    record: Option<String>,
+    /// Use this program, and not the one that the tests build
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+}
+
+/// `cargo xtask released`: the tests of tests/released that are not written in Rust.
+pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
+    setup::debian(CPP_PACKAGES)?;
+    let program = match &arguments.program {
+        Some(program) => std::path::absolute(program)?,
+        None => workspace::build_tested("pinion")?,
+    };
+    match &arguments.record {
+        Some(name) => {
+            shell::run(released_python(&program)?.args(["tests/released/record.py", name]))
         }
+        None => run_released(&program, &mut Results::default()),
     }
+}
+
+fn run_released(program: &Path, results: &mut Results) -> Result<()> {
+    let mut pytest = released_python(program)?;
+    pytest.args(["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", "tests/released"]);
+    let passed = shell::watch(&mut pytest, |line| results.add_pytest(line))?;
+    ensure!(passed, "the tests of tests/released failed");
+    Ok(())
+}
+
+fn released_python(program: &Path) -> Result<Command> {
+    let mut python = Command::new(setup::python("tests/released/requirements.txt")?);
+    python.current_dir(workspace::root());
+    python.env("PINION_SERVER", program).env("PYTHONDONTWRITEBYTECODE", "1");
+    // The stores need direct I/O, which the system's temporary folder may not have.
+    let scratch = workspace::target().join("tmp");
+    std::fs::create_dir_all(&scratch)?;
+    python.env("TMPDIR", scratch);
+    Ok(python)
 }
 
 /// Which seeds the simulator runs.
@@ -245,24 +292,4 @@ pub(crate) fn interop(tested: bool) -> Result<()> {
     pytest.env("PINION_SCHEMAS", workspace::root().join("capnp/schema"));
     pytest.env("PYTHONDONTWRITEBYTECODE", "1");
     shell::run(&mut pytest)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn counts_sum_over_test_binaries() {
-        let mut counts = Counts::default();
-        counts.add("running 3 tests");
-        counts.add(
-            "test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured; 0 filtered out; finished \
-             in 0.01s",
-        );
-        counts.add(
-            "test result: FAILED. 2 passed; 4 failed; 0 ignored; 0 measured; 0 filtered \
-            out; finished in 0.01s",
-        );
-        assert_eq!((counts.passed, counts.failed), (5, 4));
-    }
 }

@@ -1,0 +1,144 @@
+//! The results of a test run, read from the output of cargo and pytest.
+
+use std::fmt;
+
+/// The passed tests are counted, and the failures are kept for a list at the end of the run.
+#[derive(Default)]
+pub(super) struct Results {
+    pub(super) passed: u64,
+    failures: Vec<Failure>,
+    /// The failed tests of the binary that is running.
+    pending: Vec<String>,
+    /// Whether the lines being read are libtest's list of failed tests.
+    is_in_list: bool,
+    /// Whether the running binary has printed its `test result` line with failures.
+    has_reported: bool,
+}
+
+struct Failure {
+    what: String,
+    /// The command that runs it again.
+    command: String,
+}
+
+impl Results {
+    /// Takes a line of `cargo test --no-fail-fast`, with both of its streams in order.
+    pub(super) fn add_cargo(&mut self, line: &str) {
+        let listed = line.strip_prefix("    ").filter(|_| self.is_in_list);
+        self.is_in_list = line == "failures:" || listed.is_some();
+        // A binary that crashes prints no list, and `--quiet` prints nothing but the list.
+        let failed = line.strip_prefix("test ").and_then(|rest| rest.strip_suffix(" ... FAILED"));
+        if let Some(name) = listed.or(failed) {
+            let name = name.trim_end_matches(" - should panic").to_owned();
+            if !self.pending.contains(&name) {
+                self.pending.push(name);
+            }
+        } else if let Some(result) = line.strip_prefix("test result: ") {
+            self.passed += count_passed(result);
+            self.has_reported = result.starts_with("FAILED");
+        } else if let Some((_, target)) = line.split_once("test failed, to rerun pass ") {
+            // After a crash, cargo's message may continue a line that the binary has begun.
+            self.end_binary(target.trim_matches('`'));
+        }
+    }
+
+    /// Takes a line of `pytest -rfE`.
+    pub(super) fn add_pytest(&mut self, line: &str) {
+        if let Some(test) = line.strip_prefix("FAILED ").or_else(|| line.strip_prefix("ERROR ")) {
+            self.fail(test, "cargo xtask released");
+        } else if line.starts_with('=') {
+            self.passed += count_passed(line);
+        }
+    }
+
+    /// Adds a failure.
+    pub(super) fn fail(&mut self, what: &str, command: &str) {
+        self.failures.push(Failure { what: what.to_owned(), command: command.to_owned() });
+    }
+
+    /// The number of failures so far.
+    pub(super) fn failed(&self) -> usize {
+        self.failures.len()
+    }
+
+    /// Cargo has reported that the binary which `target` selects has failed.
+    fn end_binary(&mut self, target: &str) {
+        for name in std::mem::take(&mut self.pending) {
+            // The name of a documentation test begins with its file, which serves as a filter.
+            let filter = name.split(' ').next().unwrap_or_default();
+            self.fail(&name, &format!("cargo test {target} {filter}"));
+        }
+        if !std::mem::take(&mut self.has_reported) {
+            let what = "a test binary crashed, so some of its tests may not have run";
+            self.fail(what, &format!("cargo test {target}"));
+        }
+    }
+}
+
+impl fmt::Display for Results {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if !self.failures.is_empty() {
+            writeln!(f, "\nAll failures, with the commands that repeat them; details are above:")?;
+        }
+        for Failure { what, command } in &self.failures {
+            writeln!(f, "  {what}\n      {command}")?;
+        }
+        write!(f, "{} passed, {} failed", self.passed, self.failed())
+    }
+}
+
+/// The number before ` passed` in a summary line.
+fn count_passed(line: &str) -> u64 {
+    let count = line.split_once(" passed").and_then(|(before, _)| before.rsplit(' ').next());
+    count.and_then(|count| count.parse().ok()).unwrap_or(0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::shell;
+    use std::fs;
+
+    #[test]
+    fn failures_and_crashes_of_a_real_run_are_listed() {
+        let package = tempfile::tempdir().unwrap();
+        fs::create_dir(package.path().join("tests")).unwrap();
+        for (path, text) in [
+            ("Cargo.toml", "[package]\nname = 'p'\nedition = '2024'\n[workspace]"),
+            ("tests/a.rs", "#[test] fn good() {} #[test] fn bad() { panic!() }"),
+            (
+                "tests/b.rs",
+                "#[test] fn early() { panic!() } #[test] fn late() { std::process::abort() }",
+            ),
+            ("tests/c.rs", "#[test] fn one() {} #[test] fn two() {}"),
+        ] {
+            fs::write(package.path().join(path), text).unwrap();
+        }
+        let mut cargo = crate::test::cargo_test(&[]);
+        cargo.arg("--manifest-path").arg(package.path().join("Cargo.toml"));
+        cargo.arg("--target-dir").arg(package.path().join("target"));
+        let (mut child, output) = shell::spawn(cargo.env("RUST_TEST_THREADS", "1")).unwrap();
+        let output = std::io::read_to_string(output).unwrap();
+        assert!(!child.wait().unwrap().success());
+
+        let mut results = Results::default();
+        output.lines().for_each(|line| results.add_cargo(line));
+        let commands: Vec<_> = results.failures.iter().map(|failure| &failure.command).collect();
+        let expected =
+            ["cargo test --test a bad", "cargo test --test b early", "cargo test --test b"];
+        assert_eq!(commands, expected, "{output}");
+        assert!(results.failures[2].what.contains("crashed"));
+        assert!(results.to_string().ends_with("\n3 passed, 3 failed"), "{results}");
+    }
+
+    #[test]
+    fn results_of_pytest_are_added_to_those_of_cargo() {
+        let mut results = Results::default();
+        results.add_cargo("test result: ok. 3 passed; 0 failed; 1 ignored; 0 measured");
+        results.add_pytest("FAILED tests/test_a.py::test_one - assert 1 == 2");
+        results.add_pytest("ERROR tests/test_a.py::test_two");
+        results.add_pytest("====== 1 failed, 12 passed, 1 error in 3.21s ======");
+        assert_eq!((results.passed, results.failed()), (15, 2));
+        assert!(results.to_string().contains("test_a.py::test_two"));
+    }
+}
