@@ -21,6 +21,7 @@ mod orphans;
 mod overwrite;
 mod planted;
 mod postgres;
+mod python;
 mod redis;
 mod reports;
 mod restart;
@@ -55,6 +56,8 @@ struct Arguments {
 enum Task {
     /// Formatting, lints, documentation, dependencies and the repository's own rules
     Check,
+    /// Lint the Python files with ruff, and check the types of those that are not tests with mypy
+    Python,
     /// Every test of the workspace and of tests/released, with all the set-up that they need
     Test {
         /// Passed on to cargo test
@@ -141,6 +144,7 @@ fn main() -> ExitCode {
 fn run(task: Task) -> Result<()> {
     match task {
         Task::Check => check::run(),
+        Task::Python => python::check(),
         Task::Test { arguments } => test::workspace(&arguments),
         Task::Released(arguments) => test::released(&arguments),
         Task::Dist => dist::run(),
