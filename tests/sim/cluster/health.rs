@@ -120,7 +120,7 @@ fn a_rule_may_ask_for_one_voter_and_the_scheduler_sees_its_loss() {
     three(async |cluster| {
         start_probes(&cluster);
         let client = connect(&cluster).await;
-        let (start, end) = (vec![Zone::Raw.prefix()], Zone::Raw.end().to_vec());
+        let (start, end) = (vec![Zone::Raw.prefix()], vec![Zone::Transactional.prefix()]);
         let rule = Rule { name: "one".into(), start, end, replicas: Some(1), ..Rule::default() };
         client.rules(ChangeRules::Set(rule)).await.unwrap();
         sleep(6 * NOTICED).await;
