@@ -23,7 +23,79 @@ groups:
           summary: "core {{ $labels.core }} of {{ $labels.instance }} does not serve"
           description: >-
             A core stops after an error that it cannot handle, such as a failed sync of its log. The
-            store's log names the error. Check the disk, and start the store again.
+            store's log names the error. Check the disk, and start the store again. A core that does
+            not answer and has logged no error has stalled: check its processor and the swap.
+      - alert: PinionRegionsWithoutLeader
+        expr: pinion_regions_without_leader > 0 or pinion_scheduler_regions_without_leader > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} sees {{ $value }} regions without a leader"
+          description: >-
+            Their keys cannot be read or written, unless only this store is cut off. `pinion cluster
+            status` names them. Start the missing stores; if they are lost for good, see `pinion
+            cluster recover`.
+      - alert: PinionNoScheduler
+        expr: max by (job) (pinion_scheduler_reachable) == 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "no store reaches a leader of the system region"
+          description: >-
+            No transaction begins and no replica is replaced until most voters of the system region
+            are back. Start the missing stores.
+      - alert: PinionStoresSilent
+        expr: max by (job) (pinion_stores_down) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} stores do not answer another store"
+          description: >-
+            `pinion cluster stores` names them. Start them again or check the network. `pinion
+            cluster remove N --lost` replaces a store that will not return.
+      - alert: PinionVotersMissing
+        expr: >-
+          max by (job) (pinion_regions_with_missing_voters > 0 or pinion_regions_with_few_voters >
+          0)
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "at least {{ $value }} regions lack voters"
+          description: >-
+            They survive fewer failures than they should. Start the missing stores, or add a store
+            that can take their replicas.
+      - alert: PinionPlacementDefects
+        expr: max by (job) (pinion_scheduler_regions_with_defects) > 0
+        for: 1h
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} regions are not placed as they should be"
+          description: >-
+            `pinion cluster status` names one, and `pinion cluster explain` says why it stays so.
+      - alert: PinionReplicasDamaged
+        expr: pinion_regions_with_damaged_files > 0 or pinion_regions_that_wait_for_all_voters > 0
+        for: 5m
+        labels:
+          severity: critical
+        annotations:
+          summary: "{{ $labels.instance }} has replicas that are damaged or may have lost writes"
+          description: >-
+            The other stores have not replaced them. The store's log names the regions and files.
+            Check the disk, and start every store that has a voter of these regions.
+      - alert: PinionShortage
+        expr: pinion_shortages > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} lacks a resource, and work waits for it"
+          description: >-
+            `pinion cluster status` says which, for example disk space or file descriptors.
       - alert: PinionDiskFull
         expr: max by (instance) (pinion_disk_full) == 1
         labels:
