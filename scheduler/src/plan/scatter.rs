@@ -49,6 +49,9 @@ pub enum ScatterError {
     /// Too many ranges are being scattered.
     #[error("{GROUPS_MAX} ranges are being scattered now: wait until one is done")]
     Busy,
+    /// The placement of regions is left to the administrator.
+    #[error("nothing moves by itself while `replicas` is 0; use move-peer")]
+    Manual,
 }
 
 /// How the regions of a range are spread.
@@ -219,6 +222,9 @@ impl ClusterView {
     /// then.
     pub fn scatter(&mut self, start: &[u8], end: &[u8], now: Duration) -> Result<(), ScatterError> {
         let regions = self.regions_in(start, end)?;
+        if self.settings.replicas == 0 {
+            return Err(ScatterError::Manual);
+        }
         if self.groups.by_number.len() >= GROUPS_MAX {
             return Err(ScatterError::Busy);
         }
