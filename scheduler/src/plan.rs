@@ -131,10 +131,12 @@ impl fmt::Display for Defect {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Missing { voters } => write!(f, "lacks replicas, {voters} voters are there"),
-            Self::MisplacedLeader => {
-                f.write_str("is led by a store that is full or is to be emptied")
+            Self::MisplacedLeader => f.write_str(
+                "is led by a store that is full or is to be emptied, or against its rule",
+            ),
+            Self::Misplaced => {
+                f.write_str("is on a store that is down or is to be emptied, or against its rule")
             }
-            Self::Misplaced => f.write_str("is on a store that is down or is to be emptied"),
             Self::Isolation => f.write_str("has voters in one place"),
             Self::Extra => f.write_str("has more replicas than it needs"),
         }

@@ -8,6 +8,10 @@ use pinion_types::region::voters_wanted;
 use pinion_types::{Region, RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
 
+mod unmet;
+
+pub use unmet::{RuleCheck, UnmetRule};
+
 /// The most replicas that a rule can ask for.
 const REPLICAS_MAX: usize = 7;
 
@@ -109,6 +113,12 @@ impl Rule {
             && (self.end.is_empty() || (!end.is_empty() && end <= self.end.as_slice()))
     }
 
+    /// Whether replicas may be on a store with these labels.
+    fn allows(&self, labels: &BTreeMap<String, String>) -> bool {
+        let has_place = self.apart_by.as_ref().is_none_or(|label| labels.contains_key(label));
+        has_place && has_all(labels, &self.on)
+    }
+
     /// Whether the rule is for a part of another one's keys.
     fn is_within(&self, other: &Self) -> bool {
         other.covers(&self.start, &self.end)
@@ -118,6 +128,14 @@ impl Rule {
         let is_before = |a: &Self, b: &Self| !a.end.is_empty() && a.end <= b.start;
         is_before(self, other) || is_before(other, self)
     }
+}
+
+/// The place in the list of the rule that a region follows.
+fn narrowest(rules: &[Rule], region: &Region) -> Option<usize> {
+    let covering =
+        (0..rules.len()).filter(|place| rules[*place].covers(&region.start, &region.end));
+    // Of two that have the region, one is within the other.
+    covering.reduce(|a, b| if rules[b].is_within(&rules[a]) { b } else { a })
 }
 
 fn has_all(labels: &BTreeMap<String, String>, wanted: &BTreeMap<String, String>) -> bool {
@@ -176,6 +194,10 @@ impl ClusterView {
             if let Some(other) = rules[..place].iter().find(contradicts) {
                 return Err(RuleError::Contradiction(other.name.clone(), name()));
             }
+            // A rule in use that has lost its stores must not keep the last one from being set.
+            if place + 1 < rules.len() && self.rules.contains(rule) {
+                continue;
+            }
             let fit = self.stores.iter().filter(|(_, store)| store.is_home());
             let fit = fit.filter(|(_, store)| has_all(&store.config.labels, &rule.on));
             let fit: Vec<_> = fit.collect();
@@ -217,7 +239,9 @@ impl ClusterView {
     pub(crate) fn wanted(&self, region: RegionId) -> Wanted {
         let found = match self.rules.is_empty() {
             true => None,
-            false => self.reported.get(region).and_then(|report| self.rule_for(&report.region)),
+            false => {
+                self.reported.get(region).and_then(|report| narrowest(&self.rules, &report.region))
+            }
         };
         let rule = found.map(|rule| &self.rules[rule]);
         let replicas = rule.and_then(|rule| rule.replicas).unwrap_or(self.settings.replicas);
@@ -225,21 +249,10 @@ impl ClusterView {
         Wanted { replicas, voters, rule: found }
     }
 
-    fn rule_for(&self, region: &Region) -> Option<usize> {
-        let covering = (0..self.rules.len())
-            .filter(|place| self.rules[*place].covers(&region.start, &region.end));
-        // Of two that have the region, one is within the other.
-        covering.reduce(|a, b| if self.rules[b].is_within(&self.rules[a]) { b } else { a })
-    }
-
     /// Whether a store has the labels that a region's replicas need.
     pub(crate) fn allows(&self, wanted: Wanted, store: StoreId) -> bool {
         let Some(rule) = wanted.rule.map(|rule| &self.rules[rule]) else { return true };
-        self.stores.get(&store).is_some_and(|there| {
-            let labels = &there.config.labels;
-            let has_place = rule.apart_by.as_ref().is_none_or(|label| labels.contains_key(label));
-            has_place && has_all(labels, &rule.on)
-        })
+        self.stores.get(&store).is_some_and(|there| rule.allows(&there.config.labels))
     }
 
     /// Whether the rule of a region lets replicas be on both stores.

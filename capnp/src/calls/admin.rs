@@ -9,6 +9,7 @@ use pinion_types::StoreId;
 use std::time::Duration;
 
 pub use pinion_scheduler::plan::{Share, Spread};
+pub use pinion_scheduler::rules::{RuleCheck, UnmetRule};
 pub use pinion_scheduler::settings::{BALANCE_OFF_FOR, Unit as SettingUnit};
 pub use pinion_scheduler::{Placement, Rule};
 

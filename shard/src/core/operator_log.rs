@@ -3,6 +3,7 @@
 
 use crate::core::events::named;
 use pinion_scheduler::operator::{EndedOperator, Ending};
+use pinion_scheduler::rules::UnmetRule;
 use pinion_scheduler::{ClusterView, Operator, Placement};
 use pinion_types::{RegionId, StoreId};
 use std::collections::BTreeMap;
@@ -11,16 +12,19 @@ use std::time::Duration;
 /// How often a line is written at most.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
-/// Which operators were logged.
+/// Which operators and unmet rules were logged.
 #[derive(Debug, Default)]
 pub(crate) struct OperatorLog {
     ended: u64,
     last: Duration,
+    unmet: Vec<UnmetRule>,
+    rules_checked: Duration,
 }
 
 impl OperatorLog {
-    /// Logs the operators that have ended since the last time.
+    /// Logs the operators that have ended since the last time, and news of unmet rules.
     pub(crate) fn follow(&mut self, view: &ClusterView, now: Duration) {
+        self.follow_rules(view, now);
         let new = view.operators_ended() - self.ended;
         if new == 0 || now.saturating_sub(self.last) < LOG_EVERY {
             return;
@@ -33,6 +37,23 @@ impl OperatorLog {
                 false => log::info!("{line}"),
             }
         }
+    }
+
+    fn follow_rules(&mut self, view: &ClusterView, now: Duration) {
+        if now.saturating_sub(self.rules_checked) < LOG_EVERY {
+            return;
+        }
+        let unmet = view.unmet_rules();
+        for rule in unmet.iter().filter(|rule| !self.unmet.contains(rule)) {
+            log::warn!("{}", rule.to_string().escape_debug());
+        }
+        for rule in view.rules() {
+            let is_in = |list: &[UnmetRule]| list.iter().any(|there| there.name == rule.name);
+            if is_in(&self.unmet) && !is_in(&unmet) {
+                log::info!("rule {} can be met now", rule.name.escape_debug());
+            }
+        }
+        (self.unmet, self.rules_checked) = (unmet, now);
     }
 }
 
