@@ -21,6 +21,7 @@ mod heartbeat;
 mod inquiry;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;
+pub(crate) mod leader_transfer;
 pub(crate) mod links;
 pub(crate) mod log_positions;
 mod lost_majority;

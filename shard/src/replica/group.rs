@@ -246,6 +246,11 @@ impl Peer {
         self.node.borrow_mut().transfer_leader(id);
     }
 
+    /// Whether this leader is handing over to another peer.
+    pub(crate) fn is_transferring(&self) -> bool {
+        self.node.borrow().status().transferee != NO_PEER
+    }
+
     /// Members that the leader still has to bring up to date: they have nothing yet, lag by more
     /// than `lag_max` entries, or wait for a snapshot.
     pub(crate) fn lagging(&self, lag_max: u64) -> Vec<PeerId> {

@@ -1,5 +1,6 @@
 //! The calls of an administrator: list regions, split them, change their members.
 
+use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
@@ -97,7 +98,7 @@ impl AdminService for StoreAdmin {
         self.shard.hold_region(region).await;
         let transfer = async move |shard: Shard| {
             shard.end_step(region);
-            shard.transfer_leader(region, to).await
+            leader_transfer::elect(&shard, region, to).await
         };
         self.shard.call(self.shard.core_of(region), transfer).await.map_err(NoAnswer::for_read)?
     }
