@@ -11,7 +11,7 @@ use crate::{
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{
     self, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, Explained, LabelStore,
-    OracleState, Rule, Scatter, SchedulerState, SettingState, Spread,
+    OracleState, Rule, RuleCheck, Scatter, SchedulerState, SettingState, Spread,
 };
 use pinion_runtime::now;
 use pinion_types::key::Zone;
@@ -40,7 +40,7 @@ handles! {
         region: RegionId => region, region,
         changes: &[PeerChange] => changes.to_vec(), &changes
     ) -> RegionInfo;
-    /// Makes a region's peer on a store its leader.
+    /// Makes a region's peer on a store its leader, and waits until it serves.
     transfer_leader(region: RegionId => region, region, to: StoreId => to, to) -> ();
     /// How the timestamp oracle stands.
     timestamp_oracle() -> OracleState;
@@ -54,6 +54,8 @@ handles! {
     settings(change: ChangeSetting => change, change) -> Vec<SettingState>;
     /// Changes the scheduler's rules for ranges of keys, if that is asked for. All of them.
     rules(change: ChangeRules => change, change) -> Vec<Rule>;
+    /// The rules, and the stores that have to meet them: see [`RuleCheck::unmet`].
+    rule_check() -> RuleCheck;
     /// Says where a store stands. Voters of a region are kept apart by it.
     label_store(call: LabelStore => call, call) -> ();
     /// Ends what the scheduler does with a region.
@@ -222,12 +224,33 @@ impl Cluster {
         self.at_region(region, self.options.admin_timeout, call).await
     }
 
-    /// Makes a region's peer on a store its leader.
+    /// Makes a region's peer on a store its leader, and waits until it serves. If another peer
+    /// wins the election, the transfer is repeated until the call times out.
     pub async fn transfer_leader(&self, region: RegionId, to: StoreId) -> Result<(), Error> {
         let call = async |connection: &Connection| {
             connection.ask(&admin::TransferLeader { region, to }).await
         };
-        self.at_region(region, self.options.call_timeout, call).await
+        let mut retry = Retry::new(self.options.call_timeout);
+        loop {
+            let failure = match self.entry_of(region).await? {
+                Ok(entry) => {
+                    let asked = entry.target(retry.tries);
+                    match self.at_leader(&entry, true, &retry, call).await {
+                        Ok(()) if asked == Some(to) => return Ok(()),
+                        // The new leader has to confirm: an older store answers before the
+                        // election.
+                        Ok(()) => {
+                            entry.set_leader(to);
+                            let refusal = Refusal::NotLeader { region, leader: None };
+                            Failure::Again(refusal.into(), Pause::Growing)
+                        }
+                        Err(failure) => failure,
+                    }
+                }
+                Err(failure) => failure,
+            };
+            retry.after(failure).await?;
+        }
     }
 
     /// Takes a store out of the cluster: its peers move to other stores, as far as there are any. A
@@ -289,6 +312,21 @@ impl Cluster {
     /// have to be split where a rule begins or ends: see [`Self::split_in`].
     pub async fn rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Error> {
         self.at_system_region(async |connection| connection.ask(&change).await).await
+    }
+
+    /// The rules, and the stores that have to meet them: see [`RuleCheck::unmet`].
+    pub async fn rule_check(&self) -> Result<RuleCheck, Error> {
+        let mut check = RuleCheck::default();
+        check.rules = self.rules(ChangeRules::None).await?;
+        let ask = async |connection: &Connection| {
+            Ok((connection.ask(&admin::AskScheduler).await?, connection.ask(&admin::Info).await?))
+        };
+        let (state, info) = self.at_system_region(ask).await?;
+        check.settings.replicas = info.replicas.into();
+        let stores = state.stores.into_iter();
+        let homes = stores.filter(|there| there.state == "serving" && there.condition != "down");
+        check.stores = homes.map(|there| (there.store, there.labels)).collect();
+        Ok(check)
     }
 
     /// Says where a store stands. Voters of a region are kept apart by it.

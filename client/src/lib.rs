@@ -37,9 +37,9 @@ pub use handle::{Blocking, Client};
 pub use options::Options;
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, ChangePeers, ChangeRules, ChangeSetting, CheckChange, DefectInfo, Drain,
-    DrainStore, Explained, LabelStore, OperatorInfo, OracleState, Placement, Rule, Scatter,
-    SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock, StorePlacement,
-    TransferLeader,
+    DrainStore, Explained, LabelStore, OperatorInfo, OracleState, Placement, Rule, RuleCheck,
+    Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock, StorePlacement,
+    TransferLeader, UnmetRule,
 };
 pub use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 pub use pinion_capnp::{
@@ -50,5 +50,5 @@ pub use pinion_capnp::{
 pub use pinion_txn::Condition;
 pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
-pub use recover::{RegionRemains, Remains};
+pub use recover::{RegionRemains, Remains, uncovered_ranges};
 pub use txn::{At, Changes, Snapshot, Transaction, TxnOptions, TxnOutcome, TxnScan, Version};

@@ -3,7 +3,7 @@
 use crate::attempt::regions_of;
 use crate::cluster::Cluster;
 use crate::pool;
-use crate::{ClientError, Error, Options, Refusal, RegionId, StoreId};
+use crate::{ClientError, Error, Options, Refusal, RegionId, RegionInfo, StoreId};
 use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::Client as Connection;
@@ -196,6 +196,15 @@ fn gaps<'a>(ranges: impl Iterator<Item = &'a (Vec<u8>, Vec<u8>)>) -> Vec<(Vec<u8
     gaps
 }
 
+/// The ranges of stored keys, `[start, end)`, that none of these regions has. The regions are in
+/// the order of their keys, as [`Cluster::regions`] lists them.
+pub fn uncovered_ranges<'a>(
+    regions: impl IntoIterator<Item = &'a RegionInfo>,
+) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let ranges = regions.into_iter().map(|info| (&info.region.start, &info.region.end));
+    uncovered(&(Vec::new(), Vec::new()), ranges)
+}
+
 impl Cluster {
     /// What the stores that answer have, whether or not the regions can serve.
     pub async fn remains(&self) -> Result<Remains, Error> {
@@ -290,6 +299,13 @@ impl Cluster {
         }
         for store in lost {
             rest.remove_store(*store).await?;
+        }
+        let begun = now();
+        while !uncovered_ranges(rest.regions().await?.iter().filter(|it| it.is_leader)).is_empty() {
+            if begun.elapsed() > FAILS_MAX {
+                return Err(Refusal::invalid("some regions have no leader after recovery").into());
+            }
+            pinion_runtime::sleep(LOOK_EVERY).await;
         }
         Ok(rest)
     }

@@ -398,3 +398,44 @@ fn a_log_is_compacted_again_after_a_transfer_that_came_to_nothing() {
         assert!(entries < 5 * entries_max, "the log holds {entries} entries");
     });
 }
+
+#[test]
+fn a_transfer_succeeds_only_if_its_target_is_elected() {
+    tell_of(SEEDS, 0, async |story| {
+        let (leader, target, cluster) = (1, 2, story.cluster);
+        let host = |place: usize| &cluster.stores[place].host;
+        story.lead_from(leader).await;
+        story.put(b"k1", b"v1").await;
+        // The target's request for votes deposes the leader, and reaches no other voter.
+        for other in (0..STORES).filter(|place| ![leader, target].contains(place)) {
+            cluster.simulation.block(host(target), host(other));
+        }
+        let transfer = admin::TransferLeader { region: story.region, to: Store::id(target) };
+        let answer = cluster.client(leader).await.with_timeout(2 * WITHIN).ask(&transfer).await;
+        assert!(matches!(answer, Err(ClientError::Refused(_))), "{answer:?}");
+        assert_ne!(story.leader().await, target);
+
+        cluster.simulation.heal_all();
+        let client = crate::client::connect(host(0)).await;
+        client.transfer_leader(story.region, Store::id(target)).await.unwrap();
+        assert_eq!(story.leader_among(story.region, |_| true), Some(target));
+    });
+}
+
+#[test]
+fn a_leader_that_hands_over_does_not_confirm_a_transfer_to_itself() {
+    tell_of(SEEDS, 0, async |story| {
+        let (leader, next, cluster) = (1, 2, story.cluster);
+        let host = |place: usize| &cluster.stores[place].host;
+        story.lead_from(leader).await;
+        cluster.simulation.set_network_delay(host(leader), host(next), FAR..FAR + FAR / 10);
+        let client = cluster.client(leader).await.with_timeout(WITHIN);
+        let transfer = async |place, after| {
+            pinion_runtime::sleep(after).await;
+            client.ask(&admin::TransferLeader { region: story.region, to: Store::id(place) }).await
+        };
+        let (away, stay) =
+            futures_util::join!(transfer(next, Duration::ZERO), transfer(leader, FAR / 2));
+        assert!(away.is_ok() && stay.is_err(), "{away:?}, {stay:?}");
+    });
+}
