@@ -56,15 +56,15 @@ pub(crate) enum ClusterOutput {
 #[derive(Clone, Debug, Subcommand)]
 pub(crate) enum ClusterCommand {
     /// Says what is well and what is not: stores that are down, how many more may be lost, regions
-    /// without a leader, regions with fewer voters than `replicas` and the number of stores allow.
-    /// Ends with status 1 if something is wrong.
+    /// without a leader, regions with fewer voters than `replicas` and the number of stores allow,
+    /// rules that cannot be met. Ends with status 1 if something is wrong.
     Status {
         /// Wait until nothing is wrong, for as long as `--timeout` says.
         #[arg(long)]
         wait: bool,
     },
     /// Prints the stores: id, whether it can be reached, regions, regions that it leads, cores,
-    /// addresses.
+    /// addresses, labels.
     Stores,
     /// Prints the regions: id, range, epoch, leader, peers, size, keys.
     Regions,
@@ -79,7 +79,7 @@ pub(crate) enum ClusterCommand {
         #[arg(long)]
         hex: bool,
     },
-    /// Makes the region's peer on a store its leader.
+    /// Makes the region's peer on a store its leader, and waits until it is elected.
     TransferLeader {
         /// The region's id.
         region: u64,
@@ -117,7 +117,7 @@ pub(crate) enum ClusterCommand {
         store: u64,
     },
     /// Moves everything on a store to other stores, its leaders first, and shows how far that is.
-    /// Interrupting the command does not end it.
+    /// Succeeds when the store is empty. Interrupting the command does not end the drain.
     Drain {
         /// The store's id.
         store: u64,
@@ -190,7 +190,8 @@ pub(crate) enum ClusterCommand {
         change: Option<RuleChange>,
     },
     /// Says where a store stands: `labels 3 zone=a rack=7`. Voters of a region are kept apart by
-    /// zone, rack and host. Without a label, the store has none any more.
+    /// zone, rack and host. These replace all of the store's labels, and the command says which it
+    /// erased. `stores` shows them.
     Labels {
         /// The store's id.
         store: u64,

@@ -4,16 +4,16 @@
 use super::connection::{block_on, connect};
 use super::region;
 use super::table::Table;
-use super::text::Notation;
+use super::text::{self, Notation};
 use crate::cli::cluster::{ClusterArguments, ClusterCommand, ClusterOutput};
 use crate::cli::exit;
 use anyhow::Context as _;
 use futures_util::future::join_all;
 use pinion_client::{
-    Cluster, DrainStore, LabelStore, PeerChange, PeerChangeKind, RegionId, RegionInfo, Scatter,
+    Cluster, DrainStore, Error, PeerChange, PeerChangeKind, Refusal, RegionId, RegionInfo, Scatter,
     StoreClock, StoreId, StoreInfo, StoreRecord,
 };
-use pinion_runtime::Watch;
+use pinion_runtime::{Instant, Watch};
 use pinion_types::PeerRole;
 use pinion_types::key::Zone;
 use serde_json::{Value, json};
@@ -22,12 +22,15 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 mod checks;
+mod drain;
+mod labels;
 mod preview;
 mod recover;
 mod rules;
 mod scatter;
 mod scheduler;
 mod status;
+mod warnings;
 
 /// How long `status --wait` waits if nothing else is said.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -36,6 +39,10 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 const TIMEOUT_GRACE: Duration = Duration::from_secs(1);
 /// Over how long the rate of timestamps is counted.
 const RATE_OVER: Duration = Duration::from_secs(1);
+/// How long a command waits for an answer that it can do without.
+const OPTIONAL_MAX: Duration = Duration::from_secs(2);
+/// How long a long operation waits for a new scheduler, which may wait 30 s for a dead store.
+const NEW_SCHEDULER_MAX: Duration = Duration::from_secs(45);
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
@@ -59,7 +66,7 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
         }
     };
     if let Some(wrong) = checks::wrong_usage(&arguments.command) {
-        eprintln!("pinion: {wrong}");
+        eprintln!("pinion: {}", text::name(&wrong));
         return Ok(ExitCode::from(exit::USAGE));
     }
     let arguments = arguments.clone();
@@ -67,10 +74,26 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
     let is_status = matches!(arguments.command, ClusterCommand::Status { .. });
     let timeout = arguments.timeout.filter(|_| !is_status);
     let command = async move {
+        let begun = pinion_runtime::now();
         let cluster = connect(&arguments.connect, arguments.cluster, arguments.timeout).await?;
+        let deadline = timeout.map(|timeout| begun + timeout);
         let timeout = arguments.timeout.unwrap_or(DEFAULT_TIMEOUT);
-        let call = Call { cluster, output: arguments.output, timeout, dry_run: arguments.dry_run };
-        call.run(&arguments.command, keys).await
+        let call = Call {
+            cluster,
+            output: arguments.output,
+            timeout,
+            deadline,
+            dry_run: arguments.dry_run,
+        };
+        let status = call.run(&arguments.command, keys).await.map_err(|error| {
+            if matches!(arguments.command, ClusterCommand::Rules { .. }) {
+                escaped(error)
+            } else {
+                error
+            }
+        })?;
+        call.warn_after(&arguments.command).await;
+        Ok(status)
     };
     let command = Box::pin(command);
     block_on(async move {
@@ -89,11 +112,35 @@ async fn within<T>(timeout: Duration, future: impl Future<Output = T>) -> Option
     Watch::default().until(pinion_runtime::now() + timeout, future).await
 }
 
+/// Asks how far a long operation is, and asks again while the scheduler moves to another store.
+async fn patiently<T>(ask: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    let begun = pinion_runtime::now();
+    loop {
+        match ask().await {
+            Err(Error::TimedOut { .. }) if begun.elapsed() < NEW_SCHEDULER_MAX => {
+                warn("the scheduler does not answer, or does not know all regions yet");
+                pinion_runtime::sleep(Duration::from_secs(1)).await;
+            }
+            answer => return answer,
+        }
+    }
+}
+
+/// Escapes a store's refusal, which may quote the names of rules and labels.
+fn escaped(mut error: anyhow::Error) -> anyhow::Error {
+    if let Some(Error::Refused(Refusal::InvalidArgument(why))) = error.downcast_mut() {
+        *why = text::name(why);
+    }
+    error
+}
+
 /// A cluster, and how it is shown.
 struct Call {
     cluster: Cluster,
     output: ClusterOutput,
     timeout: Duration,
+    /// The end of `--timeout`, if it is given.
+    deadline: Option<Instant>,
     /// Nothing is to be changed.
     dry_run: bool,
 }
@@ -138,7 +185,7 @@ impl Call {
             | ClusterCommand::MovePeer { .. } => {}
             ClusterCommand::Status { wait } => return self.status(wait).await,
             ClusterCommand::Stores => self.stores().await?,
-            ClusterCommand::Regions => self.print(&self.cluster.regions().await?)?,
+            ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
             ClusterCommand::Region { .. } => {
                 for key in keys {
@@ -146,24 +193,17 @@ impl Call {
                 }
             }
             ClusterCommand::TransferLeader { region, store } => {
-                self.cluster.transfer_leader(RegionId(region), StoreId(store)).await?;
+                let elected = self.cluster.transfer_leader(RegionId(region), StoreId(store)).await;
+                elected.with_context(|| format!("cannot make store {store} the leader"))?;
                 self.done()?;
             }
-            ClusterCommand::RemoveStore { store } => {
-                self.cluster.remove_store(StoreId(store)).await?;
-                self.done()?;
-            }
+            ClusterCommand::RemoveStore { store } => self.remove(StoreId(store), true).await?,
             ClusterCommand::Drain { store, allow_partial, no_wait } => {
                 let (store, dry_run) = (StoreId(store), self.dry_run);
                 let call = DrainStore { store, cancel: false, dry_run, allow_partial };
-                return self.drain(call, !no_wait).await;
+                self.drain(call, !no_wait).await?;
             }
-            ClusterCommand::CancelDrain { store } => {
-                let store = StoreId(store);
-                let cancel = DrainStore { store, cancel: true, ..DrainStore::default() };
-                self.cluster.drain_store(cancel).await?;
-                self.done()?;
-            }
+            ClusterCommand::CancelDrain { store } => self.cancel_drain(StoreId(store)).await?,
             ClusterCommand::Remove { store, lost } => self.remove(StoreId(store), lost).await?,
             ClusterCommand::Operators { ended } => self.operators(ended).await?,
             ClusterCommand::Cancel { region } => {
@@ -199,10 +239,11 @@ impl Call {
         }
     }
 
-    async fn label(&self, store: StoreId, labels: &[(String, String)]) -> anyhow::Result<()> {
-        let labels = labels.iter().cloned().collect();
-        self.cluster.label_store(LabelStore { store, labels }).await?;
-        self.done()
+    /// Waits a short time for an answer that the command can do without.
+    async fn briefly<T, E>(&self, answer: impl Future<Output = Result<T, E>>) -> Option<T> {
+        let end = pinion_runtime::now() + OPTIONAL_MAX;
+        let end = self.deadline.map_or(end, |deadline| deadline.min(end));
+        Watch::default().until(end, Box::pin(answer)).await?.ok()
     }
 
     /// Every store, each asked whether it is there.
@@ -219,7 +260,10 @@ impl Call {
     }
 
     async fn stores(&self) -> anyhow::Result<()> {
-        let (stores, regions) = futures_util::join!(self.seen(), self.cluster.regions());
+        let scheduler = self.briefly(self.cluster.scheduler());
+        let (stores, regions, scheduler) =
+            futures_util::join!(self.seen(), self.cluster.regions(), scheduler);
+        let placed = scheduler.map(|state| state.stores).unwrap_or_default();
         let (stores, regions) = (stores?, regions?);
         let mut table = Table::new(&[
             "store",
@@ -230,6 +274,7 @@ impl Call {
             "uptime",
             "version",
             "addresses",
+            "labels",
         ]);
         for seen in &stores {
             let Seen { record, info } = seen;
@@ -239,8 +284,12 @@ impl Call {
                 region.is_leader && region.leader.is_some_and(|leader| leader.store == record.id)
             };
             let leads = regions.iter().filter(is_led).count();
+            let placed = placed.iter().find(|there| there.store == record.id);
             if self.output == ClusterOutput::Json {
-                say(&store_json(record, info.as_ref(), peers, leads))?;
+                let mut object = store_json(record, info.as_ref(), peers, leads);
+                object["labels"] = json!(placed.map(|there| &there.labels));
+                object["draining"] = json!(placed.map(|there| there.state == "draining"));
+                say(&object)?;
                 continue;
             }
             let of_info =
@@ -253,7 +302,8 @@ impl Call {
                 record.addresses.len().to_string(),
                 of_info(&|info| uptime(info.uptime)),
                 of_info(&|info| info.version.clone()),
-                record.addresses.join(","),
+                text::name(&record.addresses.join(",")),
+                placed.map_or("?".to_owned(), |there| labels::written(&there.labels)),
             ]);
         }
         match self.output {
@@ -277,6 +327,7 @@ impl Call {
             return say(&json!({
                 "store": oracle.store.0,
                 "last": oracle.last.0,
+                "last_string": oracle.last.0.to_string(),
                 "now_ms": oracle.now_ms,
                 "bound_ms": oracle.bound_ms,
                 "timestamps_per_second": rate.and_then(|rate| u64::try_from(rate).ok()),
@@ -346,6 +397,12 @@ fn peer_changes(command: &ClusterCommand) -> Option<(RegionId, Vec<PeerChange>)>
 /// Prints a line; an error when nobody reads it.
 fn say(line: &dyn std::fmt::Display) -> anyhow::Result<()> {
     Ok(writeln!(std::io::stdout().lock(), "{line}")?)
+}
+
+/// Prints a warning to standard error. It is escaped, because it may quote names.
+fn warn(warning: &str) {
+    // A closed standard error must not fail a command that is done.
+    let _ = writeln!(std::io::stderr(), "pinion: warning: {}", text::name(warning));
 }
 
 /// The stores of a region's peers, with what is special about a peer.

@@ -4,7 +4,7 @@ use super::connection::block_on;
 use super::text::Notation;
 use crate::cli::exit;
 use crate::cli::raw::{Output, RegionArguments, RegionCommand};
-use pinion_client::RegionInfo;
+use pinion_client::{Cluster, RegionInfo, uncovered_ranges};
 use pinion_types::key::{Escaped, Zone};
 use pinion_types::{PeerRole, memcomparable};
 use serde_json::json;
@@ -31,11 +31,26 @@ pub(crate) fn run(arguments: &RegionArguments) -> anyhow::Result<ExitCode> {
         let client = arguments.connection.open().await?;
         let regions = match keys {
             Some(keys) => client.split(&keys).await?,
-            None => client.regions().await?,
+            None => list(&client).await?,
         };
         print(&regions, arguments.connection.output);
         Ok(ExitCode::SUCCESS)
     })
+}
+
+/// All regions that stores in reach have. Warns if the list is not complete.
+pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<RegionInfo>> {
+    let regions = cluster.regions().await?;
+    for (start, end) in missing_ranges(&regions) {
+        eprintln!("pinion: warning: no store that answers has the keys from {start} to {end}");
+    }
+    Ok(regions)
+}
+
+/// The bounds, for people, of the ranges that none of these regions has.
+pub(crate) fn missing_ranges(regions: &[RegionInfo]) -> Vec<(String, String)> {
+    let ranges = uncovered_ranges(regions).into_iter();
+    ranges.map(|(start, end)| (bound(&start, "-"), bound(&end, "+"))).collect()
 }
 
 fn print(regions: &[RegionInfo], output: Output) {

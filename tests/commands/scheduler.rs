@@ -7,6 +7,8 @@ use pinion_client::{Client, ColumnFamily, Options};
 use serde_json::Value;
 use std::time::{Duration, Instant};
 
+mod promises;
+
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 /// How long anything may take that is waited for.
 const WITHIN: Duration = Duration::from_mins(1);

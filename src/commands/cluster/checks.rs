@@ -1,7 +1,7 @@
 //! A command makes these checks before it asks for a change, with or without `--dry-run`.
 
-use super::{Call, within};
-use crate::cli::cluster::ClusterCommand;
+use super::{Call, warn, within};
+use crate::cli::cluster::{ClusterCommand, RuleChange};
 use anyhow::{bail, ensure};
 use pinion_client::{RegionId, StoreId};
 use pinion_types::PeerRole;
@@ -20,6 +20,12 @@ pub(super) fn wrong_usage(command: &ClusterCommand) -> Option<String> {
             let count = |name: &String| labels.iter().filter(|(other, _)| other == name).count();
             let (name, _) = labels.iter().find(|(name, _)| count(name) > 1)?;
             Some(format!("the label {name} is given twice"))
+        }
+        ClusterCommand::Rules { change: Some(RuleChange::Set { on, leaders_on, .. }) } => {
+            let (name, _) = [on, leaders_on].into_iter().find_map(|labels| {
+                labels.iter().find(|a| labels.iter().any(|b| a.0 == b.0 && a.1 != b.1))
+            })?;
+            Some(format!("the label {name} is given twice, and no store can have both values"))
         }
         _ => None,
     }
@@ -43,7 +49,10 @@ impl Call {
         let has_arrived = region.peer_on(to).is_some_and(|peer| peer.role == PeerRole::Voter);
         match region.peer_on(from) {
             Some(_) => ensure!(!has_arrived, "region {id} has a voter on store {to} already"),
-            None => ensure!(has_arrived, "region {id} has no peer on store {from}"),
+            None if has_arrived => {
+                warn(&format!("nothing moves: region {id} is on store {to}, and not on {from}"));
+            }
+            None => bail!("region {id} has no peer on store {from}"),
         }
         Ok(())
     }

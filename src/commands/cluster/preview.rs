@@ -2,18 +2,17 @@
 //! nothing.
 
 use super::rules::wished_rules;
-use super::scheduler::{operator_row, operators_table, wished_setting, written};
+use super::scheduler::{operator_row, operators_table, whole_seconds, wished_setting, written};
 use super::{Call, peer_changes, say};
 use crate::cli::cluster::{BalanceChange, ClusterCommand, ClusterOutput};
 use anyhow::Context as _;
 use pinion_client::{
-    BALANCE_OFF_FOR, ChangePeers, ChangeRules, ChangeSetting, CheckChange, DrainStore, LabelStore,
-    PeerChange, PeerChangeKind, RegionId, RegionInfo, Rule, StoreId, TransferLeader,
+    BALANCE_OFF_FOR, ChangePeers, ChangeRules, ChangeSetting, CheckChange, DrainStore, PeerChange,
+    PeerChangeKind, RegionId, RegionInfo, Rule, StoreId, TransferLeader,
 };
 use pinion_types::key::Zone;
 use pinion_types::{Peer, PeerRole};
 use serde_json::json;
-use std::collections::BTreeMap;
 use std::process::ExitCode;
 
 impl Call {
@@ -58,19 +57,15 @@ impl Call {
                 let (name, value) = match change {
                     BalanceChange::On => ("balance", 1),
                     BalanceChange::Off { time: None } => ("balance", 0),
-                    BalanceChange::Off { time: Some(time) } => (BALANCE_OFF_FOR, time.as_secs()),
+                    BalanceChange::Off { time: Some(time) } => {
+                        (BALANCE_OFF_FOR, whole_seconds(*time))
+                    }
                 };
                 let wished = ChangeSetting { name: name.to_owned(), value: Some(value) };
                 return self.preview_setting(wished).await.map(Some);
             }
             ClusterCommand::Rules { change: Some(ref change) } => {
                 self.preview_rules(wished_rules(change)?).await?;
-            }
-            ClusterCommand::Labels { store, ref labels } => {
-                let labels: BTreeMap<String, String> = labels.iter().cloned().collect();
-                let store = StoreId(store);
-                let check = CheckChange::Labels(LabelStore { store, labels });
-                self.say_moves(self.cluster.check_change(check).await?, 0)?;
             }
             _ => return Ok(None),
         }
@@ -204,7 +199,7 @@ impl Call {
         self.say_moves(moves, splits)
     }
 
-    fn say_moves(&self, moves: u64, splits: usize) -> anyhow::Result<()> {
+    pub(super) fn say_moves(&self, moves: u64, splits: usize) -> anyhow::Result<()> {
         if self.output == ClusterOutput::Json {
             return say(&json!({"regions_to_move": moves, "new_borders": splits}));
         }

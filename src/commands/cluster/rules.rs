@@ -1,14 +1,15 @@
 //! Rules for ranges of keys.
 
+use super::labels::written;
 use super::{Call, say};
 use crate::cli::cluster::{ClusterOutput, RuleChange};
 use crate::commands::region::bound;
 use crate::commands::table::Table;
-use crate::commands::text::Notation;
-use pinion_client::{ChangeRules, Rule};
+use crate::commands::text::{self, Notation};
+use anyhow::Context as _;
+use pinion_client::{ChangeRules, Rule, UnmetRule};
 use pinion_types::key::Zone;
-use serde_json::json;
-use std::collections::BTreeMap;
+use serde_json::{Value, json};
 
 impl Call {
     /// Prints the rules, or changes one.
@@ -18,9 +19,11 @@ impl Call {
         if let Some(RuleChange::Set { prefix, txn, hex, .. }) = change {
             let zone = if *txn { Zone::Transactional } else { Zone::Raw };
             let prefix = Notation::new(*hex).argument(prefix)?;
-            self.split_at(zone, [Some(prefix.clone()), after(&prefix)]).await?;
+            self.split_at(zone, [Some(prefix.clone()), after(&prefix)]).await.context(
+                "the rule is set, but regions are not split at its borders: repeat the command",
+            )?;
         }
-        self.show_rules(&rules)
+        self.show_rules(&rules).await
     }
 
     /// Splits regions where a rule begins and ends: one with other keys would not follow it.
@@ -35,9 +38,11 @@ impl Call {
         Ok(())
     }
 
-    fn show_rules(&self, rules: &[Rule]) -> anyhow::Result<()> {
+    async fn show_rules(&self, rules: &[Rule]) -> anyhow::Result<()> {
         if self.output == ClusterOutput::Json {
+            let unmet = self.cluster.rule_check().await?.unmet();
             return rules.iter().try_for_each(|rule| {
+                let unmet = unmet.iter().find(|unmet| unmet.name == rule.name);
                 say(&json!({
                     "name": rule.name,
                     "start": bound(&rule.start, "-"),
@@ -47,6 +52,7 @@ impl Call {
                     "apart_by": rule.apart_by,
                     "on": rule.on,
                     "leaders_on": rule.leaders_on,
+                    "unmet": unmet.map(|unmet| &unmet.why),
                 }))
             });
         }
@@ -56,12 +62,12 @@ impl Call {
         let mut table = Table::new(&head);
         for rule in rules {
             table.row(vec![
-                rule.name.clone(),
+                text::name(&rule.name),
                 bound(&rule.start, "-"),
                 bound(&rule.end, "+"),
                 number(rule.replicas),
                 number(rule.voters),
-                rule.apart_by.clone().unwrap_or_else(|| "-".to_owned()),
+                text::name(rule.apart_by.as_deref().unwrap_or("-")),
                 written(&rule.on),
                 written(&rule.leaders_on),
             ]);
@@ -91,10 +97,9 @@ pub(super) fn wished_rules(change: &RuleChange) -> anyhow::Result<ChangeRules> {
     })
 }
 
-fn written(labels: &BTreeMap<String, String>) -> String {
-    let labels: Vec<String> =
-        labels.iter().map(|(name, value)| format!("{name}={value}")).collect();
-    if labels.is_empty() { "-".to_owned() } else { labels.join(",") }
+/// Unmet rules as a JSON array.
+pub(super) fn unmet_json(unmet: &[UnmetRule]) -> Value {
+    unmet.iter().map(|rule| json!({"name": rule.name, "why": rule.why})).collect()
 }
 
 /// The first key after all that begin with a prefix. `None` if there is none.

@@ -1,88 +1,19 @@
 //! What the scheduler does, and what it is told to do.
 
-use super::{Call, named, say};
+use super::{Call, labels, say, warn};
 use crate::cli::cluster::{BalanceChange, ClusterOutput, ConfigChange};
 use crate::cli::{duration, exit};
 use crate::commands::table::Table;
+use crate::commands::text;
 use pinion_client::{
-    BALANCE_OFF_FOR, ChangeSetting, Drain, DrainStore, OperatorInfo, Placement, RegionId,
-    SettingState, SettingUnit, StoreId,
+    BALANCE_OFF_FOR, ChangeSetting, OperatorInfo, Placement, RegionId, SettingState, SettingUnit,
+    StoreId,
 };
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
 
-/// How long nothing may leave a store before the rest is taken to be stuck.
-const STUCK_AFTER: Duration = Duration::from_secs(15);
-/// How many regions an answer of the scheduler lists at most.
-const LISTED_MAX: usize = 1000;
-/// How often progress is shown.
-const SHOW_EVERY: Duration = Duration::from_secs(1);
-
 impl Call {
-    /// Drains a store and shows how far that is, until the store has nothing more that could go.
-    pub(super) async fn drain(&self, call: DrainStore, wait: bool) -> anyhow::Result<ExitCode> {
-        let store = call.store;
-        let begun = self.cluster.drain_store(call).await?;
-        self.show_drain(store, &begun, &begun)?;
-        if !begun.without_place.is_empty() && !call.allow_partial && !begun.is_draining {
-            eprintln!(
-                "pinion: store {store} is not drained, because {} regions have no other place; \
-                 --allow-partial drains the rest",
-                count(&begun.without_place)
-            );
-            return Ok(ExitCode::from(exit::ERROR));
-        }
-        let look = DrainStore { dry_run: true, ..call };
-        if !wait || call.dry_run {
-            return Ok(ExitCode::SUCCESS);
-        }
-        let (mut last, mut since) = (begun.clone(), pinion_runtime::now());
-        loop {
-            pinion_runtime::sleep(SHOW_EVERY).await;
-            let now = self.cluster.drain_store(look).await?;
-            self.show_drain(store, &now, &begun)?;
-            if (now.regions, now.leaders) != (last.regions, last.leaders) {
-                (last, since) = (now.clone(), pinion_runtime::now());
-            }
-            if since.elapsed() > STUCK_AFTER && !now.without_place.is_empty() {
-                eprintln!("pinion: the rest of store {store} has no other place, and stays");
-                return Ok(ExitCode::from(exit::ERROR));
-            }
-            if !now.is_draining {
-                eprintln!("pinion: store {store} is no longer drained");
-                return Ok(ExitCode::from(exit::ERROR));
-            }
-            if now.leaders == 0 && now.regions <= now.without_place.len() as u64 {
-                return Ok(ExitCode::SUCCESS);
-            }
-        }
-    }
-
-    fn show_drain(&self, store: StoreId, now: &Drain, begun: &Drain) -> anyhow::Result<()> {
-        let stuck: Vec<u64> = now.without_place.iter().map(|region| region.0).collect();
-        if self.output == ClusterOutput::Json {
-            return say(&json!({
-                "store": store.0,
-                "draining": now.is_draining,
-                "regions": now.regions,
-                "leads": now.leaders,
-                "used_bytes": now.used_bytes,
-                "regions_without_other_place": stuck,
-            }));
-        }
-        say(&format_args!(
-            "store {store}: leads {} of {}, has {} of {} regions, {} of {} MiB{}",
-            now.leaders,
-            begun.leaders,
-            now.regions,
-            begun.regions,
-            now.used_bytes >> 20,
-            begun.used_bytes >> 20,
-            named("without another place", &stuck),
-        ))
-    }
-
     /// Says whether data and leaders are spread, or changes that.
     pub(super) async fn balance(&self, change: Option<&BalanceChange>) -> anyhow::Result<()> {
         let set = async |name: &str, value| {
@@ -97,7 +28,7 @@ impl Call {
             }
             Some(BalanceChange::Off { time: None }) => drop(set("balance", Some(0)).await?),
             Some(BalanceChange::Off { time: Some(time) }) => {
-                set(BALANCE_OFF_FOR, Some(time.as_secs())).await?;
+                set(BALANCE_OFF_FOR, Some(whole_seconds(*time))).await?;
             }
         }
         let settings = self.cluster.settings(ChangeSetting::default()).await?;
@@ -105,6 +36,9 @@ impl Call {
             settings.iter().find(|there| there.name == name).map_or(0, |there| there.value)
         };
         let (is_on, off_for) = (value("balance") == 1, value(BALANCE_OFF_FOR));
+        if !is_on && matches!(change, Some(BalanceChange::Off { time: Some(_) })) {
+            warn("balance was off already, and stays off until `pinion cluster balance on`");
+        }
         if self.output == ClusterOutput::Json {
             return say(&json!({"balance": is_on && off_for == 0, "off_for_s": off_for}));
         }
@@ -113,28 +47,6 @@ impl Call {
             (true, 0) => say(&"on"),
             (true, off_for) => say(&format_args!("off for {off_for} s")),
         }
-    }
-
-    /// Takes a store out of the cluster that has nothing left, or is lost.
-    pub(super) async fn remove(&self, store: StoreId, lost: bool) -> anyhow::Result<()> {
-        self.check_is_empty(store, lost).await?;
-        self.cluster.remove_store(store).await?;
-        self.done()
-    }
-
-    /// Fails if a store has something that is not lost.
-    pub(super) async fn check_is_empty(&self, store: StoreId, lost: bool) -> anyhow::Result<()> {
-        if !lost {
-            let look = DrainStore { store, dry_run: true, ..DrainStore::default() };
-            let there = self.cluster.drain_store(look).await?;
-            anyhow::ensure!(
-                there.regions == 0,
-                "store {store} has {} regions: drain it first (pinion cluster drain {store}), or \
-                 give up what is on it (--lost)",
-                there.regions
-            );
-        }
-        Ok(())
     }
 
     /// Prints what the scheduler does or has done.
@@ -180,19 +92,48 @@ impl Call {
 
     /// Says why a region is where it is.
     pub(super) async fn explain(&self, region: RegionId) -> anyhow::Result<()> {
-        let explained = self.cluster.explain_region(region).await?;
+        let mut explained = self.cluster.explain_region(region).await?;
+        let (check, regions) =
+            futures_util::try_join!(self.cluster.rule_check(), self.cluster.regions())?;
+        let info = regions.iter().find(|info| info.region.id == region);
+        let rule = info.and_then(|info| check.rule_for(&info.region));
+        let is_own = |name: &String| rule.is_some_and(|rule| rule.name == *name);
+        let unmet: Vec<_> = check.unmet().into_iter().filter(|it| is_own(&it.name)).collect();
+        // The scheduler reports only defects that it could repair.
+        if explained.defect.is_empty() {
+            explained.defect.push_str(match info {
+                None => "is on no store that answers",
+                Some(info) if !info.is_leader => "has no leader",
+                Some(_) if !unmet.is_empty() => "has a rule that cannot be met",
+                Some(_) => "",
+            });
+        }
         if self.output == ClusterOutput::Json {
             let store = |(store, why): &(StoreId, String)| json!({"store": store.0, "why": why});
             return say(&json!({
                 "region": region.0,
                 "placement": placement_json(&explained.placement),
                 "defect": explained.defect,
+                "rule": rule.map(|rule| &rule.name),
+                "unmet_rules": super::rules::unmet_json(&unmet),
                 "operator": explained.operator.as_ref().map(operator_json),
                 "stores": explained.stores.iter().map(store).collect::<Vec<_>>(),
             }));
         }
         let defect = if explained.defect.is_empty() { "is well" } else { &explained.defect };
         say(&format_args!("region {region} on {}: {defect}", placement(&explained.placement)))?;
+        if let Some(unmet) = unmet.first() {
+            say(&format_args!("  {}", text::name(&unmet.to_string())))?;
+        } else if let Some(rule) = rule {
+            say(&format_args!("  its rule is {}", text::name(&rule.name)))?;
+            let mut voters = explained.placement.voters();
+            if !rule.leaders_on.is_empty() && !voters.any(|store| check.prefers(rule, store)) {
+                let wanted = labels::written(&rule.leaders_on);
+                say(&format_args!(
+                    "  no voter is on a store with {wanted}, where it should be led"
+                ))?;
+            }
+        }
         if let Some(operator) = &explained.operator {
             say(&format_args!("  moves to {} ({})", placement(&operator.to), operator.reason))?;
         }
@@ -204,12 +145,9 @@ impl Call {
     }
 }
 
-/// How many regions an answer lists; it may be cut.
-fn count(regions: &[RegionId]) -> String {
-    match regions.len() {
-        LISTED_MAX.. => format!("at least {LISTED_MAX}"),
-        listed => listed.to_string(),
-    }
+/// Rounds up, so that a short pause does not become none.
+pub(super) fn whole_seconds(time: Duration) -> u64 {
+    time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0))
 }
 
 /// A placement such as `1* 2 3(learner)`: the star marks the leader.
@@ -258,6 +196,7 @@ pub(super) fn wished_setting(
     };
     let Some(there) = settings.iter().find(|setting| setting.name == *name) else {
         let names: Vec<&str> = settings.iter().map(|setting| setting.name.as_str()).collect();
+        let name = text::name(name);
         eprintln!("pinion: there is no setting {name}, but {}", names.join(", "));
         return Err(ExitCode::from(exit::USAGE));
     };
@@ -297,7 +236,7 @@ pub(super) fn written(value: u64, unit: SettingUnit) -> String {
 /// Reads what [`written`] writes.
 fn parse(text: &str, unit: SettingUnit) -> Result<u64, String> {
     match unit {
-        SettingUnit::Seconds => duration(text).map(|time| time.as_secs()),
+        SettingUnit::Seconds => duration(text).map(whole_seconds),
         SettingUnit::Milliseconds => {
             duration(text).map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
         }

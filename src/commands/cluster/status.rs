@@ -3,8 +3,8 @@
 use super::{Call, Seen, named, say, within};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::exit;
-use crate::commands::region;
-use pinion_client::{ChangeRules, RegionInfo, SchedulerState, StorePlacement};
+use crate::commands::{region, text};
+use pinion_client::{RegionInfo, RuleCheck, SchedulerState, StorePlacement, UnmetRule};
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region};
 use serde_json::json;
@@ -29,6 +29,11 @@ struct Health {
     waiting: Vec<u64>,
     damaged: Vec<u64>,
     few: Vec<u64>,
+    unmet_rules: Vec<UnmetRule>,
+    /// Regions that are still on their way to the placement that their rule asks for.
+    adapting: Vec<u64>,
+    /// Ranges of keys that no store in reach has.
+    missing: Vec<(String, String)>,
     /// What the scheduler says. `None` if it cannot be reached.
     scheduler: Option<SchedulerState>,
 }
@@ -71,6 +76,9 @@ impl Health {
             && self.waiting.is_empty()
             && self.damaged.is_empty()
             && self.few.is_empty()
+            && self.unmet_rules.is_empty()
+            && self.adapting.is_empty()
+            && self.missing.is_empty()
             && !self.needs_left_store()
             && self.defects() == 0
             && self.shortages().next().is_none()
@@ -93,10 +101,10 @@ impl Call {
 
     async fn health(&self, timeout: Duration) -> anyhow::Result<Health> {
         let timeout = timeout.max(SCHEDULER_MIN);
-        let (stores, regions, rules, scheduler) = futures_util::join!(
+        let (stores, regions, check, scheduler) = futures_util::join!(
             self.seen(),
             self.cluster.regions(),
-            within(timeout, self.cluster.rules(ChangeRules::None)),
+            within(timeout, self.cluster.rule_check()),
             within(timeout, self.cluster.scheduler()),
         );
         let regions = regions?;
@@ -111,11 +119,16 @@ impl Call {
         let replicas = wanted.unwrap_or_default();
         let wanted = voters_wanted(usize::from(replicas), stores.len());
         let down = stores.iter().filter(|seen| seen.info.is_none());
+        let check = check.and_then(Result::ok);
+        let scheduler = scheduler.and_then(Result::ok).filter(|_| check.is_some());
+        let check = check.unwrap_or_default();
+        let ranges: Vec<&Region> = regions.iter().map(|info| &info.region).collect();
+        // If all stores answer, a region is missing only while it moves between two cores.
+        let all_answer = left.is_empty() && down.clone().next().is_none();
         // Where a rule has numbers of its own, the scheduler judges.
-        let rules = rules.and_then(Result::ok).unwrap_or_default();
         let has_own = |region: &Region| {
             let mut counted =
-                rules.iter().filter(|rule| rule.replicas.is_some() || rule.voters.is_some());
+                check.rules.iter().filter(|rule| rule.replicas.is_some() || rule.voters.is_some());
             counted.any(|rule| rule.covers(&region.start, &region.end))
         };
         Ok(Health {
@@ -127,7 +140,10 @@ impl Call {
             waiting: ids(&|info| info.waits_for_voters),
             damaged: ids(&|info| info.is_damaged),
             few: ids(&|info| voters(&info.region, &left) < wanted && !has_own(&info.region)),
-            scheduler: scheduler.and_then(Result::ok),
+            unmet_rules: check.unmet_in(&ranges),
+            adapting: ids(&|info| is_adapting(&info.region, &check, scheduler.as_ref())),
+            missing: if all_answer { Vec::new() } else { region::missing_ranges(&regions) },
+            scheduler,
             left,
             regions,
         })
@@ -152,6 +168,8 @@ impl Call {
                 "regions_with_damaged_files": damaged,
                 "regions_with_few_voters": few,
                 "regions_with_defects": health.defects(),
+                "unmet_rules": super::rules::unmet_json(&health.unmet_rules),
+                "missing_ranges": health.missing,
                 "operators": operators,
                 "shortages": health
                     .shortages()
@@ -193,6 +211,14 @@ impl Call {
 
 /// Says what is being done about what is wrong, and what else could be.
 fn advise(health: &Health) -> anyhow::Result<()> {
+    for unmet in &health.unmet_rules {
+        say(&text::name(&unmet.to_string()))?;
+    }
+    for (start, end) in &health.missing {
+        say(&format_args!(
+            "no store that answers has the keys from {start} to {end}: see pinion cluster recover"
+        ))?;
+    }
     if !health.leaderless.is_empty() && !health.absent().is_empty() {
         say(&"a region without a majority of its voters has no leader: start the missing stores \
               again; if they are lost for good, see pinion cluster recover")?;
@@ -226,6 +252,15 @@ fn advise(health: &Health) -> anyhow::Result<()> {
         ))?;
     }
     Ok(())
+}
+
+/// Whether a region with a rule is being repaired. The scheduler counts no defect meanwhile.
+fn is_adapting(region: &Region, check: &RuleCheck, state: Option<&SchedulerState>) -> bool {
+    let mut operators = state.into_iter().flat_map(|state| &state.operators);
+    check.rule_for(region).is_some()
+        && operators.any(|there| {
+            there.region == region.id && matches!(there.reason.as_str(), "missing" | "misplaced")
+        })
 }
 
 /// How many more stores can be lost, whichever they are, before a region stops.
