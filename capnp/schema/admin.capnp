@@ -37,7 +37,9 @@ interface Admin {
   # wait.
 
   transferLeader @8 TransferLeaderRequest -> Raw.DoneAnswer;
-  # Makes the region's peer on another store its leader.
+  # Makes the region's peer on another store its leader, and answers when it is elected. The error
+  # is `notLeader` if a third peer is elected, or none in time, and `serverBusy` if the old leader
+  # stays. The call may be repeated.
 
   region @9 RegionRequest -> RegionAnswer;
   # The region that a key is in.
