@@ -19,22 +19,34 @@
     reason = "the benchmark's own files, written where no core waits for them"
 )]
 
+mod comparison;
+mod condition;
+mod figures;
 mod folder;
 mod interval_log;
+mod log_file;
 mod machine;
 mod page;
 mod percentiles;
 mod progress;
 mod recorder;
+mod run;
 mod timeline;
+mod verdict;
 
-pub(crate) use folder::{Folder, Run, Step, merged};
+pub(crate) use comparison::{Comparison, Row};
+pub(crate) use condition::Condition;
+pub(crate) use figures::Figures;
+pub(crate) use folder::Folder;
 pub(crate) use interval_log::Interval;
+pub(crate) use log_file::Unit;
 pub(crate) use machine::describe as describe_machine;
 use percentiles::brief;
 pub(crate) use percentiles::{NAMED, full, micros};
 pub(crate) use progress::Progress;
 pub(crate) use recorder::{Latencies, Log, Recorder};
+pub(crate) use run::{Run, Step};
+pub(crate) use verdict::Verdict;
 
 use hdrhistogram::Histogram;
 
@@ -59,4 +71,9 @@ pub(crate) fn all(latencies: &Latencies) -> Histogram<u64> {
         all.add(part).expect("it holds all that the parts hold");
     }
     all
+}
+
+/// A path as a terminal may show it.
+fn shown(path: &std::path::Path) -> String {
+    crate::commands::text::name(&path.to_string_lossy())
 }

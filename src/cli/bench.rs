@@ -2,6 +2,7 @@
 
 use super::raw::{ClusterId, ConnectArguments, Output};
 use super::{duration, size};
+use crate::reports::{Condition, Unit};
 use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
@@ -73,12 +74,13 @@ pub(crate) struct BenchOptions {
     /// How many calls each connection has outstanding.
     #[arg(long, default_value_t = 1, value_name = "D")]
     pub(crate) depth: usize,
-    /// How many operations go in one call, or in one transaction.
+    /// How many operations go in one call, or in one transaction. A call carries 16 MiB at most.
     #[arg(long, default_value_t = 1, value_name = "B")]
     pub(crate) batch: usize,
     /// Operations a second to send, whether or not earlier ones were answered; latency then counts
     /// from the moment that each was planned for. Several rates, with commas between them, share
-    /// the duration equally. Without it, each answer is followed by the next call.
+    /// the duration equally. Operations that are not sent by the end count as missed. Without it,
+    /// each answer is followed by the next call.
     #[arg(long, value_name = "R,...", value_delimiter = ',')]
     pub(crate) rate: Vec<u64>,
     /// Which records are chosen.
@@ -102,7 +104,8 @@ pub(crate) struct BenchOptions {
     /// Does not write the records first; they are there already.
     #[arg(long)]
     pub(crate) no_load: bool,
-    /// Does not remove the records that it has written. What `load` writes always stays.
+    /// Does not remove the records that it has created. Records that existed before, and those of
+    /// `load`, always stay.
     #[arg(long, env = "PINION_BENCH_KEEP")]
     pub(crate) keep: bool,
     /// The processor that the client runs on; unpinned without it.
@@ -143,9 +146,22 @@ impl ReportFolder {
 /// Options of `pinion report`.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct ReportArguments {
-    /// Folders that `pinion bench` has written.
+    /// Folders that `pinion bench` has written, or HdrHistogram logs of other tools. The first run
+    /// is the baseline.
     #[arg(required = true, value_name = "RUN")]
     pub(crate) runs: Vec<PathBuf>,
+    /// Ends with status 1 if a run meets the condition, such as 'p99>2ms' or 'slower>10%'.
+    ///
+    /// Further conditions: 'read.p99.9>5ms', 'mean>500us', 'max>1s', 'p50>10%', 'throughput<5000',
+    /// 'errors>0.1%', 'missed>100'. 'slower' compares throughput, p50 and p99 with the baseline.
+    /// Errors and missed operations fail a run unless a condition allows them. If a condition
+    /// cannot be checked, the status is 2 or 3. The option may be repeated.
+    #[arg(long, value_name = "CONDITION")]
+    pub(crate) fail_if: Vec<Condition>,
+    /// The unit of logs that do not tell theirs: one for all of them, or one for each in order.
+    /// Without it they are read as nanoseconds, with a warning.
+    #[arg(long, value_enum, ignore_case = true, value_delimiter = ',', value_name = "UNIT,...")]
+    pub(crate) unit: Vec<Unit>,
     /// How to print.
     #[arg(long, env = "PINION_OUTPUT", default_value = "plain", value_enum)]
     pub(crate) output: Output,
@@ -188,7 +204,7 @@ pub(crate) enum Workload {
 /// Which records are chosen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Distribution {
-    /// A few often, most seldom: zipfian with constant 0.99, scattered over the keyspace.
+    /// A few often, most seldom: YCSB's scrambled zipfian, or its `latest` for workload `d`.
     Zipfian,
     /// All alike.
     Uniform,

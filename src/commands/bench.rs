@@ -9,8 +9,12 @@
 //! The figures go to a report's folder (`crate::reports`), and in short to standard output.
 
 mod cleanup;
+mod interrupt;
 mod meter;
 mod own_cluster;
+mod phases;
+mod random;
+mod records;
 mod report;
 mod schedule;
 mod ticks;
@@ -20,26 +24,22 @@ mod workload;
 
 use crate::cli::bench::{BenchArguments, BenchOptions, BenchTarget, Workload};
 use crate::cli::exit;
-use crate::reports::{Folder, Log, Progress, Recorder, Step, describe_machine};
+use crate::reports::Folder;
 use anyhow::Context as _;
-use meter::Meter;
 use own_cluster::OwnCluster;
-use pinion_client::Cluster;
 use pinion_runtime::machine::{MachineConfig, run as run_machine};
-use pinion_runtime::{now, spawn, wall_clock};
-use report::{Outcome, Report};
-use schedule::Schedule;
-use serde_json::{Value, json};
+use pinion_runtime::wall_clock;
+use std::io::Write as _;
 use std::process::ExitCode;
-use std::rc::Rc;
-use std::time::Duration;
-use worker::{Run, Window, work};
-use workload::Generator;
+use std::sync::Arc;
 
-/// Puts in one call while records are loaded before a measurement.
-const LOAD_BATCH: usize = 128;
-/// Connections that load them.
-const LOAD_CONNECTIONS: usize = 8;
+/// Bytes of the records in one call at most: just under the message that a store takes by default.
+const BATCH_BYTES_MAX: u64 = (16 << 20) - (64 << 10);
+/// Bytes of a batch whose size the run chooses, unless one record is larger. Every connection has
+/// one in flight, and a small store must write them all within the timeout.
+const CHOSEN_BATCH_BYTES_MAX: u64 = 1 << 20;
+/// Bytes that a record takes in a call beside its value.
+const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// Connections at most.
 const CONNECTIONS_MAX: usize = 4096;
 
@@ -53,7 +53,24 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         eprintln!("pinion: {wrong}");
         return Ok(ExitCode::from(exit::USAGE));
     }
-    let mut arguments = arguments.clone();
+    interrupt::listen().context("cannot receive signals")?;
+    let ended = run_checked(arguments.clone(), interface);
+    if interrupt::has_arrived() {
+        if let Err(error) = &ended {
+            say(format!("pinion: {error:#}"));
+        }
+        interrupt::end_process();
+    }
+    ended
+}
+
+fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Result<ExitCode> {
+    // The folder comes first, so that a name that is taken costs no run.
+    let what = format!("{interface:?}-{:?}", arguments.workload).to_lowercase();
+    let name = arguments.report.name.as_deref();
+    let folder = arguments.report.parent().map(|to| Folder::create(to, name, &what, wall_clock()));
+    let folder = folder.transpose()?.map(Arc::new);
+    bound_batch(&mut arguments, interface);
     // The stores end with this function.
     let own = match &arguments.connect {
         Some(_) => None,
@@ -65,10 +82,35 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         arguments.keep = true;
     }
     let config = MachineConfig { cpus: vec![arguments.cpu], ..MachineConfig::unpinned(1) };
+    let bench = move |_| async move { phases::run(&arguments, interface, folder.as_deref()).await };
     let mut results =
-        run_machine(&config, move |_| async move { bench(&arguments, interface).await })
-            .context("cannot start io_uring; is it allowed here?")?;
+        run_machine(&config, bench).context("cannot start io_uring; is it allowed here?")?;
     results.pop().context("the client's core gave no result")?
+}
+
+/// Writes a line to standard error. Ctrl-C also ends the reader of a pipe; `eprintln!` would then
+/// panic before the records are removed.
+fn say(line: impl AsRef<str>) {
+    let _ = writeln!(std::io::stderr(), "{}", line.as_ref());
+}
+
+/// Lowers `--batch` if it does not fit one call. A measured transaction keeps its size, because the
+/// client sends it in several calls.
+fn bound_batch(arguments: &mut BenchOptions, interface: Interface) {
+    let is_bounded =
+        interface == Interface::Raw || arguments.one_call || arguments.workload == Workload::Load;
+    let asked = arguments.batch;
+    if is_bounded && asked > records_in(BATCH_BYTES_MAX, arguments.value_size) {
+        let batch = records_in(CHOSEN_BATCH_BYTES_MAX, arguments.value_size);
+        say(format!("pinion: {asked} such values do not fit one call; using --batch {batch}"));
+        arguments.batch = batch;
+    }
+}
+
+/// How many records fit into so many bytes; at least one.
+fn records_in(bytes: u64, value_size: u64) -> usize {
+    let records = bytes / value_size.saturating_add(RECORD_OVERHEAD_BYTES);
+    usize::try_from(records).unwrap_or(usize::MAX).max(1)
 }
 
 /// How the store is asked.
@@ -131,135 +173,4 @@ fn wrong_usage(arguments: &BenchOptions, interface: Interface) -> Option<&'stati
         return Some("the duration is more than 0");
     }
     None
-}
-
-async fn bench(arguments: &BenchOptions, interface: Interface) -> anyhow::Result<ExitCode> {
-    let connect = arguments.connect.as_deref().unwrap_or_default();
-    let cluster = arguments.connection(connect).open().await?;
-    let touches_none = matches!(arguments.workload, Workload::Load | Workload::Timestamp);
-    let loads = !arguments.no_load && !touches_none;
-    if loads {
-        load(arguments, interface, &cluster).await?;
-    }
-    let target = describe_cluster(&cluster).await?;
-    let started = wall_clock() + arguments.warmup;
-    let what = format!("{interface:?}-{:?}", arguments.workload).to_lowercase();
-    let create = |parent| Folder::create(parent, arguments.report.name.as_deref(), &what, started);
-    let folder = arguments.report.parent().map(|parent| create(parent)).transpose()?;
-    let log = folder.as_ref().map(|folder| folder.begin_log(started)).transpose()?;
-
-    let outcome = measure(arguments, interface, &cluster, log).await?;
-    let report = Report { arguments, outcome: &outcome };
-    if let Some(folder) = &folder {
-        let mut summary = report.json();
-        summary["interface"] = format!("{interface:?}").to_lowercase().into();
-        summary["command"] =
-            ["pinion".to_owned()].into_iter().chain(std::env::args().skip(1)).collect();
-        summary["started"] =
-            humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + started).to_string().into();
-        summary["machine"] = describe_machine();
-        summary["stores"] = target;
-        folder.finish(summary, &outcome.latencies, &steps(arguments))?;
-        eprintln!("report: {}", folder.page().display());
-    }
-    report.print()?;
-    if !arguments.keep && !touches_none {
-        let first = if loads { 0 } else { arguments.records };
-        cleanup::remove(&cluster, interface, first..outcome.records).await?;
-    }
-    Ok(if outcome.errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(exit::ERROR) })
-}
-
-/// Writes the records that the operations are about.
-async fn load(
-    arguments: &BenchOptions,
-    interface: Interface,
-    cluster: &Cluster,
-) -> anyhow::Result<()> {
-    let load = BenchOptions {
-        workload: Workload::Load,
-        one_call: false,
-        across: false,
-        snapshot: false,
-        connections: LOAD_CONNECTIONS,
-        depth: 1,
-        batch: LOAD_BATCH,
-        rate: Vec::new(),
-        warmup: Duration::ZERO,
-        ..arguments.clone()
-    };
-    let outcome = measure(&load, interface, cluster, None).await?;
-    if let Some(error) = &outcome.first_error {
-        anyhow::bail!("cannot load the records: {error}");
-    }
-    eprintln!(
-        "loaded {} records of {} B in {:.2?}",
-        load.records, load.value_size, outcome.elapsed
-    );
-    Ok(())
-}
-
-/// The stores, each with its version and its number of cores.
-async fn describe_cluster(cluster: &Cluster) -> anyhow::Result<Value> {
-    let mut stores = Vec::new();
-    for record in cluster.stores().await?.into_iter().filter(|record| !record.is_removed) {
-        // One that is away can't say.
-        let info = cluster.store(record.id).await.ok();
-        let (version, cores) = info.map(|store| (store.version, store.cores)).unzip();
-        stores.push(json!({ "store": record.id.0, "version": version, "cores": cores }));
-    }
-    Ok(stores.into())
-}
-
-/// How long each rate of an open loop lasts.
-fn step_length(arguments: &BenchOptions) -> Duration {
-    arguments.duration / u32::try_from(arguments.rate.len().max(1)).unwrap_or(u32::MAX)
-}
-
-fn steps(arguments: &BenchOptions) -> Vec<Step> {
-    let length = step_length(arguments);
-    (0..)
-        .zip(&arguments.rate)
-        .map(|(place, rate)| Step { rate: *rate, start: length * place, end: length * (place + 1) })
-        .collect()
-}
-
-async fn measure(
-    arguments: &BenchOptions,
-    interface: Interface,
-    cluster: &Cluster,
-    log: Option<Log>,
-) -> anyhow::Result<Outcome> {
-    let clients: Vec<_> =
-        (0..arguments.connections).map(|_| cluster.with_own_connections()).collect();
-    let busy = cluster.busy_count();
-    let (step, rates) = (step_length(arguments), &arguments.rate);
-    let (parts, progress) = match arguments.workload {
-        Workload::Load => (None, Progress::of_calls(arguments.records / arguments.batch as u64)),
-        _ => {
-            let parts = u32::try_from(rates.len().max(1)).unwrap_or(u32::MAX);
-            (Some((parts, step)), Progress::of_time(arguments.duration))
-        }
-    };
-    let schedule =
-        (!rates.is_empty()).then(|| Schedule::new(rates, arguments.batch, arguments.warmup, step));
-    let recorder = Recorder::start(log, progress)?;
-    // With millions of records this takes a while, in which the first calls would be late.
-    let generator = Generator::new(arguments);
-
-    let start = now();
-    let begin = start + arguments.warmup;
-    let window = Window { start, begin, end: begin + arguments.duration };
-    let meter = Meter::new(recorder, begin, parts, schedule.is_some());
-    let run = Run::new(generator, window, arguments, interface, schedule, meter);
-    let run = Rc::new(run);
-    let workers: Vec<_> = (0..arguments.depth)
-        .flat_map(|_| &clients)
-        .map(|client| spawn(work(client.clone(), run.clone())))
-        .collect();
-    for worker in workers {
-        worker.await;
-    }
-    let run = Rc::into_inner(run).context("a worker still runs")?;
-    run.into_outcome(cluster.busy_count() - busy)
 }

@@ -1,54 +1,125 @@
-//! `pinion report`: compares runs of `pinion bench`, and merges their histograms.
+//! `pinion report`: compares runs of `pinion bench` and logs of other tools, merges their
+//! histograms, and checks them against limits.
 
 use super::table::Table;
+use super::text;
 use crate::cli::bench::ReportArguments;
+use crate::cli::exit;
 use crate::cli::raw::Output;
-use crate::reports::{Folder, Latencies, NAMED, Run, all, full, merged, micros};
-use hdrhistogram::Histogram;
+use crate::reports::{Comparison, Folder, NAMED, Row, Run, Verdict, all, micros};
 use pinion_runtime::wall_clock;
-use serde_json::json;
+use std::io::Write;
 use std::process::ExitCode;
+
+/// The exit status when a run meets a condition of `--fail-if`.
+const CONDITION_MET: u8 = 1;
+/// The changes against the baseline that the table shows.
+const CHANGES: [&str; 4] = ["operations_per_second", "p50", "p99", "p99.9"];
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &ReportArguments) -> anyhow::Result<ExitCode> {
-    let runs: Vec<Run> =
-        arguments.runs.iter().map(|folder| Run::open(folder)).collect::<anyhow::Result<_>>()?;
+    let relative = arguments.fail_if.iter().find(|condition| condition.needs_baseline());
+    if let (Some(condition), [_]) = (relative, &arguments.runs[..]) {
+        let condition = text::name(&condition.text);
+        eprintln!("pinion: --fail-if '{condition}' needs two runs: give the baseline first");
+        return Ok(ExitCode::from(exit::USAGE));
+    }
+    let (runs, without_unit) = open(arguments)?;
+    let units = arguments.unit.len();
+    if units > 1 && units != without_unit {
+        eprintln!("pinion: --unit has {units} units, but {without_unit} of the logs need one");
+        return Ok(ExitCode::from(exit::USAGE));
+    }
+    if units > without_unit {
+        eprintln!("pinion: --unit is not used: every log tells its unit");
+    }
+    let comparison = Comparison::new(runs);
+    let verdict = Verdict::new(&comparison.runs, &arguments.fail_if);
     if let Some(parent) = arguments.report.parent() {
         let name = arguments.report.name.as_deref();
         let folder = Folder::create(parent, name, "comparison", wall_clock())?;
-        folder.compare(&runs)?;
-        eprintln!("report: {}", folder.page().display());
+        folder.compare(&comparison, &verdict)?;
+        eprintln!("report: {}", folder.page());
     }
-    print(&runs, arguments.output);
-    Ok(ExitCode::SUCCESS)
+    let mut stdout = std::io::BufWriter::new(std::io::stdout().lock());
+    print(&mut stdout, &comparison.rows(), arguments.output)?;
+    stdout.flush()?;
+    for warning in comparison.warnings() {
+        eprintln!("warning: {}", text::name(&warning));
+    }
+    for finding in verdict.failed.iter().chain(&verdict.unchecked) {
+        eprintln!("pinion: {}", text::name(finding));
+    }
+    Ok(match (&verdict.failed[..], &verdict.unchecked[..]) {
+        ([], []) => ExitCode::SUCCESS,
+        ([], _) => ExitCode::from(exit::ERROR),
+        _ => ExitCode::from(CONDITION_MET),
+    })
 }
 
-fn print(runs: &[Run], output: Output) {
-    let together = merged(runs);
-    let rows = runs.iter().map(|run| (run.name(), &run.latencies)).chain([("merged", &together)]);
+/// Reads the runs, and counts the logs that do not tell their unit.
+fn open(arguments: &ReportArguments) -> anyhow::Result<(Vec<Run>, usize)> {
+    let (mut runs, mut without_unit) = (Vec::new(), 0);
+    for path in &arguments.runs {
+        let mut run = Run::open(path, || {
+            without_unit += 1;
+            arguments.unit.get(without_unit - 1).or(arguments.unit.last()).copied()
+        })?;
+        // Logs often differ only in their folder: `before/READ.hdr`, `after/READ.hdr`.
+        let namesakes = arguments.runs.iter().filter(|other| other.file_name() == path.file_name());
+        if !path.is_dir() && namesakes.count() > 1 {
+            run.summary["name"] = path.to_string_lossy().into();
+        }
+        runs.push(run);
+    }
+    Ok((runs, without_unit))
+}
+
+fn print(out: &mut impl Write, rows: &[Row<'_>], output: Output) -> std::io::Result<()> {
+    if output == Output::Json {
+        return rows.iter().try_for_each(|row| writeln!(out, "{}", row.json()));
+    }
     let headings = [&["run", "calls"], &NAMED.map(|(name, _)| name)[..], &["max"]].concat();
-    let mut table = Table::new(&headings);
-    for (name, latencies) in rows {
-        match output {
-            Output::Json => println!("{}", json!({ "run": name, "latency_us": kinds(latencies) })),
-            Output::Plain => table.row(row(name, &all(latencies))),
+    let mut latencies = Table::new(&headings);
+    let mut counts = Table::new(&["run", "operations/s", "errors", "missed"]);
+    let mut changes = None;
+    for row in rows.iter().flat_map(|row| std::iter::once(row).chain(&row.steps)) {
+        latencies.row(latency_fields(row));
+        counts.row(count_fields(row));
+        if !row.changes.is_null() {
+            let table = || Table::new(&[&["run", "operations/s"], &CHANGES[1..]].concat());
+            changes.get_or_insert_with(table).row(change_fields(row));
         }
     }
-    if output == Output::Plain {
-        println!("latency in us, of all answered calls");
-        print!("{}", table.text());
+    write!(out, "latency in us, of all answered calls\n{}", latencies.text())?;
+    write!(out, "\nthroughput and errors\n{}", counts.text())?;
+    if let Some(changes) = changes {
+        write!(out, "\nchange against {}\n{}", text::name(&rows[0].name), changes.text())?;
     }
+    Ok(())
 }
 
-fn kinds(latencies: &Latencies) -> serde_json::Map<String, serde_json::Value> {
-    let kinds = latencies.iter().map(|(tag, histogram)| (tag.clone(), full(histogram)));
-    kinds.chain([("all".to_owned(), full(&all(latencies)))]).collect()
+fn latency_fields(row: &Row<'_>) -> Vec<String> {
+    let calls = all(&row.figures.latencies);
+    let figure = |nanos| (!calls.is_empty()).then(|| format!("{:.1}", micros(nanos)));
+    let mut figures = vec![Some(calls.len().to_string())];
+    figures.extend(NAMED.map(|(_, quantile)| figure(calls.value_at_quantile(quantile))));
+    figures.push(figure(calls.max()));
+    fields(row, figures)
 }
 
-fn row(name: &str, calls: &Histogram<u64>) -> Vec<String> {
-    let figure = |nanos| format!("{:.1}", micros(nanos));
-    let mut row = vec![name.to_owned(), calls.len().to_string()];
-    row.extend(NAMED.map(|(_, quantile)| figure(calls.value_at_quantile(quantile))));
-    row.push(figure(calls.max()));
-    row
+fn count_fields(row: &Row<'_>) -> Vec<String> {
+    let throughput = row.figures.throughput().map(|rate| format!("{rate:.0}"));
+    let count = |count: Option<u64>| count.map(|count| count.to_string());
+    fields(row, [throughput, count(row.figures.errors), count(row.figures.missed)])
+}
+
+fn change_fields(row: &Row<'_>) -> Vec<String> {
+    fields(row, CHANGES.map(|name| row.changes[name].as_f64().map(|by| format!("{by:+.1}%"))))
+}
+
+/// The row's name and its figures, with a dash for each that is not known.
+fn fields(row: &Row<'_>, figures: impl IntoIterator<Item = Option<String>>) -> Vec<String> {
+    let figures = figures.into_iter().map(|figure| figure.unwrap_or_else(|| "-".to_owned()));
+    std::iter::once(text::name(&row.name)).chain(figures).collect()
 }

@@ -1,37 +1,28 @@
 //! A run's folder.
 
-use super::interval_log::{self, Interval};
-use super::recorder::add;
-use super::timeline::{Timeline, is_answered};
-use super::{ALL, Latencies, Log, all, brief, full, histogram, machine, page, percentiles};
+use super::log_file::LogFile;
+use super::{Comparison, Latencies, Log, Row, Run, Step, Verdict};
+use super::{interval_log, machine, page, percentiles, shown};
 use anyhow::{Context as _, ensure};
-use hdrhistogram::Histogram;
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
-const LOG: &str = "latency.hlog";
-const SUMMARY: &str = "summary.json";
+pub(super) const LOG: &str = "latency.hlog";
+pub(super) const SUMMARY: &str = "summary.json";
 const PAGE: &str = "index.html";
 /// Runs without a name that may begin within a second.
 const RUNS_IN_SECOND_MAX: u32 = 100;
+/// Characters of a tag that go into the name of its file.
+const FILE_NAME_CHARS_MAX: usize = 50;
 
-/// A folder that is being filled.
+/// A folder that is being filled. Dropping it while it is empty frees its name.
 pub(crate) struct Folder {
     path: PathBuf,
     name: String,
-}
-
-/// A part of a run in open loop that has one rate.
-pub(crate) struct Step {
-    /// Operations a second that were planned.
-    pub(crate) rate: u64,
-    /// From the run's beginning.
-    pub(crate) start: Duration,
-    /// From the run's beginning.
-    pub(crate) end: Duration,
 }
 
 /// Names of a folder that nobody has named: the first that is free is taken, as several runs may
@@ -57,17 +48,25 @@ impl Folder {
         };
         let is_plain =
             |name: &String| !name.is_empty() && !name.contains('/') && !name.starts_with('.');
-        ensure!(names.iter().all(is_plain), "`{}` cannot be a folder's name", names[0]);
+        ensure!(
+            names.iter().all(is_plain),
+            "`{}` cannot be a folder's name",
+            shown(names[0].as_ref())
+        );
         std::fs::create_dir_all(reports)
-            .with_context(|| format!("cannot make the folder {}", reports.display()))?;
+            .with_context(|| format!("cannot make the folder {}", shown(reports)))?;
         let last = names.len() - 1;
         for (place, name) in names.into_iter().enumerate() {
             let path = reports.join(&name);
             match std::fs::create_dir(&path) {
                 Ok(()) => return Ok(Self { path, name }),
                 Err(error) if error.kind() == ErrorKind::AlreadyExists && place < last => {}
+                Err(error) if error.kind() == ErrorKind::AlreadyExists => {
+                    let what = format!("{} is taken; choose another --name", shown(&path));
+                    return Err(error).context(what);
+                }
                 Err(error) => {
-                    let what = format!("cannot make the folder {} for the report", path.display());
+                    let what = format!("cannot make the folder {} for the report", shown(&path));
                     return Err(error).context(what);
                 }
             }
@@ -75,9 +74,9 @@ impl Folder {
         unreachable!("the last name returns")
     }
 
-    /// The page.
-    pub(crate) fn page(&self) -> PathBuf {
-        self.path.join(PAGE)
+    /// The path of the page, for a terminal.
+    pub(crate) fn page(&self) -> String {
+        shown(&self.path.join(PAGE))
     }
 
     /// The file for the log of intervals, with its heading. Times in it count from `started`.
@@ -85,172 +84,68 @@ impl Folder {
         let path = self.path.join(LOG);
         let begin = || {
             let mut file = File::create(&path)?;
-            interval_log::begin(&mut file, "Latencies in nanoseconds", UNIX_EPOCH + started)?;
+            interval_log::begin(&mut file, UNIX_EPOCH + started)?;
             Ok::<_, std::io::Error>(Log(file))
         };
-        begin().with_context(|| format!("cannot write {}", path.display()))
+        begin().with_context(|| format!("cannot write {}", shown(&path)))
+    }
+
+    /// Removes the log of a run that ended before it measured anything.
+    pub(crate) fn remove_log(&self) -> anyhow::Result<()> {
+        let path = self.path.join(LOG);
+        std::fs::remove_file(&path).with_context(|| format!("cannot remove {}", shown(&path)))
     }
 
     /// Writes all other files of a run whose log is complete.
-    pub(crate) fn finish(
-        &self,
-        mut summary: Value,
-        latencies: &Latencies,
-        steps: &[Step],
-    ) -> anyhow::Result<()> {
-        for (tag, histogram) in latencies {
-            self.write_hgrm(tag, histogram)?;
-        }
+    pub(crate) fn finish(&self, mut summary: Value, steps: &[Step]) -> anyhow::Result<()> {
         summary["name"] = self.name.as_str().into();
-        summary["latency_us"][ALL] = full(&all(latencies));
-        let log = LogText::read(&self.path)?;
-        let mut timeline = Timeline::new(interval_log::count(&log.text));
-        let mut of_steps: Vec<_> = steps.iter().map(StepOutcome::new).collect();
-        log.each(|interval| {
-            timeline.add(interval);
-            for step in &mut of_steps {
-                step.add(interval);
-            }
-        })?;
-        summary["timeline"] = timeline.into_json();
-        if steps.len() > 1 {
-            summary["steps"] = of_steps.iter().map(StepOutcome::json).collect();
-        }
-        self.write(SUMMARY, &format!("{summary:#}\n"))?;
-        self.write(PAGE, &page::page(&self.name, &json!({ "runs": [summary] })))
+        let run = Run::of_bench(summary, &LogFile::open(&self.path.join(LOG))?, steps)?;
+        self.write_hgrms(&run.whole.latencies)?;
+        self.write(SUMMARY, &format!("{:#}\n", run.summary))?;
+        self.write(PAGE, &page::page(&self.name, &json!({ "runs": [run.summary] })))
     }
 
     /// Writes a comparison of runs, and what they come to together.
-    pub(crate) fn compare(&self, runs: &[Run]) -> anyhow::Result<()> {
-        let merged = merged(runs);
-        for (tag, histogram) in &merged {
-            self.write_hgrm(tag, histogram)?;
-        }
+    pub(crate) fn compare(&self, comparison: &Comparison, verdict: &Verdict) -> anyhow::Result<()> {
+        let merged = &comparison.merged.whole;
+        self.write_hgrms(&merged.latencies)?;
         let data = json!({
             "name": self.name,
-            "runs": runs.iter().map(|run| &run.summary).collect::<Vec<_>>(),
-            "merged": latencies_json(&merged),
+            "runs": comparison.runs.iter().map(|run| &run.summary).collect::<Vec<_>>(),
+            "merged": merged.latencies_json(),
+            "rows": comparison.rows().iter().map(Row::json).collect::<Vec<_>>(),
+            "warnings": comparison.warnings(),
+            "verdict": verdict,
         });
         self.write(SUMMARY, &format!("{data:#}\n"))?;
         self.write(PAGE, &page::page(&self.name, &data))
     }
 
-    fn write_hgrm(&self, tag: &str, histogram: &Histogram<u64>) -> anyhow::Result<()> {
-        let mut text = Vec::new();
-        percentiles::write_hgrm(&mut text, histogram)?;
-        self.write(&format!("{tag}.hgrm"), &String::from_utf8(text)?)
+    /// Writes a file for each tag. Another tool's tag may be any text, such as `GET/users`.
+    fn write_hgrms(&self, latencies: &Latencies) -> anyhow::Result<()> {
+        let plain = |c: char| if c.is_alphanumeric() || matches!(c, '-' | '.') { c } else { '_' };
+        let mut taken = BTreeSet::new();
+        for (place, (tag, histogram)) in latencies.iter().enumerate() {
+            let mut name: String = tag.chars().take(FILE_NAME_CHARS_MAX).map(plain).collect();
+            if !taken.insert(name.clone()) {
+                name = format!("{name}+{place}");
+            }
+            let mut text = Vec::new();
+            percentiles::write_hgrm(&mut text, histogram)?;
+            self.write(&format!("{name}.hgrm"), &String::from_utf8(text)?)?;
+        }
+        Ok(())
     }
 
     fn write(&self, name: &str, text: &str) -> anyhow::Result<()> {
         let path = self.path.join(name);
-        std::fs::write(&path, text).with_context(|| format!("cannot write {}", path.display()))
+        std::fs::write(&path, text).with_context(|| format!("cannot write {}", shown(&path)))
     }
 }
 
-/// A run that was made before.
-pub(crate) struct Run {
-    /// What `summary.json` says.
-    pub(crate) summary: Value,
-    /// The whole run's histograms.
-    pub(crate) latencies: Latencies,
-}
-
-impl Run {
-    /// Reads a run's folder.
-    pub(crate) fn open(path: &Path) -> anyhow::Result<Self> {
-        let file = path.join(SUMMARY);
-        let text = std::fs::read_to_string(&file).with_context(|| {
-            format!("{} is no folder of a run: cannot read {SUMMARY}", path.display())
-        })?;
-        let summary: Value = serde_json::from_str(&text)
-            .with_context(|| format!("{} is damaged", file.display()))?;
-        let mut latencies = Latencies::new();
-        LogText::read(path)?.each(|interval| {
-            for (tag, part) in &interval.histograms {
-                add(&mut latencies, tag, part);
-            }
-        })?;
-        Ok(Self { summary, latencies })
-    }
-
-    /// The run's name.
-    pub(crate) fn name(&self) -> &str {
-        self.summary["name"].as_str().unwrap_or("without a name")
-    }
-}
-
-/// The histograms of several runs, by tag.
-pub(crate) fn merged(runs: &[Run]) -> Latencies {
-    let mut merged = Latencies::new();
-    for (tag, part) in runs.iter().flat_map(|run| &run.latencies) {
-        add(&mut merged, tag, part);
-    }
-    merged
-}
-
-/// The distributions of a run, by tag and of all answered calls together.
-pub(crate) fn latencies_json(latencies: &Latencies) -> Value {
-    let mut kinds: Map<_, _> =
-        latencies.iter().map(|(tag, histogram)| (tag.clone(), full(histogram))).collect();
-    kinds.insert(ALL.to_owned(), full(&all(latencies)));
-    kinds.into()
-}
-
-/// The text of a complete log.
-struct LogText {
-    path: PathBuf,
-    text: Vec<u8>,
-}
-
-impl LogText {
-    fn read(folder: &Path) -> anyhow::Result<Self> {
-        let path = folder.join(LOG);
-        let text =
-            std::fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
-        Ok(Self { path, text })
-    }
-
-    fn each(&self, mut take: impl FnMut(&Interval)) -> anyhow::Result<()> {
-        for interval in interval_log::read(&self.text) {
-            take(&interval.with_context(|| format!("{} is damaged", self.path.display()))?);
-        }
-        Ok(())
-    }
-}
-
-/// What a step came to: the calls that were answered during it.
-struct StepOutcome<'a> {
-    step: &'a Step,
-    calls: Histogram<u64>,
-    length: Duration,
-}
-
-impl<'a> StepOutcome<'a> {
-    fn new(step: &'a Step) -> Self {
-        Self { step, calls: histogram(), length: Duration::ZERO }
-    }
-
-    fn add(&mut self, interval: &Interval) {
-        // Times in the log are rounded to a millisecond.
-        let start = interval.start + Duration::from_millis(1);
-        if !(self.step.start..self.step.end).contains(&start) {
-            return;
-        }
-        self.length += interval.length;
-        for (_, part) in interval.histograms.iter().filter(|(tag, _)| is_answered(tag)) {
-            self.calls.add(part).expect("it holds all that the parts hold");
-        }
-    }
-
-    fn json(&self) -> Value {
-        #[expect(clippy::cast_precision_loss, reason = "counts are far below 2^53")]
-        let calls = self.calls.len() as f64;
-        json!({
-            "rate": self.step.rate,
-            "start_seconds": self.step.start.as_secs_f64(),
-            "end_seconds": self.step.end.as_secs_f64(),
-            "calls_per_second": calls / self.length.max(Duration::from_millis(1)).as_secs_f64(),
-            "latency_us": brief(&self.calls),
-        })
+impl Drop for Folder {
+    fn drop(&mut self) {
+        // This fails for a folder with files, which is meant to stay.
+        let _ = std::fs::remove_dir(&self.path);
     }
 }

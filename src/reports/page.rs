@@ -14,7 +14,7 @@ const PARTS: [(&str, &str); 4] = [
 
 /// A page that shows these runs.
 pub(super) fn page(title: &str, data: &Value) -> String {
-    let title = title.replace('&', "&amp;").replace('<', "&lt;");
+    let title = title.replace('&', "&amp;").replace('<', "&lt;").replace('{', "&#123;");
     // A string of the data could otherwise end the element that the data stand in.
     let data = data.to_string().replace('<', "\\u003c");
     let mut page = FRAME.to_owned();
@@ -39,6 +39,11 @@ mod tests {
         for link in ["http://", "https://", "src=", "href=", "@import", "url("] {
             assert!(!page.contains(link), "{link}");
         }
+    }
+
+    #[test]
+    fn a_title_is_not_taken_for_a_place_of_the_frame() {
+        assert_eq!(page("{{data}}", &json!("the data")).matches("\"the data\"").count(), 1);
     }
 
     #[test]

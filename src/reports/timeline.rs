@@ -68,7 +68,8 @@ impl Timeline {
     /// column stays empty.
     pub(super) fn add(&mut self, interval: &Interval) {
         let end = self.current.start + self.current.length;
-        if interval.start > end + GAP_MIN {
+        // Other tools leave a little time between intervals.
+        if interval.start > end + GAP_MIN.max(interval.length / 20) {
             self.end_column();
             let length = interval.start.saturating_sub(end);
             self.current = Current { start: end, length, intervals: 1, ..Current::default() };
@@ -77,7 +78,7 @@ impl Timeline {
             self.end_column();
             self.current.start = interval.start;
         }
-        self.current.length += interval.length;
+        self.current.length = (interval.start + interval.length).saturating_sub(self.current.start);
         self.current.intervals += 1;
         for (tag, part) in &interval.histograms {
             if !tag.ends_with(SERVICE) {

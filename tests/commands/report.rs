@@ -1,5 +1,7 @@
 //! Benchmarks and their reports: what is written, and what is left of a run.
 
+mod runs;
+
 use super::process::{Server, assert_refused, run, scratch, text};
 use std::path::Path;
 

@@ -149,3 +149,61 @@ def test_runs_are_compared_and_merged(run_folder, tmp_path):
     elements, said = open_page(tmp_path / "twice" / "index.html", tmp_path / "profile")
     assert said == []
     assert "merged" in elements
+
+
+def report(folder, *arguments):
+    command = [os.environ["PINION_SERVER"], "report", "--reports", ".", *arguments]
+    return subprocess.run(command, cwd=folder, check=False, capture_output=True, text=True)
+
+
+def write_log(path, value, tag=""):
+    """A log of two seconds with 100 calls each, encoded by HdrHistogram's Python library."""
+    histogram = hdrh.histogram.HdrHistogram(1, 3_600_000_000_000, 4)
+    histogram.record_value(value, 100)
+    encoded = histogram.encode().decode()
+    lines = [f"{tag}{1_700_000_000 + second}.5,1.0,0,{encoded}\r\n" for second in range(2)]
+    path.write_text("".join(lines))
+
+
+def test_logs_of_other_tools_are_compared_and_checked(tmp_path):
+    write_log(tmp_path / "a.hlog", 1_500_000)
+    write_log(tmp_path / "b.hlog", 3000)
+    done = report(tmp_path, "a.hlog", "b.hlog", "--unit", "ns,us", "--output", "json")
+    _, second, merged = map(json.loads, done.stdout.splitlines())
+    assert (second["operations_per_second"], second["errors"]) == (100, None)
+    assert math.isclose(second["change_percent"]["p99"], 100, abs_tol=0.5)
+    assert merged["operations"] == 400
+    for arguments, status, said in [
+        ("a.hlog --fail-if p99>2ms", 0, "read as nanoseconds"),
+        ("b.hlog --fail-if p99>2ms", 3, "give --unit"),
+        ("b.hlog --fail-if p99>2ms --unit us", 1, "it is 3.0"),
+        ("a.hlog --fail-if slower>10%", 2, "needs two runs"),
+        ("a.hlog b.hlog --fail-if slower>10% --unit ns,us", 1, "p50 rose"),
+    ]:
+        done = report(tmp_path, *arguments.split())
+        assert done.returncode == status and said in done.stderr, (arguments, done.stderr)
+
+
+def test_a_comparison_shows_errors_rates_and_any_tag(run_folder, tmp_path):
+    # Earlier versions did not write these fields.
+    summary = summary_of(run_folder) | {"name": "old\x1b[2J", "errors": 192}
+    for field in ["missed", "missed_rate", "interrupted", "key_choice"]:
+        del summary[field]
+    for step in summary["steps"]:
+        del step["missed"], step["errors"]
+    shutil.copytree(run_folder, tmp_path / "old")
+    (tmp_path / "old" / "summary.json").write_text(json.dumps(summary))
+    write_log(tmp_path / "other.hlog", 1_500_000, "Tag=../GET/<i>,")
+
+    done = report(tmp_path, str(run_folder), "old", "other.hlog", "--name", "all")
+    assert done.returncode == 0 and "chooses keys differently" in done.stderr, done.stderr
+    assert "\x1b" not in done.stdout + done.stderr
+    assert re.search(r"^old\S+ +\d+ +192 +0$", done.stdout, re.MULTILINE)
+    assert re.search(r"^old\S+ at 1000/s +\+0.0%", done.stdout, re.MULTILINE)
+    assert (tmp_path / "all" / ".._GET__i_.hgrm").exists()
+
+    elements, said = open_page(tmp_path / "all" / "index.html", tmp_path / "profile")
+    assert said == [] and "<i>" not in elements
+    rows = {name: figures for name, *figures in Tables(elements).tables[0]}
+    assert rows[summary["name"]][0] == "192"
+    assert {"run at 500/s", "merged at 1000/s", "other.hlog"} <= set(rows)

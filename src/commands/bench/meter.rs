@@ -4,7 +4,6 @@ use super::report::Kind;
 use crate::reports::{FAILED, Interval, Latencies, Recorder, SERVICE, histogram};
 use hdrhistogram::Histogram;
 use pinion_runtime::Instant;
-use std::cell::RefCell;
 use std::time::Duration;
 
 /// An interval of the log lasts for so long, or a little less where that divides the run evenly.
@@ -28,7 +27,12 @@ pub(super) struct Meter {
     intervals: Option<u32>,
     /// Calls have planned times, so that latency and service time differ.
     is_open_loop: bool,
-    current: RefCell<Current>,
+    intervals_in_part: u32,
+    current: Current,
+    current_end: Instant,
+    /// The last interval of the previous rate, with the end of that rate. It stays open for one
+    /// more interval, so that a late answer counts for the rate that caused it.
+    previous: Option<(Current, Instant)>,
 }
 
 /// The interval that is under way.
@@ -66,24 +70,38 @@ impl Meter {
         parts: Option<(u32, Duration)>,
         is_open_loop: bool,
     ) -> Self {
-        let (interval, intervals) = match parts {
-            None => (INTERVAL_MAX, None),
+        let (interval, intervals, intervals_in_part) = match parts {
+            None => (INTERVAL_MAX, None, u32::MAX),
             Some((parts, length)) => {
                 let in_part = length.as_nanos().div_ceil(INTERVAL_MAX.as_nanos()).max(1);
                 let in_part = u32::try_from(in_part).unwrap_or(u32::MAX);
-                (length / in_part, Some(parts.saturating_mul(in_part)))
+                (length / in_part, Some(parts.saturating_mul(in_part)), in_part)
             }
         };
         let interval = interval.max(Duration::from_millis(1));
-        let current = RefCell::new(Current::new(0));
-        Self { recorder, begin, interval, intervals, is_open_loop, current }
+        Self {
+            recorder,
+            begin,
+            interval,
+            intervals,
+            is_open_loop,
+            intervals_in_part,
+            current: Current::new(0),
+            current_end: begin + interval,
+            previous: None,
+        }
     }
 
     /// Counts a call; `None` stands for one that failed.
-    pub(super) fn note(&self, kind: Option<Kind>, times: Times) {
-        self.advance(times.done);
+    pub(super) fn note(&mut self, kind: Option<Kind>, times: Times) {
+        if times.done >= self.current_end {
+            self.advance(times.done);
+        }
         let place = kind.map_or(Kind::ALL.len(), Kind::index);
-        let mut current = self.current.borrow_mut();
+        let current = match &mut self.previous {
+            Some((previous, end)) if times.planned < *end => previous,
+            _ => &mut self.current,
+        };
         let nanos =
             |since| u64::try_from(times.done.since(since).as_nanos()).unwrap_or(u64::MAX).max(1);
         let latency = current.latencies[place].get_or_insert_with(histogram);
@@ -95,13 +113,30 @@ impl Meter {
     }
 
     /// Hands over the interval that is under way, if it has ended.
-    fn advance(&self, now: Instant) {
+    fn advance(&mut self, now: Instant) {
         let passed = now.since(self.begin).as_nanos() / self.interval.as_nanos();
         let passed = u32::try_from(passed).unwrap_or(u32::MAX);
         let number = self.intervals.map_or(passed, |intervals| passed.min(intervals - 1));
-        if number > self.current.borrow().number {
-            let ended = self.current.replace(Current::new(number));
+        if number == self.current.number {
+            return;
+        }
+        self.hand_over_previous();
+        self.current_end = self.begin + self.interval * number.saturating_add(1);
+        let mut ended = std::mem::replace(&mut self.current, Current::new(number));
+        let first_in_part = number - number % self.intervals_in_part;
+        if ended.number >= first_in_part {
+            return self.hand_over(ended, self.interval);
+        }
+        if ended.number < first_in_part - 1 {
             self.hand_over(ended, self.interval);
+            ended = Current::new(first_in_part - 1);
+        }
+        self.previous = Some((ended, self.begin + self.interval * first_in_part));
+    }
+
+    fn hand_over_previous(&mut self) {
+        if let Some((previous, _)) = self.previous.take() {
+            self.hand_over(previous, self.interval);
         }
     }
 
@@ -114,10 +149,35 @@ impl Meter {
     }
 
     /// The whole run's latencies, once all is written.
-    pub(super) fn finish(self, end: Instant) -> anyhow::Result<Latencies> {
-        let last = self.current.replace(Current::new(0));
+    pub(super) fn finish(mut self, end: Instant) -> anyhow::Result<Latencies> {
+        self.advance(end);
+        self.hand_over_previous();
+        let last = std::mem::replace(&mut self.current, Current::new(0));
         let length = end.since(self.begin).saturating_sub(self.interval * last.number);
         self.hand_over(last, length.max(Duration::from_millis(1)));
         self.recorder.finish()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::reports::{Folder, Progress, Run};
+
+    #[test]
+    fn a_late_answer_counts_for_the_rate_at_which_it_was_due() {
+        let reports = tempfile::tempdir().unwrap();
+        let folder = Folder::create(reports.path(), Some("run"), "", Duration::ZERO).unwrap();
+        let log = folder.begin_log(Duration::ZERO).unwrap();
+        let recorder = Recorder::start(Some(log), Progress::of_calls(5)).unwrap();
+        let at = |millis| Instant::default() + Duration::from_millis(millis);
+        let mut meter = Meter::new(recorder, at(0), Some((2, Duration::from_secs(2))), true);
+        for (due, done) in [(0, 1), (2000, 2001), (500, 2100), (600, 2200), (2900, 3100)] {
+            meter.note(Some(Kind::Read), Times { planned: at(due), sent: at(due), done: at(done) });
+        }
+        meter.finish(at(4000)).unwrap();
+        let run = Run::open(&reports.path().join("run"), || None).unwrap();
+        let calls = &run.summary["timeline"]["kinds"]["read"]["calls_per_second"];
+        assert_eq!(*calls, serde_json::json!([1.0, 2.0, 1.0, 1.0]));
     }
 }

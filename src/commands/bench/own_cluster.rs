@@ -3,6 +3,7 @@
 
 use anyhow::{Context as _, ensure};
 use std::io::{BufRead as _, BufReader};
+use std::os::unix::process::CommandExt as _;
 use std::process::{Child, Command, Stdio};
 
 /// The process of the stores. Dropping it stops them, and removes their data.
@@ -19,6 +20,8 @@ impl OwnCluster {
         let program = std::env::current_exe().context("where is this program?")?;
         let mut demo = Command::new(&program)
             .args(["demo", "--end-with-parent", "--stores", &stores.to_string()])
+            // A terminal sends Ctrl-C to a whole group. The stores must answer the last calls.
+            .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .spawn()
@@ -39,7 +42,7 @@ impl OwnCluster {
             .spawn(move || lines.for_each(drop))?;
         let wait = ["cluster", "--connect", &own.address, "--timeout", "60s", "status", "--wait"];
         let status = Command::new(&program).args(wait).stdout(Stdio::null()).status()?;
-        ensure!(status.success(), "the stores do not serve");
+        ensure!(status.success() || super::interrupt::has_arrived(), "the stores do not serve");
         Ok(own)
     }
 }

@@ -1,6 +1,8 @@
 //! What a run came to, for people and as JSON.
 
-use crate::cli::bench::BenchOptions;
+use super::say;
+use super::schedule::LATE_MAX;
+use crate::cli::bench::{BenchOptions, Workload};
 use crate::cli::raw::Output;
 use crate::reports::{Latencies, NAMED, SERVICE, full, micros};
 use pinion_client::{Error, Refusal};
@@ -70,14 +72,19 @@ pub(super) struct Outcome {
     /// How many calls failed, by kind of error.
     pub(super) errors: BTreeMap<&'static str, u64>,
     pub(super) first_error: Option<Error>,
-    /// Records that there are after the run, if no call failed.
-    pub(super) records: u64,
+    /// For each rate of an open loop, the operations that were due and were never sent.
+    pub(super) missed: Vec<u64>,
+    pub(super) is_interrupted: bool,
     pub(super) latencies: Latencies,
 }
 
 impl Outcome {
     pub(super) fn error_count(&self) -> u64 {
         self.errors.values().sum()
+    }
+
+    fn missed_count(&self) -> u64 {
+        self.missed.iter().copied().fold(0, u64::saturating_add)
     }
 }
 
@@ -104,21 +111,43 @@ pub(super) struct Report<'a> {
 
 impl Report<'_> {
     pub(super) fn print(&self) -> anyhow::Result<()> {
-        let mut stdout = std::io::stdout().lock();
+        let mut stdout = std::io::BufWriter::new(std::io::stdout().lock());
         match self.arguments.output {
             Output::Plain => self.write_plain(&mut stdout)?,
             Output::Json => writeln!(stdout, "{}", self.json())?,
         }
+        stdout.flush()?;
         if let Some(error) = &self.outcome.first_error {
             let count = self.outcome.error_count();
-            eprintln!("pinion: {count} operations failed, the first one with: {error}");
+            say(format!("pinion: {count} calls failed, the first one with: {error}"));
+        }
+        for (rate, how) in self.missed_rates() {
+            say(format!("pinion: missed the rate of {rate} operations/s: {how}"));
         }
         Ok(())
     }
 
+    /// The rates that the run did not keep, each with an explanation.
+    #[expect(clippy::cast_precision_loss, reason = "for people; counts are far below 2^53")]
+    fn missed_rates(&self) -> Vec<(u64, String)> {
+        let Self { arguments, outcome } = self;
+        if let (Workload::Load, &[rate]) = (arguments.workload, &arguments.rate[..]) {
+            // A load gives up no record, so it takes longer instead.
+            let planned = (outcome.operations + arguments.batch as u64) as f64 / rate as f64;
+            let is_late = outcome.elapsed.saturating_sub(LATE_MAX).as_secs_f64() > planned;
+            let how = format!("the load reached {:.0}", self.rate());
+            return is_late.then_some((rate, how)).into_iter().collect();
+        }
+        let advice = "lower --rate, or raise --connections or --depth";
+        (arguments.rate.iter().zip(&outcome.missed))
+            .filter(|(_, missed)| **missed > 0)
+            .map(|(rate, missed)| (*rate, format!("{missed} were due and not sent; {advice}")))
+            .collect()
+    }
+
     #[expect(clippy::cast_precision_loss, reason = "for people; counts are far below 2^53")]
     fn rate(&self) -> f64 {
-        self.outcome.operations as f64 / self.outcome.elapsed.as_secs_f64()
+        self.outcome.operations as f64 / self.outcome.elapsed.as_secs_f64().max(f64::EPSILON)
     }
 
     fn write_plain(&self, out: &mut impl std::io::Write) -> std::io::Result<()> {
@@ -129,7 +158,11 @@ impl Report<'_> {
             out,
             "workload {workload}: {rate:.0} operations/s, {operations} in {elapsed:.2?}; "
         )?;
-        writeln!(out, "{not_found} not found, {busy} times busy, {errors} errors")?;
+        write!(out, "{not_found} not found, {busy} times busy, {errors} errors")?;
+        if let missed @ 1.. = self.outcome.missed_count() {
+            write!(out, ", {missed} missed")?;
+        }
+        writeln!(out, "{}", if self.outcome.is_interrupted { "; interrupted" } else { "" })?;
         for (kind, count) in &self.outcome.errors {
             writeln!(out, "{kind}: {count}")?;
         }
@@ -141,9 +174,9 @@ impl Report<'_> {
         for (tag, histogram) in &self.outcome.latencies {
             write!(out, "{tag:<26}{:>10}", histogram.len())?;
             for (_, quantile) in NAMED {
-                write!(out, "{:>10.1}", micros(histogram.value_at_quantile(quantile)))?;
+                write!(out, " {:>9.1}", micros(histogram.value_at_quantile(quantile)))?;
             }
-            writeln!(out, "{:>10.1}", micros(histogram.max()))?;
+            writeln!(out, " {:>9.1}", micros(histogram.max()))?;
         }
         Ok(())
     }
@@ -165,6 +198,7 @@ impl Report<'_> {
         json!({
             "workload": self.workload(),
             "distribution": format!("{:?}", arguments.distribution).to_lowercase(),
+            "key_choice": "ycsb",
             "records": arguments.records,
             "value_size_bytes": arguments.value_size,
             "connections": arguments.connections,
@@ -179,6 +213,9 @@ impl Report<'_> {
             "busy": self.outcome.busy,
             "errors": self.outcome.error_count(),
             "errors_by_kind": self.outcome.errors,
+            "missed": self.outcome.missed_count(),
+            "missed_rate": !self.missed_rates().is_empty(),
+            "interrupted": self.outcome.is_interrupted,
             "latency_us": latencies,
             "service_time_us": service_times,
         })

@@ -1,19 +1,35 @@
-//! When each call of an open loop is due.
+//! When each call of an open loop is due, and which calls are given up.
+//!
+//! Each rate has a part of the run. Within its part a call is sent however late it is. The backlog
+//! at the end of a part is counted as missed, so that the run ends on time and an overloaded rate
+//! does not delay the next one. All times count from the run's start.
 
 use std::time::Duration;
 
-/// Planned times, from the run's start: at one rate, or at several, one after the other.
+/// A backlog of up to this age is carried into the next rate. It is jitter, not overload.
+pub(super) const LATE_MAX: Duration = Duration::from_millis(500);
+/// How long the backlog of the last rate is still sent, from the first answer after the run's end.
+/// A store that paused across the end thus pays for the calls that it held up.
+const CATCH_UP_MAX: Duration = Duration::from_millis(250);
+
+/// Planned times: at one rate, or at several, one after the other.
 pub(super) struct Schedule {
     parts: Vec<Part>,
+    /// The index of the part that gives the next call.
+    current: usize,
+    warmup: Duration,
+    catch_up_start: Option<Duration>,
 }
 
 /// Calls at equal distances.
 struct Part {
-    /// The number of its first call.
-    first: u64,
     start: Duration,
+    end: Duration,
     /// Nanoseconds from one call to the next.
     interval: f64,
+    calls: u64,
+    /// Calls that workers have taken.
+    taken: u64,
 }
 
 #[expect(
@@ -22,27 +38,64 @@ struct Part {
     clippy::cast_sign_loss,
     reason = "a run has far fewer than 2^53 calls and nanoseconds"
 )]
-impl Schedule {
-    /// A schedule with so many operations a second, `batch` of them in a call. Each rate lasts for
-    /// `step`; the first one begins earlier by `warmup`, and the last one does not end.
-    pub(super) fn new(rates: &[u64], batch: usize, warmup: Duration, step: Duration) -> Self {
-        let (mut parts, mut first, mut start) = (Vec::new(), 0, Duration::ZERO);
-        for (place, rate) in rates.iter().enumerate() {
-            let interval = 1e9 * batch as f64 / *rate as f64;
-            parts.push(Part { first, start, interval });
-            let length = if place == 0 { warmup + step } else { step };
-            first += (length.as_nanos() as f64 / interval).ceil() as u64;
-            start += length;
-        }
-        Self { parts }
+impl Part {
+    fn new(rate: u64, batch: usize, start: Duration, end: Duration) -> Self {
+        let interval = 1e9 * batch as f64 / rate as f64;
+        let part = Self { start, end, interval, calls: 0, taken: 0 };
+        Self { calls: part.due_before(end), ..part }
     }
 
-    /// When the call with this number is due; numbers begin at 0.
-    pub(super) fn time(&self, call: u64) -> Duration {
-        let part = self.parts.iter().rev().find(|part| part.first <= call);
-        let part = part.expect("the first part begins with call 0");
-        let since = (call - part.first) as f64 * part.interval;
-        part.start + Duration::from_nanos(since as u64)
+    fn next_due(&self) -> Duration {
+        self.start + Duration::from_nanos((self.taken as f64 * self.interval) as u64)
+    }
+
+    fn due_before(&self, time: Duration) -> u64 {
+        let nanos = time.min(self.end).saturating_sub(self.start).as_nanos();
+        // Without the last nanosecond, rounding cannot add a call that is due exactly at `time`.
+        (nanos.saturating_sub(1) as f64 / self.interval).ceil() as u64
+    }
+}
+
+impl Schedule {
+    /// A schedule with so many operations a second, `batch` of them in a call. Each rate lasts for
+    /// `step`, and the first one begins earlier by `warmup`.
+    pub(super) fn new(rates: &[u64], batch: usize, warmup: Duration, step: Duration) -> Self {
+        let (mut parts, mut start, mut end) = (Vec::new(), Duration::ZERO, warmup);
+        for rate in rates {
+            end = end.saturating_add(step);
+            parts.push(Part::new(*rate, batch, start, end));
+            start = end;
+        }
+        Self { parts, current: 0, warmup, catch_up_start: None }
+    }
+
+    /// Takes the next call and returns when it is due; `None` at the run's end. `has_failed` says
+    /// that the worker's last call failed: catching up could then take another timeout.
+    pub(super) fn take(&mut self, now: Duration, has_failed: bool) -> Option<Duration> {
+        loop {
+            let is_last = self.current + 1 == self.parts.len();
+            let part = self.parts.get_mut(self.current)?;
+            let due = part.next_due();
+            let is_in_time = if now < part.end {
+                true
+            } else if is_last {
+                !has_failed && now < *self.catch_up_start.get_or_insert(now) + CATCH_UP_MAX
+            } else {
+                now < due + LATE_MAX
+            };
+            if is_in_time && part.taken < part.calls {
+                part.taken += 1;
+                return Some(due);
+            }
+            self.current += 1;
+        }
+    }
+
+    /// For each rate, the calls that were due between the warm-up and `end` and were not taken.
+    pub(super) fn missed(&self, end: Duration) -> impl Iterator<Item = u64> {
+        self.parts.iter().map(move |part| {
+            part.due_before(end).saturating_sub(part.taken.max(part.due_before(self.warmup)))
+        })
     }
 }
 
@@ -50,23 +103,48 @@ impl Schedule {
 mod tests {
     use super::*;
 
-    /// How many of the first 100,000 calls are due within a second that begins at `second`.
-    fn calls_in(schedule: &Schedule, second: u64) -> usize {
-        let second = Duration::from_secs(second)..Duration::from_secs(second + 1);
-        (0..100_000).filter(|call| second.contains(&schedule.time(*call))).count()
+    const SECOND: Duration = Duration::from_secs(1);
+
+    fn calls_by_second(mut schedule: Schedule) -> Vec<usize> {
+        let due: Vec<_> = std::iter::from_fn(|| schedule.take(Duration::ZERO, false)).collect();
+        due.chunk_by(|a, b| a.as_secs() == b.as_secs()).map(<[_]>::len).collect()
+    }
+
+    /// Plays one worker from `now` on. Returns its end and the missed calls.
+    fn play(rates: &[u64], mut now: Duration, service_ms: u64) -> (Duration, Vec<u64>) {
+        let mut schedule = Schedule::new(rates, 1, Duration::ZERO, SECOND);
+        while let Some(due) = schedule.take(now, false) {
+            now = now.max(due) + Duration::from_millis(service_ms);
+        }
+        (now, schedule.missed(Duration::MAX).collect())
     }
 
     #[test]
     fn each_rate_has_its_time() {
-        let (warmup, step) = (Duration::from_secs(1), Duration::from_secs(2));
-        let schedule = Schedule::new(&[100, 1000], 1, warmup, step);
-        let calls: Vec<_> = (0..6).map(|second| calls_in(&schedule, second)).collect();
-        assert_eq!(calls, [100, 100, 100, 1000, 1000, 1000]);
+        let schedule = Schedule::new(&[100, 1000], 1, SECOND, 2 * SECOND);
+        assert_eq!(calls_by_second(schedule), [100, 100, 100, 1000, 1000]);
     }
 
     #[test]
     fn a_batch_is_one_call() {
-        let schedule = Schedule::new(&[1000], 10, Duration::ZERO, Duration::from_secs(1));
-        assert_eq!(calls_in(&schedule, 0), 100);
+        assert_eq!(calls_by_second(Schedule::new(&[1000], 10, Duration::ZERO, SECOND)), [100]);
+    }
+
+    #[test]
+    fn an_overloaded_run_ends_on_time() {
+        assert_eq!(play(&[1000], Duration::ZERO, 10), (SECOND + CATCH_UP_MAX, vec![875]));
+    }
+
+    #[test]
+    fn an_overloaded_rate_leaves_no_backlog_to_the_next() {
+        assert_eq!(play(&[1000, 50], Duration::ZERO, 10).1, [900, 0]);
+    }
+
+    #[test]
+    fn calls_that_a_pause_held_up_are_sent_unless_calls_fail() {
+        assert_eq!(play(&[100], 3 * SECOND, 1).1, [0]);
+        let mut schedule = Schedule::new(&[100], 1, SECOND, SECOND);
+        assert_eq!(schedule.take(3 * SECOND, true), None);
+        assert_eq!(schedule.missed(Duration::MAX).sum::<u64>(), 100);
     }
 }

@@ -95,7 +95,7 @@ pub(super) async fn get(
 }
 
 /// Runs steps as one transaction, again while others are in its way. How many keys were not there.
-pub(super) async fn run(client: &Cluster, steps: &[Step]) -> Result<u64, Error> {
+pub(super) async fn run(client: &Cluster, steps: &[Step], timeout: Duration) -> Result<u64, Error> {
     let work = async |transaction: &Transaction| {
         let mut not_found = 0;
         for step in steps {
@@ -103,5 +103,10 @@ pub(super) async fn run(client: &Cluster, steps: &[Step]) -> Result<u64, Error> 
         }
         Ok(not_found)
     };
-    client.transact(TxnOptions::default(), work).await
+    client.transact(options(timeout), work).await
+}
+
+/// The options of a transaction whose tries together may take `timeout`.
+pub(super) fn options(timeout: Duration) -> TxnOptions {
+    TxnOptions { timeout, ..TxnOptions::default() }
 }

@@ -1,20 +1,27 @@
 //! A worker: one call after the other on its connection.
 
 use super::meter::{Meter, Times};
+use super::records::Records;
 use super::report::{Kind, Outcome, error_kind};
-use super::schedule::Schedule;
+use super::schedule::{LATE_MAX, Schedule};
 use super::ticks::Ticks;
 use super::workload::{Action, Generator, key};
 use super::{Interface, transaction};
 use crate::cli::bench::BenchOptions;
-use pinion_client::{Atomicity, Changes, Cluster, Error, Operations, RawCall, RawReply, Scan};
-use pinion_runtime::{Instant, now};
+use anyhow::Context as _;
+use pinion_client::{
+    Atomicity, Changes, Cluster, Error, OperationResult, Operations, RawCall, RawReply, Scan,
+};
+use pinion_runtime::{Instant, now, sleep};
 use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::time::Duration;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
+/// How often a run that stops looks whether its last calls are answered.
+const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// When a run starts, when it counts, and when it ends.
 #[derive(Clone, Copy)]
@@ -25,6 +32,7 @@ pub(super) struct Window {
 }
 
 /// What all workers of a run share.
+#[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
 pub(super) struct Run {
     generator: RefCell<Generator>,
     interface: Interface,
@@ -35,11 +43,16 @@ pub(super) struct Run {
     in_one_call: bool,
     from_snapshot: bool,
     /// When calls are due, in an open loop.
-    schedule: Option<Schedule>,
+    schedule: Option<RefCell<Schedule>>,
     ticks: Ticks,
-    /// Calls planned so far.
-    planned: Cell<u64>,
-    meter: Meter,
+    timeout: Duration,
+    /// Whether the first failed call stops the run.
+    pub(super) stops_at_error: bool,
+    /// When the run was stopped before its end.
+    stopped: Cell<Option<Instant>>,
+    calls_in_flight: Cell<usize>,
+    /// The outcome takes the meter.
+    meter: RefCell<Option<Meter>>,
     operations: Cell<u64>,
     not_found: Cell<u64>,
     errors: RefCell<BTreeMap<&'static str, u64>>,
@@ -83,10 +96,13 @@ impl Run {
             batch: arguments.batch,
             in_one_call: arguments.one_call,
             from_snapshot: arguments.snapshot,
-            schedule,
+            schedule: schedule.map(RefCell::new),
             ticks: Ticks::default(),
-            planned: Cell::new(0),
-            meter,
+            timeout: arguments.timeout,
+            stops_at_error: false,
+            stopped: Cell::new(None),
+            calls_in_flight: Cell::new(0),
+            meter: RefCell::new(Some(meter)),
             operations: Cell::new(0),
             not_found: Cell::new(0),
             errors: RefCell::default(),
@@ -94,31 +110,60 @@ impl Run {
         }
     }
 
-    pub(super) fn into_outcome(self, busy: u64) -> anyhow::Result<Outcome> {
-        let end = now();
+    /// Lets no further call begin, and waits for those in flight: a write that came after the
+    /// cleanup would stay. A worker that waits for its planned time ends when it wakes.
+    pub(super) async fn stop(&self) {
+        self.stopped.set(Some(now()));
+        while self.calls_in_flight.get() > 0 {
+            sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// Waits from the last call of an open loop to the run's end. The throughput of a low rate
+    /// would be too high without this time.
+    pub(super) async fn wait_for_end(&self) {
+        let is_complete = self.missed(Duration::MAX).last() == Some(&0);
+        if is_complete && !self.until_done {
+            sleep(self.window.end.since(now())).await;
+        }
+    }
+
+    /// For each rate, the operations that were due until `end` and were not sent.
+    fn missed(&self, end: Duration) -> Vec<u64> {
+        let Some(schedule) = self.schedule.as_ref().filter(|_| !self.until_done) else {
+            return Vec::new();
+        };
+        schedule.borrow().missed(end).map(|calls| calls.saturating_mul(self.batch as u64)).collect()
+    }
+
+    pub(super) fn take_records(&self) -> Records {
+        self.generator.borrow_mut().take_records()
+    }
+
+    pub(super) fn take_outcome(&self, busy: u64) -> anyhow::Result<Outcome> {
+        let (end, stopped) = (now(), self.stopped.get());
+        let overdue = |stopped: Instant| stopped.since(self.window.start).saturating_sub(LATE_MAX);
         Ok(Outcome {
             elapsed: end.since(self.window.begin),
             operations: self.operations.get(),
             not_found: self.not_found.get(),
             busy,
-            errors: self.errors.into_inner(),
-            first_error: self.first_error.into_inner(),
-            records: self.generator.into_inner().records(),
-            latencies: self.meter.finish(end)?,
+            errors: self.errors.take(),
+            first_error: self.first_error.take(),
+            missed: self.missed(stopped.map_or(Duration::MAX, overdue)),
+            is_interrupted: stopped.is_some(),
+            latencies: self.meter.take().context("the run has ended twice")?.finish(end)?,
         })
     }
 
     /// The time of the next call, once it has come. `None` at the run's end. In a closed loop it is
     /// when the last one was done: reading the clock is a good part of what a short call costs.
-    async fn next_time(&self, done: Instant) -> Option<Instant> {
+    async fn next_time(&self, done: Instant, has_failed: bool) -> Option<Instant> {
         let Some(schedule) = &self.schedule else {
             return (self.until_done || done < self.window.end).then_some(done);
         };
-        let planned = self.planned.replace(self.planned.get() + 1);
-        let time = self.window.start + schedule.time(planned);
-        if time >= self.window.end && !self.until_done {
-            return None;
-        }
+        let start = self.window.start;
+        let time = start + schedule.borrow_mut().take(done.since(start), has_failed)?;
         if done < time {
             self.ticks.wait(time).await;
         }
@@ -127,6 +172,9 @@ impl Run {
 
     /// The next step; `None` when there is nothing left to do.
     fn next_step(&self) -> Option<Step> {
+        if self.stopped.get().is_some() {
+            return None;
+        }
         let mut generator = self.generator.borrow_mut();
         if self.interface == Interface::Txn {
             return self.next_transaction(&mut generator);
@@ -237,8 +285,12 @@ impl Run {
         match reply {
             RawReply::Value(None) => self.note_not_found(1),
             RawReply::Results(results) => {
-                if let Some(error) = results.first_error() {
-                    return Err(error.clone().into());
+                for result in results.iter() {
+                    match result {
+                        OperationResult::Error(error) => return Err(error.clone().into()),
+                        OperationResult::NotFound => self.note_not_found(1),
+                        _ => {}
+                    }
                 }
             }
             _ => {}
@@ -260,7 +312,7 @@ impl Run {
     fn note(&self, kind: Kind, operations: u64, times: Times) {
         if times.done >= self.window.begin {
             self.operations.set(self.operations.get() + operations);
-            self.meter.note(Some(kind), times);
+            self.note_latency(Some(kind), times);
         }
     }
 
@@ -268,7 +320,16 @@ impl Run {
         *self.errors.borrow_mut().entry(error_kind(&error)).or_default() += 1;
         self.first_error.borrow_mut().get_or_insert(error);
         if times.done >= self.window.begin {
-            self.meter.note(None, times);
+            self.note_latency(None, times);
+        }
+        if self.stops_at_error {
+            self.stopped.set(Some(times.done));
+        }
+    }
+
+    fn note_latency(&self, kind: Option<Kind>, times: Times) {
+        if let Some(meter) = &mut *self.meter.borrow_mut() {
+            meter.note(kind, times);
         }
     }
 }
@@ -276,14 +337,17 @@ impl Run {
 /// Makes calls until the run ends or the cluster cannot be reached.
 pub(super) async fn work(client: Cluster, run: Rc<Run>) {
     let mut snapshot = None;
-    let mut done = now();
-    while let Some(planned) = run.next_time(done).await {
+    let (mut done, mut has_failed) = (now(), false);
+    while let Some(planned) = run.next_time(done, has_failed).await {
         let Some(step) = run.next_step() else { return };
+        let inserts = run.generator.borrow_mut().end_call();
+        run.calls_in_flight.update(|calls| calls + 1);
         let sent = if planned > done { now() } else { done };
         let outcome = match step.work {
             Work::Calls(calls) => run.make_calls(&client, calls).await,
             Work::Transaction(steps) => {
-                transaction::run(&client, &steps).await.map(|absent| run.note_not_found(absent))
+                let ran = transaction::run(&client, &steps, run.timeout).await;
+                ran.map(|absent| run.note_not_found(absent))
             }
             Work::Changes(changes) => client.atomic_write(changes).await.map(drop),
             Work::Timestamps(count) => client.timestamps(count).await.map(drop),
@@ -292,7 +356,11 @@ pub(super) async fn work(client: Cluster, run: Rc<Run>) {
                 got.map(|absent| run.note_not_found(absent))
             }
         };
-        done = now();
+        (done, has_failed) = (now(), outcome.is_err());
+        run.calls_in_flight.update(|calls| calls - 1);
+        if let Some(first) = inserts {
+            run.generator.borrow_mut().acknowledge(first);
+        }
         let times = Times { planned, sent, done };
         match outcome {
             Ok(()) => run.note(step.kind, step.operations, times),

@@ -1,16 +1,19 @@
 //! Which operations a workload consists of: YCSB's core workloads.
 //!
-//! Sources: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (SoCC 2010); Gray et al.,
-//! "Quickly Generating Billion-Record Synthetic Databases" (SIGMOD 1994) for the zipfian numbers.
+//! Source: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (SoCC 2010).
 
+use super::random::{Random, Zipfian, mix, unmix};
+use super::records::Records;
 use crate::cli::bench::{BenchOptions, Distribution, Workload};
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::rc::Rc;
 
 /// Pairs of the longest scan, as in YCSB.
 const SCAN_MAX: u64 = 100;
-/// The zipfian constant, as in YCSB.
-const THETA: f64 = 0.99;
+/// YCSB draws a zipfian rank among so many items, whatever the number of records, and hashes it to
+/// a record. The first rank gets 3.8 % of the draws.
+const SCRAMBLED_ITEMS: u64 = 10_000_000_000;
 /// One part in so many of the records is hot, and all operations but one in so many choose there.
 const HOT_PARTS: u64 = 5;
 /// Bytes that values are cut from: far more than any compressor looks back over.
@@ -46,10 +49,20 @@ pub(super) struct Generator {
     workload: Workload,
     distribution: Distribution,
     across: bool,
-    /// Records that there are, or that were planned to be inserted.
+    /// The number of records at the start. Inserts do not change it, so the same records stay
+    /// popular.
     records: u64,
-    /// Records that a load still has to write.
-    to_load: u64,
+    /// The next insert takes the first absent record from this one on.
+    next_insert: u64,
+    /// The first record of each call with inserts that is not answered yet, in workload D.
+    unanswered: BTreeSet<u64>,
+    /// The first insert of the call that is being put together.
+    first_in_call: Option<u64>,
+    /// All inserts below this record are answered.
+    answered: u64,
+    known: Records,
+    /// Whether an update may create its record, because the run did not load the records.
+    updates_create: bool,
     zipfian: Zipfian,
     random: Random,
     pool: Rc<[u8]>,
@@ -57,21 +70,26 @@ pub(super) struct Generator {
 }
 
 impl Generator {
-    pub(super) fn new(arguments: &BenchOptions) -> Self {
+    pub(super) fn new(arguments: &BenchOptions, known: Records) -> Self {
         let mut random = Random(arguments.seed);
         let value_size = usize::try_from(arguments.value_size).unwrap_or(usize::MAX).min(1 << 30);
         let pool =
             (0..=(POOL_BYTES + value_size) / 8).flat_map(|_| random.next().to_le_bytes()).collect();
         let loads = arguments.workload == Workload::Load;
-        // Preparing the zipfian distribution takes time for each record.
-        let is_zipfian = !loads && matches!(arguments.distribution, Distribution::Zipfian);
+        let reads_latest = arguments.workload == Workload::D;
         Self {
             workload: arguments.workload,
             distribution: arguments.distribution,
             across: arguments.across,
-            records: if loads { 0 } else { arguments.records },
-            to_load: if loads { arguments.records } else { 0 },
-            zipfian: Zipfian::new(if is_zipfian { arguments.records } else { 1 }),
+            records: arguments.records,
+            next_insert: if loads { 0 } else { arguments.records },
+            unanswered: BTreeSet::new(),
+            first_in_call: None,
+            answered: arguments.records,
+            updates_create: arguments.no_load
+                && (known.existing_below(arguments.records).count() as u64) < arguments.records,
+            known,
+            zipfian: Zipfian::new(if reads_latest { arguments.records } else { SCRAMBLED_ITEMS }),
             random,
             pool,
             value_size,
@@ -84,13 +102,13 @@ impl Generator {
         Some(match self.workload {
             Workload::A | Workload::F if percent < 50 => Action::Read(self.choose()),
             Workload::B if percent < 95 => Action::Read(self.choose()),
-            Workload::A | Workload::B | Workload::Put => Action::Update(self.choose()),
+            Workload::A | Workload::B | Workload::Put => Action::Update(self.choose_to_write()),
             Workload::C | Workload::Get => Action::Read(self.choose()),
             Workload::D if percent < 95 => Action::Read(self.choose_latest()),
             Workload::E if percent < 95 => self.scan(),
             Workload::Scan => self.scan(),
             Workload::D | Workload::E => Action::Insert(self.insert()),
-            Workload::F | Workload::Rmw => Action::ReadModifyWrite(self.choose()),
+            Workload::F | Workload::Rmw => Action::ReadModifyWrite(self.choose_to_write()),
             Workload::Timestamp => Action::Timestamp,
             Workload::Transfer if self.across => {
                 let (from, mut to) = (self.choose(), self.choose());
@@ -108,15 +126,33 @@ impl Generator {
                 self.transfer(from, to)
             }
             Workload::Load => {
-                self.to_load = self.to_load.checked_sub(1)?;
+                self.next_insert = self.known.next_absent(self.next_insert);
+                if self.next_insert >= self.records {
+                    return None;
+                }
                 Action::Insert(self.insert())
             }
         })
     }
 
-    /// Records that there are now, or would be if all operations were done.
-    pub(super) fn records(&self) -> u64 {
-        self.records
+    /// Ends the operations of one call. If later reads depend on its inserts, returns the record
+    /// to give to [`Self::acknowledge`] when the call is answered.
+    pub(super) fn end_call(&mut self) -> Option<u64> {
+        let first = self.first_in_call.take()?;
+        self.unanswered.insert(first);
+        Some(first)
+    }
+
+    /// Lets reads choose the records that a call has inserted, once all earlier ones are there.
+    pub(super) fn acknowledge(&mut self, first: u64) {
+        self.unanswered.remove(&first);
+        self.answered = self.unanswered.first().copied().unwrap_or(self.next_insert);
+        self.zipfian = Zipfian::new(self.answered);
+    }
+
+    /// Returns the records, with the writes of this generator noted.
+    pub(super) fn take_records(&mut self) -> Records {
+        std::mem::take(&mut self.known)
     }
 
     /// A value, different each time.
@@ -145,8 +181,21 @@ impl Generator {
     }
 
     fn insert(&mut self) -> u64 {
-        self.records += 1;
-        self.records - 1
+        let record = self.known.next_absent(self.next_insert);
+        self.next_insert = record.saturating_add(1);
+        self.known.note_write(record);
+        if self.workload == Workload::D {
+            self.first_in_call.get_or_insert(record);
+        }
+        record
+    }
+
+    fn choose_to_write(&mut self) -> u64 {
+        let record = self.choose();
+        if self.updates_create {
+            self.known.note_write(record);
+        }
+        record
     }
 
     fn choose(&mut self) -> u64 {
@@ -162,7 +211,7 @@ impl Generator {
     fn choose_hot(&mut self) -> u64 {
         let hot = (self.records / HOT_PARTS).max(1);
         match self.random.below(HOT_PARTS) {
-            0 => self.random.below(self.records),
+            0 if hot < self.records => hot + self.random.below(self.records - hot),
             _ => self.random.below(hot),
         }
     }
@@ -170,11 +219,11 @@ impl Generator {
     /// The newest records most often.
     fn choose_latest(&mut self) -> u64 {
         let age = match self.distribution {
-            Distribution::Uniform => self.random.below(self.records),
+            Distribution::Uniform => self.random.below(self.answered),
             Distribution::Hotspot => self.choose_hot(),
             Distribution::Zipfian => self.zipfian.next(&mut self.random),
         };
-        self.records - 1 - age.min(self.records - 1)
+        (self.answered - 1).saturating_sub(age)
     }
 }
 
@@ -188,74 +237,16 @@ pub(super) fn key(record: u64) -> [u8; 20] {
     key
 }
 
+/// The record that has this key, if any.
+pub(super) fn record_of(bytes: &[u8]) -> Option<u64> {
+    let digits = str::from_utf8(bytes.strip_prefix(b"user")?).ok()?;
+    let record = unmix(u64::from_str_radix(digits, 16).ok()?);
+    (key(record) == bytes).then_some(record)
+}
+
 /// Whether a record's key is `user8` or later.
 fn is_in_upper_half(record: u64) -> bool {
     mix(record) >> 63 == 1
-}
-
-/// A one-to-one scattering of 64 bits (the finaliser of splitmix64).
-fn mix(number: u64) -> u64 {
-    let mut x = number.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    x = (x ^ (x >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    x = (x ^ (x >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    x ^ (x >> 31)
-}
-
-/// splitmix64 (Steele et al., OOPSLA 2014).
-struct Random(u64);
-
-impl Random {
-    fn next(&mut self) -> u64 {
-        let number = mix(self.0);
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        number
-    }
-
-    /// A number below `limit`, which is not 0.
-    fn below(&mut self, limit: u64) -> u64 {
-        u64::try_from((u128::from(self.next()) * u128::from(limit)) >> 64).unwrap_or(0)
-    }
-
-    /// A fraction in `[0, 1)`.
-    #[expect(clippy::cast_precision_loss, reason = "53 bits are exact")]
-    fn fraction(&mut self) -> f64 {
-        (self.next() >> 11) as f64 / (1_u64 << 53) as f64
-    }
-}
-
-/// Numbers from 0, the small ones most often (Gray et al., section 3.2).
-struct Zipfian {
-    items: f64,
-    zeta: f64,
-    alpha: f64,
-    eta: f64,
-}
-
-#[expect(clippy::cast_precision_loss, reason = "more than 2^53 records are not benchmarked")]
-impl Zipfian {
-    fn new(items: u64) -> Self {
-        let zeta: f64 = (1..=items).map(|rank| 1.0 / (rank as f64).powf(THETA)).sum();
-        let zeta2 = 1.0 + 0.5_f64.powf(THETA);
-        let eta = (1.0 - (2.0 / items as f64).powf(1.0 - THETA)) / (1.0 - zeta2 / zeta);
-        Self { items: items as f64, zeta, alpha: 1.0 / (1.0 - THETA), eta }
-    }
-
-    #[expect(
-        clippy::cast_possible_truncation,
-        clippy::cast_sign_loss,
-        reason = "it is below the items' number"
-    )]
-    fn next(&self, random: &mut Random) -> u64 {
-        let fraction = random.fraction();
-        let scaled = fraction * self.zeta;
-        if scaled < 1.0 {
-            return 0;
-        }
-        if scaled < 1.0 + 0.5_f64.powf(THETA) {
-            return 1;
-        }
-        (self.items * (self.eta * fraction - self.eta + 1.0).powf(self.alpha)) as u64
-    }
 }
 
 #[cfg(test)]
@@ -272,7 +263,7 @@ mod tests {
         let crate::cli::bench::BenchTarget::Raw(arguments) = arguments.target else {
             panic!("{line}")
         };
-        Generator::new(&arguments)
+        Generator::new(&arguments, Records::default())
     }
 
     #[test]
@@ -334,8 +325,60 @@ mod tests {
             counts[usize::try_from(record).unwrap()] += 1;
         }
         counts.sort_unstable_by(|a, b| b.cmp(a));
-        // 1 / zeta(1000, 0.99) is 13 %.
-        assert!((12_000..15_000).contains(&counts[0]), "{}", counts[0]);
+        // The first rank has 3.8 %, and each record about 0.1 % from the other ranks.
+        assert!((3600..4300).contains(&counts[0]), "{}", counts[0]);
+    }
+
+    #[test]
+    fn the_top_record_has_the_share_that_ycsb_gives_it() {
+        for workload in ["a", "b", "c", "e", "f"] {
+            let mut generator = generator(&format!("--workload {workload}"));
+            let mut counts = vec![0_u32; 100_000];
+            let chosen =
+                std::iter::from_fn(|| generator.next()).filter_map(|action| match action {
+                    Action::Read(record) | Action::Scan(record, _) => Some(record),
+                    _ => None,
+                });
+            chosen.take(100_000).for_each(|record| counts[usize::try_from(record).unwrap()] += 1);
+            let top = counts.iter().max().unwrap();
+            assert!((3600..4000).contains(top), "{workload}: {top}");
+        }
+    }
+
+    #[test]
+    fn workload_d_reads_the_latest_records_whose_inserts_are_answered() {
+        let mut generator = generator("--workload d --records 1000");
+        let newest_read = |generator: &mut Generator| {
+            let reads = (0..1000).filter_map(|_| match generator.next() {
+                Some(Action::Read(record)) => Some(record),
+                _ => None,
+            });
+            (reads.max().unwrap(), generator.end_call().unwrap())
+        };
+        let (_, first) = newest_read(&mut generator);
+        let (_, second) = newest_read(&mut generator);
+        generator.acknowledge(second);
+        let (newest, third) = newest_read(&mut generator);
+        assert_eq!(newest, 999);
+        generator.acknowledge(first);
+        assert_eq!(newest_read(&mut generator).0, third - 1);
+    }
+
+    #[test]
+    fn the_hot_fifth_gets_four_of_five_operations() {
+        let mut generator = generator("--workload c --records 100 --distribution hotspot");
+        let hot = (0..10_000).filter(|_| matches!(generator.next(), Some(Action::Read(..20))));
+        assert!((7850..8150).contains(&hot.count()));
+    }
+
+    #[test]
+    fn only_the_key_of_a_record_names_a_record() {
+        for record in (0..1000).chain((0..1000).map(mix)) {
+            assert_eq!(record_of(&key(record)), Some(record));
+        }
+        for other in ["user", "user1", "user+000000000000001", "user000000000000000A", "zebra"] {
+            assert_eq!(record_of(other.as_bytes()), None, "{other}");
+        }
     }
 
     #[test]

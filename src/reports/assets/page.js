@@ -25,8 +25,17 @@ function time(us) {
   return digits(us / 1e6) + " s";
 }
 
+// A histogram without calls has no percentiles.
+function figure(latency, which) {
+  return time(latency.calls > 0 ? latency[which] : null);
+}
+
 function count(number) {
   return number == null ? "–" : Math.round(number).toLocaleString("en-US");
+}
+
+function change(percent) {
+  return percent == null ? "" : (percent < 0 ? "" : "+") + percent.toFixed(1) + " %";
 }
 
 function short(number) {
@@ -53,6 +62,18 @@ function section(title, text) {
   if (text) made.append(element("p", {}, text));
   main.append(made);
   return made;
+}
+
+function notices(title, lines, isBad) {
+  if (lines.length === 0) return;
+  const made = section(title);
+  made.className = isBad ? "notices bad" : "notices";
+  made.append(element("ul", {}, ...lines.map((line) => element("li", {}, line))));
+}
+
+// A count of failed or missed calls, which stands out unless it is 0.
+function lost(number) {
+  return number > 0 ? element("b", { class: "bad" }, count(number)) : count(number);
 }
 
 function table(headings, rows) {
@@ -148,7 +169,7 @@ function colourOf(run, kind) {
 // Logarithmic, and no wider than the values need.
 function latencyScale() {
   const range = (_, min, max) => {
-    if (min == null) return [100, 10000];
+    if (min == null || !(max > 0)) return [100, 10000];
     const [low, high] = uPlot.rangeLog(min, max, 10, false);
     return low < high ? [low, high] : [low / 10, high * 10];
   };
@@ -283,7 +304,7 @@ function tiles(run) {
   const all = run.latency_us.all;
   const shown = [
     ["operations a second", count(run.operations_per_second)],
-    ...["p50", "p99", "p99.9", "max"].map((name) => [name, time(all[name])]),
+    ...["p50", "p99", "p99.9", "max"].map((name) => [name, figure(all, name)]),
     ["errors", count(run.errors), run.errors > 0],
   ];
   const made = shown.map(([name, value, isBad]) =>
@@ -294,7 +315,7 @@ function tiles(run) {
 }
 
 function latencyRow(name, latency) {
-  return [name, count(latency.calls), ...PERCENTILES.map((which) => time(latency[which]))];
+  return [name, count(latency.calls), ...PERCENTILES.map((which) => figure(latency, which))];
 }
 
 // The kinds of calls, with `all` first where there are several.
@@ -376,9 +397,12 @@ function sectionThroughput(run) {
   const rows = run.steps.map((step) => [
     count(step.rate),
     count(step.calls_per_second * run.batch),
-    ...PERCENTILES.map((which) => time(step.latency_us[which])),
+    lost(step.errors),
+    lost(step.missed),
+    ...PERCENTILES.map((which) => figure(step.latency_us, which)),
   ]);
-  made.append(table(["planned operations a second", "answered", ...PERCENTILES], rows));
+  const headings = ["planned operations a second", "answered", "errors", "missed"];
+  made.append(table([...headings, ...PERCENTILES], rows));
 }
 
 function sectionErrors(run) {
@@ -434,10 +458,20 @@ function showRun(run) {
     element("code", {}, run.command.join(" ")),
   );
   tiles(run);
-  sectionPercentiles(run);
-  sectionOverTime(run);
-  sectionHeat(run);
-  sectionThroughput(run);
+  const warnings = [
+    run.interrupted && `The run was interrupted after ${seconds(run.seconds)}.`,
+    run.missed_rate && "The run missed its planned rate.",
+    run.missed > 0 && `${count(run.missed)} operations were due and not sent.`,
+    run.other_value_size_bytes != null &&
+      `It used existing records of ${run.other_value_size_bytes} bytes, not of its --value-size.`,
+  ];
+  notices("Warnings", warnings.filter(Boolean));
+  if (kindsOf(run).length > 0) {
+    sectionPercentiles(run);
+    sectionOverTime(run);
+    sectionHeat(run);
+    sectionThroughput(run);
+  }
   sectionErrors(run);
   sectionRun(run);
 }
@@ -455,36 +489,72 @@ function aligned(runs, values) {
   return [starts, series];
 }
 
-function showComparison({ name, runs, merged }) {
+function withSteps(rows) {
+  return rows.flatMap((row) => [row, ...row.steps]);
+}
+
+function sectionChanges(rows) {
+  const text = `Changes are against ${rows[0].run}. Each of several rates is compared by itself.`;
+  const shown = ["p50", "p99"];
+  const lines = withSteps(rows).map((row) => [
+    row.run,
+    lost(row.errors),
+    lost(row.missed),
+    count(row.operations_per_second),
+    change(row.change_percent?.operations_per_second),
+    ...shown.flatMap((which) => [
+      figure(row.latency_us.all, which),
+      change(row.change_percent?.[which]),
+    ]),
+  ]);
+  const compared = ["operations a second", ...shown].flatMap((name) => [name, "change"]);
+  const made = section("Throughput, errors and change", text);
+  made.append(table(["run", "errors", "missed", ...compared], lines));
+}
+
+// A curve for each run, or for each of its rates. The last row has the merged runs.
+function sectionCurves(runs, rows) {
+  const kinds = [...new Set(["all", ...runs.flatMap(kindsOf)])];
+  const parts = rows.slice(0, -1).flatMap((row) => (row.steps.length > 0 ? row.steps : [row]));
+  const made = section("Latency by percentile");
+  let place;
+  const chooseKind = choices(made, kinds, (kind) => {
+    const points = ({ latency_us: by }) => (by[kind]?.calls > 0 ? by[kind].percentiles : []);
+    drawPercentiles(place, parts.map((part) => ({ name: part.run, points: points(part) })));
+  });
+  place = plot(made);
+  chooseKind(kinds[0]);
+  const lines = withSteps(rows).map((row) => latencyRow(row.run, row.latency_us.all));
+  made.append(table(["run", "calls", ...PERCENTILES], lines));
+}
+
+function showComparison({ name, runs, rows, warnings, verdict }) {
   main.replaceChildren(
     element("h1", {}, name),
-    element("p", {}, `${runs.length} runs. ${DEFAULT_TEXT}`),
+    element("p", {}, `${runs.length} ${runs.length === 1 ? "run" : "runs"}. ${DEFAULT_TEXT}`),
   );
-  const kinds = [...new Set(["all", ...runs.flatMap(kindsOf)])];
-
-  const curves = section("Latency by percentile");
-  let place;
-  const chooseKind = choices(curves, kinds, (kind) => {
-    const points = (run) => run.latency_us[kind]?.percentiles ?? [];
-    drawPercentiles(place, runs.map((run) => ({ name: run.name, points: points(run) })));
-  });
-  place = plot(curves);
-  chooseKind(kinds[0]);
-  const rows = runs.map((run) => latencyRow(run.name, run.latency_us.all));
-  rows.push(latencyRow("merged", merged.all));
-  curves.append(table(["run", "calls", ...PERCENTILES], rows));
+  notices("Failed checks", [...verdict.failed, ...verdict.unchecked], true);
+  notices("Warnings", warnings);
+  sectionChanges(rows);
+  sectionCurves(runs, rows);
 
   const latency = section("Latency over time", "Of all answered calls in each interval.");
   let overTime;
   const choosePercentile = choices(latency, OVER_TIME, (which) => {
-    drawOverTime(overTime, ...aligned(runs, (run) => run.timeline.kinds.all[which]), "µs");
+    drawOverTime(overTime, ...aligned(runs, (run) => run.timeline.kinds.all?.[which]), "µs");
   });
   overTime = plot(latency);
   choosePercentile("p99");
 
-  const rate = aligned(runs, (run) => run.timeline.kinds.all.calls_per_second);
+  const rate = aligned(runs, (run) => run.timeline.kinds.all?.calls_per_second);
   drawOverTime(plot(section("Calls a second")), ...rate, "a second");
 
+  // A log alone has no settings.
+  const described = runs.filter((run) => run.command);
+  if (described.length > 0) sectionDifferences(described);
+}
+
+function sectionDifferences(runs) {
   const all = runs.map((run) => [...settings(run), ...machine(run)]);
   const lines = all[0].map(([setting], at) => [setting, ...all.map((one) => one[at][1] ?? "")]);
   const differ = lines.filter(([, first, ...others]) => others.some((other) => other !== first));

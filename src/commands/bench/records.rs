@@ -1,0 +1,126 @@
+//! Tells the records that a run creates from those that the cluster had before.
+
+use super::Interface;
+use super::workload::{key, record_of};
+use pinion_client::{At, Cluster, Error, Scan, TxnScan};
+use pinion_types::ColumnFamily;
+use pinion_types::map::HashMap;
+
+/// The key of every record is in this range.
+const KEYS: (&[u8], &[u8]) = (b"user0", b"userg");
+/// Keys in one page of a raw scan.
+const RAW_PAGE_KEYS: usize = 16_384;
+/// Pairs in one page of a transactional scan, which also returns the values.
+const TXN_PAGE_PAIRS: usize = 1024;
+
+/// The records of a run. The default knows of no existing record and notes no write.
+#[derive(Default)]
+pub(super) struct Records {
+    existing: RecordSet,
+    /// Records that the run has tried to write; `None` if it will not remove any.
+    written: Option<RecordSet>,
+}
+
+impl Records {
+    /// Lists the records that the cluster has. The scan covers all of them, not only the first
+    /// `--records`, because inserts go beyond that number.
+    pub(super) async fn find(
+        cluster: &Cluster,
+        interface: Interface,
+        notes_writes: bool,
+    ) -> Result<Self, Error> {
+        let mut existing = RecordSet::default();
+        let mut next = Some(KEYS.0.to_vec());
+        while let Some(start) = next {
+            next = match interface {
+                Interface::Raw => scan_raw(cluster, start, &mut existing).await?,
+                Interface::Txn => scan_txn(cluster, start, &mut existing).await?,
+            };
+        }
+        Ok(Self { existing, written: notes_writes.then(RecordSet::default) })
+    }
+
+    /// The records below `limit` that existed before the run, in no order.
+    pub(super) fn existing_below(&self, limit: u64) -> impl Iterator<Item = u64> {
+        self.existing.iter().filter(move |record| *record < limit)
+    }
+
+    /// The first record from `record` on that did not exist before the run.
+    pub(super) fn next_absent(&self, mut record: u64) -> u64 {
+        while self.existing.contains(record) {
+            record += 1;
+        }
+        record
+    }
+
+    /// Notes a write before it is sent, since a write that fails may have been done.
+    pub(super) fn note_write(&mut self, record: u64) {
+        if let Some(written) = &mut self.written {
+            written.insert(record);
+        }
+    }
+
+    /// The records that the run has to remove.
+    pub(super) fn created(&self) -> impl Iterator<Item = u64> {
+        let written = self.written.iter().flat_map(RecordSet::iter);
+        written.filter(|record| !self.existing.contains(*record))
+    }
+}
+
+/// The bytes of a record's value, if the record exists.
+pub(super) async fn value_size(
+    cluster: &Cluster,
+    interface: Interface,
+    record: u64,
+) -> Result<Option<u64>, Error> {
+    let value = match interface {
+        Interface::Raw => cluster.get(ColumnFamily::Default, &key(record)).await?,
+        Interface::Txn => cluster.snapshot(At::Now).await?.get(&key(record)).await?,
+    };
+    Ok(value.map(|value| value.len() as u64))
+}
+
+/// Adds one page of records to `found`, and returns the start of the next page.
+async fn scan_raw(
+    cluster: &Cluster,
+    start: Vec<u8>,
+    found: &mut RecordSet,
+) -> Result<Option<Vec<u8>>, Error> {
+    let end = KEYS.1.to_vec();
+    let scan = Scan { start, end, limit: RAW_PAGE_KEYS, keys_only: true, ..Scan::default() };
+    let page = cluster.scan(scan).await?;
+    page.pairs.iter().filter_map(|(key, _)| record_of(key)).for_each(|record| found.insert(record));
+    Ok(page.resume)
+}
+
+/// As [`scan_raw`]. Each page has a new snapshot, so that a long scan does not become too old.
+async fn scan_txn(
+    cluster: &Cluster,
+    start: Vec<u8>,
+    found: &mut RecordSet,
+) -> Result<Option<Vec<u8>>, Error> {
+    let scan = TxnScan { start, end: KEYS.1.to_vec(), limit: TXN_PAGE_PAIRS };
+    let pairs = cluster.snapshot(At::Now).await?.scan(scan).await?;
+    pairs.iter().filter_map(|(key, _)| record_of(key)).for_each(|record| found.insert(record));
+    Ok(pairs.get(TXN_PAGE_PAIRS - 1).map(|(last, _)| [last, &[0][..]].concat()))
+}
+
+/// A sparse bitmap of record numbers. Consecutive records take about four bits each.
+#[derive(Default)]
+struct RecordSet(HashMap<u64, u64>);
+
+impl RecordSet {
+    fn insert(&mut self, record: u64) {
+        *self.0.entry(record / 64).or_default() |= 1 << (record % 64);
+    }
+
+    fn contains(&self, record: u64) -> bool {
+        self.0.get(&(record / 64)).is_some_and(|bits| (bits >> (record % 64)) & 1 == 1)
+    }
+
+    fn iter(&self) -> impl Iterator<Item = u64> {
+        self.0.iter().flat_map(|(word, bits)| {
+            (0..64).filter(move |bit| (bits >> bit) & 1 == 1).map(move |bit| word * 64 + bit)
+        })
+    }
+}
