@@ -222,6 +222,8 @@ impl Stage {
         let mut command = Command::new(&self.pinion);
         command.args(["bench", "raw", "--connect", &self.addresses(), "--workload", workload]);
         command.args(["--reports", "none", "--output", "json", "--records", records]).args(more);
+        // A run that removes its records scans for existing ones before it calls.
+        command.arg("--keep");
         command
     }
 
