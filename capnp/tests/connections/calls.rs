@@ -1,5 +1,6 @@
 //! A server and its clients over real sockets, with a store in memory behind them.
 
+use crate::capnp_rpc::until;
 use crate::memory::Memory;
 use futures_util::future::join_all;
 use futures_util::io::{AsyncRead, AsyncWrite};
@@ -363,11 +364,10 @@ fn bytes_in_flight_hold_the_peer_back() {
                 spawn(async move { client.put(FAMILY, b"k", &[0; 4000], None).await })
             })
             .collect();
-        sleep(Duration::from_millis(10)).await;
-        assert_eq!(store.memory.running(), 3);
         for task in tasks {
             assert_eq!(task.await, Ok(()));
         }
+        assert_eq!(store.memory.running_peak(), 3);
     });
 }
 
@@ -390,11 +390,9 @@ fn a_call_that_is_given_up_drops_its_handler() {
         store.memory.set_delay(Duration::from_mins(1));
         let mut call = Box::pin(client.get(FAMILY, b"k"));
         assert!(futures_util::poll!(&mut call).is_pending());
-        sleep(Duration::from_millis(50)).await;
-        assert_eq!(store.memory.running(), 1);
+        until(async || store.memory.running() == 1).await;
         drop(call);
-        sleep(Duration::from_millis(50)).await;
-        assert_eq!(store.memory.running(), 0);
+        until(async || store.memory.running() == 0).await;
         store.memory.set_delay(Duration::ZERO);
         assert_eq!(client.get(FAMILY, b"k").await, Ok(None));
     });
@@ -407,8 +405,7 @@ fn a_cut_connection_drops_its_handlers() {
         store.memory.set_delay(Duration::from_mins(1));
         let mut call = Box::pin(client.get(FAMILY, b"k"));
         assert!(futures_util::poll!(&mut call).is_pending());
-        sleep(Duration::from_millis(50)).await;
-        assert_eq!(store.memory.running(), 1);
+        until(async || store.memory.running() == 1).await;
         drop(call);
         drop(client);
         store.end().await.unwrap();

@@ -15,7 +15,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A connection of capnp-rpc to a new store.
-async fn connect() -> (pinion::Client, Memory) {
+pub(crate) async fn connect() -> (pinion::Client, Memory) {
     let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let address = listener.local_addr();
     let memory = Memory::new();
@@ -49,7 +49,7 @@ async fn put(raw: &raw::Client, key: &[u8], value: &[u8]) {
     request.send().promise.await.unwrap();
 }
 
-async fn get(raw: &raw::Client, key: &[u8]) -> Option<Vec<u8>> {
+pub(crate) async fn get(raw: &raw::Client, key: &[u8]) -> Option<Vec<u8>> {
     let mut request = raw.get_request();
     request.get().set_key(key);
     let response = request.send().promise.await.unwrap();
@@ -57,6 +57,15 @@ async fn get(raw: &raw::Client, key: &[u8]) -> Option<Vec<u8>> {
         get_answer::NotFound(()) => None,
         get_answer::Value(value) => Some(value.unwrap().to_vec()),
         get_answer::Error(error) => panic!("{:?}", error.unwrap().get_message()),
+    }
+}
+
+/// Waits for a condition.
+pub(crate) async fn until(holds: impl AsyncFn() -> bool) {
+    let begun = pinion_runtime::now();
+    while !holds().await {
+        assert!(begun.elapsed() < Duration::from_secs(20), "the condition never holds");
+        sleep(Duration::from_millis(1)).await;
     }
 }
 
@@ -135,11 +144,9 @@ fn dropping_a_promise_cancels_the_call() {
         let mut request = raw.get_request();
         request.get().set_key(b"k");
         let promise = request.send().promise;
-        sleep(Duration::from_millis(50)).await;
-        assert_eq!(memory.running(), 1);
+        until(async || memory.running() == 1).await;
         drop(promise);
-        sleep(Duration::from_millis(50)).await;
-        assert_eq!(memory.running(), 0);
+        until(async || memory.running() == 0).await;
         memory.set_delay(Duration::ZERO);
         assert_eq!(get(&raw, b"k").await, None);
     })

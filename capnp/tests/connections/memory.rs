@@ -49,6 +49,7 @@ struct Inner {
     delay: Cell<Duration>,
     /// Calls that began and neither ended nor were dropped.
     running: Cell<usize>,
+    running_peak: Cell<usize>,
     /// What the next calls are refused with, if anything.
     refusals: RefCell<Vec<Refusal>>,
     /// The cluster's stores, each with the token that it joined with.
@@ -60,6 +61,7 @@ struct Running(Rc<Inner>);
 
 impl Drop for Running {
     fn drop(&mut self) {
+        self.0.running_peak.update(|peak| peak.max(self.0.running.get()));
         self.0.running.set(self.0.running.get() - 1);
     }
 }
@@ -80,6 +82,7 @@ impl Memory {
             regions: RefCell::new(vec![region]),
             delay: Cell::default(),
             running: Cell::default(),
+            running_peak: Cell::default(),
             refusals: RefCell::default(),
             stores: RefCell::new(vec![(0, StoreRecord { id: STORE, ..StoreRecord::default() })]),
         }))
@@ -95,6 +98,11 @@ impl Memory {
     #[allow(dead_code, reason = "not every user of this module does")]
     pub(crate) fn running(&self) -> usize {
         self.0.running.get()
+    }
+
+    /// The most calls that ran together, up to the last one that has ended.
+    pub(crate) fn running_peak(&self) -> usize {
+        self.0.running_peak.get()
     }
 
     /// Refuses the next call.
