@@ -208,6 +208,18 @@ def test_bulk_load(run):
     run(test)
 
 
+def test_chunks_that_nobody_awaits_are_written(run):
+    async def test(store):
+        loader = store.raw.bulkLoad().loader
+        for chunk in range(20):
+            loader.put(pairs=[{"key": b"dropped-%d" % chunk, "value": b"v"}])
+        answer = await loader.done()
+        assert answer.which() == "pairs" and answer.pairs == 20, answer
+        assert await get(store, b"dropped-19") == b"v"
+
+    run(test)
+
+
 def test_pipelined_calls_are_all_answered(run):
     async def test(store):
         puts = [store.raw.put(key=b"pipe-%d" % index, value=b"%d" % index) for index in range(500)]

@@ -12,8 +12,9 @@
 //! - Who uses little of the core does not wait for those who use much.
 //! - The connections of a core hold no more than its [`Pool`] allows; the largest ends first.
 //! - What the peer sends wrong ends this connection alone, or this call alone.
-//! - A cut connection and a finished call drop their handlers; a handler holds only a reply
-//!   channel.
+//! - A cut connection drops its handlers; a handler holds only a reply channel.
+//! - A `Finish` cancels a read. A client's write that was delivered runs to its end: libraries send
+//!   `Finish` for every promise that the program drops.
 //! - Answers with data say `noFinishNeeded`, so that nothing is kept for them.
 
 mod acknowledgements;
@@ -21,6 +22,7 @@ mod calls;
 mod connection;
 mod dispatch;
 mod exports;
+mod failed_answers;
 mod pool;
 mod room;
 mod turns;

@@ -2,7 +2,7 @@
 //! served.
 
 use crate::memory::Memory;
-use futures_util::io::AsyncWriteExt as _;
+use futures_util::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use pinion_capnp::client::Client;
 use pinion_capnp::server::{ConnectionError, Crowded, Pool, Services, serve};
 use pinion_capnp::{Limits, NoLinks, NoTxns};
@@ -10,8 +10,11 @@ use pinion_runtime::machine::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{now, sleep, spawn};
 use pinion_types::ColumnFamily;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
+use std::io;
+use std::pin::Pin;
 use std::rc::Rc;
+use std::task::{Context, Poll};
 use std::time::Duration;
 
 const POOL_BYTES_MAX: usize = 16 << 20;
@@ -53,7 +56,9 @@ fn halves_of_messages_take_no_more_than_the_pool_has() {
         }
         let begun = now();
         let most = POOL_BYTES_MAX / HALF_BYTES;
-        while ends.borrow().len() < HALVES - most && begun.elapsed() < WAIT_MAX {
+        // An evicted connection holds its memory until its next turn.
+        let is_settled = || ends.borrow().len() >= HALVES - most && pool.bytes() <= POOL_BYTES_MAX;
+        while !is_settled() && begun.elapsed() < WAIT_MAX {
             sleep(Duration::from_millis(5)).await;
         }
         assert!(pool.bytes() <= POOL_BYTES_MAX, "{}", pool.bytes());
@@ -68,6 +73,68 @@ fn halves_of_messages_take_no_more_than_the_pool_has() {
             sleep(Duration::from_millis(5)).await;
         }
         assert!(pool.bytes() < 1 << 20, "the memory comes back: {}", pool.bytes());
+    })
+    .unwrap();
+}
+
+/// A peer whose half of a message has arrived already. Notes what the pool holds at each read.
+struct Arrived {
+    left: usize,
+    pool: Rc<Pool>,
+    peak: Rc<Cell<usize>>,
+}
+
+impl AsyncRead for Arrived {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        buffer: &mut [u8],
+    ) -> Poll<io::Result<usize>> {
+        self.peak.set(self.peak.get().max(self.pool.bytes()));
+        let count = self.left.min(buffer.len());
+        if self.left == HALF_BYTES {
+            buffer[..8].copy_from_slice(&[0, 0, 0, 0, 0, 0, 0x10, 0]);
+        }
+        self.left -= count;
+        if count == 0 { Poll::Pending } else { Poll::Ready(Ok(count)) }
+    }
+}
+
+impl AsyncWrite for Arrived {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        _: &mut Context<'_>,
+        all: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        Poll::Ready(Ok(all.len()))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_close(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[test]
+fn no_connection_reads_while_the_pool_is_over_its_bound() {
+    block_on(async {
+        let (pool, peak) = (Pool::new(POOL_BYTES_MAX), Rc::<Cell<usize>>::default());
+        let ended = Rc::new(Cell::new(0));
+        for _ in 0..HALVES {
+            let stream = Arrived { left: HALF_BYTES, pool: pool.clone(), peak: peak.clone() };
+            let (raw, admin) = (Memory::new(), Memory::new());
+            let services = Services { raw, admin, link: NoLinks, txn: NoTxns };
+            let (pool, ended) = (pool.clone(), ended.clone());
+            spawn(async move {
+                serve(stream, services.into(), Limits::default().into(), &pool).await.unwrap_err();
+                ended.set(ended.get() + 1);
+            });
+        }
+        crate::capnp_rpc::until(async || ended.get() >= HALVES - POOL_BYTES_MAX / HALF_BYTES).await;
+        assert!(peak.get() <= POOL_BYTES_MAX, "{}", peak.get());
     })
     .unwrap();
 }

@@ -2,6 +2,7 @@
 //!
 //! - [`calls`], [`admin`]: calls over real sockets;
 //! - [`capnp_rpc`]: the same from capnp-rpc, the Rust library that others write clients with;
+//! - [`finish`]: calls that nobody awaits, and calls pipelined on answers that fail;
 //! - [`crowds`]: connections that together hold more memory than their core has;
 //! - [`closing`]: connections of a store that stops;
 //! - [`link`], [`link_sender`]: the calls between two stores, and the end that sends them;
@@ -14,6 +15,7 @@ mod calls;
 mod capnp_rpc;
 mod closing;
 mod crowds;
+mod finish;
 mod garbage;
 mod link;
 mod link_sender;

@@ -105,7 +105,8 @@ fn batches_whose_callers_have_gone_hold_few_large_answers_while_they_write() {
                 operations.put(FAMILY, &[number], b"", None);
                 let call = RawCall::Batch { operations, atomicity: Atomicity::PerRegion };
                 let request = RawRequest::new(call);
-                // Dropping a call cancels it, and frees the room in its connection.
+                // Closing a connection drops its calls, and frees its room.
+                let client = cluster.client(0).await;
                 select(pin!(client.call(&request)), pin!(pinion_runtime::sleep(write / 50))).await;
             }
             // Each batch holds what it has read until its write is done.

@@ -39,6 +39,7 @@ struct Place<F> {
     waker: Waker,
     question: u32,
     bytes: usize,
+    may_cancel: bool,
     may_postpone: bool,
     is_postponed: bool,
 }
@@ -122,6 +123,7 @@ impl<F: Future> Calls<F> {
         let place = &mut self.places[index];
         place.question = question;
         place.bytes = bytes;
+        place.may_cancel = true;
         place.may_postpone = true;
         place.future = Some(future);
         self.bytes += bytes;
@@ -135,6 +137,17 @@ impl<F: Future> Calls<F> {
         self.places[self.by_question[&question]].may_postpone = false;
     }
 
+    /// Lets a call run to its end even if the peer finishes it.
+    pub(super) fn never_cancel(&mut self, question: u32) {
+        self.places[self.by_question[&question]].may_cancel = false;
+    }
+
+    /// Drops a call that the peer has finished, if that is allowed. Says whether it was dropped.
+    pub(super) fn finish(&mut self, question: u32) -> bool {
+        let index = self.by_question.get(&question);
+        index.is_some_and(|&index| self.places[index].may_cancel) && self.cancel(question)
+    }
+
     fn add_place(&mut self) -> usize {
         let place = self.places.len();
         assert!(place < self.woken.bits.len() * 64, "no more calls than there is room for");
@@ -142,6 +155,7 @@ impl<F: Future> Calls<F> {
             future: None,
             waker: waker(Arc::new(PlaceWaker { woken: self.woken.clone(), place })),
             question: 0,
+            may_cancel: true,
             may_postpone: true,
             is_postponed: false,
             bytes: 0,

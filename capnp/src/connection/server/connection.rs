@@ -7,6 +7,7 @@ use super::ConnectionError;
 use super::acknowledgements::Acknowledgements;
 use super::calls::Calls;
 use super::exports::Exports;
+use super::failed_answers::FailedAnswers;
 use super::pool::Membership;
 use super::room::AnswerRoom;
 use super::turns::Usage;
@@ -44,6 +45,7 @@ pub(super) struct Connection<S, F, M, J> {
     pub(super) judge: J,
     pub(super) calls: Calls<F>,
     pub(super) exports: Exports,
+    pub(super) failed: FailedAnswers,
     watch: Watch,
     membership: Membership,
     /// Room for the answers that other cores send.
@@ -88,6 +90,7 @@ where
             judge,
             calls: Calls::new(limits.calls_in_flight_max),
             exports: Exports::new(),
+            failed: FailedAnswers::default(),
             watch: Watch { timer: None, check: now, received: now, unsent_since: None },
             membership,
             room: room.clone(),
@@ -102,6 +105,10 @@ where
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let now = now();
         let membership = self.membership.check(context);
+        if membership.is_ok() && self.membership.yields_to_evicted() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         // Other stores' messages are waited for by all, and whoever has to end gives memory back.
         let is_link = self.exports.has_link();
         let is_free = is_link || membership.is_err();
@@ -265,8 +272,11 @@ where
         self.membership.called(self.watch.received);
         self.usage.add_call(matches!(task, Task::Raw { .. } | Task::Txn(_)));
         self.acknowledgements.note(&task, bytes);
-        let takes_latches = task.takes_latches();
+        let (takes_latches, may_cancel) = (task.takes_latches(), task.may_cancel());
         self.calls.start(question, bytes, (self.start)(question, task));
+        if !may_cancel {
+            self.calls.never_cancel(question);
+        }
         if takes_latches {
             self.calls.never_postpone(question);
         }

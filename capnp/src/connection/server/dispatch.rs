@@ -30,6 +30,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 
+const NO_REDIRECT: &str = "answers go to the caller alone";
+
 /// A call as it came: its question, and the bytes of its message.
 #[derive(Clone, Copy)]
 struct Question {
@@ -59,9 +61,10 @@ where
             message::Finish(finish) => {
                 let finish = finish?;
                 let question = finish.get_question_id();
-                if self.calls.cancel(question) {
+                if self.calls.finish(question) {
                     self.send.push(&rpc::canceled(question));
                 } else {
+                    self.failed.forget(question);
                     self.exports.finish(question, finish.get_release_result_caps());
                 }
                 Ok(())
@@ -98,12 +101,13 @@ where
         Ok(())
     }
 
-    fn check_question(&self, question: u32) -> Result<(), ConnectionError> {
+    fn check_question(&mut self, question: u32) -> Result<(), ConnectionError> {
         if self.calls.contains(question) || self.exports.has_answer(question) {
             return Err(ConnectionError::Protocol(format!(
                 "question {question} is in use already"
             )));
         }
+        self.failed.forget(question);
         Ok(())
     }
 
@@ -130,28 +134,50 @@ where
     ) -> Result<(), ConnectionError> {
         let question = Question { id: call.get_question_id(), bytes, now };
         self.check_question(question.id)?;
-        if !matches!(call.get_send_results_to().which(), Ok(call::send_results_to::Caller(()))) {
-            self.fail(
-                question.id,
-                exception::Type::Unimplemented,
-                "answers go to the caller alone",
-            );
-            return Ok(());
-        }
-        let target = match call.get_target()?.which()? {
-            message_target::ImportedCap(export) => self.exports.imported(export),
-            message_target::PromisedAnswer(answer) => self.exports.promised(answer?)?,
-        };
-        let Some(target) = target else {
-            self.fail(question.id, exception::Type::Failed, "there is no such capability");
-            return Ok(());
-        };
+        let method = (call.get_interface_id(), call.get_method_id());
         let params = call.get_params()?.get_content();
-        let (interface, method) = (call.get_interface_id(), call.get_method_id());
-        if let Err(answer) = self.begin(question, &target, (interface, method), params) {
+        let begun = self.target_of(call)?.and_then(|target| {
+            let begun = match call.get_send_results_to().which() {
+                Ok(call::send_results_to::Caller(())) => {
+                    self.begin(question, &target, method, params)
+                }
+                _ => Err(rpc::exception(question.id, exception::Type::Unimplemented, NO_REDIRECT)),
+            };
+            if let (Err(_), Target::Loader(loader), (LOADER, LOADER_PUT)) = (&begun, target, method)
+            {
+                loader.fail(Refusal::invalid("a chunk of the load is malformed"));
+            }
+            begun
+        });
+        if let Err(answer) = begun {
+            self.failed.note(
+                question.id,
+                &answer,
+                matches!(method, (PINION, _) | (RAW, BULK_LOAD)),
+            );
             self.send.push(&answer);
         }
         Ok(())
+    }
+
+    /// The capability that a call is addressed to. If there is none, the call's answer.
+    fn target_of(
+        &mut self,
+        call: call::Reader<'_>,
+    ) -> Result<Result<Target, Message>, ConnectionError> {
+        let id = call.get_question_id();
+        let missing = || rpc::exception(id, exception::Type::Failed, "there is no such capability");
+        Ok(match call.get_target()?.which()? {
+            message_target::ImportedCap(export) => {
+                self.exports.imported(export).ok_or_else(missing)
+            }
+            message_target::PromisedAnswer(answer) => {
+                let answer = answer?;
+                self.exports.promised(answer)?.ok_or_else(|| {
+                    self.failed.pass_on(answer.get_question_id(), id).unwrap_or_else(missing)
+                })
+            }
+        })
     }
 
     /// Starts a call. An error is the answer to a call that makes no sense.
@@ -245,7 +271,12 @@ where
         question: u32,
         params: any_pointer::Reader<'_>,
     ) -> Result<(), DecodeError> {
-        (self.judge)(&read_hello(params.get_as()?)?)?;
+        let judged = read_hello(params.get_as()?).and_then(|hello| Ok((self.judge)(&hello)?));
+        if let Err(DecodeError::Refused(refusal)) = &judged {
+            // The answer carries this refusal as data, but pipelined calls need an exception.
+            self.failed.note(question, &rpc::refusal(question, refusal), true);
+        }
+        judged?;
         self.exports.open_link();
         self.grant(question, Grant::Link);
         Ok(())
@@ -254,19 +285,13 @@ where
     /// Answers with a capability.
     fn grant(&mut self, question: u32, grant: Grant) {
         if self.exports.is_full() {
-            return self.fail(
-                question,
-                exception::Type::Overloaded,
-                "too many capabilities are unfinished",
-            );
+            let reason = "too many capabilities are unfinished";
+            let answer = rpc::exception(question, exception::Type::Overloaded, reason);
+            self.failed.note(question, &answer, true);
+            return self.send.push(&answer);
         }
         self.exports.grant(question, grant);
         self.send.push(&grant_message(question, grant));
-    }
-
-    /// Answers with an exception.
-    fn fail(&mut self, question: u32, kind: exception::Type, reason: &str) {
-        self.send.push(&rpc::exception(question, kind, reason));
     }
 }
 

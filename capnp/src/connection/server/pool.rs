@@ -5,6 +5,9 @@
 //! can take more than the store has. So each tells the pool what it holds. When the pool is over
 //! its bound, the connection that holds the most ends. When there is no descriptor for another
 //! connection, one ends that has never called or has been silent for long.
+//!
+//! An evicted connection frees its memory in its next turn, and the others let it go first. So the
+//! pool exceeds its bound only until then, and only by what one connection took in one turn.
 
 use super::ConnectionError;
 use super::turns::Turns;
@@ -28,6 +31,8 @@ pub struct Pool {
     bytes: Cell<usize>,
     members: RefCell<BTreeMap<u64, Rc<Member>>>,
     next: Cell<u64>,
+    /// How many connections were evicted for their memory.
+    evictions: Cell<u64>,
     /// The link that is not charged for a large message.
     exempt: Cell<Option<u64>>,
     traffic: Cell<Traffic>,
@@ -76,6 +81,7 @@ impl Pool {
             bytes: Cell::new(0),
             members: RefCell::default(),
             next: Cell::new(0),
+            evictions: Cell::new(0),
             exempt: Cell::new(None),
             traffic: Cell::default(),
             turns: Rc::default(),
@@ -158,7 +164,7 @@ impl Pool {
             task: RefCell::default(),
         });
         self.members.borrow_mut().insert(id, member.clone());
-        Membership { pool: self.clone(), id, member }
+        Membership { pool: self.clone(), id, member, evictions_seen: 0 }
     }
 
     /// Ends the largest connection if all together hold too much.
@@ -170,6 +176,7 @@ impl Pool {
             && let Some(largest) = staying().max_by_key(|member| member.bytes.get())
         {
             largest.end(Crowded::Memory);
+            self.evictions.set(self.evictions.get() + 1);
         }
     }
 }
@@ -188,9 +195,17 @@ pub(super) struct Membership {
     pool: Rc<Pool>,
     id: u64,
     member: Rc<Member>,
+    evictions_seen: u64,
 }
 
 impl Membership {
+    /// Whether the connection has to queue behind an evicted one that still holds its memory.
+    pub(super) fn yields_to_evicted(&mut self) -> bool {
+        let evictions = self.pool.evictions.get();
+        self.pool.bytes() > self.pool.bytes_max
+            && std::mem::replace(&mut self.evictions_seen, evictions) != evictions
+    }
+
     /// The connection begins a turn.
     pub(super) fn begin_turn(&self, now: Instant) {
         self.pool.turn_began.set(now);

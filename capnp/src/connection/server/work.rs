@@ -38,6 +38,19 @@ pub(super) enum Task {
 }
 
 impl Task {
+    /// Whether a `Finish` may cancel the call. It may not if the caller could later take a change
+    /// for done that was dropped or left half done.
+    pub(super) fn may_cancel(&self) -> bool {
+        match self {
+            Self::Raw { request, .. } => !request.call.is_write(),
+            // Later calls of a load wait for `done`, and through it for the chunks before it.
+            Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) => false,
+            // A store takes a call that it has given up for failed.
+            Self::Link(_) => true,
+            Self::Txn(call) => matches!(**call, TxnKv::GetTimestamps(_)) || !self.takes_latches(),
+        }
+    }
+
     /// Whether the call may hold latches, so that other callers wait until it goes on.
     pub(super) fn takes_latches(&self) -> bool {
         use TxnKv::{Get, GetEach, Locks, Refresh, ScanCall};
@@ -93,8 +106,7 @@ impl Loader {
 impl Turn {
     async fn wait(&mut self) {
         if let Some(previous) = self.previous.take() {
-            // An error means that the call before this one was given up; it is this one's turn all
-            // the same.
+            // The call before this one drops its sender when it ends.
             let _ = previous.await;
         }
     }
