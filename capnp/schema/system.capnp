@@ -65,6 +65,43 @@ struct TimestampBound {
   boundMs @0 :UInt64;
   # All timestamps that were issued are of an earlier millisecond, and the next timestamp oracle
   # begins here. Since the Unix epoch.
+
+  time @1 :TimeRecord;
+  # Absent if only stores that do not know it have written the bound.
+}
+
+struct TimeRecord {
+  # How the oracle's time relates to the time that has passed. All values are milliseconds.
+
+  boundMs @0 :UInt64;
+  # The bound that was written with this. A store that does not know the record raises only the
+  # outer bound; the difference then counts as time that has passed.
+
+  marks @1 :List(Mark);
+  # The oldest first. The last one is the moment of the write.
+
+  wallMs @2 :UInt64;
+  # The time of the stores' wall clocks at the last mark.
+
+  agesFromMs @3 :UInt64;
+  # Reads by age are refused if they reach before this time of the oracle.
+
+  jumps @4 :List(Jump);
+  # The latest jumps of the wall clocks.
+
+  struct Mark {
+    oracleMs @0 :UInt64;
+    uptimeMs @1 :UInt64;
+    # Counts monotonic time while an oracle runs.
+    realMs @2 :UInt64;
+    # Also counts the short pauses between two oracles.
+  }
+
+  struct Jump {
+    byMs @0 :Int64;
+    uptimeMs @1 :UInt64;
+    atStart @2 :Bool;
+  }
 }
 
 struct SafePoints {
@@ -85,4 +122,7 @@ struct GcBarrier {
 
   untilMs @1 :UInt64;
   # When it ends by itself, by the timestamp oracle's time: milliseconds since the Unix epoch.
+
+  aheadOfUptimeMs @2 :Int64;
+  # `untilMs` less this is the end in uptime (see `TimeRecord`), which stores go by if they know it.
 }

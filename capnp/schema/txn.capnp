@@ -79,6 +79,14 @@ interface TxnKv {
   # Reads keys for many transactions, each key at its own timestamp. It never waits, and may skip
   # any key: for example one that is locked, is on disk, was changed after its timestamp, or does
   # not fit the answer. Read a skipped key with `get`, which waits or says why it refuses.
+
+  timestampAgo @16 (ageMs :UInt64) -> PastTimestampAnswer;
+  # The timestamp of the state as it was so long ago. Subtracting from a timestamp gives a wrong one
+  # after clocks were set. Refused if the age reaches over a pause of unknown length. The store that
+  # leads the system region answers.
+
+  clockReport @17 () -> ClockReportAnswer;
+  # Trouble with the stores' wall clocks. The store that leads the system region answers.
 }
 
 struct Header {
@@ -546,5 +554,41 @@ struct SafePointsAnswer {
       barriers @2 :List(GcBarrier);
     }
     error @3 :Common.Error;
+  }
+}
+
+struct PastTimestampAnswer {
+  union {
+    ts @0 :UInt64;
+    error @1 :Common.Error;
+  }
+}
+
+struct ClockReportAnswer {
+  union {
+    report :group {
+      jumps @0 :List(Jump);
+      # The last four jumps of the time that most stores agree about, for a day. The oldest first.
+
+      offsets @1 :List(Offset);
+      # The stores whose clocks are more than 30 s from the oracle's time.
+    }
+    error @2 :Common.Error;
+  }
+
+  struct Jump {
+    byMs @0 :Int64;
+    # Negative if the clocks went back.
+
+    agoMs @1 :UInt64;
+    # For how long the cluster has run since.
+
+    atStart @2 :Bool;
+    # A new oracle found it. The cluster may have been down for that long instead.
+  }
+
+  struct Offset {
+    storeId @0 :UInt64;
+    aheadMs @1 :Int64;
   }
 }

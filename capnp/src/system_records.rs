@@ -15,6 +15,9 @@ use pinion_scheduler::Rule;
 use pinion_types::Timestamp;
 use std::collections::BTreeMap;
 
+mod time;
+pub use time::{OracleRecord, TimedBarrier};
+
 const FORMAT: u8 = 2;
 
 /// Bytes that are no record of the system region.

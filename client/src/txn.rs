@@ -12,6 +12,7 @@
 //! - `versions`: which versions are kept, and what they are;
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
+mod clocks;
 mod commit;
 mod locks;
 mod region;

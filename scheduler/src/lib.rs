@@ -10,6 +10,7 @@
 //! Timestamps:
 //! - [`tso`]: the timestamp oracle;
 //! - [`steady_clock`]: the time by which it issues;
+//! - [`timekeeper`]: how far it believes the wall clocks; [`timeline`]: how old a timestamp is;
 //! - [`safe_points`]: which transactions are still served, and which versions may be removed;
 //! - [`clean_ranges`]: where no older transaction is left.
 //!
@@ -28,6 +29,8 @@ pub mod rules;
 pub mod safe_points;
 pub mod settings;
 pub mod steady_clock;
+pub mod timekeeper;
+pub mod timeline;
 pub mod tso;
 pub mod view;
 

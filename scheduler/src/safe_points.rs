@@ -19,7 +19,7 @@ pub const OWNER_BYTES_MAX: usize = 256;
 pub struct Barrier {
     /// Reads at this timestamp and later ones stay possible.
     pub ts: Timestamp,
-    /// When it ends by itself, in milliseconds since the Unix epoch by the oracle's time.
+    /// When it ends by itself, in milliseconds of uptime (see [`crate::timeline`]).
     pub until_ms: u64,
 }
 
@@ -83,10 +83,21 @@ impl SafePoints {
         last: Timestamp,
     ) -> Option<Timestamp> {
         let retention_ms = u64::try_from(retention.as_millis()).unwrap_or(u64::MAX);
+        self.wanted_txn_from(now_ms.saturating_sub(retention_ms), now_ms, last)
+    }
+
+    /// Like [`Self::wanted_txn`], with two scales of time: the retention begins at
+    /// `retained_from_ms` of the oracle's time, and barriers end by `uptime_ms`.
+    pub fn wanted_txn_from(
+        &mut self,
+        retained_from_ms: u64,
+        uptime_ms: u64,
+        last: Timestamp,
+    ) -> Option<Timestamp> {
         // A commit is at most one above what was issued: so all commits are below this.
         let next_ms = last.physical_ms() + 1;
-        let oldest_kept = Timestamp::from_ms(now_ms.saturating_sub(retention_ms).min(next_ms));
-        let living = self.barriers.values().filter(|barrier| barrier.until_ms > now_ms);
+        let oldest_kept = Timestamp::from_ms(retained_from_ms.min(next_ms));
+        let living = self.barriers.values().filter(|barrier| barrier.until_ms > uptime_ms);
         let wanted = living.map(|barrier| barrier.ts).fold(oldest_kept, Timestamp::min);
         if wanted <= self.txn {
             return None;

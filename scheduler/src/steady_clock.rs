@@ -11,7 +11,7 @@ use std::time::Duration;
 const HEARD_FOR: Duration = Duration::from_mins(1);
 
 /// The clock runs at most a tenth faster or slower than real time.
-const CORRECTION_SHARE: i64 = 10;
+pub(crate) const CORRECTION_SHARE: i64 = 10;
 
 /// Milliseconds since the Unix epoch, as monotonic time goes on.
 #[derive(Clone, Debug)]

@@ -116,6 +116,12 @@ impl TimestampOracle {
         self.is_set = true;
         self.clock.approach(wall_ms, now);
     }
+
+    /// Sets the oracle's time forward at once. It never goes back.
+    pub fn jump_to(&mut self, wall_ms: u64, now: Duration) {
+        self.is_set = false;
+        self.approach(wall_ms, now);
+    }
 }
 
 #[cfg(test)]

@@ -5,9 +5,11 @@
 //! - `parts`: what several calls have in common;
 //! - `answer`: what they return;
 //! - `get_each`: the gets of many transactions in one call;
+//! - `clocks`: timestamps of the past, and trouble with clocks;
 //! - `error`: why a call was refused, and locks.
 
 mod answer;
+mod clocks;
 mod error;
 mod garbage;
 mod get_each;
@@ -18,6 +20,7 @@ mod request;
 mod tests;
 
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
+pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
@@ -96,6 +99,10 @@ interface! {
         @14 set_gc_barrier(GcBarrier);
         /// Reads keys, each at its own timestamp. Skips those that it would have to wait for.
         @15 get_each(GetEach, room);
+        /// The timestamp of an earlier state, if the store leads the system region.
+        @16 timestamp_ago(TimestampAgo);
+        /// Trouble with the stores' clocks, if the store leads the system region.
+        @17 clock_report(AskClocks);
     }
     and {
         /// Announces a call that reads a single key soon, so that the store can prefetch keys

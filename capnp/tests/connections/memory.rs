@@ -101,6 +101,7 @@ impl Memory {
     }
 
     /// The most calls that ran together, up to the last one that has ended.
+    #[allow(dead_code, reason = "not every user of this module does")]
     pub(crate) fn running_peak(&self) -> usize {
         self.0.running_peak.get()
     }

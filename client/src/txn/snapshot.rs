@@ -28,7 +28,8 @@ const KEYS_AT_ONCE: usize = 64;
 pub enum At {
     /// The state of now.
     Now,
-    /// The state as it was this long ago.
+    /// The state as it was this long ago. Refused if the cluster cannot tell when that was, because
+    /// it was down for long since then, or started with a wrong clock.
     Age(Duration),
     /// The state at a timestamp that was issued.
     Timestamp(Timestamp),
@@ -63,10 +64,7 @@ impl Cluster {
     pub async fn snapshot(&self, at: At) -> Result<Snapshot, Error> {
         let read_ts = match at {
             At::Now => self.timestamp().await?,
-            At::Age(age) => {
-                let ms = u64::try_from(age.as_millis()).unwrap_or(u64::MAX);
-                self.timestamp().await?.minus_ms(ms)
-            }
+            At::Age(age) => self.timestamp_ago(age).await?,
             At::Timestamp(ts) => {
                 // A store would believe a timestamp of the next second.
                 let latest = self.timestamp().await?;

@@ -6,15 +6,19 @@
 //! - The lease is checked after timestamps were reserved. If another store leads by then, nobody
 //!   gets them.
 
+pub(crate) mod clocks;
+
 use crate::cluster::metadata;
+use crate::cluster::oracle::clocks::ClusterClock;
 use crate::core::Shard;
 use crate::core::timestamps::PresentOracle;
 use crate::replica::Peer;
-use pinion_capnp::admin::{OracleState, StoreClock};
-use pinion_capnp::system_records::{MalformedRecord, SystemRecord, TimestampBound};
+use pinion_capnp::admin::OracleState;
+use pinion_capnp::system_records::{MalformedRecord, OracleRecord, SystemRecord};
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::TimestampOracle;
-use pinion_types::{Issued, Refusal, StoreId, Term};
+use pinion_scheduler::timekeeper::Timekeeper;
+use pinion_types::{Issued, Refusal, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -97,52 +101,52 @@ impl Shard {
     async fn write_timestamp_bound(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
         let term = peer.term();
         let key = metadata::timestamp_bound_key();
-        let known = {
-            let present = self.0.oracle.present.borrow();
-            let present = present.as_ref().filter(|present| present.term == term);
-            present.map(|present| (present.oracle.clone(), present.record.clone()))
-        };
         self.load_safe_points(peer).await?;
-        let now = monotonic();
-        let (oracle, record) = match known {
-            Some((oracle, record)) => (oracle, Some(record)),
+        let clock = ClusterClock::new(self, peer);
+        clock.read();
+        let known = clock.with_oracle(|present| {
+            (present.oracle.clone(), present.keeper.clone(), Some(present.record.clone()))
+        });
+        let (oracle, keeper, record) = match known {
+            Some(known) => known,
             None => {
                 let record = self.read_metadata(peer, &key).await?;
-                let bound =
-                    TimestampBound::decode(record.as_deref()).map_err(|error| damaged(&error))?;
-                let mut oracle = TimestampOracle::new(bound.bound_ms, now);
+                let stored =
+                    OracleRecord::decode(record.as_deref()).map_err(|error| damaged(&error))?;
+                let now = monotonic();
+                let mut oracle = TimestampOracle::new(stored.bound_ms, now);
+                let mut keeper = Timekeeper::new(stored.time, &oracle, now);
                 // The first oracle of a cluster has nothing else to go by. Where the cluster has
                 // gone on without a majority, the bound may be an old one.
-                let is_alone = bound.bound_ms == 0 || self.0.ids_from.get() > 0;
+                let is_alone = stored.bound_ms == 0 || self.0.ids_from.get() > 0;
                 if let Some(ms) = self.agreed_ms().or_else(|| is_alone.then(wall_ms)) {
-                    oracle.approach(ms, now);
+                    keeper.read_clocks(&mut oracle, ms, now);
                 }
-                (oracle, record)
+                if is_alone {
+                    keeper.follow(&mut oracle, now);
+                }
+                (oracle, keeper, record)
             }
         };
-        let Some(bound_ms) = oracle.wanted_bound_ms(now) else { return Ok(()) };
-        let new = TimestampBound { bound_ms }
+        let Some(bound_ms) = oracle.wanted_bound_ms(monotonic()) else { return Ok(()) };
+        let new = OracleRecord { bound_ms, time: keeper.record() }
             .encode_over(record.as_deref())
             .map_err(|error| damaged(&error))?;
         if !self.swap(peer, key, record, new.clone()).await? || peer.term() != term {
             return Err(peer.not_leader());
         }
-        let mut there = self.0.oracle.present.borrow_mut();
         // Timestamps were issued in the meantime, below the earlier bound.
-        let mut oracle = match there.take().filter(|there| there.term == term) {
-            Some(there) => there.oracle,
-            None => oracle,
-        };
+        let there = self.0.oracle.present.take().filter(|there| there.term == term);
+        let (mut oracle, keeper) =
+            there.map_or((oracle, keeper), |there| (there.oracle, there.keeper));
         oracle.set_bound_ms(bound_ms);
-        if let Some(ms) = self.agreed_ms() {
-            oracle.approach(ms, monotonic());
-        }
-        *there = Some(PresentOracle { term, oracle, record: new });
+        self.0.oracle.present.replace(Some(PresentOracle { term, oracle, keeper, record: new }));
+        clock.read();
         Ok(())
     }
 
     /// The time that the wall clocks of most stores agree about.
-    fn agreed_ms(&self) -> Option<u64> {
+    pub(super) fn agreed_ms(&self) -> Option<u64> {
         let now = monotonic();
         let mut clocks = self.0.oracle.clocks.borrow_mut();
         clocks.hear(self.0.store, wall_ms(), now);
@@ -167,19 +171,13 @@ impl Shard {
             None => return Err(peer.not_leader()),
         };
         let now_ms = oracle.now_ms(now);
-        self.0.oracle.clocks.borrow_mut().hear(self.0.store, wall_ms(), now);
-        let clocks = self.0.oracle.clocks.borrow();
-        let clock = |(store, ms): (StoreId, u64)| StoreClock {
-            store,
-            ahead_ms: i64::try_from(i128::from(ms) - i128::from(now_ms)).unwrap_or(i64::MAX),
-        };
         Ok(OracleState {
             store: self.0.store,
             now_ms,
             bound_ms: oracle.bound_ms(),
             last,
             issued: oracle.issued(),
-            clocks: clocks.at(now).map(clock).collect(),
+            clocks: ClusterClock::new(self, &peer).offsets(now_ms),
         })
     }
 }

@@ -4,13 +4,14 @@
 //! it: otherwise the next leader could begin below what stores have removed already.
 
 use crate::cluster::metadata;
+use crate::cluster::oracle::clocks::ClusterClock;
 use crate::cluster::oracle::{damaged, monotonic, wall_ms};
 use crate::core::Shard;
 use crate::core::timestamps::PresentSafePoints;
 use crate::replica::{Peer, ScanLimits};
 use bytes::Bytes;
 use pinion_capnp::link::CleanReport;
-use pinion_capnp::system_records::{self, BarrierRecord, SystemRecord};
+use pinion_capnp::system_records::{self, BarrierRecord, OracleRecord, SystemRecord, TimedBarrier};
 use pinion_capnp::txn::{BARRIERS_MAX, GcBarrier, SafePointsReport};
 use pinion_scheduler::safe_points::Barrier;
 use pinion_scheduler::{CleanRanges, SafePoints};
@@ -52,6 +53,7 @@ impl Shard {
                 present.clean.add(start, end, report.up_to);
             }
         })?;
+        ClusterClock::new(self, peer).keep();
         if let Err(refusal) = self.raise_safe_points(peer).await {
             // The disk may be full. What is durable still helps.
             log::debug!("the safe points stay for now: {refusal}");
@@ -65,12 +67,12 @@ impl Shard {
         peer: &Rc<Peer>,
         barrier: GcBarrier,
     ) -> Result<SafePointsReport, Refusal> {
-        // The oracle's time decides when a barrier ends.
+        // The oracle's uptime decides when a barrier ends.
         self.issue_timestamps(peer, 1).await?;
         let key = metadata::barrier_key(&barrier.owner);
         let there = self.read_metadata(peer, &key).await?;
-        let now_ms =
-            self.oracle_ms(peer).ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
+        let now = self.oracle_ms(peer).zip(ClusterClock::new(self, peer).uptime_ms());
+        let (now_ms, uptime_ms) = now.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
         if barrier.ttl_ms == 0 {
             if there.is_some() && !self.remove(peer, key, there).await? {
                 return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
@@ -81,7 +83,7 @@ impl Shard {
         // An oracle that has not heard the other stores' clocks yet may be far behind, and jump.
         let own_ms = if self.is_oracle_set(peer) { 0 } else { wall_ms() };
         let until_ms = now_ms.max(own_ms).saturating_add(barrier.ttl_ms);
-        let held = Barrier { ts: barrier.ts, until_ms };
+        let held = Barrier { ts: barrier.ts, until_ms: uptime_ms.saturating_add(barrier.ttl_ms) };
         let earlier = self.with_safe_points(peer, |present| {
             let count = present.points.barriers().count();
             let earlier = present.points.barriers().find(|(owner, _)| *owner == barrier.owner);
@@ -94,8 +96,9 @@ impl Shard {
             let set = present.points.set_barrier(&barrier.owner, held);
             set.map(|()| earlier).map_err(|error| Refusal::invalid(error.to_string()))
         })??;
-        let new = BarrierRecord { ts: held.ts, until_ms }.encode_over(there.as_deref());
-        let written = match new {
+        let new = BarrierRecord { ts: held.ts, until_ms };
+        let new = TimedBarrier { barrier: new, until_uptime_ms: held.until_ms };
+        let written = match new.encode_over(there.as_deref()) {
             Ok(new) => self.swap(peer, key, there, new).await,
             Err(error) => Err(damaged(&error)),
         };
@@ -127,6 +130,9 @@ impl Shard {
         let kept = system_records::SafePoints::decode(record.as_deref())
             .map_err(|error| damaged(&error))?;
         let points = SafePoints::new(kept.txn, kept.gc, self.read_barriers(peer).await?);
+        let bound = self.read_metadata(peer, &metadata::timestamp_bound_key()).await?;
+        let stored = OracleRecord::decode(bound.as_deref()).map_err(|error| damaged(&error))?;
+        let uptime_ms = bound.map(|_| stored.time.timeline.last().uptime_ms);
         if peer.term() != term {
             return Err(peer.not_leader());
         }
@@ -134,7 +140,7 @@ impl Shard {
         // Another task may have been faster, and have raised them since.
         if !is_known(&there) {
             let clean = CleanRanges::default();
-            *there = Some(PresentSafePoints { term, points, clean, record });
+            *there = Some(PresentSafePoints { term, points, clean, uptime_ms, record });
         }
         Ok(())
     }
@@ -153,8 +159,8 @@ impl Shard {
         let barrier = |(key, value): &(Vec<u8>, Vec<u8>)| {
             let owner = metadata::owner_of_barrier(key)
                 .ok_or_else(|| Refusal::Internal("a key of no barrier".into()))?;
-            let record = BarrierRecord::decode(Some(value)).map_err(|error| damaged(&error))?;
-            Ok((owner, Barrier { ts: record.ts, until_ms: record.until_ms }))
+            let record = TimedBarrier::decode(Some(value)).map_err(|error| damaged(&error))?;
+            Ok((owner, Barrier { ts: record.barrier.ts, until_ms: record.until_uptime_ms }))
         };
         scanned.pairs.iter().map(barrier).collect()
     }
@@ -205,6 +211,10 @@ impl Shard {
         if !self.swap(peer, metadata::safe_points_key(), record, bytes.clone()).await? {
             return Err(peer.not_leader());
         }
+        let uptime_ms = ClusterClock::new(self, peer).with_oracle(|present| {
+            present.keeper.forget_before(new.gc.physical_ms());
+            present.keeper.uptime_ms()
+        });
         let ended = self.with_safe_points(peer, |present| {
             present.record = Some(bytes);
             if let Some(ts) = txn {
@@ -213,36 +223,34 @@ impl Shard {
             if let Some(ts) = gc {
                 present.points.set_gc(ts);
             }
-            self.oracle_ms(peer).map(|now_ms| present.points.ended_barriers(now_ms))
+            uptime_ms.map(|now_ms| present.points.ended_barriers(now_ms))
         })?;
         for owner in ended.unwrap_or_default() {
             let key = metadata::barrier_key(&owner);
             let there = self.read_metadata(peer, &key).await?;
-            let record =
-                BarrierRecord::decode(there.as_deref()).map_err(|error| damaged(&error))?;
+            let record = TimedBarrier::decode(there.as_deref()).map_err(|error| damaged(&error))?;
             // Its owner may have renewed it.
-            let has_ended = |now_ms| record.until_ms <= now_ms;
-            if self.oracle_ms(peer).is_some_and(has_ended) && self.remove(peer, key, there).await? {
+            let has_ended = |now_ms| record.until_uptime_ms <= now_ms;
+            if uptime_ms.is_some_and(has_ended) && self.remove(peer, key, there).await? {
                 self.with_safe_points(peer, |present| present.points.remove_barrier(&owner))?;
             }
         }
         Ok(())
     }
 
-    fn wanted_safe_points(&self, peer: &Peer) -> Result<Option<Wanted>, Refusal> {
-        let last = {
-            let oracle = self.0.oracle.present.borrow();
-            let oracle = oracle.as_ref().filter(|present| present.term == peer.term());
-            oracle.map(|present| (present.oracle.now_ms(monotonic()), present.oracle.last()))
-        };
+    fn wanted_safe_points(&self, peer: &Rc<Peer>) -> Result<Option<Wanted>, Refusal> {
         let (retention, every) = (self.0.limits.retention, self.0.limits.collect_every());
+        let last = ClusterClock::new(self, peer).with_oracle(|present| {
+            let keeper = &present.keeper;
+            (keeper.retained_from_ms(retention), keeper.uptime_ms(), present.oracle.last())
+        });
         self.with_safe_points(peer, |present| {
             let points = &mut present.points;
             let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-            let txn = last.and_then(|(now_ms, last)| {
-                let wanted = points.wanted_txn(now_ms, retention, last)?;
+            let txn = last.and_then(|(from_ms, uptime_ms, last)| {
+                let wanted = points.wanted_txn_from(from_ms, uptime_ms, last)?;
                 // Small steps would only cost writes, unless it stays there.
-                let is_held = wanted < Timestamp::from_ms(now_ms).minus_ms(ms(retention));
+                let is_held = wanted < Timestamp::from_ms(from_ms);
                 (is_held || wanted >= points.txn().plus_ms(ms(every))).then_some(wanted)
             });
             let zone = [Zone::Transactional.prefix()];
@@ -260,7 +268,7 @@ impl Shard {
     /// The safe points, if this store still leads the system region.
     async fn report_safe_points(&self, peer: &Rc<Peer>) -> Result<SafePointsReport, Refusal> {
         self.load_safe_points(peer).await?;
-        let now_ms = self.oracle_ms(peer).unwrap_or_else(wall_ms);
+        let now_ms = ClusterClock::new(self, peer).uptime_ms().unwrap_or_else(wall_ms);
         let report = self.with_safe_points(peer, |present| {
             let barriers = present.points.barriers().map(|(owner, barrier)| GcBarrier {
                 owner: owner.to_owned(),

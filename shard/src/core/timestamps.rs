@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
+use pinion_scheduler::timekeeper::Timekeeper;
 use pinion_scheduler::{CleanRanges, SafePoints, TimestampOracle, WallClocks};
 use pinion_types::{Issued, Refusal, Term, Timestamp};
 use std::cell::{Cell, RefCell};
@@ -37,6 +38,8 @@ pub(crate) struct PresentSafePoints {
     pub(crate) term: Term,
     pub(crate) points: SafePoints,
     pub(crate) clean: CleanRanges,
+    /// The stored uptime when they were read. `None` if no timestamp was issued before.
+    pub(crate) uptime_ms: Option<u64>,
     /// Their record, as it is stored.
     pub(crate) record: Option<Bytes>,
 }
@@ -45,6 +48,7 @@ pub(crate) struct PresentSafePoints {
 pub(crate) struct PresentOracle {
     pub(crate) term: Term,
     pub(crate) oracle: TimestampOracle,
+    pub(crate) keeper: Timekeeper,
     /// The record of the upper bound, as it is stored.
     pub(crate) record: Bytes,
 }

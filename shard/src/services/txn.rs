@@ -15,6 +15,7 @@ mod room;
 mod run;
 
 use self::run::Started;
+use crate::cluster::oracle::clocks::ClusterClock;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
@@ -25,10 +26,10 @@ use crate::services::checks;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{
-    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, Found, GcBarrier, Get,
-    GetEach, GetSafePoints, GetTimestamps, Header, Heartbeat, InRegion, LockPage, Locks, Place,
-    Prewrite, Refresh, ResolveLock, Resolved, SafePointsReport, ScanCall, TxnCommand, TxnPage,
-    answer_of,
+    AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClockReport,
+    Commit, Found, GcBarrier, Get, GetEach, GetSafePoints, GetTimestamps, Header, Heartbeat,
+    InRegion, LockPage, Locks, PastTimestamp, Place, Prewrite, Refresh, ResolveLock, Resolved,
+    SafePointsReport, ScanCall, TimestampAgo, TxnCommand, TxnPage, answer_of,
 };
 use pinion_capnp::{TxnAnswer, TxnService};
 use pinion_runtime::boxed;
@@ -156,6 +157,21 @@ impl TxnService for Shard {
 
     async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {
         self.timestamps(call).await
+    }
+
+    async fn timestamp_ago(
+        &self,
+        TimestampAgo(age): TimestampAgo,
+    ) -> Result<PastTimestamp, Refusal> {
+        let find = async move |shard: Self, peer| {
+            ClusterClock::new(&shard, &peer).timestamp_ago(age).await
+        };
+        self.at_system_leader(find).await.map(PastTimestamp)
+    }
+
+    async fn clock_report(&self, _: AskClocks) -> Result<ClockReport, Refusal> {
+        let report = async |shard: Self, peer| ClusterClock::new(&shard, &peer).report().await;
+        self.at_system_leader(report).await
     }
 
     async fn safe_points(&self, _: GetSafePoints) -> Result<SafePointsReport, Refusal> {

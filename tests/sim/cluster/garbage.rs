@@ -1,6 +1,8 @@
 //! Old versions of transactional keys: they go after the retention, and not before anybody who may
 //! read them.
 
+mod clocks;
+
 use super::stores::{Cluster, Store};
 use super::transactions::{Client, begin, read, with_client_of};
 use crate::store::limits;

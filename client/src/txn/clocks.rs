@@ -1,0 +1,33 @@
+//! Timestamps of the past, and trouble with the stores' wall clocks.
+
+use crate::cluster::Cluster;
+use crate::handle::handles;
+use crate::{ClientError, Error};
+use pinion_capnp::txn::{AskClocks, ClockReport, TimestampAgo};
+use pinion_types::Timestamp;
+use std::time::Duration;
+
+handles! {
+    /// Trouble with the stores' wall clocks; see [`Cluster::clock_report`].
+    clock_report() -> ClockReport;
+}
+
+impl Cluster {
+    /// Recent jumps of the stores' wall clocks, and clocks that are far from the oracle's time.
+    pub async fn clock_report(&self) -> Result<ClockReport, Error> {
+        self.ask_scheduler(&AskClocks).await
+    }
+
+    /// The timestamp of the state as it was `age` ago.
+    pub(super) async fn timestamp_ago(&self, age: Duration) -> Result<Timestamp, Error> {
+        // Reads tell their regions of this one, to show that the earlier one is issued.
+        let latest = self.timestamp().await?;
+        match self.ask_scheduler(&TimestampAgo(age)).await {
+            // A store of an earlier version keeps no timeline.
+            Err(Error::Failed(ClientError::Unimplemented(_))) => {
+                Ok(latest.minus_ms(u64::try_from(age.as_millis()).unwrap_or(u64::MAX)))
+            }
+            answer => Ok(answer?.0.min(latest)),
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! How the oracle's time relates to the time that has passed.
+//!
+//! The oracle's time jumps at restarts, and runs fast or slow to meet the wall clocks. So the
+//! difference of two timestamps is not a duration. The timeline relates three scales:
+//!
+//! | scale | counts | decides |
+//! | --- | --- | --- |
+//! | oracle time | the physical part of timestamps | order, and the life of locks |
+//! | uptime | monotonic time while an oracle ran | the retention, and the end of barriers |
+//! | real time | uptime, and the short pauses between two oracles | reads by age |
+//!
+//! It is a list of marks, with straight lines between them. No scale falls from one mark to the
+//! next. All three begin at the first oracle's time, and count milliseconds.
+
+use crate::steady_clock::CORRECTION_SHARE;
+
+/// The most marks of a timeline. A change of the oracle adds about four.
+pub const MARKS_MAX: usize = 64;
+
+/// How far a mark may be from a line that stands for it.
+const ERROR_MS_MAX: u64 = 50;
+
+/// One moment on all three scales.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Mark {
+    /// The oracle's time.
+    pub oracle_ms: u64,
+    /// The time that oracles have seen pass.
+    pub uptime_ms: u64,
+    /// Uptime and known pauses.
+    pub real_ms: u64,
+}
+
+impl Mark {
+    /// The mark after `ms` on every scale.
+    #[must_use]
+    pub fn plus_ms(self, ms: u64) -> Self {
+        Self {
+            oracle_ms: self.oracle_ms.saturating_add(ms),
+            uptime_ms: self.uptime_ms.saturating_add(ms),
+            real_ms: self.real_ms.saturating_add(ms),
+        }
+    }
+
+    /// The speeds at which an oracle gets from here to `later` without a pause, as a bit for each
+    /// of slow, normal and fast.
+    fn speeds_to(self, later: Self) -> u8 {
+        let passed = later.uptime_ms - self.uptime_ms;
+        if later.real_ms - self.real_ms != passed {
+            return 0;
+        }
+        let correction = passed / CORRECTION_SHARE.unsigned_abs();
+        let fits =
+            |ms: u64| u8::from(ms.abs_diff(later.oracle_ms - self.oracle_ms) <= ERROR_MS_MAX);
+        fits(passed - correction) | fits(passed) << 1 | fits(passed.saturating_add(correction)) << 2
+    }
+}
+
+/// The marks, the oldest first. There is always one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Timeline(Vec<Mark>);
+
+impl Timeline {
+    /// A timeline that begins at this time of the oracle.
+    pub fn new(oracle_ms: u64) -> Self {
+        Self(vec![Mark::default().plus_ms(oracle_ms)])
+    }
+
+    /// The timeline of stored marks. `None` if there are none, or they are out of order.
+    pub fn from_marks(marks: Vec<Mark>) -> Option<Self> {
+        let rises = |a: &Mark, b: &Mark| {
+            a.oracle_ms <= b.oracle_ms && a.uptime_ms <= b.uptime_ms && a.real_ms <= b.real_ms
+        };
+        (!marks.is_empty() && marks.is_sorted_by(rises)).then_some(Self(marks))
+    }
+
+    /// All marks.
+    pub fn marks(&self) -> &[Mark] {
+        &self.0
+    }
+
+    /// The latest mark.
+    pub fn last(&self) -> Mark {
+        self.0[self.0.len() - 1]
+    }
+
+    /// Appends the moment at which the oracle shows `oracle_ms`, `passed_ms` after the last mark.
+    pub fn advance(&mut self, passed_ms: u64, oracle_ms: u64) {
+        let last = self.last();
+        let mark = Mark { oracle_ms: oracle_ms.max(last.oracle_ms), ..last.plus_ms(passed_ms) };
+        if let [.., start, _] = self.0[..]
+            && start.speeds_to(last) & start.speeds_to(mark) != 0
+        {
+            self.0.pop();
+        }
+        if mark != self.last() {
+            self.0.push(mark);
+        }
+    }
+
+    /// Notes that `pause_ms` passed between an oracle's last mark and the start of the next oracle
+    /// at `start_ms`. The earlier one may have run on for that long, up to `start_ms`.
+    pub fn insert_pause(&mut self, start_ms: u64, pause_ms: u64) {
+        let at = self.0.partition_point(|mark| mark.oracle_ms < start_ms);
+        if at == 0 || at == self.0.len() {
+            return;
+        }
+        for mark in &mut self.0[at..] {
+            mark.real_ms = mark.real_ms.saturating_add(pause_ms);
+        }
+        let before = self.0[at - 1];
+        let end = before.plus_ms(pause_ms.min(start_ms - before.oracle_ms));
+        self.0.insert(at, Mark { uptime_ms: before.uptime_ms, ..end });
+    }
+
+    /// The oracle's time `ms` of uptime before the last mark.
+    pub fn before_uptime(&self, ms: u64) -> u64 {
+        self.before(ms, |mark| mark.uptime_ms)
+    }
+
+    /// The oracle's time `ms` of real time before the last mark.
+    pub fn before_real(&self, ms: u64) -> u64 {
+        self.before(ms, |mark| mark.real_ms)
+    }
+
+    fn before(&self, ms: u64, scale: fn(Mark) -> u64) -> u64 {
+        let Some(then) = scale(self.last()).checked_sub(ms) else { return 0 };
+        match self.0.partition_point(|mark| scale(*mark) < then) {
+            0 => self.0[0].oracle_ms.saturating_sub(scale(self.0[0]) - then),
+            at => interpolate(self.0[at - 1], self.0[at], then, scale),
+        }
+    }
+
+    /// Removes the marks that only describe the time before `oracle_ms`.
+    pub fn forget_before(&mut self, oracle_ms: u64) {
+        let older = self.0.partition_point(|mark| mark.oracle_ms < oracle_ms);
+        self.0.drain(..older.saturating_sub(1));
+    }
+
+    /// Removes the marks that matter least, until [`MARKS_MAX`] are left. Returns the oracle's time
+    /// before which that has made the timeline wrong by more than `error_ms_max`, or 0.
+    pub fn thin_out(&mut self, error_ms_max: u64) -> u64 {
+        let error = |three: &[Mark]| {
+            let off = |scale: fn(Mark) -> u64| {
+                interpolate(three[0], three[2], scale(three[1]), scale).abs_diff(three[1].oracle_ms)
+            };
+            off(|mark| mark.uptime_ms).max(off(|mark| mark.real_ms))
+        };
+        let mut wrong_until_ms = 0;
+        while self.0.len() > MARKS_MAX
+            && let Some((error_ms, at)) = self.0.windows(3).map(error).zip(1..).min()
+        {
+            self.0.remove(at);
+            if error_ms > error_ms_max {
+                wrong_until_ms = wrong_until_ms.max(self.0[at].oracle_ms);
+            }
+        }
+        wrong_until_ms
+    }
+}
+
+/// The oracle's time when `scale` showed `then`, on the line between two marks.
+fn interpolate(from: Mark, to: Mark, then: u64, scale: fn(Mark) -> u64) -> u64 {
+    let share = u128::from(to.oracle_ms - from.oracle_ms) * u128::from(then - scale(from));
+    let share = share.checked_div((scale(to) - scale(from)).into()).unwrap_or(0);
+    from.oracle_ms + u64::try_from(share).expect("the share is at most the whole")
+}
