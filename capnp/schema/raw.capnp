@@ -5,6 +5,7 @@
 # Keys here are the caller's keys, without zone byte. A key is 1 byte to 4 KiB, a value 0 bytes to 8
 # MiB (both are settings of the server). An acknowledged write is durable. Calls of one connection
 # run concurrently: a call sent while another is outstanding may take effect before it.
+# Dropping a promise cancels a read. A write that has arrived goes on while the connection is open.
 #
 # Every request may carry
 # - `context`: the region that the caller means. Without it the store routes;
@@ -69,7 +70,7 @@ interface BulkLoader {
   # ends the load: later chunks throw, and `done` says why. Chunks of 256 KiB to 1 MiB do best.
 
   done @1 () -> LoadAnswer;
-  # Waits for the chunks before it.
+  # Waits for the chunks before it, whether or not the caller awaited them.
 }
 
 struct KeyValue {
