@@ -1,5 +1,5 @@
-//! `cargo xtask python`: ruff on the Python files that ruff.toml does not exclude, and mypy on those
-//! of them that are not tests.
+//! `cargo xtask python`: ruff on the Python files that ruff.toml does not exclude, and mypy on
+//! those of them that are not tests.
 
 use crate::{setup, shell, workspace};
 use anyhow::Result;
