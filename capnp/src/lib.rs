@@ -39,6 +39,11 @@ pub mod generated {
     pub mod txn_capnp;
 }
 
+/// The earlier name and path of [`Refusal`].
+pub mod error {
+    pub use pinion_types::Refusal as WireError;
+}
+
 pub use calls::admin::{AdminService, JoinRequest, Joined, RegionInfo, RegionPage, StoreInfo};
 pub use calls::link::{
     LinkHello, LinkService, NoLinks, RegionMessage, SnapshotChunk, SnapshotKey, SnapshotOffer,
@@ -50,7 +55,8 @@ pub use calls::raw::{
 pub use calls::txn::{NoTxns, TxnAnswer, TxnService};
 pub use calls::{admin, link, raw, txn};
 pub use connection::client::{Client, ClientError, LinkClient};
-pub use connection::{client, server};
+pub use connection::{client, frame, server};
+pub use error::WireError;
 pub use limits::{ENTRY_BYTES_MAX, Limits, RequestLimits};
 pub use link_sender::{LinkLimits, LinkSender, LinkStatistics};
 pub use pinion_types::{PeerChange, PeerChangeKind, Refusal, StoreRecord};

@@ -35,6 +35,8 @@ pub use cluster::Cluster;
 pub use error::Error;
 pub use handle::{Blocking, Client};
 pub use options::Options;
+/// The earlier name of [`Refusal`].
+pub use pinion_capnp::WireError;
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, ChangePeers, ChangeRules, ChangeSetting, CheckChange, DefectInfo, Drain,
     DrainStore, Explained, LabelStore, OperatorInfo, OracleState, Placement, Rule, RuleCheck,

@@ -4,5 +4,7 @@
 #[macro_use]
 mod uses;
 
+#[path = "4adc09a/client.rs"]
+mod release_4adc09a;
 #[path = "dee9144e/rust/mod.rs"]
 mod release_dee9144e;

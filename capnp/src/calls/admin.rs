@@ -12,8 +12,10 @@ pub use pinion_scheduler::plan::{Share, Spread};
 pub use pinion_scheduler::rules::{RuleCheck, UnmetRule};
 pub use pinion_scheduler::settings::{BALANCE_OFF_FOR, Unit as SettingUnit};
 pub use pinion_scheduler::{Placement, Rule};
+pub use pinion_types::{PeerChange, PeerChangeKind, StoreRecord};
 
 mod check;
+mod client;
 mod lost_logs;
 mod oracle;
 mod recover;

@@ -48,6 +48,11 @@ impl Results {
         Self { bytes: Vec::new(), items: vec![Item::Done; count] }
     }
 
+    /// Makes room for `bytes` more bytes of values.
+    pub fn reserve(&mut self, bytes: usize) {
+        self.bytes.reserve(bytes);
+    }
+
     /// The write at `index` is durable.
     pub fn set_done(&mut self, index: usize) {
         self.items[index] = Item::Done;
