@@ -77,6 +77,25 @@ groups:
           summary: "{{ $value }} regions are not placed as they should be"
           description: >-
             `pinion cluster status` names one, and `pinion cluster explain` says why it stays so.
+      - alert: PinionRulesUnmet
+        expr: max by (job) (pinion_scheduler_unmet_rules) > 0
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} placement rules cannot be met"
+          description: >-
+            `pinion cluster status` names them. Add or label stores, or change the rules.
+      - alert: PinionRegionsUnreported
+        expr: max by (job) (pinion_scheduler_lacks_regions) == 1
+        for: 2m
+        labels:
+          severity: critical
+        annotations:
+          summary: "the scheduler knows no region for some keys"
+          description: >-
+            Their region has no leader, and all its replicas may be on stores that are down.
+            `pinion cluster status` names the region or the keys. Start the missing stores.
       - alert: PinionReplicasDamaged
         expr: pinion_regions_with_damaged_files > 0 or pinion_regions_that_wait_for_all_voters > 0
         for: 5m

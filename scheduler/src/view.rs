@@ -120,10 +120,14 @@ impl ClusterView {
                 Condition::Unheard => store.config.state != StoreState::Removed,
                 _ => store.is_connected() && !store.has_told_all,
             });
-            let has_gap = self.edges != 0 || self.placed.is_empty();
-            self.is_complete = is_late || (waited_for.next().is_none() && !has_gap);
+            self.is_complete = is_late || (waited_for.next().is_none() && !self.has_gap());
         }
         self.is_complete
+    }
+
+    /// Whether some keys are in no region that has been reported.
+    pub fn has_gap(&self) -> bool {
+        self.edges != 0 || self.placed.is_empty()
     }
 
     /// The region that a stored key is in, as its leader has reported it.
@@ -172,7 +176,7 @@ impl ClusterView {
     /// The stores that have left and of which no region has a replica any more. Empty while some
     /// region is not known: the last copy of it may be on such a store.
     pub fn emptied_stores(&self) -> Vec<StoreId> {
-        if !self.is_complete || self.edges != 0 || self.placed.is_empty() {
+        if !self.is_complete || self.has_gap() {
             return Vec::new();
         }
         let left =

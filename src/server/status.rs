@@ -1,8 +1,8 @@
 //! The status port of a store: `/metrics` for Prometheus, `/healthz` for a supervisor that restarts
 //! a store that hangs, and `/readyz` for a load balancer.
 //!
-//! A thread of its own serves the port, so the pages answer whichever core stalls. It uses epoll: an
-//! executor would take locked memory from the cores.
+//! A thread of its own serves the port, so the pages answer whichever core stalls. It uses epoll:
+//! an executor would take locked memory from the cores.
 //!
 //! - [`cores`]: how the thread gets reports from the cores;
 //! - [`pages`]: what the pages make of the reports;

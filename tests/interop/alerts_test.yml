@@ -224,3 +224,29 @@ tests:
         exp_samples:
           - labels: '{alertname="PinionCallsRefused", instance="a"}'
             value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_scheduler_unmet_rules{job="pinion", instance="a"}
+        values: 0 1 0 0 0 1x20
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 14m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 15m
+        exp_samples:
+          - labels: '{alertname="PinionRulesUnmet", job="pinion"}'
+            value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_scheduler_lacks_regions{job="pinion", instance="a"}
+        values: 0 1 0 0 0 1x20
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 6m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - labels: '{alertname="PinionRegionsUnreported", job="pinion"}'
+            value: 1

@@ -46,6 +46,8 @@ struct RegionCounts {
 #[derive(Clone, Copy, Debug, Default)]
 struct SchedulerCounts {
     defects: usize,
+    unmet_rules: usize,
+    has_gap: bool,
     without_leader: usize,
 }
 
@@ -142,7 +144,12 @@ impl SchedulerCounts {
         let view = &present.as_ref().filter(|present| present.term == term)?.view;
         let down = view.stores().filter(|there| probed.down.contains(&there.store));
         let without_leader = down.map(|there| there.leaders).sum();
-        Some(Self { defects: view.defects().count(), without_leader })
+        Some(Self {
+            defects: view.defects().count(),
+            unmet_rules: view.unmet_rules().len(),
+            has_gap: view.has_gap(),
+            without_leader,
+        })
     }
 }
 
@@ -200,7 +207,7 @@ impl StoreHealth {
         let (stores, down) = self.0.first().map_or((0, 0), |core| (core.stores, core.stores_down));
         samples.level("stores", "Stores that belong to the cluster", stores);
         samples.level("stores_down", "Stores that do not answer this one", down);
-        let spare = self.0.iter().map(|core| match core.regions.without_quorum {
+        let spare = self.0.iter().map(|core| match core.regions.without_leader {
             0 => core.spare_stores,
             _ => 0,
         });
@@ -243,6 +250,10 @@ impl StoreHealth {
         samples.level("scheduler_regions_with_defects", help, own.defects);
         let help = "Regions whose last leader is on a store that is down; 0 on other stores";
         samples.level("scheduler_regions_without_leader", help, own.without_leader);
+        let help = "1 if no leader has reported the region of some keys; 0 on other stores";
+        samples.level("scheduler_lacks_regions", help, own.has_gap.into());
+        let help = "Placement rules that the stores cannot meet; 0 on other stores";
+        samples.level("scheduler_unmet_rules", help, own.unmet_rules);
     }
 
     fn reaches_scheduler(&self) -> bool {

@@ -136,6 +136,26 @@ fn a_rule_may_ask_for_one_voter_and_the_scheduler_sees_its_loss() {
         cluster.cut_power(lost);
         sleep(NOTICED).await;
         demand(&cluster.stores[other], true, &[("scheduler_regions_without_leader", 1)]);
+        demand(&cluster.stores[other], true, &[("scheduler_lacks_regions", 0)]);
+        // The next scheduler never hears of the region.
+        let next = (lost + 2) % 3;
+        client.transfer_leader(regions[0].region.id, Store::id(next)).await.unwrap();
+        sleep(NOTICED).await;
+        demand(&cluster.stores[next], true, &[("scheduler_lacks_regions", 1)]);
+        demand(&cluster.stores[other], true, &[("scheduler_regions_without_leader", 0)]);
+    });
+}
+
+#[test]
+fn a_rule_that_needs_more_stores_is_counted() {
+    three(async |cluster| {
+        start_probes(&cluster);
+        let start = vec![Zone::Transactional.prefix()];
+        let rule = Rule { name: "five".into(), start, replicas: Some(5), ..Rule::default() };
+        connect(&cluster).await.rules(ChangeRules::Set(rule)).await.unwrap();
+        sleep(NOTICED).await;
+        let scheduler = &cluster.stores[next_oracle(&cluster, None).await];
+        demand(scheduler, true, &[("scheduler_unmet_rules", 1)]);
     });
 }
 
