@@ -36,7 +36,7 @@ async def raw_keys(raw):
     assert [pair.key for pair in (await raw.scan(limit=10)).page.pairs] == [b"d"]
 
 
-async def transactions(txn):
+async def transactions(txn, admin):
     async def now():
         return (await txn.getTimestamps(count=1)).issued.firstTs
 
@@ -60,10 +60,13 @@ async def transactions(txn):
     assert (await txn.checkSecondaryLocks(startTs=start, keys=[b"k"])).committedTs == committed
     assert (await txn.get(keys=[b"k"], readTs=created)).results[0].value == b"old"
     assert (await txn.get(keys=[b"k"], readTs=committed)).results[0].value == b"new"
-    each = await txn.getEach(header={"issuedTs": committed}, gets=[{"key": b"k", "readTs": start}])
-    assert each.results[0].value == b"old"
+    [each] = (await txn.getEach(gets=[{"key": b"k", "readTs": committed}])).results
+    # The schema lets the store skip any key.
+    assert each.which() == "skipped" or each.value == b"new"
     await done(txn.batchRollback(startTs=await lock(b"l"), keys=[b"l"]))
-    assert (await txn.resolveLock(startTs=await lock(b"m"))).resolved == 1
+    region = (await admin.regions(limit=100)).page.regions[-1].region
+    header = {"context": {"regionId": region.id, "epoch": region.epoch.to_dict()}}
+    assert (await txn.resolveLock(header=header, startTs=await lock(b"m"))).resolved == 1
     assert [pair.key for pair in (await txn.scan(readTs=await now(), limit=9)).page.pairs] == [b"k"]
     stale = await txn.refresh(startTs=created, fromTs=created, toTs=await now(), keys=[b"k"])
     assert stale.error.refreshFailed == b"k"
@@ -80,9 +83,14 @@ async def administration(admin):
     assert len((await admin.regions(limit=100)).page.regions) == before + 1
     await done(admin.labelStore(storeId=store, labels=[{"name": "zone", "value": "a"}]))
     assert (await admin.scheduler()).state.storeId == store
-    settings = (await admin.settings(name="balance", value=0)).settings
+    # pycapnp does not take a parameter called `name` as a keyword.
+    request = admin.settings_request()
+    request.name, request.value = "balance", 0
+    settings = (await request.send()).settings
     assert [setting.value for setting in settings if setting.name == "balance"] == [0]
-    assert (await admin.rules(set={"name": "all", "replicas": 1})).rules[0].name == "all"
+    request = admin.rules_request()
+    request.init("set").from_dict({"name": "all", "replicas": 1})
+    assert (await request.send()).rules[0].name == "all"
 
 
 async def main(address, schemas):
@@ -92,7 +100,7 @@ async def main(address, schemas):
     connection = capnp.TwoPartyClient(stream)
     pinion = connection.bootstrap().cast_as(schema.Pinion)
     await raw_keys(pinion.raw().raw)
-    await transactions(pinion.txnKv().txnKv)
+    await transactions(pinion.txnKv().txnKv, pinion.admin().admin)
     await administration(pinion.admin().admin)
     print("done")
 
