@@ -127,3 +127,11 @@ fn table_names_are_numbers() {
         assert_eq!(table_file_number(name), None, "{name}");
     }
 }
+
+/// The header has the length and the checksum of the archive. They change with rkyv's byte order,
+/// alignment and width of pointers.
+#[test]
+fn an_edit_has_the_bytes_that_released_versions_write() {
+    let bytes = edit(1, &[2], &[table(3, 1, b"\0ra", b"\0rz")]).to_bytes();
+    assert_eq!(bytes[..16], *b"PTed\x01\0\0\0\xb8\0\0\0\xb7\xa9\x00\xac");
+}
