@@ -78,6 +78,12 @@ pub enum MachineError {
         /// What the kernel said.
         source: io::Error,
     },
+    /// The kernel has io_uring, but is older than glommio supports.
+    #[error("this kernel is Linux {release}; Linux 5.8 or newer is needed")]
+    KernelTooOld {
+        /// The kernel's release, as `uname -r` prints it.
+        release: String,
+    },
 }
 
 fn io_uring_advice(source: &io::Error) -> &'static str {

@@ -5,6 +5,8 @@ use crate::machine::{MachineConfig, MachineError};
 use std::io;
 use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 
+/// The oldest Linux that glommio supports. Our own code has a fallback for each newer feature.
+const KERNEL_MIN: (u32, u32) = (5, 8);
 /// Rings that glommio opens for an executor.
 const RINGS: usize = 3;
 /// What glommio asks of RLIMIT_MEMLOCK at the least.
@@ -31,6 +33,7 @@ pub(crate) fn check(config: &MachineConfig) -> Result<usize, MachineError> {
     }
     let rings =
         (0..config.cpus.len() * RINGS).map(|_| open_ring()).collect::<Result<Vec<_>, _>>()?;
+    check_kernel(&rustix::system::uname().release().to_string_lossy())?;
     let mut bytes = config.io_memory_bytes.next_multiple_of(PAGE_BYTES).max(IO_MEMORY_MIN_BYTES);
     while bytes >= IO_MEMORY_MIN_BYTES {
         if can_register(&rings, bytes)? {
@@ -53,6 +56,17 @@ fn can_register(rings: &[OwnedFd], bytes: usize) -> Result<bool, MachineError> {
         None => Ok(true),
         Some(error) if error.kind() == io::ErrorKind::OutOfMemory => Ok(false),
         Some(source) => Err(MachineError::RegistrationRefused { source }),
+    }
+}
+
+/// Refuses a release that is known to be too old.
+fn check_kernel(release: &str) -> Result<(), MachineError> {
+    let mut numbers = release.split(|c: char| !c.is_ascii_digit()).map_while(|n| n.parse().ok());
+    match numbers.next().zip(numbers.next()) {
+        Some(version) if version < KERNEL_MIN => {
+            Err(MachineError::KernelTooOld { release: release.to_owned() })
+        }
+        _ => Ok(()),
     }
 }
 
@@ -146,5 +160,35 @@ fn unregister(ring: &OwnedFd) {
             std::ptr::null::<libc::iovec>(),
             0,
         );
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn kernel_releases_are_compared_by_their_numbers() {
+        for release in ["5.8.0", "5.10.0-28-amd64", "6.1-rc2", "10.0", "custom", ""] {
+            assert!(check_kernel(release).is_ok(), "{release}");
+        }
+        for release in ["5.7.19", "5.4.0-150-generic", "4.19+"] {
+            assert!(check_kernel(release).is_err(), "{release}");
+        }
+    }
+
+    #[test]
+    fn errors_and_docs_name_the_same_lowest_kernel() {
+        let read = |name| std::fs::read_to_string(name).unwrap();
+        let source = io::Error::from_raw_os_error(libc::ENOSYS);
+        let lowest = format!("Linux {}.{} or ", KERNEL_MIN.0, KERNEL_MIN.1);
+        for text in [
+            check_kernel("5.4").unwrap_err().to_string(),
+            MachineError::IoUringRefused { source }.to_string(),
+            read("../README.md"),
+            read("../docs/operations.md"),
+        ] {
+            assert!(text.contains(&lowest), "{lowest:?} is not in {text:.100}");
+        }
     }
 }
