@@ -213,7 +213,7 @@ impl File {
     /// The file's length in bytes.
     pub async fn len(&self) -> io::Result<u64> {
         match &self.0 {
-            Handle::Real(file) => file.len().await,
+            Handle::Real(file) => file.len(),
             Handle::Simulated(file) => file.len().await,
         }
     }
@@ -357,6 +357,12 @@ pub async fn available_bytes(path: impl AsRef<Path>) -> io::Result<u64> {
         Some(here) => simulated::available_bytes(here).await,
         None => real::available_bytes(path.as_ref()).await,
     }
+}
+
+/// Whether `path` is on a file system that keeps its files in memory alone (tmpfs). A simulated
+/// disk never is.
+pub async fn is_in_memory(path: impl AsRef<Path>) -> io::Result<bool> {
+    Ok(!sim::is_simulated() && real::is_in_memory(path.as_ref().to_owned()).await?)
 }
 
 /// Takes the lock file `path` for this process; an error of kind `WouldBlock` when another process

@@ -23,5 +23,9 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     };
     let id = format!("{:016x}", server::found(&config)?);
     super::printer::line(id.as_bytes()).with_context(|| format!("cluster {id} is founded"))?;
+    let warning = async move { server::data_dir::durability_warning(&config.data_dir).await };
+    if let Ok(Some(warning)) = pinion_runtime::machine::block_on(warning) {
+        eprintln!("pinion: warning: {warning}");
+    }
     Ok(ExitCode::SUCCESS)
 }

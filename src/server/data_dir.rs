@@ -11,7 +11,7 @@
 //! The file `RESERVE` has no content. It keeps room for starts on a full disk.
 
 use anyhow::{Context, Result, bail};
-use pinion_runtime::fs::{self, DirLock};
+use pinion_runtime::fs::{self, DirEntry, DirLock};
 use std::io;
 use std::path::Path;
 
@@ -22,6 +22,10 @@ const LOCK_FILE: &str = "LOCK";
 const RESERVE_FILE: &str = "RESERVE";
 /// Bytes of the reserve. Too small: fewer starts on a disk that another program has filled.
 const RESERVE_BYTES: u64 = 16 << 20;
+/// Directories that file systems put at the root of a new volume.
+const VOLUME_DIRECTORIES: [&str; 4] = ["lost+found", ".snapshot", ".snapshots", ".zfs"];
+/// The runtime examines a disk with a file whose name begins so. A crash can leave it behind.
+const PROBE_PREFIX: &str = ".probe-";
 
 /// Whether a store has used the directory: it is there, and of this format.
 ///
@@ -58,10 +62,26 @@ pub(crate) async fn open(path: &Path) -> Result<DirLock> {
     Ok(lock)
 }
 
+/// A warning for the operator, if the directory does not survive a power cut.
+pub(crate) async fn durability_warning(path: &Path) -> Option<String> {
+    fs::is_in_memory(path).await.ok()?.then(|| {
+        format!(
+            "the data directory {} is on tmpfs, which is memory: nothing there survives a power \
+             cut or a reboot",
+            path.display()
+        )
+    })
+}
+
 /// Gives half of the reserve back if the disk is full, and fills the reserve if it has room. Each
 /// start needs a new segment of the log, if only a small one.
-pub(crate) async fn adjust_reserve(path: &Path) -> io::Result<()> {
-    let file = fs::OpenOptions::write().create().open(path.join(RESERVE_FILE)).await?;
+pub(crate) async fn adjust_reserve(path: &Path) -> Result<()> {
+    let file = path.join(RESERVE_FILE);
+    resize_reserve(&file).await.with_context(|| format!("cannot resize {}", file.display()))
+}
+
+async fn resize_reserve(path: &Path) -> io::Result<()> {
+    let file = fs::OpenOptions::write().create().open(path).await?;
     let (available, bytes) = (fs::available_bytes(path).await?, file.len().await?);
     if available < RESERVE_BYTES / 2 {
         file.set_len(bytes / 2).await?;
@@ -80,7 +100,7 @@ pub(crate) async fn open_to_look(path: &Path) -> Result<DirLock> {
     if !fs::exists(&file).await.with_context(|| format!("cannot look at {shown}"))? {
         bail!("{shown} has no file {FORMAT_FILE}: it is not a data directory of Pinion");
     }
-    check(&fs::read(&file).await?).with_context(|| format!("{}", file.display()))?;
+    check_file(&file).await?;
     match fs::lock(path.join(LOCK_FILE)).await {
         Ok(lock) => Ok(lock),
         Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -98,31 +118,58 @@ async fn make_format(path: &Path) -> Result<()> {
     if is_of_this_format(path).await? {
         return Ok(());
     }
+    sync_ancestors(path).await?;
     let file = path.join(FORMAT_FILE);
     fs::write_atomically(&file, &format_file())
         .await
         .with_context(|| format!("cannot write {}", file.display()))
 }
 
+/// Makes the directory's name durable, and the names above it. Any of them may be new: made by this
+/// process, by one that was killed, or by the operator a moment ago.
+async fn sync_ancestors(path: &Path) -> Result<()> {
+    use io::ErrorKind::{InvalidInput, PermissionDenied, ReadOnlyFilesystem, Unsupported};
+    let path =
+        std::path::absolute(path).with_context(|| format!("cannot look at {}", path.display()))?;
+    for ancestor in path.ancestors().skip(1) {
+        let synced = fs::sync_dir(ancestor).await.or_else(|error| match error.kind() {
+            // The store may not read the directory, or its file system has no sync.
+            PermissionDenied | InvalidInput | ReadOnlyFilesystem | Unsupported => Ok(()),
+            _ => Err(error),
+        });
+        synced.with_context(|| format!("cannot sync the directory {}", ancestor.display()))?;
+    }
+    Ok(())
+}
+
 /// Whether the directory is of this format; `false` when it is empty.
 async fn is_of_this_format(path: &Path) -> Result<bool> {
     let shown = path.display();
     let file = path.join(FORMAT_FILE);
-    if fs::exists(&file).await? {
-        check(&fs::read(&file).await?).with_context(|| format!("{}", file.display()))?;
+    if fs::exists(&file).await.with_context(|| format!("cannot look at {shown}"))? {
+        check_file(&file).await?;
         return Ok(true);
     }
-    let others = fs::read_dir(path).await?.into_iter().find(|entry| {
-        let ours = entry.name == LOCK_FILE || entry.name.starts_with(FORMAT_FILE);
-        !ours
-    });
-    if let Some(other) = others {
+    let entries = fs::read_dir(path).await.with_context(|| format!("cannot list {shown}"))?;
+    if let Some(other) = entries.iter().find(|entry| is_foreign(entry)) {
         bail!(
             "{shown} holds {:?} but no file {FORMAT_FILE}: it is not a data directory of Pinion",
             other.name
         );
     }
     Ok(false)
+}
+
+/// Whether neither the file system nor an interrupted first start has made this entry.
+fn is_foreign(entry: &DirEntry) -> bool {
+    let name = entry.name.as_str();
+    let ours = name == LOCK_FILE || name.starts_with(FORMAT_FILE) || name.starts_with(PROBE_PREFIX);
+    !(ours || entry.is_dir && VOLUME_DIRECTORIES.contains(&name))
+}
+
+async fn check_file(file: &Path) -> Result<()> {
+    let bytes = fs::read(file).await.with_context(|| format!("cannot read {}", file.display()))?;
+    check(&bytes).with_context(|| format!("{}", file.display()))
 }
 
 fn format_file() -> Vec<u8> {
@@ -166,6 +213,33 @@ fn word(bytes: &[u8], at: usize) -> Option<u32> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use pinion_runtime::sim;
+    use pinion_types::CoreId;
+
+    #[test]
+    fn a_new_directory_and_its_new_parents_survive_a_power_cut() {
+        let path = Path::new("/var/pinion/store");
+        for seed in 0..20 {
+            sim::run(sim::Config::new(seed), |simulation| {
+                let host = simulation.add_host("store");
+                let opened = host.spawn_core(CoreId(0), async { open(path).await.map(drop) });
+                simulation.block_on(opened).unwrap().unwrap();
+                host.crash();
+                host.start();
+                let is_used = simulation.block_on(host.spawn_core(CoreId(0), is_used(path)));
+                assert!(is_used.unwrap().unwrap(), "seed {seed}");
+            });
+        }
+    }
+
+    #[test]
+    fn entries_of_a_new_volume_or_an_interrupted_start_are_not_foreign() {
+        let foreign =
+            |name: &str, is_dir| is_foreign(&DirEntry { name: name.into(), is_dir, len: 0 });
+        assert!(!foreign("lost+found", true) && !foreign(".snapshot", true));
+        assert!(!foreign(".probe-1f", false) && !foreign("PINION.new", false));
+        assert!(foreign("lost+found", false) && foreign(".git", true) && foreign("cores", true));
+    }
 
     #[test]
     fn a_format_file_is_checked_to_the_byte() {

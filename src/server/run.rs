@@ -6,6 +6,7 @@ use crate::cli::exit;
 use crate::config::Config;
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select};
+use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{machine, spawn};
@@ -96,19 +97,7 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
             machine_config.io_memory_bytes >> 10
         );
     }
-    let directory = config.data_dir.clone();
-    let joins = !config.join.is_empty();
-    let lock = machine::block_on(async move {
-        // An empty directory stays as it is.
-        if !joins && !data_dir::is_used(&directory).await? {
-            return Err(ShardError::NoCluster.into());
-        }
-        let lock = data_dir::open(&directory).await?;
-        if let Err(error) = data_dir::adjust_reserve(&directory).await {
-            log::warn!("no room is kept for a start on a full disk: {error}");
-        }
-        anyhow::Ok(lock)
-    })??;
+    let lock = machine::block_on(take_directory(config.clone()))??;
     if !config.listen.ip().is_loopback() {
         log::warn!(
             "listening on {}: there is no authentication, so whoever reaches this address reads \
@@ -155,6 +144,23 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
     drop((status, lock));
     // The first core's own error says more than those of the cores that stopped because of it.
     ended.into_iter().collect()
+}
+
+/// Takes the data directory for a store that starts.
+async fn take_directory(config: Config) -> Result<DirLock> {
+    let directory = &config.data_dir;
+    // An empty directory stays as it is.
+    if config.join.is_empty() && !data_dir::is_used(directory).await? {
+        return Err(ShardError::NoCluster.into());
+    }
+    let lock = data_dir::open(directory).await?;
+    if let Some(warning) = data_dir::durability_warning(directory).await {
+        log::warn!("{warning}");
+    }
+    if let Err(error) = data_dir::adjust_reserve(directory).await {
+        log::warn!("no room is kept for a start on a full disk: {error:#}");
+    }
+    Ok(lock)
 }
 
 /// One core's life.

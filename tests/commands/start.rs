@@ -1,6 +1,8 @@
 //! Starts: those that must be refused, each with a message that says what to do, and one that must
 //! not end by itself.
 
+mod disks;
+
 use super::process::{Server, assert_refused, found, run, scratch, server, text};
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;

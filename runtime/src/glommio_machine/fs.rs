@@ -1,8 +1,11 @@
 //! Files by direct input and output; metadata work on the executor's helper thread.
 
+use super::device;
 use crate::Instant;
 use crate::fs::{ALIGNMENT, DirEntry, OpenOptions};
-use pinion_types::map::HashSet;
+use glommio::io::DmaFile;
+use pinion_types::map::HashMap;
+use rustix::fs::{MemfdFlags, Mode, OFlags, fstat, memfd_create};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::os::fd::{AsRawFd, BorrowedFd};
@@ -42,7 +45,33 @@ pub(crate) type ReadBuffer = Option<glommio::io::ReadResult>;
 
 /// Opens the file at `path` for direct input and output.
 pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> {
-    probe_polling(path).await?;
+    let is_synced = options.data_sync;
+    let options = OpenOptions { data_sync: is_synced && !planted_no_data_sync(), ..options };
+    let opened = async {
+        match probe(path).await? {
+            Opener::Glommio => open_by_glommio(options, path).await,
+            Opener::Helper => open_by_helper(options, path.to_owned()).await,
+        }
+    };
+    let file = opened.await.map_err(|error| match error.raw_os_error() {
+        Some(libc::EINVAL) => io::Error::new(
+            error.kind(),
+            format!("the file system refuses direct I/O: {error}; use ext4 or XFS"),
+        ),
+        _ => error,
+    })?;
+    let read_alignment = device::read_alignment(descriptor(&file))?;
+    Ok(File { inner: Rc::new(file), is_synced, read_alignment })
+}
+
+/// How the files of a directory are opened.
+#[derive(Clone, Copy)]
+enum Opener {
+    Glommio,
+    Helper,
+}
+
+async fn open_by_glommio(options: OpenOptions, path: &Path) -> io::Result<DmaFile> {
     let mut flags = glommio::io::OpenOptions::new();
     flags
         .read(options.read)
@@ -50,11 +79,37 @@ pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> 
         .create(options.create)
         .create_new(options.create_new)
         .truncate(options.truncate);
-    if options.data_sync && !planted_no_data_sync() {
+    if options.data_sync {
         flags.custom_flags(libc::O_DSYNC);
     }
-    let file = flags.dma_open(path).await.map_err(plain)?;
-    Ok(File { inner: Rc::new(file), is_synced: options.data_sync })
+    flags.dma_open(path).await.map_err(plain)
+}
+
+/// Opens a file on a device that glommio must not examine. glommio takes over no open file, so it
+/// opens a placeholder in memory, whose descriptor is then replaced. Such a file is not polled.
+async fn open_by_helper(options: OpenOptions, path: PathBuf) -> io::Result<DmaFile> {
+    let placeholder = memfd_create("placeholder", MemfdFlags::CLOEXEC)?;
+    let name = format!("/proc/self/fd/{}", placeholder.as_raw_fd());
+    let file = DmaFile::open(name).await.map_err(plain)?;
+    drop(placeholder);
+    let mut flags = OFlags::DIRECT | OFlags::CLOEXEC;
+    flags.set(OFlags::RDWR, options.write);
+    flags.set(OFlags::CREATE, options.create || options.create_new);
+    flags.set(OFlags::EXCL, options.create_new);
+    flags.set(OFlags::TRUNC, options.truncate);
+    // rustix's own constant of this name is O_SYNC.
+    flags.set(OFlags::from_bits_retain(libc::O_DSYNC.cast_unsigned()), options.data_sync);
+    let real = blocking(move || Ok(rustix::fs::open(path, flags, Mode::from(0o666))?)).await?;
+    // SAFETY: this function owns both descriptors, and both are open afterwards.
+    match unsafe { libc::dup3(real.as_raw_fd(), file.as_raw_fd(), libc::O_CLOEXEC) } {
+        -1 => Err(io::Error::last_os_error()),
+        _ => Ok(file),
+    }
+}
+
+fn descriptor(file: &DmaFile) -> BorrowedFd<'_> {
+    // SAFETY: the descriptor is open while `file` is.
+    unsafe { BorrowedFd::borrow_raw(file.as_raw_fd()) }
 }
 
 /// Whether synchronous writes are left out on purpose: a test that cuts the power must find it.
@@ -62,32 +117,45 @@ fn planted_no_data_sync() -> bool {
     cfg!(feature = "planted") && std::env::var_os("PINION_PLANT_NO_DSYNC").is_some()
 }
 
-/// Lets glommio find out, on a file with data, whether the device that holds `path` can be polled
-/// for completions.
+/// Examines the device of the directory that holds `path`, once for each directory.
+async fn probe(path: &Path) -> io::Result<Opener> {
+    thread_local! {
+        static PROBED: RefCell<HashMap<PathBuf, Opener>> = RefCell::default();
+    }
+    let directory = match path.parent() {
+        Some(parent) if !parent.as_os_str().is_empty() => parent,
+        _ => Path::new("."),
+    };
+    if let Some(opener) = PROBED.with_borrow(|probed| probed.get(directory).copied()) {
+        return Ok(opener);
+    }
+    let owned = directory.to_owned();
+    let suits_glommio = move || Ok(device::suits_glommio(rustix::fs::stat(owned)?.st_dev));
+    let opener = if blocking(suits_glommio).await? {
+        probe_polling(directory).await?;
+        Opener::Glommio
+    } else {
+        Opener::Helper
+    };
+    PROBED.with_borrow_mut(|probed| probed.insert(directory.to_owned(), opener));
+    Ok(opener)
+}
+
+/// Lets glommio find out, on a file with data, whether the device that holds `directory` can be
+/// polled for completions.
 ///
 /// glommio asks by reading from the first file that is opened on each device, and an empty file
 /// always answers yes: every later read would then fail with EOPNOTSUPP.
-async fn probe_polling(path: &Path) -> io::Result<()> {
-    thread_local! {
-        static PROBED: RefCell<HashSet<PathBuf>> = RefCell::default();
-    }
-    let directory = match path.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent.to_owned(),
-        _ => PathBuf::from("."),
-    };
-    if PROBED.with_borrow(|probed| probed.contains(&directory)) {
-        return Ok(());
-    }
+async fn probe_polling(directory: &Path) -> io::Result<()> {
     let probe = directory.join(format!(".probe-{:x}", super::random::random_u64()));
     let made = probe.clone();
     let written = blocking(move || std::fs::write(made, [0; ALIGNMENT])).await;
     // A directory that cannot be written to holds files that are only read, and those have data.
     if written.is_ok() {
-        let opened = glommio::io::DmaFile::open(&probe).await.map_err(plain);
+        let opened = DmaFile::open(&probe).await.map_err(plain);
         remove_file(probe).await?;
         opened?.close().await.map_err(plain)?;
     }
-    PROBED.with_borrow_mut(|probed| probed.insert(directory));
     Ok(())
 }
 
@@ -103,19 +171,20 @@ fn plain(error: glommio::GlommioError<()>) -> io::Error {
 /// An open file.
 #[derive(Clone)]
 pub(crate) struct File {
-    inner: Rc<glommio::io::DmaFile>,
+    inner: Rc<DmaFile>,
     /// Whether each write is durable when it ends.
     is_synced: bool,
+    /// Offsets and lengths of reads from the device are multiples of this many bytes.
+    read_alignment: usize,
 }
 
 impl File {
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> io::Result<ReadBuffer> {
         // glommio's own unaligned read counts the bytes before `offset` as read when it meets the
         // end of the file.
-        let start = self.inner.align_down(offset);
+        let start = offset - offset % self.read_alignment as u64;
         let before = usize::try_from(offset - start).map_err(io::Error::other)?;
-        let aligned = usize::try_from(self.inner.align_up((before + len) as u64))
-            .map_err(io::Error::other)?;
+        let aligned = (before + len).next_multiple_of(self.read_alignment);
         let result = self.inner.read_at_aligned(start, aligned).await.map_err(plain)?;
         let got = result.len().saturating_sub(before).min(len);
         Ok((got > 0).then(|| {
@@ -164,16 +233,16 @@ impl File {
         self.inner.fdatasync().await.map_err(plain)
     }
 
-    pub(crate) async fn len(&self) -> io::Result<u64> {
-        self.inner.file_size().await.map_err(plain)
+    pub(crate) fn len(&self) -> io::Result<u64> {
+        // glommio would ask by the name that it has opened, which may be another file's. The inode
+        // of an open file is in memory, so this does not wait for the disk.
+        u64::try_from(fstat(descriptor(&self.inner))?.st_size).map_err(io::Error::other)
     }
 
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
-        // SAFETY: the descriptor is open while `self` is, and is borrowed only until it has been
-        // duplicated. The duplicate is what crosses to the helper thread: the number itself may
-        // name another file by then, when this future is dropped.
-        let file =
-            unsafe { BorrowedFd::borrow_raw(self.inner.as_raw_fd()) }.try_clone_to_owned()?;
+        // A duplicate crosses to the helper thread: the number itself may name another file by
+        // then, when this future is dropped.
+        let file = descriptor(&self.inner).try_clone_to_owned()?;
         blocking(move || std::fs::File::from(file).set_len(len)).await
     }
 
@@ -327,6 +396,10 @@ pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
         }
     })
     .await
+}
+
+pub(crate) async fn is_in_memory(path: PathBuf) -> io::Result<bool> {
+    blocking(move || device::is_in_memory(&path)).await
 }
 
 pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {

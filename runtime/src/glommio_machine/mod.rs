@@ -3,6 +3,7 @@
 //! glommio is named in this folder and nowhere else.
 
 pub(crate) mod check;
+mod device;
 pub(crate) mod executor;
 pub(crate) mod fs;
 pub(crate) mod memory;
