@@ -1,5 +1,8 @@
 //! The cores' caches of freed blocks, as the global allocator of this test.
 
+#[path = "allocator/stalled_disk.rs"]
+mod stalled_disk;
+
 use pinion_runtime::{CoreCached, machine};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
@@ -11,6 +14,8 @@ static ALLOCATOR: CoreCached<Checking> = unsafe { CoreCached::new(Checking) };
 thread_local! {
     /// Bytes that this thread has taken from the inner allocator, less those that it gave back.
     static HELD: Cell<isize> = const { Cell::new(0) };
+    /// The address of a block, until this thread frees it.
+    static WATCHED: Cell<Option<usize>> = const { Cell::new(None) };
 }
 
 /// The system's allocator. It ends the process if a block comes back with another layout, or if
@@ -38,6 +43,7 @@ unsafe impl GlobalAlloc for Checking {
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
         HELD.set(HELD.get() - layout.size().cast_signed());
+        WATCHED.set(WATCHED.get().filter(|watched| *watched != block.addr()));
         // SAFETY: `alloc` has made the block so, unless the code under test is wrong.
         unsafe {
             if block.add(layout.size()).cast::<[u8; 16]>().read() != mark(layout) {

@@ -6,10 +6,13 @@ use super::ring;
 use super::task::{AWAKE, LANES, Lanes};
 use crate::machine::MachineConfig;
 use crate::task::{self, Work};
-use glommio::{CpuSet, Latency, LocalExecutorBuilder, Placement, PoolPlacement, Shares};
+use glommio::{
+    CpuSet, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
+};
 use pinion_types::CoreId;
 use std::future::{Future, poll_fn};
 use std::io;
+use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::time::Duration;
@@ -124,14 +127,30 @@ fn run_work(builder: LocalExecutorBuilder, work: Work) -> io::Result<()> {
     let _caching = crate::allocator::begin();
     let _ring = ring::begin();
     let executor = builder.preempt_timer(PREEMPT_AFTER).make().map_err(io::Error::from)?;
+    let executor = Executor(ManuallyDrop::new(executor));
     // With one ring the timer cannot fire before the first task, and nothing has to wake the core.
     let nudge = if ring::is_one() { None } else { Some(Nudge::this_thread()?) };
     let started = nudge.as_ref().map(Nudge::started);
-    executor.run(in_lanes(started, work));
-    ring::stop();
-    AWAKE.take();
-    drop(executor);
+    executor.0.run(in_lanes(started, work));
     Ok(())
+}
+
+/// An executor owns the buffers of its operations, and glommio frees them without waiting for the
+/// kernel. This guard stops the operations first, also after a panic. If one may still be under
+/// way, it leaks the executor: a late read would overwrite other memory, and a late write would put
+/// other bytes on the disk.
+struct Executor(ManuallyDrop<LocalExecutor>);
+
+impl Drop for Executor {
+    fn drop(&mut self) {
+        let has_stopped = ring::stop();
+        AWAKE.take();
+        // The one ring does not see the transfers of a polled device, nor any on an older kernel.
+        if has_stopped && !fs::may_be_transferring() {
+            // SAFETY: the executor is not used after this.
+            unsafe { ManuallyDrop::drop(&mut self.0) };
+        }
+    }
 }
 
 /// Asks for this thread, and those that it starts, to be run early and often instead of late and

@@ -185,7 +185,7 @@ impl File {
         let start = offset - offset % self.read_alignment as u64;
         let before = usize::try_from(offset - start).map_err(io::Error::other)?;
         let aligned = (before + len).next_multiple_of(self.read_alignment);
-        let result = self.inner.read_at_aligned(start, aligned).await.map_err(plain)?;
+        let result = transfer(self.inner.read_at_aligned(start, aligned)).await?;
         let got = result.len().saturating_sub(before).min(len);
         Ok((got > 0).then(|| {
             glommio::io::ReadResult::slice(&result, before, got)
@@ -219,7 +219,7 @@ impl File {
 
     async fn write_whole(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
         let shared = Rc::new(buffer);
-        let written = self.inner.write_rc_at(shared.clone(), offset).await.map_err(plain)?;
+        let written = transfer(self.inner.write_rc_at(shared.clone(), offset)).await?;
         if written < shared.len() {
             return Err(io::Error::new(
                 io::ErrorKind::StorageFull,
@@ -263,6 +263,21 @@ thread_local! {
     static UNDER_WAY: Cell<usize> = const { Cell::new(0) };
     /// The core's work is done: no operation begins.
     static HAS_ENDED: Cell<bool> = const { Cell::new(false) };
+    /// Reads and writes that have begun, and whose end no task has seen.
+    static TRANSFERS: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Counts a read or a write until it has ended. If this future is dropped, it stays counted.
+async fn transfer<T>(io: impl Future<Output = glommio::Result<T, ()>>) -> io::Result<T> {
+    TRANSFERS.set(TRANSFERS.get() + 1);
+    let ended = io.await;
+    TRANSFERS.set(TRANSFERS.get() - 1);
+    ended.map_err(plain)
+}
+
+/// Whether a disk may still use a buffer of this core.
+pub(super) fn may_be_transferring() -> bool {
+    TRANSFERS.get() > 0
 }
 
 /// Does an operation on the core's helper thread. It is done to its end, even if nobody waits for
@@ -286,6 +301,7 @@ async fn blocking<T: Send + 'static>(
 pub(super) fn begin() {
     HAS_ENDED.set(false);
     UNDER_WAY.set(0);
+    TRANSFERS.set(0);
 }
 
 /// Waits until the helper thread has nothing to do. It panics if nobody takes its answer.

@@ -256,7 +256,8 @@ impl CoreRing {
         }
         // SAFETY: both are `struct io_uring_sqe`.
         let entry = unsafe { std::mem::transmute::<Submission, squeue::Entry>(submission) };
-        // SAFETY: glommio keeps what the operation refers to until it has its completion.
+        // SAFETY: the executor keeps what the operation refers to until it has its completion, and
+        // is freed only after `stop` has seen all completions.
         let pushed = unsafe { self.kernel.submission().push(&entry) };
         pushed.expect("there is room for all submissions of one of glommio's rings");
     }
@@ -264,7 +265,8 @@ impl CoreRing {
     /// Moves the queued operations of sockets to the kernel's ring, in their order.
     fn queue_sockets(&mut self) -> io::Result<()> {
         while let Some(entry) = self.sockets.queued.front() {
-            // SAFETY: `sockets` keeps what the operation refers to until it has its completion.
+            // SAFETY: `sockets` keeps the operation's buffer until it has its completion, and leaks
+            // the buffer if it is dropped before.
             if unsafe { self.kernel.submission().push(entry) }.is_ok() {
                 self.sockets.queued.pop_front();
             } else if self.kernel.submit()? == 0 {
@@ -440,25 +442,28 @@ impl CoreRing {
     }
 
     /// Stops all operations and waits until they have ended: what they refer to goes with the
-    /// executor. A write to a disk cannot be stopped, only waited for.
-    pub(super) fn stop(&mut self) {
+    /// executor. A write to a disk cannot be stopped, only waited for. Returns `false` if an
+    /// operation may still be under way.
+    pub(super) fn stop(&mut self) -> bool {
         let deadline = Instant::now() + END_WAIT;
         let _ = self.queue_sockets();
         let _ = self.kernel.submit();
         // That there is none is no error here.
         let _ = self.kernel.submitter().register_sync_cancel(None, CancelBuilder::any());
-        while self.take_completions().is_ok()
-            && (self.operations.iter().any(|&known| known > 0) || !self.sockets.is_idle())
-        {
+        while self.take_completions().is_ok() {
+            if self.operations.iter().all(|&known| known == 0) && self.sockets.is_idle() {
+                return true;
+            }
             let left = deadline.saturating_duration_since(Instant::now());
             if left.is_zero() {
-                return;
+                break;
             }
             let left = Timespec::from(left);
             let arguments = SubmitArgs::new().timespec(&left);
             // Whatever it says, the next look tells what has ended.
             let _ = self.kernel.submitter().submit_with_args(1, &arguments);
         }
+        false
     }
 }
 

@@ -1,13 +1,13 @@
 //! A ring as glommio sees it: the memory of io_uring_setup(2), with no kernel behind it.
 
 use memmap2::{MmapOptions, MmapRaw};
-use rustix::fs::{MemfdFlags, fstat, memfd_create};
+use rustix::fs::{MemfdFlags, memfd_create};
 use std::collections::VecDeque;
 use std::ffi::c_void;
 use std::fs::File;
 use std::io;
-use std::mem::offset_of;
-use std::os::fd::{AsRawFd, BorrowedFd, IntoRawFd, RawFd};
+use std::mem::{MaybeUninit, offset_of};
+use std::os::fd::{AsRawFd, IntoRawFd, RawFd};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 /// Where a ring's memory is mapped from; linux/io_uring.h.
@@ -99,7 +99,7 @@ pub(super) struct GuestRing {
     /// What glommio knows the ring by. It closes it.
     descriptor: RawFd,
     /// Tells the ring's memory from what may have its descriptor's number later.
-    inode: u64,
+    identity: (libc::dev_t, libc::ino_t),
     queues: MmapRaw,
     submissions: MmapRaw,
     entries: u32,
@@ -126,7 +126,7 @@ impl GuestRing {
             entries,
             overflow: VecDeque::new(),
             descriptor: memory.as_raw_fd(),
-            inode: fstat(&memory)?.st_ino,
+            identity: identity(memory.as_raw_fd())?,
         };
         let words = ring.words();
         words.submission_mask.store(entries - 1, Ordering::Relaxed);
@@ -173,9 +173,7 @@ impl GuestRing {
 
     /// Whether glommio has not closed it.
     pub(super) fn is_open(&self) -> bool {
-        // SAFETY: the number is only asked about; if it is closed, the answer is an error.
-        let descriptor = unsafe { BorrowedFd::borrow_raw(self.descriptor) };
-        fstat(descriptor).is_ok_and(|status| status.st_ino == self.inode)
+        identity(self.descriptor).is_ok_and(|found| found == self.identity)
     }
 
     fn words(&self) -> &Words {
@@ -246,10 +244,44 @@ impl GuestRing {
     }
 }
 
+/// The device and the inode of the file that has this number now. The number may be closed, so it
+/// must not become a `BorrowedFd`.
+fn identity(descriptor: RawFd) -> io::Result<(libc::dev_t, libc::ino_t)> {
+    let mut status = MaybeUninit::uninit();
+    // SAFETY: fstat(2) takes any number and changes no file. It fills `status` if it succeeds.
+    let status = unsafe {
+        match libc::fstat(descriptor, status.as_mut_ptr()) {
+            0 => status.assume_init(),
+            _ => return Err(io::Error::last_os_error()),
+        }
+    };
+    Ok((status.st_dev, status.st_ino))
+}
+
 /// A pointer to the `T` at `offset` of a mapping.
 fn at<T>(memory: &MmapRaw, offset: usize) -> *mut T {
     assert!(offset < memory.len(), "{offset} is outside of the ring's memory");
     let pointer = memory.as_mut_ptr().wrapping_add(offset).cast::<c_void>().cast::<T>();
     assert!(pointer.is_aligned(), "nothing of this type lies at {offset}");
     pointer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::os::fd::{FromRawFd, OwnedFd};
+
+    #[test]
+    fn a_ring_is_closed_if_its_number_is_free_or_names_another_file() {
+        // SAFETY: the parameters are only numbers.
+        let ring = GuestRing::new(8, &mut unsafe { std::mem::zeroed() }).unwrap();
+        // SAFETY: the ring has given its descriptor away.
+        let mut descriptor = unsafe { OwnedFd::from_raw_fd(ring.descriptor()) };
+        assert!(ring.is_open());
+        let other = memfd_create("other", MemfdFlags::CLOEXEC).unwrap();
+        rustix::io::dup2(other, &mut descriptor).unwrap();
+        assert!(!ring.is_open());
+        drop(descriptor);
+        assert!(!ring.is_open());
+    }
 }

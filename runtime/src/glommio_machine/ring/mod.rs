@@ -51,6 +51,8 @@ enum State {
 pub(super) struct OneRing(PhantomData<*const ()>);
 
 pub(super) fn begin() -> OneRing {
+    // To replace a ring would lose track of its operations.
+    assert!(!is_one(), "an executor is already running on this thread");
     STATE.set(State::Beginning);
     OneRing(PhantomData)
 }
@@ -66,9 +68,12 @@ pub(super) fn is_one() -> bool {
     STATE.with_borrow(|state| matches!(state, State::On(_)))
 }
 
-/// Stops all operations of the thread's executor, which is dropped next.
-pub(super) fn stop() {
-    with_ring(CoreRing::stop);
+/// Stops all operations on the thread's ring. Returns `false` if the kernel may still have one.
+#[must_use]
+pub(super) fn stop() -> bool {
+    let mut has_stopped = true;
+    with_ring(|ring| has_stopped = ring.stop());
+    has_stopped
 }
 
 /// Tells the thread's ring that a task runs next.

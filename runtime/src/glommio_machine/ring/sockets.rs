@@ -354,6 +354,41 @@ impl Sockets {
     }
 }
 
+impl Drop for Sockets {
+    /// Leaks the buffers that the kernel may still use: closing a ring does not wait for them.
+    fn drop(&mut self) {
+        for (_, kind) in self.operations.drain(..).flatten() {
+            if let Kind::Read(buffer) | Kind::Write(buffer) = kind {
+                std::mem::forget(buffer);
+            }
+        }
+    }
+}
+
 fn length(count: usize) -> u32 {
     u32::try_from(count).expect("buffers are small, and descriptors are few")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Read as _;
+
+    #[test]
+    fn a_write_without_a_completion_keeps_its_bytes_after_the_end() {
+        let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
+        let (near, mut sockets) = (Rc::new(Socket::new(near)), Sockets::default());
+        sockets.write(&near, vec![1; 64]);
+        let write = sockets.queued.pop_front().unwrap();
+        drop(sockets);
+        let _reused = std::hint::black_box(vec![vec![2_u8; 64]; 16]);
+        let mut ring = io_uring::IoUring::new(1).unwrap();
+        // SAFETY: the buffer was leaked, unless the code under test is wrong.
+        unsafe { ring.submission().push(&write) }.unwrap();
+        ring.submit_and_wait(1).unwrap();
+        let mut arrived = [0; 64];
+        listener.accept().unwrap().0.read_exact(&mut arrived).unwrap();
+        assert_eq!(arrived, [1; 64]);
+    }
 }
