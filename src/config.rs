@@ -64,7 +64,8 @@ pub(crate) struct Config {
     pub(crate) cores: usize,
     /// `auto` pins core n to the nth processor that this process may use; `none` pins nothing; a
     /// list (`0,2,4-6`) names the processors. Default `auto`. Unpinned, latencies grow where the
-    /// machine is busy; pinned, two stores on the same processors slow each other.
+    /// machine is busy; pinned, two stores on the same processors slow each other. So `auto` does
+    /// not pin on processors that are shared under a quota.
     pub(crate) cpus: Cpus,
     /// Memory of the whole process in bytes, shared out to memtables, caches and buffers. Default
     /// 0: a quarter of what the machine or the container has, and 64M a core at least. Less than

@@ -3,6 +3,7 @@
 //! A core ends when its main future does: tasks that it spawned and that still run are **dropped**
 //! then, not awaited. A core that stops cleanly joins its tasks before its main future returns.
 
+use crate::glommio_machine::cgroup::Cgroups;
 use crate::glommio_machine::{check, executor, memory};
 use pinion_types::CoreId;
 use std::future::Future;
@@ -137,8 +138,14 @@ pub fn memory_bytes() -> u64 {
     memory::available_bytes()
 }
 
-/// Returns memory that was freed to the operating system. The allocator keeps it otherwise, for
-/// each thread by itself. Takes some milliseconds at most.
+/// The quota of processor time that a control group gives this process, in processors, rounded
+/// down; `None` without a quota.
+pub fn processor_quota() -> Option<usize> {
+    Cgroups::own().processor_quota()
+}
+
+/// Returns the free memory of the C library's allocator to the operating system. Takes some
+/// milliseconds at most. It has no effect on another global allocator, such as mimalloc.
 pub fn release_freed_memory() {
     memory::release_freed();
 }

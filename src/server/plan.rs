@@ -33,6 +33,10 @@ pub(super) fn machine(config: &Config) -> MachineConfig {
     let cpus = match &config.cpus {
         Cpus::None => vec![None; cores],
         Cpus::List(list) => list.iter().copied().map(Some).take(cores).collect(),
+        Cpus::Auto if shares_processors(cores) => {
+            log::info!("the cores are not pinned, because the process has a processor quota");
+            vec![None; cores]
+        }
         Cpus::Auto => allowed_processors()
             .into_iter()
             .map(Some)
@@ -41,6 +45,25 @@ pub(super) fn machine(config: &Config) -> MachineConfig {
             .collect(),
     };
     MachineConfig { cpus, io_memory_bytes: IO_MEMORY_BYTES }
+}
+
+/// Whether the store has a quota and uses only a part of its processors. The other containers of
+/// the machine then see the same processors, and all would pin their cores to the first ones.
+fn shares_processors(cores: usize) -> bool {
+    let quota = pinion_runtime::machine::processor_quota();
+    quota.is_some_and(|quota| quota.min(cores) < allowed_processors().len())
+}
+
+/// Warns if the store may take more memory than the process is allowed.
+pub(super) fn warn_of_memory(config: &Config) {
+    let (budget, limit) = (config.memory_bytes(), pinion_runtime::machine::memory_bytes());
+    if budget.0 > limit {
+        log::warn!(
+            "memory is {budget}, but the machine or its control group allows only {}M, so the \
+             kernel may throttle or kill the store: lower --memory or --cores, or raise the limit",
+            limit >> 20
+        );
+    }
 }
 
 /// The processors that this process may run on.

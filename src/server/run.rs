@@ -97,6 +97,7 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
             machine_config.io_memory_bytes >> 10
         );
     }
+    plan::warn_of_memory(config);
     let lock = machine::block_on(take_directory(config.clone()))??;
     if !config.listen.ip().is_loopback() {
         log::warn!(

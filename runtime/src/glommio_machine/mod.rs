@@ -2,6 +2,7 @@
 //!
 //! glommio is named in this folder and nowhere else.
 
+pub(crate) mod cgroup;
 pub(crate) mod check;
 mod device;
 pub(crate) mod executor;
