@@ -1,5 +1,6 @@
 //! A store's life: every core starts, core 0 says that the store is ready, a signal stops them.
 
+use super::purger::Purger;
 use super::status::{Reporter, StatusPort};
 use super::{data_dir, plan};
 use crate::cli::exit;
@@ -19,9 +20,6 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long after its start a store releases the memory that only the start has needed: to read the
-/// logs, and to prepare new segments.
-const RELEASE_AFTER: Duration = Duration::from_secs(5);
 /// How long a start waits for its port. The kernel takes the rings of a killed process apart after
 /// the process is gone, some milliseconds later on a quiet machine, and until then its listener is
 /// there.
@@ -99,6 +97,7 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
     }
     plan::warn_of_memory(config);
     let lock = machine::block_on(take_directory(config.clone()))??;
+    let _purger = Purger::start().context("cannot start a thread")?;
     if !config.listen.ip().is_loopback() {
         log::warn!(
             "listening on {}: there is no authentication, so whoever reaches this address reads \
@@ -293,10 +292,6 @@ async fn start_store(
     announce(&ready_line(&shard, &addresses), &addresses);
     let (store, cluster, version) = (shard.store(), shard.cluster(), env!("CARGO_PKG_VERSION"));
     log::info!("store {store} of cluster {cluster:016x} serves, version {version}");
-    spawn(async {
-        pinion_runtime::sleep(RELEASE_AFTER).await;
-        machine::release_freed_memory();
-    });
     Ok(shard)
 }
 

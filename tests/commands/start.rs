@@ -2,6 +2,7 @@
 //! not end by itself.
 
 mod disks;
+mod limits;
 
 use super::process::{Server, assert_refused, found, run, scratch, server, text};
 use std::io::{BufRead as _, BufReader};

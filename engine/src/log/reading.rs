@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 
 /// Bytes of a segment that are read first; each further read doubles them.
 const READ_BYTES: usize = 1 << 20;
+/// Bytes of one read at most. They are in memory twice until they are copied.
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// A segment as its file's header describes it.
 pub(super) struct Found {
@@ -199,15 +201,20 @@ impl<'a> Content<'a> {
         Ok(content)
     }
 
-    /// Reads as much again as is there, [`READ_BYTES`] at first; `false` when all is read.
+    /// Reads as much again as is there, within the bounds of a read; `false` when all is read.
     async fn read_on(&mut self) -> Result<bool, Error> {
         let from = self.bytes.len();
-        let len = (self.len - from).min(from.max(READ_BYTES));
+        let len = (self.len - from).min(from.clamp(READ_BYTES, READ_BYTES_MAX));
         if len == 0 {
             return Ok(false);
         }
         let read = self.file.read_at(from as u64, len).await;
         let read = read.map_err(|source| Error::io(self.path, source))?;
+        if from > 0 {
+            // Growing by steps would leave as many freed bytes resident as the segment has. If
+            // there is no room for all of it, the part that counts may still fit.
+            let _ = self.bytes.try_reserve_exact(self.len - from);
+        }
         self.bytes.extend_from_slice(&read);
         // A file that became shorter ends here.
         self.len = if read.len() < len { self.bytes.len() } else { self.len };

@@ -1,0 +1,99 @@
+//! The memory that an idle store keeps, and the limits of containers.
+
+use super::disks::may_mount;
+use crate::process::{PINION, Server, run, scratch, text};
+use crate::shortages::{small_segments, until};
+use std::fs::{self, File};
+use std::path::Path;
+use std::process::Command;
+
+#[track_caller]
+fn assert_shrinks_below(server: &Server, kib: u64) {
+    assert!(until(|| server.resident_kib() < kib), "{} KiB are resident", server.resident_kib());
+}
+
+#[test]
+fn an_idle_core_keeps_under_30_mib_after_its_start_and_after_a_load() {
+    const IDLE_KIB: u64 = 30 << 10;
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &["--memory", "64M"]);
+    assert_shrinks_below(&server, IDLE_KIB);
+    let value = vec![b'v'; 7 << 20];
+    let has_grown = until(|| {
+        server.raw_with_input(&["put", "large", "-"], &value).status.success()
+            && server.resident_kib() > IDLE_KIB + (10 << 10)
+    });
+    assert!(has_grown, "the load is too small to show anything");
+    assert_shrinks_below(&server, IDLE_KIB);
+}
+
+/// Founds a store whose log has small segments, and returns the arguments that start it.
+fn small_store(home: &Path) -> [String; 4] {
+    let (directory, settings) = (home.join("store"), small_segments(home));
+    let arguments = ["--data-dir", directory.to_str().unwrap(), "--config", &settings];
+    let init = run(&[&["init"], &arguments[..]].concat());
+    assert!(init.status.success(), "{}", text(&init.stderr));
+    arguments.map(str::to_owned)
+}
+
+#[test]
+fn an_idle_store_of_32_cores_keeps_under_150_mb() {
+    let home = scratch();
+    let store = small_store(home.path());
+    // Only the second start has a log to read on each core.
+    for _ in 0..2 {
+        let mut command = Command::new(PINION);
+        command.args(["server", "--listen", "127.0.0.1:0", "--cpus", "none", "--cores", "32"]);
+        command.args(&store);
+        assert_shrinks_below(&Server::begin(command), 150_000_000 / 1024);
+    }
+}
+
+/// Starts a store of one core. `limits` is a script that writes the files of its topmost control
+/// group, in a mount namespace: a machine has each controller in only one version. Returns the
+/// processors of the core, and the log.
+fn start_with(limits: &str) -> (String, String) {
+    let home = scratch();
+    let script = format!(
+        "echo $$ > pid; printf '2:memory:/a/b\\n1:cpu:/a/b\\n0::/a/b\\n' > groups
+         mount --bind groups /proc/$$/cgroup
+         mount -t tmpfs none /sys/fs/cgroup; cd /sys/fs/cgroup; mkdir cpu memory
+         {limits}
+         exec \"$0\" server --listen 127.0.0.1:0 --cores 1 --memory 1G \"$@\""
+    );
+    let mut command = Command::new("unshare");
+    command.args(["--mount", "sh", "-ec", &script, PINION]).args(small_store(home.path()));
+    command.current_dir(&home).stderr(File::create(home.path().join("log")).unwrap());
+    let _running = Server::begin(command);
+    let read = |name| fs::read_to_string(home.path().join(name)).unwrap();
+    assert!(until(|| read("log").contains("serves, version")));
+    let threads = fs::read_dir(format!("/proc/{}/task", read("pid").trim())).unwrap();
+    let core = threads
+        .filter_map(|thread| fs::read_to_string(thread.ok()?.path().join("status")).ok())
+        .find(|status| status.starts_with("Name:\tcore-0"));
+    (processors(&core.unwrap()), read("log"))
+}
+
+fn processors(status: &str) -> String {
+    status.lines().find_map(|line| line.strip_prefix("Cpus_allowed_list:\t")).unwrap().to_owned()
+}
+
+#[test]
+fn a_store_under_a_quota_is_not_pinned_and_knows_its_memory() {
+    if !may_mount() {
+        return;
+    }
+    let (pinned, log) = start_with("echo max 100000 > cpu.max; echo max > memory.high");
+    assert_eq!(pinned, pinion_runtime::machine::allowed_processors()[0].to_string());
+    assert!(!log.contains("allows only"), "{log}");
+    let all = processors(&fs::read_to_string("/proc/self/status").unwrap());
+    for limits in [
+        "echo 150000 100000 > cpu.max; echo 524288000 > memory.high",
+        "echo 100000 > cpu/cpu.cfs_quota_us; echo 100000 > cpu/cpu.cfs_period_us
+         echo 524288000 > memory/memory.limit_in_bytes",
+    ] {
+        let (allowed, log) = start_with(limits);
+        assert_eq!(allowed, all, "{limits}");
+        assert!(log.contains("allows only 500M"), "{log}");
+    }
+}
