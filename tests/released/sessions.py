@@ -135,8 +135,10 @@ def cluster(home):
             move_replicas(session)
         for store in others:
             store.kill()
-        session.json("cluster recover")
-        session.json("cluster recover --lost 2,3 --yes")
+        # The first store may not have learned that the fourth was removed.
+        lost = session.json("cluster recover")[0]["stores_that_do_not"]
+        session.names["lost"] = ",".join(map(str, lost))
+        session.json("cluster recover --lost {lost} --yes")
     return session.facts
 
 
