@@ -74,7 +74,7 @@ pub(crate) struct BenchOptions {
     /// How many calls each connection has outstanding.
     #[arg(long, default_value_t = 1, value_name = "D")]
     pub(crate) depth: usize,
-    /// How many operations go in one call, or in one transaction. A call carries 16 MiB at most.
+    /// How many operations go in one call, or in one transaction. It is lowered to fit a call.
     #[arg(long, default_value_t = 1, value_name = "B")]
     pub(crate) batch: usize,
     /// Operations a second to send, whether or not earlier ones were answered; latency then counts

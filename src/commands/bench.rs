@@ -34,7 +34,9 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 /// Bytes of the records in one call at most: just under the message that a store takes by default.
-const BATCH_BYTES_MAX: u64 = (16 << 20) - (64 << 10);
+const BATCH_BYTES_MAX: u64 = (32 << 20) - (64 << 10);
+/// The same for a batch with reads, whose values must fit one answer.
+const READ_BATCH_BYTES_MAX: u64 = pinion_capnp::raw::VALUES_BYTES_MAX as u64;
 /// Bytes of a batch whose size the run chooses, unless one record is larger. Every connection has
 /// one in flight, and a small store must write them all within the timeout.
 const CHOSEN_BATCH_BYTES_MAX: u64 = 1 << 20;
@@ -100,7 +102,11 @@ fn bound_batch(arguments: &mut BenchOptions, interface: Interface) {
     let is_bounded =
         interface == Interface::Raw || arguments.one_call || arguments.workload == Workload::Load;
     let asked = arguments.batch;
-    if is_bounded && asked > records_in(BATCH_BYTES_MAX, arguments.value_size) {
+    let bytes_max = match arguments.workload {
+        Workload::Load | Workload::Put => BATCH_BYTES_MAX,
+        _ => READ_BATCH_BYTES_MAX,
+    };
+    if is_bounded && asked > records_in(bytes_max, arguments.value_size) {
         let batch = records_in(CHOSEN_BATCH_BYTES_MAX, arguments.value_size);
         say(format!("pinion: {asked} such values do not fit one call; using --batch {batch}"));
         arguments.batch = batch;

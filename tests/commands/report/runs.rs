@@ -165,9 +165,9 @@ fn an_overloaded_open_loop_ends_and_counts_every_operation() {
 #[test]
 fn values_of_a_mebibyte_are_loaded() {
     let stage = Stage::new();
-    let bench = "bench raw --records 20 --value-size 1M --connections 2 --timeout 60s";
+    let bench = "bench raw --records 33 --value-size 1M --connections 2 --timeout 60s";
     assert_eq!(stage.json(&format!("{bench} --workload c --duration 50ms"))["not_found"], 0);
-    assert_eq!(stage.json(&format!("{bench} --workload load --batch 100"))["operations"], 20);
+    assert_eq!(stage.json(&format!("{bench} --workload load --batch 100"))["operations"], 33);
 }
 
 #[test]
