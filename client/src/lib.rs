@@ -43,7 +43,7 @@ pub use pinion_capnp::admin::{
     Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock, StorePlacement,
     TransferLeader, UnmetRule,
 };
-pub use pinion_capnp::txn::{GcBarrier, SafePointsReport};
+pub use pinion_capnp::txn::{ClockJump, ClockReport, GcBarrier, SafePointsReport};
 pub use pinion_capnp::{
     Atomicity, ClientError, OperationKind, OperationResult, Operations, Page, Pairs, PeerChange,
     PeerChangeKind, RawCall, RawReply, Refusal, RegionInfo, Remaining, Results, Scan, StoreInfo,

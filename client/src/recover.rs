@@ -300,6 +300,9 @@ impl Cluster {
         for store in lost {
             rest.remove_store(*store).await?;
         }
+        // The stored bound of timestamps may be an old one. Only until they restart do the stores
+        // know to pass it at once.
+        rest.timestamp().await?;
         let begun = now();
         while !uncovered_ranges(rest.regions().await?.iter().filter(|it| it.is_leader)).is_empty() {
             if begun.elapsed() > FAILS_MAX {

@@ -1,5 +1,7 @@
 //! `pinion txn` and `pinion cluster tso` as a user has them.
 
+mod wrong_clock;
+
 use super::cluster::{cluster, three};
 use super::process::{Server, assert_refused, run, scratch, text};
 use pinion_client::{Client, Options};

@@ -136,7 +136,7 @@ impl Shard {
         let mut settings = self.own_settings();
         for (name, value) in &kept.0 {
             if name == BALANCE_OFF_UNTIL {
-                let left = value.saturating_sub(self.scheduler_seconds(peer));
+                let left = value.saturating_sub(self.scheduler_seconds());
                 settings.balance_off_for = Duration::from_secs(left);
             } else if let Err(error) = settings.set(name, *value) {
                 // Another version of the program may know it.
@@ -147,8 +147,8 @@ impl Shard {
     }
 
     /// The time by which the scheduler's settings end, in seconds since the Unix epoch.
-    fn scheduler_seconds(&self, peer: &Peer) -> u64 {
-        self.oracle_ms(peer).unwrap_or_else(wall_ms) / 1000
+    fn scheduler_seconds(&self) -> u64 {
+        self.agreed_ms().unwrap_or_else(wall_ms) / 1000
     }
 
     /// Changes a setting, if one is named. Returns all.
@@ -176,7 +176,7 @@ impl Shard {
             // Another scheduler may be there when it ends, so the end is noted.
             let (name, value) = match name == BALANCE_OFF_FOR {
                 true => {
-                    let until = |value: u64| self.scheduler_seconds(peer).saturating_add(value);
+                    let until = |value: u64| self.scheduler_seconds().saturating_add(value);
                     (BALANCE_OFF_UNTIL.to_owned(), value.map(until))
                 }
                 false => (name, value),

@@ -1,10 +1,14 @@
 //! What is well and what is not.
 
+mod clocks;
+
 use super::{Call, Seen, named, say, within};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::exit;
 use crate::commands::{region, text};
-use pinion_client::{RegionInfo, RuleCheck, SchedulerState, StorePlacement, UnmetRule};
+use pinion_client::{
+    ClockReport, RegionInfo, RuleCheck, SchedulerState, StorePlacement, UnmetRule,
+};
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region};
 use serde_json::json;
@@ -34,6 +38,7 @@ struct Health {
     adapting: Vec<u64>,
     /// Ranges of keys that no store in reach has.
     missing: Vec<(String, String)>,
+    clocks: ClockReport,
     /// What the scheduler says. `None` if it cannot be reached.
     scheduler: Option<SchedulerState>,
 }
@@ -101,11 +106,12 @@ impl Call {
 
     async fn health(&self, timeout: Duration) -> anyhow::Result<Health> {
         let timeout = timeout.max(SCHEDULER_MIN);
-        let (stores, regions, check, scheduler) = futures_util::join!(
+        let (stores, regions, check, scheduler, clocks) = futures_util::join!(
             self.seen(),
             self.cluster.regions(),
             within(timeout, self.cluster.rule_check()),
             within(timeout, self.cluster.scheduler()),
+            within(timeout, self.cluster.clock_report()),
         );
         let regions = regions?;
         let (left, stores): (Vec<_>, Vec<_>) = stores?.into_iter().partition(Seen::has_left);
@@ -143,6 +149,7 @@ impl Call {
             unmet_rules: check.unmet_in(&ranges),
             adapting: ids(&|info| is_adapting(&info.region, &check, scheduler.as_ref())),
             missing: if all_answer { Vec::new() } else { region::missing_ranges(&regions) },
+            clocks: clocks.and_then(Result::ok).unwrap_or_default(),
             scheduler,
             left,
             regions,
@@ -170,6 +177,7 @@ impl Call {
                 "regions_with_defects": health.defects(),
                 "unmet_rules": super::rules::unmet_json(&health.unmet_rules),
                 "missing_ranges": health.missing,
+                "clocks": clocks::json(&health.clocks),
                 "operators": operators,
                 "shortages": health
                     .shortages()
@@ -205,6 +213,7 @@ impl Call {
         for (store, shortage) in health.shortages() {
             say(&format_args!("store {store}: {shortage}"))?;
         }
+        clocks::lines(&health.clocks).try_for_each(|line| say(&line))?;
         advise(health)
     }
 }
