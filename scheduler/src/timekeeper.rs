@@ -1,8 +1,8 @@
 //! Decides how far the oracle believes the wall clocks, and keeps its [`Timeline`].
 //!
 //! A long downtime and a wrong clock look the same to a store that starts. So:
-//! - The oracle follows a large step forward only after the clocks have kept it for a minute.
-//!   Timestamps never go back, so that step cannot be undone.
+//! - A new oracle follows a large step forward only after the clocks have kept it for a minute.
+//!   Timestamps never go back, so that step cannot be undone. Later it only changes its speed.
 //! - The retention and barriers count uptime, which no wall clock moves.
 //! - An age is refused if it reaches over a pause whose length is in doubt.
 
@@ -60,10 +60,14 @@ impl TimeRecord {
         Self { timeline: Timeline::new(wall_ms), wall_ms, ages_from_ms: 0, jumps: Vec::new() }
     }
 
-    /// Adds the time for which an oracle has run that does not keep this record.
+    /// Adds the time for which an oracle has run that does not keep this record. Such an oracle
+    /// first jumps to the wall clocks.
     pub fn extend(&mut self, ms: u64) {
-        self.timeline.advance(ms, self.timeline.last().plus_ms(ms).oracle_ms);
-        self.wall_ms = self.wall_ms.saturating_add(ms);
+        let last = self.timeline.last();
+        let jump_ms = self.wall_ms.saturating_sub(last.oracle_ms).min(ms);
+        self.timeline.advance(0, last.plus_ms(jump_ms).oracle_ms);
+        self.timeline.advance(ms - jump_ms, last.plus_ms(ms).oracle_ms);
+        self.wall_ms = self.wall_ms.saturating_add(ms - jump_ms);
     }
 }
 
@@ -139,7 +143,7 @@ impl Timekeeper {
         }
         self.advance(oracle, now);
         self.note_step(wall_ms);
-        if wall_ms.saturating_sub(oracle.now_ms(now)) <= JUMP_MS_MIN {
+        if oracle.is_set() || wall_ms.saturating_sub(oracle.now_ms(now)) <= JUMP_MS_MIN {
             self.ahead_since = None;
             oracle.approach(wall_ms, now);
             self.advance(oracle, now);
@@ -202,9 +206,9 @@ impl Timekeeper {
         }
     }
 
-    /// The first reading measured the pause before this oracle. That length holds only while later
-    /// readings agree with the first.
-    fn ages_from_ms(&self) -> u64 {
+    /// The oracle's time from which on ages are served. The first reading measured the pause before
+    /// this oracle, and that length holds only while later readings agree with the first.
+    pub fn ages_from_ms(&self) -> u64 {
         match self.drift_ms {
             Some(drift_ms) if drift_ms.unsigned_abs() <= NOISE_MS_MAX => self.record.ages_from_ms,
             _ => self.record.ages_from_ms.max(self.start_ms.saturating_add(1)),

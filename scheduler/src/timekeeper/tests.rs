@@ -96,6 +96,7 @@ fn after_a_long_downtime_the_oracle_follows_and_the_retention_does_not() {
 #[test]
 fn ages_are_right_over_short_restarts_of_an_oracle_that_is_far_ahead() {
     let mut world = World::new();
+    world.restart(0);
     world.error_ms = DAY_MS;
     world.run(70);
     world.error_ms = 0;
@@ -106,7 +107,27 @@ fn ages_are_right_over_short_restarts_of_an_oracle_that_is_far_ahead() {
         world.run(20);
     }
     assert!(world.ahead_seconds() > 86_000);
-    assert!((0..370).all(|age| world.serves_age(age)));
+    assert!((0..270).all(|age| world.serves_age(age)));
+}
+
+#[test]
+fn a_running_oracle_never_jumps() {
+    let mut world = World::new();
+    world.error_ms = DAY_MS;
+    world.run(205);
+    assert_eq!(world.ahead_seconds(), 20);
+    assert!((0..300).all(|age| world.serves_age(age)));
+    world.check_retention(1000, 1);
+}
+
+#[test]
+fn the_jump_of_an_oracle_without_a_timeline_is_no_uptime() {
+    let mut world = World::new();
+    world.restart(100_000);
+    world.run(5);
+    let mut record = world.keeper.record();
+    record.extend(100_009_000);
+    assert_eq!(record.timeline.last().uptime_ms, world.keeper.uptime_ms() + 10_000);
 }
 
 #[test]

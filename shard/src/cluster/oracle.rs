@@ -91,6 +91,9 @@ impl Shard {
                 *shard.0.oracle.present.borrow_mut() = None;
             }
             shard.0.oracle.is_raising.set(false);
+            if raised.is_ok() {
+                ClusterClock::new(&shard, &peer).keep();
+            }
             for waiting in std::mem::take(&mut *shard.0.oracle.waiting.borrow_mut()) {
                 let _ = waiting.send(raised.clone());
             }
@@ -128,7 +131,8 @@ impl Shard {
                 (oracle, keeper, record)
             }
         };
-        let Some(bound_ms) = oracle.wanted_bound_ms(monotonic()) else { return Ok(()) };
+        let bound_ms = oracle.wanted_bound_ms(monotonic()).unwrap_or(oracle.bound_ms());
+        let ages_from_ms = keeper.ages_from_ms();
         let new = OracleRecord { bound_ms, time: keeper.record() }
             .encode_over(record.as_deref())
             .map_err(|error| damaged(&error))?;
@@ -140,8 +144,8 @@ impl Shard {
         let (mut oracle, keeper) =
             there.map_or((oracle, keeper), |there| (there.oracle, there.keeper));
         oracle.set_bound_ms(bound_ms);
-        self.0.oracle.present.replace(Some(PresentOracle { term, oracle, keeper, record: new }));
-        clock.read();
+        let present = PresentOracle { term, oracle, keeper, ages_from_ms, record: new };
+        self.0.oracle.present.replace(Some(present));
         Ok(())
     }
 

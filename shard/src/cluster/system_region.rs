@@ -195,7 +195,7 @@ impl Shard {
 
     /// Does a call that stores may make over their links, on whichever store leads the system
     /// region. Tries again while nobody leads.
-    pub(crate) async fn ask_system_region(&self, call: ClusterCall) -> ClusterAnswer {
+    pub(crate) async fn ask_system_region(&self, mut call: ClusterCall) -> ClusterAnswer {
         let mut refused = Refusal::ServerBusy { retry_after: RETRY_AFTER };
         for _ in 0..ASKED_MAX {
             let answer = match self.cluster_call(call.clone()).await {
@@ -218,6 +218,10 @@ impl Shard {
                 Err(error) => refused = error,
             }
             pinion_runtime::sleep(RETRY_AFTER).await;
+            if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = &mut call {
+                // The oracle takes the reading for a fresh one.
+                *ms = super::oracle::wall_ms();
+            }
         }
         Err(refused)
     }

@@ -5,7 +5,7 @@ use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::timekeeper::Timekeeper;
 use pinion_scheduler::{CleanRanges, SafePoints, TimestampOracle, WallClocks};
-use pinion_types::{Issued, Refusal, Term, Timestamp};
+use pinion_types::{Issued, Refusal, StoreId, Term, Timestamp};
 use std::cell::{Cell, RefCell};
 
 /// Who waits for a timestamp on this core.
@@ -28,6 +28,8 @@ pub(crate) struct OracleState {
     pub(crate) waiting: RefCell<Vec<oneshot::Sender<Result<(), Refusal>>>>,
     /// The wall clocks of the stores that report to this one.
     pub(crate) clocks: RefCell<WallClocks>,
+    /// The stores whose clocks are logged as far off.
+    pub(crate) far_off: Cell<Vec<StoreId>>,
     pub(crate) safe_points: RefCell<Option<PresentSafePoints>>,
     /// Whether a task is raising the safe points.
     pub(crate) raises_safe_points: Cell<bool>,
@@ -49,6 +51,8 @@ pub(crate) struct PresentOracle {
     pub(crate) term: Term,
     pub(crate) oracle: TimestampOracle,
     pub(crate) keeper: Timekeeper,
+    /// The keeper's `ages_from_ms` in the stored record.
+    pub(crate) ages_from_ms: u64,
     /// The record of the upper bound, as it is stored.
     pub(crate) record: Bytes,
 }

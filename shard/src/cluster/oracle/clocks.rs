@@ -58,8 +58,10 @@ impl<'a> ClusterClock<'a> {
     /// writes nothing, and neither does a store whose disk is full.
     pub(crate) fn keep(&self) {
         self.read();
-        let is_due = self.with_oracle(|PresentOracle { oracle, .. }| {
+        self.log_far_off();
+        let is_due = self.with_oracle(|PresentOracle { oracle, keeper, ages_from_ms, .. }| {
             oracle.now_ms(monotonic()).saturating_sub(oracle.bound_ms()) > IDLE_MS_MAX
+                || keeper.ages_from_ms() != *ages_from_ms
         });
         if is_due.unwrap_or_else(|| self.uptime_ms().is_some())
             && !self.shard.0.oracle.is_raising.get()
@@ -96,15 +98,30 @@ impl<'a> ClusterClock<'a> {
         }
         self.read();
         let mut report = ClockReport::default();
-        let now_ms = self.with_oracle(|PresentOracle { oracle, keeper, .. }| {
+        self.with_oracle(|PresentOracle { keeper, .. }| {
             report.jumps = keeper.jumps().iter().map(|jump| describe(*jump, keeper)).collect();
-            oracle.now_ms(monotonic())
         });
-        if let Some(now_ms) = now_ms.or_else(|| self.shard.agreed_ms()) {
-            report.offsets = self.offsets(now_ms);
-            report.offsets.retain(|clock| clock.ahead_ms.unsigned_abs() > JUMP_MS_MIN);
-        }
+        report.offsets = self.far_off();
         Ok(report)
+    }
+
+    /// The clocks that are far from the oracle's time or, without an oracle, from most others.
+    fn far_off(&self) -> Vec<StoreClock> {
+        let now_ms = self.shard.oracle_ms(self.peer).or_else(|| self.shard.agreed_ms());
+        let offsets = now_ms.into_iter().flat_map(|now_ms| self.offsets(now_ms));
+        offsets.filter(|clock| clock.ahead_ms.unsigned_abs() > JUMP_MS_MIN).collect()
+    }
+
+    fn log_far_off(&self) {
+        let clocks = self.far_off();
+        let logged =
+            self.shard.0.oracle.far_off.replace(clocks.iter().map(|it| it.store).collect());
+        for StoreClock { store, ahead_ms } in clocks {
+            if !logged.contains(&store) {
+                let seconds = ahead_ms / 1000;
+                log::warn!("the clock of store {store} is {seconds:+} s from the cluster's time");
+            }
+        }
     }
 
     /// How far each store's clock is ahead of `now_ms`.
