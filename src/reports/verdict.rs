@@ -92,6 +92,9 @@ fn obstacle(condition: &Condition, run: &Run, baseline: &Run) -> Option<String> 
     if !condition.needs_baseline() {
         return doubt(run).filter(|_| matches!(condition.test, Test::Latency(_)));
     }
+    if baseline.summary["interrupted"] == true {
+        return Some("the baseline was interrupted".to_owned());
+    }
     if (0..baseline.parts().len()).any(|index| baseline.counterpart(index, run).is_none()) {
         return Some("its rates are not those of the baseline".to_owned());
     }
@@ -237,6 +240,8 @@ mod tests {
         assert_eq!(check(&[run(0, 1)], "p99>2ms"), UNCHECKED);
         assert_eq!(check(&[run(0, 1), run(9, 1)], "slower>10%"), UNCHECKED);
         assert_eq!(check(&[run(9, 1)], "scan.p99>2ms"), UNCHECKED);
+        let interrupted = Run { summary: serde_json::json!({ "interrupted": true }), ..run(9, 1) };
+        assert_eq!(check(&[interrupted, run(9, 1)], "slower>10%"), UNCHECKED);
         assert_eq!(check(&[run(9, 1)], "errors>0"), UNCHECKED);
         assert_eq!(check(&[Run { is_unit_assumed: true, ..run(9, 3) }], "p99>2ms"), UNCHECKED);
     }

@@ -156,6 +156,12 @@ pub(crate) fn figure(printed: &str, pointer: &str) -> Result<f64> {
     let found = || {
         let line = printed.lines().rev().find(|line| line.starts_with('{'))?;
         let line: serde_json::Value = serde_json::from_str(line).ok()?;
+        if pointer.starts_with("/latency_us") && line["missed"].as_u64() > Some(0) {
+            eprintln!(
+                "warning: {pointer} lacks {} operations that were never sent",
+                line["missed"]
+            );
+        }
         line.pointer(pointer)?.as_f64()
     };
     found().with_context(|| format!("pinion bench printed no {pointer}: {printed}"))
