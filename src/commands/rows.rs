@@ -151,6 +151,9 @@ impl Rows {
     /// Notes cells, the first of which is a key, that a spreadsheet may have quoted.
     pub(super) fn look_for_quotes(&mut self, cells: &[Vec<u8>], may_be_dump: bool) {
         if !(self.format.quotes || self.format.no_quotes) {
+            if cells.iter().any(|cell| quotes::content(cell).is_some()) {
+                self.note("the quotes around a cell are kept; --quotes removes them");
+            }
             self.doubts.look_for_quotes(self.line, cells, self.is_plain());
             self.doubts.is_dump &= may_be_dump;
         }

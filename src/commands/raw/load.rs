@@ -83,6 +83,11 @@ impl Load {
     /// Writes all pairs. An error says which lines are written.
     pub(super) async fn write(mut self, client: &Cluster) -> anyhow::Result<()> {
         let name = self.arguments.input.name();
+        if self.batch.is_empty() && self.arguments.per_region {
+            // The dump of an empty range is a dump too.
+            crate::failure::warn(format_args!("warning: {name} has no pairs"));
+            return Ok(());
+        }
         ensure!(!self.batch.is_empty(), "{name} has no pairs; nothing was written");
         ensure!(
             self.arguments.per_region || self.waiting.is_none(),

@@ -88,3 +88,13 @@ fn batches_are_bounded_in_bytes() {
     assert!(load(&["--per-region", "--batch-size", "100K"]).status.success());
     assert!(all(&server) == pairs);
 }
+
+#[test]
+fn an_empty_dump_and_kept_quotes_load_with_a_warning() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    let load = |dump: &[u8]| server.raw_with_input(&["batch-put", "--per-region", "-"], dump);
+    assert_refused(&load(b""), 0, &["has no pairs"]);
+    assert_refused(&load(b"a\t1\nb\t\"two\"\n"), 0, &["line 2", "--quotes"]);
+    assert_eq!(server.raw(&["get", "b"]).stdout, b"\"two\"\n");
+}
