@@ -4,7 +4,7 @@
 mod disks;
 mod limits;
 
-use super::process::{Server, assert_refused, found, run, scratch, server, text};
+use super::process::{Log, Server, assert_refused, found, run, scratch, server, text};
 use std::io::{BufRead as _, BufReader};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
@@ -62,7 +62,9 @@ fn a_start_waits_for_a_port_that_is_about_to_be_free() {
     let address = killed.local_addr().unwrap().to_string();
     let store = home.path().join("store");
     found(&store);
-    let mut child = server(&store, &address, &[]).stdout(Stdio::piped()).spawn().unwrap();
+    let mut command = server(&store, &address, &[]);
+    let _log = Log::capture(&mut command);
+    let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
     let gone = std::thread::spawn(move || {
         // By then the store has tried, also on a busy machine.
         std::thread::sleep(std::time::Duration::from_secs(1));
