@@ -116,10 +116,13 @@ pub(crate) fn write_answer<A: Answer>(question: u32, answer: &Result<A, Refusal>
 
 /// Declares the calls of an interface; see the module. What stands behind `and` goes to the trait
 /// as it is. A call that is declared with `room` also gets its connection's room for answers.
+///
+/// A released public enum gets no new variant. To add a call to such an interface, give it a
+/// private enum and keep the public one as its name, as `TxnKv` shows.
 macro_rules! interface {
     (
         $(#[$doc:meta])*
-        pub trait $service:ident serves $interface:ident($client:ty) {
+        pub trait $service:ident serves $interface:ident($client:ty) by $vis:vis enum $calls:ident {
             $($(#[$method_doc:meta])*
             @$number:literal $method:ident($call:ident $(, $room:ident)?);)*
         }
@@ -142,7 +145,7 @@ macro_rules! interface {
 
         #[allow(clippy::large_enum_variant, reason = "a call is boxed as a whole")]
         #[doc = concat!("A call of the interface `", stringify!($interface), "`.")]
-        pub enum $interface {
+        $vis enum $calls {
             $($(#[$method_doc])* $call($call),)*
         }
 
@@ -150,7 +153,7 @@ macro_rules! interface {
             const ID: u64 = <$client as capnp::traits::HasTypeId>::TYPE_ID;
         }
 
-        impl $interface {
+        impl $calls {
             /// Reads the call `question` of the method with this number. An error is the answer to
             /// a call that makes no sense.
             pub(crate) fn read(
@@ -208,7 +211,7 @@ pub(crate) fn not_served(method: &str) -> Refusal {
 mod tests {
     use crate::calls::admin::Admin;
     use crate::calls::link::Link;
-    use crate::calls::txn::TxnKv;
+    use crate::calls::txn::TxnCall;
 
     /// Names and numbers of the methods of an interface, as its schema has them.
     fn methods<'s>(schema: &'s str, interface: &str) -> Vec<(&'s str, u16)> {
@@ -226,7 +229,7 @@ mod tests {
         let admin = methods(include_str!("../schema/admin.capnp"), "Admin");
         let link = methods(include_str!("../schema/link.capnp"), "Link");
         let txn = methods(include_str!("../schema/txn.capnp"), "TxnKv");
-        let all = [(admin, Admin::METHODS), (link, Link::METHODS), (txn, TxnKv::METHODS)];
+        let all = [(admin, Admin::METHODS), (link, Link::METHODS), (txn, TxnCall::METHODS)];
         for (schema, declared) in all {
             let schema: Vec<_> =
                 schema.into_iter().map(|(name, number)| (name.to_lowercase(), number)).collect();

@@ -45,7 +45,7 @@ pub use stores::{Announce, JoinRequest, Joined, Stores};
 interface! {
     /// What a store answers to an administrator. A service refuses the calls that it does not
     /// implement. Dropping a future never undoes what it began.
-    pub trait AdminService serves Admin(schema::admin::Client) {
+    pub trait AdminService serves Admin(schema::admin::Client) by pub enum Admin {
         /// The store's regions, in the order of their keys.
         @0 regions(Regions);
         /// Splits the regions that own the keys, at the keys. The regions made and changed.

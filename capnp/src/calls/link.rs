@@ -28,7 +28,7 @@ pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
 interface! {
     /// The calls that a store makes to another one. The core of the connection serves them.
     /// Dropping a future never undoes what it began.
-    pub trait LinkService serves Link(schema::link::Client) {
+    pub trait LinkService serves Link(schema::link::Client) by pub enum Link {
         /// Takes messages, in their order. Never waits: a service drops the messages that it has no
         /// room for.
         @0 messages(Messages);

@@ -66,7 +66,7 @@ pub type Locks = InRegion<ScanLocks>;
 interface! {
     /// The calls of transactions, as a store serves them. The inner error says that a rule of
     /// transactions refused the call; the outer one, that the store did.
-    pub trait TxnService serves TxnKv(schema::txn_kv::Client) {
+    pub trait TxnService serves TxnKv(schema::txn_kv::Client) by pub(crate) enum TxnCall {
         /// Reads keys.
         @0 get(Get, room);
         /// Reads a range of keys.
@@ -120,7 +120,28 @@ interface! {
     }
 }
 
-impl TxnKv {
+/// Names the interface `TxnKv`. The variants are its first 16 calls, and get no more.
+#[expect(missing_docs, reason = "each variant is documented at its type")]
+pub enum TxnKv {
+    Get(Get),
+    ScanCall(ScanCall),
+    Prewrite(Prewrite),
+    Commit(Commit),
+    BatchRollback(BatchRollback),
+    CheckTxnStatus(CheckTxnStatus),
+    CheckSecondaryLocks(CheckSecondaryLocks),
+    ResolveLock(ResolveLock),
+    Heartbeat(Heartbeat),
+    Refresh(Refresh),
+    AtomicWrite(AtomicWrite),
+    Locks(Locks),
+    GetTimestamps(GetTimestamps),
+    GetSafePoints(GetSafePoints),
+    GcBarrier(GcBarrier),
+    GetEach(GetEach),
+}
+
+impl TxnCall {
     /// The header and the key of a get or a write of a single key.
     pub(crate) fn single_key(&self) -> Option<(&Header, &Key)> {
         let (header, mutations) = match self {

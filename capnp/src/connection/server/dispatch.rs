@@ -9,7 +9,7 @@ use crate::calls::link::{Link, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{read_pairs, read_request};
-use crate::calls::txn::TxnKv;
+use crate::calls::txn::{TxnCall, TxnKv};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
     BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_LINK, PINION_RAW,
@@ -205,7 +205,7 @@ where
                 Task::Link(Box::new(Link::read(id, method, params, limits)?))
             }
             (Target::Txn, (TxnKv::ID, method)) => {
-                Task::Txn(Box::new(TxnKv::read(id, method, params, limits)?))
+                Task::Txn(Box::new(TxnCall::read(id, method, params, limits)?))
             }
             _ => return Err(rpc::no_such_method(id)),
         };

@@ -6,7 +6,7 @@ use crate::calls::admin::Admin;
 use crate::calls::link::Link;
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::txn::{Get, TxnKv};
+use crate::calls::txn::{Get, TxnCall};
 use crate::connection::rpc;
 use crate::convert::refusal::write_error;
 use crate::generated::raw_capnp::load_answer;
@@ -34,7 +34,7 @@ pub(super) enum Task {
     LoadDone { loader: Rc<Loader>, turn: Turn },
     Admin(Box<Admin>),
     Link(Box<Link>),
-    Txn(Box<TxnKv>),
+    Txn(Box<TxnCall>),
 }
 
 impl Task {
@@ -47,13 +47,13 @@ impl Task {
             Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) => false,
             // A store takes a call that it has given up for failed.
             Self::Link(_) => true,
-            Self::Txn(call) => matches!(**call, TxnKv::GetTimestamps(_)) || !self.takes_latches(),
+            Self::Txn(call) => matches!(**call, TxnCall::GetTimestamps(_)) || !self.takes_latches(),
         }
     }
 
     /// Whether the call may hold latches, so that other callers wait until it goes on.
     pub(super) fn takes_latches(&self) -> bool {
-        use TxnKv::{Get, GetEach, Locks, Refresh, ScanCall};
+        use TxnCall::{Get, GetEach, Locks, Refresh, ScanCall};
         let Self::Txn(call) = self else { return false };
         !matches!(**call, Get(_) | GetEach(_) | ScanCall(_) | Locks(_) | Refresh(_))
     }
@@ -174,7 +174,7 @@ where
         Task::Admin(call) => call.run(question, &services.admin, &room).await,
         Task::Link(call) => call.run(question, &services.link, &room).await,
         Task::Txn(call) => {
-            if let TxnKv::Get(get) = &*call
+            if let TxnCall::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)
             {
                 let answer: AnswerOf<Get> = Ok(Ok(vec![found]));
