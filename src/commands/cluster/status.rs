@@ -176,6 +176,7 @@ impl Call {
                 "regions_with_few_voters": few,
                 "regions_with_defects": health.defects(),
                 "unmet_rules": super::rules::unmet_json(&health.unmet_rules),
+                "regions_against_their_rule": health.adapting,
                 "missing_ranges": health.missing,
                 "clocks": clocks::json(&health.clocks),
                 "operators": operators,
@@ -223,6 +224,12 @@ fn advise(health: &Health) -> anyhow::Result<()> {
     for unmet in &health.unmet_rules {
         say(&text::name(&unmet.to_string()))?;
     }
+    if let Some(first) = health.adapting.first() {
+        say(&format_args!(
+            "{} regions are not placed as their rule asks: pinion cluster explain {first}",
+            health.adapting.len()
+        ))?;
+    }
     for (start, end) in &health.missing {
         say(&format_args!(
             "no store that answers has the keys from {start} to {end}: see pinion cluster recover"
@@ -263,11 +270,14 @@ fn advise(health: &Health) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a region with a rule is being repaired. The scheduler counts no defect meanwhile.
+/// Whether a region is not placed as its rule asks. The scheduler counts no defect before its next
+/// plan, nor while it repairs the region.
 fn is_adapting(region: &Region, check: &RuleCheck, state: Option<&SchedulerState>) -> bool {
+    let Some(rule) = check.rule_for(region) else { return false };
     let mut operators = state.into_iter().flat_map(|state| &state.operators);
-    check.rule_for(region).is_some()
-        && operators.any(|there| {
+    rule.replicas.is_some_and(|replicas| region.peers.len() < replicas)
+        || region.peers.iter().any(|peer| !check.allows(rule, peer.store))
+        || operators.any(|there| {
             there.region == region.id && matches!(there.reason.as_str(), "missing" | "misplaced")
         })
 }

@@ -48,6 +48,7 @@ fn a_rule_that_cannot_be_met_is_named_until_a_store_joins() {
         assert_eq!(listed(&first, command)[0]["unmet_rules"], json!([{"name": "two", "why": why}]));
     }
     assert_eq!(listed(&first, "rules")[1]["unmet"], why);
+    assert_eq!(listed(&first, "status")[0]["regions_against_their_rule"], json!([id]));
 
     let _second = Server::start(&home.path().join("2"), &["--join", &first.address]);
     done(&first, "status --wait --timeout 1m");
