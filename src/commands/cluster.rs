@@ -7,6 +7,7 @@ use super::table::Table;
 use super::text::{self, Notation};
 use crate::cli::cluster::{ClusterArguments, ClusterCommand, ClusterOutput};
 use crate::cli::exit;
+use crate::cli::raw::Output;
 use anyhow::Context as _;
 use futures_util::future::join_all;
 use pinion_client::{
@@ -366,8 +367,8 @@ impl Call {
             let leader = info.leader.filter(|_| info.is_leader);
             table.row(vec![
                 region.id.to_string(),
-                region::bound(&region.start, "-"),
-                region::bound(&region.end, "+"),
+                region::bound_for(Output::Plain, &region.start, "-"),
+                region::bound_for(Output::Plain, &region.end, "+"),
                 format!("{}.{}", region.epoch.conf_ver, region.epoch.version),
                 leader.map_or_else(|| "-".to_owned(), |leader| leader.store.to_string()),
                 peers(info),

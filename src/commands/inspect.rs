@@ -6,7 +6,8 @@ mod verify;
 use crate::cli::exit;
 use crate::cli::raw::Output;
 use crate::cli::server::{InspectArguments, InspectCommand};
-use crate::commands::region::bound;
+use crate::commands::printer::line;
+use crate::commands::region::bound_for;
 use crate::server::data_dir;
 use bytes::Bytes;
 use pinion_engine::log::{ReadBody, inspect};
@@ -30,7 +31,7 @@ async fn look(arguments: InspectArguments) -> anyhow::Result<ExitCode> {
     let InspectArguments { directory, output, command } = arguments;
     let _lock = data_dir::open_to_look(&directory).await?;
     let store = examine(&directory).await?;
-    let mut printer = Printer { output, damaged: false };
+    let mut printer = Printer { output, damaged: false, printed: Ok(()) };
     match command {
         None => overview(&store, &mut printer),
         Some(InspectCommand::Log) => log(&directory, &store, &mut printer).await?,
@@ -41,6 +42,7 @@ async fn look(arguments: InspectArguments) -> anyhow::Result<ExitCode> {
         }
         Some(InspectCommand::Verify) => verify::all(&store, &mut printer).await,
     }
+    printer.printed?;
     Ok(if printer.damaged { ExitCode::from(exit::ERROR) } else { ExitCode::SUCCESS })
 }
 
@@ -49,25 +51,30 @@ struct Printer {
     output: Output,
     /// Something was found to be wrong.
     damaged: bool,
+    /// The first error of standard output. Nothing is printed after it.
+    printed: anyhow::Result<()>,
 }
 
 impl Printer {
     /// Prints one line: its fields' names and values.
-    fn line(&self, kind: &str, fields: &[(&str, Value)]) {
-        match self.output {
+    fn line(&mut self, kind: &str, fields: &[(&str, Value)]) {
+        if self.printed.is_err() {
+            return;
+        }
+        self.printed = match self.output {
             Output::Plain => {
                 let fields: Vec<String> =
                     fields.iter().map(|(name, value)| format!("{name}={}", plain(value))).collect();
-                println!("{kind}\t{}", fields.join("\t"));
+                line(format!("{kind}\t{}", fields.join("\t")).as_bytes())
             }
             Output::Json => {
                 let mut object = json!({ "kind": kind });
                 for (name, value) in fields {
                     object[*name] = value.clone();
                 }
-                println!("{object}");
+                line(object.to_string().as_bytes())
             }
-        }
+        };
     }
 
     /// Prints what is wrong.
@@ -110,8 +117,8 @@ fn overview(store: &ExaminedStore, printer: &mut Printer) {
                 let bytes: u64 = region.state.tables.iter().map(|table| table.meta.file_len).sum();
                 let fields = [
                     ("id", id.0.into()),
-                    ("start", bound(&description.start, "-").into()),
-                    ("end", bound(&description.end, "+").into()),
+                    ("start", bound_for(printer.output, &description.start, "-").into()),
+                    ("end", bound_for(printer.output, &description.end, "+").into()),
                     (
                         "epoch",
                         format!("{}.{}", description.epoch.conf_ver, description.epoch.version)
@@ -276,10 +283,18 @@ fn tables(store: &ExaminedStore, printer: &mut Printer) {
                 ("entries", meta.entries.into()),
                 ("tombstones", meta.tombstones.into()),
                 ("range_tombstones", meta.range_tombstones.into()),
-                ("smallest", bound(meta.smallest.get(1..).unwrap_or_default(), "-").into()),
-                ("largest", bound(meta.largest.get(1..).unwrap_or_default(), "+").into()),
-                ("bound_start", bound(&table.bound_start, "-").into()),
-                ("bound_end", bound(&table.bound_end, "+").into()),
+                (
+                    "smallest",
+                    bound_for(printer.output, meta.smallest.get(1..).unwrap_or_default(), "-")
+                        .into(),
+                ),
+                (
+                    "largest",
+                    bound_for(printer.output, meta.largest.get(1..).unwrap_or_default(), "+")
+                        .into(),
+                ),
+                ("bound_start", bound_for(printer.output, &table.bound_start, "-").into()),
+                ("bound_end", bound_for(printer.output, &table.bound_end, "+").into()),
                 (
                     "sequences",
                     format!("{}-{}", meta.smallest_sequence, meta.largest_sequence).into(),

@@ -1,11 +1,12 @@
 //! `pinion region`: shows and splits the regions of a running cluster.
 
 use super::connection::block_on;
+use super::printer::{Printer, json_line, line};
 use super::text::Notation;
 use crate::cli::exit;
 use crate::cli::raw::{Output, RegionArguments, RegionCommand};
 use pinion_client::{Cluster, RegionInfo, uncovered_ranges};
-use pinion_types::key::{Escaped, Zone};
+use pinion_types::key::Zone;
 use pinion_types::{PeerRole, memcomparable};
 use serde_json::json;
 use std::process::ExitCode;
@@ -33,7 +34,7 @@ pub(crate) fn run(arguments: &RegionArguments) -> anyhow::Result<ExitCode> {
             Some(keys) => client.split(&keys).await?,
             None => list(&client).await?,
         };
-        print(&regions, arguments.connection.output);
+        print(&regions, arguments.connection.output)?;
         Ok(ExitCode::SUCCESS)
     })
 }
@@ -53,43 +54,50 @@ pub(crate) fn missing_ranges(regions: &[RegionInfo]) -> Vec<(String, String)> {
     ranges.map(|(start, end)| (bound(&start, "-"), bound(&end, "+"))).collect()
 }
 
-fn print(regions: &[RegionInfo], output: Output) {
+fn print(regions: &[RegionInfo], output: Output) -> anyhow::Result<()> {
     if output == Output::Plain {
-        println!("id\tstart\tend\tepoch\tcore\tleader\tbytes\tkeys");
+        line(b"id\tstart\tend\tepoch\tcore\tleader\tbytes\tkeys")?;
     }
     for info in regions {
         match output {
-            Output::Plain => print_plain(info),
-            Output::Json => println!("{}", json(info)),
+            Output::Plain => line(plain(info).as_bytes())?,
+            Output::Json => json_line(&json(info))?,
         }
     }
+    Ok(())
 }
 
-fn print_plain(info: &RegionInfo) {
+fn plain(info: &RegionInfo) -> String {
     let RegionInfo { region, core, approximate_size_bytes, approximate_keys, .. } = info;
     let leader = info.leader.map_or_else(|| "-".into(), |leader| leader.store.to_string());
-    println!(
+    format!(
         "{}\t{}\t{}\t{}.{}\t{core}\t{leader}\t{approximate_size_bytes}\t{approximate_keys}",
         region.id,
-        bound(&region.start, "-"),
-        bound(&region.end, "+"),
+        bound_for(Output::Plain, &region.start, "-"),
+        bound_for(Output::Plain, &region.end, "+"),
         region.epoch.conf_ver,
         region.epoch.version,
-    );
+    )
 }
 
 /// A bound for people: the zone's letter, a colon, the caller's key. `open` stands for a bound that
 /// is none.
 pub(crate) fn bound(stored: &[u8], open: &str) -> String {
+    bound_for(Output::Json, stored, open)
+}
+
+/// The same for one output: plain output on a terminal keeps printable characters beyond ASCII.
+pub(crate) fn bound_for(output: Output, stored: &[u8], open: &str) -> String {
+    let printer = Printer { notation: Notation::Plain, output };
     for (zone, name) in [(Zone::System, "system"), (Zone::Raw, "raw"), (Zone::Transactional, "txn")]
     {
         if let Some(key) = zone.caller_key(stored) {
             let decoded = (zone == Zone::Transactional).then(|| memcomparable::decode(key));
             let key = decoded.flatten().unwrap_or_else(|| key.to_vec());
-            return format!("{name}:{}", Escaped(&key));
+            return format!("{name}:{}", printer.show(&key));
         }
     }
-    if stored.is_empty() { open.into() } else { Escaped(stored).to_string() }
+    if stored.is_empty() { open.into() } else { printer.show(stored) }
 }
 
 /// A region as JSON.

@@ -1,9 +1,8 @@
 //! Columns for people.
 
-use std::fmt::Write as _;
+use unicode_width::UnicodeWidthStr as _;
 
-/// Characters that a column is made as wide as at most: keys may be long, and the formatter takes
-/// no more than 65,535.
+/// Characters that a column is made as wide as at most: keys may be long.
 const WIDTH_MAX: usize = 80;
 
 /// Rows under a heading, each column as wide as its widest field.
@@ -27,11 +26,7 @@ impl Table {
     pub(crate) fn text(&self) -> String {
         let columns = self.rows.iter().map(Vec::len).max().unwrap_or(0);
         let width = |column: usize| {
-            self.rows
-                .iter()
-                .filter_map(|row| row.get(column))
-                .map(|field| field.chars().count())
-                .max()
+            self.rows.iter().filter_map(|row| row.get(column)).map(|field| field.width()).max()
         };
         let widths: Vec<_> =
             (0..columns).map(|column| width(column).unwrap_or(0).min(WIDTH_MAX)).collect();
@@ -39,7 +34,8 @@ impl Table {
         for row in &self.rows {
             let mut line = String::new();
             for (field, width) in row.iter().zip(&widths) {
-                let _ = write!(line, "{field:<width$}  ");
+                line += field;
+                line += &" ".repeat(width.saturating_sub(field.width()) + 2);
             }
             text.push_str(line.trim_end());
             text.push('\n');
@@ -57,6 +53,8 @@ mod tests {
         let mut table = Table::new(&["id", "name"]);
         table.row(vec!["1000".into(), "x".into()]);
         assert_eq!(table.text(), "id    name\n1000  x\n");
+        table.row(vec!["東京".into(), "y".into()]);
+        assert!(table.text().ends_with("東京  y\n"));
     }
 
     #[test]

@@ -2,6 +2,7 @@
 //! refused.
 
 mod files;
+mod output;
 
 use super::process::{Server, assert_refused, run, scratch, text};
 

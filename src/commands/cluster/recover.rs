@@ -3,7 +3,8 @@
 use super::{Call, named, say};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::exit;
-use crate::commands::region::bound;
+use crate::cli::raw::Output;
+use crate::commands::region::{bound, bound_for};
 use crate::commands::table::Table;
 use pinion_client::{RegionRemains, Remains, StoreId};
 use serde_json::json;
@@ -71,8 +72,8 @@ impl Call {
         for there in &stopped {
             table.row(vec![
                 there.region.id.to_string(),
-                bound(&there.region.start, "-"),
-                bound(&there.region.end, "+"),
+                bound_for(Output::Plain, &there.region.start, "-"),
+                bound_for(Output::Plain, &there.region.end, "+"),
                 there.newest.0.to_string(),
             ]);
         }

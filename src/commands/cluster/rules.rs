@@ -3,9 +3,10 @@
 use super::labels::written;
 use super::{Call, say};
 use crate::cli::cluster::{ClusterOutput, RuleChange};
-use crate::commands::region::bound;
+use crate::cli::raw::Output;
+use crate::commands::region::{bound, bound_for};
 use crate::commands::table::Table;
-use crate::commands::text::{self, Notation};
+use crate::commands::text::{self, Notation, after};
 use anyhow::Context as _;
 use pinion_client::{ChangeRules, Rule, UnmetRule};
 use pinion_types::key::Zone;
@@ -63,8 +64,8 @@ impl Call {
         for rule in rules {
             table.row(vec![
                 text::name(&rule.name),
-                bound(&rule.start, "-"),
-                bound(&rule.end, "+"),
+                bound_for(Output::Plain, &rule.start, "-"),
+                bound_for(Output::Plain, &rule.end, "+"),
                 number(rule.replicas),
                 number(rule.voters),
                 text::name(rule.apart_by.as_deref().unwrap_or("-")),
@@ -100,14 +101,6 @@ pub(super) fn wished_rules(change: &RuleChange) -> anyhow::Result<ChangeRules> {
 /// Unmet rules as a JSON array.
 pub(super) fn unmet_json(unmet: &[UnmetRule]) -> Value {
     unmet.iter().map(|rule| json!({"name": rule.name, "why": rule.why})).collect()
-}
-
-/// The first key after all that begin with a prefix. `None` if there is none.
-fn after(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte != u8::MAX)?;
-    let mut after = prefix[..=last].to_vec();
-    after[last] += 1;
-    Some(after)
 }
 
 /// The stored keys of a zone that begin with a prefix.

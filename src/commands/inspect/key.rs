@@ -2,6 +2,7 @@
 
 use crate::cli::exit;
 use crate::cli::raw::Output;
+use crate::commands::printer::{Printer, json_line, line};
 use crate::commands::text::Notation;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::cache::BlockCache;
@@ -21,35 +22,38 @@ const CACHE_BYTES: usize = 1 << 20;
 struct Wanted {
     family: ColumnFamily,
     stored: Vec<u8>,
-    notation: Notation,
-    output: Output,
+    printer: Printer,
     found: bool,
 }
 
 impl Wanted {
-    fn print(&mut self, place: &str, position: u64, what: &str, stored_value: Option<&[u8]>) {
+    fn print(
+        &mut self,
+        place: &str,
+        position: u64,
+        what: &str,
+        stored_value: Option<&[u8]>,
+    ) -> anyhow::Result<()> {
         self.found = true;
         let opened = stored_value.and_then(|stored| Some((value::open(stored)?, stored)));
         let text = opened
             .as_ref()
-            .map(|(opened, stored)| self.notation.show(&stored[opened.value_offset..]));
+            .map(|(opened, stored)| self.printer.show(&stored[opened.value_offset..]));
         let expiry = opened.as_ref().and_then(|(opened, _)| opened.expiry_ms);
-        match self.output {
+        match self.printer.output {
             Output::Plain => {
                 let expiry =
                     expiry.map_or_else(String::new, |expiry| format!("\texpires={expiry}"));
-                println!("{place}\t{position}\t{what}\t{}{expiry}", text.unwrap_or_default());
+                let text = text.unwrap_or_default();
+                line(format!("{place}\t{position}\t{what}\t{text}{expiry}").as_bytes())
             }
-            Output::Json => println!(
-                "{}",
-                json!({
-                    "place": place,
-                    "position": position,
-                    "what": what,
-                    "value": text,
-                    "expiry_ms": expiry,
-                })
-            ),
+            Output::Json => json_line(&json!({
+                "place": place,
+                "position": position,
+                "what": what,
+                "value": text,
+                "expiry_ms": expiry,
+            })),
         }
     }
 }
@@ -65,7 +69,7 @@ pub(super) async fn show(
 ) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(hex);
     let stored = Zone::Raw.stored(&notation.argument(key)?);
-    let mut wanted = Wanted { family, stored, notation, output, found: false };
+    let mut wanted = Wanted { family, stored, printer: Printer { notation, output }, found: false };
     for (id, region) in &store.regions {
         let region = region.as_ref().map_err(|error| anyhow::anyhow!("region {id}: {error}"))?;
         if !super::described(region).contains(&wanted.stored) {
@@ -111,7 +115,7 @@ fn in_command(
     match command {
         Command::CompareAndSwap(swap) => {
             if (swap.family, &swap.key[..]) == (wanted.family, &wanted.stored[..]) {
-                wanted.print(place, position, "compare and swap", swap.new.as_deref());
+                wanted.print(place, position, "compare and swap", swap.new.as_deref())?;
             }
         }
         Command::Write(batch) => {
@@ -120,19 +124,19 @@ fn in_command(
                     Operation::Put { family, key, value }
                         if (family, key) == (wanted.family, &wanted.stored[..]) =>
                     {
-                        wanted.print(place, position, "put", Some(value));
+                        wanted.print(place, position, "put", Some(value))?;
                     }
                     Operation::Delete { family, key }
                         if (family, key) == (wanted.family, &wanted.stored[..]) =>
                     {
-                        wanted.print(place, position, "delete", None);
+                        wanted.print(place, position, "delete", None)?;
                     }
                     Operation::DeleteRange { family, start, end }
                         if family == wanted.family
                             && start <= &wanted.stored[..]
                             && (end.is_empty() || &wanted.stored[..] < end) =>
                     {
-                        wanted.print(place, position, "delete range", None);
+                        wanted.print(place, position, "delete range", None)?;
                     }
                     _ => {}
                 }
@@ -155,12 +159,17 @@ async fn in_tables(region: &ExaminedRegion, wanted: &mut Wanted) -> anyhow::Resu
             let entry = entries.entry();
             let (sequence, is_put) = (entry.sequence, entry.kind == EntryKind::Put);
             let value = is_put.then(|| entry.value.to_vec());
-            wanted.print(&place, sequence, if is_put { "put" } else { "delete" }, value.as_deref());
+            wanted.print(
+                &place,
+                sequence,
+                if is_put { "put" } else { "delete" },
+                value.as_deref(),
+            )?;
             entries.next().await?;
         }
         for tombstone in table.range_tombstones() {
             if tombstone.start <= tree_key && tree_key < tombstone.end {
-                wanted.print(&place, tombstone.sequence, "delete range", None);
+                wanted.print(&place, tombstone.sequence, "delete range", None)?;
             }
         }
     }
