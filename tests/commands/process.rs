@@ -8,6 +8,8 @@ use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
 pub(crate) const PINION: &str = env!("CARGO_BIN_EXE_pinion");
+/// The settings of a store whose test gives no `--config`.
+const SETTINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/commands/process/settings.toml");
 
 /// A server of one core on a free port, killed when it is dropped.
 pub(crate) struct Server {
@@ -96,7 +98,7 @@ impl Drop for Server {
 
 /// Founds a cluster whose first store is to have this directory, and gives its id.
 pub(crate) fn found(directory: &Path) -> String {
-    let output = run(&["init", "--data-dir", directory.to_str().unwrap()]);
+    let output = run(&["init", "--config", SETTINGS, "--data-dir", directory.to_str().unwrap()]);
     assert!(output.status.success(), "{}", text(&output.stderr));
     text(&output.stdout).trim().to_owned()
 }
@@ -110,7 +112,7 @@ pub(crate) fn server(directory: &Path, listen: &str, more: &[&str]) -> Command {
 pub(crate) fn server_of(program: &str, directory: &Path, listen: &str, more: &[&str]) -> Command {
     let mut command = Command::new(program);
     command.args(["server", "--listen", listen, "--cpus", "none", "--data-dir"]);
-    command.arg(directory).args(more);
+    command.arg(directory).args(more).env("PINION_CONFIG", SETTINGS);
     if !more.contains(&"--cores") {
         command.args(["--cores", "1"]);
     }

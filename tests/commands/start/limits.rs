@@ -16,7 +16,11 @@ fn assert_shrinks_below(server: &Server, kib: u64) {
 fn an_idle_core_keeps_under_30_mib_and_returns_the_memory_of_a_load() {
     const IDLE_KIB: u64 = 30 << 10;
     let home = scratch();
-    let server = Server::start(&home.path().join("store"), &["--memory", "64M"]);
+    // The bound holds with the default size of segments.
+    let options = ["--memory", "64M", "--config", "/dev/null"];
+    let directory = home.path().join("store");
+    assert!(run(&["init", "--data-dir", directory.to_str().unwrap()]).status.success());
+    let server = Server::start(&directory, &options);
     assert_shrinks_below(&server, IDLE_KIB);
     let value = vec![b'v'; 7 << 20];
     let has_grown = until(|| {
