@@ -131,6 +131,10 @@ fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
         pinion_runtime::fs::remove_file(&path).await.unwrap();
         read == b"written"
     });
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
+    let peak_kib: u64 = peak.split_whitespace().next().unwrap().parse().unwrap();
+    assert!(peak_kib < 256 << 10, "buffers that are not registered took {peak_kib} KiB");
     println!("\n<<<registered {registered}, ran {:?}>>>", ran.unwrap());
 }
 

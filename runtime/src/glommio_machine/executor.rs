@@ -47,8 +47,8 @@ const WAKE_AFTER: [Duration; 6] = [
 ];
 /// The shortest slice that the kernel gives.
 const SLICE_NANOS: u64 = 100_000;
-/// The largest buffer that io_uring registers.
-const BUFFER_BYTES_MAX: usize = 1 << 30;
+/// The largest buffer that is registered: the limit of older kernels, and of our ring.
+pub(super) const BUFFER_BYTES_MAX: usize = 1 << 30;
 /// Helper threads of a core, for metadata work.
 const HELPER_THREADS: usize = 1;
 

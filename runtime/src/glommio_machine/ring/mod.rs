@@ -214,6 +214,14 @@ unsafe extern "C" fn __wrap___sys_io_uring_register(
     argument: *const c_void,
     count: c_uint,
 ) -> c_int {
+    if operation == REGISTER_BUFFERS && count > 0 {
+        // SAFETY: this operation takes an array of `count` iovecs.
+        let bytes = unsafe { (*argument.cast::<libc::iovec>()).iov_len };
+        if bytes > super::executor::BUFFER_BYTES_MAX {
+            // Such a buffer is meant to be refused. Newer kernels first make all of it resident.
+            return answer::<c_int>(Err(io::Error::from_raw_os_error(libc::EFAULT)));
+        }
+    }
     let ask = |descriptor: c_int| {
         // SAFETY: the caller's promise is the system call's.
         system_call_answer(unsafe {
