@@ -10,7 +10,9 @@ fn an_entry_of_any_allowed_size_reaches_the_followers() {
     let settings = home.path().join("pinion.toml");
     std::fs::write(&settings, "[limits]\nvalue_max = \"16M\"\n").unwrap();
     let servers = three_of(PINION, home.path(), &["--config", settings.to_str().unwrap()]);
-    let put = servers[0].raw_with_input(&["put", "large", "-"], &vec![7; 16 << 20]);
+    // On a busy machine a value of this size takes longer than the default timeout.
+    let put =
+        servers[0].raw_with_input(&["--timeout", "2m", "put", "large", "-"], &vec![7; 16 << 20]);
     assert!(put.status.success(), "{}", text(&put.stderr));
 }
 
