@@ -110,7 +110,8 @@ fn test_one_snapshot_2c() {
 
 #[test]
 fn test_one_split_3b() {
-    tell("test_one_split_3b", REPLICAS, "[region]\nsplit_size = \"1M\"\n", async |story| {
+    // With fewer replicas the scheduler may take a new region off the store that was alone.
+    tell("test_one_split_3b", STORES.into(), "[region]\nsplit_size = \"1M\"\n", async |story| {
         let lone = story.leader().await % STORES + 1;
         let whole = story.region().await;
         story.part(|store| store == lone);
