@@ -1,3 +1,5 @@
+//! Rows as dumps, editors and spreadsheets write them.
+
 use super::*;
 use clap::Parser;
 use std::io::Cursor;

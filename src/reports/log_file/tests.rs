@@ -1,3 +1,5 @@
+//! Interval logs as other tools write them, whole and damaged.
+
 use super::*;
 use crate::reports::interval_log::{begin, write};
 use crate::reports::{all, histogram};
