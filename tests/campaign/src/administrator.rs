@@ -50,7 +50,7 @@ impl Administrator {
             let region = regions[self.random.index(regions.len())].clone();
             let (works, wishes) = (&shared.works, self.wishes);
             // What is refused is refused: the cluster is in trouble. It is not done, or done later.
-            match self.random.below(10) {
+            match self.draw() {
                 0..4 if wishes.transfers => {
                     count(&works.transfers, self.transfer(&region).await.as_ref());
                 }
@@ -71,6 +71,18 @@ impl Administrator {
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// The number of the next wish. On a slow machine a play has time for few wishes, so a kind
+    /// that has never succeeded gets half of them.
+    fn draw(&mut self) -> u64 {
+        let works = &self.session.shared.works;
+        let changes = works.demotions.load(Relaxed) + works.removals.load(Relaxed);
+        match self.random.below(2) {
+            0 if self.wishes.splits && works.splits.load(Relaxed) == 0 => 4,
+            0 if self.wishes.changes && changes == 0 => 6 + self.random.below(4),
+            _ => self.random.below(10),
         }
     }
 
