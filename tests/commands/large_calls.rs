@@ -1,19 +1,38 @@
 //! Calls that are large, or that name much data.
 
-use super::cluster::three_of;
-use super::process::{PINION, Server, scratch, text};
-use pinion_client::{Changes, Cluster, Options};
+use super::process::{Server, scratch, text};
+use super::scheduler::wait_for;
+use pinion_capnp::admin::FindRegion;
+use pinion_client::{Changes, Cluster, Options, Zone};
 
 #[test]
 fn an_entry_of_any_allowed_size_reaches_the_followers() {
     let home = scratch();
     let settings = home.path().join("pinion.toml");
-    std::fs::write(&settings, "[limits]\nvalue_max = \"16M\"\n").unwrap();
-    let servers = three_of(PINION, home.path(), &["--config", settings.to_str().unwrap()]);
-    // On a busy machine a value of this size takes longer than the default timeout.
-    let put =
-        servers[0].raw_with_input(&["--timeout", "2m", "put", "large", "-"], &vec![7; 16 << 20]);
+    // The log keeps the entry, so that no snapshot can take its place.
+    std::fs::write(&settings, "[limits]\nvalue_max = \"16M\"\n[raft]\nlog_size_max = \"128M\"\n")
+        .unwrap();
+    let settings = settings.to_str().unwrap();
+    // Of two stores only one votes. So a busy machine, where the entry takes longer than an
+    // election timeout, keeps its leader.
+    let leader = Server::start(&home.path().join("1"), &["--config", settings]);
+    let follower =
+        Server::start(&home.path().join("2"), &["--config", settings, "--join", &leader.address]);
+    wait_for("the second store gets no replica", || applied(&follower).is_some());
+    let put = leader.raw_with_input(&["--timeout", "2m", "put", "large", "-"], &vec![7; 16 << 20]);
     assert!(put.status.success(), "{}", text(&put.stderr));
+    let written = applied(&leader).unwrap();
+    wait_for("the entry does not arrive", || applied(&follower) >= Some(written));
+}
+
+/// The applied index of the store's replica of the raw keys.
+fn applied(server: &Server) -> Option<pinion_types::LogIndex> {
+    let address = server.address.parse().unwrap();
+    let asked = async move {
+        let find = FindRegion { stored_key: Zone::Raw.stored(b"large") };
+        pinion_capnp::Client::connect(address).await.unwrap().ask(&find).await
+    };
+    pinion_runtime::machine::block_on(asked).unwrap().ok().map(|info| info.applied)
 }
 
 #[test]
