@@ -3,9 +3,14 @@
 //! mimalloc purges free pages after a second, but only when a thread frees another page. An idle
 //! store frees none, so it would keep all that its start or its last load has needed. The purge has
 //! a thread of its own, because it can take milliseconds.
+//!
+//! While the store starts, freed pages are purged at once. Otherwise objects that stay would land
+//! in the pages of the start's buffers, and keep megabytes of them resident.
 
 use std::convert::Infallible;
+use std::ffi::{c_int, c_long};
 use std::io;
+use std::sync::OnceLock;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
@@ -13,11 +18,20 @@ use std::time::Duration;
 /// faults. Too large: memory comes back later.
 const PERIOD: Duration = Duration::from_secs(2);
 
-// SAFETY: mimalloc.h declares them so, and any thread may call them at any time. The crate
-// `mimalloc` links the library, but does not export these functions.
+/// `mi_option_purge_delay` of mimalloc.h.
+const PURGE_DELAY: c_int = 15;
+
+/// The value of that option for a store that serves: mimalloc's default, or the environment's.
+static SERVING_DELAY_MS: OnceLock<c_long> = OnceLock::new();
+
+// SAFETY: mimalloc.h declares them so, and any thread may call them at any time: an option is one
+// aligned word, which mimalloc reads anew for each purge. The crate `mimalloc` links the library,
+// but does not export these functions.
 unsafe extern "C" {
     safe fn mi_thread_init();
     safe fn mi_collect(force: bool);
+    safe fn mi_option_get(option: c_int) -> c_long;
+    safe fn mi_option_set(option: c_int, value: c_long);
 }
 
 /// Purges until it is dropped.
@@ -28,6 +42,8 @@ pub(super) struct Purger {
 impl Purger {
     /// Starts the thread.
     pub(super) fn start() -> io::Result<Self> {
+        SERVING_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
+        mi_option_set(PURGE_DELAY, 0);
         let (running, dropped) = mpsc::channel();
         std::thread::Builder::new().name("purger".to_owned()).spawn(move || {
             while dropped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
@@ -37,5 +53,12 @@ impl Purger {
             }
         })?;
         Ok(Self { _running: running })
+    }
+
+    /// Lets mimalloc use freed pages again before it purges them, as a store under load needs.
+    pub(super) fn store_serves() {
+        if let Some(&delay_ms) = SERVING_DELAY_MS.get() {
+            mi_option_set(PURGE_DELAY, delay_ms);
+        }
     }
 }

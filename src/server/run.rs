@@ -289,6 +289,7 @@ async fn start_store(
         let _ = sender.try_send(core, Control::Serve);
     }
     accept(config, &shard, listener, &addresses, access);
+    Purger::store_serves();
     announce(&ready_line(&shard, &addresses), &addresses);
     let (store, cluster, version) = (shard.store(), shard.cluster(), env!("CARGO_PKG_VERSION"));
     log::info!("store {store} of cluster {cluster:016x} serves, version {version}");
