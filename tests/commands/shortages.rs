@@ -92,6 +92,10 @@ fn idle_connections_take_no_descriptor_that_the_store_needs() {
     let idle: Vec<_> =
         (0..2 * FILES).map_while(|_| TcpStream::connect(&server.address).ok()).collect();
     assert!(idle.len() > FILES);
+    // Once a later connection is served, the store has accepted all of these. Each keeps its place
+    // for a second from then.
+    assert!(until(|| server.raw(&["get", "before"]).status.success()));
+    std::thread::sleep(Duration::from_secs(1));
     // Ten segments of the log, and the tables.
     for number in 0..40 {
         let put = put_large(&server, number % 8);
