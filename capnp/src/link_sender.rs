@@ -347,10 +347,6 @@ async fn within<T>(
     timeout: Duration,
     future: impl Future<Output = Result<T, ClientError>>,
 ) -> Result<T, ClientError> {
-    let (mut future, mut timer) = (pin!(future), pin!(sleep(timeout)));
-    std::future::poll_fn(|context| match future.as_mut().poll(context) {
-        Poll::Ready(outcome) => Poll::Ready(outcome),
-        Poll::Pending => timer.as_mut().poll(context).map(|()| Err(ClientError::TimedOut(timeout))),
-    })
-    .await
+    let outcome = pinion_runtime::time::timeout(timeout, future).await;
+    outcome.unwrap_or(Err(ClientError::TimedOut(timeout)))
 }

@@ -4,6 +4,8 @@
 use crate::glommio_machine::time as real;
 use crate::sim;
 use std::ops::{Add, Sub};
+use std::pin::pin;
+use std::task::Poll;
 use std::time::Duration;
 
 /// A moment on the machine's monotonic clock, in nanoseconds since the machine's start.
@@ -80,4 +82,15 @@ pub async fn sleep(duration: Duration) {
         Some(here) => here.sleep(duration).await,
         None => real::sleep(duration).await,
     }
+}
+
+/// Returns the future's result, or `None` if it takes longer than `duration`. The future is dropped
+/// then. Each call has a timer of its own; [`crate::Watch`] is cheaper for many calls.
+pub async fn timeout<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
+    let (mut future, mut timer) = (pin!(future), pin!(sleep(duration)));
+    std::future::poll_fn(|context| match future.as_mut().poll(context) {
+        Poll::Ready(value) => Poll::Ready(Some(value)),
+        Poll::Pending => timer.as_mut().poll(context).map(|()| None),
+    })
+    .await
 }

@@ -1,10 +1,15 @@
 //! A core at work: its regions' peers, propose, persist, apply, answer; routing between cores.
 //!
+//! Each folder calls only those before it in this list.
+//!
 //! - [`records`]: what is written to disk;
 //! - `replica`: one region's Raft peer: propose, apply, read;
-//! - [`core`]: one core's loop, and the regions on it;
+//! - [`core`]: one core's state, and the regions on it;
 //! - [`cluster`]: other stores, and who keeps which region;
 //! - [`region_changes`]: splits, moves between cores, snapshots;
+//! - `driver`: the core's loop;
+//! - `system`: scheduler, timestamp oracle and safe points;
+//! - `repair`: lost logs, damage and lost majorities;
 //! - [`services`]: what can be asked;
 //! - [`probes`]: which stores answer, for monitoring;
 //! - [`lifecycle`]: start and stop.
@@ -17,6 +22,7 @@
 
 pub mod cluster;
 pub mod core;
+mod driver;
 pub mod error;
 pub mod lifecycle;
 pub mod options;
@@ -24,8 +30,10 @@ mod places;
 pub mod probes;
 pub mod records;
 pub mod region_changes;
+mod repair;
 mod replica;
 pub mod services;
+mod system;
 #[doc(hidden)]
 pub mod testing;
 

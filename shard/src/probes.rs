@@ -8,11 +8,12 @@
 //!
 //! Cost: one connection to each other store.
 
-use crate::cluster::store_list::{ASK_TIMEOUT, connect, within};
+use crate::cluster::store_list::{ASK_TIMEOUT, connect};
 use crate::core::Shard;
 use crate::core::health::Probed;
 use pinion_capnp::Client;
 use pinion_capnp::admin::{ChangeRules, Info};
+use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep, spawn};
 use pinion_scheduler::Rule;
 use pinion_types::StoreId;
@@ -62,7 +63,7 @@ enum Status {
 
 impl Probes {
     async fn run(self: Rc<Self>) {
-        while !self.shard.0.ending.get() {
+        while !self.shard.0.shutdown.is_ending() {
             for store in self.shard.0.links.stores().into_iter().chain([self.shard.store()]) {
                 if self.is_probed(store) && !self.stores.borrow().contains_key(&store) {
                     self.stores.borrow_mut().insert(store, Status::Unknown);
@@ -81,7 +82,7 @@ impl Probes {
 
     async fn keep_probing(self: Rc<Self>, store: StoreId) {
         let (mut client, mut heard) = (None, now());
-        while !self.shard.0.ending.get() && self.is_probed(store) {
+        while !self.shard.0.shutdown.is_ending() && self.is_probed(store) {
             if let Some(replicas) = self.probe(store, &mut client).await {
                 heard = now();
                 self.stores.borrow_mut().insert(store, Status::Up { replicas });
@@ -121,7 +122,7 @@ impl Probes {
             Some(client) => client.ask(&ChangeRules::None).await.ok(),
             None if store == self.shard.store() => {
                 let asked = self.shard.change_rules(ChangeRules::None);
-                within(ASK_TIMEOUT, asked).await.and_then(Result::ok)
+                timeout(ASK_TIMEOUT, asked).await.and_then(Result::ok)
             }
             None => None,
         };

@@ -148,7 +148,7 @@ pub fn marks(shard: &Shard) -> Vec<PeerMark> {
 /// Whether the store has learned from another one that its logs went back: it then begins the list
 /// of its lives anew. To be asked of core 0.
 pub fn went_back(shard: &Shard) -> bool {
-    shard.0.positions.borrow().lives.first > 0
+    shard.0.log_loss.positions().lives.first > 0
 }
 
 /// The calls in progress on a core.
@@ -163,7 +163,7 @@ pub fn calls_admitted(shard: &Shard) -> u64 {
 
 /// The regions that a core has split because of their size.
 pub fn regions_split(shard: &Shard) -> u64 {
-    shard.0.regions_split.get()
+    shard.0.metrics.regions_split.get()
 }
 
 /// Proposes writes to a region that this core leads, as they are. Fails if it does not.

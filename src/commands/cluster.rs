@@ -14,6 +14,7 @@ use pinion_client::{
     Cluster, DrainStore, Error, PeerChange, PeerChangeKind, Refusal, RegionId, RegionInfo, Scatter,
     StoreClock, StoreId, StoreInfo, StoreRecord,
 };
+use pinion_runtime::time;
 use pinion_runtime::{Instant, Watch};
 use pinion_types::PeerRole;
 use pinion_types::key::Zone;
@@ -99,18 +100,13 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
     let command = Box::pin(command);
     block_on(async move {
         let Some(timeout) = timeout else { return command.await };
-        within(timeout.saturating_add(TIMEOUT_GRACE), command).await.with_context(|| {
+        time::timeout(timeout.saturating_add(TIMEOUT_GRACE), command).await.with_context(|| {
             format!(
                 "the command has not finished within {timeout:?}; nothing is undone, and you can \
                  repeat it with a longer --timeout"
             )
         })?
     })
-}
-
-/// The future's result, or `None` if it takes too long.
-async fn within<T>(timeout: Duration, future: impl Future<Output = T>) -> Option<T> {
-    Watch::default().until(pinion_runtime::now() + timeout, future).await
 }
 
 /// Asks how far a long operation is, and asks again while the scheduler moves to another store.

@@ -3,12 +3,12 @@
 //!
 //! The list is the same on every store, so it also contains the store's own address.
 
-use crate::cluster::store_list::{ASK_TIMEOUT, connect, within};
+use crate::cluster::store_list::{ASK_TIMEOUT, connect};
 use crate::core::Shard;
 use futures_util::future::join_all;
-use pinion_capnp::admin;
-use pinion_capnp::{ClientError, StoreInfo};
+use pinion_capnp::{ClientError, StoreInfo, admin};
 use pinion_runtime::net::{resolve, resolve_all};
+use pinion_runtime::time::timeout;
 use std::net::SocketAddr;
 
 /// A store that has answered.
@@ -36,7 +36,7 @@ pub(crate) async fn ask_all(names: &[String], own: &[String]) -> Answers {
         if own.contains(name) {
             return Ok(None);
         }
-        let answer = within(ASK_TIMEOUT, ask(name, &own_addresses)).await;
+        let answer = timeout(ASK_TIMEOUT, ask(name, &own_addresses)).await;
         answer.unwrap_or(Err(ClientError::TimedOut(ASK_TIMEOUT)))
     });
     let mut answers = Answers { stores: Vec::new(), own: 0, error: None };

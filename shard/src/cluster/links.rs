@@ -1,6 +1,6 @@
 //! Sending messages to other stores, and keeping their addresses up to date.
 
-use crate::cluster::store_list::{ASK_TIMEOUT, within};
+use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::{Inner, Shard};
 use crate::error::ShardError;
@@ -9,6 +9,7 @@ use pinion_capnp::link::{
 };
 use pinion_capnp::{ClientError, LinkLimits, LinkSender, StoreRecord};
 use pinion_runtime::net::resolve_all;
+use pinion_runtime::time::timeout;
 use pinion_types::{CoreId, PeerId, Refusal, RegionId, StoreId};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -26,7 +27,7 @@ impl Shard {
             named.map(|(store, listed)| (*store, listed.record.addresses.clone())).collect()
         };
         for (store, texts) in wanted {
-            let found = within(ASK_TIMEOUT, resolve_all(&texts)).await;
+            let found = timeout(ASK_TIMEOUT, resolve_all(&texts)).await;
             let mut known = self.0.links.known.borrow_mut();
             let Some(listed) =
                 known.get_mut(&store).filter(|listed| listed.record.addresses == texts)
@@ -154,7 +155,7 @@ impl Shard {
                 first.map(|FirstId(first)| ClusterReply::Ids(first))
             }
             ClusterCall::Timestamps(call) => {
-                let issued = within(TIMESTAMPS_MAX, link.ask(&LinkTimestamps(*call))).await;
+                let issued = timeout(TIMESTAMPS_MAX, link.ask(&LinkTimestamps(*call))).await;
                 let late = || Err(ClientError::TimedOut(TIMESTAMPS_MAX));
                 issued.unwrap_or_else(late).map(ClusterReply::Timestamps)
             }
@@ -165,7 +166,7 @@ impl Shard {
                 link.ask(barrier).await.map(ClusterReply::SafePoints)
             }
             ClusterCall::Heartbeat(heartbeat) => {
-                let reply = within(ASK_TIMEOUT, link.ask(heartbeat)).await;
+                let reply = timeout(ASK_TIMEOUT, link.ask(heartbeat)).await;
                 let late = || Err(ClientError::TimedOut(ASK_TIMEOUT));
                 reply.unwrap_or_else(late).map(ClusterReply::Heartbeat)
             }

@@ -5,13 +5,14 @@
 //! always go on, and only some at a time. The answer is then sent as between cores: if it is large,
 //! only when the connection has room for it.
 
-use crate::core::Shard;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_runtime::{Instant, now};
 use pinion_types::Refusal;
 use std::cell::Cell;
 use std::time::Duration;
+
+pub(crate) use crate::replica::SMALL_ANSWER_BYTES_MAX;
 
 /// Bytes that a core reads from disk at a time for calls. They are counted before their size is
 /// known. Too small: cold reads wait for each other. Too large: memory.
@@ -28,24 +29,30 @@ pub(crate) const FACTS_BYTES_MAX: usize = 17 << 20;
 pub(crate) const HELD_ANSWERS_BYTES_MAX: usize = VALUES_BYTES_MAX;
 /// What each key of a transactional read counts: its newest version, a past one, and a copy.
 const VERSIONS_BYTES: usize = 256 << 10;
-/// Bytes of an answer that a call may hold without room for them in its connection.
-pub(crate) const SMALL_ANSWER_BYTES_MAX: usize = 16 << 10;
 
 /// Raw scans of a core that are under way in their connections, and in tasks. Each may hold a value
 /// of the largest size twice. Too few: cold scans wait for each other.
 const SCANS_IN_CONNECTIONS_MAX: usize = 4;
 const SCANS_IN_TASKS_MAX: usize = 8;
 
-/// The turns of a core's raw scans. A connection may never give its turn back, so a scan that finds
-/// none there does not wait for one: it runs in a task.
-pub(crate) struct ScanTurns {
+/// The memory and the turns that a core's reads share.
+pub(crate) struct ReadBudgets {
+    /// Reads from disk that calls wait for.
+    disk_reads: AnswerRoom,
+    held_answers: AnswerRoom,
+    facts: AnswerRoom,
+    /// The turns of raw scans. A connection may never give its turn back, so a scan that finds none
+    /// there does not wait for one: it runs in a task.
     in_connections: AnswerRoom,
     in_tasks: AnswerRoom,
 }
 
-impl Default for ScanTurns {
+impl Default for ReadBudgets {
     fn default() -> Self {
         Self {
+            disk_reads: AnswerRoom::new(DISK_READS_BYTES_MAX),
+            held_answers: AnswerRoom::new(HELD_ANSWERS_BYTES_MAX),
+            facts: AnswerRoom::new(FACTS_BYTES_MAX),
             in_connections: AnswerRoom::new(SCANS_IN_CONNECTIONS_MAX),
             in_tasks: AnswerRoom::new(SCANS_IN_TASKS_MAX),
         }
@@ -126,13 +133,23 @@ impl Execution {
     }
 }
 
-impl Shard {
+impl ReadBudgets {
+    /// Waits until a batch may hold a large answer while it writes.
+    pub(crate) async fn hold_answer(&self, bytes: usize) -> TakenRoom {
+        self.held_answers.take(bytes).await
+    }
+
+    /// The room for the versions and locks that commands of transactions have read.
+    pub(crate) fn facts(&self) -> &AnswerRoom {
+        &self.facts
+    }
+
     /// Waits until a call may read so many transactional keys. A read of one key takes no turn: it
     /// runs in its connection, which might never give the turn back.
     pub(crate) async fn turn_to_read_versions(&self, keys: usize) -> Option<TakenRoom> {
         match keys {
             0 | 1 => None,
-            _ => Some(self.0.disk_reads.take(keys * VERSIONS_BYTES).await),
+            _ => Some(self.disk_reads.take(keys * VERSIONS_BYTES).await),
         }
     }
 
@@ -143,12 +160,12 @@ impl Shard {
         execution: &Execution,
         bytes: usize,
     ) -> Result<TakenRoom, Refusal> {
-        execution.turn(&self.0.disk_reads, bytes).await
+        execution.turn(&self.disk_reads, bytes).await
     }
 
     /// The same for a raw scan.
     pub(crate) async fn turn_to_scan(&self, execution: &Execution) -> Result<TakenRoom, Refusal> {
-        let ScanTurns { in_connections, in_tasks } = &self.0.scans;
+        let Self { in_connections, in_tasks, .. } = self;
         if matches!(execution.place, Place::Connection(_))
             && let Some(turn) = in_connections.try_take(1)
         {

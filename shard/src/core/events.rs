@@ -40,13 +40,10 @@ impl Shard {
     /// Logs what happens to the store, until the core stops.
     pub(crate) async fn log_events(self) {
         let mut seen = Seen::default();
-        while !self.0.stopping.get() {
+        loop {
             pinion_runtime::sleep(LOOK_EVERY).await;
             let conditions = join_all(self.all_cores().map(|core| self.condition_of(core))).await;
-            // A core that stops leads nothing more, which is no news.
-            if self.0.ending.get() {
-                return;
-            }
+
             let conditions: Vec<_> = conditions.into_iter().flatten().collect();
             for (is_trouble, line) in seen.look(&conditions) {
                 match is_trouble {

@@ -7,22 +7,17 @@ use crate::replica::Peer;
 impl Shard {
     /// Why this core has stopped serving; `None` while it serves.
     pub fn failure(&self) -> Option<String> {
-        self.0.failure.borrow().clone()
+        self.0.shutdown.failure()
     }
 
     /// Waits until this core stops serving because of an error. Returns the error. Only one task
     /// may wait.
     pub async fn until_failed(&self) -> String {
-        loop {
-            match self.failure() {
-                Some(failure) => return failure,
-                None => self.0.fails.wait().await,
-            }
-        }
+        self.0.shutdown.until_failed().await
     }
 
     pub(crate) fn has_failed(&self) -> bool {
-        self.0.failure.borrow().is_some()
+        self.0.shutdown.has_failed()
     }
 
     /// Handles an error that keeps a peer from going on. If its data is damaged, that peer alone
@@ -41,15 +36,14 @@ impl Shard {
     pub(crate) fn fail(&self, error: &ShardError) {
         // The cores of a stopping store stop one after the other. The next start completes what
         // waited for a stopped core, or for something that was short.
-        if self.0.ending.get() && error.may_pass() {
+        if self.0.shutdown.is_ending() && error.may_pass() {
             return log::debug!(
                 "core {} stops, and does without what it waited for: {error}",
                 self.0.core
             );
         }
         log::error!("core {} stops serving: {error}", self.0.core);
-        self.0.failure.borrow_mut().get_or_insert_with(|| error.to_string());
-        self.0.fails.ring();
+        self.0.shutdown.fail(error.to_string());
         for peer in self.peers() {
             peer.abandon(false);
         }

@@ -23,10 +23,7 @@ pub(crate) struct Links {
     pub(crate) introduced: RefCell<BTreeSet<StoreId>>,
     /// The stores that have started again since they were last sent a report.
     pub(crate) forgetful: RefCell<BTreeSet<StoreId>>,
-    /// Peers that the leaders of their regions are to replace, by the store that says so.
-    pub(crate) doubted: RefCell<BTreeMap<StoreId, Vec<PeerId>>>,
-    /// Peers that this store had and has forgotten. Others still send them messages.
-    pub(crate) forgotten: RefCell<BTreeSet<PeerId>>,
+
     /// Peers of this store that are silent or forgotten, and wait to be replaced. Used on core 0
     /// only.
     pub(crate) own_doubted: RefCell<Vec<PeerId>>,

@@ -14,7 +14,8 @@ use bytes::Bytes;
 use pinion_runtime::mailbox::{self, SendError, oneshot};
 use pinion_runtime::now;
 use pinion_types::{CoreId, Refusal, RegionId};
-use std::collections::VecDeque;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -115,6 +116,35 @@ impl NoAnswer {
     }
 }
 
+/// A core's sending end, and the messages that wait at this core.
+pub(crate) struct Mailbox {
+    sender: mailbox::Sender<Message>,
+    /// Messages for cores whose mailboxes were full, in order.
+    unsent: RefCell<BTreeMap<CoreId, VecDeque<Message>>>,
+    /// Calls of other cores that wait until this core has opened its regions; `None` once it has.
+    set_aside: RefCell<Option<Vec<Task>>>,
+}
+
+impl Mailbox {
+    pub(crate) fn new(sender: mailbox::Sender<Message>) -> Self {
+        Self { sender, unsent: RefCell::default(), set_aside: RefCell::new(Some(Vec::new())) }
+    }
+
+    /// The number of the store's cores.
+    pub(crate) fn cores(&self) -> usize {
+        self.sender.cores()
+    }
+
+    pub(crate) fn sender(&self) -> mailbox::Sender<Message> {
+        self.sender.clone()
+    }
+
+    /// Whether this core is still opening its regions.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.set_aside.borrow().is_some()
+    }
+}
+
 impl Shard {
     /// Runs a function on another core, now or as soon as its mailbox has room. One that has
     /// stopped does not run it.
@@ -132,15 +162,15 @@ impl Shard {
     /// Sends a message, now or when the other core's mailbox has room. Returns `false` if that core
     /// has stopped.
     fn send(&self, core: CoreId, message: Message) -> bool {
-        if let Some(unsent) = self.0.unsent.borrow_mut().get_mut(&core) {
+        if let Some(unsent) = self.0.mailbox.unsent.borrow_mut().get_mut(&core) {
             unsent.push_back(message);
             return true;
         }
-        match self.0.mailbox.try_send(core, message) {
+        match self.0.mailbox.sender.try_send(core, message) {
             Ok(()) => true,
             Err(SendError::Closed(_)) => false,
             Err(SendError::Full(message)) => {
-                self.0.unsent.borrow_mut().insert(core, VecDeque::from([message]));
+                self.0.mailbox.unsent.borrow_mut().insert(core, VecDeque::from([message]));
                 pinion_runtime::spawn(self.clone().send_unsent(core));
                 true
             }
@@ -151,10 +181,10 @@ impl Shard {
     async fn send_unsent(self, core: CoreId) {
         loop {
             pinion_runtime::sleep(ROOM_WAIT).await;
-            let mut all = self.0.unsent.borrow_mut();
+            let mut all = self.0.mailbox.unsent.borrow_mut();
             let Some(unsent) = all.get_mut(&core) else { return };
             while let Some(message) = unsent.pop_front() {
-                match self.0.mailbox.try_send(core, message) {
+                match self.0.mailbox.sender.try_send(core, message) {
                     Ok(()) => {}
                     Err(SendError::Closed(_)) => unsent.clear(),
                     Err(SendError::Full(message)) => {
@@ -172,7 +202,7 @@ impl Shard {
 
     /// Runs a function on another core if its mailbox has room: for what may be lost.
     pub(crate) fn try_tell(&self, core: CoreId, what: impl FnOnce(&Self) + Send + 'static) {
-        drop(self.0.mailbox.try_send(core, Message::Recovered(Box::new(what))));
+        drop(self.0.mailbox.sender.try_send(core, Message::Recovered(Box::new(what))));
     }
 
     /// Does a call on a core of this store, which may be this one, and returns its answer. The call
@@ -199,7 +229,7 @@ impl Shard {
         }
         let mut message = Message::Recovered(task);
         for _ in 0..ROOM_TRIES_MAX {
-            message = match self.0.mailbox.try_send(core, message) {
+            message = match self.0.mailbox.sender.try_send(core, message) {
                 Ok(()) => return answer.await,
                 Err(SendError::Closed(_)) => return Err(NoAnswer::Stopped),
                 Err(SendError::Full(message)) => message,
@@ -225,7 +255,7 @@ impl Shard {
 
     /// Runs what other cores send, until this one stops.
     pub(crate) async fn receive(self, mut receiver: mailbox::Receiver<Message>) {
-        while !self.0.stopping.get() {
+        loop {
             let message = receiver.recv().await;
             self.take(message);
         }
@@ -236,7 +266,7 @@ impl Shard {
         match message {
             Message::Now(task) => task(self),
             Message::Recovered(task) => {
-                if let Some(waiting) = &mut *self.0.set_aside.borrow_mut() {
+                if let Some(waiting) = &mut *self.0.mailbox.set_aside.borrow_mut() {
                     return waiting.push(task);
                 }
                 task(self);
@@ -247,14 +277,11 @@ impl Shard {
 
     /// Runs the calls that have waited for this core's regions. Later ones run at once.
     pub(crate) fn run_set_aside(&self) {
-        for task in self.0.set_aside.take().into_iter().flatten() {
+        for task in self.0.mailbox.set_aside.take().into_iter().flatten() {
             task(self);
         }
     }
 }
-
-/// Calls that wait for a core to take in its regions; `None` once it has.
-pub(crate) type SetAside = Option<Vec<Task>>;
 
 /// A call as a task for another core, and where its answer arrives.
 fn answered<A: Send + 'static>(

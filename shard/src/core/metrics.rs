@@ -137,8 +137,10 @@ pub struct Metrics {
     pub(super) watching: Watching,
     /// The connections of clients and of other stores, once the core accepts them.
     connections: OnceCell<Rc<Pool>>,
-    /// When the core's present turn began, or the last write of its log ended.
-    pub(crate) turn_at: Cell<Instant>,
+    /// How many regions this core has split because of their size.
+    pub(crate) regions_split: Cell<u64>,
+    /// The number of times that committed entries had to wait for room in the memtables.
+    pub(crate) held_back: Cell<u64>,
     /// Timestamps that the oracles on this core have issued, in all terms.
     pub(crate) timestamps_issued: Cell<u64>,
     /// Operators that the schedulers of earlier terms have begun on this core.
@@ -331,7 +333,7 @@ impl Shard {
 
     /// Whether the core takes calls: it has not failed, and is not stopping.
     pub fn takes_calls(&self) -> bool {
-        !self.has_failed() && !self.0.draining.get()
+        !self.has_failed() && !self.0.shutdown.is_draining()
     }
 
     fn samples(&self) -> Vec<Sample> {
@@ -377,7 +379,7 @@ impl Shard {
     }
 
     fn add_connections(&self, samples: &mut Samples) {
-        let Some(pool) = self.0.metrics.connections.get() else { return };
+        let Some(pool) = self.0.connections.get() else { return };
         samples.level("connections", "Open connections, of clients and stores", pool.len());
         samples.level("connections_bytes", "Memory of the connections", pool.bytes());
         let budget = pool.bytes_max();
@@ -413,10 +415,14 @@ impl Shard {
         samples.level("regions_led", "Regions that the core leads", leaders);
         let has_failed = usize::from(self.has_failed());
         samples.level("core_failed", "1 if the core has stopped serving", has_failed);
-        samples.level("snapshots_sending", "Snapshots on their way out", self.0.sending.get());
-        let incoming = self.0.incoming.borrow().len();
+        samples.level(
+            "snapshots_sending",
+            "Snapshots on their way out",
+            self.0.snapshots.sending(),
+        );
+        let incoming = self.0.snapshots.receiving();
         samples.level("snapshots_receiving", "Snapshots on their way in", incoming);
-        let held_back = self.0.held_back.get();
+        let held_back = self.0.metrics.held_back.get();
         samples.count("applies_delayed_total", "Waits of committed entries for memory", held_back);
     }
 

@@ -1,42 +1,44 @@
-//! One core: its loop, the regions on it, and the messages between the cores of a store.
+//! One core: the parts of its state, and the messages between the cores of a store.
 //!
-//! - [`shard`]: the loop that turns calls into durable, applied entries;
-//! - `gather`, `apply`, `appends`, `loads`: steps of a turn that have rules of their own;
-//! - `recover`: opens the peer of a region that the engine has;
-//! - `links`, `transfers`, `timestamps`, `placement`: what the core keeps for its work with other
-//!   stores;
-//! - [`admission`]: how many calls may be in progress;
+//! - `shard`: the parts together;
+//! - `regions`, [`router`], `describe`: the peers of the core, and the core of each region;
+//! - `propose`, `turns`, `group_commit`: how work gets to the core's loop;
+//! - `links`, `transfers`, `timestamps`, `placement`, `log_loss`: what the core keeps for its work
+//!   with other stores;
+//! - [`admission`], [`checks`]: which calls may run;
 //! - `disk_reads`: which calls may read from disk;
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
-//! - `failure`: what happens after an error that ends a core or a peer;
+//! - `shutdown`, `failure`: the end of a core or a peer;
 //! - [`metrics`]: what the core counts of its work;
 //! - [`health`]: the health of the cluster as this store sees it;
 //! - [`waits`]: what each call waits for, and the log's lines about slow ones;
-//! - [`router`]: the core of each region;
 //! - [`mailbox`]: calls from one core to another.
 
 pub mod admission;
-mod appends;
-mod apply;
+pub mod checks;
+mod describe;
 pub(crate) mod disk_reads;
 pub(crate) mod event;
 mod events;
 mod expected_keys;
 mod failure;
-mod gather;
+mod group_commit;
 pub mod health;
 pub(crate) mod links;
-mod loads;
+pub(crate) mod log_loss;
 pub mod mailbox;
 pub mod metrics;
 pub(crate) mod operator_log;
 pub(crate) mod placement;
-mod recover;
+pub(crate) mod propose;
+pub(crate) mod regions;
 pub mod router;
 pub(crate) mod shard;
+pub(crate) mod shutdown;
 pub(crate) mod timestamps;
 pub(crate) mod transfers;
+mod turns;
 mod under_way;
 pub mod waits;
 

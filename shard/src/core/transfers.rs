@@ -1,19 +1,144 @@
 //! Snapshots on their way between stores.
 
+use crate::core::regions::Regions;
+use crate::core::under_way::{Entered, UnderWay};
 use pinion_capnp::link::{RegionMessage, SnapshotKey};
-use pinion_engine::IncomingSnapshot;
+use pinion_engine::{IncomingSnapshot, RegionSnapshot};
+use pinion_runtime::{Instant, now};
+use pinion_types::{LogIndex, Refusal, RegionId};
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
 
 /// Snapshots that a core receives at the same time.
 pub(crate) const RECEIVING_MAX: usize = 4;
 /// Snapshots that a core sends at the same time. Further ones wait until Raft asks again.
 pub(crate) const SENDING_MAX: usize = 2;
+/// A snapshot that has made no progress for this long may be replaced by another one.
+const STILL_MAX: Duration = Duration::from_secs(30);
+
+/// The snapshots that a core receives, has made, and sends.
+#[derive(Default)]
+pub(crate) struct SnapshotTransfers {
+    incoming: RefCell<Vec<Incoming>>,
+    sending: UnderWay,
+    /// All snapshots whose files exist on this core's disk. A peer that is gone, or has made a
+    /// newer snapshot, leaves the older one here.
+    made: RefCell<Vec<(RegionId, Rc<RegionSnapshot>)>>,
+}
 
 /// A snapshot that is being received.
-pub(crate) struct Incoming {
-    pub(crate) key: SnapshotKey,
-    pub(crate) message: RegionMessage,
+struct Incoming {
+    key: SnapshotKey,
+    message: RegionMessage,
     /// `None` while a chunk is being written.
-    pub(crate) files: Option<IncomingSnapshot>,
-    pub(crate) is_whole: bool,
-    pub(crate) touched: pinion_runtime::Instant,
+    files: Option<IncomingSnapshot>,
+    is_whole: bool,
+    touched: Instant,
+}
+
+impl Incoming {
+    /// Whether Raft has accepted this snapshot. Then its files are needed whatever the sender does.
+    fn is_awaited(&self, regions: &Regions) -> bool {
+        let peer = regions.peer(self.key.region);
+        self.is_whole && peer.is_some_and(|peer| peer.awaits_snapshot(self.key.index))
+    }
+}
+
+impl SnapshotTransfers {
+    pub(crate) fn receiving(&self) -> usize {
+        self.incoming.borrow().len()
+    }
+
+    /// Drops stalled snapshots and an earlier one of this region. Returns whether the core may
+    /// receive a snapshot of the region now.
+    pub(crate) fn make_room(&self, region: RegionId, regions: &Regions) -> bool {
+        let mut there = self.incoming.borrow_mut();
+        there.retain(|incoming| {
+            incoming.files.is_none()
+                || incoming.is_awaited(regions)
+                || (incoming.key.region != region && incoming.touched.elapsed() < STILL_MAX)
+        });
+        there.len() < RECEIVING_MAX && there.iter().all(|incoming| incoming.key.region != region)
+    }
+
+    pub(crate) fn begin_receiving(
+        &self,
+        key: SnapshotKey,
+        message: RegionMessage,
+        files: IncomingSnapshot,
+    ) {
+        let incoming =
+            Incoming { key, message, files: Some(files), is_whole: false, touched: now() };
+        self.incoming.borrow_mut().push(incoming);
+    }
+
+    /// Takes the files out of the list while a chunk is written.
+    pub(crate) fn take_files(&self, key: SnapshotKey) -> Result<IncomingSnapshot, Refusal> {
+        let mut there = self.incoming.borrow_mut();
+        let incoming = there.iter_mut().find(|incoming| incoming.key == key);
+        let files = incoming.and_then(|incoming| {
+            incoming.touched = now();
+            incoming.files.take()
+        });
+        files
+            .ok_or_else(|| Refusal::invalid("there is no such snapshot on its way; offer it again"))
+    }
+
+    /// Puts the files back, unless the snapshot was dropped in the meantime.
+    pub(crate) fn put_back(&self, key: SnapshotKey, files: IncomingSnapshot, is_whole: bool) {
+        let mut there = self.incoming.borrow_mut();
+        if let Some(incoming) = there.iter_mut().find(|incoming| incoming.key == key) {
+            incoming.files = Some(files);
+            incoming.is_whole |= is_whole;
+        }
+    }
+
+    /// The Raft message that came with the offer of a snapshot.
+    pub(crate) fn message_of(&self, key: SnapshotKey) -> Option<RegionMessage> {
+        let there = self.incoming.borrow();
+        there.iter().find(|incoming| incoming.key == key).map(|incoming| incoming.message.clone())
+    }
+
+    /// Forgets an incoming snapshot, unless Raft has accepted it.
+    pub(crate) fn forget(&self, key: SnapshotKey, regions: &Regions) {
+        let is_kept = |incoming: &Incoming| incoming.key != key || incoming.is_awaited(regions);
+        self.incoming.borrow_mut().retain(is_kept);
+    }
+
+    /// Removes and returns the files of a snapshot that has arrived whole.
+    pub(crate) fn take_whole(&self, region: RegionId, index: LogIndex) -> Option<IncomingSnapshot> {
+        let mut there = self.incoming.borrow_mut();
+        let place = there.iter().position(|incoming| {
+            incoming.key.region == region && incoming.key.index == index && incoming.is_whole
+        });
+        there.remove(place?).files
+    }
+
+    pub(crate) fn sending(&self) -> usize {
+        self.sending.calls()
+    }
+
+    /// Counts a transfer until the result is dropped. Returns `None` if too many are under way.
+    pub(crate) fn begin_sending(&self) -> Option<Entered> {
+        (self.sending() < SENDING_MAX).then(|| self.sending.enter())
+    }
+
+    pub(crate) fn add_made(&self, region: RegionId, files: Rc<RegionSnapshot>) {
+        self.made.borrow_mut().push((region, files));
+    }
+
+    /// Lets the peers forget the snapshots that were not needed for `kept_for`.
+    pub(crate) fn forget_unused(&self, kept_for: Duration, regions: &Regions) {
+        for peer in self.made.borrow().iter().filter_map(|(region, _)| regions.peer(*region)) {
+            peer.snapshots().forget_unused(kept_for);
+        }
+    }
+
+    /// Removes and returns the snapshots that are neither the latest of a peer nor being sent.
+    pub(crate) fn take_unneeded(&self) -> Vec<RegionSnapshot> {
+        let mut made = self.made.borrow_mut();
+        let unneeded = made.extract_if(.., |(_, files)| Rc::strong_count(files) == 1);
+        unneeded.filter_map(|(_, files)| Rc::into_inner(files)).collect()
+    }
 }

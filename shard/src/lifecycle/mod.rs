@@ -6,3 +6,4 @@ pub mod join;
 mod orphans;
 pub mod start;
 pub(crate) mod stop;
+mod tasks;

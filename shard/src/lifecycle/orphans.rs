@@ -8,9 +8,10 @@
 //! A region directory that no log mentions comes from a step that a crash has interrupted. The
 //! engine deletes it.
 
+use crate::core::log_loss::LogLoss;
+use crate::core::regions::Regions;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
-use crate::records::log_positions::Doubts;
 use crate::records::structures::Structures;
 use crate::replica::Past;
 use pinion_engine::log::{Durability, Record};
@@ -91,20 +92,18 @@ impl Shard {
                 opening.finish(|region| owners.get(&region) == Some(&core)).await?;
             log::info!("core {core} is gone; its {} regions move to the others", recovered.len());
             let orphan = Self::new(Parts {
-                data_dir: self.0.data_dir.clone(),
                 core,
                 store: self.0.store,
                 cluster: self.cluster(),
                 engine,
                 limits: self.0.limits,
-                mailbox: self.0.mailbox.clone(),
-                tombstones: HashMap::default(),
-                doubts: Doubts::default(),
-                homes: HashMap::default(),
+                mailbox: self.0.mailbox.sender(),
+                regions: Regions::default(),
+                log_loss: LogLoss::default(),
             });
             for region in recovered {
                 let peer = orphan.recover_peer(region, Past::Unknown).await?;
-                orphan.hold_peer(&peer);
+                orphan.0.regions.insert(&peer);
             }
             // Applying a split again may have created more regions.
             for peer in orphan.peers() {

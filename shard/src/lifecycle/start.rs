@@ -4,23 +4,30 @@
 //! hold the same region, the one with the higher generation owns it. Core 0's log holds the store's
 //! identity; a store without one joins a cluster first.
 
-use crate::cluster::{known_addresses, log_positions};
+use crate::cluster::known_addresses;
+use crate::core::log_loss::LogLoss;
 use crate::core::mailbox::{CorePort, Message, Opened, StartMessage};
+use crate::core::regions::Regions;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
 use crate::lifecycle::found;
 use crate::lifecycle::join::Join;
 use crate::lifecycle::orphans::{self, Orphan};
-use crate::options::ShardLimits;
+use crate::lifecycle::tasks::Tasks;
+use crate::options::{AcceptLimits, ShardLimits};
 use crate::records::garbage::GarbageFilter;
 use crate::records::identity::Identity;
 use crate::records::log_positions::{Doubts, LogPositions};
 use crate::records::structures::{Structures, Tombstone};
+use crate::repair::log_positions;
 use crate::replica::{Past, Peer};
+use crate::services::admin::StoreAdmin;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::StoreRecord;
+use pinion_capnp::server::Services;
 use pinion_engine::{EngineOptions, Opening};
 use pinion_runtime::mailbox;
+use pinion_runtime::net::TcpListener;
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, RegionId};
 use std::collections::VecDeque;
@@ -84,18 +91,15 @@ impl Shard {
             store: identity.store,
             cluster: identity.cluster,
             engine,
-            data_dir,
             limits,
             mailbox: sender,
-            tombstones,
-            doubts: early.doubts,
-            homes: owners.iter().map(|(region, core)| (*region, *core)).collect(),
+            regions: Regions::new(owners.clone(), tombstones),
+            log_loss: LogLoss::new(early.doubts, early.positions),
         });
-        shard.0.positions.replace(early.positions);
         for message in early.set_aside {
             shard.take(message);
         }
-        pinion_runtime::spawn(shard.clone().receive(early.receiver));
+        Tasks(&shard).start_mailbox(early.receiver);
         // Applying a split again may need the uninitialized peer of a new region, on any core.
         // Peers without data are opened first.
         recovered.sort_by_key(|region| (region.tree.applied().0, region.id));
@@ -103,12 +107,7 @@ impl Shard {
             let peer = shard.recover_peer(region, Past::Unknown).await?;
             shard.begin_peer(&peer);
         }
-        pinion_runtime::spawn(shard.clone().run());
-        pinion_runtime::spawn(shard.clone().tick());
-        pinion_runtime::spawn(shard.clone().keep_log_in_bound());
-        pinion_runtime::spawn(shard.clone().split_large_regions());
-        pinion_runtime::spawn(shard.clone().recover_regions());
-        pinion_runtime::spawn(shard.clone().watch_for_damage());
+        Tasks(&shard).start_regions();
         shard.learn_stores(&early.stores);
         shard.set_join_list(&join.stores);
         shard.run_set_aside();
@@ -149,11 +148,33 @@ impl Shard {
         let routes: Vec<_> = self.peers().iter().filter_map(route).collect();
         self.tell_others(move |shard| {
             for route in routes {
-                shard.learn_route(route);
+                shard.0.regions.learn_route(route);
             }
-            shard.0.cores_recovered.set(shard.0.cores_recovered.get() + 1);
+            shard.0.regions.count_recovered_core();
         });
-        self.0.cores_recovered.set(self.0.cores_recovered.get() + 1);
+        self.0.regions.count_recovered_core();
+    }
+
+    /// Begins to serve connections, and to keep the store's place in its cluster. `addresses` are
+    /// where others reach the store's cores, in their order.
+    ///
+    /// Connections are accepted until the store stops and has completed its calls: what is sent on
+    /// a later connection would meet the end of the process.
+    pub fn accept(
+        &self,
+        listener: TcpListener,
+        addresses: &[String],
+        version: &'static str,
+        limits: AcceptLimits,
+    ) {
+        self.set_addresses(addresses);
+        let services = Services {
+            raw: self.clone(),
+            admin: StoreAdmin::new(self.clone(), version, addresses.into()),
+            link: self.clone(),
+            txn: self.clone(),
+        };
+        Tasks(self).start_cluster(self.clone().accept_all(listener, services.into(), limits));
     }
 }
 

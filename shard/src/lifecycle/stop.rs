@@ -5,10 +5,11 @@
 //! A write in progress needs messages from other stores. They may arrive at any core, and may need
 //! a new connection. So every core listens until no core has a call in progress.
 
-use crate::cluster::store_list::within;
 use crate::core::Shard;
+use crate::core::shutdown::Phase;
 use crate::error::ShardError;
 use futures_util::future::LocalBoxFuture;
+use pinion_runtime::time::timeout;
 use std::time::Duration;
 
 /// The drain ends this long after the stop began, at the latest. Some calls may wait for a quorum
@@ -30,18 +31,15 @@ impl Shard {
 
     async fn stop_core(&self) -> Result<(), ShardError> {
         let begun = pinion_runtime::now();
-        self.0.ending.set(true);
+        self.0.shutdown.enter(Phase::Ending);
         self.hand_over_all().await;
-        self.0.draining.set(true);
-        within(DRAIN_MAX.saturating_sub(begun.elapsed()), self.until_all_cores_drained()).await;
+        self.0.shutdown.enter(Phase::Draining);
+        timeout(DRAIN_MAX.saturating_sub(begun.elapsed()), self.until_all_cores_drained()).await;
         self.close_connections().await;
-        self.0.stopping.set(true);
-        Ok(self.0.engine.close().await?)
-    }
-
-    /// Waits until the core accepts no more connections. Only one task may wait.
-    pub(crate) async fn until_closing(&self) {
-        self.0.closes.wait().await;
+        self.0.shutdown.enter(Phase::Stopping);
+        let closed = self.0.engine.close().await;
+        self.0.shutdown.enter(Phase::Stopped);
+        Ok(closed?)
     }
 
     async fn until_all_cores_drained(&self) {
@@ -55,19 +53,19 @@ impl Shard {
     /// Waits until this core accepts no more calls and has none in progress, or has failed.
     async fn until_drained(&self) {
         let has_calls = || self.0.admission.calls() + self.0.calls_of_others.calls() > 0;
-        while (!self.0.draining.get() || has_calls()) && !self.has_failed() {
+        while (!self.0.shutdown.is_draining() || has_calls()) && !self.has_failed() {
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
     }
 
     async fn close_connections(&self) {
-        self.0.closes.ring();
+        self.0.shutdown.enter(Phase::Closing);
         pinion_runtime::sleep(LINGER).await;
         if let calls @ 1.. = self.0.admission.calls() {
             log::warn!("core {} stops with {calls} calls in progress", self.0.core);
         }
         // A client that has not called meanwhile knows nothing of the stop yet.
-        if let Some(pool) = self.0.metrics.connections() {
+        if let Some(pool) = self.0.connections.get() {
             pool.close().await;
         }
     }

@@ -1,9 +1,14 @@
-//! Changes of a region's range or place: splits, moves between cores, and snapshots for other
-//! stores.
+//! Changes of a region's range or place: opening and deleting peers, splits, moves between cores,
+//! and snapshots for other stores.
 
+pub(crate) mod balance;
+pub(crate) mod core_moves;
+mod peers;
+mod recover;
 pub mod relocate;
+mod slow_entries;
 mod snapshot_pace;
-pub(crate) mod snapshot_receive;
+mod snapshot_receive;
 mod snapshot_send;
-pub(crate) mod split;
+mod split;
 mod split_check;

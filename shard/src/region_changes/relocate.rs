@@ -57,11 +57,11 @@ impl Shard {
         let moved = self.hand_over(&peer, to).await;
         match moved {
             Ok(()) => {
-                self.0.homes.borrow_mut().insert(id, to);
+                self.0.regions.set_home(id, to);
                 // Tasks that still use the peer must not treat the region's absence as an error.
                 peer.set_moved();
                 peer.abandon(true);
-                self.remove_peer(id);
+                self.0.regions.remove(id);
                 self.0.engine.forget(id);
             }
             // It is not known whether the other core has the region, so it must not serve here. The
@@ -127,14 +127,14 @@ impl Shard {
             }
         }
         // A peer of the region is being created or deleted on this core.
-        while self.0.in_transition.borrow().contains(&region) {
+        while self.0.regions.is_in_transition(region) {
             // A core that has failed does not complete it.
             if self.has_failed() {
                 return Err(ShardError::CoreStopped(self.0.core));
             }
             pinion_runtime::sleep(QUIET_WAIT).await;
         }
-        if self.0.tombstones.borrow().get(&region).is_some_and(|buried| buried.peer >= own) {
+        if self.0.regions.is_buried(region, own) {
             return Ok(false);
         }
         let Some(peer) = self.peer(region) else { return Ok(true) };
@@ -195,9 +195,9 @@ impl Shard {
     /// Whether a peer of the region is being created here, or was found by the start and is not
     /// open yet.
     fn may_come(&self, region: RegionId) -> bool {
-        let is_starting = self.0.set_aside.borrow().is_some();
-        let is_at_home = self.0.homes.borrow().get(&region) == Some(&self.0.core);
-        self.0.in_transition.borrow().contains(&region) || (is_starting && is_at_home)
+        let is_starting = self.0.mailbox.is_starting();
+        let is_at_home = self.0.regions.home(region) == Some(self.0.core);
+        self.0.regions.is_in_transition(region) || (is_starting && is_at_home)
     }
 
     /// Packs a peer that has no work left and gives it to another core. `near` is the shard of the

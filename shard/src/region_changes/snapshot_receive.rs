@@ -4,19 +4,16 @@
 use crate::cluster::message_checks::may_be_member;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
-use crate::core::transfers::{Incoming, RECEIVING_MAX};
 use crate::error::ShardError;
 use crate::records::meta::Meta;
 use crate::replica::locks::read_locks;
 use crate::replica::{Peer, Persist};
 use pinion_capnp::link::{RegionMessage, SnapshotChunk, SnapshotKey, SnapshotOffer};
-use pinion_engine::{IncomingSnapshot, NewTree};
+use pinion_engine::NewTree;
 use pinion_types::{Refusal, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A snapshot that has made no progress for this long may be replaced by another one.
-const STILL_MAX: Duration = Duration::from_secs(30);
 /// When the sender of another snapshot should come back.
 const RETRY_AFTER: Duration = Duration::from_millis(500);
 /// How often to check whether a peer has applied its current entry, before a snapshot is installed.
@@ -24,7 +21,7 @@ const APPLYING_WAIT: Duration = Duration::from_millis(1);
 
 impl Shard {
     /// Executes a step of a transfer on the core of its region.
-    async fn on_core_of<T: Send + 'static>(
+    pub(crate) async fn on_core_of<T: Send + 'static>(
         &self,
         region: RegionId,
         step: impl AsyncFnOnce(Self) -> Result<T, Refusal> + Send + 'static,
@@ -47,16 +44,10 @@ impl Shard {
         self.on_core_of(region, async move |shard| shard.chunk_came(chunk).await).await
     }
 
-    /// Another store has sent all files.
-    pub(crate) async fn snapshot_is_whole(&self, key: SnapshotKey) -> Result<(), Refusal> {
-        self.on_core_of(key.region, async move |shard| shard.is_whole(key).await).await
-    }
-
     /// The sender gives up. The files that are here will serve its next attempt.
     pub(crate) async fn snapshot_given_up(&self, key: SnapshotKey) {
         let forget = async move |shard: Self| {
-            let is_kept = |incoming: &Incoming| incoming.key != key || shard.is_awaited(incoming);
-            shard.0.incoming.borrow_mut().retain(is_kept);
+            shard.0.snapshots.forget(key, &shard.0.regions);
             Ok(())
         };
         // Nobody waits for the answer.
@@ -78,7 +69,7 @@ impl Shard {
             });
         }
         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-        if self.has_keys_of(region, &message.start, &message.end) {
+        if self.0.regions.has_keys_of(region, &message.start, &message.end) {
             // The store has not applied a split yet, or the snapshot is older than a split that the
             // store has applied.
             return Err(busy);
@@ -90,21 +81,8 @@ impl Shard {
         if peer.peer().id != message.to.id || peer.is_silent() {
             return Err(Refusal::invalid(format!("region {region} has another peer here")));
         }
-        if peer.is_installing() {
+        if peer.is_installing() || !self.0.snapshots.make_room(region, &self.0.regions) {
             return Err(busy);
-        }
-        {
-            let mut there = self.0.incoming.borrow_mut();
-            there.retain(|incoming| {
-                incoming.files.is_none()
-                    || self.is_awaited(incoming)
-                    || (incoming.key.region != region && incoming.touched.elapsed() < STILL_MAX)
-            });
-            if there.len() >= RECEIVING_MAX
-                || there.iter().any(|incoming| incoming.key.region == region)
-            {
-                return Err(busy);
-            }
         }
         let files = self
             .0
@@ -118,91 +96,24 @@ impl Shard {
             ));
         }
         let progress = files.progress();
-        let touched = pinion_runtime::now();
-        let incoming = Incoming { key, message, files: Some(files), is_whole: false, touched };
-        self.0.incoming.borrow_mut().push(incoming);
+        self.0.snapshots.begin_receiving(key, message, files);
         Ok(progress)
-    }
-
-    /// Whether Raft has accepted this snapshot. Then its files are needed whatever the sender does.
-    fn is_awaited(&self, incoming: &Incoming) -> bool {
-        let peer = self.peer(incoming.key.region);
-        incoming.is_whole && peer.is_some_and(|peer| peer.awaits_snapshot(incoming.key.index))
-    }
-
-    /// Takes the files out of the list while a chunk is written.
-    fn take_files(&self, key: SnapshotKey) -> Result<IncomingSnapshot, Refusal> {
-        let mut there = self.0.incoming.borrow_mut();
-        let incoming = there.iter_mut().find(|incoming| incoming.key == key);
-        let files = incoming.and_then(|incoming| {
-            incoming.touched = pinion_runtime::now();
-            incoming.files.take()
-        });
-        files
-            .ok_or_else(|| Refusal::invalid("there is no such snapshot on its way; offer it again"))
-    }
-
-    /// Puts the files back, unless the snapshot was dropped in the meantime.
-    fn put_back(&self, key: SnapshotKey, files: IncomingSnapshot, is_whole: bool) {
-        let mut there = self.0.incoming.borrow_mut();
-        if let Some(incoming) = there.iter_mut().find(|incoming| incoming.key == key) {
-            incoming.files = Some(files);
-            incoming.is_whole |= is_whole;
-        }
     }
 
     async fn chunk_came(&self, chunk: SnapshotChunk) -> Result<(), Refusal> {
         let SnapshotChunk { key, file, offset, crc32, data } = chunk;
-        let mut files = self.take_files(key)?;
+        let mut files = self.0.snapshots.take_files(key)?;
         let written = files.write(file, offset, data, crc32).await;
-        self.put_back(key, files, false);
+        self.0.snapshots.put_back(key, files, false);
         written.map_err(|error| ShardError::from(error).refusal())
     }
 
-    async fn is_whole(&self, key: SnapshotKey) -> Result<(), Refusal> {
-        let mut files = self.take_files(key)?;
-        let finished = files.finish().await;
-        self.put_back(key, files, finished.is_ok());
-        finished.map_err(|error| ShardError::from(error).refusal())?;
-        let message = {
-            let there = self.0.incoming.borrow();
-            there
-                .iter()
-                .find(|incoming| incoming.key == key)
-                .map(|incoming| incoming.message.clone())
-        };
-        if let Some(message) = message {
-            self.receive_message(message);
-            // A snapshot that Raft does not accept is of no use.
-            let is_kept = |incoming: &Incoming| incoming.key != key || self.is_awaited(incoming);
-            self.0.incoming.borrow_mut().retain(is_kept);
-        }
-        Ok(())
-    }
-
-    /// Installs a snapshot that Raft has accepted: its files replace the peer's tree and log. Then
-    /// the peer goes on.
-    pub(crate) fn install_snapshot(&self, peer: &Rc<Peer>, persist: Persist) {
-        peer.begin_installing();
-        let (shard, peer) = (self.clone(), peer.clone());
-        pinion_runtime::spawn(async move {
-            match shard.install(&peer, &persist).await {
-                // The peer was removed in the meantime. Its deletion waits for this.
-                Ok(()) if peer.is_gone() => peer.finish_installing(),
-                Ok(()) => {
-                    peer.finish_installing();
-                    shard.0.engine.log().wait_for_place().await;
-                    shard.persist(vec![(peer.clone(), persist)]);
-                    shard.apply(&peer);
-                    shard.enqueue(&peer);
-                }
-                Err(error) => shard.fail(&error),
-            }
-        });
-    }
-
     /// Puts the files in place. If the peer has been removed, nothing uses them.
-    async fn install(&self, peer: &Rc<Peer>, persist: &Persist) -> Result<(), ShardError> {
+    pub(crate) async fn install(
+        &self,
+        peer: &Rc<Peer>,
+        persist: &Persist,
+    ) -> Result<(), ShardError> {
         while peer.is_applying() {
             pinion_runtime::sleep(APPLYING_WAIT).await;
         }
@@ -214,15 +125,7 @@ impl Shard {
         let malformed = |source| ShardError::MalformedMeta { region: id, source };
         let meta = Meta::decode(snapshot.data.clone()).map_err(malformed)?;
         let meta = Meta { own: peer.peer().id, ..meta };
-        let found = {
-            let mut there = self.0.incoming.borrow_mut();
-            let place = there.iter().position(|incoming| {
-                incoming.key.region == id
-                    && incoming.key.index == snapshot.metadata.index
-                    && incoming.is_whole
-            });
-            place.and_then(|place| there.remove(place).files)
-        };
+        let found = self.0.snapshots.take_whole(id, snapshot.metadata.index);
         let files = found.ok_or_else(|| ShardError::Raft {
             region: id,
             what: "a snapshot was taken whose files are not here".to_owned(),
@@ -231,7 +134,7 @@ impl Shard {
         let new = NewTree { generation: peer.generation(), ..new };
         let state = peer.hard_state();
         let hard_state = (state.term, state.vote.0, state.commit.max(snapshot.metadata.index));
-        let is_over = || peer.is_gone() || self.0.ending.get();
+        let is_over = || peer.is_gone() || self.0.shutdown.is_ending();
         let install =
             async || self.0.engine.install_snapshot(&files, new.clone(), hard_state).await;
         let what = format_args!("region {id}: installing its snapshot");

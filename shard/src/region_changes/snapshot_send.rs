@@ -80,7 +80,7 @@ impl Shard {
     async fn make_consistent(&self, peer: &Rc<Peer>) -> Result<Option<Made>, ShardError> {
         for _ in 0..TRIES_MAX {
             let before = peer.changed_at();
-            let is_over = || peer.is_gone() || self.0.ending.get();
+            let is_over = || peer.is_gone() || self.0.shutdown.is_ending();
             let make = async || self.0.engine.make_snapshot(peer.id()).await;
             let what = format_args!("region {}: its snapshot for another store", peer.id());
             let files = match self.0.engine.patience().wait_for(what, is_over, make).await {
@@ -99,7 +99,7 @@ impl Shard {
                     files.bytes
                 );
                 let files = Rc::new(files);
-                self.0.snapshots_made.borrow_mut().push(files.clone());
+                self.0.snapshots.add_made(peer.id(), files.clone());
                 return Ok(Some(Made {
                     snapshot,
                     files,
@@ -144,10 +144,7 @@ impl Shard {
             files: files.files.iter().map(|file| (file.number, file.bytes)).collect(),
         };
         let key = offer.key().ok_or(SendError::Superseded)?;
-        if self.0.sending.get() >= SENDING_MAX {
-            return Err(SendError::Busy);
-        }
-        self.0.sending.set(self.0.sending.get() + 1);
+        let sending = self.0.snapshots.begin_sending().ok_or(SendError::Busy)?;
         let begun = pinion_runtime::now();
         let sent = async {
             let there = link.ask(&offer).await.map_err(|error| asked(store, error))?;
@@ -165,8 +162,12 @@ impl Shard {
                 if std::mem::replace(&mut admitted, self.0.admission.admitted()) != admitted {
                     pace.note_callers(begun);
                 }
-                let pause =
-                    pace.pause(chunk.data.len(), begun, begun.elapsed(), self.0.sending.get());
+                let pause = pace.pause(
+                    chunk.data.len(),
+                    begun,
+                    begun.elapsed(),
+                    self.0.snapshots.sending(),
+                );
                 if next.is_some() && !pause.is_zero() {
                     pinion_runtime::sleep(pause).await;
                 }
@@ -174,7 +175,7 @@ impl Shard {
             link.ask(&link::SnapshotDone(key)).await.map_err(|error| asked(store, error))
         }
         .await;
-        self.0.sending.set(self.0.sending.get() - 1);
+        drop(sending);
         peer.snapshots().sent(index, to, sent.is_ok());
         if sent.is_err() {
             // The chunks that have arrived will serve the next attempt.
@@ -194,23 +195,13 @@ impl Shard {
     /// Deletes snapshots that nobody has needed for a while, and those whose peer has left the
     /// core.
     pub(crate) async fn release_snapshots(&self) {
-        for peer in self.peers() {
-            peer.snapshots().forget_unused(KEPT_FOR);
-        }
+        self.0.snapshots.forget_unused(KEPT_FOR, &self.0.regions);
         self.remove_unneeded().await;
     }
 
     /// Deletes the files of snapshots that are neither the latest of a peer nor being sent.
     async fn remove_unneeded(&self) {
-        let is_unneeded = |files: &mut Rc<RegionSnapshot>| Rc::strong_count(files) == 1;
-        let unneeded: Vec<_> = self
-            .0
-            .snapshots_made
-            .borrow_mut()
-            .extract_if(.., is_unneeded)
-            .filter_map(Rc::into_inner)
-            .collect();
-        for files in unneeded {
+        for files in self.0.snapshots.take_unneeded() {
             if let Err(error) = files.release().await {
                 log::warn!("a snapshot's files stay until the next start: {error}");
             }

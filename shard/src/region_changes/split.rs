@@ -1,13 +1,12 @@
 //! Splits of regions: requested by an administrator or because of a region's size, proposed to the
 //! region's peers, and applied on each of them.
 
-use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
+use crate::core::{Shard, checks};
 use crate::error::ShardError;
 use crate::records::command::NewRegion;
 use crate::records::meta::Meta;
 use crate::replica::{Applying, Past, Peer, Proposal};
-use crate::services::checks;
 use pinion_capnp::RegionInfo;
 use pinion_engine::NewTree;
 use pinion_types::key::Zone;
@@ -152,7 +151,7 @@ impl Shard {
             // Until the split is applied, no message may create a peer of the new region: not here,
             // and on no other core, which learns sooner that the old region is smaller than where
             // the new one is.
-            self.0.in_transition.borrow_mut().insert(region.id);
+            self.0.regions.begin_transition(region.id);
             self.settle(region.id);
             let stamp_ms = peer.meta_of(region).stamp_ms;
             let meta = Meta { region: region.clone(), stamp_ms, changed_at: LogIndex(0), own };
@@ -168,7 +167,7 @@ impl Shard {
         };
         let what = format_args!("region {}: its split", peer.id());
         let patience = self.0.engine.patience();
-        let recovered = patience.wait_for(what, || self.0.ending.get(), split).await?;
+        let recovered = patience.wait_for(what, || self.0.shutdown.is_ending(), split).await?;
         self.announce(peer);
         for region in recovered {
             // The store may already have had a peer that waited for a snapshot. Such a peer may
@@ -176,12 +175,11 @@ impl Shard {
             let (id, is_new) = (region.id, !had_peers.contains(&region.id));
             let past = if is_new { Past::None } else { Past::Unknown };
             let child = self.recover_peer(region, past).await?;
-            self.0.in_transition.borrow_mut().remove(&id);
+            self.0.regions.end_transition(id);
             // If the store has forgotten what the old region's peer promised, then also what this
             // one did.
-            let (own, parent) = (child.peer().id, (peer.id(), peer.peer().id));
-            if self.0.doubts.borrow().peers.contains(&parent) {
-                self.0.doubts.borrow_mut().peers.push((id, own));
+            if self.0.log_loss.is_listed(peer.id(), peer.peer().id) {
+                self.0.log_loss.list(id, child.peer().id);
             }
             self.begin_peer(&child);
             self.deliver_early_request(id);
@@ -196,39 +194,6 @@ impl Shard {
         peer.finish_slow();
         Ok(())
     }
-
-    /// Moves new regions to the cores with the fewest regions, so that the store uses all cores.
-    pub(crate) async fn spread(&self, made: &[RegionInfo]) {
-        for info in made {
-            let Ok(regions) = self.all_regions().await else { return };
-            let mut raw_regions = vec![0usize; self.0.mailbox.cores()];
-            for there in regions.iter().filter(|there| is_raw(&there.region)) {
-                raw_regions[usize::from(there.core.0)] += 1;
-            }
-            let from = usize::from(info.core.0);
-            let Some(least) = (0..raw_regions.len()).min_by_key(|&core| raw_regions[core]) else {
-                return;
-            };
-            if raw_regions[least] + 1 < raw_regions[from] + usize::from(from != least) {
-                let to = CoreId(u16::try_from(least).expect("cores are counted in u16"));
-                if let Err(error) = self.relocate(info.core, info.region.id, to).await {
-                    log::warn!("region {} stays on core {}: {error}", info.region.id, info.core);
-                }
-            }
-        }
-    }
-
-    async fn relocate(&self, from: CoreId, region: RegionId, to: CoreId) -> Result<(), Refusal> {
-        let move_out = async move |shard: Self| {
-            shard.give_up_leading(region).await;
-            shard.move_region(region, to).await.map_err(|error| error.refusal())
-        };
-        self.call(from, move_out).await.map_err(NoAnswer::for_read)?
-    }
-}
-
-fn is_raw(region: &Region) -> bool {
-    region.start.first() == Some(&Zone::Raw.prefix())
 }
 
 /// Divides a region at the starts of the new regions. Returns what the region keeps, and the new

@@ -29,13 +29,10 @@ const PARTS_MAX: u64 = 8;
 
 impl Shard {
     /// Splits the regions that this core leads and that are too large, the largest first. Runs
-    /// until the core stops, unless the limits turn splits off.
+    /// until the core stops.
     pub(crate) async fn split_large_regions(self) {
-        if self.0.limits.region_split_bytes == 0 && self.0.limits.region_split_keys == 0 {
-            return;
-        }
         let mut resting: HashMap<RegionId, Instant> = HashMap::default();
-        while !self.0.stopping.get() {
+        loop {
             pinion_runtime::sleep(LOOK_EVERY).await;
             resting.retain(|_, begun| begun.elapsed() < REST);
             let Some(peer) = self.largest_of_large(&resting).await else { continue };
@@ -95,7 +92,7 @@ impl Shard {
         let Some(key) = found else { return Ok(false) };
         log::info!("region {} is too large and is split at {}", peer.id(), Escaped(&key));
         let made = self.split_here(peer.id(), vec![key]).await?;
-        self.0.regions_split.update(|count| count + 1);
+        self.0.metrics.regions_split.update(|count| count + 1);
         self.spread(&made).await;
         Ok(true)
     }

@@ -8,7 +8,6 @@
 use super::locks::is_transactional;
 use super::propose::Waiter;
 use super::{Change, Peer, ReadValue};
-use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::error::ShardError;
 use crate::records::command::{self, Body, Command, CompareAndSwap, Header, NewRegion};
 use bytes::Bytes;
@@ -20,6 +19,8 @@ use pinion_types::{LogIndex, Outcome, Refusal, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
+/// Bytes of an answer that a call may hold without room for them in its connection.
+pub(crate) const SMALL_ANSWER_BYTES_MAX: usize = 16 << 10;
 /// The outcome of a compare-and-swap that has found a large value other than the expected one.
 /// Nothing was changed. The caller reads the value when its connection has room for it.
 pub(crate) const LARGE_MISMATCH: Refusal =

@@ -7,7 +7,7 @@
 //! - `compaction`: how much of the log is kept for them;
 //! - `states`: the peer's life cycle, and what it is busy with;
 //! - `leadership` and `locks`: what transactions need;
-//! - `trust`: whether the peer remembers all that it has promised.
+//! - `log_loss`: whether the peer remembers all that it has promised.
 //!
 //! Invariants: no caller gets an answer before its entry is applied. No entry is applied before a
 //! quorum has stored it durably. The applied index is part of the tree and changes together with
@@ -19,6 +19,7 @@ mod compaction;
 mod group;
 mod leadership;
 pub(crate) mod locks;
+mod log_loss;
 mod members;
 mod propose;
 mod read;
@@ -27,9 +28,8 @@ mod recover;
 pub(crate) mod stamp;
 mod states;
 pub(crate) mod storage;
-mod trust;
 
-pub(crate) use apply::{Applying, LARGE_MISMATCH, Slow};
+pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
 pub(crate) use group::{Sender, is_initial};
 pub(crate) use leadership::Leadership;
 pub(crate) use locks::is_transactional;
@@ -46,6 +46,7 @@ use barrier::Reads;
 use compaction::Compaction;
 use group::Seats;
 use locks::Locks;
+use log_loss::Trust;
 use pinion_engine::tree::Tree;
 use pinion_raft::{Entry, Message, RawNode};
 use pinion_txn::LockTable;
@@ -56,7 +57,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
 use std::time::Duration;
-use trust::Trust;
 
 /// The replica of one region on this core.
 pub(crate) struct Peer {

@@ -1,6 +1,5 @@
 //! Connections of clients and of other stores.
 
-use crate::cluster::store_list::within;
 use crate::core::Shard;
 use crate::options::AcceptLimits;
 use crate::places::{Place, Places};
@@ -9,6 +8,7 @@ use futures_util::future::{Either, select};
 use pinion_capnp::server::{Pool, Services, serve};
 use pinion_engine::{Patience, WaitingStep};
 use pinion_runtime::net::TcpListener;
+use pinion_runtime::time::timeout;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
@@ -57,11 +57,11 @@ impl Door {
             return false;
         }
         for core in self.shard.other_cores() {
-            let asked = self.shard.call(core, async |shard| match shard.0.metrics.connections() {
+            let asked = self.shard.call(core, async |shard| match shard.0.connections.get() {
                 Some(pool) => make_room(pool).await,
                 None => false,
             });
-            if matches!(within(REST_MAX, asked).await, Some(Ok(true))) {
+            if matches!(timeout(REST_MAX, asked).await, Some(Ok(true))) {
                 return true;
             }
         }
@@ -96,30 +96,7 @@ async fn make_room(pool: &Pool) -> bool {
 }
 
 impl Shard {
-    /// Begins to serve connections, and to keep the store's place in its cluster. `addresses` are
-    /// where others reach the store's cores, in their order.
-    ///
-    /// Connections are accepted until the store stops and has completed its calls: what is sent on
-    /// a later connection would meet the end of the process.
-    pub fn accept(
-        &self,
-        listener: TcpListener,
-        addresses: &[String],
-        version: &'static str,
-        limits: AcceptLimits,
-    ) {
-        self.set_addresses(addresses);
-        let services = Services {
-            raw: self.clone(),
-            admin: StoreAdmin::new(self.clone(), version, addresses.into()),
-            link: self.clone(),
-            txn: self.clone(),
-        };
-        pinion_runtime::spawn(self.clone().accept_all(listener, services.into(), limits));
-        pinion_runtime::spawn(self.clone().keep_place_in_cluster());
-    }
-
-    async fn accept_all(
+    pub(crate) async fn accept_all(
         self,
         listener: TcpListener,
         services: Rc<Services<Self, StoreAdmin, Self, Self>>,
@@ -127,13 +104,13 @@ impl Shard {
     ) {
         let AcceptLimits { connection, connections_bytes_max, places } = limits;
         let limits = Rc::new(connection);
-        let pool = Pool::new(connections_bytes_max);
+        let pool = self.0.connections.get_or_init(|| Pool::new(connections_bytes_max)).clone();
         self.0.metrics.accepts(pool.clone());
         let patience = self.0.engine.patience().clone();
         let shard = self.clone();
         let mut door =
             Door { shard, pool, places, in_a_row: 0, refused: 0, patience, waiting: None };
-        let mut closing = std::pin::pin!(self.until_closing());
+        let mut closing = std::pin::pin!(self.0.shutdown.until_closing());
         loop {
             let accepted = {
                 let accept = std::pin::pin!(listener.accept());

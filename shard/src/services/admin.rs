@@ -4,7 +4,6 @@ use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
-use crate::replica::Peer;
 use pinion_capnp::admin::{
     AdminService, Announce, AskOracle, AskScheduler, AskStandings, CancelOperator, ChangePeers,
     ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion, Explained,
@@ -16,8 +15,6 @@ use pinion_runtime::Instant;
 use pinion_types::{PeerChange, Refusal, RegionId, StoreRecord};
 use std::rc::Rc;
 
-/// A follower counts as pending if it lacks more entries than this.
-const PENDING_LAG: u64 = 1000;
 /// Serves an administrator's calls on one core.
 #[derive(Clone)]
 pub struct StoreAdmin {
@@ -179,7 +176,7 @@ impl Shard {
             format!("memtable_bytes {}", engine.memtable_bytes()),
             format!("pressure {:.3}", engine.pressure()),
             format!("regions {}", self.peers().len()),
-            format!("regions_split {}", self.0.regions_split.get()),
+            format!("regions_split {}", self.0.metrics.regions_split.get()),
         ];
         lines.sort();
         lines.join("\n") + "\n"
@@ -208,41 +205,5 @@ impl Shard {
         self.change_members(region, changes).await?;
         let peer = self.peer(region).ok_or(Refusal::RegionNotFound(region))?;
         Ok(self.describe_peer(&peer))
-    }
-
-    /// All regions of the store, in the order of their keys.
-    pub(crate) async fn all_regions(&self) -> Result<Vec<RegionInfo>, Refusal> {
-        let mut regions = self.describe();
-        for core in self.other_cores() {
-            let described = self.call(core, async |shard| shard.describe()).await;
-            regions.extend(described.map_err(NoAnswer::for_read)?);
-        }
-        regions.sort_by(|a, b| a.region.start.cmp(&b.region.start));
-        Ok(regions)
-    }
-
-    /// All regions of this core that it knows. Of an uninitialized peer not even the keys are
-    /// known: whoever looks for a key would take it for the peer of every key.
-    pub(crate) fn describe(&self) -> Vec<RegionInfo> {
-        let peers = self.peers();
-        let known = peers.iter().filter(|peer| !peer.is_uninitialized());
-        known.map(|peer| self.describe_peer(peer)).collect()
-    }
-
-    pub(crate) fn describe_peer(&self, peer: &Peer) -> RegionInfo {
-        let size = peer.tree().size();
-        RegionInfo {
-            region: peer.region().clone(),
-            core: self.0.core,
-            leader: peer.leader(),
-            term: peer.term(),
-            applied: peer.tree().applied().0,
-            approximate_size_bytes: size.bytes(),
-            approximate_keys: size.keys,
-            peers_pending: peer.lagging(PENDING_LAG),
-            is_leader: peer.is_leader(),
-            waits_for_voters: peer.is_doubted(),
-            is_damaged: peer.tree().is_damaged(),
-        }
     }
 }

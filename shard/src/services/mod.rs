@@ -3,7 +3,7 @@
 
 mod accept;
 pub mod admin;
-pub mod checks;
+
 mod link;
 pub mod raw;
 mod raw_batch;
@@ -11,3 +11,5 @@ mod raw_swap;
 pub(crate) mod route;
 mod tasks;
 mod txn;
+
+pub use crate::core::checks;

@@ -258,7 +258,7 @@ impl Shard {
         let value = match peer.get_cached(family, key) {
             Some(found) => found,
             None => {
-                let _turn = self.turn_to_read(execution, GET_BYTES).await?;
+                let _turn = self.0.budgets.turn_to_read(execution, GET_BYTES).await?;
                 self.0.metrics.wait(Stage::Read, peer.get(family, key)).await
             }
         };
@@ -282,7 +282,7 @@ impl Shard {
         execution: &Execution,
     ) -> RawAnswer {
         let epoch = peer.region().epoch;
-        let _turn = self.turn_to_scan(execution).await?;
+        let _turn = self.0.budgets.turn_to_scan(execution).await?;
         // The region may have been split, removed or moved while the scan waited.
         if peer.region().epoch.version != epoch.version || peer.is_gone() || peer.is_leaving() {
             return Err(peer.epoch_not_match());

@@ -156,7 +156,7 @@ impl Shard {
             // Nothing was written since the first read, so this snapshot is the same state.
             let snapshot = peer.tree().snapshot();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
-            let _turn = self.turn_to_read(execution, bytes).await?;
+            let _turn = self.0.budgets.turn_to_read(execution, bytes).await?;
             for (index, family, key) in on_disk {
                 set_found(&mut results, index, peer.get_in(&snapshot, family, &key).await);
             }

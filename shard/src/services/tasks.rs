@@ -47,7 +47,7 @@ impl Shard {
                 // A canceled call frees its room in the connection, but this task keeps the answer
                 // until the write is done. So the core bounds such answers too.
                 let _held = match is_write && bytes_max > ROOM_AT_FIRST {
-                    true => Some(shard.0.held_answers.take(bytes_max).await),
+                    true => Some(shard.0.budgets.hold_answer(bytes_max).await),
                     false => None,
                 };
                 let execution = Execution::in_task(request.deadline, bytes_max);

@@ -15,7 +15,6 @@ mod room;
 mod run;
 
 use self::run::Started;
-use crate::cluster::oracle::clocks::ClusterClock;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
@@ -23,6 +22,7 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::replica::Peer;
 use crate::services::checks;
+use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{

@@ -1,9 +1,10 @@
 //! A command makes these checks before it asks for a change, with or without `--dry-run`.
 
-use super::{Call, warn, within};
+use super::{Call, warn};
 use crate::cli::cluster::{ClusterCommand, RuleChange};
 use anyhow::{bail, ensure};
 use pinion_client::{RegionId, StoreId};
+use pinion_runtime::time;
 use pinion_types::PeerRole;
 use std::time::Duration;
 
@@ -58,7 +59,8 @@ impl Call {
     }
 
     async fn check_leader(&self, store: StoreId) -> anyhow::Result<()> {
-        let state = within(SCHEDULER_MAX, self.cluster.scheduler()).await.and_then(Result::ok);
+        let state =
+            time::timeout(SCHEDULER_MAX, self.cluster.scheduler()).await.and_then(Result::ok);
         let mut stores = state.iter().flat_map(|state| &state.stores);
         match stores.find(|there| there.store == store).and_then(|there| there.shortages.first()) {
             Some(shortage) => bail!("store {store} cannot lead now: {shortage}"),

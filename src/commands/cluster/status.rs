@@ -2,13 +2,14 @@
 
 mod clocks;
 
-use super::{Call, Seen, named, say, within};
+use super::{Call, Seen, named, say};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::exit;
 use crate::commands::{region, text};
 use pinion_client::{
     ClockReport, RegionInfo, RuleCheck, SchedulerState, StorePlacement, UnmetRule,
 };
+use pinion_runtime::time;
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region};
 use serde_json::json;
@@ -109,9 +110,9 @@ impl Call {
         let (stores, regions, check, scheduler, clocks) = futures_util::join!(
             self.seen(),
             self.cluster.regions(),
-            within(timeout, self.cluster.rule_check()),
-            within(timeout, self.cluster.scheduler()),
-            within(timeout, self.cluster.clock_report()),
+            time::timeout(timeout, self.cluster.rule_check()),
+            time::timeout(timeout, self.cluster.scheduler()),
+            time::timeout(timeout, self.cluster.clock_report()),
         );
         let regions = regions?;
         let (left, stores): (Vec<_>, Vec<_>) = stores?.into_iter().partition(Seen::has_left);

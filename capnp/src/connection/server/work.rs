@@ -22,7 +22,6 @@ use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::task::Poll;
 
 /// How often a chunk of a bulk load is tried while the store is busy.
 const BUSY_TRIES_MAX: u32 = 100;
@@ -199,13 +198,9 @@ fn load_answer(question: u32, answer: &Result<u64, Refusal>) -> Message {
 
 /// The call's answer, or `TimedOut` when the deadline comes first.
 async fn within(deadline: Instant, call: impl Future<Output = RawAnswer>) -> RawAnswer {
-    let mut call = pin!(call);
-    let mut timer = pin!(sleep(deadline.since(now())));
-    std::future::poll_fn(|context| match call.as_mut().poll(context) {
-        Poll::Ready(answer) => Poll::Ready(answer),
-        Poll::Pending => timer.as_mut().poll(context).map(|()| Err(Refusal::TimedOut)),
-    })
-    .await
+    pinion_runtime::time::timeout(deadline.since(now()), call)
+        .await
+        .unwrap_or(Err(Refusal::TimedOut))
 }
 
 /// Writes a chunk, waiting while the store is busy; keeps the stream's first failure.

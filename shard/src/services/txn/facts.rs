@@ -37,7 +37,7 @@ impl Shard {
     ) -> Result<(Vec<Facts<Value>>, Option<TakenRoom>), Refusal> {
         let reader = CountingReader {
             region: PeerReader(peer),
-            room: &self.0.facts,
+            room: self.0.budgets.facts(),
             keys: command.keys().count(),
             bytes: Cell::new(0),
             taken: Cell::new(None),

@@ -118,7 +118,7 @@ impl Shard {
                 self.admit_read(&peer, &leadership, at, &get.keys, &[]).await?;
                 PeerReader(&peer).prefetch(get.keys.iter());
                 let mut found = Vec::with_capacity(get.keys.len());
-                let _turn = self.turn_to_read_versions(get.keys.len()).await;
+                let _turn = self.0.budgets.turn_to_read_versions(get.keys.len()).await;
                 for key in &get.keys {
                     let there = read::get(&PeerReader(&peer), key, at, &header.known).await;
                     let there = there.map_err(|error| error.refusal())?;
@@ -197,7 +197,7 @@ impl Shard {
     ) -> Result<Vec<Found>, TxnRefusal> {
         for _ in 0..NEWEST_TRIES_MAX {
             self.wait_until_readable(peer).await?;
-            let turn = self.turn_to_read_versions(keys.len()).await;
+            let turn = self.0.budgets.turn_to_read_versions(keys.len()).await;
             check_led(peer, leadership)?;
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());

@@ -13,7 +13,6 @@
 
 use super::RETRY_AFTER;
 use super::reader::Batch;
-use crate::cluster::store_list::within;
 use crate::core::Shard;
 use crate::core::waits::Stage;
 use crate::error::ShardError;
@@ -24,6 +23,7 @@ use pinion_capnp::txn::Header;
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::time::timeout;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
 use pinion_txn::{Key, LockTable};
@@ -239,7 +239,7 @@ impl Shard {
         } else {
             self.check_writes()?;
         }
-        if !batch.has_locks() || self.locks_bytes() <= self.0.limits.locks_bytes_max {
+        if !batch.has_locks() || self.0.regions.locks_bytes() <= self.0.limits.locks_bytes_max {
             return Ok(());
         }
         let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();
@@ -259,5 +259,5 @@ pub(super) fn patience_ends(header: &Header) -> Instant {
 pub(super) async fn wait_for_lock(peer: &Peer, lock: &LockInfo, patience_ends: Instant) -> bool {
     let patience = patience_ends.since(pinion_runtime::now());
     !patience.is_zero()
-        && within(patience, peer.wait_for_lock(&Key::new(&lock.key))).await == Some(true)
+        && timeout(patience, peer.wait_for_lock(&Key::new(&lock.key))).await == Some(true)
 }

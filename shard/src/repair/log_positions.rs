@@ -10,15 +10,15 @@
 //! store may also have forgotten whole peers: it does not create peers with lower ids than those
 //! that are new now, but reports them, so that they are replaced too.
 //!
-//! If a region has no leader without its doubted peers, [`recovery`](crate::cluster::recovery)
+//! If a region has no leader without its doubted peers, [`recovery`](crate::repair::recovery)
 //! takes over. That includes regions whose only voter is on this store.
 
 use crate::cluster::store_list::connect;
 use crate::core::Shard;
+use crate::core::log_loss::PEERS_UNKNOWN;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::records::log_positions::{Doubts, LogPositions};
-use crate::replica::Peer;
 use pinion_capnp::ClientError;
 use pinion_capnp::admin::{Introduce, Introduced};
 use pinion_runtime::{Instant, fs};
@@ -43,9 +43,6 @@ const TRY_AFTER: Duration = Duration::from_millis(20);
 const TRY_AFTER_MAX: Duration = Duration::from_millis(300);
 /// How often to check whether another task has written the file.
 const WRITTEN_WAIT: Duration = Duration::from_millis(1);
-
-/// A store that has just learned that it may have forgotten peers does not know which ids are new.
-const PEERS_UNKNOWN: PeerId = PeerId(u64::MAX);
 
 /// A store that has lost part of its log goes on with life numbers that are higher by this. Stores
 /// that remember a life that it has forgotten then do not mistake a later one for it.
@@ -107,7 +104,7 @@ impl Shard {
     /// on core 0.
     pub(crate) async fn tell_positions(self) {
         let (mut told, mut looked, mut kept) = (Vec::new(), None, pinion_runtime::now());
-        while !self.0.stopping.get() {
+        loop {
             for store in self.0.links.stores() {
                 if !told.contains(&store) {
                     told.push(store);
@@ -129,7 +126,7 @@ impl Shard {
 
     async fn keep_telling(self, store: StoreId) {
         let (mut client, mut told, mut wait) = (None, None, TRY_AFTER);
-        while !self.0.stopping.get() {
+        while !self.0.shutdown.is_stopping() {
             let present = self.introduction(store);
             if self.0.links.forgetful.borrow_mut().remove(&store) {
                 told = None;
@@ -173,7 +170,7 @@ impl Shard {
     }
 
     fn introduction(&self, to: StoreId) -> Introduce {
-        let positions = self.0.positions.borrow();
+        let positions = self.0.log_loss.positions();
         Introduce {
             cluster: self.cluster(),
             to,
@@ -215,30 +212,27 @@ impl Shard {
             doubted.extend(state.doubted);
             to_replace.extend(state.to_replace);
         }
-        let mut kept = self.0.positions.borrow_mut();
+
         // Until the store knows which ids are new, it cannot tell a new peer from a forgotten one,
         // and reports none.
-        if kept.doubts.forgotten_below != PEERS_UNKNOWN {
+        if self.0.log_loss.positions().doubts.forgotten_below != PEERS_UNKNOWN {
             *self.0.links.own_doubted.borrow_mut() = to_replace;
         }
-        if let Some(present) = kept.lives.list.last_mut() {
-            present.positions = positions;
-        }
-        let is_news = kept.doubts.peers != doubted;
-        if is_news {
-            kept.doubts.peers = doubted;
-            self.0.positions_changed.set(true);
-        }
-        is_news
+        self.0.log_loss.update(|kept| {
+            if let Some(present) = kept.lives.list.last_mut() {
+                present.positions = positions;
+            }
+            std::mem::replace(&mut kept.doubts.peers, doubted) != kept.doubts.peers
+        })
     }
 
     fn log_state(&self) -> LogState {
         let mut state = LogState {
             position: self.0.engine.log().durable_through(),
             doubted: Vec::new(),
-            to_replace: self.0.links.forgotten.borrow().iter().copied().collect(),
+            to_replace: self.0.log_loss.forgotten(),
         };
-        let own = self.0.links.doubted.borrow().get(&self.0.store).cloned().unwrap_or_default();
+        let own = self.0.log_loss.reported_by(self.0.store);
         for peer in self.peers() {
             let (region, id) = (peer.id(), peer.peer().id);
             if peer.is_doubted() {
@@ -256,15 +250,16 @@ impl Shard {
 
     /// If the store may have forgotten peers, learns which ids are new.
     async fn learn_new_ids(&self) {
-        if self.0.positions.borrow().doubts.forgotten_below != PEERS_UNKNOWN {
+        if self.0.log_loss.positions().doubts.forgotten_below != PEERS_UNKNOWN {
             return;
         }
         if let Ok(first) = self.allocate_ids(1).await {
-            self.0.positions.borrow_mut().doubts.forgotten_below = PeerId(first);
-            self.0.positions_changed.set(true);
+            self.0.log_loss.update(|kept| {
+                kept.doubts.forgotten_below = PeerId(first);
+                true
+            });
             let learn = move |shard: &Self| {
-                shard.0.doubts.borrow_mut().forgotten_below = PeerId(first);
-                shard.0.links.forgotten.borrow_mut().retain(|peer| peer.0 < first);
+                shard.0.log_loss.set_first_new(PeerId(first));
                 for peer in shard.peers() {
                     if peer.is_uninitialized() && peer.peer().id.0 >= first {
                         peer.trust_again();
@@ -279,23 +274,21 @@ impl Shard {
     /// Writes the file `positions` if something has changed. When this returns, the file has
     /// everything that was known when it was called.
     async fn keep_positions(&self) {
-        while self.0.positions_in_writing.get() {
+        while self.0.log_loss.is_saving() {
             pinion_runtime::sleep(WRITTEN_WAIT).await;
         }
-        if self.0.positions_changed.replace(false) {
-            self.0.positions_in_writing.set(true);
-            let kept = self.0.positions.borrow().clone();
-            if let Err(error) = write(&self.0.data_dir, &kept).await {
-                self.0.positions_changed.set(true);
+        if let Some(kept) = self.0.log_loss.begin_saving() {
+            let written = write(&self.0.engine.options().data_dir, &kept).await;
+            if let Err(error) = &written {
                 log::warn!("the positions of the other stores' logs cannot be saved: {error}");
             }
-            self.0.positions_in_writing.set(false);
+            self.0.log_loss.end_saving(written.is_err());
         }
     }
 
     /// Another store remembers more of this store's logs than there is.
     async fn doubt_own_logs(&self, by: StoreId, remembered: &Told) {
-        if self.0.positions.borrow().lives.hold(remembered) {
+        if self.0.log_loss.positions().lives.hold(remembered) {
             // Another store has said so before.
             return;
         }
@@ -313,11 +306,10 @@ impl Shard {
         }
         let doubts = Doubts { peers, forgotten_below: PEERS_UNKNOWN };
         let all = doubts.clone();
-        let learn = move |shard: &Self| drop(shard.0.doubts.replace(all.clone()));
+        let learn = move |shard: &Self| shard.0.log_loss.set_doubts(all.clone());
         learn(self);
         self.tell_others(learn);
-        {
-            let mut kept = self.0.positions.borrow_mut();
+        self.0.log_loss.update(|kept| {
             kept.doubts = doubts;
             // The other stores' memory of earlier lives proves nothing any more, so the list starts
             // again behind them.
@@ -325,14 +317,13 @@ impl Shard {
             let after = kept.lives.first + kept.lives.list.len() as u64;
             let first = after.max(remembered.number + 1) + FORGOTTEN_LIVES;
             kept.lives = Lives { first, list: vec![present] };
-            self.0.positions_changed.set(true);
-        }
+            true
+        });
         self.keep_positions().await;
     }
 
     /// Doubts the peers of this core. Returns what [`Doubts`] has of them.
     fn doubt_peers(&self) -> Vec<(RegionId, PeerId)> {
-        self.0.doubts.borrow_mut().forgotten_below = PEERS_UNKNOWN;
         let mut doubted = Vec::new();
         for peer in self.peers() {
             let (region, own) = (peer.region().clone(), peer.peer().id);
@@ -344,62 +335,19 @@ impl Shard {
                 doubted.extend(others.map(|member| (peer.id(), member.id)));
             }
         }
-        self.0.doubts.borrow_mut().peers.clone_from(&doubted);
+        self.0
+            .log_loss
+            .set_doubts(Doubts { peers: doubted.clone(), forgotten_below: PEERS_UNKNOWN });
         for peer in self.peers() {
-            self.doubt_again(&peer);
+            self.0.log_loss.doubt_again(&peer);
         }
         doubted
-    }
-
-    /// Doubts a peer, and members of its region on other stores, if the list of doubted peers has
-    /// them. Returns whether the peer is doubted.
-    pub(crate) fn doubt_again(&self, peer: &Peer) -> bool {
-        let listed = |id| self.0.doubts.borrow().peers.contains(&(peer.id(), id));
-        let own = peer.peer().id;
-        let members = peer.region().peers.clone();
-        let others = members.iter().filter(|member| member.id != own && listed(member.id));
-        let others: Vec<_> = others.map(|member| member.id).collect();
-        if !others.is_empty() {
-            self.0.links.doubted.borrow_mut().entry(self.0.store).or_default().extend(others);
-        }
-        let is_forgotten = peer.is_uninitialized() && own < self.0.doubts.borrow().forgotten_below;
-        if !listed(own) && !is_forgotten {
-            return false;
-        }
-        if !peer.is_doubted() {
-            peer.doubt();
-        }
-        true
-    }
-
-    /// Forgets what was listed of a peer that is deleted, and of the members that it knew.
-    pub(crate) fn forget_doubts(&self, peer: &Peer) {
-        let region = peer.id();
-        let members: Vec<_> = peer.region().peers.iter().map(|member| member.id).collect();
-        let forget = move |shard: &Self| {
-            shard.0.doubts.borrow_mut().peers.retain(|(there, _)| *there != region);
-            if let Some(own) = shard.0.links.doubted.borrow_mut().get_mut(&shard.0.store) {
-                own.retain(|id| !members.contains(id));
-            }
-        };
-        forget(self);
-        self.tell_others(forget);
-    }
-
-    /// A peer is trusted again. It will not be doubted when it moves to another core.
-    pub(crate) fn forget_doubt(&self, region: RegionId, peer: PeerId) {
-        let forget = move |shard: &Self| {
-            shard.0.doubts.borrow_mut().peers.retain(|doubted| *doubted != (region, peer));
-        };
-        forget(self);
-        self.tell_others(forget);
     }
 
     /// Removes doubted peers from the regions that this core leads. The replica checker then
     /// creates new peers on their stores.
     pub(crate) async fn remove_doubted_peers(&self) {
-        let doubted: Vec<PeerId> =
-            self.0.links.doubted.borrow().values().flatten().copied().collect();
+        let doubted = self.0.log_loss.all_reported();
         if doubted.is_empty() {
             return;
         }
@@ -450,7 +398,7 @@ impl Shard {
 
     async fn hear_positions_here(&self, call: Introduce) -> Introduced {
         let Introduce { store, lives, doubted, .. } = call;
-        let remembered = self.0.positions.borrow().of(store).cloned();
+        let remembered = self.0.log_loss.positions().of(store).cloned();
         if let Some(remembered) = &remembered
             && !lives.hold(remembered)
         {
@@ -459,19 +407,17 @@ impl Shard {
         }
         let Some(told) = lives.present() else { return Introduced::Whole };
         let is_new_life = remembered.is_none_or(|before| before.life.id != told.life.id);
-        if self.0.positions.borrow_mut().remember(store, told) {
-            self.0.positions_changed.set(true);
-        }
+        self.0.log_loss.update(|kept| kept.remember(store, told));
         if is_new_life {
             self.0.links.forgetful.borrow_mut().insert(store);
         }
-        if is_new_life || self.0.positions_in_writing.get() {
+        if is_new_life || self.0.log_loss.is_saving() {
             // This must be on disk before the other store serves, so that it is noticed if that
             // store goes back to an earlier state.
             self.keep_positions().await;
         }
         let note = move |shard: &Self| {
-            shard.0.links.doubted.borrow_mut().insert(store, doubted.clone());
+            shard.0.log_loss.set_reported(store, doubted.clone());
             // In a rolling restart, regions soon need the restarted store for their quorum.
             if is_new_life {
                 shard.0.links.reset_backoff(store);

@@ -20,7 +20,7 @@ impl Shard {
     /// Lets replicas be replaced whose tables are damaged. Runs until the core stops.
     pub(crate) async fn watch_for_damage(self) {
         let mut told: HashSet<(RegionId, PeerId)> = HashSet::default();
-        while !self.0.stopping.get() {
+        loop {
             pinion_runtime::sleep(LOOK_EVERY).await;
             let damaged = self.0.engine.damaged_regions().into_iter();
             for peer in damaged.filter_map(|region| self.peer(region)) {
@@ -60,21 +60,5 @@ impl Shard {
         let own = peer.peer().id;
         let trusted = self.trusted_peers(peer).await;
         peer.region().has_quorum(|member| member.id != own && trusted.contains(&member.id))
-    }
-
-    /// Takes a peer out of its region, because its data is damaged.
-    pub(crate) fn doubt_damaged(&self, peer: &Peer) {
-        let doubted = (peer.id(), peer.peer().id);
-        let learn = move |shard: &Self| {
-            let mut doubts = shard.0.doubts.borrow_mut();
-            if !doubts.peers.contains(&doubted) {
-                doubts.peers.push(doubted);
-            }
-        };
-        learn(self);
-        self.tell_others(learn);
-        if !peer.is_doubted() {
-            peer.doubt();
-        }
     }
 }

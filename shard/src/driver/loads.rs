@@ -29,7 +29,7 @@ impl Shard {
             while let Some((low, high)) = peer.wanted_entries(after).filter(|_| !peer.is_gone()) {
                 let load = async || log.load(peer.id(), low, high, LOAD_BYTES_MAX).await;
                 let what = format_args!("region {}: reading its log", peer.id());
-                let is_over = || peer.is_gone() || shard.0.ending.get();
+                let is_over = || peer.is_gone() || shard.0.shutdown.is_ending();
                 let loaded = shard.0.engine.patience().wait_for(what, is_over, load).await;
                 // If the entries were compacted in the meantime, Raft finds out when it asks again.
                 let is_moot = peer.is_gone()

@@ -9,10 +9,10 @@
 pub(crate) mod clocks;
 
 use crate::cluster::metadata;
-use crate::cluster::oracle::clocks::ClusterClock;
 use crate::core::Shard;
 use crate::core::timestamps::PresentOracle;
 use crate::replica::Peer;
+use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::admin::OracleState;
 use pinion_capnp::system_records::{MalformedRecord, OracleRecord, SystemRecord};
 use pinion_runtime::mailbox::oneshot;

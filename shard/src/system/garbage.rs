@@ -9,19 +9,18 @@
 //!    the GC safe point: one that leads already raises its clock before the mark, and a new one
 //!    hears the safe points from the oracle before it answers anything.
 
-use crate::cluster::oracle::wall_ms;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
-use crate::replica::{Peer, Proposal, is_transactional};
+use crate::replica::{Peer, is_transactional};
+use crate::system::oracle::wall_ms;
 use futures_util::future::join_all;
 use pinion_capnp::link::{CLEAN_RANGES_MAX, CleanReport};
 use pinion_capnp::txn::SafePointsReport;
 use pinion_client::Cluster;
-use pinion_engine::batch::WriteBatch;
 use pinion_runtime::net::resolve_all;
 use pinion_runtime::{now, sleep};
 use pinion_types::key::Zone;
-use pinion_types::{LockInfo, Outcome, Refusal, Term, Timestamp};
+use pinion_types::{LockInfo, Refusal, Term, Timestamp};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -44,7 +43,7 @@ impl Shard {
     /// Removes garbage again and again, until the core stops.
     pub(crate) async fn collect_garbage(self) {
         let mut points = SafePointsReport::default();
-        while !self.0.stopping.get() {
+        loop {
             self.collect_expired().await;
             match self.collect_once(&points).await {
                 Ok(new) => points = new,
@@ -59,7 +58,7 @@ impl Shard {
     async fn wait_for_next_round(&self) {
         let due = now() + self.0.limits.collect_every();
         let term = self.system_term();
-        while now() < due && self.system_term() == term && !self.0.stopping.get() {
+        while now() < due && self.system_term() == term {
             sleep(LOOK_EVERY.min(due.since(now()))).await;
         }
     }
@@ -163,18 +162,6 @@ impl Shard {
         Ok(Round { clean, old })
     }
 
-    /// Proposes an entry that changes nothing. When it is applied, everything is that was decided
-    /// before, so the locks in memory are complete.
-    pub(super) async fn wait_for_entries(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
-        let outcome = peer.propose(Proposal::Write(WriteBatch::new().into_bytes()));
-        self.enqueue(peer);
-        match outcome.await.map(|ending| ending.outcome) {
-            Ok(Outcome::Refused(refusal)) => Err(refusal),
-            Ok(_) => Ok(()),
-            Err(_) => Err(Refusal::Undetermined),
-        }
-    }
-
     /// Resolves locks of transactions that are too old. Their primary keys may be on any store, so
     /// this store is a client here like any other.
     async fn roll_back_old(&self, locks: Vec<LockInfo>) {
@@ -186,9 +173,6 @@ impl Shard {
             Err(error) => return log::warn!("old locks stay for now: {error}"),
         };
         for lock in locks {
-            if self.0.stopping.get() {
-                return;
-            }
             match cluster.resolve(&lock).await {
                 Ok(_) => log::debug!("transaction {} was too old and is over", lock.start_ts),
                 // Nobody may answer for the primary keys of the others, either.

@@ -4,23 +4,23 @@
 //! the regions that the store leads. The answer has the next steps. If a heartbeat or its answer is
 //! lost, the next one tells everything again.
 
-use crate::cluster::store_list::within;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::core::placement::StepUnderWay;
 use crate::core::transfers::{RECEIVING_MAX, SENDING_MAX};
-use crate::error::ShardError;
+use crate::region_changes::balance::CoreLoad;
+use crate::region_changes::core_moves::moves_without_election;
 use crate::replica::Peer;
 use futures_util::future::{Either, join_all, select};
 use pinion_capnp::link::HEARTBEAT_REGIONS_MAX;
 use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::time::timeout;
 use pinion_scheduler::view::{Digest, Heard, RegionReport, SLOW_WRITE, StoreStatus};
 use pinion_scheduler::{Heartbeat, HeartbeatReply, Step, StepKind};
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::collections::BTreeSet;
 use std::pin::pin;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a heartbeat may take, with all attempts. Then the store begins anew.
@@ -29,14 +29,6 @@ const ANSWERED_WITHIN: Duration = Duration::from_secs(10);
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 /// How often a core looks whether it should still lead regions.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The least time between two moves of a region from one core of the store to another.
-const MOVE_EVERY: Duration = Duration::from_secs(1);
-/// How long a core leads no region before it gets one from another core. The scheduler's transfers
-/// may give it one meanwhile.
-const LEADERLESS_FOR: Duration = Duration::from_secs(10);
-/// How long a peer that has changed cores waits to hear of its leader, and how often it looks.
-const LEAD_AGAIN_WITHIN: Duration = Duration::from_secs(1);
-const LEAD_AGAIN_EVERY: Duration = Duration::from_millis(20);
 /// The least time between two heartbeats.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(20);
 /// A follower counts as pending if it lacks more entries than this.
@@ -53,13 +45,7 @@ struct News {
     digest: Digest,
     /// Bytes of this core's regions.
     bytes: u64,
-    /// How many peers the core has.
-    peers: usize,
-    /// Of the regions that can move without an election, the one with the least data: those that
-    /// other stores lead, or that have no other voter. The system region does not count.
-    smallest: Option<(u64, RegionId)>,
-    /// The regions that the core leads, with their bytes, without the system region.
-    led: Vec<(u64, RegionId)>,
+    load: CoreLoad,
     /// The core has no room for writes, or stops.
     refuses_writes: bool,
     /// How long the disk takes for a write of the log.
@@ -73,8 +59,8 @@ impl Shard {
     pub(crate) async fn report_to_scheduler(self) {
         // The number of the last heartbeat that was answered; 0 if everything is to be told.
         let mut answered = 0;
-        while !self.0.stopping.get() && !self.has_failed() {
-            answered = match within(ANSWERED_WITHIN, self.send_heartbeat(answered)).await {
+        while !self.has_failed() {
+            answered = match timeout(ANSWERED_WITHIN, self.send_heartbeat(answered)).await {
                 Some(Ok(answered)) => answered,
                 Some(Err(refusal)) => {
                     log::debug!("the scheduler has not heard this store: {refusal}");
@@ -91,11 +77,6 @@ impl Shard {
                 self.wait_for_news().await;
             }
         }
-    }
-
-    /// Whether this core should lead regions: it has room for writes, and does not stop.
-    fn is_fit_to_lead(&self) -> bool {
-        self.0.engine.accepts_writes() && !self.0.ending.get()
     }
 
     /// Whether this core's disk is so slow that another store may have to lead.
@@ -127,7 +108,8 @@ impl Shard {
             .map(|core| self.call(core, async move |shard: Self| shard.news_of_regions(is_first)));
         let of_cores: Result<Vec<News>, NoAnswer> = join_all(cores).await.into_iter().collect();
         let of_cores = of_cores.map_err(NoAnswer::for_read)?;
-        self.spread_over_cores(&of_cores);
+        let loads: Vec<_> = of_cores.iter().map(|news| news.load.clone()).collect();
+        self.spread_over_cores(&loads);
         let mut news = News::default();
         for of_core in of_cores {
             news.changed.extend(of_core.changed);
@@ -185,84 +167,6 @@ impl Shard {
         }
     }
 
-    /// Moves a small region from one core to another, if one has many more regions. Those that are
-    /// new to the store come to any core.
-    fn spread_over_cores(&self, cores: &[News]) {
-        if self.0.placement.moved.get().elapsed() < MOVE_EVERY || self.0.ending.get() {
-            return;
-        }
-        let Some((from, to, region)) = next_move(cores) else { return self.spread_leaders(cores) };
-        self.0.placement.moved.set(pinion_runtime::now());
-        self.tell(from, move |shard| {
-            let shard = shard.clone();
-            pinion_runtime::spawn(async move {
-                if let Err(error) = shard.move_quietly(region, to).await {
-                    log::debug!("region {region} stays on core {from}: {error}");
-                }
-            });
-        });
-    }
-
-    /// Gives a core that leads no region one from a core that leads several. The scheduler counts
-    /// leaders only for whole stores.
-    fn spread_leaders(&self, cores: &[News]) {
-        let since = &self.0.placement.leaders_uneven_since;
-        let next = next_leader_move(cores).filter(|_| self.0.limits.replicas > 0);
-        let Some((from, to, region)) = next else { return since.set(None) };
-        let begun = since.take().unwrap_or_else(pinion_runtime::now);
-        if begun.elapsed() < LEADERLESS_FOR {
-            return since.set(Some(begun));
-        }
-        self.tell(from, move |shard| {
-            let shard = shard.clone();
-            pinion_runtime::spawn(async move {
-                if let Err(error) = shard.move_leader(region, to).await {
-                    log::debug!("the leader of region {region} stays on core {from}: {error}");
-                }
-            });
-        });
-    }
-
-    /// Moves a region that this core leads. Another store leads it during the move.
-    async fn move_leader(&self, region: RegionId, to: CoreId) -> Result<(), ShardError> {
-        self.0.engine.prepare_move(region).await?;
-        if self.leading(region).is_err() || self.0.placement.steps.borrow().contains_key(&region) {
-            return Ok(());
-        }
-        self.give_up_leading(region).await;
-        if self.peer(region).is_some_and(|peer| moves_without_election(&peer)) {
-            self.move_prepared(region, to).await?;
-            self.tell(to, move |shard| {
-                drop(pinion_runtime::spawn(shard.clone().lead_again(region)));
-            });
-        }
-        Ok(())
-    }
-
-    /// Asks a region's leader to transfer the leadership to this core's peer.
-    async fn lead_again(self, region: RegionId) {
-        let begun = pinion_runtime::now();
-        while begun.elapsed() < LEAD_AGAIN_WITHIN && self.is_fit_to_lead() {
-            let may_ask =
-                |peer: &Rc<Peer>| !peer.is_leader() && !peer.is_leaving() && !peer.is_doubted();
-            let Some(peer) = self.peer(region).filter(may_ask) else { return };
-            if peer.leader().is_some() {
-                peer.transfer_to(peer.peer().id);
-                return self.enqueue(&peer);
-            }
-            pinion_runtime::sleep(LEAD_AGAIN_EVERY).await;
-        }
-    }
-
-    async fn move_quietly(&self, region: RegionId, to: CoreId) -> Result<(), ShardError> {
-        self.0.engine.prepare_move(region).await?;
-        // The peer may have come to lead its region meanwhile.
-        match self.peer(region) {
-            Some(peer) if moves_without_election(&peer) => self.move_prepared(region, to).await,
-            _ => Ok(()),
-        }
-    }
-
     /// What has changed in the regions that this core leads since it was last asked, or all of
     /// them.
     fn news_of_regions(&self, all: bool) -> News {
@@ -275,16 +179,18 @@ impl Shard {
         for peer in self.peers() {
             let (bytes, is_led) = (peer.tree().size().bytes(), peer.serves());
             news.bytes += bytes;
-            news.peers += 1;
+            news.load.peers += 1;
             if !peer.region().start.is_empty() && moves_without_election(&peer) {
                 let this = (bytes, peer.id());
-                news.smallest = Some(news.smallest.map_or(this, |least| least.min(this)));
+                news.load.smallest = Some(news.load.smallest.map_or(this, |least| least.min(this)));
             }
             if !is_led {
                 continue;
             }
             if !peer.region().start.is_empty() {
-                news.led.push((bytes, peer.id()));
+                news.load.led += 1;
+                news.load.smallest_led =
+                    news.load.smallest_led.into_iter().chain([(bytes, peer.id())]).min();
             }
             news.digest.add(peer.id(), peer.region().epoch);
             match before.remove(&peer.id()) {
@@ -298,6 +204,7 @@ impl Shard {
                 }
             }
         }
+        news.load.wants_leader = news.digest.regions == 0 && !news.refuses_writes;
         if !all {
             news.no_longer_led = before.into_keys().collect();
             news.no_longer_led.sort_unstable();
@@ -346,34 +253,6 @@ impl Shard {
     }
 }
 
-/// The region that should move from one core to another next, if one should.
-fn next_move(cores: &[News]) -> Option<(CoreId, CoreId, RegionId)> {
-    let cores = || (0..).map(CoreId).zip(cores);
-    let (fullest, many) = cores().max_by_key(|(_, news)| news.peers)?;
-    let (emptiest, few) = cores().min_by_key(|(_, news)| news.peers)?;
-    let (_, region) = many.smallest?;
-    let is_uneven = many.peers > few.peers + few.peers / 4 + 1;
-    is_uneven.then_some((fullest, emptiest, region))
-}
-
-/// The leader that should move to a core that has none, if another core has several.
-fn next_leader_move(cores: &[News]) -> Option<(CoreId, CoreId, RegionId)> {
-    let cores = || (0..).map(CoreId).zip(cores);
-    let (idle, _) = cores().find(|(_, news)| news.digest.regions == 0 && !news.refuses_writes)?;
-    let (busiest, many) = cores().max_by_key(|(_, news)| news.led.len())?;
-    let (_, region) = many.led.iter().min().filter(|_| many.led.len() > 1)?;
-    Some((busiest, idle, *region))
-}
-
-/// Whether another core can take a peer over while its region goes on: another store leads the
-/// region, or this peer is its only voter, which leads again at once.
-///
-/// That this peer does not serve is not enough. It may be about to, as after a split, and then
-/// nobody would lead until the others notice.
-fn moves_without_election(peer: &Peer) -> bool {
-    peer.is_only_voter() || peer.leader().is_some_and(|leader| leader.store != peer.peer().store)
-}
-
 fn report_of(peer: &Peer) -> RegionReport {
     let size = peer.tree().size();
     RegionReport {
@@ -394,31 +273,4 @@ fn is_news(told: &RegionReport, now: &Peer) -> bool {
         || told.term != now.term()
         || told.pending != now.lagging(PENDING_LAG)
         || change >= SIZE_CHANGE_BYTES.max(told.bytes / SIZE_CHANGE_SHARE)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// The next move between cores with so many peers.
-    fn next(cores: &[usize]) -> Option<(u16, u16)> {
-        let news = |(core, peers): (u64, &usize)| News {
-            peers: *peers,
-            smallest: Some((1, RegionId(core))),
-            ..News::default()
-        };
-        let cores: Vec<News> = (0..).zip(cores).map(news).collect();
-        let (from, to, region) = next_move(&cores)?;
-        assert_eq!(region.0, u64::from(from.0));
-        Some((from.0, to.0))
-    }
-
-    #[test]
-    fn the_fullest_core_gives_to_the_emptiest() {
-        assert_eq!(next(&[7]), None);
-        assert_eq!(next(&[2, 0]), Some((0, 1)));
-        assert_eq!(next(&[1, 0]), None);
-        assert_eq!(next(&[20, 26, 25]), None);
-        assert_eq!(next(&[20, 25, 27]), Some((2, 0)));
-    }
 }

@@ -60,7 +60,7 @@ impl Shard {
         // For each region, since when it has been looked at, and for how many checks its peer has
         // followed another one in vain.
         let (mut rounds, mut waited) = (0_u64, HashMap::<RegionId, (Instant, u32)>::default());
-        while !self.0.stopping.get() {
+        loop {
             pinion_runtime::sleep(LOOK_EVERY).await;
             let doubted = self.peers().into_iter().filter(|peer| peer.is_doubted());
             let doubted: Vec<_> = doubted.filter(|peer| !peer.is_gone()).collect();

@@ -154,7 +154,7 @@ impl<const ENOUGH: usize> Callers<ENOUGH> {
 
 impl Gathering {
     /// Notes that raw callers were answered at `now`, by a core whose disk takes `write_time`.
-    pub(super) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
+    pub(crate) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
         if callers > 0 {
             self.raw.expect(callers, now, (write_time * WAIT_WRITES).min(WAIT_MAX));
         }
@@ -182,7 +182,7 @@ impl Gathering {
     }
 
     /// Waits until the next turn should begin. A turn without commands does not wait.
-    pub(super) async fn wait(&self) {
+    pub(crate) async fn wait(&self) {
         self.transactions.wait(&self.changed, || self.raw.proposed.get() > 0, |_| true).await;
         let were_fast = |arrivals: Arrivals| arrivals.were_fast(self.raw_turn_at.get());
         self.raw.wait(&self.changed, || false, were_fast).await;

@@ -111,7 +111,7 @@ impl Shard {
             log::warn!("region {region} goes on from this store alone; writes may be missing");
             peer.set_moved();
             peer.abandon(true);
-            self.remove_peer(region);
+            self.0.regions.remove(region);
             self.forget_doubt(region, own);
             self.begin_peer(&alone);
             peer = alone;
@@ -167,7 +167,7 @@ impl Shard {
     /// Makes an empty region of this store alone.
     async fn make_empty(&self, start: Vec<u8>, end: Vec<u8>, version: u64) -> Result<(), Refusal> {
         let id = RegionId(self.allocate_ids(2).await?);
-        if self.has_keys_of(id, &start, &end) {
+        if self.0.regions.has_keys_of(id, &start, &end) {
             return Err(Refusal::invalid("this store has a region with keys of that range"));
         }
         let own = PeerId(id.0 + 1);

@@ -9,9 +9,7 @@
 //! store's disk, so it always goes on.
 
 use crate::core::Shard;
-use crate::error::ShardError;
-use crate::replica::{Applying, Peer, Slow};
-use pinion_types::{LogIndex, Outcome, Term};
+use crate::replica::Peer;
 use std::rc::Rc;
 
 /// Bytes of entries that are applied before the memtables are checked for room again.
@@ -35,7 +33,7 @@ impl Shard {
                 self.apply_later(peer);
                 break;
             }
-            applied = peer.apply_queued(APPLY_BYTES_MAX, self.0.metrics.turn_at.get());
+            applied = peer.apply_queued(APPLY_BYTES_MAX, self.0.turns.now());
         }
         match applied {
             Ok(None) => self.after_applying(peer),
@@ -62,13 +60,13 @@ impl Shard {
     /// Applies the peer's entries when the memtables have room again.
     fn apply_later(&self, peer: &Rc<Peer>) {
         if peer.wait_for_room() {
-            self.0.held_back.set(self.0.held_back.get() + 1);
+            self.0.metrics.held_back.set(self.0.metrics.held_back.get() + 1);
             let (shard, peer) = (self.clone(), peer.clone());
             pinion_runtime::spawn(async move {
                 shard.0.engine.wait_for_room(!peer.is_leader()).await;
                 peer.stop_waiting_for_room();
                 // If the core has stopped, the next start applies the entries from the log.
-                if !shard.0.stopping.get() {
+                if !shard.0.shutdown.is_stopping() {
                     shard.apply(&peer);
                 }
             });
@@ -77,7 +75,7 @@ impl Shard {
 
     /// The number of times that committed entries had to wait because the memtables were full.
     pub fn times_held_back(&self) -> u64 {
-        self.0.held_back.get()
+        self.0.metrics.held_back.get()
     }
 
     /// Whether the region accepts no more entries for now: it has entries to apply, and the log
@@ -98,7 +96,7 @@ impl Shard {
         if has_applied {
             engine.after_writes();
         }
-        let (now, write_time) = (self.0.metrics.turn_at.get(), engine.log().fastest_write_time());
+        let (now, write_time) = (self.0.turns.now(), engine.log().fastest_write_time());
         self.0.gathering.answered(peer.take_answered(), now, write_time);
         if peer.has_work() && peer.takes_turns() {
             self.enqueue(peer);
@@ -109,34 +107,5 @@ impl Shard {
         let limits = &self.0.limits;
         let due = peer.compaction_due(engine.log(), limits.log_entries_max, limits.log_bytes_max);
         self.compact_log_through(peer, due);
-    }
-
-    pub(crate) async fn apply_slow(&self, peer: &Rc<Peer>, slow: Slow) -> Result<(), ShardError> {
-        match slow {
-            Slow::CompareAndSwap(applying, command) => {
-                peer.apply_condition_slowly(applying, command, self.0.engine.patience()).await
-            }
-            Slow::Split(applying, new) => self.apply_split(peer, applying, new).await,
-            Slow::Change(applying, change) => self.apply_change(peer, applying, &change),
-            Slow::Compact(applying, index, term) => {
-                self.apply_compaction(peer, applying, index, term);
-                Ok(())
-            }
-        }
-    }
-
-    /// Compacts the log of this store's peer.
-    pub(crate) fn compact_here(&self, peer: &Peer, index: LogIndex, term: Term) {
-        let meta = peer.meta_of(&peer.region()).encode();
-        self.0.engine.compact_log(peer.id(), index, term, meta);
-        peer.compacted();
-    }
-
-    /// Applies a committed compaction of the log.
-    fn apply_compaction(&self, peer: &Rc<Peer>, applying: Applying, index: LogIndex, term: Term) {
-        self.compact_here(peer, index, term);
-        peer.wrote(applying.position);
-        Peer::answer(applying, || Outcome::Done);
-        peer.finish_slow();
     }
 }

@@ -4,11 +4,11 @@
 //! it: otherwise the next leader could begin below what stores have removed already.
 
 use crate::cluster::metadata;
-use crate::cluster::oracle::clocks::ClusterClock;
-use crate::cluster::oracle::{damaged, monotonic, wall_ms};
 use crate::core::Shard;
 use crate::core::timestamps::PresentSafePoints;
 use crate::replica::{Peer, ScanLimits};
+use crate::system::oracle::clocks::ClusterClock;
+use crate::system::oracle::{damaged, monotonic, wall_ms};
 use bytes::Bytes;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::system_records::{self, BarrierRecord, OracleRecord, SystemRecord, TimedBarrier};

@@ -1,0 +1,48 @@
+//! The store's regions as administrators and clients see them.
+
+use crate::core::Shard;
+use crate::core::mailbox::NoAnswer;
+use crate::replica::Peer;
+use pinion_capnp::admin::RegionInfo;
+use pinion_types::Refusal;
+
+/// A follower counts as pending if it lacks more entries than this.
+const PENDING_LAG: u64 = 1000;
+
+impl Shard {
+    /// All regions of the store, in the order of their keys.
+    pub(crate) async fn all_regions(&self) -> Result<Vec<RegionInfo>, Refusal> {
+        let mut regions = self.describe();
+        for core in self.other_cores() {
+            let described = self.call(core, async |shard| shard.describe()).await;
+            regions.extend(described.map_err(NoAnswer::for_read)?);
+        }
+        regions.sort_by(|a, b| a.region.start.cmp(&b.region.start));
+        Ok(regions)
+    }
+
+    /// All regions of this core that it knows. Of an uninitialized peer not even the keys are
+    /// known: whoever looks for a key would take it for the peer of every key.
+    pub(crate) fn describe(&self) -> Vec<RegionInfo> {
+        let peers = self.peers();
+        let known = peers.iter().filter(|peer| !peer.is_uninitialized());
+        known.map(|peer| self.describe_peer(peer)).collect()
+    }
+
+    pub(crate) fn describe_peer(&self, peer: &Peer) -> RegionInfo {
+        let size = peer.tree().size();
+        RegionInfo {
+            region: peer.region().clone(),
+            core: self.0.core,
+            leader: peer.leader(),
+            term: peer.term(),
+            applied: peer.tree().applied().0,
+            approximate_size_bytes: size.bytes(),
+            approximate_keys: size.keys,
+            peers_pending: peer.lagging(PENDING_LAG),
+            is_leader: peer.is_leader(),
+            waits_for_voters: peer.is_doubted(),
+            is_damaged: peer.tree().is_damaged(),
+        }
+    }
+}

@@ -1,0 +1,157 @@
+//! Waiting until a region can be read or written, and proposing a command.
+
+use crate::core::Shard;
+use crate::core::waits::Stage;
+use crate::error::ShardError;
+use crate::replica::{Basis, Peer, Proposal};
+use pinion_capnp::{RawAnswer, RawReply};
+use pinion_engine::batch::WriteBatch;
+use pinion_runtime::mailbox::oneshot;
+use pinion_types::{Outcome, Refusal};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a writer waits for room in the memtables. After that the caller is told that the core
+/// is busy.
+const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
+const ROOM_WAIT: Duration = Duration::from_millis(5);
+/// How long a caller should wait if the core is busy.
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(20);
+
+impl Shard {
+    /// Waits until a read may be answered from the peer's tree.
+    pub(crate) async fn wait_until_readable(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
+        // A peer that is gone takes no more turns: nobody would answer.
+        if peer.is_gone() {
+            return Err(peer.not_leader());
+        }
+        if peer.reads_at_once() {
+            return Ok(());
+        }
+        let confirmed = peer.confirm_read();
+        self.enqueue(peer);
+        let confirmed = self.0.metrics.wait(Stage::Confirm, confirmed).await;
+        confirmed.map_err(|_| peer.not_leader())
+    }
+
+    /// Refuses a call when the core has failed.
+    pub(crate) fn check_failure(&self) -> Result<(), Refusal> {
+        match self.failure() {
+            Some(failure) => {
+                Err(Refusal::Internal(format!("core {} stopped serving: {failure}", self.0.core)))
+            }
+            None => Ok(()),
+        }
+    }
+
+    /// Refuses a write that the disk has no room for, or that the log cannot take, and says why.
+    pub(crate) fn check_writes(&self) -> Result<(), Refusal> {
+        self.0.engine.check_writes().map_err(|error| ShardError::from(error).refusal())
+    }
+
+    /// Proposes a command that was checked against `basis`, and waits until it is applied.
+    pub(crate) async fn propose(
+        &self,
+        peer: &Rc<Peer>,
+        basis: Basis,
+        proposal: Proposal,
+    ) -> RawAnswer {
+        self.check_writes()?;
+        self.wait_for_room().await?;
+        self.propose_at_once(peer, basis, proposal).await
+    }
+
+    /// The same for what only deletes: that is how callers make room, and the disk's reserve is for
+    /// it.
+    pub(crate) async fn propose_deletion(
+        &self,
+        peer: &Rc<Peer>,
+        basis: Basis,
+        batch: WriteBatch,
+    ) -> RawAnswer {
+        let checked = self.0.engine.log().check_space();
+        checked.map_err(|error| ShardError::from(error).refusal())?;
+        self.wait_for_room().await?;
+        self.propose_at_once(peer, basis, Proposal::Write(batch.into_bytes())).await
+    }
+
+    /// The same for small writes of the cluster's own, which the disk's reserve is for: without
+    /// timestamps nobody could read, and without safe points nothing would be removed.
+    pub(crate) async fn propose_at_once(
+        &self,
+        peer: &Rc<Peer>,
+        basis: Basis,
+        proposal: Proposal,
+    ) -> RawAnswer {
+        // In the meantime a split may have taken the keys from the region, or the region may have
+        // begun to move to another core: a proposal made now would not move with it.
+        if peer.is_leaving() || peer.region().epoch.version != basis.epoch.version {
+            return Err(peer.epoch_not_match());
+        }
+        // A peer that was removed in the meantime takes no more turns: it would never answer.
+        if peer.is_gone() {
+            return Err(peer.not_leader());
+        }
+        // A change of members was made from the members that the region had at `basis`.
+        if matches!(proposal, Proposal::Change(..))
+            && peer.region().epoch.conf_ver != basis.epoch.conf_ver
+        {
+            return Err(peer.epoch_not_match());
+        }
+        if peer.term() != basis.term {
+            return Err(match peer.is_leader() {
+                true => Refusal::StaleCommand,
+                false => peer.not_leader(),
+            });
+        }
+        self.check_failure()?;
+        let outcome = peer.propose(proposal);
+        self.enqueue_proposal(peer);
+        match outcome.await.map(|ending| self.0.metrics.proposed(ending)) {
+            Ok(Outcome::Done) => Ok(RawReply::Done),
+            Ok(Outcome::Swapped { swapped, previous }) => Ok(RawReply::Swap { swapped, previous }),
+            Ok(Outcome::Refused(error)) => Err(error),
+            Err(oneshot::Canceled) => Err(Refusal::Internal(
+                self.failure()
+                    .unwrap_or_else(|| "the region was dropped before it answered".to_owned()),
+            )),
+        }
+    }
+
+    /// Delays a writer while flushes and compactions are behind: the further behind, the longer.
+    /// Refuses it as busy when there is no room after a while.
+    pub(crate) async fn wait_for_room(&self) -> Result<(), Refusal> {
+        let mut waited = Duration::ZERO;
+        loop {
+            let delay = self.0.engine.write_delay();
+            match delay {
+                Some(Duration::ZERO) => return Ok(()),
+                Some(delay) => {
+                    pinion_runtime::sleep(delay).await;
+                    return Ok(());
+                }
+                // The wait could outlast the store, and leave the caller without an answer.
+                None if self.0.shutdown.is_draining() => return Err(Refusal::ShuttingDown),
+                None if waited >= ROOM_WAIT_MAX => {
+                    return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
+                }
+                None => {
+                    pinion_runtime::sleep(ROOM_WAIT).await;
+                    waited += ROOM_WAIT;
+                }
+            }
+        }
+    }
+
+    /// Proposes an entry that changes nothing. When it is applied, everything is that was decided
+    /// before, so the locks in memory are complete.
+    pub(crate) async fn wait_for_entries(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
+        let outcome = peer.propose(Proposal::Write(WriteBatch::new().into_bytes()));
+        self.enqueue(peer);
+        match outcome.await.map(|ending| ending.outcome) {
+            Ok(Outcome::Refused(refusal)) => Err(refusal),
+            Ok(_) => Ok(()),
+            Err(_) => Err(Refusal::Undetermined),
+        }
+    }
+}

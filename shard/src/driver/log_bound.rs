@@ -1,0 +1,46 @@
+//! Compactions that keep the core's log within its bound.
+
+use crate::core::Shard;
+use crate::replica::{Peer, Proposal};
+use pinion_types::{LogIndex, Term};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long to wait for the compaction of a region before the size of the core's log is checked
+/// again.
+const LOG_BOUND_WAIT: Duration = Duration::from_millis(20);
+
+impl Shard {
+    pub(crate) fn compact_log_through(&self, peer: &Rc<Peer>, due: Option<(LogIndex, Term)>) {
+        if let Some((index, term)) = due {
+            // Nobody waits for the outcome.
+            drop(peer.propose(Proposal::Compact(index, term)));
+            self.enqueue(peer);
+        }
+    }
+
+    /// Keeps the core's log within its bound by compacting the region that holds the oldest
+    /// records, however short its Raft log is. Entries that follow a snapshot in transfer are kept.
+    /// A follower compacts its own log; its leader decides for itself what it still needs. Ends
+    /// when the engine closes.
+    pub(crate) async fn keep_log_in_bound(self) {
+        while let Some(region) = self.0.engine.log_past_bound().await {
+            // One that is silent is about to be opened anew, with other members perhaps.
+            let is_here = |peer: &Rc<Peer>| !peer.is_silent() && !peer.is_installing();
+            if let Some(peer) = self.peer(region).filter(is_here) {
+                let (log, bytes_max) =
+                    (self.0.engine.log(), self.0.engine.options().replay_bytes_max);
+                let due =
+                    peer.compaction_past_bound(log, log.live_bytes().saturating_sub(bytes_max));
+                match due {
+                    // A doubted peer may wait for long, and proposes nothing.
+                    Some((index, term)) if !peer.is_leader() || peer.is_mute() => {
+                        self.compact_here(&peer, index, term);
+                    }
+                    due => self.compact_log_through(&peer, due),
+                }
+            }
+            pinion_runtime::sleep(LOG_BOUND_WAIT).await;
+        }
+    }
+}

@@ -1,0 +1,155 @@
+//! Messages that arrive from the peers of other stores.
+//!
+//! An incoming link may end on any core of the store, which passes each message to the core of its
+//! region. If the region is not on this store, a message can create its peer, provided that the
+//! sender names this store as a member. Such a peer is *uninitialized*: it votes, and waits for a
+//! snapshot.
+//!
+//! A peer is never created if the store has removed it before, or if another region of this store
+//! has keys of its range. That region has not applied a split yet.
+
+use crate::cluster::message_checks::may_be_member;
+use crate::cluster::stale_peer::is_inquiry;
+use crate::core::Shard;
+use crate::replica::{Sender, is_initial};
+use pinion_capnp::link::RegionMessage;
+use pinion_raft::MessageKind;
+use pinion_types::CoreId;
+use std::collections::BTreeMap;
+
+/// Peers of a core that wait for their first snapshot. A message creates no further one until some
+/// have got theirs. Its sender tries again.
+const UNINITIALIZED_MAX: usize = 1024;
+
+impl Shard {
+    /// Takes messages of another store. Passes those for other cores on.
+    pub(crate) fn receive_messages(&self, messages: Vec<RegionMessage>) {
+        let mut elsewhere: BTreeMap<CoreId, Vec<RegionMessage>> = BTreeMap::new();
+        for message in messages.into_iter().filter(|message| self.is_credible(message)) {
+            let core = self.core_of(message.region);
+            if core == self.0.core {
+                self.receive_message(message);
+            } else {
+                elsewhere.entry(core).or_default().push(message);
+            }
+        }
+        for (core, messages) in elsewhere {
+            // If the core's mailbox is full the messages are lost, as they may be in a network.
+            self.try_tell(core, move |shard| shard.receive_messages_here(messages));
+        }
+    }
+
+    /// Takes messages for regions of this core.
+    pub(crate) fn receive_messages_here(&self, messages: Vec<RegionMessage>) {
+        for message in messages {
+            self.receive_message(message);
+        }
+    }
+
+    /// Takes a message for a region of this core.
+    pub(crate) fn receive_message(&self, message: RegionMessage) {
+        if message.to.store != self.0.store || self.0.shutdown.is_stopping() {
+            return;
+        }
+        let Some(peer) = self.peer(message.region) else { return self.receive_for_nobody(message) };
+        if is_inquiry(&message) {
+            return self.answer_inquiry(&peer, &message);
+        }
+        if peer.is_silent() {
+            return;
+        }
+        let (own, conf_ver) = (peer.peer().id, peer.region().epoch.conf_ver);
+        // Nobody removes the only voter without its vote. A leader applies its removal itself, or
+        // asks when it has lost its quorum.
+        let may_be_removed = || {
+            let is_credible = peer.has_member(message.from.id) || !peer.knows_all_members();
+            is_credible && !peer.is_only_voter() && !peer.is_leader()
+        };
+        if message.to.id != own {
+            // This store has a later peer of the region by now. The present one was removed and has
+            // not heard of it.
+            if message.to.id > own && message.epoch.conf_ver > conf_ver && may_be_removed() {
+                self.destroy(&peer);
+            }
+            return;
+        }
+        if message.gone {
+            if may_be_removed() && (message.epoch.conf_ver > conf_ver || !peer.has_member(own)) {
+                self.destroy(&peer);
+            }
+            return;
+        }
+        let is_removed = !peer.is_uninitialized()
+            && message.epoch.conf_ver < conf_ver
+            && !peer.has_member(message.from.id);
+        if is_removed {
+            return self.tell_removed(&peer, message.from, message.from_core);
+        }
+        if !may_be_member(&peer, &message) {
+            return log::debug!(
+                "region {}: peer {} is no member, and is not heard",
+                peer.id(),
+                message.from.id
+            );
+        }
+        if !message.message.entries.is_empty() && self.is_behind(&peer) {
+            return;
+        }
+        if self.0.shutdown.is_ending() && message.message.kind == MessageKind::TimeoutNow {
+            // The sender does not know yet that this store stops, and wants it to lead.
+            return;
+        }
+        if !peer.hears(message.from.id) {
+            return;
+        }
+        let from = Sender {
+            peer: message.from,
+            core: message.from_core,
+            conf_ver: message.epoch.conf_ver,
+        };
+        let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
+        peer.step(from, message.message);
+        if may_commit {
+            // A turn would wait for the log, which may be writing the next entries.
+            self.0.turns.read_clock();
+            return self.advance(&peer);
+        }
+        self.enqueue(&peer);
+    }
+
+    /// Handles a message for a region that is not on this store. It may create the peer.
+    fn receive_for_nobody(&self, message: RegionMessage) {
+        let (region, to) = (message.region, message.to.id);
+        if message.gone || self.0.regions.is_buried(region, to) {
+            return;
+        }
+        // The message may have been sent by an outdated route, or another core may not have
+        // reported yet that it has the region.
+        if !self.knows_all_regions() || self.core_of(region) != self.0.core {
+            return;
+        }
+        if !is_initial(&message.message) {
+            // Its sender leads. If the store had this peer and has forgotten it, the leader must
+            // replace it.
+            if !self.0.regions.is_in_transition(region) {
+                self.0.log_loss.note_missing(to);
+            }
+            return;
+        }
+        let waiting = self.peers().iter().filter(|peer| peer.is_uninitialized()).count();
+        if waiting + self.0.regions.transitions() >= UNINITIALIZED_MAX {
+            return log::debug!("region {region} gets no peer yet: {waiting} wait for snapshots");
+        }
+        let is_early = self.0.regions.has_keys_of(region, &message.start, &message.end);
+        if is_early || !self.0.regions.begin_transition(region) {
+            return self.0.regions.keep_early_request(message);
+        }
+        let shard = self.clone();
+        pinion_runtime::spawn(async move {
+            match shard.create_uninitialized(region, to, message.epoch).await {
+                Ok(()) => shard.receive_message(message),
+                Err(error) => shard.fail(&error),
+            }
+        });
+    }
+}

@@ -1,0 +1,49 @@
+//! Handing a received snapshot to Raft, and going on from it if Raft accepts it.
+
+use crate::core::Shard;
+use crate::error::ShardError;
+use crate::replica::{Peer, Persist};
+use pinion_capnp::link::SnapshotKey;
+use pinion_types::Refusal;
+use std::rc::Rc;
+
+impl Shard {
+    /// Another store has sent all files.
+    pub(crate) async fn snapshot_is_whole(&self, key: SnapshotKey) -> Result<(), Refusal> {
+        self.on_core_of(key.region, async move |shard| shard.is_whole(key).await).await
+    }
+
+    async fn is_whole(&self, key: SnapshotKey) -> Result<(), Refusal> {
+        let mut files = self.0.snapshots.take_files(key)?;
+        let finished = files.finish().await;
+        self.0.snapshots.put_back(key, files, finished.is_ok());
+        finished.map_err(|error| ShardError::from(error).refusal())?;
+        if let Some(message) = self.0.snapshots.message_of(key) {
+            self.receive_message(message);
+            // A snapshot that Raft does not accept is of no use.
+            self.0.snapshots.forget(key, &self.0.regions);
+        }
+        Ok(())
+    }
+
+    /// Installs a snapshot that Raft has accepted: its files replace the peer's tree and log. Then
+    /// the peer goes on.
+    pub(crate) fn install_snapshot(&self, peer: &Rc<Peer>, persist: Persist) {
+        peer.begin_installing();
+        let (shard, peer) = (self.clone(), peer.clone());
+        pinion_runtime::spawn(async move {
+            match shard.install(&peer, &persist).await {
+                // The peer was removed in the meantime. Its deletion waits for this.
+                Ok(()) if peer.is_gone() => peer.finish_installing(),
+                Ok(()) => {
+                    peer.finish_installing();
+                    shard.0.engine.log().wait_for_place().await;
+                    shard.persist(vec![(peer.clone(), persist)]);
+                    shard.apply(&peer);
+                    shard.enqueue(&peer);
+                }
+                Err(error) => shard.fail(&error),
+            }
+        });
+    }
+}

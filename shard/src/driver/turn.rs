@@ -1,0 +1,170 @@
+//! The loop of a core. It turns calls into durable, applied entries.
+//!
+//! One turn of [`Shard::run`] collects what all regions have to write and gives it to the log in
+//! one group, which needs one sync. When the group is durable, the regions commit, apply and
+//! answer. The next turn collects while the group is being written. So commands that arrive in the
+//! meantime share an entry, and regions share a write.
+//!
+//! Rules: the loop waits only for its signal, between two turns. A region without work costs
+//! nothing. No caller gets an answer before its entry is applied.
+
+use crate::core::Shard;
+use crate::driver::appends::in_appends;
+use crate::replica::{Peer, Persist, Turn};
+use pinion_engine::log::Durability;
+use pinion_raft::{Message, MessageKind};
+use std::rc::Rc;
+
+impl Shard {
+    /// Runs turns until the core stops or fails.
+    pub(crate) async fn run(self) {
+        while !self.has_failed() {
+            self.0.turns.until_asked().await;
+            self.receive_messages(self.0.turns.take_redelivered());
+            // While the log cannot write, there is no use in collecting: commands that arrive in
+            // the meantime can share entries.
+            self.0.engine.log().wait_for_place().await;
+            self.0.gathering.wait().await;
+            match self.0.engine.log().takes_records() {
+                true => self.turn(),
+                false => self.0.turns.ask_for_turn(),
+            }
+        }
+    }
+
+    /// Runs one turn. It sends the messages of the queued peers, gives their records to the log,
+    /// and then applies what they have committed. The order matters: a tree must not have entries
+    /// that the log was not given, because the records of its flushes follow them in the log.
+    fn turn(&self) {
+        let (queue, now) = (self.0.turns.take_queue(), self.0.turns.read_clock());
+        for peer in &queue {
+            peer.dequeued();
+        }
+        let collect = |peer: &Peer| peer.collect(now);
+        let parts = queue.iter().filter_map(|peer| self.take_from(peer, collect)).collect();
+        self.persist(parts);
+        for peer in queue {
+            self.apply(&peer);
+            if peer.has_work() && peer.takes_turns() {
+                self.enqueue(&peer);
+            }
+        }
+    }
+
+    /// Takes from a peer what it has to write, and sends its messages. Starts to load the entries
+    /// that its Raft node lacks.
+    fn take_from(
+        &self,
+        peer: &Rc<Peer>,
+        take: impl FnOnce(&Peer) -> Option<Turn>,
+    ) -> Option<(Rc<Peer>, Persist)> {
+        if !peer.takes_turns() {
+            return None;
+        }
+        let turn = take(peer);
+        self.load_entries(peer);
+        let Turn { persist, messages } = turn?;
+        self.send_to_peers(peer, messages);
+        if peer.snapshots().begin() {
+            self.make_snapshot(peer);
+        }
+        match persist? {
+            persist if persist.snapshot().is_some() => {
+                self.install_snapshot(peer, persist);
+                None
+            }
+            persist => Some((peer.clone(), persist)),
+        }
+    }
+
+    /// Gives the records of a turn to the log, in one append if they fit. When they are durable,
+    /// the peers go on. A core that has failed writes nothing more, since earlier records may be
+    /// missing.
+    pub(crate) fn persist(&self, parts: Vec<(Rc<Peer>, Persist)>) {
+        if parts.is_empty() || self.has_failed() {
+            return;
+        }
+        let mut records = Vec::new();
+        for (peer, persist) in &parts {
+            persist.records(peer.id(), &mut records);
+        }
+        let must_sync = parts.iter().any(|(_, persist)| persist.must_sync());
+        let durability = if must_sync { Durability::Sync } else { Durability::Buffered };
+        let mut ticket = None;
+        let mut refused = None;
+        let bytes_max = self.0.engine.log().append_bytes_max();
+        let appends = if records.is_empty() { Vec::new() } else { in_appends(records, bytes_max) };
+        for append in appends {
+            let mut part = self.0.engine.log().append_accepted(&append, durability);
+            refused = part.refusal();
+            if refused.is_some() {
+                break;
+            }
+            // The log makes its groups durable in order, so the last ticket covers all.
+            ticket = Some(part);
+        }
+        if let Some(refused) = refused {
+            return self.fail(&refused.into());
+        }
+        let must_wait = must_sync && ticket.is_some();
+        if !must_wait && self.0.writes.is_empty() {
+            return self.persisted(parts);
+        }
+        // Parts without records of their own wait for the writes before them.
+        let ticket = ticket.filter(|_| must_wait);
+        self.0.writes.push(ticket, parts);
+    }
+
+    /// Waits for each write in order.
+    pub(crate) async fn await_writes(self) {
+        loop {
+            let parts = match self.0.writes.next().await {
+                Ok(parts) => parts,
+                Err(error) => return self.fail(&error.into()),
+            };
+            self.0.turns.read_clock();
+            self.persisted(parts);
+        }
+    }
+
+    /// The records of a turn are durable: the peers commit, apply and answer.
+    fn persisted(&self, parts: Vec<(Rc<Peer>, Persist)>) {
+        for (peer, persist) in parts {
+            let messages = peer.persisted(persist, self.0.turns.now());
+            self.send_to_peers(&peer, messages);
+            // Taking the next Ready now saves a turn: it has what was just committed.
+            self.advance(&peer);
+        }
+    }
+
+    /// Applies what a peer has committed, and queues the peer again if it has more work. New
+    /// proposals wait for that turn, which collects more of them. If the log has no room, all of it
+    /// waits.
+    pub(crate) fn advance(&self, peer: &Rc<Peer>) {
+        if !self.0.engine.log().takes_records() {
+            return self.enqueue(peer);
+        }
+        let part = self.take_from(peer, Peer::take_ready);
+        self.persist(part.into_iter().collect());
+        self.apply(peer);
+        if peer.has_work() && peer.takes_turns() {
+            self.enqueue(peer);
+        }
+    }
+
+    /// Sends a peer's messages to the other members. Messages without an address are reported to
+    /// Raft as lost.
+    pub(crate) fn send_to_peers(&self, peer: &Rc<Peer>, messages: Vec<Message>) {
+        for message in messages.into_iter().filter(|_| !peer.is_mute()) {
+            let to = message.to;
+            if message.kind == MessageKind::Snapshot {
+                self.send_snapshot(peer, message);
+                continue;
+            }
+            match self.addressed(peer, message) {
+                Some((core, message)) => self.send_message(core, message),
+                None => peer.report_unreachable(to),
+            }
+        }
+    }
+}

@@ -1,0 +1,86 @@
+//! Starts, watches and stops the background tasks of a core.
+//!
+//! A task is an endless loop. It is not polled again once the core has reached the task's last
+//! phase. Tasks that may be in the middle of the engine's work run until the engine is closed.
+
+use crate::core::Shard;
+use crate::core::mailbox::Message;
+use crate::core::shutdown::Phase;
+use pinion_runtime::{mailbox, sleep, spawn};
+use pinion_types::CoreId;
+use std::future::poll_fn;
+use std::task::{Poll, ready};
+use std::time::Duration;
+
+/// The pause between two rounds of the tasks that have no schedule of their own.
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+
+/// The background tasks of a core, in the three groups in which they start.
+pub(super) struct Tasks<'a>(pub(super) &'a Shard);
+
+impl Tasks<'_> {
+    /// Starts to take the messages of other cores.
+    pub(super) fn start_mailbox(&self, receiver: mailbox::Receiver<Message>) {
+        self.start("mailbox", Phase::Stopping, self.0.clone().receive(receiver));
+    }
+
+    /// Starts the work on the core's regions, which are open now.
+    pub(super) fn start_regions(&self) {
+        let (shard, limits) = (|| self.0.clone(), &self.0.0.limits);
+        self.start("turns", Phase::Stopping, shard().run());
+        self.start("writes", Phase::Stopping, shard().await_writes());
+        self.start("ticks", Phase::Stopping, shard().tick());
+        self.start("log failure", Phase::Stopped, watch_log(shard()));
+        self.start("log bound", Phase::Stopped, shard().keep_log_in_bound());
+        self.start("recovery", Phase::Stopped, shard().recover_regions());
+        self.start("damage", Phase::Stopped, shard().watch_for_damage());
+        if limits.region_split_bytes > 0 || limits.region_split_keys > 0 {
+            self.start("splits", Phase::Stopped, shard().split_large_regions());
+        }
+    }
+
+    /// Starts the listener, and the work with other stores.
+    pub(super) fn start_cluster(&self, listener: impl Future<Output = ()> + 'static) {
+        let shard = || self.0.clone();
+        self.start("listener", Phase::Stopped, listener);
+        self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
+        self.start("garbage", Phase::Stopped, shard().collect_garbage());
+        self.repeat("doubted peers", Shard::remove_doubted_peers);
+        self.repeat("old snapshots", Shard::release_snapshots);
+        if self.0.core() == CoreId(0) {
+            self.start("log positions", Phase::Stopped, shard().tell_positions());
+            self.start("heartbeats", Phase::Stopping, shard().report_to_scheduler());
+            self.start("events", Phase::Ending, shard().log_events());
+        }
+    }
+
+    fn repeat(&self, name: &'static str, round: impl AsyncFn(&Shard) + 'static) {
+        let shard = self.0.clone();
+        self.start(name, Phase::Stopped, async move {
+            loop {
+                round(&shard).await;
+                sleep(ROUND_PAUSE).await;
+            }
+        });
+    }
+
+    fn start(&self, name: &'static str, until: Phase, task: impl Future<Output = ()> + 'static) {
+        let (shard, mut task) = (self.0.clone(), Box::pin(task));
+        spawn(poll_fn(move |context| {
+            let shutdown = &shard.0.shutdown;
+            if !shutdown.has_reached(until) {
+                ready!(task.as_mut().poll(context));
+            }
+            if !shutdown.is_ending() && !shutdown.has_failed() {
+                log::error!("core {}: the task \"{name}\" has ended early", shard.core());
+            }
+            Poll::Ready(())
+        }));
+    }
+}
+
+/// The log may fail while nothing is written.
+async fn watch_log(shard: Shard) {
+    let error = shard.engine().log().until_failed().await;
+    shard.fail(&error.into());
+}

@@ -1,0 +1,88 @@
+//! Creating an uninitialized peer for a new member, and deleting the peer of a removed one.
+
+use crate::core::Shard;
+use crate::error::ShardError;
+use crate::records::meta::Meta;
+use crate::records::structures::Tombstone;
+use crate::replica::{Past, Peer};
+use pinion_engine::NewTree;
+use pinion_types::{Epoch, LogIndex, PeerId, Region, RegionId, Term};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often to check whether a peer that is to be deleted has applied its current entry.
+const APPLYING_WAIT: Duration = Duration::from_millis(1);
+
+impl Shard {
+    /// Creates an uninitialized peer. It knows only the epoch of the member that has sent the
+    /// message. So a peer that does not know it in a later epoch knows that it was removed.
+    pub(crate) async fn create_uninitialized(
+        &self,
+        region: RegionId,
+        own: PeerId,
+        epoch: Epoch,
+    ) -> Result<(), ShardError> {
+        let unknown = Region { id: region, epoch, ..Region::default() };
+        let meta = Meta { region: unknown, own, ..Meta::default() };
+        let generation = self.0.regions.next_generation(region);
+        let new = NewTree {
+            id: region,
+            start: Vec::new(),
+            end: Vec::new(),
+            meta: meta.encode(),
+            generation,
+        };
+        let nowhere = (LogIndex(0), Term(0));
+        let create = async || {
+            let new = new.clone();
+            self.0.engine.create_region(new, nowhere, (Term(0), 0, LogIndex(0))).await
+        };
+        let what = format_args!("region {region}: making its peer");
+        let patience = self.0.engine.patience();
+        let made = patience.wait_for(what, || self.0.shutdown.is_ending(), create).await?;
+        let peer = self.recover_peer(made, Past::None).await?;
+        log::debug!("core {}: peer {own} of region {region} waits for a snapshot", self.0.core);
+        // The store may have had this peer before, and have forgotten what it promised.
+        self.0.log_loss.doubt_again(&peer);
+        self.0.regions.insert(&peer);
+        self.settle(region);
+        self.0.regions.end_transition(region);
+        Ok(())
+    }
+
+    /// Deletes a peer that is no longer a member, with its data and its log. A tombstone remains,
+    /// so that the peer never comes back.
+    pub(crate) fn destroy(&self, peer: &Rc<Peer>) {
+        if !peer.set_removed() {
+            return;
+        }
+        let (region, own) = (peer.id(), peer.peer().id);
+        log::info!("core {}: peer {own} of region {region} was removed", self.0.core);
+        self.0.regions.begin_transition(region);
+        self.0.regions.remove(region);
+        self.forget_doubts(peer);
+        let tombstone = Tombstone { region, peer: own, generation: peer.generation() };
+        peer.abandon(true);
+        let (shard, peer) = (self.clone(), peer.clone());
+        pinion_runtime::spawn(async move {
+            while peer.is_applying() || peer.is_installing() {
+                pinion_runtime::sleep(APPLYING_WAIT).await;
+            }
+            // This must not happen while a split is being applied: until then the route prevents
+            // that a message creates the region that the split is about to create.
+            shard.0.regions.bury(shard.store(), tombstone);
+            let remove = async || shard.0.engine.remove_region(region, tombstone.encode()).await;
+            let what = format_args!("region {region}: removing its peer");
+            let patience = shard.0.engine.patience();
+            match patience.wait_for(what, || shard.0.shutdown.is_ending(), remove).await {
+                Ok(()) => {
+                    shard.0.regions.end_transition(region);
+                    // The directory must be free first, because another core may create the
+                    // region's next peer as soon as it knows of the removal.
+                    shard.tell_others(move |shard| shard.0.regions.bury(shard.store(), tombstone));
+                }
+                Err(error) => shard.fail(&error.into()),
+            }
+        });
+    }
+}

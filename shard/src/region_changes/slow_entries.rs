@@ -1,0 +1,39 @@
+//! Applying the entries that need more than the memtable: splits, changes of members, compactions
+//! of the log, and conditions whose key is on disk.
+
+use crate::core::Shard;
+use crate::error::ShardError;
+use crate::replica::{Applying, Peer, Slow};
+use pinion_types::{LogIndex, Outcome, Term};
+use std::rc::Rc;
+
+impl Shard {
+    pub(crate) async fn apply_slow(&self, peer: &Rc<Peer>, slow: Slow) -> Result<(), ShardError> {
+        match slow {
+            Slow::CompareAndSwap(applying, command) => {
+                peer.apply_condition_slowly(applying, command, self.0.engine.patience()).await
+            }
+            Slow::Split(applying, new) => self.apply_split(peer, applying, new).await,
+            Slow::Change(applying, change) => self.apply_change(peer, applying, &change),
+            Slow::Compact(applying, index, term) => {
+                self.apply_compaction(peer, applying, index, term);
+                Ok(())
+            }
+        }
+    }
+
+    /// Compacts the log of this store's peer.
+    pub(crate) fn compact_here(&self, peer: &Peer, index: LogIndex, term: Term) {
+        let meta = peer.meta_of(&peer.region()).encode();
+        self.0.engine.compact_log(peer.id(), index, term, meta);
+        peer.compacted();
+    }
+
+    /// Applies a committed compaction of the log.
+    fn apply_compaction(&self, peer: &Rc<Peer>, applying: Applying, index: LogIndex, term: Term) {
+        self.compact_here(peer, index, term);
+        peer.wrote(applying.position);
+        Peer::answer(applying, || Outcome::Done);
+        peer.finish_slow();
+    }
+}

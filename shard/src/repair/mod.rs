@@ -1,0 +1,10 @@
+//! Finding and mending the loss of data.
+//!
+//! - `log_positions`, `recovery`: a store has lost part of its log;
+//! - `damage`: tables of a region are damaged;
+//! - `lost_majority`: most voters of regions are lost for good.
+
+mod damage;
+pub(crate) mod log_positions;
+mod lost_majority;
+pub(crate) mod recovery;

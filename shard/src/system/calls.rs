@@ -1,0 +1,66 @@
+//! Passes each call for the leader of the system region to the part that decides it.
+
+use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
+use crate::core::Shard;
+use crate::core::mailbox::NoAnswer;
+use pinion_capnp::link::CleanReport;
+use pinion_capnp::txn::GetTimestamps;
+use pinion_types::key::Zone;
+use pinion_types::{Refusal, RegionId};
+
+impl Shard {
+    /// Does a call that stores may make over their links, on whichever store leads the system
+    /// region. Tries again while nobody leads.
+    pub(crate) async fn ask_system_region(&self, call: ClusterCall) -> ClusterAnswer {
+        let here = async |call: &mut ClusterCall| {
+            if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = call {
+                // The oracle takes the reading for a fresh one.
+                *ms = super::oracle::wall_ms();
+            }
+            self.cluster_call(call.clone()).await
+        };
+        self.ask_system_leader(call, here).await
+    }
+
+    /// Executes a cluster call if this store leads the system region. Otherwise the error names the
+    /// leader.
+    pub(crate) async fn cluster_call(&self, call: ClusterCall) -> ClusterAnswer {
+        let core = self.router().find(&[Zone::System.prefix()]).map(|route| route.core);
+        let core = core.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+        let answer = self.call(core, async move |shard| shard.cluster_call_here(call).await).await;
+        answer.map_err(NoAnswer::for_read)?
+    }
+
+    /// Executes a cluster call on the core that has the system region.
+    pub(crate) async fn cluster_call_here(&self, call: ClusterCall) -> ClusterAnswer {
+        let route = self.router().find(&[Zone::System.prefix()]).map(|route| route.region.id);
+        let peer = self.leading(route.ok_or(Refusal::RegionNotFound(RegionId(0)))?)?;
+        match call {
+            ClusterCall::AllocateIds(count) => {
+                self.give_ids(&peer, count).await.map(ClusterReply::Ids)
+            }
+            ClusterCall::Join { token, addresses } => {
+                self.enter(&peer, token, addresses).await.map(ClusterReply::Joined)
+            }
+            ClusterCall::Announce { store, addresses } => {
+                self.note_addresses(&peer, store, addresses).await.map(|()| ClusterReply::Announced)
+            }
+            ClusterCall::Stores => self.stores_here(&peer).await.map(ClusterReply::Stores),
+            ClusterCall::Timestamps(GetTimestamps { count }) => {
+                self.issue_timestamps(&peer, count).await.map(ClusterReply::Timestamps)
+            }
+            ClusterCall::ReportClean(report) => {
+                self.take_clean_report(&peer, report).await.map(ClusterReply::SafePoints)
+            }
+            ClusterCall::SetBarrier(barrier) => {
+                self.set_barrier(&peer, barrier).await.map(ClusterReply::SafePoints)
+            }
+            ClusterCall::Heartbeat(heartbeat) => {
+                self.take_heartbeat(&peer, heartbeat).await.map(ClusterReply::Heartbeat)
+            }
+            ClusterCall::HoldRegion(region) => {
+                self.hold_region_here(&peer, region).await.map(|()| ClusterReply::Held)
+            }
+        }
+    }
+}

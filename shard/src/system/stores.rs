@@ -1,0 +1,161 @@
+//! The list of stores in the cluster metadata: stores that join, move and leave.
+
+use crate::cluster::join_list::is_any;
+use crate::cluster::metadata::{self, StoreEntry};
+use crate::cluster::store_list::connect;
+use crate::cluster::system_region::{RETRY_AFTER, TRIES_MAX, damaged};
+use crate::core::Shard;
+use crate::replica::Peer;
+use pinion_capnp::admin;
+use pinion_runtime::net::resolve;
+use pinion_runtime::time::timeout;
+use pinion_types::{Refusal, StoreId, StoreRecord};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A new store may have the address of another one. This is how long that one may take to answer
+/// that it still runs there.
+const RUNNING_MAX: Duration = Duration::from_millis(500);
+
+impl Shard {
+    pub(super) async fn stores_here(&self, peer: &Rc<Peer>) -> Result<Vec<StoreRecord>, Refusal> {
+        let entries = self.entries(peer).await?;
+        let settings = self.store_settings(peer).await?;
+        let record = |(id, entry): (StoreId, StoreEntry)| StoreRecord {
+            is_removed: settings.get(&id).is_some_and(|of_store| of_store.removed),
+            ..entry.into_record(id)
+        };
+        Ok(entries.into_iter().map(record).collect())
+    }
+
+    /// Adds a store to the cluster. A store that asks again with the same token gets the same id.
+    pub(super) async fn enter(
+        &self,
+        peer: &Rc<Peer>,
+        token: u64,
+        addresses: Vec<String>,
+    ) -> Result<StoreId, Refusal> {
+        check_addresses(&addresses)?;
+        for _ in 0..TRIES_MAX {
+            let entries = self.entries(peer).await?;
+            if let Some((store, _)) = entries.iter().find(|(_, entry)| entry.token == token) {
+                self.note_addresses(peer, *store, addresses).await?;
+                return Ok(*store);
+            }
+            self.check_others_are_reached(&entries)?;
+            if let Some((store, entry)) = holder(&entries, &addresses) {
+                if let Some(address) = self.find_running(*store, &entry.addresses).await {
+                    return Err(Refusal::invalid(format!(
+                        "store {store} runs at {address}, which the new store gives as its own \
+                         address"
+                    )));
+                }
+                log::info!("store {store} has lost its disk: a new store is at its address");
+                self.note_addresses(peer, *store, Vec::new()).await?;
+                continue;
+            }
+            let members = entries.iter().filter(|(_, entry)| !entry.addresses.is_empty());
+            if members.count() >= metadata::STORES_MAX || entries.len() >= metadata::ENTRIES_MAX {
+                return Err(Refusal::invalid(format!(
+                    "a cluster has {} stores at most",
+                    metadata::STORES_MAX
+                )));
+            }
+            // The first store may not be in the metadata yet, nor may those that joined last if the
+            // cluster has gone on without a majority.
+            let known = entries.iter().map(|(store, _)| *store).chain(self.0.links.stores());
+            let last = known.map(|store| store.0).fold(self.0.store.0, u64::max);
+            let store = StoreId(last + 1);
+            let entry = StoreEntry { token, version: 1, addresses: addresses.clone() };
+            if self.swap(peer, metadata::store_key(store), None, entry.encode()).await? {
+                log::info!("store {store} joins the cluster");
+                self.stores_have_changed();
+                return Ok(store);
+            }
+        }
+        Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+
+    /// Refuses a new store if the address of another one means every address of its host, such as
+    /// 0.0.0.0. The new store would connect to itself.
+    fn check_others_are_reached(&self, entries: &[(StoreId, StoreEntry)]) -> Result<(), Refusal> {
+        let own = (self.0.store, self.own_addresses());
+        let others = entries.iter().filter(|(store, _)| *store != self.0.store);
+        let others = others.map(|(store, entry)| (*store, entry.addresses.clone()));
+        let mut listed = others.chain([own]);
+        match listed.find(|(_, addresses)| addresses.iter().any(|address| is_any(address))) {
+            Some((store, addresses)) => Err(Refusal::invalid(format!(
+                "no store can join while store {store} gives {} as its address, which the others \
+                 can't reach: start it with --advertise HOST",
+                addresses.join(",")
+            ))),
+            None => Ok(()),
+        }
+    }
+
+    /// The first of these addresses at which the store answers.
+    async fn find_running(&self, store: StoreId, addresses: &[String]) -> Option<String> {
+        let first = addresses.first()?;
+        let asked = async {
+            let address = *resolve(first).await.ok()?.first()?;
+            connect(address).await.ok()?.ask(&admin::Info).await.ok()
+        };
+        let info = timeout(RUNNING_MAX, asked).await.flatten()?;
+        (info.store == store && info.cluster == self.cluster()).then(|| first.clone())
+    }
+
+    pub(super) async fn note_addresses(
+        &self,
+        peer: &Rc<Peer>,
+        store: StoreId,
+        addresses: Vec<String>,
+    ) -> Result<(), Refusal> {
+        // Without an address, the store leaves.
+        if !addresses.is_empty() {
+            check_addresses(&addresses)?;
+        }
+        for _ in 0..TRIES_MAX {
+            let there = self.read_metadata(peer, &metadata::store_key(store)).await?;
+            let mut entry = match &there {
+                Some(bytes) => StoreEntry::decode(bytes).map_err(|error| damaged(&error))?,
+                // The first store has founded the cluster, and has no entry yet.
+                None if store == StoreId(1) || self.0.ids_from.get() > 0 => StoreEntry::default(),
+                None => {
+                    return Err(Refusal::invalid(format!("store {store} is not of this cluster")));
+                }
+            };
+            if entry.addresses == addresses {
+                return Ok(());
+            }
+            if self.settings_of(peer, store).await?.removed {
+                return Err(Refusal::invalid(format!(
+                    "store {store} was removed from the cluster, and its replicas were replaced"
+                )));
+            }
+            entry.version += 1;
+            entry.addresses.clone_from(&addresses);
+            if self.swap(peer, metadata::store_key(store), there, entry.encode()).await? {
+                self.stores_have_changed();
+                return Ok(());
+            }
+        }
+        Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+}
+
+fn check_addresses(addresses: &[String]) -> Result<(), Refusal> {
+    match StoreEntry::is_sound(addresses) {
+        true => Ok(()),
+        false => Err(Refusal::invalid("a store has 1 to 256 addresses, each of 256 bytes at most")),
+    }
+}
+
+/// The store that has one of these addresses, according to the metadata.
+fn holder<'a>(
+    entries: &'a [(StoreId, StoreEntry)],
+    addresses: &[String],
+) -> Option<&'a (StoreId, StoreEntry)> {
+    let listens =
+        |entry: &StoreEntry| entry.addresses.iter().any(|there| addresses.contains(there));
+    entries.iter().find(|(_, entry)| listens(entry))
+}
