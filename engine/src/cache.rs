@@ -10,10 +10,13 @@
 //! holds, and from which it takes it when it evicts it. So a hit follows one pointer and hashes
 //! nothing (as pointer swizzling in LeanStore: Leis et al., ICDE 2018, §3).
 //!
+//! The same budget holds a cache of rows. Rows may displace blocks from an eighth of it. They may
+//! take up to half of it while blocks do not need the room.
+//!
 //! Invariants:
-//! - The bytes of all blocks, of the cache's own bookkeeping, and of what is reserved for filters
-//!   and indexes are at most the budget. What does not fit is not admitted; its reader keeps it
-//!   alone.
+//! - The bytes of all blocks and rows, of the cache's own bookkeeping, and of what is reserved for
+//!   filters and indexes are at most the budget. A block that does not fit is not admitted; its
+//!   reader keeps it alone.
 //! - A block that a reader holds stays counted: it is evicted only once nobody else holds it.
 //! - Several readers that miss the same block read it once.
 //!
@@ -21,16 +24,18 @@
 
 mod frame;
 mod ghost;
+mod rows;
 mod state;
 
 pub(crate) use self::frame::{Frames, Home};
+pub(crate) use self::rows::{Owner, RowKey, Rows};
 
 use self::state::State;
 use crate::error::Result;
 use crate::table::Block;
 use futures_channel::oneshot;
 use pinion_types::map::HashMap;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::future::Future;
 use std::rc::Rc;
 
@@ -49,7 +54,7 @@ pub(crate) struct BlockKey {
 /// What the cache did and holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CacheStats {
-    /// Blocks that were there when they were asked for.
+    /// Blocks and rows that were there when they were asked for.
     pub hits: u64,
     /// Blocks that were not.
     pub misses: u64,
@@ -66,6 +71,7 @@ pub struct CacheStats {
 /// The blocks of one core's tables.
 pub struct BlockCache {
     state: RefCell<State>,
+    rows: RefCell<Rows>,
     reading: RefCell<HashMap<BlockKey, Vec<oneshot::Sender<Block>>>>,
     tables: Cell<u64>,
     hits: Cell<u64>,
@@ -78,6 +84,7 @@ impl BlockCache {
     pub fn new(budget_bytes: usize) -> Rc<Self> {
         Rc::new(Self {
             state: RefCell::new(State::new(budget_bytes.max(BUDGET_MIN))),
+            rows: RefCell::default(),
             reading: RefCell::default(),
             tables: Cell::new(0),
             hits: Cell::new(0),
@@ -99,6 +106,40 @@ impl BlockCache {
     /// Changes the budget; what is over it goes now.
     pub fn set_budget(&self, budget_bytes: usize) {
         self.state.borrow_mut().set_budget(budget_bytes.max(BUDGET_MIN));
+        self.state_with_room(0).evict_excess();
+    }
+
+    /// The cached rows; `None` while another lookup has them.
+    #[inline]
+    pub(crate) fn rows(&self) -> Option<RefMut<'_, Rows>> {
+        let mut rows = self.rows.try_borrow_mut().ok()?;
+        rows.remove_invalid();
+        Some(rows)
+    }
+
+    /// Adds a row to this cache's `rows`, within the budget.
+    pub(crate) fn insert_row(&self, rows: &mut Rows, key: RowKey<'_>, value: &[u8]) {
+        rows.insert(key, value, |bytes| self.state.borrow_mut().grow_rows_to(bytes));
+    }
+
+    /// Drops the row of a key that is written.
+    #[inline]
+    pub(crate) fn invalidate_row(&self, key: RowKey<'_>) {
+        self.rows.borrow_mut().invalidate(key);
+    }
+
+    /// Counts lookups that found their rows.
+    pub(crate) fn count_hits(&self, count: usize) {
+        self.hits.update(|hits| hits + count as u64);
+    }
+
+    /// The state, after rows beyond their own share have made room for `bytes`.
+    fn state_with_room(&self, bytes: usize) -> RefMut<'_, State> {
+        let mut state = self.state.borrow_mut();
+        if let Ok(mut rows) = self.rows.try_borrow_mut() {
+            state.shrink_rows(&mut rows, bytes);
+        }
+        state
     }
 
     /// What the cache did and holds.
@@ -155,7 +196,7 @@ impl BlockCache {
 
     /// Takes a block that was read, if there is room or room can be made; `home` is its frame.
     pub(crate) fn insert(&self, key: BlockKey, block: &Block, home: Option<Home<'_>>) {
-        self.state.borrow_mut().insert(key, block, home);
+        self.state_with_room(block.bytes().len()).insert(key, block, home);
     }
 
     /// The block, from the cache, from whoever is reading it just now, or by `read`.
@@ -204,14 +245,14 @@ impl BlockCache {
     /// Room for `bytes` of an index or a filter, as long as the reservation lives; `None` when that
     /// would leave less than half of the budget to blocks.
     pub(crate) fn reserve(self: &Rc<Self>, bytes: usize) -> Option<Reservation> {
-        let reserved = self.state.borrow_mut().reserve(bytes);
+        let reserved = self.state_with_room(bytes).reserve(bytes);
         reserved.then(|| Reservation { cache: self.clone(), bytes })
     }
 
     /// Room for `bytes` without which a table can't be used at all. Passes the half of
     /// [`reserve`](Self::reserve).
     pub(crate) fn reserve_always(self: &Rc<Self>, bytes: usize) -> Reservation {
-        self.state.borrow_mut().reserve_always(bytes);
+        self.state_with_room(bytes).reserve_always(bytes);
         Reservation { cache: self.clone(), bytes }
     }
 }

@@ -193,6 +193,9 @@ impl Tree {
         let added = job.merge.finish().await?;
         let removed: Vec<u64> = job.plan.inputs().map(|table| table.file()).collect();
         let committed = self.commit(&removed, &added, None).await;
+        if job.merge.has_filtered() {
+            self.0.row_owners.invalidate_family(job.plan.family);
+        }
         self.keep_unless_refused(&mut job.merge, &committed);
         committed.map(|()| CompactionStep::Done(read))
     }

@@ -17,15 +17,17 @@
 mod arena;
 mod index;
 mod iterator;
+mod many;
 mod node;
 mod tombstones;
 
 pub(crate) use self::iterator::MemtableIterator;
+pub(crate) use self::many::{GROUP, Newest};
+pub(crate) use self::node::Access;
 pub(crate) use self::tombstones::TombstoneSet;
 
 use self::arena::Arena;
 use self::index::Index;
-use self::node::Access;
 use crate::batch::{BatchView, Operation};
 use crate::table::{EntryKind, EntryRef, Found, Value};
 use pinion_types::{ColumnFamily, LogIndex, Term};
@@ -36,7 +38,7 @@ pub(crate) const MEMTABLE_BYTES_MAX: usize = arena::ARENA_BYTES_MAX / 2;
 /// Operations of a batch whose places in the index are fetched from memory together.
 const TOUCHED_AHEAD: usize = 32;
 /// Operations of a batch that are too few for that.
-const SMALL_BATCH: usize = 2;
+pub(crate) const SMALL_BATCH: usize = 2;
 
 /// A tree's newest writes.
 pub(crate) struct Memtable {
@@ -135,23 +137,12 @@ impl Memtable {
     /// for none).
     pub(crate) fn get(&self, family: ColumnFamily, key: &[u8], at: u64) -> (Option<Found>, u64) {
         let content = self.content.borrow();
-        let family = &content.families[place_of(family)];
-        let covered =
-            if family.tombstones.is_empty() { 0 } else { family.tombstones.newest_over(key, at) };
-        let place = family.index.seek(&content.arena, key, at);
-        let found =
-            place.filter(|place| family.index.may_have_key(*place, key)).and_then(|place| {
-                let entry = content.arena.entry(family.index.entry(place));
-                (entry.key == key).then(|| Found {
-                    sequence: entry.sequence,
-                    kind: entry.kind,
-                    value: if entry.kind == EntryKind::Put {
-                        Value::copied(entry.value)
-                    } else {
-                        Value::default()
-                    },
-                })
-            });
+        let (entry, covered) = content.get(family, key, at);
+        let found = entry.map(|EntryRef { sequence, kind, value, .. }| Found {
+            sequence,
+            kind,
+            value: Value::copied(value),
+        });
         (found, covered)
     }
 
@@ -187,6 +178,17 @@ impl Memtable {
 }
 
 impl Content {
+    /// See [`Memtable::get`].
+    #[inline]
+    fn get(&self, family: ColumnFamily, key: &[u8], at: u64) -> (Option<EntryRef<'_>>, u64) {
+        let Family { index, tombstones } = &self.families[place_of(family)];
+        let covered = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
+        let place =
+            index.seek(&self.arena, key, at).filter(|place| index.may_have_key(*place, key));
+        let entry = place.map(|place| self.arena.entry(index.entry(place)));
+        (entry.filter(|entry| entry.key == key), covered)
+    }
+
     fn allocated_bytes(&self) -> usize {
         let of =
             |family: &Family| family.index.allocated_bytes() + family.tombstones.allocated_bytes();

@@ -24,8 +24,10 @@ mod files;
 mod flush;
 mod garbage;
 mod iterator;
+mod many;
 mod merging;
 mod options;
+mod row_owners;
 mod snapshot;
 mod source;
 mod space;
@@ -34,6 +36,7 @@ mod version;
 
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
 pub use self::iterator::{IterOptions, TreeIterator};
+pub use self::many::{Get, get_many_cached, touch_writes};
 pub use self::options::TreeOptions;
 pub use self::snapshot::TreeSnapshot;
 pub use self::space::TreeSize;
@@ -41,6 +44,7 @@ pub use self::space::TreeSize;
 pub(crate) use self::files::Files;
 use self::flush::Flushed;
 pub(crate) use self::merging::Merging;
+use self::row_owners::RowOwners;
 pub(crate) use self::source::{Source, TablesSource};
 pub(crate) use self::turn::Turn;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
@@ -103,6 +107,7 @@ pub(crate) struct Inner {
     sink: Rc<dyn EditSink>,
     pub(crate) files: Rc<Files>,
     view: RefCell<Rc<View>>,
+    pub(crate) row_owners: RowOwners,
     /// What the manifest says.
     state: RefCell<TreeState>,
     /// How many snapshots there are at each sequence.
@@ -189,6 +194,7 @@ impl Tree {
             sink,
             files,
             view: RefCell::new(Rc::new(view)),
+            row_owners: RowOwners::default(),
             state: RefCell::new(state),
             snapshots: RefCell::default(),
             committing: Rc::default(),
@@ -207,9 +213,11 @@ impl Tree {
     /// [`write_pressure`](Self::write_pressure) before. `applied` is the position of the Raft entry
     /// that the batch comes from; entries without writes have an empty batch.
     pub fn write<'a>(&self, batch: impl Into<BatchView<'a>>, applied: (LogIndex, Term)) {
+        let batch = batch.into();
+        self.0.row_owners.invalidate(batch, &self.0.env.cache);
         let full = {
             let view = self.0.view.borrow();
-            view.active.write(batch.into(), applied);
+            view.active.write(batch, applied);
             view.active.allocated_bytes() >= MEMTABLE_BYTES_MAX
         };
         if full {
@@ -259,17 +267,7 @@ impl Tree {
         if let Some(found) = view.get_in_memtables(family, key, at) {
             return Some(found);
         }
-        let hash = hash_key(key);
-        for table in view.version.family(family).candidates(key) {
-            let deleted = table.tombstones.newest_over(key, at);
-            match table.table.get_cached(key, hash, at) {
-                Lookup::NeedsRead => return None,
-                Lookup::Found(found) => return Some(visible(found, deleted)),
-                Lookup::Absent if deleted > 0 => return Some(None),
-                Lookup::Absent => {}
-            }
-        }
-        Some(None)
+        view.get_in_cached_blocks(family, key, at)
     }
 
     async fn get_at(
@@ -410,6 +408,9 @@ impl Tree {
         let active = Rc::new(Memtable::new(state.applied(), sequence));
         *self.0.view.borrow_mut() = Rc::new(View { active, rotated: Vec::new(), version });
         *self.0.state.borrow_mut() = state;
+        for family in ColumnFamily::ALL {
+            self.0.row_owners.invalidate_family(family);
+        }
         Ok(())
     }
 
@@ -540,6 +541,28 @@ impl Tree {
 }
 
 impl View {
+    /// The value of a tree key in the tables; `None` if a block must be read.
+    #[inline]
+    #[expect(clippy::option_option, reason = "it is the result of `Tree::get_cached`")]
+    fn get_in_cached_blocks(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        at: u64,
+    ) -> Option<Option<Value>> {
+        let hash = hash_key(key);
+        for table in self.version.family(family).candidates(key) {
+            let deleted = table.tombstones.newest_over(key, at);
+            match table.table.get_cached(key, hash, at) {
+                Lookup::NeedsRead => return None,
+                Lookup::Found(found) => return Some(visible(found, deleted)),
+                Lookup::Absent if deleted > 0 => return Some(None),
+                Lookup::Absent => {}
+            }
+        }
+        Some(None)
+    }
+
     /// What the memtables say of a tree key: its value or that it has none; `None` when they say
     /// nothing.
     #[inline]

@@ -30,7 +30,7 @@ mod watch;
 
 pub use allocator::CoreCached;
 pub use boxed::boxed;
-pub use prefetch::prefetch;
+pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
 pub use task::{
     JoinHandle, Lane, TimeSlice, after_ready_tasks, should_yield, spawn, spawn_in, yield_now,

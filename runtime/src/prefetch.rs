@@ -15,3 +15,21 @@ pub fn prefetch<T: Copy>(value: &T) {
     #[cfg(not(target_arch = "x86_64"))]
     std::hint::black_box(*value);
 }
+
+/// Starts to load all cache lines of `value`. It does nothing on other processors than x86-64.
+#[inline]
+pub fn prefetch_all<T: ?Sized>(value: &T) {
+    #[cfg(target_arch = "x86_64")]
+    {
+        use std::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
+        const LINE_BYTES: usize = 64;
+        let start = std::ptr::from_ref(value).cast::<i8>();
+        let last = size_of_val(value).saturating_sub(1);
+        for line in 0..=last.div_ceil(LINE_BYTES) {
+            // SAFETY: as in `prefetch`. The instruction accepts any address.
+            unsafe { _mm_prefetch::<_MM_HINT_T0>(start.wrapping_add(last.min(line * LINE_BYTES))) };
+        }
+    }
+    #[cfg(not(target_arch = "x86_64"))]
+    let _ = value;
+}

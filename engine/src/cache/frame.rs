@@ -54,6 +54,22 @@ pub(crate) struct Home<'a> {
 }
 
 impl Home<'_> {
+    /// Prefetches the frame.
+    #[inline]
+    pub(crate) fn touch(&self) {
+        if let Some(frame) = self.frames.0.get(self.index) {
+            pinion_runtime::prefetch_all(frame);
+        }
+    }
+
+    /// Prefetches the start of the frame's block, if it has one.
+    #[inline]
+    pub(crate) fn touch_block(&self) {
+        if let Some(frame) = self.frames.0.get(self.index) {
+            frame.block.set(frame.block.take().inspect(Block::touch));
+        }
+    }
+
     /// The block, when the cache has put it there; counts the use.
     #[inline]
     pub(super) fn get(&self) -> Option<Block> {

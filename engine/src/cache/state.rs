@@ -2,7 +2,7 @@
 
 use super::frame::{Frames, Home};
 use super::ghost::Ghost;
-use super::{BlockKey, CacheStats};
+use super::{BlockKey, CacheStats, Rows};
 use crate::table::Block;
 use pinion_types::map::{HashMap, HashSet};
 use std::collections::VecDeque;
@@ -23,6 +23,8 @@ const SWEEP_STEPS: usize = 32;
 const GHOST_BYTES: usize = 8 << 10;
 /// No block larger than one part in so many of the budget is admitted.
 const BLOCK_SHARE: usize = 8;
+/// Rows may displace blocks from one part in so many of the budget.
+const ROWS_SHARE: usize = 8;
 
 /// A block in the cache.
 struct Slot {
@@ -83,6 +85,7 @@ pub(super) struct State {
     ghost: Ghost,
     small_bytes: usize,
     block_bytes: usize,
+    row_bytes: usize,
     reserved: usize,
     budget: usize,
     /// Tables whose blocks are to go; `sweeping` are those that the sweep at `sweep_at` takes out.
@@ -104,6 +107,7 @@ impl State {
             ghost,
             small_bytes: 0,
             block_bytes: 0,
+            row_bytes: 0,
             budget,
             removed: HashSet::default(),
             sweeping: HashSet::default(),
@@ -122,7 +126,26 @@ impl State {
     }
 
     fn used(&self) -> usize {
-        self.block_bytes + self.reserved
+        self.block_bytes + self.row_bytes + self.reserved
+    }
+
+    /// Counts `bytes` for rows from now on; `false` if they may not have so many.
+    pub(super) fn grow_rows_to(&mut self, bytes: usize) -> bool {
+        let steps = if bytes <= self.budget / ROWS_SHARE { EVICTION_STEPS_MAX } else { 0 };
+        let fits = bytes <= self.budget / 2 && self.make_room(bytes - self.row_bytes, steps);
+        if fits {
+            self.row_bytes = bytes;
+        }
+        fits
+    }
+
+    /// Evicts rows beyond their share until a block of `bytes` fits.
+    pub(super) fn shrink_rows(&mut self, rows: &mut Rows, bytes: usize) {
+        let needed = self.reserved + bytes + OVERHEAD;
+        let left = self.budget.saturating_sub(needed);
+        let share = left.min(self.budget / ROWS_SHARE);
+        rows.shrink_to(left.saturating_sub(self.block_bytes).max(share));
+        self.row_bytes = rows.byte_len();
     }
 
     /// The block, when there is one; counts the use, and lets the block's frame have it from now
@@ -258,6 +281,10 @@ impl State {
 
     pub(super) fn set_budget(&mut self, budget: usize) {
         self.budget = budget;
+    }
+
+    /// Evicts the blocks that are over the budget.
+    pub(super) fn evict_excess(&mut self) {
         self.make_room(0, self.steps_for_all());
     }
 

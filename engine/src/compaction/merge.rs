@@ -110,6 +110,11 @@ impl Merge {
         self.output.finish().await
     }
 
+    /// Whether the compaction filter has removed an entry, which readers can notice.
+    pub(super) fn has_filtered(&self) -> bool {
+        self.survivors.has_filtered
+    }
+
     /// The output's tables are the tree's now.
     pub(super) fn keep(&mut self) {
         self.output.keep();

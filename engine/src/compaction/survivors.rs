@@ -40,6 +40,8 @@ pub(super) struct Survivors {
     /// last.
     has_kept: bool,
     had_kept: bool,
+    /// Whether the filter has removed an entry.
+    pub(super) has_filtered: bool,
 }
 
 impl Survivors {
@@ -60,6 +62,7 @@ impl Survivors {
             stripe: None,
             has_kept: false,
             had_kept: false,
+            has_filtered: false,
         }
     }
 
@@ -98,7 +101,9 @@ impl Survivors {
         }
         let verdict = match (entry.kind, &self.filter) {
             (EntryKind::Put, Some(Filter { filter, marks })) if stripe == self.snapshots.len() => {
-                filter.judge(self.family, &entry.key[1..], entry.value, *marks)
+                let verdict = filter.judge(self.family, &entry.key[1..], entry.value, *marks);
+                self.has_filtered |= verdict != Verdict::Keep;
+                verdict
             }
             (EntryKind::Put, _) => Verdict::Keep,
             (EntryKind::Delete, _) => Verdict::Delete,

@@ -104,6 +104,14 @@ impl Arena {
         ends.into_iter().flatten().for_each(pinion_runtime::prefetch);
     }
 
+    /// Prefetches the end of the last entry, where the next one begins.
+    #[inline]
+    pub(super) fn touch_end(&self) {
+        if let Some(last) = self.chunks.last().and_then(|chunk| chunk.last()) {
+            pinion_runtime::prefetch(last);
+        }
+    }
+
     /// The entry's key and sequence.
     #[inline]
     pub(super) fn key(&self, position: Position) -> (&[u8], u64) {

@@ -15,6 +15,10 @@
 //! Cost: at 500,000 entries four nodes deep. An entry that comes in at the end of a full node
 //! leaves the node full: ascending inserts fill nodes whole.
 
+mod descent;
+
+pub(super) use self::descent::Descent;
+
 use super::arena::{Arena, Position};
 use super::node::{Access, FANOUT, Node, compare, prefix_of, skip_of};
 use std::cmp::Ordering;
@@ -366,14 +370,7 @@ impl Index {
                 node.touch_runs(prefix_in(node, key), access);
             }
             for (Leaf { node, .. }, key) in leaves() {
-                let prefix = prefix_in(node, key);
-                let at = node.first_from(prefix);
-                if at < node.len() && node.prefixes[at] == prefix {
-                    match access {
-                        Access::Read => arena.touch(node.entries[at]),
-                        Access::Insert => arena.touch_key(node.entries[at]),
-                    }
-                }
+                node.touch_entry(arena, prefix_in(node, key), access);
             }
         }
     }

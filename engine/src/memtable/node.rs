@@ -25,7 +25,7 @@ const PREFIX_MAX: u64 = u64::MAX >> 1;
 
 /// What is about to happen to a node.
 #[derive(Clone, Copy)]
-pub(super) enum Access {
+pub(crate) enum Access {
     /// A search.
     Read,
     /// A search, and then all entries behind its result move.
@@ -89,6 +89,18 @@ impl Node {
         prefetch(&self.prefixes[end - 1]);
         self.entries[first..end].iter().step_by(RUN).for_each(prefetch);
         prefetch(&self.entries[end - 1]);
+    }
+
+    /// Prefetches the first entry of a leaf whose number is `prefix`.
+    #[inline]
+    pub(super) fn touch_entry(&self, arena: &Arena, prefix: u64, access: Access) {
+        let at = self.first_from(prefix);
+        if at < self.len() && self.prefixes[at] == prefix {
+            match access {
+                Access::Read => arena.touch(self.entries[at]),
+                Access::Insert => arena.touch_key(self.entries[at]),
+            }
+        }
     }
 
     /// The first run whose last number is not below `prefix`, or the last run.

@@ -74,7 +74,7 @@ impl Block {
     /// Fetches what a search begins with: what the header says of it would come one memory access
     /// later.
     #[inline]
-    pub(super) fn touch(&self) {
+    pub(crate) fn touch(&self) {
         touch_lines::<TOUCHED_LINES>(&self.0, 0);
     }
 
@@ -88,7 +88,7 @@ impl Block {
 #[inline]
 fn touch_lines<const COUNT: usize>(bytes: &[u8], at: usize) {
     for line in 0..COUNT {
-        std::hint::black_box(bytes.get(at + line * LINE_LEN).copied());
+        bytes.get(at + line * LINE_LEN).into_iter().for_each(pinion_runtime::prefetch);
     }
 }
 

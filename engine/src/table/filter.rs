@@ -42,6 +42,14 @@ impl Filter {
         }
     }
 
+    /// Prefetches the line of a hash.
+    #[inline]
+    pub(super) fn touch(&self, hash: u64) {
+        if let Some(line) = self.lines.get(line_of(hash, self.lines.len())) {
+            pinion_runtime::prefetch(line);
+        }
+    }
+
     /// `false` when the table has no key with this hash.
     #[inline]
     pub(super) fn may_contain(&self, hash: u64) -> bool {

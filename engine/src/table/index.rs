@@ -14,6 +14,7 @@ use super::footer::Section;
 use super::frame::{FRAME_LEN_MAX, TRAILER_LEN};
 use super::{Block, EntryKind};
 use crate::cache::{Frames, Home};
+use pinion_runtime::prefetch_all;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -45,6 +46,29 @@ impl Node {
         Ok(Self { block, layout, sample, sections, frames })
     }
 
+    /// Prefetches what a search reads first.
+    #[inline]
+    pub(super) fn touch(&self) {
+        prefetch_all(self.layout.prefix(self.block.bytes()));
+        prefetch_all(&*self.sample);
+        prefetch_all(&*self.frames);
+    }
+
+    /// Prefetches the heads that a search for `key` reads after the sample.
+    #[inline]
+    pub(super) fn touch_group(&self, key: &[u8]) {
+        let suffix = key.get(self.layout.prefix(self.block.bytes()).len()..);
+        prefetch_all(self.group(head_of(suffix.unwrap_or_default())).1);
+    }
+
+    /// The group in which `head` belongs, after the number of its first head.
+    #[inline]
+    fn group(&self, head: u64) -> (usize, &[Head]) {
+        let start = count_less(&self.sample, head) * GROUP;
+        let rest = self.layout.heads(self.block.bytes()).get(start..).unwrap_or_default();
+        (start, rest.get(..GROUP).unwrap_or(rest))
+    }
+
     /// Which pointer leads to what holds `target`; none when all entries stand before it.
     #[inline]
     pub(super) fn search(&self, target: Target<'_>) -> Option<usize> {
@@ -55,9 +79,7 @@ impl Node {
         };
         let head = head_of(suffix);
         let heads = self.layout.heads(bytes);
-        let start = count_less(&self.sample, head) * GROUP;
-        let group =
-            heads.get(start..).map(|rest| rest.get(..GROUP).unwrap_or(rest)).unwrap_or_default();
+        let (start, group) = self.group(head);
         let first = start + count_less(group, head);
         let is_same = heads.get(first).is_some_and(|other| u64::from_le_bytes(*other) == head);
         let index = if is_same {

@@ -3,8 +3,10 @@
 
 mod around;
 mod open;
+mod search;
 mod verify;
 
+pub(crate) use self::search::Search;
 pub use self::verify::Verified;
 
 use super::block::{Layout, Target};

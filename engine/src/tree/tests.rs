@@ -1,10 +1,14 @@
 //! Trees against a model in memory, and what a tree promises one by one.
 
 mod faults;
+mod many;
 mod model;
 mod promises;
 
-use super::{EditSink, IterOptions, Tree, TreeEnv, TreeIterator, TreeOptions};
+use super::{
+    EditSink, Get, IterOptions, Tree, TreeEnv, TreeIterator, TreeOptions, get_many_cached,
+    touch_writes,
+};
 use crate::Error;
 use crate::batch::WriteBatch;
 use crate::cache::BlockCache;
@@ -82,6 +86,7 @@ impl Fixture {
 
     fn write(&mut self, batch: &WriteBatch) {
         self.index += 1;
+        touch_writes([(&self.tree, batch.view()); 2]);
         self.tree.write(batch, (LogIndex(self.index), Term(1)));
     }
 
@@ -98,7 +103,11 @@ impl Fixture {
     }
 
     async fn get(&self, key: &[u8]) -> Option<Vec<u8>> {
-        self.tree.get(Values, key).await.unwrap().map(|value| value.to_vec())
+        let value = self.tree.get(Values, key).await.unwrap();
+        get_many_cached([Get::new(&self.tree, Values, key)], |_, cached| {
+            assert!(cached.is_none_or(|cached| cached == value.as_deref()));
+        });
+        value.map(|value| value.to_vec())
     }
 
     async fn content(&self) -> Vec<(Vec<u8>, Vec<u8>)> {

@@ -236,6 +236,14 @@ impl Layout {
         self.search_tails(bytes, first, head, suffix, target.sequence)
     }
 
+    /// Prefetches the record that a [search](Self::search) for `key` reads first.
+    #[inline]
+    pub(in crate::table) fn touch_record(&self, bytes: &[u8], key: &[u8]) {
+        let head = head_of(key.get(self.prefix_len()..).unwrap_or_default());
+        let first = count_less(self.heads(bytes), head);
+        touch_lines::<TOUCHED_RECORD_LINES>(bytes, self.records_at + self.slot(bytes, first));
+    }
+
     /// The rest of the search among the entries that have the head in common, the first of which is
     /// `first`.
     pub(in crate::table) fn search_tails(

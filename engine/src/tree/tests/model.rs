@@ -173,6 +173,23 @@ impl Run {
         }
     }
 
+    fn check_many_gets(&self) {
+        let mut numbers = Numbers::new(self.numbers.0 / 2);
+        let count = numbers.below(70);
+        let keys: Vec<_> =
+            (0..count).map(|_| (numbers.family(), key(numbers.below(self.keys)))).collect();
+        let tree = &self.fixture.tree;
+        let gets = keys.iter().map(|(family, key)| Get::new(tree, *family, key));
+        get_many_cached(gets, |position, got| {
+            let name = &keys[position];
+            let expected = self.model.get(name).map(Vec::as_slice);
+            match got {
+                Some(got) => assert_eq!(got, expected, "seed {} key {name:?}", self.seed),
+                None => assert_eq!(tree.get_cached(name.0, &name.1), None),
+            }
+        });
+    }
+
     async fn check_gets(&mut self) {
         for _ in 0..5 {
             let (family, key) = (self.numbers.family(), key(self.numbers.below(self.keys)));
@@ -337,6 +354,7 @@ impl Run {
             98 if self.numbers.below(4) == 0 => return self.reopen().await,
             _ => {}
         }
+        self.check_many_gets();
         let shape = self.fixture.shape();
         self.seen.levels_max =
             self.seen.levels_max.max(shape.iter().filter(|tables| **tables > 0).count());
