@@ -1,12 +1,23 @@
 //! `cargo xtask bench`: measurements, each by one command. docs/performance.md says how to read
 //! them.
 
-use crate::against::AgainstArguments;
+mod against;
+mod busy;
+mod etcd;
+mod join;
+mod memory;
+mod overwrite;
+mod postgres;
+pub(crate) mod redis;
+mod reports;
+mod restart;
+mod snapshot;
+mod txn;
+mod usage;
+
 use crate::workspace::{self, Tree};
-use crate::{
-    busy, etcd, join, memory, overwrite, postgres, redis, reports, restart, setup, shell, snapshot,
-    txn,
-};
+use crate::{setup, shell};
+use against::AgainstArguments;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use std::path::Path;

@@ -4,37 +4,24 @@
 //! Whatever a task needs beyond Rust and gcc it installs itself, and says so. Every campaign prints
 //! its seed, and the command that plays it again.
 
-mod against;
 mod bench;
-mod busy;
 mod campaign;
 mod check;
 mod codegen;
 mod dist;
-mod etcd;
 mod fixture;
 mod fuzz;
 mod hygiene;
-mod join;
-mod memory;
 mod orphans;
-mod overwrite;
 mod planted;
-mod postgres;
 mod python;
-mod redis;
-mod reports;
-mod restart;
 mod server;
 mod setup;
 mod shell;
 mod shortages;
-mod snapshot;
 mod stores;
 mod test;
 mod torture;
-mod txn;
-mod usage;
 mod workspace;
 
 use anyhow::Result;
@@ -124,7 +111,7 @@ enum Task {
     Train { pinion: PathBuf, directory: PathBuf },
     /// Send single puts to Redis; `bench redis` runs this as its client
     #[command(hide = true)]
-    RedisClient(redis::client::ClientArguments),
+    RedisClient(bench::redis::client::ClientArguments),
 }
 
 fn main() -> ExitCode {
@@ -163,6 +150,6 @@ fn run(task: Task) -> Result<()> {
         Task::Planted { names } => planted::run(&names),
         Task::Bench(arguments) => bench::run(&arguments),
         Task::Train { pinion, directory } => dist::training::run(&pinion, &directory),
-        Task::RedisClient(arguments) => redis::client::run(&arguments),
+        Task::RedisClient(arguments) => bench::redis::client::run(&arguments),
     }
 }

@@ -109,6 +109,15 @@ pub(crate) fn found(pinion: &Path, directory: &Path) -> Result<()> {
     shell::output(Command::new(pinion).args(["init", "--data-dir"]).arg(directory)).map(drop)
 }
 
+/// A figure of a process's memory in KiB, from proc(5): `VmRSS:` is what it has resident, `VmHWM:`
+/// the most that it has had.
+pub(crate) fn memory_kib(process: u32, name: &str) -> Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
+    let line = status.lines().find_map(|line| line.strip_prefix(name));
+    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
+    kib.context("the kernel does not say how much was resident")
+}
+
 /// `program` on one processor.
 pub(crate) fn pinned(cpu: usize, program: &Path) -> Command {
     let mut command = shell::command("taskset", ["--cpu-list", &cpu.to_string()]);

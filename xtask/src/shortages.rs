@@ -10,7 +10,7 @@ mod abuse;
 mod files;
 mod rows;
 
-use crate::server::{figure, fresh, median};
+use crate::server::{figure, fresh, median, memory_kib};
 use crate::{setup, shell, stores, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -241,7 +241,7 @@ impl Stage {
     fn resident_most(&self) -> Result<f64> {
         let mut most = 0;
         for (server, _) in &self.cluster {
-            most = most.max(crate::memory::memory_kib(server.id(), "VmHWM:")?);
+            most = most.max(memory_kib(server.id(), "VmHWM:")?);
         }
         let mib = |kib: u64| u32::try_from(kib >> 10).map(f64::from);
         Ok(mib(most)? / mib(self.memory << 10)?)

@@ -1,7 +1,8 @@
 //! `cargo xtask bench restart`: how soon a store serves again that was killed under load.
 
+use super::reports;
 use crate::server::{fresh, median};
-use crate::{reports, shell, stores, workspace};
+use crate::{shell, stores, workspace};
 use anyhow::{Result, ensure};
 use clap::Args;
 use std::path::PathBuf;

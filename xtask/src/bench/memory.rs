@@ -1,9 +1,10 @@
 //! `cargo xtask bench memory` and `idle`: what a server keeps resident while more than its budget
 //! is loaded, and what an empty one does.
 
-use crate::server::{Server, found, fresh, operations_per_second};
-use crate::{reports, shell, workspace};
-use anyhow::{Context, Result, ensure};
+use super::reports;
+use crate::server::{Server, found, fresh, memory_kib, operations_per_second};
+use crate::{shell, workspace};
+use anyhow::{Result, ensure};
 use clap::Args;
 use std::path::PathBuf;
 use std::process::Command;
@@ -102,13 +103,4 @@ pub(crate) fn idle(arguments: &IdleArguments) -> Result<()> {
     println!("an idle store of {} cores keeps {resident} MB resident", arguments.cores);
     ensure!(resident < arguments.resident_max, "that is not under {} MB", arguments.resident_max);
     Ok(())
-}
-
-/// A figure of a process's memory in KiB, from proc(5): `VmRSS:` is what it has resident, `VmHWM:`
-/// the most that it has had.
-pub(crate) fn memory_kib(process: u32, name: &str) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{process}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix(name));
-    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse().ok());
-    kib.context("the kernel does not say how much was resident")
 }

@@ -10,10 +10,11 @@
 //! bound to one processor. On two they would wake each other all the time, and on a virtual machine
 //! the host decides what that costs.
 
+use super::reports;
+use super::usage::Counters;
 use crate::server::{Server, figure, fresh, median, pinned};
-use crate::usage::Counters;
 use crate::workspace::{self, Tree};
-use crate::{reports, shell, stores};
+use crate::{shell, stores};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};

@@ -5,11 +5,12 @@
 //! medians count. Nothing is bound to a processor. etcd is called twice, through all members and
 //! through its leader alone; the ratio is to whichever of the two was faster.
 
-use crate::against::AgainstArguments;
+use super::against::AgainstArguments;
+use super::reports;
 use crate::dist::ProgramArguments;
 use crate::server::{Server, figure, free_port, fresh, median, operations_per_second};
 use crate::workspace::{self, Tree};
-use crate::{reports, setup, shell, stores};
+use crate::{setup, shell, stores};
 use anyhow::Result;
 use clap::Args;
 use std::path::{Path, PathBuf};

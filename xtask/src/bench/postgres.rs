@@ -8,10 +8,11 @@
 //! times, and the medians count. What decides is how many transfers a second of the server's
 //! processor time makes: on a small machine the clients take the rest.
 
+use super::reports;
 use crate::dist::ProgramArguments;
 use crate::server::{Server, figure, found, free_port, fresh, median};
 use crate::workspace;
-use crate::{reports, setup, shell, stores};
+use crate::{setup, shell, stores};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use std::path::{Path, PathBuf};

@@ -1,9 +1,10 @@
 //! `cargo xtask bench snapshot`: how fast a new peer gets a region's data, and what callers notice
 //! of it.
 
+use super::reports;
 use crate::server::{figure, fresh, median};
 use crate::stores::{self, Store};
-use crate::{reports, shell, workspace};
+use crate::{shell, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
 use std::path::{Path, PathBuf};

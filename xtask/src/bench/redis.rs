@@ -8,13 +8,14 @@ pub(crate) mod client;
 mod single;
 mod slow_disk;
 
-use crate::against::AgainstArguments;
+use super::against::AgainstArguments;
+use super::reports;
 use crate::dist::ProgramArguments;
 use crate::server::{
     Server, figure, found, free_port, fresh, median, operations_per_second, pinned,
 };
 use crate::workspace::{self, Tree};
-use crate::{reports, setup, shell};
+use crate::{setup, shell};
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
 use std::net::TcpStream;

@@ -6,9 +6,10 @@
 
 use super::slow_disk::SlowDisk;
 use super::{HALF_LOAD_DEPTH, RedisArguments, Table, add_bench, start_pinion, start_redis};
+use crate::bench::reports;
+use crate::bench::usage::{Counters, QUIET_STOLEN_PERCENT_MAX, Usage};
 use crate::server::{Server, figure, median, operations_per_second, pinned};
-use crate::usage::{Counters, QUIET_STOLEN_PERCENT_MAX, Usage};
-use crate::{reports, shell};
+use crate::shell;
 use anyhow::{Result, ensure};
 use std::path::Path;
 use std::process::{Command, Stdio};

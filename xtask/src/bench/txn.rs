@@ -1,11 +1,12 @@
 //! `cargo xtask bench txn`: what a transaction costs beside the raw calls that do the same, over
 //! three stores of one core each.
 
+use super::reports;
+use super::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks};
 use crate::dist::ProgramArguments;
 use crate::server::{figure, fresh, median, operations_per_second};
-use crate::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks};
 use crate::workspace;
-use crate::{reports, shell, stores};
+use crate::{shell, stores};
 use anyhow::Result;
 use clap::Args;
 use std::num::NonZeroUsize;
