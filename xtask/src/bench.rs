@@ -2,15 +2,21 @@
 //! them.
 
 mod against;
+mod bounds;
 mod busy;
+mod cluster;
 mod etcd;
+mod idle_regions;
 mod join;
+mod load;
 mod memory;
 mod overwrite;
 mod postgres;
 pub(crate) mod redis;
+mod regions;
 mod reports;
 mod restart;
+mod rounds;
 mod snapshot;
 mod txn;
 mod usage;
@@ -22,6 +28,7 @@ use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
 use std::path::Path;
 use std::process::Command;
+use tempfile::TempDir;
 
 /// What is measured, and for whom.
 #[derive(Args)]
@@ -54,6 +61,10 @@ pub(crate) enum Bench {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// The same keys in 1, 64 and 1,024 regions of three stores: processor time of an operation
+    Regions(regions::RegionsArguments),
+    /// Processor time of 10,000 idle regions, and how soon they take writes after a store is killed
+    IdleRegions(idle_regions::IdleRegionsArguments),
     /// The server beside Redis, each in turn on one processor, with durable writes
     Redis(redis::RedisArguments),
     /// Three stores beside a cluster of three etcd members, in turn, with durable writes and
@@ -129,6 +140,8 @@ fn measure(bench: &Bench) -> Result<()> {
             let program = Tree::here().build_peers("pinion-bench-raft")?;
             shell::run(&mut in_peers(&program, arguments))
         }
+        Bench::Regions(arguments) => regions::run(arguments),
+        Bench::IdleRegions(arguments) => idle_regions::run(arguments),
         Bench::Redis(arguments) => redis::run(arguments),
         Bench::Etcd(arguments) => etcd::run(arguments),
         Bench::Postgres(arguments) => postgres::run(arguments),
@@ -143,6 +156,13 @@ fn measure(bench: &Bench) -> Result<()> {
             shell::run(shell::cargo(["bench", "--package", "pinion-benches"]).args(arguments))
         }
     }
+}
+
+/// A temporary folder in `parent`, or else in the target folder.
+fn data_folder(parent: Option<&Path>) -> Result<TempDir> {
+    let parent = parent.map_or_else(workspace::target, Path::to_owned);
+    std::fs::create_dir_all(&parent).with_context(|| parent.display().to_string())?;
+    Ok(TempDir::with_prefix_in("bench-", parent)?)
 }
 
 fn peers(against: &AgainstArguments, is_busy: bool, arguments: &[String]) -> Result<()> {

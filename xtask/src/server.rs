@@ -39,10 +39,14 @@ impl Server {
 
     /// Asks the server to stop, and waits until it has.
     pub(crate) fn stop(mut self) -> Result<()> {
-        kill_process(Pid::from_child(&self.0), Signal::TERM)?;
+        self.signal(Signal::TERM)?;
         let status = self.0.wait()?;
         ensure!(status.success(), "a server did not stop cleanly: {status}");
         Ok(())
+    }
+
+    pub(crate) fn signal(&self, signal: Signal) -> Result<()> {
+        Ok(kill_process(Pid::from_child(&self.0), signal)?)
     }
 
     pub(crate) fn id(&self) -> u32 {

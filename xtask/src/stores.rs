@@ -17,10 +17,20 @@ pub(crate) type Store = (Server, String);
 /// Starts so many stores in folders of `directory`, and waits until every region has its leader and
 /// as many voters as there are stores, up to three.
 pub(crate) fn start(pinion: &Path, directory: &Path, count: usize) -> Result<Vec<Store>> {
+    start_with(pinion, directory, count, &[])
+}
+
+/// The same with more arguments for each store.
+pub(crate) fn start_with(
+    pinion: &Path,
+    directory: &Path,
+    count: usize,
+    more: &[&str],
+) -> Result<Vec<Store>> {
     let mut stores: Vec<Store> = Vec::new();
     for number in 0..count {
         let first = stores.first().map(|(_, address)| address.as_str());
-        stores.push(start_one(pinion, &directory.join(number.to_string()), first, &[])?);
+        stores.push(start_one(pinion, &directory.join(number.to_string()), first, more)?);
     }
     wait_until_whole(pinion, &stores[0].1, count)?;
     Ok(stores)
@@ -53,7 +63,7 @@ pub(crate) fn start_with_cores(
         found(pinion, directory)?;
     }
     let mut command = Command::new(pinion);
-    command.args(["server", "--cores", cores, "--cpus", "none", "--log-level", "warn"]);
+    command.args(["server", "--cores", cores, "--cpus", "none"]).env("PINION_LOG_LEVEL", "warn");
     command.arg("--data-dir");
     command.arg(directory).args(more);
     if let Some(address) = join {

@@ -93,7 +93,7 @@ fn device_folder(directory: &Path) -> Result<PathBuf> {
 
 /// The processor time of all threads of a process, including io_uring's workers and threads that
 /// have ended. /proc has this sum only in steps of 10 ms.
-fn processor_time(process: u32) -> Result<Duration> {
+pub(super) fn processor_time(process: u32) -> Result<Duration> {
     let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
     // SAFETY: Each call writes only to the local variable that it is given.
     let is_read = unsafe {

@@ -1,0 +1,126 @@
+//! Clusters in which the keys of `pinion bench` are split into equal regions, with spread leaders.
+
+use super::load::Interface;
+use crate::server::{Server, fresh};
+use crate::{shell, stores};
+use anyhow::Result;
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::Duration;
+
+/// A store splits a region at no more keys in one call.
+const SPLIT_KEYS_MAX: usize = 256;
+/// The leaders count as settled if none has changed for so long.
+const SETTLED_AFTER: Duration = Duration::from_millis(200);
+
+/// Stores of one core, in the order of their ids.
+pub(super) struct Cluster {
+    pinion: PathBuf,
+    pub(super) servers: Vec<Server>,
+    pub(super) addresses: Vec<String>,
+}
+
+impl Cluster {
+    pub(super) fn start(pinion: &Path, directory: &Path, store_count: usize) -> Result<Self> {
+        fresh(directory)?;
+        // Stores that are stopped or overloaded on purpose would bury the results in warnings.
+        let stores = stores::start_with(pinion, directory, store_count, &["--log-level", "error"])?;
+        let (servers, addresses) = stores.into_iter().unzip();
+        Ok(Self { pinion: pinion.to_owned(), servers, addresses })
+    }
+
+    /// Splits the keys of one interface into `count` regions, and spreads their leaders.
+    pub(super) fn split(&self, interface: Interface, count: NonZeroUsize) -> Result<()> {
+        // A new region has its parent's leader. So fewer leaders have to move if large regions are
+        // spread first, and then split further.
+        let stride = count.get().div_ceil(SPLIT_KEYS_MAX);
+        let (coarse, fine): (Vec<_>, Vec<_>) = (1..count.get()).partition(|at| at % stride == 0);
+        for indexes in [coarse, fine] {
+            for chunk in indexes.chunks(SPLIT_KEYS_MAX) {
+                let keys = chunk.iter().map(|&index| first_key(index, count));
+                shell::output(self.command("split", interface).args(keys))?;
+            }
+            if !indexes.is_empty() && self.servers.len() > 1 {
+                shell::output(&mut self.command("scatter", interface))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Waits until all regions have their voters, and the leaders are spread and stay in place.
+    pub(super) fn settle(&self) -> Result<()> {
+        let look = || spread_leaders(&self.regions().ok()?, self.servers.len());
+        stores::wait("the leaders are spread and settled", || {
+            let before = look();
+            std::thread::sleep(SETTLED_AFTER);
+            before.is_some() && before == look()
+        })
+    }
+
+    /// All regions, in the order of their keys. The first one is the system region.
+    pub(super) fn regions(&self) -> Result<Vec<Value>> {
+        stores::regions(&self.pinion, &self.addresses.join(","))
+    }
+
+    fn command(&self, name: &str, interface: Interface) -> Command {
+        let mut command = Command::new(&self.pinion);
+        command.args(["cluster", "--connect", &self.addresses[0], "--timeout", "5m", name]);
+        command.args((interface == Interface::Txn).then_some("--txn"));
+        command
+    }
+}
+
+/// The first key of a region. A key of `pinion bench` is `user` and a hash of 64 bits.
+pub(super) fn first_key(index: usize, count: NonZeroUsize) -> String {
+    format!("user{:016x}", ((index as u128) << 64) / count.get() as u128)
+}
+
+/// The name of a row or a column with so many regions.
+pub(super) fn label(count: usize) -> String {
+    if count == 1 { "1 region".to_owned() } else { format!("{count} regions") }
+}
+
+/// The regions that each store leads, if all are whole and each store leads 90 % of its share.
+fn spread_leaders(regions: &[Value], store_count: usize) -> Option<BTreeMap<u64, Vec<u64>>> {
+    let mut leaders: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for region in regions {
+        if !stores::has_voters(region, store_count) {
+            return None;
+        }
+        leaders.entry(region["leader_store"].as_u64()?).or_default().push(region["id"].as_u64()?);
+    }
+    let least = regions.len() / store_count * 9 / 10;
+    let is_spread = leaders.len() == store_count && leaders.values().all(|led| led.len() >= least);
+    is_spread.then_some(leaders)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn regions_have_equal_parts_of_the_hashes() {
+        let keys = [0, 1, 2].map(|index| first_key(index, 3.try_into().unwrap()));
+        assert_eq!(keys, ["user0000000000000000", "user5555555555555555", "useraaaaaaaaaaaaaaaa"]);
+    }
+
+    #[test]
+    fn every_store_must_lead_about_its_share() {
+        let is_spread = |counts: [usize; 3]| {
+            let led_by = |store: usize| {
+                let region = json!({
+                    "id": 1, "has_leader": true, "leader_store": store,
+                    "peers": [1, 2, 3], "peers_pending": [],
+                });
+                vec![region; counts[store]]
+            };
+            spread_leaders(&[0, 1, 2].map(led_by).concat(), 3).is_some()
+        };
+        assert!(is_spread([1, 1, 1]) && is_spread([21, 22, 23]));
+        assert!(!is_spread([2, 1, 0]) && !is_spread([10, 28, 28]));
+    }
+}

@@ -1,0 +1,144 @@
+//! `cargo xtask bench regions`: the cost of the same keys in one region and in many.
+//!
+//! Each number of regions has its own cluster of three stores. Transfers get new clusters, so that
+//! no cluster carries the idle regions of another row.
+
+use super::bounds::{Bound, Verdicts};
+use super::cluster::{Cluster, label};
+use super::load::{Client, Cost, Interface, Load, Operation};
+use super::rounds::{Results, RoundsArguments, System, Systems};
+use crate::server::Server;
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use std::num::NonZeroUsize;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const EARLIER: &str = "1 region, earlier";
+
+/// The rows and columns to measure.
+#[derive(Args)]
+pub(crate) struct RegionsArguments {
+    /// The loads, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "put,batch-put,batch-get,transfer")]
+    rows: Vec<Row>,
+    /// The numbers of regions, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "1,64,1024")]
+    regions: Vec<NonZeroUsize>,
+    /// Different keys
+    #[arg(long, default_value_t = 100_000)]
+    keys: u64,
+    #[command(flatten)]
+    rounds: RoundsArguments,
+    /// Folder on a real disk, in which the data get a temporary folder
+    #[arg(long)]
+    directory: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Row {
+    Put,
+    BatchPut,
+    Get,
+    BatchGet,
+    Transfer,
+}
+
+impl Row {
+    fn load(self) -> Load {
+        match self {
+            Self::Put => Load::single(Operation::Put, 4, 64),
+            Self::BatchPut => Load::batched(Operation::Put),
+            Self::Get => Load::single(Operation::Get, 4, 64),
+            Self::BatchGet => Load::batched(Operation::Get),
+            Self::Transfer => Load::single(Operation::Transfer, 4, 16),
+        }
+    }
+
+    /// The bounds of 64 regions relative to one, and of 1,024 relative to 64.
+    fn bounds(self) -> (Bound, Bound) {
+        match self {
+            Self::Put => (Bound::new(2.2, 1.3), Bound::aim(1.3)),
+            Self::BatchPut => (Bound::new(2.5, 1.5), Bound::NONE),
+            Self::Get => (Bound::NONE, Bound::NONE),
+            Self::BatchGet => (Bound::new(1.7, 1.1), Bound::new(1.5, 1.1)),
+            Self::Transfer => (Bound::new(3.5, 2.0), Bound::aim(1.3)),
+        }
+    }
+}
+
+pub(super) fn run(arguments: &RegionsArguments) -> Result<()> {
+    let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
+    let mut columns: Vec<_> =
+        earlier.iter().map(|earlier| (EARLIER.to_owned(), earlier, NonZeroUsize::MIN)).collect();
+    columns.extend(arguments.regions.iter().map(|&count| (label(count.get()), &pinion, count)));
+    let loads: Vec<_> = arguments.rows.iter().map(|row| row.load()).collect();
+    let mut results = Results::new()?;
+    for interface in [Interface::Raw, Interface::Txn] {
+        let loads: Vec<_> =
+            loads.iter().copied().filter(|load| load.interface() == interface).collect();
+        if loads.is_empty() {
+            continue;
+        }
+        let directory = super::data_folder(arguments.directory.as_deref())?;
+        let mut systems = Systems::default();
+        for (index, (name, pinion, count)) in columns.iter().enumerate() {
+            let data = directory.path().join(index.to_string());
+            systems.add(name, Filled::start(pinion, &data, interface, *count, arguments.keys)?)?;
+        }
+        systems.measure(loads, &arguments.rounds, &mut results)?;
+    }
+    results.print(&loads, &arguments.rounds)?;
+    judge(&arguments.rows, &results, earlier.is_some())
+}
+
+fn judge(rows: &[Row], results: &Results, has_earlier: bool) -> Result<()> {
+    let [one, many, most] = [1, 64, 1024].map(label);
+    let mut verdicts = Verdicts::default();
+    let mut compare = |systems: [&str; 2], bound: fn(Row) -> Bound| {
+        for &row in rows {
+            results.judge(&mut verdicts, row.load(), systems, bound(row));
+        }
+    };
+    compare([&many, if has_earlier { EARLIER } else { &one }], |row| row.bounds().0);
+    compare([&most, &many], |row| row.bounds().1);
+    compare([&one, EARLIER], |_| Bound::floor(1.0));
+    verdicts.finish("ratio of processor times")
+}
+
+/// A cluster that holds all keys.
+struct Filled {
+    cluster: Cluster,
+    client: Client,
+}
+
+impl Filled {
+    fn start(
+        pinion: &Path,
+        directory: &Path,
+        interface: Interface,
+        regions: NonZeroUsize,
+        keys: u64,
+    ) -> Result<Self> {
+        let cluster = Cluster::start(pinion, directory, 3)?;
+        // The split comes before the keys, so that it does not change how they are stored.
+        cluster.split(interface, regions)?;
+        cluster.settle()?;
+        let address = cluster.addresses.join(",");
+        let client = Client { pinion: pinion.to_owned(), address, keys, cpu: None };
+        client.fill(interface)?;
+        Ok(Self { cluster, client })
+    }
+}
+
+impl System for Filled {
+    fn servers(&self) -> &[Server] {
+        &self.cluster.servers
+    }
+
+    fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
+        // The stores were stopped, which may have caused elections.
+        self.cluster.settle()?;
+        self.client.measure(load, duration, self.servers())
+    }
+}
