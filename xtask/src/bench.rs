@@ -15,11 +15,13 @@ mod postgres;
 pub(crate) mod redis;
 mod regions;
 mod reports;
+mod resp;
 mod restart;
 mod rounds;
 mod snapshot;
 mod txn;
 mod usage;
+mod valkey;
 
 use crate::workspace::{self, Tree};
 use crate::{setup, shell};
@@ -65,6 +67,8 @@ pub(crate) enum Bench {
     Regions(regions::RegionsArguments),
     /// Processor time of 10,000 idle regions, and how soon they take writes after a store is killed
     IdleRegions(idle_regions::IdleRegionsArguments),
+    /// One store beside Valkey, Redis and Kvrocks, with pipelines and batches
+    Valkey(valkey::ValkeyArguments),
     /// The server beside Redis, each in turn on one processor, with durable writes
     Redis(redis::RedisArguments),
     /// Three stores beside a cluster of three etcd members, in turn, with durable writes and
@@ -142,6 +146,7 @@ fn measure(bench: &Bench) -> Result<()> {
         }
         Bench::Regions(arguments) => regions::run(arguments),
         Bench::IdleRegions(arguments) => idle_regions::run(arguments),
+        Bench::Valkey(arguments) => valkey::run(arguments),
         Bench::Redis(arguments) => redis::run(arguments),
         Bench::Etcd(arguments) => etcd::run(arguments),
         Bench::Postgres(arguments) => postgres::run(arguments),

@@ -29,6 +29,38 @@ pub(crate) fn debian(packages: &[&str]) -> Result<()> {
         .with_context(|| format!("this task needs Debian's packages {list}"))
 }
 
+/// Installs the newest version of a package of conda-forge, once, in a folder of its own under
+/// target/conda. Returns that folder, or says why it cannot be had.
+pub(crate) fn conda(package: &str) -> Option<PathBuf> {
+    let install = || {
+        let prefix = std::path::absolute(workspace::target().join("conda").join(package))?;
+        let stamp = prefix.join("installed");
+        if !stamp.exists() {
+            eprintln!("installing {package} from conda-forge");
+            let mut create = shell::command("micromamba", ["create", "--yes", "--quiet", package]);
+            create.args(["--override-channels", "--channel", "conda-forge", "--prefix"]);
+            shell::quietly(create.arg(&prefix))?;
+            std::fs::write(stamp, "")?;
+        }
+        anyhow::Ok(prefix)
+    };
+    install()
+        .inspect_err(|error| eprintln!("warning: no {package} from conda-forge: {error:#}"))
+        .ok()
+}
+
+/// The version number that a program prints for `--version`.
+pub(crate) fn version(program: &Path) -> Result<String> {
+    let printed = shell::output(Command::new(program).arg("--version"))?;
+    let number = version_number(&printed).map(str::to_owned);
+    number.with_context(|| format!("{} printed no version: {printed}", program.display()))
+}
+
+fn version_number(printed: &str) -> Option<&str> {
+    let is_number = |word: &&str| word.starts_with(|first: char| first.is_ascii_digit());
+    printed.split([' ', '=', '\n']).find(is_number)
+}
+
 fn installed(package: &str) -> bool {
     shell::output(&mut shell::command("dpkg-query", ["-W", "-f", "${db:Status-Status}", package]))
         .is_ok_and(|status| status == "installed")
@@ -76,4 +108,16 @@ pub(crate) fn python(requirements: &str) -> Result<PathBuf> {
     shell::run(pip.arg(&requirements))?;
     std::fs::write(stamp, wanted)?;
     Ok(interpreter)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_the_first_number() {
+        assert_eq!(version_number("Redis server v=8.8.0 sha=00000000:1 bits=64"), Some("8.8.0"));
+        assert_eq!(version_number("etcd Version: 3.4.23\nGit SHA: none"), Some("3.4.23"));
+        assert_eq!(version_number("unknown option"), None);
+    }
 }

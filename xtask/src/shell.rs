@@ -41,6 +41,16 @@ pub(crate) fn succeeds(command: &mut Command) -> bool {
         .is_ok_and(|status| status.success())
 }
 
+/// Runs `command`, and shows its standard error only if it fails.
+pub(crate) fn quietly(command: &mut Command) -> Result<()> {
+    let line = show(command);
+    let output = command.output().with_context(|| format!("cannot run `{line}`"))?;
+    if !output.status.success() {
+        bail!("`{line}` failed: {}\n{}", output.status, String::from_utf8_lossy(&output.stderr));
+    }
+    Ok(())
+}
+
 /// What `command` prints; fails unless it succeeds.
 pub(crate) fn output(command: &mut Command) -> Result<String> {
     let line = show(command);

@@ -1,6 +1,6 @@
 //! Clusters of real stores on this machine, each a process, mostly of one core.
 
-use crate::server::{Server, found};
+use crate::server::{Server, found, fresh, pinned};
 use crate::shell;
 use anyhow::{Result, ensure};
 use serde_json::Value;
@@ -70,6 +70,15 @@ pub(crate) fn start_with_cores(
         command.args(["--join", address]);
     }
     Server::start(&mut command)
+}
+
+/// Starts a new store of one core, with all of its threads on one processor.
+pub(crate) fn start_pinned(pinion: &Path, cpu: usize, directory: &Path) -> Result<Store> {
+    fresh(directory)?;
+    found(pinion, directory)?;
+    let mut command = pinned(cpu, pinion);
+    command.args(["server", "--cores", "1", "--cpus", "none", "--log-level", "warn"]);
+    Server::start(command.arg("--data-dir").arg(directory))
 }
 
 /// What `pinion cluster` prints of every region, as JSON.

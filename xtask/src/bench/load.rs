@@ -128,6 +128,8 @@ impl Client {
     ) -> Result<Cost> {
         let mut command = self.command(load.interface());
         command.args(load.arguments().split(' ')).args(["--no-load", "--keep"]);
+        // With one seed, each round would ask for the keys that the last one left in the caches.
+        command.args(["--seed", &fastrand::u32(..).to_string()]);
         command.args(["--warmup", &format!("{}ms", WARMUP.as_millis())]);
         command.args(["--duration", &format!("{}ms", duration.as_millis())]);
         let child = command.stdout(Stdio::piped()).spawn()?;

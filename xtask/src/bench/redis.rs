@@ -1,4 +1,4 @@
-//! `cargo xtask bench redis`: the server beside Debian's Redis with `appendfsync always`.
+//! `cargo xtask bench redis`: the server beside Redis with `appendfsync always`.
 //!
 //! One processor belongs to the server under test, another to the client. The two servers run in
 //! turn, several times, and the medians count, so that a slow minute of the machine falls on both.
@@ -10,20 +10,16 @@ mod slow_disk;
 
 use super::against::AgainstArguments;
 use super::reports;
+use super::resp::{Installed, Product};
 use crate::dist::ProgramArguments;
-use crate::server::{
-    Server, figure, found, free_port, fresh, median, operations_per_second, pinned,
-};
+use crate::server::{Server, figure, found, fresh, median, operations_per_second, pinned};
 use crate::workspace::{self, Tree};
-use crate::{setup, shell};
+use crate::{setup, shell, stores};
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
-use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
-use std::time::{Duration, Instant};
+use std::process::Command;
 
-const START_MAX: Duration = Duration::from_secs(30);
 /// How many times more commands a row gets that sends them in batches.
 const BATCHED_TIMES: u64 = 8;
 
@@ -156,7 +152,7 @@ struct Figures {
 }
 
 pub(crate) fn run(arguments: &RedisArguments) -> Result<()> {
-    setup::debian(&["redis-server", "redis-tools", "util-linux"])?;
+    setup::debian(&["util-linux"])?;
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-redis"));
     let build = |tree: &Tree| tree.build_release("pinion", "pinion", &[]);
@@ -171,21 +167,28 @@ pub(crate) fn run(arguments: &RedisArguments) -> Result<()> {
         return Ok(std::fs::remove_dir_all(&directory)?);
     }
     let pinion = arguments.program.path()?;
+    let peer = Product::Redis.install()?;
+    println!("The peer is {}.\n", peer.name);
     if arguments.tables.contains(&Table::Mixed) {
-        print_table(&measure_mixed(arguments, &pinion, &directory)?);
+        print_table(&measure_mixed(arguments, &peer, &pinion, &directory)?);
     }
-    single::run(arguments, &pinion, &directory)?;
+    single::run(arguments, &peer, &pinion, &directory)?;
     Ok(std::fs::remove_dir_all(&directory)?)
 }
 
-fn measure_mixed(arguments: &RedisArguments, pinion: &Path, directory: &Path) -> Result<Figures> {
+fn measure_mixed(
+    arguments: &RedisArguments,
+    peer: &Installed,
+    pinion: &Path,
+    directory: &Path,
+) -> Result<Figures> {
     let mut figures = Figures {
         rows: ROWS.iter().map(|_| (Vec::new(), Vec::new())).collect(),
         half_load: HALF_LOAD.map(|name| (name, Vec::new())),
     };
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
-        measure_redis(arguments, &directory.join("redis"), &mut figures)?;
+        measure_redis(arguments, peer, &directory.join("redis"), &mut figures)?;
         let rates = measure_pinion(arguments, pinion, &directory.join("pinion"), &ROWS)?;
         for ((_, ours), rate) in figures.rows.iter_mut().zip(rates) {
             ours.push(rate);
@@ -197,17 +200,18 @@ fn measure_mixed(arguments: &RedisArguments, pinion: &Path, directory: &Path) ->
 
 fn measure_redis(
     arguments: &RedisArguments,
+    peer: &Installed,
     directory: &Path,
     figures: &mut Figures,
 ) -> Result<()> {
-    let (_server, port) = start_redis(arguments, directory)?;
+    let (_server, port) = peer.start(arguments.server_cpu, directory)?;
     for (row, (redis, _)) in
         ROWS.iter().zip(&mut figures.rows).filter(|(row, _)| !row.redis.is_empty())
     {
         // It counts commands; batched rows get more of them, so that every row lasts some seconds.
         let commands =
             arguments.requests * if row.redis.contains(&"-P") { BATCHED_TIMES } else { 1 };
-        let mut client = pinned(arguments.client_cpu, Path::new("redis-benchmark"));
+        let mut client = pinned(arguments.client_cpu, &peer.tool("redis-benchmark"));
         client.args(["-p", &port, "-n", &commands.to_string(), "-d", "100", "--csv"]);
         client.args(["-r", &arguments.keys.to_string()]).args(row.redis);
         let printed = shell::output(&mut client)?;
@@ -219,43 +223,6 @@ fn measure_redis(
     Ok(())
 }
 
-/// Starts Redis with an empty folder, and waits until it serves; gives its port too.
-fn start_redis(arguments: &RedisArguments, directory: &Path) -> Result<(Server, String)> {
-    fresh(directory)?;
-    let port = free_port()?;
-    let mut server = pinned(arguments.server_cpu, Path::new("redis-server"));
-    server.args([
-        "--port",
-        &port,
-        "--bind",
-        "127.0.0.1",
-        "--appendonly",
-        "yes",
-        "--appendfsync",
-        "always",
-    ]);
-    server.args(["--save", "", "--auto-aof-rewrite-percentage", "0", "--dir"]).arg(directory);
-    let server = Server::spawn(server.stdout(Stdio::null()))?;
-    let deadline = Instant::now() + START_MAX;
-    while TcpStream::connect(format!("127.0.0.1:{port}")).is_err() {
-        anyhow::ensure!(Instant::now() < deadline, "redis-server does not answer");
-        std::thread::sleep(Duration::from_millis(50));
-    }
-    Ok((server, port))
-}
-
-/// Starts our server with an empty folder; gives its address too.
-fn start_pinion(
-    arguments: &RedisArguments,
-    pinion: &Path,
-    directory: &Path,
-) -> Result<(Server, String)> {
-    fresh(directory)?;
-    found(pinion, directory)?;
-    let mut command = pinned(arguments.server_cpu, pinion);
-    Server::start(command.args(SERVER).arg(directory))
-}
-
 /// Operations a second of each row.
 fn measure_pinion(
     arguments: &RedisArguments,
@@ -263,7 +230,7 @@ fn measure_pinion(
     directory: &Path,
     rows: &[Row],
 ) -> Result<Vec<f64>> {
-    let (_server, address) = start_pinion(arguments, pinion, directory)?;
+    let (_server, address) = stores::start_pinned(pinion, arguments.server_cpu, directory)?;
     let measure = |row: &Row| {
         let client = pinned(arguments.client_cpu, pinion);
         let rate = operations_per_second(&bench(arguments, client, &address, row.pinion)?)?;

@@ -5,11 +5,12 @@
 //! That window is ahead of the client's own by the few milliseconds that the client needs to start.
 
 use super::slow_disk::SlowDisk;
-use super::{HALF_LOAD_DEPTH, RedisArguments, Table, add_bench, start_pinion, start_redis};
+use super::{HALF_LOAD_DEPTH, RedisArguments, Table, add_bench};
 use crate::bench::reports;
+use crate::bench::resp::Installed;
 use crate::bench::usage::{Counters, QUIET_STOLEN_PERCENT_MAX, Usage};
 use crate::server::{Server, figure, median, operations_per_second, pinned};
-use crate::shell;
+use crate::{shell, stores};
 use anyhow::{Result, ensure};
 use std::path::Path;
 use std::process::{Command, Stdio};
@@ -47,7 +48,12 @@ const COLUMNS: [(&str, usize, Figure); 9] = [
 ];
 
 /// Measures the rows of the chosen tables, and prints their medians and verdicts.
-pub(super) fn run(arguments: &RedisArguments, pinion: &Path, directory: &Path) -> Result<()> {
+pub(super) fn run(
+    arguments: &RedisArguments,
+    peer: &Installed,
+    pinion: &Path,
+    directory: &Path,
+) -> Result<()> {
     let chosen = ROWS.iter().filter(|row| arguments.tables.contains(&row.table));
     let mut rows: Vec<_> = chosen.map(|row| (row, Runs::default())).collect();
     if rows.is_empty() {
@@ -65,7 +71,7 @@ pub(super) fn run(arguments: &RedisArguments, pinion: &Path, directory: &Path) -
             // The servers take turns at being first.
             for is_redis in [run % 2 == 1, run % 2 == 0] {
                 let (server, runs, run) = match is_redis {
-                    true => ("Redis", &mut runs.redis, row.redis(arguments, &data)?),
+                    true => ("Redis", &mut runs.redis, row.redis(arguments, peer, &data)?),
                     false => ("Pinion", &mut runs.pinion, row.pinion(arguments, pinion, &data)?),
                 };
                 eprintln!("  {}", row.line(server, &[run]));
@@ -108,8 +114,8 @@ struct Run {
 type Figure = fn(&Run) -> f64;
 
 impl Row {
-    fn redis(&self, arguments: &RedisArguments, data: &Path) -> Result<Run> {
-        let (server, port) = start_redis(arguments, data)?;
+    fn redis(&self, arguments: &RedisArguments, peer: &Installed, data: &Path) -> Result<Run> {
+        let (server, port) = peer.start(arguments.server_cpu, data)?;
         // Unlike the program's path, this link stays valid if the program is rebuilt meanwhile.
         let xtask = format!("/proc/{}/exe", std::process::id());
         let mut client = pinned(arguments.client_cpu, Path::new(&xtask));
@@ -121,7 +127,7 @@ impl Row {
     }
 
     fn pinion(&self, arguments: &RedisArguments, pinion: &Path, data: &Path) -> Result<Run> {
-        let (server, address) = start_pinion(arguments, pinion, data)?;
+        let (server, address) = stores::start_pinned(pinion, arguments.server_cpu, data)?;
         // One put waits until the server has a leader, so that the client starts without delay.
         let mut put = Command::new(pinion);
         put.args(["bench", "raw", "--connect", &address, "--reports", "none"]);

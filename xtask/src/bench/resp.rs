@@ -1,0 +1,182 @@
+//! Servers that speak the protocol of Redis, set up to sync each write before they answer.
+
+use super::load::{Cost, Load, Operation, VALUE_BYTES, WARMUP};
+use super::usage::processor_time;
+use crate::server::{Server, free_port, fresh, pinned};
+use crate::{setup, shell, stores};
+use anyhow::{Context, Result, ensure};
+use clap::ValueEnum;
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpStream;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+/// With 12 digits behind it, a key has 20 bytes, as in `pinion bench`.
+const KEY_PREFIX: &str = "user0000";
+/// Pairs in one command while the keys are written first.
+const FILL_BATCH: u64 = 1000;
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
+pub(super) enum Product {
+    Valkey,
+    Redis,
+    Kvrocks,
+}
+
+impl Product {
+    /// The name of the program, and of its package in conda-forge and Debian.
+    fn package(self) -> &'static str {
+        match self {
+            Self::Valkey => "valkey-server",
+            Self::Redis => "redis-server",
+            Self::Kvrocks => "kvrocks",
+        }
+    }
+
+    /// Installs the build of conda-forge, or else Debian's.
+    pub(super) fn install(self) -> Result<Installed> {
+        let package = self.package();
+        let prefix = match setup::conda(package) {
+            Some(prefix) => prefix,
+            None => setup::debian(&[package]).map(|()| "/usr".into())?,
+        };
+        let server = prefix.join("bin").join(package);
+        let name = format!("{self:?} {}", setup::version(&server)?);
+        Ok(Installed { product: self, server, name })
+    }
+}
+
+pub(super) struct Installed {
+    product: Product,
+    server: PathBuf,
+    /// The product and its version.
+    pub(super) name: String,
+}
+
+impl Installed {
+    /// Another program of the same package.
+    pub(super) fn tool(&self, name: &str) -> PathBuf {
+        self.server.with_file_name(name)
+    }
+
+    /// Starts a server on one processor with an empty folder. Returns it and its port.
+    pub(super) fn start(&self, cpu: usize, directory: &Path) -> Result<(Server, String)> {
+        fresh(directory)?;
+        let port = free_port()?;
+        let mut command = pinned(cpu, &self.server);
+        command.args(["--port", &port, "--bind", "127.0.0.1", "--dir"]).arg(directory);
+        if self.product == Product::Kvrocks {
+            // Its workers block in a sync, so it needs several even on one processor.
+            command.args(["--rocksdb.write_options.sync", "yes"]);
+        } else {
+            command.args(["--appendonly", "yes", "--appendfsync", "always"]);
+            command.args(["--save", "", "--auto-aof-rewrite-percentage", "0"]);
+        }
+        let server = Server::spawn(command.stdout(Stdio::null()))?;
+        stores::wait(&format!("{} serves", self.name), || connect(&port).is_ok())?;
+        Ok((server, port))
+    }
+}
+
+fn connect(port: &str) -> std::io::Result<TcpStream> {
+    TcpStream::connect(format!("127.0.0.1:{port}"))
+}
+
+/// redis-benchmark as the client of a server.
+pub(super) struct Client {
+    pub(super) benchmark: PathBuf,
+    pub(super) port: String,
+    pub(super) keys: u64,
+    pub(super) cpu: usize,
+}
+
+impl Client {
+    /// Writes every key once. The random keys of redis-benchmark would leave some out.
+    pub(super) fn fill(&self) -> Result<()> {
+        let mut stream = BufReader::new(connect(&self.port)?);
+        for first in (0..self.keys).step_by(FILL_BATCH.try_into()?) {
+            let count = FILL_BATCH.min(self.keys - first);
+            let mut command = format!("*{}\r\n$4\r\nMSET\r\n", 1 + 2 * count).into_bytes();
+            for key in first..first + count {
+                for word in [format!("{KEY_PREFIX}{key:012}"), value()] {
+                    write!(command, "${}\r\n{word}\r\n", word.len())?;
+                }
+            }
+            stream.get_mut().write_all(&command)?;
+            let mut reply = String::new();
+            stream.read_line(&mut reply)?;
+            ensure!(reply == "+OK\r\n", "MSET was answered with {reply:?}");
+        }
+        Ok(())
+    }
+
+    /// Runs a load for about `duration`. redis-benchmark takes only a number of commands, so the
+    /// warm-up finds the rate first.
+    pub(super) fn measure(&self, load: Load, duration: Duration, server: &Server) -> Result<Cost> {
+        let mut turns = 8;
+        let elapsed = loop {
+            let elapsed = self.run(load, turns)?;
+            if elapsed >= WARMUP / 2 {
+                break elapsed;
+            }
+            turns *= 3;
+        };
+        let turns = u32::try_from((duration * turns).as_micros().div_ceil(elapsed.as_micros()))?;
+        let operations = f64::from(turns) * f64::from(load.connections * load.depth * load.batch);
+        let before = processor_time(server.id())?;
+        let elapsed = self.run(load, turns)?;
+        let spent = processor_time(server.id())?.saturating_sub(before);
+        Ok(Cost {
+            rate: operations / elapsed.as_secs_f64(),
+            server_us: spent.as_secs_f64() * 1e6 / operations,
+        })
+    }
+
+    /// Fills the pipeline of each connection `turns` times, and returns how long that took.
+    fn run(&self, load: Load, turns: u32) -> Result<Duration> {
+        let mut command = pinned(self.cpu, &self.benchmark);
+        command.args(["-h", "127.0.0.1", "-p", &self.port, "-r", &self.keys.to_string(), "--csv"]);
+        command.args(["-c", &load.connections.to_string(), "-P", &load.depth.to_string()]);
+        command.args(["-n", &(turns * load.connections * load.depth).to_string()]);
+        command.args(words(load).context("the protocol has no such command")?);
+        let start = Instant::now();
+        shell::quietly(&mut command)?;
+        Ok(start.elapsed())
+    }
+}
+
+/// The command of a load. redis-benchmark replaces each `__rand_int__` with another number.
+fn words(load: Load) -> Option<Vec<String>> {
+    let name = match (load.operation, load.batch) {
+        (Operation::Get, 1) => "GET",
+        (Operation::Get, _) => "MGET",
+        (Operation::Put, 1) => "SET",
+        (Operation::Put, _) => "MSET",
+        (Operation::Transfer, _) => return None,
+    };
+    let mut words = vec![name.to_owned()];
+    for _ in 0..load.batch {
+        words.push(format!("{KEY_PREFIX}__rand_int__"));
+        words.extend((load.operation == Operation::Put).then(value));
+    }
+    Some(words)
+}
+
+fn value() -> String {
+    std::iter::repeat_with(fastrand::alphanumeric).take(VALUE_BYTES).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_is_one_command() {
+        let put = words(Load { batch: 2, ..Load::batched(Operation::Put) }).unwrap();
+        assert_eq!(put[0], "MSET");
+        assert_eq!(put[1..].iter().map(String::len).collect::<Vec<_>>(), [20, 100, 20, 100]);
+        let get = words(Load::single(Operation::Get, 4, 64)).unwrap();
+        assert_eq!(get, ["GET", "user0000__rand_int__"]);
+    }
+}

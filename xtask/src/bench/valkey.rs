@@ -1,0 +1,171 @@
+//! `cargo xtask bench valkey`: one store beside Valkey, Redis and Kvrocks, for clients that
+//! pipeline. Server and client have a processor each, and all keys fit in memory.
+
+use super::bounds::{Bound, Verdicts};
+use super::load::{Client, Cost, Interface, Load, Operation};
+use super::resp::{self, Product};
+use super::rounds::{Results, RoundsArguments, System, Systems};
+use crate::server::Server;
+use crate::stores;
+use anyhow::Result;
+use clap::{Args, ValueEnum};
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+const OURS: &str = "Pinion";
+const EARLIER: &str = "Pinion, earlier";
+
+/// The rows and columns to measure.
+#[derive(Args)]
+pub(crate) struct ValkeyArguments {
+    /// The loads, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "get,batch-get,put,batch-put,put50")]
+    rows: Vec<Row>,
+    /// The other products, with commas between them; without a value, none
+    #[arg(long, value_delimiter = ',', num_args = 0..=1, default_value = "valkey,redis,kvrocks")]
+    peers: Vec<Product>,
+    /// Different keys
+    #[arg(long, default_value_t = 1_000_000)]
+    keys: u64,
+    #[command(flatten)]
+    rounds: RoundsArguments,
+    /// The server's processor
+    #[arg(long, default_value_t = 0)]
+    server_cpu: usize,
+    /// The client's processor
+    #[arg(long, default_value_t = 1)]
+    client_cpu: usize,
+    /// Folder on a real disk, in which the data get a temporary folder
+    #[arg(long)]
+    directory: Option<PathBuf>,
+}
+
+#[derive(Clone, Copy, ValueEnum)]
+enum Row {
+    Get,
+    BatchGet,
+    Put,
+    BatchPut,
+    Put50,
+}
+
+impl Row {
+    /// The load, and the bound of our cost relative to the better of Valkey and Redis.
+    fn load_and_bound(self) -> (Load, Bound) {
+        match self {
+            Self::Get => (Load::single(Operation::Get, 4, 64), Bound::new(1.4, 0.8)),
+            Self::BatchGet => (Load::batched(Operation::Get), Bound::new(1.3, 0.8)),
+            Self::Put => (Load::single(Operation::Put, 4, 64), Bound::new(1.0, 0.6)),
+            Self::BatchPut => (Load::batched(Operation::Put), Bound::NONE),
+            Self::Put50 => (Load::single(Operation::Put, 50, 1), Bound::NONE),
+        }
+    }
+}
+
+pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
+    let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
+    let directory = super::data_folder(arguments.directory.as_deref())?;
+    let mut systems = Systems::default();
+    systems.add(OURS, Store::start(arguments, &pinion, &directory.path().join("pinion"))?)?;
+    if let Some(earlier) = earlier {
+        let data = directory.path().join("earlier");
+        systems.add(EARLIER, Store::start(arguments, &earlier, &data)?)?;
+    }
+    let mut in_memory = Vec::new();
+    for (index, &product) in arguments.peers.iter().enumerate() {
+        match product.install() {
+            Ok(peer) => {
+                let data = directory.path().join(index.to_string());
+                systems.add(&peer.name, Peer::start(arguments, &peer, &data)?)?;
+                in_memory.extend((product != Product::Kvrocks).then_some(peer.name));
+            }
+            // Of the three, only Redis is in every release of Debian.
+            Err(error) if product != Product::Redis => {
+                eprintln!("warning: {product:?} is left out: {error:#}");
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    let (loads, bounds): (Vec<_>, Vec<_>) =
+        arguments.rows.iter().map(|row| row.load_and_bound()).unzip();
+    let mut results = Results::new()?;
+    systems.measure(loads.clone(), &arguments.rounds, &mut results)?;
+    results.print(&loads, &arguments.rounds)?;
+
+    let mut verdicts = Verdicts::default();
+    for (&load, bound) in loads.iter().zip(bounds) {
+        let cost = |peer: &str| results.server_us(load, peer).unwrap_or(f64::INFINITY);
+        if let Some(best) = in_memory.iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
+            results.judge(&mut verdicts, load, [OURS, best], bound);
+        }
+    }
+    for load in loads {
+        results.judge(&mut verdicts, load, [OURS, EARLIER], Bound::floor(1.0));
+    }
+    verdicts.finish("ratio of processor times")
+}
+
+/// One of our stores, with all keys.
+struct Store {
+    server: Server,
+    client: Client,
+}
+
+impl Store {
+    fn start(arguments: &ValkeyArguments, pinion: &Path, directory: &Path) -> Result<Self> {
+        let (server, address) = stores::start_pinned(pinion, arguments.server_cpu, directory)?;
+        let (keys, cpu) = (arguments.keys, Some(arguments.client_cpu));
+        let client = Client { pinion: pinion.to_owned(), address, keys, cpu };
+        client.fill(Interface::Raw)?;
+        server.wait_until_idle()?;
+        warm(Self { server, client })
+    }
+}
+
+impl System for Store {
+    fn servers(&self) -> &[Server] {
+        std::slice::from_ref(&self.server)
+    }
+
+    fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
+        self.client.measure(load, duration, self.servers())
+    }
+}
+
+/// A server of another product, with all keys.
+struct Peer {
+    server: Server,
+    client: resp::Client,
+}
+
+impl Peer {
+    fn start(
+        arguments: &ValkeyArguments,
+        peer: &resp::Installed,
+        directory: &Path,
+    ) -> Result<Self> {
+        let benchmark = Product::Redis.install()?.tool("redis-benchmark");
+        let (server, port) = peer.start(arguments.server_cpu, directory)?;
+        let client =
+            resp::Client { benchmark, port, keys: arguments.keys, cpu: arguments.client_cpu };
+        client.fill()?;
+        server.wait_until_idle()?;
+        warm(Self { server, client })
+    }
+}
+
+impl System for Peer {
+    fn servers(&self) -> &[Server] {
+        std::slice::from_ref(&self.server)
+    }
+
+    fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
+        self.client.measure(load, duration, &self.server)
+    }
+}
+
+/// Reads for a while, so that a server's cache holds the keys that it has flushed.
+fn warm<S: System>(system: S) -> Result<S> {
+    system.measure(Load::batched(Operation::Get), Duration::from_secs(2))?;
+    Ok(system)
+}
