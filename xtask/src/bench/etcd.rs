@@ -4,15 +4,23 @@
 //! The two clusters run in turn, several times, each in a fresh folder on the same disk, and the
 //! medians count. Nothing is bound to a processor. etcd is called twice, through all members and
 //! through its leader alone; the ratio is to whichever of the two was faster.
+//!
+//! The gets of both are linearizable, but our leader answers under a lease, while etcd's asks a
+//! quorum. conda-forge has no newer etcd than Debian.
 
 use super::against::AgainstArguments;
+use super::cluster::{Cluster, label};
+use super::load::{Interface, Load, Operation};
 use super::reports;
+use super::rounds::existing;
 use crate::dist::ProgramArguments;
 use crate::server::{Server, figure, free_port, fresh, median, operations_per_second};
 use crate::workspace::{self, Tree};
 use crate::{setup, shell, stores};
 use anyhow::Result;
-use clap::Args;
+use clap::{Args, ValueEnum};
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -23,11 +31,20 @@ const MEMBERS: usize = 3;
 #[derive(Args)]
 #[command(mut_arg("program", |program| program.conflicts_with("against")))]
 pub(crate) struct EtcdArguments {
+    /// The loads, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "put,put64,batch-put,get,transfer")]
+    rows: Vec<RowName>,
+    /// Our numbers of regions, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "1,64", conflicts_with = "against")]
+    regions: Vec<NonZeroUsize>,
+    /// Call etcd with this `pinion-bench-etcd` program. By default it is built
+    #[arg(long, value_name = "PATH")]
+    etcd_client: Option<PathBuf>,
     /// Alternating runs; the medians count
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 3)]
     runs: usize,
     /// Seconds of each row
-    #[arg(long, default_value_t = 5)]
+    #[arg(long, default_value_t = 2)]
     seconds: u64,
     /// Different keys
     #[arg(long, default_value_t = 100_000)]
@@ -49,73 +66,59 @@ struct Row {
     name: &'static str,
     /// The workload of pinion-bench-etcd.
     etcd: &'static str,
-    /// Arguments of `pinion bench`.
-    pinion: &'static [&'static str],
+    load: Load,
     /// Under which name both print its latency.
     kind: &'static str,
-    /// What the ratio must at least be.
+    /// What the ratio must at least be with one region.
     wanted: f64,
 }
 
-const ROWS: [Row; 6] = [
-    Row {
-        name: "put, 64 clients",
-        etcd: "put",
-        pinion: &["raw", "--workload", "put", "--connections", "4", "--depth", "16"],
-        kind: "update",
-        wanted: 4.0,
-    },
-    Row {
-        name: "put, 64 clients, a connection each",
-        etcd: "put",
-        pinion: &["raw", "--workload", "put", "--connections", "64", "--depth", "1"],
-        kind: "update",
-        wanted: 4.0,
-    },
-    Row {
-        name: "put, 64 clients, 32 in a batch or transaction",
-        etcd: "txn",
-        pinion: &[
-            "raw",
-            "--workload",
-            "put",
-            "--connections",
-            "4",
-            "--depth",
-            "16",
-            "--batch",
-            "32",
-        ],
-        kind: "batch",
-        wanted: 4.0,
-    },
-    Row {
-        name: "linearizable get, 64 clients",
-        etcd: "get",
-        pinion: &["raw", "--workload", "get", "--connections", "4", "--depth", "16"],
-        kind: "read",
-        wanted: 5.0,
-    },
-    Row {
-        name: "transfer, 64 clients: two reads, two writes",
-        etcd: "transfer",
-        pinion: &["txn", "--workload", "transfer", "--connections", "4", "--depth", "16"],
-        kind: "transfer",
-        wanted: 3.0,
-    },
-    Row {
-        name: "the same, our keys in eight regions",
-        etcd: "transfer",
-        pinion: &["txn", "--workload", "transfer", "--connections", "4", "--depth", "16"],
-        kind: "transfer",
-        wanted: 0.0,
-    },
-];
-/// The first of them are about raw keys.
-const RAW_ROWS: usize = 4;
-/// etcd shares one connection among 16 clients, as its own clients do, except where each has its
-/// own.
-const CLIENTS_PER_CONNECTION: [&str; ROWS.len()] = ["16", "1", "16", "16", "16", "16"];
+#[derive(Clone, Copy, ValueEnum)]
+enum RowName {
+    Put,
+    Put64,
+    BatchPut,
+    Get,
+    Transfer,
+}
+
+impl RowName {
+    fn row(self) -> Row {
+        // 16 clients share a connection, as etcd's own clients do.
+        let shared = |operation| Load::single(operation, 4, 16);
+        let load = shared(Operation::Put);
+        let put = Row { name: "put, 64 clients", etcd: "put", load, kind: "update", wanted: 4.0 };
+        match self {
+            Self::Put => put,
+            Self::Put64 => Row {
+                name: "put, 64 clients, a connection each",
+                load: Load::single(Operation::Put, 64, 1),
+                ..put
+            },
+            Self::BatchPut => Row {
+                name: "put, 64 clients, 32 in a batch or transaction",
+                etcd: "txn",
+                load: Load { batch: 32, ..load },
+                kind: "batch",
+                ..put
+            },
+            Self::Get => Row {
+                name: "linearizable get, 64 clients",
+                etcd: "get",
+                load: shared(Operation::Get),
+                kind: "read",
+                wanted: 5.0,
+            },
+            Self::Transfer => Row {
+                name: "transfer, 64 clients: two reads, two writes",
+                etcd: "transfer",
+                load: shared(Operation::Transfer),
+                kind: "transfer",
+                wanted: 3.0,
+            },
+        }
+    }
+}
 
 /// One measurement.
 #[derive(Clone, Copy)]
@@ -129,48 +132,61 @@ struct Figure {
 struct Figures {
     etcd_all: Vec<Figure>,
     etcd_leader: Vec<Figure>,
-    pinion: Vec<Figure>,
+    /// For each number of regions.
+    pinion: BTreeMap<NonZeroUsize, Vec<Figure>>,
 }
 
 pub(crate) fn run(arguments: &EtcdArguments) -> Result<()> {
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-etcd"));
     let build = |tree: &Tree| tree.build_release("pinion", "pinion", &[]);
-    let measure = |pinion: &Path, rows: &[Row]| {
-        measure_pinion(arguments, pinion, &directory.join("pinion"), rows)
+    let measure = |pinion: &Path, rows: &[Row], regions| {
+        measure_pinion(arguments, pinion, &directory.join("pinion"), rows, regions)
     };
+    let chosen = || arguments.rows.iter().map(|name| name.row());
     let rates = |pinion: &Path| {
         // Earlier versions have no transactions.
-        let rows = &ROWS[..RAW_ROWS];
+        let rows: Vec<_> = chosen().filter(|row| row.load.interface() == Interface::Raw).collect();
         let rate = |figure: Figure| figure.operations_a_second;
         let names = rows.iter().map(|row| row.name.to_owned());
-        Ok(names.zip(measure(pinion, rows)?.into_iter().map(rate)).collect())
+        Ok(names.zip(measure(pinion, &rows, NonZeroUsize::MIN)?.into_iter().map(rate)).collect())
     };
     if arguments.against.run(build, rates)? {
         return Ok(std::fs::remove_dir_all(&directory)?);
     }
-    // The client's build reads the types that come with the second of these.
-    setup::debian(&["etcd-server", "libprotobuf-dev", "protobuf-compiler"])?;
+    setup::debian(&["etcd-server"])?;
     let pinion = arguments.program.path()?;
-    let client = Tree::here().build_peers("pinion-bench-etcd")?;
-    let mut figures: [Figures; ROWS.len()] = Default::default();
+    let client = arguments.etcd_client.as_deref().map_or_else(build_client, existing)?;
+    let rows: Vec<_> = chosen().collect();
+    let mut figures: Vec<_> = rows.iter().map(|_| Figures::default()).collect();
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
-        measure_etcd(arguments, &client, &directory.join("etcd"), &mut figures)?;
-        for (figures, figure) in figures.iter_mut().zip(measure(&pinion, &ROWS)?) {
-            figures.pinion.push(figure);
+        measure_etcd(arguments, &client, &directory.join("etcd"), &rows, &mut figures)?;
+        for &regions in &arguments.regions {
+            for (figures, figure) in figures.iter_mut().zip(measure(&pinion, &rows, regions)?) {
+                figures.pinion.entry(regions).or_default().push(figure);
+            }
         }
     }
     std::fs::remove_dir_all(&directory)?;
-    print_table(&figures);
+    let version = setup::version(Path::new("etcd"))?;
+    println!("The peer is etcd {version}. Its gets ask a quorum; Pinion's use a lease.\n");
+    print_table(&rows, &figures);
     Ok(())
+}
+
+fn build_client() -> Result<PathBuf> {
+    // The build reads the types that come with the first of these.
+    setup::debian(&["libprotobuf-dev", "protobuf-compiler"])?;
+    Tree::here().build_peers("pinion-bench-etcd")
 }
 
 fn measure_etcd(
     arguments: &EtcdArguments,
     client: &Path,
     directory: &Path,
-    figures: &mut [Figures; ROWS.len()],
+    rows: &[Row],
+    figures: &mut [Figures],
 ) -> Result<()> {
     fresh(directory)?;
     let (_members, endpoints) = start_etcd(directory)?;
@@ -182,8 +198,8 @@ fn measure_etcd(
         shell::output(command.args(["--seconds", &arguments.seconds.to_string()]))
     };
     call("load", &[])?;
-    for ((row, sharing), figures) in ROWS.iter().zip(CLIENTS_PER_CONNECTION).zip(figures) {
-        let sharing = ["--clients-per-connection", sharing];
+    for (row, figures) in rows.iter().zip(figures) {
+        let sharing = ["--clients-per-connection", &row.load.depth.to_string()];
         figures.etcd_all.push(parse("etcd", row, &call(row.etcd, &sharing)?)?);
         let leader = [&sharing[..], &["--leader-only"]].concat();
         figures.etcd_leader.push(parse("etcd, leader", row, &call(row.etcd, &leader)?)?);
@@ -242,13 +258,13 @@ fn measure_pinion(
     pinion: &Path,
     directory: &Path,
     rows: &[Row],
+    regions: NonZeroUsize,
 ) -> Result<Vec<Figure>> {
-    fresh(directory)?;
-    let stores = stores::start(pinion, directory, MEMBERS)?;
-    let address = &stores[0].1;
+    let cluster = Cluster::start(pinion, directory, MEMBERS)?;
+    let (address, label) = (&cluster.addresses[0], label(regions.get()));
     let bench = |row: &[&str]| {
         let mut command = Command::new(pinion);
-        reports::record(&mut command, "etcd", row)?;
+        reports::record(&mut command, "etcd", &[row, &["in", &label]].concat())?;
         command.args(["bench", row[0], "--connect", address, "--output", "json"]);
         command.args(["--distribution", "uniform", "--records", &arguments.keys.to_string()]);
         command.args(["--value-size", &arguments.value_size.to_string(), "--warmup", "1s"]);
@@ -256,18 +272,21 @@ fn measure_pinion(
             command.args(["--duration", &format!("{}s", arguments.seconds)]).args(&row[1..]),
         )
     };
-    for interface in ["raw", "txn"].into_iter().take(1 + usize::from(rows.len() > RAW_ROWS)) {
-        bench(&[interface, "--workload", "load", "--batch", "100"])?;
-    }
-    let measure = |(place, row): (usize, &Row)| {
-        // The last row is of several regions.
-        if place + 1 == ROWS.len() {
-            stores::split(pinion, address, "2468ace")?;
+    for interface in [Interface::Raw, Interface::Txn] {
+        if rows.iter().any(|row| row.load.interface() == interface) {
+            cluster.split(interface, regions)?;
+            bench(&[interface.name(), "--workload", "load", "--batch", "100"])?;
         }
-        let printed = bench(&[row.pinion, &["--no-load"]].concat())?;
-        parse("pinion", row, &printed)
+    }
+    // One region is also measured with earlier versions, which may never spread their leaders.
+    if regions > NonZeroUsize::MIN {
+        cluster.settle()?;
+    }
+    let measure = |row: &Row| {
+        let line = format!("{} {} --no-load", row.load.interface().name(), row.load.arguments());
+        parse(&label, row, &bench(&line.split(' ').collect::<Vec<_>>())?)
     };
-    rows.iter().enumerate().map(measure).collect()
+    rows.iter().map(measure).collect()
 }
 
 fn parse(who: &str, row: &Row, printed: &str) -> Result<Figure> {
@@ -300,25 +319,27 @@ fn p99_ms(figures: &[Figure]) -> f64 {
     median(&latencies).unwrap_or(0.0)
 }
 
-fn print_table(figures: &[Figures; ROWS.len()]) {
+fn print_table(rows: &[Row], figures: &[Figures]) {
     println!(
-        "| row | etcd, a second | etcd, leader alone | Pinion | ratio | wanted | etcd, p99 | \
-         Pinion, p99 |"
+        "| row | regions | etcd, a second | etcd, leader alone | Pinion | ratio | wanted | \
+         etcd, p99 | Pinion, p99 |"
     );
-    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
-    for (row, figures) in ROWS.iter().zip(figures) {
+    println!("| --- |{}", " ---: |".repeat(8));
+    for (row, figures) in rows.iter().zip(figures) {
         let etcd = figures.etcd();
-        println!(
-            "| {} | {:.0} | {:.0} | {:.0} | {:.1} | {:.0} | {:.1} ms | {:.1} ms |",
-            row.name,
-            rate(&figures.etcd_all),
-            rate(&figures.etcd_leader),
-            rate(&figures.pinion),
-            rate(&figures.pinion) / rate(etcd),
-            row.wanted,
-            p99_ms(etcd),
-            p99_ms(&figures.pinion),
-        );
+        for (regions, pinion) in &figures.pinion {
+            println!(
+                "| {} | {regions} | {:.0} | {:.0} | {:.0} | {:.1} | {} | {:.1} ms | {:.1} ms |",
+                row.name,
+                rate(&figures.etcd_all),
+                rate(&figures.etcd_leader),
+                rate(pinion),
+                rate(pinion) / rate(etcd),
+                if regions.get() == 1 { row.wanted.to_string() } else { String::new() },
+                p99_ms(etcd),
+                p99_ms(pinion),
+            );
+        }
     }
 }
 
@@ -332,7 +353,7 @@ mod tests {
         let figures = Figures {
             etcd_all: vec![figure(1.0), figure(3.0), figure(2.0)],
             etcd_leader: vec![figure(5.0)],
-            pinion: vec![figure(9.0)],
+            pinion: BTreeMap::new(),
         };
         assert_eq!(rate(figures.etcd()).to_string(), "5");
     }

@@ -1,4 +1,4 @@
-//! `cargo xtask bench postgres`: transfers between accounts, by one store of ours and by Debian's
+//! `cargo xtask bench postgres`: transfers between accounts, by one store of ours and by
 //! PostgreSQL.
 //!
 //! Both do the same: a transaction with snapshot isolation begins, reads two accounts, writes both,
@@ -8,13 +8,18 @@
 //! times, and the medians count. What decides is how many transfers a second of the server's
 //! processor time makes: on a small machine the clients take the rest.
 
+use super::cluster::{Cluster, label};
+use super::load::Interface;
 use super::reports;
 use crate::dist::ProgramArguments;
-use crate::server::{Server, figure, found, free_port, fresh, median};
+use crate::server::{Server, figure, free_port, fresh, median};
 use crate::workspace;
 use crate::{setup, shell, stores};
 use anyhow::{Context as _, Result};
-use clap::Args;
+use clap::{Args, ValueEnum};
+use std::collections::BTreeMap;
+use std::num::NonZeroUsize;
+use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -22,11 +27,17 @@ use std::time::Duration;
 /// What is run, and where.
 #[derive(Args)]
 pub(crate) struct PostgresArguments {
+    /// The loads, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "transfer,one-call")]
+    rows: Vec<RowName>,
+    /// Our numbers of regions, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "1,64")]
+    regions: Vec<NonZeroUsize>,
     /// Alternating runs; the medians count
     #[arg(long, default_value_t = 5)]
     runs: usize,
     /// Seconds of each row
-    #[arg(long, default_value_t = 10)]
+    #[arg(long, default_value_t = 4)]
     seconds: u64,
     /// Accounts
     #[arg(long, default_value_t = 100_000)]
@@ -34,15 +45,29 @@ pub(crate) struct PostgresArguments {
     /// Clients, each with one transfer at a time
     #[arg(long, default_value_t = 50)]
     clients: usize,
-    /// Folder on a real disk for the data of both; the user postgres must be able to reach it
+    /// Folder on a real disk for the data of both; under root, the user postgres, or else nobody,
+    /// must be able to reach it
     #[arg(long)]
     directory: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) program: ProgramArguments,
 }
 
+impl PostgresArguments {
+    fn rows(&self) -> impl Iterator<Item = &'static Row> {
+        ROWS.iter().filter(|row| self.rows.contains(&row.id))
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum RowName {
+    Transfer,
+    OneCall,
+}
+
 /// One row of the table.
 struct Row {
+    id: RowName,
     name: &'static str,
     /// The transfer, in the language of pgbench.
     script: &'static str,
@@ -50,12 +75,13 @@ struct Row {
     pinion: &'static [&'static str],
     /// Under which name that prints its latency.
     kind: &'static str,
-    /// What the ratio must at least be.
+    /// What the ratio must at least be with one region.
     wanted: f64,
 }
 
 const ROWS: [Row; 2] = [
     Row {
+        id: RowName::Transfer,
         name: "begin, two reads, two writes, commit",
         script: "\
 BEGIN ISOLATION LEVEL REPEATABLE READ;
@@ -70,6 +96,7 @@ COMMIT;
         wanted: 5.0,
     },
     Row {
+        id: RowName::OneCall,
         name: "one call: a function that changes two balances; `atomicWrite` of two values",
         script: "SELECT transfer(:from, :to);\n",
         pinion: &["--workload", "put", "--batch", "2", "--one-call"],
@@ -106,31 +133,84 @@ struct Figure {
 #[derive(Default)]
 struct Figures {
     postgres: Vec<Figure>,
-    pinion: Vec<Figure>,
+    /// For each number of regions.
+    pinion: BTreeMap<NonZeroUsize, Vec<Figure>>,
 }
 
 pub(crate) fn run(arguments: &PostgresArguments) -> Result<()> {
-    setup::debian(&["postgresql", "util-linux"])?;
+    let postgres = Postgres::install()?;
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-postgres"));
     let pinion = arguments.program.path()?;
     let mut figures: [Figures; ROWS.len()] = Default::default();
     for run in 1..=arguments.runs {
         eprintln!("run {run} of {}", arguments.runs);
-        let postgres = measure_postgres(arguments, &directory.join("postgres"))?;
-        let ours = measure_pinion(arguments, &pinion, &directory.join("pinion"))?;
-        for ((figures, postgres), ours) in figures.iter_mut().zip(postgres).zip(ours) {
-            figures.postgres.push(postgres);
-            figures.pinion.push(ours);
+        let theirs = measure_postgres(arguments, &postgres, &directory.join("postgres"))?;
+        for (figures, figure) in figures.iter_mut().zip(theirs) {
+            figures.postgres.push(figure);
+        }
+        for &regions in &arguments.regions {
+            let ours = measure_pinion(arguments, &pinion, &directory.join("pinion"), regions)?;
+            for (figures, figure) in figures.iter_mut().zip(ours) {
+                if let Some(figure) = figure {
+                    figures.pinion.entry(regions).or_default().push(figure);
+                }
+            }
         }
     }
     std::fs::remove_dir_all(&directory)?;
-    print_table(&figures);
+    println!("The peer is PostgreSQL {}.\n", setup::version(&postgres.programs.join("postgres"))?);
+    print_table(arguments, &figures);
     Ok(())
 }
 
-/// PostgreSQL's own programs, which are not on the path.
-fn programs() -> Result<PathBuf> {
+/// An installation of PostgreSQL.
+struct Postgres {
+    programs: PathBuf,
+    /// The server refuses to run as root. These are the user and the group that it gets instead.
+    owner: Option<(u32, u32)>,
+}
+
+impl Postgres {
+    /// Installs the build of conda-forge, or else Debian's.
+    fn install() -> Result<Self> {
+        if let Some(prefix) = setup::conda("postgresql") {
+            let postgres = Self::at(prefix.join("bin"))?;
+            if shell::succeeds(postgres.program("initdb").arg("--version")) {
+                return Ok(postgres);
+            }
+            eprintln!("warning: PostgreSQL's user cannot run the programs in {}", prefix.display());
+        }
+        setup::debian(&["postgresql"])?;
+        Self::at(debian_programs()?)
+    }
+
+    fn at(programs: PathBuf) -> Result<Self> {
+        let user = if shell::succeeds(&mut shell::command("id", [USER])) { USER } else { "nobody" };
+        let id = |flag| -> Result<u32> {
+            Ok(shell::output(&mut shell::command("id", [flag, user]))?.trim().parse()?)
+        };
+        let owner = if setup::is_root()? { Some((id("-u")?, id("-g")?)) } else { None };
+        Ok(Self { programs, owner })
+    }
+
+    fn program(&self, name: &str) -> Command {
+        let mut command = Command::new(self.programs.join(name));
+        if let Some((user, group)) = self.owner {
+            command.uid(user).gid(group);
+        }
+        command
+    }
+
+    /// Makes an empty folder that the programs may write to.
+    fn fresh(&self, directory: &Path) -> Result<()> {
+        fresh(directory)?;
+        Ok(std::os::unix::fs::chown(directory, self.owner.map(|(user, _)| user), None)?)
+    }
+}
+
+/// The folder of Debian's programs, which are not on the path.
+fn debian_programs() -> Result<PathBuf> {
     let mut versions: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")?
         .map(|entry| Ok(entry?.path().join("bin")))
         .collect::<Result<_>>()?;
@@ -139,27 +219,17 @@ fn programs() -> Result<PathBuf> {
     versions.pop().context("there is no initdb below /usr/lib/postgresql")
 }
 
-/// One of PostgreSQL's programs. The server refuses to run as root.
-fn program(name: &str) -> Result<Command> {
-    let path = programs()?.join(name);
-    if !setup::is_root()? {
-        return Ok(Command::new(path));
-    }
-    let mut command = shell::command("setpriv", ["--reuid", USER, "--regid", USER]);
-    command.arg("--clear-groups").arg(path);
-    Ok(command)
-}
-
-fn measure_postgres(arguments: &PostgresArguments, directory: &Path) -> Result<Vec<Figure>> {
-    fresh(directory)?;
-    if setup::is_root()? {
-        shell::output(shell::command("chown", [USER]).arg(directory))?;
-    }
+fn measure_postgres(
+    arguments: &PostgresArguments,
+    postgres: &Postgres,
+    directory: &Path,
+) -> Result<Vec<Figure>> {
+    postgres.fresh(directory)?;
     let data = directory.join("data");
-    let mut init = program("initdb")?;
+    let mut init = postgres.program("initdb");
     shell::output(init.args(["--auth", "trust", "--username", USER, "--pgdata"]).arg(&data))?;
     let port = free_port()?;
-    let mut command = program("postgres")?;
+    let mut command = postgres.program("postgres");
     command.arg("-D").arg(&data);
     for setting in [
         &format!("port={port}"),
@@ -173,7 +243,8 @@ fn measure_postgres(arguments: &PostgresArguments, directory: &Path) -> Result<V
     }
     let server = Server::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
     let sql = |text: &str| {
-        let mut psql = shell::command("psql", ["--no-psqlrc", "--quiet", "--host", "127.0.0.1"]);
+        let mut psql = postgres.program("psql");
+        psql.args(["--no-psqlrc", "--quiet", "--host", "127.0.0.1"]);
         psql.args(["--username", USER, "--port", &port, "--set", "ON_ERROR_STOP=1"]);
         psql.args(["--command", text]);
         psql
@@ -188,11 +259,8 @@ fn measure_postgres(arguments: &PostgresArguments, directory: &Path) -> Result<V
         let script = directory.join("script.sql");
         std::fs::write(&script, format!("{CHOICE}{}", row.script))?;
         let log = directory.join("log");
-        fresh(&log)?;
-        if setup::is_root()? {
-            shell::output(shell::command("chown", [USER]).arg(&log))?;
-        }
-        let mut bench = program("pgbench")?;
+        postgres.fresh(&log)?;
+        let mut bench = postgres.program("pgbench");
         bench.args(["--host", "127.0.0.1", "--port", &port, "--username", USER, "--no-vacuum"]);
         bench.args(["--protocol", "prepared", "--max-tries", "100", "--log"]);
         bench.args(["--client", &arguments.clients.to_string()]);
@@ -206,9 +274,9 @@ fn measure_postgres(arguments: &PostgresArguments, directory: &Path) -> Result<V
         let transfers = f64::from(u32::try_from(latencies.len())?);
         Ok(report("postgres", row, arguments, transfers, spent, p99(latencies)))
     };
-    let figures = ROWS.iter().map(measure).collect();
+    let figures = arguments.rows().map(measure).collect();
     // Killing the server would leave its child processes behind.
-    let mut stop = program("pg_ctl")?;
+    let mut stop = postgres.program("pg_ctl");
     shell::output(stop.args(["stop", "--mode", "immediate", "--pgdata"]).arg(&data))?;
     figures
 }
@@ -233,20 +301,22 @@ fn p99(mut latencies: Vec<f64>) -> f64 {
     latencies.get(latencies.len() * 99 / 100).copied().unwrap_or_default()
 }
 
+/// A figure for each row that is possible with so many regions.
 fn measure_pinion(
     arguments: &PostgresArguments,
     pinion: &Path,
     directory: &Path,
-) -> Result<Vec<Figure>> {
-    fresh(directory)?;
-    found(pinion, directory)?;
-    let mut command = Command::new(pinion);
-    command.args(["server", "--cores", "1", "--cpus", "none", "--data-dir"]).arg(directory);
-    let (server, address) = Server::start(&mut command)?;
+    regions: NonZeroUsize,
+) -> Result<Vec<Option<Figure>>> {
+    let cluster = Cluster::start(pinion, directory, 1)?;
+    cluster.split(Interface::Txn, regions)?;
+    cluster.settle()?;
+    let (server, address) = (&cluster.servers[0], &cluster.addresses[0]);
+    let label = label(regions.get());
     let bench = |row: &[&str]| {
         let mut command = Command::new(pinion);
-        reports::record(&mut command, "postgres", row)?;
-        command.args(["bench", "txn", "--connect", &address, "--output", "json"]);
+        reports::record(&mut command, "postgres", &[row, &["in", &label]].concat())?;
+        command.args(["bench", "txn", "--connect", address, "--output", "json"]);
         command.args(["--distribution", "uniform", "--value-size", "100"]);
         command.args(["--records", &arguments.accounts.to_string()]);
         command.args(["--connections", &arguments.clients.to_string()]);
@@ -255,14 +325,18 @@ fn measure_pinion(
     };
     bench(&["--workload", "load", "--batch", "100"])?;
     let measure = |row: &Row| {
+        // `atomicWrite` cannot span regions.
+        if row.id == RowName::OneCall && regions > NonZeroUsize::MIN {
+            return Ok(None);
+        }
         let before = server.processor_seconds()?;
         let printed = bench(&[row.pinion, &["--no-load"]].concat())?;
         let spent = server.processor_seconds()? - before;
         let latency = |name: &str| figure(&printed, &format!("/latency_us/{}/{name}", row.kind));
         let transfers = latency("calls")?;
-        Ok(report("pinion", row, arguments, transfers, spent, latency("p99")? / 1000.0))
+        Ok(Some(report(&label, row, arguments, transfers, spent, latency("p99")? / 1000.0)))
     };
-    ROWS.iter().map(measure).collect()
+    arguments.rows().map(measure).collect()
 }
 
 fn report(
@@ -276,38 +350,41 @@ fn report(
     let a_second = transfers / Duration::from_secs(arguments.seconds).as_secs_f64();
     let a_cpu_second = transfers / cpu_seconds.max(0.01);
     eprintln!(
-        "  {who:9} {:50} {a_second:7.0} a second, {a_cpu_second:7.0} a CPU second, \
+        "  {who:10} {:50} {a_second:7.0} a second, {a_cpu_second:7.0} a CPU second, \
          p99 {p99_ms:5.1} ms",
         row.name
     );
     Figure { a_cpu_second, a_second, p99_ms }
 }
 
-fn print_table(figures: &[Figures; ROWS.len()]) {
+fn print_table(arguments: &PostgresArguments, figures: &[Figures; ROWS.len()]) {
     println!(
-        "| transfer | PostgreSQL, a CPU second | Pinion | ratio | wanted | PostgreSQL, a second | \
-         Pinion | PostgreSQL, p99 | Pinion, p99 |"
+        "| transfer | regions | PostgreSQL, a CPU second | Pinion | ratio | wanted | \
+         PostgreSQL, a second | Pinion | PostgreSQL, p99 | Pinion, p99 |"
     );
-    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
-    for (row, Figures { postgres, pinion }) in ROWS.iter().zip(figures) {
+    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
+    for (row, Figures { postgres, pinion }) in arguments.rows().zip(figures) {
         let middle = |figures: &[Figure], of: fn(&Figure) -> f64| {
             median(&figures.iter().map(of).collect::<Vec<_>>()).unwrap_or_default()
         };
         let by_cpu = |figures: &[Figure]| middle(figures, |figure| figure.a_cpu_second);
         let by_time = |figures: &[Figure]| middle(figures, |figure| figure.a_second);
         let p99 = |figures: &[Figure]| middle(figures, |figure| figure.p99_ms);
-        println!(
-            "| {} | {:.0} | {:.0} | {:.1} | {:.0} | {:.0} | {:.0} | {:.1} ms | {:.1} ms |",
-            row.name,
-            by_cpu(postgres),
-            by_cpu(pinion),
-            by_cpu(pinion) / by_cpu(postgres),
-            row.wanted,
-            by_time(postgres),
-            by_time(pinion),
-            p99(postgres),
-            p99(pinion),
-        );
+        for (regions, pinion) in pinion {
+            println!(
+                "| {} | {} | {:.0} | {:.0} | {:.1} | {} | {:.0} | {:.0} | {:.1} ms | {:.1} ms |",
+                row.name,
+                regions,
+                by_cpu(postgres),
+                by_cpu(pinion),
+                by_cpu(pinion) / by_cpu(postgres),
+                if regions.get() == 1 { row.wanted.to_string() } else { String::new() },
+                by_time(postgres),
+                by_time(pinion),
+                p99(postgres),
+                p99(pinion),
+            );
+        }
     }
 }
 
