@@ -28,7 +28,7 @@ use crate::{setup, shell};
 use against::AgainstArguments;
 use anyhow::{Context, Result, ensure};
 use clap::{Args, Subcommand};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
@@ -53,6 +53,9 @@ pub(crate) enum Bench {
         /// Run one busy loop on each processor meanwhile, each in a session of its own
         #[arg(long)]
         busy: bool,
+        /// Run this `pinion-bench-peers` program. By default it is built
+        #[arg(long, value_name = "PATH", conflicts_with = "against")]
+        program: Option<PathBuf>,
         /// Passed on to the program in benches/peers; `--help` lists its flags
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
@@ -139,7 +142,9 @@ pub(crate) fn run(arguments: &BenchArguments) -> Result<()> {
 
 fn measure(bench: &Bench) -> Result<()> {
     match bench {
-        Bench::Peers { against, busy, arguments } => peers(against, *busy, arguments),
+        Bench::Peers { against, busy, program, arguments } => {
+            peers(against, *busy, program.as_deref(), arguments)
+        }
         Bench::Raft { arguments } => {
             let program = Tree::here().build_peers("pinion-bench-raft")?;
             shell::run(&mut in_peers(&program, arguments))
@@ -170,21 +175,37 @@ fn data_folder(parent: Option<&Path>) -> Result<TempDir> {
     Ok(TempDir::with_prefix_in("bench-", parent)?)
 }
 
-fn peers(against: &AgainstArguments, is_busy: bool, arguments: &[String]) -> Result<()> {
-    setup::debian(&["librocksdb-dev", "libclang-14-dev"])?;
-    let build = |tree: &Tree| tree.build_peers("pinion-bench-peers");
+fn peers(
+    against: &AgainstArguments,
+    is_busy: bool,
+    program: Option<&Path>,
+    arguments: &[String],
+) -> Result<()> {
     // The loops start after the build, which they would slow down.
     let start_loops = || is_busy.then(busy::start).transpose();
     let measure = |program: &Path| {
         let _loops = start_loops()?;
         engine_alone(program, arguments)
     };
-    if against.run(build, measure)? {
+    if against.run(|tree| build_engines(tree, None), measure)? {
         return Ok(());
     }
-    let program = build(&Tree::here())?;
+    let program = match program {
+        Some(program) => rounds::existing(program)?,
+        None => build_engines(&Tree::here(), setup::conda("rocksdb").as_deref())?,
+    };
     let _loops = start_loops()?;
     shell::run(&mut in_peers(&program, arguments))
+}
+
+/// Builds the program of `bench peers` with the RocksDB under `prefix`, or else with Debian's.
+fn build_engines(tree: &Tree, prefix: Option<&Path>) -> Result<PathBuf> {
+    setup::debian(&["libclang1-14", "libclang-common-14-dev"])?;
+    if prefix.is_none() {
+        setup::debian(&["librocksdb-dev"])?;
+    }
+    let library = prefix.map(|prefix| ("ROCKSDB_LIB_DIR", prefix.join("lib")));
+    tree.build_peers_with("pinion-bench-peers", library.as_slice())
 }
 
 /// Every workload of our engine alone, with values of 100 bytes: operations in a second of

@@ -59,14 +59,30 @@ impl Tree {
     ) -> Result<PathBuf> {
         let features = features.join(",");
         let more = if features.is_empty() { vec![] } else { vec!["--features", &features] };
-        build(&self.root, &self.target, package, binary, &more)
+        build(&self.root, &self.target, package, binary, &more, &[])
     }
 
     /// Builds a program of benches/peers, a workspace of its own, and gives its path. A package
     /// there has the name of its program.
     pub(crate) fn build_peers(&self, package: &str) -> Result<PathBuf> {
+        self.build_peers_with(package, &[])
+    }
+
+    /// The same with more variables in cargo's environment.
+    pub(crate) fn build_peers_with(
+        &self,
+        package: &str,
+        environment: &[(&str, PathBuf)],
+    ) -> Result<PathBuf> {
         let target = self.target.join("peers");
-        build(&self.root.join("benches/peers"), &target, package, package, &["--locked"])
+        build(
+            &self.root.join("benches/peers"),
+            &target,
+            package,
+            package,
+            &["--locked"],
+            environment,
+        )
     }
 }
 
@@ -76,9 +92,11 @@ fn build(
     package: &str,
     binary: &str,
     more: &[&str],
+    environment: &[(&str, PathBuf)],
 ) -> Result<PathBuf> {
     let mut cargo =
         shell::command("cargo", ["build", "--release", "--package", package, "--bin", binary]);
+    cargo.envs(environment.iter().cloned());
     shell::run(cargo.args(more).current_dir(workspace).env("CARGO_TARGET_DIR", target))?;
     let path = target.join("release").join(binary);
     if !path.exists() {

@@ -40,6 +40,8 @@ pub(crate) struct Options {
     pub(crate) path: PathBuf,
     /// Bytes of the block cache.
     pub(crate) cache_bytes: usize,
+    /// Whether reads must bypass the kernel's page cache. Ours always do.
+    pub(crate) reads_directly: bool,
     /// Bytes of one memtable.
     pub(crate) memtable_bytes: usize,
     pub(crate) logging: Logging,
@@ -53,6 +55,11 @@ pub(crate) trait Engine: Sized + 'static {
     fn block_on<T: 'static>(future: impl Future<Output = T> + 'static) -> Result<T>;
 
     async fn open(options: &Options) -> Result<Self>;
+
+    /// The version of the library, if Cargo.lock does not decide it.
+    fn version(&self) -> Option<&str> {
+        None
+    }
 
     /// What `Durability::Logged` means with these options, in words for the report.
     fn logged_means(options: &Options) -> String;

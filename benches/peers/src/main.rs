@@ -4,6 +4,7 @@
 //! CPU time of the whole process, background work included, is what a neighbour on the machine
 //! disturbs least. Each engine runs in a process of its own, so that memory and time are its own.
 
+mod beyond_memory;
 mod data;
 mod engine;
 mod engines;
@@ -17,6 +18,7 @@ use engine::{Engine, Logging, Options};
 use serde_json::Value;
 use std::fs::File;
 use std::io::{BufRead, BufReader, Write};
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use workload::{Bench, Config, FRESH, LOADED};
@@ -24,20 +26,31 @@ use workload::{Bench, Config, FRESH, LOADED};
 #[derive(Parser)]
 #[command(about = "The engine beside RocksDB and fjall")]
 struct Arguments {
+    /// Measure gets from the disk, with direct reads. The defaults become: five rounds of 3 s with
+    /// our engine and RocksDB, 1 GB of values of 1 KiB, and a cache of 64 MiB
+    #[arg(long)]
+    beyond_memory: bool,
+    /// Rounds of all engines in turn; the medians count
+    #[arg(long, default_value = "1", default_value_if("beyond_memory", "true", "5"))]
+    rounds: NonZeroUsize,
     /// Engines, the one that ratios are of first
     #[arg(long, value_delimiter = ',', default_value = "pinion,rocksdb,fjall")]
+    #[arg(default_value_if("beyond_memory", "true", "pinion,rocksdb"))]
     engines: Vec<String>,
     /// Workloads; all of them by default
     #[arg(long, value_delimiter = ',')]
+    #[arg(default_value_if("beyond_memory", "true", "get-hit,get-hit-32"))]
     workloads: Vec<String>,
     /// Lengths of values
     #[arg(long, value_delimiter = ',', default_value = "100,1024")]
+    #[arg(default_value_if("beyond_memory", "true", "1024"))]
     value_bytes: Vec<usize>,
     /// Keys; by default 2,000,000 with values under 512 bytes, 1,000,000 otherwise
     #[arg(long)]
     keys: Option<u64>,
     /// Seconds of each phase that is bounded by time
     #[arg(long, default_value_t = 8.0)]
+    #[arg(default_value_if("beyond_memory", "true", "3"))]
     seconds: f64,
     /// Seconds of overwriting
     #[arg(long, default_value_t = 30.0)]
@@ -52,6 +65,7 @@ struct Arguments {
     #[arg(long, default_value_t = 1024)]
     log_buffer_kib: usize,
     #[arg(long, default_value_t = 4096)]
+    #[arg(default_value_if("beyond_memory", "true", "64"))]
     cache_mib: usize,
     #[arg(long, default_value_t = 64)]
     memtable_mib: usize,
@@ -82,7 +96,7 @@ fn main() -> Result<()> {
 fn compare(arguments: &Arguments) -> Result<()> {
     ensure!(!arguments.engines.is_empty(), "name an engine");
     let mut lines = Vec::new();
-    for value_bytes in &arguments.value_bytes {
+    for value_bytes in (0..arguments.rounds.get()).flat_map(|_| &arguments.value_bytes) {
         for engine in &arguments.engines {
             let mut worker = Command::new(std::env::current_exe()?);
             worker.args(std::env::args_os().skip(1));
@@ -104,6 +118,10 @@ fn compare(arguments: &Arguments) -> Result<()> {
         File::create(&arguments.json).with_context(|| arguments.json.display().to_string())?;
     for line in &lines {
         writeln!(json, "{line}")?;
+    }
+    report::print_versions(&lines, &arguments.engines);
+    if arguments.beyond_memory {
+        return beyond_memory::judge(&lines, &arguments.engines, &arguments.value_bytes);
     }
     report::print(&lines, &arguments.engines);
     Ok(())
@@ -127,6 +145,7 @@ fn run<E: Engine>(name: &str, arguments: &Arguments) -> Result<()> {
         options: Options {
             path: path.clone(),
             cache_bytes: arguments.cache_mib << 20,
+            reads_directly: arguments.beyond_memory,
             memtable_bytes: arguments.memtable_mib << 20,
             logging: arguments.logging,
             log_buffer_bytes: arguments.log_buffer_kib << 10,

@@ -25,6 +25,16 @@ pub(crate) fn print(lines: &[Value], engines: &[String]) {
     }
 }
 
+/// Prints the version of each engine that has reported one.
+pub(crate) fn print_versions(lines: &[Value], engines: &[String]) {
+    for engine in engines {
+        let line = lines.iter().find(|line| line["engine"] == engine.as_str());
+        if let Some(version) = line.and_then(|line| line["version"].as_str()) {
+            println!("{engine} has version {version}.");
+        }
+    }
+}
+
 fn print_table(lines: &[&Value], engines: &[String]) {
     let mut header = vec!["workload".to_owned()];
     for engine in engines {
@@ -61,9 +71,7 @@ struct Cell {
 
 impl Cell {
     fn of(lines: &[&Value], engine: &str, workload: &str) -> Self {
-        let line =
-            lines.iter().find(|line| line["engine"] == engine && line["workload"] == workload);
-        let number = |name: &str| line.and_then(|line| line[name].as_f64());
+        let number = |name| median(lines, engine, workload, name);
         Self {
             cpu_us: number("cpu_us_per_operation"),
             rate: number("operations_per_second"),
@@ -72,8 +80,17 @@ impl Cell {
     }
 }
 
+/// The median of a field over all rounds.
+pub(crate) fn median(lines: &[&Value], engine: &str, workload: &str, field: &str) -> Option<f64> {
+    let rounds =
+        lines.iter().filter(|line| line["engine"] == engine && line["workload"] == workload);
+    let mut numbers: Vec<f64> = rounds.filter_map(|line| line[field].as_f64()).collect();
+    numbers.sort_by(f64::total_cmp);
+    numbers.get(numbers.len() / 2).copied()
+}
+
 /// The workloads in the order in which they ran.
-fn workloads<'a>(lines: &[&'a Value]) -> Vec<&'a str> {
+pub(crate) fn workloads<'a>(lines: &[&'a Value]) -> Vec<&'a str> {
     let mut names = Vec::new();
     for name in lines.iter().filter_map(|line| line["workload"].as_str()) {
         if !names.contains(&name) {
@@ -83,11 +100,11 @@ fn workloads<'a>(lines: &[&'a Value]) -> Vec<&'a str> {
     names
 }
 
-fn ratio(left: Option<f64>, right: Option<f64>) -> Option<f64> {
+pub(crate) fn ratio(left: Option<f64>, right: Option<f64>) -> Option<f64> {
     Some(left? / right.filter(|right| *right > 0.0)?)
 }
 
-fn show(number: Option<f64>, digits: usize) -> String {
+pub(crate) fn show(number: Option<f64>, digits: usize) -> String {
     number.map_or_else(String::new, |number| format!("{number:.digits$}"))
 }
 

@@ -8,6 +8,7 @@
 //! | fill-sync-32 | the same by 32 clients at once: group commit | 32 |
 //! | load | before those below: permuted order, batches of 1000, settled, one scan over all | 1 |
 //! | get-hit | gets of present keys, a fifth of the time as warm-up | 1 |
+//! | get-hit-32 | the same with 32 gets in flight; for data beyond memory | 32 |
 //! | get-miss | gets of absent keys between present ones | 1 |
 //! | scan-100 | 100 pairs from a present key on | 1 |
 //! | read-while-writing | one client gets, another overwrites in open loop at a rate; a write's latency counts from when it was due | 2 |
@@ -69,11 +70,13 @@ pub(crate) struct Bench<E: Engine> {
     config: Config,
     engine: Option<Arc<E>>,
     loaded: bool,
+    /// The clients of all reading phases so far.
+    reader_count: usize,
 }
 
 impl<E: Engine> Bench<E> {
     pub(crate) fn new(name: String, config: Config) -> Self {
-        Self { name, config, engine: None, loaded: false }
+        Self { name, config, engine: None, loaded: false, reader_count: 0 }
     }
 
     pub(crate) async fn run(&mut self, workload: &str) -> Result<()> {
@@ -88,7 +91,8 @@ impl<E: Engine> Bench<E> {
             self.load().await?;
         }
         match workload {
-            "get-hit" | "get-miss" | "scan-100" => self.read(workload).await,
+            "get-hit" | "get-miss" | "scan-100" => self.read(workload, 1).await,
+            "get-hit-32" => self.read(workload, 32).await,
             "read-while-writing" => self.read_while_writing().await,
             "overwrite" => self.overwrite().await,
             "delete" => self.delete().await,
@@ -221,11 +225,11 @@ impl<E: Engine> Bench<E> {
         Ok(())
     }
 
-    async fn read(&mut self, workload: &str) -> Result<()> {
+    async fn read(&mut self, workload: &str, clients: usize) -> Result<()> {
         // What warms up is not counted.
-        self.readers(workload, self.config.seconds / 5.0).await?;
+        self.readers(workload, clients, self.config.seconds / 5.0).await?;
         let usage = Usage::begin()?;
-        let record = self.readers(workload, self.config.seconds).await?;
+        let record = self.readers(workload, clients, self.config.seconds).await?;
         let expected = if workload == "get-miss" { 0 } else { record.operations() };
         if record.found < expected || (workload == "get-miss" && record.found > 0) {
             bail!(
@@ -235,18 +239,23 @@ impl<E: Engine> Bench<E> {
                 record.operations()
             );
         }
-        self.finish(workload, 1, &record, &usage, false).await
+        self.finish(workload, clients, &record, &usage, false).await
     }
 
-    async fn readers(&self, workload: &str, seconds: f64) -> Result<Record> {
+    async fn readers(&mut self, workload: &str, clients: usize, seconds: f64) -> Result<Record> {
+        // Each client needs a new seed, or it would ask for the keys that the warm-up has cached.
+        let first = self.reader_count;
+        self.reader_count += clients;
         let shared = self.phase(seconds);
         let records = if workload == "scan-100" {
-            self.clients(1, async move |engine: &E, id| scan_client(engine, &shared, id).await)
-                .await?
+            self.clients(clients, async move |engine: &E, id| {
+                scan_client(engine, &shared, first + id).await
+            })
+            .await?
         } else {
             let absent = workload == "get-miss";
-            self.clients(1, async move |engine: &E, id| {
-                get_client(engine, &shared, id, absent).await
+            self.clients(clients, async move |engine: &E, id| {
+                get_client(engine, &shared, first + id, absent).await
             })
             .await?
         };
@@ -302,7 +311,7 @@ impl<E: Engine> Bench<E> {
     fn print(&self, workload: &str, clients: usize, parts: &[Value]) {
         let mut line = json!({
             "engine": self.name, "workload": workload, "clients": clients, "keys": self.config.keys,
-            "value_bytes": self.config.value_bytes,
+            "value_bytes": self.config.value_bytes, "version": self.engine().version(),
             "logged_means": E::logged_means(&self.config.options),
         });
         for (name, value) in parts.iter().filter_map(Value::as_object).flatten() {

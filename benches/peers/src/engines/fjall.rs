@@ -1,7 +1,7 @@
 //! fjall 3.
 
 use crate::engine::{Durability, Engine, Logging, Options, on_threads, poll_ready};
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use fjall::config::CompressionPolicy;
 use fjall::{CompressionType, Database, Keyspace, KeyspaceCreateOptions, PersistMode};
 use std::future::Future;
@@ -25,6 +25,7 @@ impl Engine for Fjall {
     }
 
     async fn open(options: &Options) -> Result<Self> {
+        ensure!(!options.reads_directly, "fjall cannot bypass the page cache");
         let manual = options.logging == Logging::Buffered;
         let database = Database::builder(&options.path)
             .cache_size(u64::try_from(options.cache_bytes)?)

@@ -1,9 +1,10 @@
-//! RocksDB: Debian's librocksdb.
+//! RocksDB, as a shared library of conda-forge or Debian.
 
 use crate::engine::{Durability, Engine, Logging, Options, on_threads, poll_ready};
 use anyhow::Result;
 use rocksdb::{BlockBasedOptions, Cache, DB, WriteBatch, WriteOptions};
 use std::future::Future;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 pub(crate) struct RocksDb {
     db: DB,
+    version: Option<String>,
     logged: WriteOptions,
     synced: WriteOptions,
 }
@@ -29,7 +31,6 @@ impl Engine for RocksDb {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&Cache::new_lru_cache(options.cache_bytes)?);
         table.set_bloom_filter(10.0, false);
-        table.set_format_version(5);
         let mut settings = rocksdb::Options::default();
         settings.create_if_missing(true);
         settings.set_block_based_table_factory(&table);
@@ -40,6 +41,8 @@ impl Engine for RocksDb {
         settings.set_max_open_files(-1);
         settings.set_bytes_per_sync(1 << 20);
         settings.set_compression_type(rocksdb::DBCompressionType::None);
+        settings.set_use_direct_reads(options.reads_directly);
+        settings.set_use_direct_io_for_flush_and_compaction(options.reads_directly);
         if options.logging == Logging::Buffered {
             settings.set_manual_wal_flush(true);
             settings.set_writable_file_max_buffer_size(u64::try_from(options.log_buffer_bytes)?);
@@ -47,7 +50,11 @@ impl Engine for RocksDb {
         let db = DB::open(&settings, &options.path)?;
         let mut synced = WriteOptions::default();
         synced.set_sync(true);
-        Ok(Self { db, logged: WriteOptions::default(), synced })
+        Ok(Self { db, version: version(&options.path), logged: WriteOptions::default(), synced })
+    }
+
+    fn version(&self) -> Option<&str> {
+        self.version.as_deref()
     }
 
     fn logged_means(options: &Options) -> String {
@@ -134,4 +141,12 @@ impl RocksDb {
             Durability::Synced => &self.synced,
         }
     }
+}
+
+/// The version in a database's OPTIONS file. The binding has no call for it.
+fn version(database: &Path) -> Option<String> {
+    let mut files = std::fs::read_dir(database).ok()?.flatten();
+    let file = files.find(|file| file.file_name().to_string_lossy().starts_with("OPTIONS-"))?;
+    let text = std::fs::read_to_string(file.path()).ok()?;
+    text.lines().find_map(|line| line.trim().strip_prefix("rocksdb_version=")).map(str::to_owned)
 }
