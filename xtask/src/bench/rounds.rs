@@ -140,7 +140,7 @@ impl Results {
             }
         }
         println!(
-            "Medians of {} rounds of {} s; ± is half the range of the rounds. Stolen time: {:.1} %.",
+            "Medians of {} rounds of {} s; ± is half their range. Stolen time: {:.1} %.",
             arguments.rounds,
             arguments.seconds,
             Ticks::read()?.stolen_percent_since(self.start)
