@@ -84,6 +84,11 @@ impl Bench {
             self.load(arguments).await?;
         }
         let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
+        if !arguments.warmup.is_zero() {
+            // This fills the region cache. The calls would look up one region at a time, which can
+            // outlast the warm-up. If it fails, they still do that.
+            let _ = or_signal(self.cluster.regions()).await.context(NOT_MEASURED)?;
+        }
         let started = wall_clock() + arguments.warmup;
         let log = folder.map(|folder| folder.begin_log(started)).transpose()?;
         let outcome = self.make_calls(arguments, Purpose::Measurement(log)).await?;
