@@ -13,10 +13,13 @@
 
 use crate::table::{EntryKind, EntryRef};
 
-/// Length of a chunk; a longer entry has a chunk of its own.
+/// Length of a chunk at most; a longer entry has a chunk of its own.
 const CHUNK_BYTES: usize = 1 << 20;
-/// Room that the first chunk starts with, so that many small trees cost little.
-const FIRST_CHUNK_BYTES: usize = 8 << 10;
+/// Length of the first chunks, so that many small trees cost little.
+const FIRST_CHUNK_BYTES: usize = 2 << 10;
+/// A new chunk adds at most one part in so many to the arena. Its unused room counts against the
+/// budget of all memtables.
+const GROWTH_SHARE: usize = 16;
 const UNIT: usize = 8;
 const UNITS_BITS: u32 = (CHUNK_BYTES / UNIT).trailing_zeros();
 const HEADER_LEN: usize = 16;
@@ -53,13 +56,12 @@ impl Arena {
 
     pub(super) fn push(&mut self, entry: EntryRef<'_>) -> Position {
         let len = Self::entry_len(entry.key, entry.value);
-        if self.chunks.last().is_none_or(|chunk| chunk.len() + len > CHUNK_BYTES) {
+        if self.chunks.last().is_none_or(|chunk| chunk.len() + len > chunk.capacity()) {
             self.add_chunk(len);
         }
         let number = self.chunks.len() - 1;
         let chunk = &mut self.chunks[number];
         let offset = chunk.len();
-        let capacity = chunk.capacity();
         let tag = (entry.sequence << 1) | u64::from(entry.kind == EntryKind::Put);
         chunk.extend_from_slice(&tag.to_le_bytes());
         chunk.extend_from_slice(&length(entry.key).to_le_bytes());
@@ -67,14 +69,13 @@ impl Arena {
         chunk.extend_from_slice(entry.key);
         chunk.extend_from_slice(entry.value);
         chunk.resize(offset + len, 0);
-        self.allocated += chunk.capacity() - capacity;
         position(number, offset)
     }
 
     fn add_chunk(&mut self, len: usize) {
-        let capacity =
-            if self.chunks.is_empty() { FIRST_CHUNK_BYTES.max(len) } else { CHUNK_BYTES.max(len) };
-        let chunk = Vec::with_capacity(capacity);
+        let wanted = (self.allocated / GROWTH_SHARE).clamp(FIRST_CHUNK_BYTES, CHUNK_BYTES);
+        // With few lengths, the allocator can give one memtable the chunks that another has freed.
+        let chunk = Vec::with_capacity(len.max(1 << wanted.ilog2()));
         self.allocated += chunk.capacity();
         self.chunks.push(chunk);
     }
@@ -182,6 +183,18 @@ mod tests {
             assert_eq!(arena.entry(position), entry(b"key", sequence, value));
             assert_eq!(arena.key(position), (&b"key"[..], sequence));
         }
+    }
+
+    #[test]
+    fn a_growing_arena_copies_nothing_and_has_little_unused_room() {
+        let mut arena = Arena::default();
+        let first = arena.push(entry(b"key", 1, &[1; 109]));
+        let address = arena.key(first).0.as_ptr();
+        for count in 2..20_000 {
+            arena.push(entry(b"key", 2, &[1; 109]));
+            assert!(arena.allocated <= count * 136 + FIRST_CHUNK_BYTES, "{count} entries");
+        }
+        assert_eq!(arena.key(first).0.as_ptr(), address);
     }
 
     #[test]
