@@ -1,42 +1,47 @@
 //! How large levels should be, and how far they are from it.
 //!
 //! The last level holds most of the data; each level above it is meant to be `level_ratio` times
-//! smaller, up to the first that is no larger than what level 0 brings at once. Levels between
-//! level 0 and that one are empty, so that a small tree has two levels and the space that old
-//! versions take stays a constant part of all (RocksDB's `level_compaction_dynamic_level_bytes`;
-//! Dong et al., "Optimizing Space Amplification in RocksDB", CIDR 2017, §3.1).
+//! smaller, so that the space that old versions take stays a constant part of all (RocksDB's
+//! `level_compaction_dynamic_level_bytes`; Dong et al., "Optimizing Space Amplification in
+//! RocksDB", CIDR 2017, §3.1).
+//!
+//! Level 0 is compacted into the smallest level that can hold it. Its real size decides that, not
+//! the setting for a memtable: when many regions share a core's memory and log, their flushes are
+//! small, and to merge each few of them into a whole region would rewrite it again and again.
 
 use crate::tree::{LAST_LEVEL, Levels, TreeOptions};
 
-/// A level may be so many times larger than what level 0 brings at once before another is put above
-/// it: to merge level 0 into a larger level costs less than to write everything once more.
-const BASE_SLACK: u64 = 3;
+/// A level of less than one part in so many of a table gets no level above it. The fixed cost of
+/// more files would outweigh the bytes that are saved.
+const SMALL_LEVEL_SHARE: u64 = 16;
 
 /// The sizes that a family's levels should have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Shape {
     /// The level into which level 0 is compacted.
     pub(super) base: usize,
-    /// Bytes that a level may have; 0 above the base, no bound for the last.
+    /// Bytes that a level may have; 0 for an unused level, no bound for the last.
     pub(super) targets: [u64; LAST_LEVEL + 1],
 }
 
 impl Shape {
     pub(super) fn of(levels: &Levels, options: &TreeOptions) -> Self {
         let largest = (1..=LAST_LEVEL).map(|level| levels.bytes(level)).max().unwrap_or(0);
-        Self::with_largest(largest, options)
+        // A backlog in level 0 must not choose a larger level: its compaction would take longer.
+        Self::with_sizes(largest, levels.bytes(0).min(options.base_bytes()), options)
     }
 
-    fn with_largest(largest: u64, options: &TreeOptions) -> Self {
+    fn with_sizes(largest: u64, level0: u64, options: &TreeOptions) -> Self {
         let mut targets = [0; LAST_LEVEL + 1];
         targets[LAST_LEVEL] = u64::MAX;
         let mut size = largest;
-        let mut base = LAST_LEVEL;
-        while base > 1 && size > options.base_bytes() * BASE_SLACK {
-            base -= 1;
-            size /= options.level_ratio.max(2);
-            targets[base] = size;
+        for level in (1..LAST_LEVEL).rev() {
+            if size > options.table_bytes / SMALL_LEVEL_SHARE {
+                size /= options.level_ratio.max(2);
+                targets[level] = size;
+            }
         }
+        let base = (1..LAST_LEVEL).find(|level| level0 < targets[*level]).unwrap_or(LAST_LEVEL);
         Self { base, targets }
     }
 
@@ -45,7 +50,7 @@ impl Shape {
         let bytes = levels.bytes(level);
         match (bytes, self.targets[level]) {
             (0, _) => 0.0,
-            // Above the base nothing should be; what is there goes down soon, and blocks nothing.
+            // The tables of an unused level go down soon, and block nothing.
             (_, 0) => 1.5,
             (bytes, target) => ratio(bytes, target),
         }
@@ -86,13 +91,9 @@ mod tests {
     use super::*;
 
     fn shape(largest: u64) -> Shape {
-        let options = TreeOptions {
-            memtable_bytes: 100,
-            level0_tables: 4,
-            level_ratio: 10,
-            ..TreeOptions::default()
-        };
-        Shape::with_largest(largest, &options)
+        let options =
+            TreeOptions { table_bytes: 16_000, level_ratio: 10, ..TreeOptions::default() };
+        Shape::with_sizes(largest, 400, &options)
     }
 
     #[test]

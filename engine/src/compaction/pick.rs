@@ -119,14 +119,14 @@ fn most_urgent(
         };
         return Some((score, plan));
     }
-    let plan = plan_deletion(family, levels, shape.base, conditions);
-    plan.or_else(|| plan_for_room(family, levels, shape.base, conditions)).map(|plan| (1.0, plan))
+    // Tombstones free room where the data is, so they go down as far as they can.
+    let plan = plan_deletion(family, levels, conditions);
+    plan.or_else(|| plan_for_room(family, levels, conditions)).map(|plan| (1.0, plan))
 }
 
 fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> Plan {
     let upper: Vec<_> = levels.level(0).to_vec();
-    // Levels between level 0 and the base may still hold what a larger tree left there: then its
-    // first one is the output's.
+    // Newer entries must stay above older ones, so no level with tables is skipped.
     let output_level = (1..base).find(|level| !levels.level(*level).is_empty()).unwrap_or(base);
     let first = upper.iter().map(|table| &table.first).min().expect("level 0 has tables");
     let end = upper.iter().map(|table| &table.end).max().expect("level 0 has tables");
@@ -217,7 +217,6 @@ fn widened(
 fn plan_deletion(
     family: ColumnFamily,
     levels: &Levels,
-    base: usize,
     conditions: &Conditions<'_>,
 ) -> Option<Plan> {
     let options = conditions.options;
@@ -232,7 +231,7 @@ fn plan_deletion(
         conditions.has_due_garbage(table) || (!table.tombstones.is_empty() && frees_much(&table))
     };
     if levels.level(0).iter().any(is_due) {
-        return Some(plan_level0(family, levels, base));
+        return Some(plan_level0(family, levels, LAST_LEVEL));
     }
     let below = |wanted: &dyn Fn(&&Rc<TableHandle>) -> bool| {
         (1..=LAST_LEVEL).find_map(|level| levels.level(level).iter().find(wanted))
@@ -252,13 +251,15 @@ fn plan_deletion(
 fn plan_for_room(
     family: ColumnFamily,
     levels: &Levels,
-    base: usize,
     conditions: &Conditions<'_>,
 ) -> Option<Plan> {
     let room = conditions.last_room.filter(|_| conditions.snapshots.is_empty())?;
     let has_tombstones = |table: &&Rc<TableHandle>| table.reference.meta.tombstones > 0;
-    let newest =
-        levels.level(0).iter().find(has_tombstones).map(|_| plan_level0(family, levels, base));
+    let newest = levels
+        .level(0)
+        .iter()
+        .find(has_tombstones)
+        .map(|_| plan_level0(family, levels, LAST_LEVEL));
     let below = (1..LAST_LEVEL).flat_map(|level| levels.level(level).iter()).filter(has_tombstones);
     let below = below.map(|table| plan_table(family, levels, table, conditions.options));
     // Tombstones may delete less than it seems. After a failure, nothing counts as deleted.
@@ -284,8 +285,13 @@ fn covers_much(table: &TableHandle, levels: &Levels) -> bool {
     if table.tombstones.is_empty() {
         return false;
     }
-    let below = (table.level() + 1..=LAST_LEVEL).find(|level| !levels.level(*level).is_empty());
-    let Some(level) = below else { return true };
+    let mut below = (table.level() + 1..=LAST_LEVEL)
+        .filter(|level| !levels.level(*level).is_empty())
+        .peekable();
+    below.peek().is_none() || below.any(|level| covers_much_of(table, levels, level))
+}
+
+fn covers_much_of(table: &TableHandle, levels: &Levels, level: usize) -> bool {
     let cost = table.bytes + overlapping_bytes(levels, level, &table.first, &table.end);
     let freed: u64 = table
         .tombstones

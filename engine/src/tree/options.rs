@@ -78,7 +78,7 @@ impl TreeOptions {
         }
     }
 
-    /// Bytes that the first level below level 0 takes at most.
+    /// Bytes of level 0 at its compaction, if full memtables were flushed.
     pub(crate) fn base_bytes(&self) -> u64 {
         self.memtable_bytes as u64 * self.level0_tables.max(1) as u64
     }

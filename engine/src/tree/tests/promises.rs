@@ -595,3 +595,28 @@ fn on_a_full_disk_few_deletions_are_compacted_if_the_output_fits() {
         assert_eq!(tree.state().tables.iter().map(|table| table.meta.entries).sum::<u64>(), 10);
     });
 }
+
+#[test]
+fn small_flushes_do_not_rewrite_a_large_tree() {
+    simulated(1, |directory| async {
+        let options = TreeOptions { table_bytes: 1 << 20, ..TreeOptions::default() };
+        let mut fixture = Fixture::new(directory, options).await;
+        (0..4000).for_each(|number| fixture.put(&key(number), &[1; 100]));
+        fixture.flush().await;
+        fixture.tree.settle().await.unwrap();
+        let large = fixture.tree.state().tables.remove(0);
+        for number in 0..12 {
+            fixture.put(&key(number), b"new");
+            fixture.put(&key(3999 - number), b"new");
+            fixture.flush().await;
+            fixture.compact_all().await;
+        }
+        assert_eq!(fixture.shape(), [0, 0, 0, 0, 0, 0, 1, 1]);
+        assert!(fixture.tree.state().tables.contains(&large));
+        // This range has nothing in the small level, and nearly all of the large one.
+        fixture.delete_range(&key(100), &key(3900));
+        fixture.flush().await;
+        fixture.compact_all().await;
+        assert!(fixture.tree.size().table_bytes < large.meta.file_len / 10);
+    });
+}
