@@ -82,6 +82,12 @@ impl Tree {
         debt
     }
 
+    /// Drops the cached debt after one of its conditions has changed.
+    pub(crate) fn forget_debt(&self) {
+        self.version().debt.set(None);
+        self.0.files.watch.notify();
+    }
+
     /// Does one compaction, the most urgent; `false` when none is due.
     ///
     /// # Errors
@@ -123,7 +129,7 @@ impl Tree {
         // The cached debt may be older than a snapshot or this failure. With a stale debt, the
         // engine would pick this tree again and again without yielding.
         if matches!(step, Ok(CompactionStep::Idle) | Err(_)) {
-            version.debt.set(None);
+            self.forget_debt();
         }
         drop(version);
         drop(turn);
@@ -152,7 +158,7 @@ impl Tree {
     /// deletion makes a compaction due whose output fits.
     pub(crate) fn set_last_room(&self, bytes: Option<u64>) {
         self.0.compactor.last_room.set(bytes);
-        self.version().debt.set(None);
+        self.forget_debt();
     }
 
     fn conditions(&self) -> Conditions<'_> {

@@ -2,7 +2,8 @@
 //!
 //! - [`open`]: what the log and the manifests say after a start;
 //! - [`edits`]: manifest edits as records of the log, and manifest files as their checkpoints;
-//! - [`maintenance`]: which tree to flush or compact next;
+//! - [`maintenance`]: which tree to flush or compact next; [`needs`]: the figures for that;
+//! - [`log_bound`]: the regions that keep the log from shrinking;
 //! - [`examine()`]: a stopped store as a start would find it;
 //! - [`region`]: a region that is open, and who has it;
 //! - [`removal`]: removing regions, and what nobody owns;
@@ -23,8 +24,10 @@ mod edits;
 mod examine;
 mod incoming;
 mod install;
+mod log_bound;
 mod maintenance;
 mod manifest_file;
+mod needs;
 mod open;
 mod options;
 mod region;
@@ -66,6 +69,7 @@ pub(crate) struct Inner {
     pub(crate) cache: Rc<BlockCache>,
     pub(crate) tree_env: Rc<TreeEnv>,
     pub(crate) regions: RefCell<BTreeMap<RegionId, Rc<OpenRegion>>>,
+    needs: RefCell<needs::Needs>,
     pub(crate) maintenance: Maintenance,
     pub(crate) counters: statistics::Counters,
     pub(crate) patience: Patience,
@@ -147,7 +151,7 @@ impl Engine {
 
     /// Bytes in the memtables of all trees.
     pub fn memtable_bytes(&self) -> usize {
-        self.0.regions.borrow().values().map(|region| region.tree.memtable_bytes()).sum()
+        self.needs().memtable_bytes.total()
     }
 
     /// Compacts a region's log through `(index, term)`, which is applied, and keeps the owner's

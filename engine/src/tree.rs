@@ -33,6 +33,7 @@ mod source;
 mod space;
 mod turn;
 mod version;
+mod watch;
 
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
 pub use self::iterator::{IterOptions, TreeIterator};
@@ -48,6 +49,7 @@ use self::row_owners::RowOwners;
 pub(crate) use self::source::{Source, TablesSource};
 pub(crate) use self::turn::Turn;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
+pub(crate) use self::watch::Changed;
 
 use crate::Error;
 use crate::batch::BatchView;
@@ -217,7 +219,11 @@ impl Tree {
         self.0.row_owners.invalidate(batch, &self.0.env.cache);
         let full = {
             let view = self.0.view.borrow();
+            let before = view.active.allocated_bytes();
             view.active.write(batch, applied);
+            if view.active.allocated_bytes() != before {
+                self.0.files.watch.notify();
+            }
             view.active.allocated_bytes() >= MEMTABLE_BYTES_MAX
         };
         if full {
@@ -354,6 +360,7 @@ impl Tree {
         let version = self.0.view.borrow().version.clone();
         let is_damaged = version.tables().any(|table| table.table.is_damaged());
         self.0.is_damaged.set(is_damaged);
+        self.0.files.watch.notify();
         is_damaged
     }
 
@@ -406,7 +413,7 @@ impl Tree {
         }
         let sequence = self.last_sequence().max(state.last_sequence);
         let active = Rc::new(Memtable::new(state.applied(), sequence));
-        *self.0.view.borrow_mut() = Rc::new(View { active, rotated: Vec::new(), version });
+        self.set_view(View { active, rotated: Vec::new(), version });
         *self.0.state.borrow_mut() = state;
         for family in ColumnFamily::ALL {
             self.0.row_owners.invalidate_family(family);
@@ -463,6 +470,11 @@ impl Tree {
         self.0.view.borrow().clone()
     }
 
+    fn set_view(&self, view: View) {
+        *self.0.view.borrow_mut() = Rc::new(view);
+        self.0.files.watch.notify();
+    }
+
     pub(crate) fn version(&self) -> Rc<Version> {
         self.0.view.borrow().version.clone()
     }
@@ -503,7 +515,7 @@ impl Tree {
         let is_flushed = |memtable: &&Rc<Memtable>| {
             memtables.iter().any(|flushed| Rc::ptr_eq(flushed, memtable))
         };
-        *self.0.view.borrow_mut() = Rc::new(View {
+        self.set_view(View {
             active: view.active.clone(),
             rotated: view
                 .rotated

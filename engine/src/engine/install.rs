@@ -117,7 +117,7 @@ impl Engine {
         self.0.log.applied(id, position.0);
         self.0.log.reclaim();
         let region = OpenRegion::new(id, generation, tree.clone(), manifest, position);
-        self.0.regions.borrow_mut().insert(id, Rc::new(region));
+        self.register(Rc::new(region));
         let meta = made.new.meta;
         Ok(RecoveredRegion { id, generation, tree, meta, hard_state, damaged: Vec::new() })
     }

@@ -19,8 +19,8 @@ use super::statistics::count;
 use crate::Error;
 use crate::compaction::CompactionStep;
 use crate::patience::WaitingStep;
-use pinion_runtime::{Lane, fs, now, spawn_in};
-use pinion_types::RegionId;
+use pinion_runtime::{Instant, Lane, fs, now, spawn_in};
+use pinion_types::{LogIndex, RegionId};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
@@ -32,6 +32,8 @@ const RETRY_WAIT: Duration = Duration::from_millis(250);
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often the disk's free space is looked at.
 const SPACE_LOOK_EVERY: Duration = Duration::from_millis(100);
+/// How often writes make the tasks look for the holders of a log that should shrink.
+const LOG_LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How often deletions are flushed while the disk is full.
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 /// How often a closing engine looks whether its tasks have ended.
@@ -92,14 +94,21 @@ pub(crate) struct Maintenance {
     waiting: RefCell<Option<WaitingStep>>,
     /// How much damage was found at the last look.
     damage_seen: Cell<u64>,
-    /// A writer has found no pressure, and nothing was written since. The other writers of its
-    /// group need not look at all regions again.
-    has_no_pressure: Cell<bool>,
+    /// When writes last woke the tasks because of the log.
+    log_looked: Cell<Option<Instant>>,
+    /// Regions to flush for the log, with the first entry that each had there. The next is last.
+    pub(super) log_holders: RefCell<Vec<(RegionId, LogIndex)>>,
+    /// The flushing task is at work, and looks for more by itself.
+    is_flushing: Cell<bool>,
 }
 
 impl Maintenance {
     pub(crate) fn ring(&self) {
         self.work.ring();
+    }
+
+    pub(super) async fn next_ring(&self) {
+        self.work.wait_past(self.work.rings.get()).await;
     }
 
     /// A task begins whose end a closing engine waits for.
@@ -154,9 +163,17 @@ impl Engine {
 
     /// To be called after writes: wakes the tasks when there is something to do for them.
     pub fn after_writes(&self) {
-        self.0.maintenance.has_no_pressure.set(false);
-        if self.flush_wanted().is_some() {
-            self.0.maintenance.ring();
+        let Maintenance { is_flushing, log_looked, work, .. } = &self.0.maintenance;
+        if is_flushing.get() {
+            return;
+        }
+        if self.flush_wanted_by_memory().is_some() {
+            work.ring();
+        } else if self.should_log_shrink()
+            && log_looked.get().is_none_or(|at| at.elapsed() >= LOG_LOOK_EVERY)
+        {
+            log_looked.set(Some(now()));
+            work.ring();
         }
     }
 
@@ -173,19 +190,16 @@ impl Engine {
 
     /// How far memtables and compaction are behind: 1 is what the settings allow.
     pub fn pressure(&self) -> f64 {
-        let memtables = ratio(self.memtable_bytes(), self.0.options.memtables_bytes_max);
-        let regions = self.0.regions.borrow();
-        let debt = regions.values().map(|region| region.tree.write_pressure()).fold(0.0, f64::max);
-        memtables.max(debt)
+        let needs = self.needs();
+        ratio(needs.memtable_bytes.total(), self.0.options.memtables_bytes_max)
+            .max(needs.pressure())
     }
 
     /// How long a writer should wait before its write is taken; `None` when the core is too far
-    /// behind to take any. It knows of the writes up to the last [`Self::after_writes`].
+    /// behind to take any.
     pub fn write_delay(&self) -> Option<Duration> {
-        let has_no_pressure = &self.0.maintenance.has_no_pressure;
-        let pressure = if has_no_pressure.get() { 0.0 } else { self.pressure() };
+        let pressure = self.pressure();
         if pressure <= 1.0 {
-            has_no_pressure.set(true);
             return Some(Duration::ZERO);
         }
         fs::hurry_large_writes();
@@ -234,11 +248,12 @@ impl Engine {
     pub fn damaged_regions(&self) -> Vec<RegionId> {
         let found = self.0.cache.damage_found();
         let is_news = self.0.maintenance.damage_seen.replace(found) != found;
-        let regions = self.0.regions.borrow();
-        let damaged = regions.iter().filter(|(_, region)| {
-            (is_news || region.tree.is_damaged()) && region.tree.look_for_damage()
-        });
-        damaged.map(|(id, _)| *id).collect()
+        let mut suspects: Vec<_> = match is_news {
+            true => self.0.regions.borrow().keys().copied().collect(),
+            false => self.needs().damaged.iter().copied().collect(),
+        };
+        suspects.retain(|id| self.tree(*id).is_some_and(|tree| tree.look_for_damage()));
+        suspects
     }
 
     /// Whether no flush, no compaction and no removal of a file is under way or due.
@@ -251,45 +266,30 @@ impl Engine {
 
     /// The region that should be flushed now, if any should.
     fn flush_wanted(&self) -> Option<Rc<OpenRegion>> {
-        let regions = self.0.regions.borrow();
-        let free = || regions.values().filter(|region| !region.is_held());
-        if let Some(full) = free().find(|region| region.tree.wants_flush()) {
-            return Some(full.clone());
-        }
-        let total: usize = free().map(|region| region.tree.memtable_bytes()).sum();
-        if total > self.0.options.memtables_bytes_max {
-            return free().max_by_key(|region| region.tree.memtable_bytes()).cloned();
-        }
-        let (oldest, is_flushed) = self.holds_log_past_bound()?;
-        let oldest = regions.get(&oldest).filter(|region| !region.is_held())?;
-        // What is flushed already waits for its log to be compacted, what is not applied yet can't
-        // be flushed.
-        let wanted = !is_flushed && oldest.tree.flushed() < oldest.tree.applied();
-        wanted.then(|| oldest.clone())
+        self.flush_wanted_by_memory().or_else(|| self.flush_wanted_by_log())
     }
 
-    /// The region whose entries hold the oldest log, and whether the first of them is flushed, when
-    /// the log is over its bound. Within the bound, a small region that would let it grow so far.
-    fn holds_log_past_bound(&self) -> Option<(RegionId, bool)> {
-        let oldest = match self.0.log.live_bytes() > self.0.options.replay_bytes_max {
-            true => self.0.log.oldest_unreleased()?.0,
-            false => self.0.log.small_holder()?,
-        };
-        let region = self.region(oldest)?;
-        Some((oldest, region.tree.flushed().0 >= self.0.log.first_index(oldest)))
-    }
-
-    /// Waits until the log is over its bound, or is held by a small region, because of entries that
-    /// are flushed; gives the region whose log is to be compacted. `None` when the engine closes.
-    pub async fn log_past_bound(&self) -> Option<RegionId> {
-        while !self.0.closing.get() {
-            let seen = self.0.maintenance.work.rings.get();
-            if let Some((region, true)) = self.holds_log_past_bound() {
+    fn flush_wanted_by_memory(&self) -> Option<Rc<OpenRegion>> {
+        let needs = self.needs();
+        if let Some(full) = self.first_free(needs.full.iter().copied()) {
+            return Some(full);
+        }
+        let mut total = needs.memtable_bytes.total();
+        let mut largest = needs.memtable_bytes.descending().filter_map(|id| self.region(id));
+        while total > self.0.options.memtables_bytes_max {
+            let region = largest.next()?;
+            if !region.is_held() {
                 return Some(region);
             }
-            self.0.maintenance.work.wait_past(seen).await;
+            // Its structural step flushes or drops it.
+            total -= region.tree.memtable_bytes();
         }
         None
+    }
+
+    /// The first of these regions that no structural step has.
+    fn first_free(&self, ids: impl Iterator<Item = RegionId>) -> Option<Rc<OpenRegion>> {
+        ids.filter_map(|id| self.region(id)).find(|region| !region.is_held())
     }
 
     async fn flush(&self, region: &Rc<OpenRegion>) -> Result<(), Error> {
@@ -326,8 +326,10 @@ impl Engine {
                 self.0.maintenance.work.wait_past(seen).await;
                 continue;
             };
+            self.0.maintenance.is_flushing.set(true);
             let flushed = self.flush(&region).await;
             self.note(&flushed, "flush", &region).await;
+            self.0.maintenance.is_flushing.set(false);
         }
         self.0.maintenance.end_task();
     }
@@ -378,15 +380,16 @@ impl Engine {
 
     /// The region whose files are to be removed next: after `last`, each has its turn.
     fn purge_wanted(&self, last: RegionId) -> Option<Rc<OpenRegion>> {
-        let regions = self.0.regions.borrow();
-        let wanted = || regions.values().filter(|region| region.wants_purge());
-        wanted().find(|region| region.id > last).or_else(|| wanted().next()).cloned()
+        let needs = self.needs();
+        let regions = needs.obsolete_files.descending().filter_map(|id| self.region(id));
+        regions
+            .filter(|region| region.wants_purge())
+            .min_by_key(|region| (region.id <= last, region.id))
     }
 
     /// Whether so many files wait for their removal that compaction should not make more.
     fn is_removal_behind(&self) -> bool {
-        let regions = self.0.regions.borrow();
-        let waiting: usize = regions.values().map(|region| region.tree.obsolete_count()).sum();
+        let waiting = self.needs().obsolete_files.total();
         waiting > OBSOLETE_FILES_MAX && !self.0.maintenance.removal_fails.get()
     }
 
@@ -417,8 +420,9 @@ impl Engine {
                 self.tell_room(is_full.then(|| self.available_bytes()));
                 (tidied, was_full) = (now(), is_full);
             }
-            // A reader that ends may have been the last one of a table, and wakes no task.
-            if self.purge_wanted(RegionId(0)).is_some() {
+            // A reader that ends may have been the last one of a table, and wakes no task. Nor
+            // does every write past the bound of the log.
+            if self.purge_wanted(RegionId(0)).is_some() || self.should_log_shrink() {
                 self.0.maintenance.ring();
             }
             // Where the file system does not tell, a failed flush does.
@@ -464,12 +468,7 @@ impl Engine {
     }
 
     fn compaction_wanted(&self) -> Option<Rc<OpenRegion>> {
-        let regions = self.0.regions.borrow();
-        let most = regions
-            .values()
-            .filter(|region| !region.is_held())
-            .max_by_key(|region| region.tree.compaction_debt())?;
-        (most.tree.compaction_debt() > 0).then(|| most.clone())
+        self.first_free(self.needs().debt.descending())
     }
 
     /// Notes how a flush or a compaction ended; waits a little after a failure.

@@ -101,6 +101,7 @@ impl Opening {
             cache,
             tree_env: Rc::new(tree_env),
             regions: RefCell::default(),
+            needs: RefCell::default(),
             maintenance: Maintenance::default(),
             counters: Counters::default(),
             patience: Patience::default(),

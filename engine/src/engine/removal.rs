@@ -43,10 +43,10 @@ impl Engine {
         let region = self.region(id).ok_or(Error::NoSuchRegion { region: id })?;
         let _held = self.hold(&region).await?;
         // Whoever looks for it meanwhile finds nothing, and so appends nothing behind its end.
-        self.0.regions.borrow_mut().remove(&id);
+        self.unregister(id);
         let records = [Record::Remove { stream: id }, Record::Structure { payload: &tombstone }];
         if let Err(error) = self.0.log.append(&records, Durability::Sync).await {
-            self.0.regions.borrow_mut().insert(id, region.clone());
+            self.register(region.clone());
             return Err(error);
         }
         count(&self.0.counters.regions_removed);

@@ -340,7 +340,7 @@ impl Engine {
 
     /// Forgets a region that another core has taken over; its files are that core's.
     pub fn forget(&self, id: RegionId) {
-        self.0.regions.borrow_mut().remove(&id);
+        self.unregister(id);
         self.0.log.remove_stream(id);
     }
 
@@ -424,7 +424,7 @@ impl Engine {
         let sink = Rc::new(LogSink(manifest.clone()));
         let tree = Tree::open(self.0.tree_env.clone(), sink, directory, state).await?;
         let region = OpenRegion::new(id, generation, tree.clone(), manifest, compacted);
-        self.0.regions.borrow_mut().insert(id, Rc::new(region));
+        self.register(Rc::new(region));
         let hard_state = self.0.log.hard_state(id);
         Ok(RecoveredRegion { id, generation, tree, meta, hard_state, damaged: Vec::new() })
     }

@@ -3,6 +3,7 @@
 
 mod course;
 mod incoming;
+mod needs;
 mod regions;
 mod snapshots;
 
@@ -139,6 +140,7 @@ fn append(
     let ticket = engine.log().append(&[record], durability);
     tree.write(WriteBatch::decode(&payload).unwrap(), (index, TERM));
     engine.log().applied(id, index);
+    needs::check(engine);
     ticket
 }
 

@@ -66,6 +66,19 @@ impl Log {
         self.0.small_holder.get()
     }
 
+    /// The streams with entries in the oldest segment that has any, each after its oldest group.
+    pub(crate) fn oldest_holders(&self) -> Vec<(u64, RegionId)> {
+        let (state, segments) = (self.0.state.borrow(), self.0.segments.borrow());
+        let streams = state.streams.iter();
+        let mut holders: Vec<_> =
+            streams.filter_map(|(id, stream)| Some((stream.oldest_entry_group()?, *id))).collect();
+        let oldest = holders.iter().min().map_or(0, |(group, _)| *group);
+        if let Some(next) = segments.live.iter().find(|segment| segment.first_group > oldest) {
+            holders.retain(|(group, _)| *group < next.first_group);
+        }
+        holders
+    }
+
     /// The largest of the streams that have entries below group `end`, if they are small together.
     /// `None` also if one is damaged: neither a flush nor a compaction would help.
     fn largest_if_all_are_small(&self, end: u64) -> Option<RegionId> {

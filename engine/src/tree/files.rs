@@ -1,6 +1,7 @@
 //! A tree's files: their numbers, and those that are to be removed.
 
 use super::Tree;
+use super::watch::Watch;
 use crate::Error;
 use crate::manifest::{TreeState, table_file_name, table_file_number};
 use pinion_runtime::fs;
@@ -17,6 +18,8 @@ pub(crate) struct Files {
     obsolete: RefCell<VecDeque<u64>>,
     /// The files are somebody else's, or nobody knows whose.
     given_up: Cell<bool>,
+    /// The tree's watch. It is here because a table becomes obsolete when its last reader ends.
+    pub(crate) watch: Watch,
 }
 
 impl Files {
@@ -26,6 +29,7 @@ impl Files {
             next: Cell::new(next),
             obsolete: RefCell::default(),
             given_up: Cell::new(false),
+            watch: Watch::default(),
         }
     }
 
@@ -42,6 +46,7 @@ impl Files {
     pub(crate) fn give_up(&self) {
         self.given_up.set(true);
         self.obsolete.take();
+        self.watch.notify();
     }
 
     pub(crate) fn path(&self, file: u64) -> PathBuf {
@@ -68,6 +73,7 @@ impl Files {
     pub(crate) fn add_obsolete(&self, file: u64) {
         if !self.given_up.get() {
             self.obsolete.borrow_mut().push_back(file);
+            self.watch.notify();
         }
     }
 
@@ -92,6 +98,7 @@ impl Files {
     /// The same for the file that has waited longest.
     pub(crate) async fn purge_next(&self) -> Result<(), Error> {
         let Some(file) = self.obsolete.borrow_mut().pop_front() else { return Ok(()) };
+        self.watch.notify();
         let path = self.path(file);
         match fs::remove_large_file(&path).await {
             Err(error) if error.kind() != io::ErrorKind::NotFound => {

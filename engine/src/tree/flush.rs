@@ -26,8 +26,7 @@ impl Tree {
         }
         let active = Rc::new(Memtable::new(view.active.applied(), view.active.last_sequence()));
         let rotated = std::iter::once(&view.active).chain(&view.rotated).cloned().collect();
-        *self.0.view.borrow_mut() =
-            Rc::new(View { active, rotated, version: view.version.clone() });
+        self.set_view(View { active, rotated, version: view.version.clone() });
     }
 
     /// Writes everything that was applied before the call to tables. The caller has made sure that

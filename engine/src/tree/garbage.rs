@@ -79,7 +79,7 @@ impl Tree {
     pub(super) fn judge_garbage_at(&self, mark: u64) {
         let version = &self.0.view.borrow().version;
         if version.next_garbage <= mark {
-            version.debt.set(None);
+            self.forget_debt();
         }
     }
 }

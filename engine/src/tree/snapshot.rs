@@ -61,7 +61,7 @@ impl Drop for TreeSnapshot {
             if *count == 0 {
                 snapshots.remove(&self.at);
                 // What the snapshot kept from being dropped may be due now.
-                self.tree.0.view.borrow().version.debt.set(None);
+                self.tree.forget_debt();
             }
         }
     }

@@ -33,16 +33,16 @@ impl TreeSize {
 }
 
 impl Tree {
-    /// About how much the tree holds. A sum over its tables.
+    /// About how much the tree holds.
     pub fn size(&self) -> TreeSize {
         let version = self.version();
         let lasting = version.lasting();
         let written = self.last_sequence().saturating_sub(self.0.state.borrow().last_sequence);
         let memtable_bytes = self.memtable_bytes() as u64;
         TreeSize {
-            table_bytes: version.tables().map(|table| table.bytes).sum(),
+            table_bytes: version.bytes,
             memtable_bytes,
-            keys: version.tables().map(|table| table.keys()).sum::<u64>() + written,
+            keys: version.keys + written,
             lasting_bytes: lasting.bytes + memtable_bytes,
             lasting_keys: lasting.keys + written,
         }
@@ -197,7 +197,7 @@ impl Tree {
             fs::hard_link(&old, &new).await.map_err(|error| Error::io(&new, error))?;
         }
         fs::sync_dir(directory).await.map_err(|error| Error::io(directory, error))?;
-        Ok((state, version.tables().map(|table| table.bytes).sum()))
+        Ok((state, version.bytes))
     }
 }
 

@@ -160,7 +160,7 @@ async fn open_table(
 pub(crate) type Tables = Rc<[Rc<TableHandle>]>;
 
 /// One family's tables.
-pub(crate) struct Levels(Vec<Tables>);
+pub(crate) struct Levels([Tables; LAST_LEVEL + 1]);
 
 impl Levels {
     /// The tables of a level.
@@ -205,6 +205,9 @@ fn table_of<'a>(tables: &'a Tables, key: &[u8]) -> Option<&'a Rc<TableHandle>> {
 /// All tables of a tree.
 pub(crate) struct Version {
     families: [Levels; ColumnFamily::ALL.len()],
+    /// The sums over all tables.
+    pub(crate) bytes: u64,
+    pub(crate) keys: u64,
     /// What compaction is behind, once it was asked for.
     pub(crate) debt: Cell<Option<u64>>,
     /// What would be left after compaction, once it was asked for.
@@ -244,19 +247,31 @@ impl Version {
                 _ => a.first.cmp(&b.first).then_with(|| a.end.cmp(&b.end)),
             })
         });
+        let bytes = handles.iter().map(|table| table.bytes).sum();
+        let keys = handles.iter().map(|table| table.keys()).sum();
         let mut parts: HashMap<(Option<ColumnFamily>, usize), Vec<Rc<TableHandle>>> =
             HashMap::default();
         for handle in handles {
             parts.entry((handle.reference.family(), handle.level())).or_default().push(handle);
         }
+        // Most levels are empty. They share one allocation.
+        let empty = Tables::default();
         let families = ColumnFamily::ALL.map(|family| {
-            let level = |level| parts.remove(&(Some(family), level)).unwrap_or_default().into();
-            Levels((0..=LAST_LEVEL).map(level).collect())
+            Levels(std::array::from_fn(|level| {
+                parts.remove(&(Some(family), level)).map_or_else(|| empty.clone(), Tables::from)
+            }))
         });
         let garbage = families.iter().flat_map(Levels::tables);
         let garbage = garbage.filter_map(|table| table.table.garbage_from());
         let next_garbage = garbage.min().unwrap_or(u64::MAX);
-        Self { families, debt: Cell::new(None), lasting: Cell::new(None), next_garbage }
+        Self {
+            families,
+            bytes,
+            keys,
+            debt: Cell::new(None),
+            lasting: Cell::new(None),
+            next_garbage,
+        }
     }
 
     /// One family's tables.
