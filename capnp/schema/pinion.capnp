@@ -24,4 +24,8 @@ interface Pinion {
 
   txnKv @3 () -> (txnKv :TxnKv);
   # Transactions, for clients that know where regions are.
+
+  limits @4 () -> (messageBytesMax :UInt64);
+  # A larger message ends the connection. A store that knows this method also knows `each` and
+  # `outcome` of `Raw` and of `TxnKv`.
 }

@@ -59,6 +59,19 @@ interface Raw {
 
   bulkLoad @11 BulkLoadRequest -> (loader :BulkLoader);
   # Opens a stream of writes.
+
+  each @12 RawEachRequest -> RawEachAnswer;
+  # Runs operations of many regions, for clients that know which core leads each region. Send it to
+  # that core's address. The call consists of parts, which succeed or fail independently.
+  #
+  # The store may skip any part: for example one whose region has another leader, core or version,
+  # or whose value is on disk or does not fit the answer. A skipped part has changed nothing. Send it
+  # with `get`, `put`, `delete` or `batch`, which waits or says why it refuses.
+
+  outcome @13 (ticket :UInt64) -> DoneAnswer;
+  # Waits for the writes of a part that `each` has answered with `pending`. A ticket is valid once,
+  # on the same connection, for at least a minute; otherwise the answer is `undetermined`. If this
+  # call throws, for whatever reason, the writes may have been done.
 }
 
 interface BulkLoader {
@@ -294,5 +307,57 @@ struct LoadAnswer {
     # How many pairs were written.
     error @1 :Common.Error;
     # Why the load ended early. Chunks before the failed one are durable.
+  }
+}
+
+struct RawEachRequest {
+  operations @0 :List(RegionOperation);
+  # At most 1,024.
+
+  isBatch @1 :Bool;
+  # If true, adjacent operations with the same region and version are one part, which runs like a
+  # `batch` of that region. Otherwise each operation is a part.
+
+  patienceMs @2 :UInt32;
+  # How long finished parts wait for the others, at most 1,000. After that the store skips the
+  # remaining reads and answers the remaining writes with `pending`. A store that is stopping, or
+  # has 16,384 unused tickets on the connection, waits for all writes.
+}
+
+struct RegionOperation {
+  regionId @0 :UInt64;
+  version @1 :UInt64;
+  # Of the region's epoch.
+  key @2 :Data;
+  family @3 :Common.Family;
+  union {
+    get @4 :Void;
+    put @5 :Data;
+    # The value.
+    delete @6 :Void;
+  }
+  ttlMs @7 :UInt64;
+  # Of `put`: as in PutRequest.
+}
+
+struct RawEachAnswer {
+  union {
+    results @0 :List(RawEachResult);
+    # One for each operation, in their order.
+    error @1 :Common.Error;
+    # Nothing was done.
+  }
+}
+
+struct RawEachResult {
+  union {
+    skipped @0 :Void;
+    done @1 :Void;
+    notFound @2 :Void;
+    value @3 :Data;
+    error @4 :Common.Error;
+    # The part's writes have failed. All its operations have this result.
+    pending @5 :UInt64;
+    # The write is under way. All writes of the part have this ticket for `outcome`.
   }
 }

@@ -79,6 +79,7 @@ interface TxnKv {
   # Reads keys for many transactions, each key at its own timestamp. It never waits, and may skip
   # any key: for example one that is locked, is on disk, was changed after its timestamp, or does
   # not fit the answer. Read a skipped key with `get`, which waits or says why it refuses.
+  # Keys of other regions than the header's are read too, if the same core leads them.
 
   timestampAgo @16 (ageMs :UInt64) -> PastTimestampAnswer;
   # The timestamp of the state as it was so long ago. Subtracting from a timestamp gives a wrong one
@@ -87,6 +88,14 @@ interface TxnKv {
 
   clockReport @17 () -> ClockReportAnswer;
   # Trouble with the stores' wall clocks. The store that leads the system region answers.
+
+  each @18 EachRequest -> EachAnswer;
+  # Runs commands of many regions and transactions concurrently, each as its own call would. A
+  # command that would wait for another transaction's lock is skipped: send it with its own call.
+
+  outcome @19 (ticket :UInt64) -> CommandResult;
+  # Waits for a command that `each` has answered with `pending`. A ticket is valid once, on the same
+  # connection, for at least a minute; otherwise the answer is `undetermined`.
 }
 
 struct Header {
@@ -590,5 +599,43 @@ struct ClockReportAnswer {
   struct Offset {
     storeId @0 :UInt64;
     aheadMs @1 :Int64;
+  }
+}
+
+struct EachRequest {
+  commands @0 :List(Command);
+  # At most 64.
+
+  patienceMs @1 :UInt32;
+  # How long finished commands wait for the others, at most 1,000. After that the others are
+  # answered with `pending`. A store that is stopping, or has 16,384 unused tickets on the
+  # connection, waits for all.
+}
+
+struct Command {
+  union {
+    prewrite @0 :PrewriteRequest;
+    resolveLock @1 :ResolveLockRequest;
+  }
+}
+
+struct EachAnswer {
+  union {
+    results @0 :List(CommandResult);
+    # One for each command, in their order.
+
+    error @1 :Common.Error;
+    # Nothing was done.
+  }
+}
+
+struct CommandResult {
+  union {
+    skipped @0 :Void;
+    pending @1 :UInt64;
+    # The command is under way. This is the ticket for `outcome`.
+    error @2 :Common.Error;
+    prewrite @3 :PrewriteAnswer;
+    resolveLock @4 :ResolveLockAnswer;
   }
 }

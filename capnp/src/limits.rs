@@ -16,6 +16,14 @@ pub const BOUND_BYTES_MAX: usize = KEY_BYTES_MAX + 1;
 pub const ENTRY_BYTES_MAX: usize = 120 << 20;
 pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + (8 << 20);
 
+/// How long the finished parts of a shared call wait for the others at most, in milliseconds.
+const PATIENCE_MS_MAX: u32 = 1000;
+
+/// The patience of a shared call that asks for so many milliseconds.
+pub(crate) fn patience(ms: u32) -> Duration {
+    Duration::from_millis(ms.min(PATIENCE_MS_MAX).into())
+}
+
 /// Limits of what a single call may ask for. A call over a limit gets an error as data; its
 /// connection goes on.
 #[derive(Clone, Debug, PartialEq, Eq)]

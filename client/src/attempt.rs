@@ -5,9 +5,9 @@ use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use crate::{Error, Refusal};
 use pinion_capnp::admin;
-use pinion_capnp::{Client as Connection, ClientError, Context, RawReply, RawRequest, RegionInfo};
+use pinion_capnp::{Client as Connection, ClientError, RawReply, RawRequest, RegionInfo};
 use pinion_runtime::now;
-use pinion_types::{Region, StoreId};
+use pinion_types::{CoreId, Region, StoreId};
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -23,12 +23,16 @@ impl Cluster {
         request: &mut RawRequest,
         retry: &Retry,
     ) -> Result<RawReply, Failure> {
-        let Region { id, epoch, .. } = entry.region;
-        request.context =
-            Some(Box::new(Context { region: id, epoch: Some(epoch), ..Context::default() }));
+        request.context = Some(Box::new(entry.context()));
         let request = &*request;
-        let call = async |connection: &Connection| connection.call(request).await;
+        let call = async |connection: &Connection| connection.call_shared(request).await;
         self.at_leader(entry, request.call.is_write(), retry, call).await
+    }
+
+    /// The core that leads a region, if its leader is known.
+    pub(crate) fn leading_core(&self, entry: &Entry) -> Option<(StoreId, CoreId)> {
+        let store = entry.leader()?;
+        Some((store, self.known.stores.borrow().core_of(store, entry.region.id)))
     }
 
     /// Tries a call at a region's leader.
@@ -114,7 +118,7 @@ impl Cluster {
     }
 
     /// What the failure of a call that was sent means for it, and for what is known of the region.
-    fn judge(
+    pub(crate) fn judge(
         &self,
         entry: &Rc<Entry>,
         store: StoreId,

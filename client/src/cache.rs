@@ -1,6 +1,7 @@
 //! What the client knows of regions and their leaders. It may be out of date: a store that is asked
 //! wrongly says so, and what it answers corrects the cache.
 
+use pinion_capnp::Context;
 use pinion_types::{HasRegion, Region, RegionId, RegionMap, StoreId};
 use std::cell::Cell;
 use std::rc::Rc;
@@ -25,6 +26,16 @@ impl Entry {
             Some(self.region.peers[place].store)
         };
         self.leader.get().or_else(in_turn)
+    }
+
+    /// The store of the leader, if it is known.
+    pub(crate) fn leader(&self) -> Option<StoreId> {
+        self.leader.get()
+    }
+
+    /// The context of a call for the region.
+    pub(crate) fn context(&self) -> Context {
+        Context { region: self.region.id, epoch: Some(self.region.epoch), ..Context::default() }
     }
 
     /// This store leads the region.

@@ -12,8 +12,8 @@
 //!   part. Reads are also tried again when no answer came.
 //! - A write of which nobody can say whether it was done is **not** tried again: it is
 //!   [`Error::Undetermined`], and its caller decides.
-//! - A batch is parted by region, and the parts travel together. What is all or nothing is a
-//!   region's part.
+//! - A batch is parted by region, and each part is all or nothing. The parts for one core share a
+//!   call, and so do gets, puts and deletes that start together. Each keeps its own result.
 //!
 //! Bounds: calls in flight, the queue to a `Client`'s thread, and time.
 

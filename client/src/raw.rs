@@ -1,6 +1,7 @@
 //! Calls of the interface `Raw`: those for one key here, the other ones in modules of their own.
 
 mod batch;
+mod by_core;
 mod range;
 
 use crate::cluster::Cluster;

@@ -15,7 +15,7 @@ const DOUBT_AFTER: Duration = Duration::from_secs(1);
 const AT_ONCE_MAX: u32 = 3;
 
 /// Why a try brought nothing.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) enum Failure {
     /// Another try is no use, or must not be.
     Final(Error),

@@ -6,14 +6,18 @@
 use bytes::Bytes;
 use pinion_capnp::admin::{AdminService, FindRegion, Info, RegionPage, Regions, Stores};
 use pinion_capnp::server::{AnswerRoom, Pool, Services, serve};
-use pinion_capnp::{Limits, NoLinks, NoTxns, RawAnswer, RawCall, RawReply, RawRequest, RawService};
+use pinion_capnp::txn::{CommandResult, Commands, GetTimestamps, Issued, Resolved, SharedCommand};
+use pinion_capnp::{
+    Limits, NoLinks, RawAnswer, RawCall, RawReply, RawRequest, RawService, TxnService,
+};
 use pinion_client::{
     Atomicity, Cluster, ColumnFamily, Error, Operations, Options, Refusal, RegionId, RegionInfo,
-    StoreId, StoreInfo, StoreRecord,
+    StoreId, StoreInfo, StoreRecord, Timestamp, TxnOptions,
 };
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Config, Host, Simulation, run};
 use pinion_runtime::{now, sleep, spawn};
+use pinion_txn::command::Prewritten;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Epoch, Peer, PeerId, Region};
 use std::cell::{Cell, RefCell};
@@ -43,6 +47,8 @@ struct State {
     told: RefCell<VecDeque<Told>>,
     /// The keys of the calls that came.
     came: RefCell<Vec<Vec<u8>>>,
+    /// The number of commands in each shared call that came.
+    commands: RefCell<Vec<usize>>,
     regions: RefCell<Vec<Region>>,
     store: Cell<u64>,
     address: RefCell<String>,
@@ -59,7 +65,7 @@ impl Fake {
             raw: fake.clone(),
             admin: fake.clone(),
             link: NoLinks,
-            txn: NoTxns,
+            txn: fake.clone(),
         });
         let listener = TcpListener::bind(address).unwrap();
         drop(spawn(async move {
@@ -156,6 +162,23 @@ impl RawService for Fake {
                 _ => RawReply::Done,
             })
         }
+    }
+}
+
+impl TxnService for Fake {
+    async fn get_timestamps(&self, _: GetTimestamps) -> Result<Issued, Refusal> {
+        Ok(Issued { first: Timestamp(1), ..Issued::default() })
+    }
+
+    async fn each(&self, call: Commands, _: &AnswerRoom) -> Result<Vec<CommandResult>, Refusal> {
+        self.0.commands.borrow_mut().push(call.commands.len());
+        let result = |command: &SharedCommand| match command {
+            SharedCommand::Prewrite(_) => {
+                CommandResult::Prewrite(Ok(Prewritten::Locked(Timestamp(2))))
+            }
+            _ => CommandResult::ResolveLock(Ok(Resolved { locks: 1, has_more: false })),
+        };
+        Ok(call.commands.iter().map(result).collect())
     }
 }
 
@@ -385,5 +408,25 @@ fn an_address_that_is_nobodys_is_said_to_be() {
             let error = Cluster::connect(&[address], Options::default()).await.err().unwrap();
             assert!(error.to_string().contains("cannot reach a store at"), "{error}");
         });
+    });
+}
+
+#[test]
+fn the_prewrites_of_a_transaction_take_one_call_and_its_cleanups_another() {
+    with_store(async |store: Fake, cluster: Cluster| {
+        let border = |number: u8| pinion_txn::Key::new(&[number]).stored().to_vec();
+        store.0.regions.borrow_mut().extend((10..50).map(|number| Region {
+            start: border(number),
+            end: border(number + 1),
+            ..region(number.into(), "", "", 1)
+        }));
+        let system =
+            Region { start: Vec::new(), end: Zone::Raw.stored(b""), ..region(2, "", "", 1) };
+        store.0.regions.borrow_mut().push(system);
+        let transaction = cluster.begin(TxnOptions::default()).await.unwrap();
+        (10..50).for_each(|number| transaction.put(&[number], b"value").unwrap());
+        assert_eq!(transaction.commit().await, Ok(Timestamp(2)));
+        cluster.finish_cleanups().await.unwrap();
+        assert_eq!(store.0.commands.take(), [40, 40]);
     });
 }

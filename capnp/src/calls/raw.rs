@@ -9,6 +9,7 @@
 
 pub(crate) mod answer;
 mod client;
+mod each;
 pub(crate) mod method;
 mod operations;
 mod pairs;
@@ -17,13 +18,14 @@ mod results;
 #[cfg(test)]
 mod tests;
 
+pub use each::{Each, EachAnswer, Progress, RegionOperations};
 pub(crate) use operations::ttl_ms;
 pub use operations::{Operation, OperationKind, Operations};
 pub use pairs::Pairs;
 pub use results::{OperationResult, Results, VALUES_BYTES_MAX};
 
 use crate::Refusal;
-use crate::server::AnswerRoom;
+use crate::server::{AnswerRoom, ReadyGets};
 use bytes::Bytes;
 use pinion_runtime::Instant;
 use pinion_types::{ColumnFamily, Epoch, Peer, RegionId, Term};
@@ -252,4 +254,27 @@ pub trait RawService: 'static {
         request: RawRequest,
         room: AnswerRoom,
     ) -> impl Future<Output = RawAnswer> + 'static;
+
+    /// Runs operations of many regions. The default skips them all. The ticket of a pending write
+    /// stands for a `Result<(), Refusal>`.
+    fn run_each(
+        &self,
+        call: Each,
+        room: &AnswerRoom,
+    ) -> impl Future<Output = Result<EachAnswer, Refusal>> {
+        let _ = room;
+        std::future::ready(Ok(EachAnswer::skipped(call.operations.len())))
+    }
+
+    /// The queue in which connections gather gets for [`get_ready`](Self::get_ready). Without one,
+    /// each get goes to [`call`](Self::call).
+    fn ready_gets(&self) -> Option<&ReadyGets> {
+        None
+    }
+
+    /// Calls `answer` with the index and the value of each get that needs no waiting. It returns
+    /// whether the connection took the value. The other gets go to [`call`](Self::call) afterwards.
+    fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {
+        let _ = (gets, answer);
+    }
 }

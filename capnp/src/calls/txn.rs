@@ -5,11 +5,13 @@
 //! - `parts`: what several calls have in common;
 //! - `answer`: what they return;
 //! - `get_each`: the gets of many transactions in one call;
+//! - `each`: the commands of many regions in one call;
 //! - `clocks`: timestamps of the past, and trouble with clocks;
 //! - `error`: why a call was refused, and locks.
 
 mod answer;
 mod clocks;
+mod each;
 mod error;
 mod garbage;
 mod get_each;
@@ -21,6 +23,7 @@ mod tests;
 
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
 pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
+pub use each::{CommandResult, Commands, SharedCommand};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
@@ -32,6 +35,7 @@ use crate::Refusal;
 use crate::generated::txn_capnp as schema;
 use crate::interface::DecodeError;
 use crate::interface::interface;
+use crate::server::Ticket;
 use pinion_txn::{Key, Mutation, command};
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
@@ -103,6 +107,10 @@ interface! {
         @16 timestamp_ago(TimestampAgo);
         /// Trouble with the stores' clocks, if the store leads the system region.
         @17 clock_report(AskClocks);
+        /// Runs commands of many regions concurrently.
+        @18 each(Commands, room);
+        /// Waits for a command that `each` has left pending.
+        @19 outcome(Ticket, room);
     }
     and {
         /// Announces a call that reads a single key soon, so that the store can prefetch keys

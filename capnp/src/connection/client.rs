@@ -3,10 +3,14 @@
 //! Calls run concurrently: each is a future, and what is called in one turn of the core leaves with
 //! one write. It routes nothing and retries nothing. Runs on `pinion_runtime`.
 
+mod backoff;
 mod connection;
+mod groups;
 mod link;
 mod load;
+mod sharing;
 
+pub use backoff::SharingBackoff;
 pub(crate) use connection::Pending;
 pub use link::LinkClient;
 pub use load::BulkLoad;
@@ -135,7 +139,10 @@ impl Client {
             shared.call(pinion, target, MESSAGE_WORDS, |_| {})
         };
         let (raw, admin) = (interface(PINION_RAW)?, interface(PINION_ADMIN)?);
+        let limits = shared.call(pinion, sharing::LIMITS, MESSAGE_WORDS, |_| {})?;
         let (raw, admin) = (capability(raw.await?)?, capability(admin.await?)?);
+        // An older store knows neither this call nor shared ones.
+        shared.share_up_to(limits.await.and_then(answer).unwrap_or(0));
         Ok(Self { handle, pinion, raw, admin, txn: Rc::default(), timeout: None })
     }
 
@@ -158,18 +165,20 @@ impl Client {
 
     /// Makes a call of the interface `TxnKv`.
     pub async fn ask_txn<C: Method<TxnKv>>(&self, call: &C) -> Result<C::Answer, ClientError> {
-        let txn = match self.txn.get() {
-            Some(txn) => txn,
-            None => {
-                let target =
-                    Target { interface: PINION, method: PINION_TXN, read: read_capability };
-                let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
-                let txn = capability(self.wait(pending).await?)?;
-                self.txn.set(Some(txn));
-                txn
-            }
-        };
+        let txn = self.txn().await?;
         answer(self.wait(begin(&self.handle.0, txn, call)?).await?)
+    }
+
+    /// The capability of the interface `TxnKv`.
+    async fn txn(&self) -> Result<u32, ClientError> {
+        if let Some(txn) = self.txn.get() {
+            return Ok(txn);
+        }
+        let target = Target { interface: PINION, method: PINION_TXN, read: read_capability };
+        let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
+        let txn = capability(self.wait(pending).await?)?;
+        self.txn.set(Some(txn));
+        Ok(txn)
     }
 
     /// Does any raw call. A batch that is to be one whole has operations of one kind, one family
@@ -179,7 +188,7 @@ impl Client {
         let now = now();
         let deadline = request.deadline.or_else(|| self.timeout.map(|timeout| now + timeout));
         let timeout = deadline.map(|deadline| deadline.since(now));
-        let target = Target { interface: RAW, method: method.number(), read: read_raw };
+        let target = raw_target(method);
         let pending = self.handle.0.call(self.raw, target, request_words(request), |params| {
             write_request(method, request, timeout, params);
         })?;
@@ -232,9 +241,17 @@ fn begin<I: Interface, C: Method<I>>(
     capability: u32,
     call: &C,
 ) -> Result<Pending, ClientError> {
-    let target = Target { interface: I::ID, method: C::NUMBER, read: read_results::<C::Answer> };
+    let target = target_of::<I, C>();
     let words = MESSAGE_WORDS + call.words();
     shared.call(capability, target, words, |params| call.write(params.init_as()))
+}
+
+fn target_of<I: Interface, C: Method<I>>() -> Target {
+    Target { interface: I::ID, method: C::NUMBER, read: read_results::<C::Answer> }
+}
+
+fn raw_target(method: RawMethod) -> Target {
+    Target { interface: RAW, method: method.number(), read: read_raw }
 }
 
 fn read_results<A: Answer>(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
@@ -247,7 +264,7 @@ fn read_raw(method: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientEr
 }
 
 /// The answer that a call was replied to with.
-fn answer<A: Answer>(reply: Reply) -> Result<A, ClientError> {
+fn answer<A: 'static>(reply: Reply) -> Result<A, ClientError> {
     match reply {
         Reply::Answer(answer) => match answer.downcast() {
             Ok(answer) => Ok(*answer),

@@ -171,6 +171,23 @@ impl SendBuffer {
         }
     }
 
+    /// Appends a message of one segment: `words`, then `data` padded to a whole word.
+    pub(crate) fn push_segment<const WORDS: usize>(&mut self, words: [u64; WORDS], data: &[u8]) {
+        let length = WORDS + data.len().div_ceil(8);
+        let end = self.bytes.len() + 8 * (1 + length);
+        self.bytes.extend_from_slice(&((length as u64) << 32).to_le_bytes());
+        self.bytes.extend_from_slice(words.map(u64::to_le_bytes).as_flattened());
+        self.bytes.extend_from_slice(data);
+        self.bytes.extend_from_slice(&[0; 8]);
+        self.bytes.truncate(end);
+    }
+
+    /// Moves the messages of another buffer to the end of this one.
+    pub(crate) fn append(&mut self, other: &mut Self) {
+        self.bytes.extend_from_slice(other.pending());
+        other.taken(other.len());
+    }
+
     /// What the socket has not taken yet.
     pub(crate) fn pending(&self) -> &[u8] {
         &self.bytes[self.taken..]

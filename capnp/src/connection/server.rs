@@ -3,7 +3,8 @@
 //! A connection is one task and speaks Cap'n Proto's RPC protocol (level 1) by itself instead of
 //! through capnp-rpc, which spends more on a call than the engine does and takes calls without
 //! bound. One turn of the task
-//! 1. reads what the socket has and starts the calls in it, in order;
+//! 1. reads what the socket has and starts the calls in it, in order; raw gets are looked up
+//!    together first, and start only if they have to wait;
 //! 2. collects the answers of all calls that are done;
 //! 3. sends them all with one write.
 //!
@@ -23,8 +24,10 @@ mod connection;
 mod dispatch;
 mod exports;
 mod failed_answers;
+mod gets;
 mod pool;
 mod room;
+mod tickets;
 mod turns;
 mod work;
 
@@ -32,12 +35,14 @@ use crate::connection::frame::FrameError;
 use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService};
 use connection::Connection;
 use futures_util::io::{AsyncRead, AsyncWrite};
+pub use gets::ReadyGets;
 pub use pool::{Crowded, Pool, Traffic};
 pub use room::{AnswerRoom, TakenRoom};
 use std::future::poll_fn;
 use std::io;
 use std::rc::Rc;
 use std::time::Duration;
+pub use tickets::{Ticket, Tickets};
 
 /// What a store serves to its connections.
 pub struct Services<R, A, L, T> {
@@ -110,7 +115,8 @@ where
     let room = AnswerRoom::new(limits.answer_bytes_max);
     let start = |question, task| work::start(&services, &room, question, task);
     let judge = |hello: &LinkHello| services.link.hello(hello);
-    let mut connection = Connection::new(stream, limits, pool.join(), &room, start, judge);
+    let gets = gets::QueuedGets::new(services.clone());
+    let mut connection = Connection::new(stream, limits, pool.join(), &room, gets, start, judge);
     let ended = poll_fn(|context| connection.poll(context)).await;
     if matches!(ended, Err(ConnectionError::Stopping)) {
         // A closed socket answers late calls with a reset, which could overtake the `Abort`.

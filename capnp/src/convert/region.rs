@@ -93,10 +93,16 @@ pub(crate) fn write_region(mut builder: schema::region::Builder<'_>, region: &Re
 pub(crate) fn read_context(
     reader: schema::context::Reader<'_>,
 ) -> Result<Box<Context>, DecodeError> {
+    read_unboxed_context(reader).map(Box::new)
+}
+
+pub(crate) fn read_unboxed_context(
+    reader: schema::context::Reader<'_>,
+) -> Result<Context, DecodeError> {
     if reader.get_region_id() == 0 {
         return Err(Refusal::invalid("a context without region id").into());
     }
-    Ok(Box::new(Context {
+    Ok(Context {
         region: RegionId(reader.get_region_id()),
         epoch: reader.has_epoch().then(|| reader.get_epoch()).transpose()?.map(read_epoch),
         peer: reader
@@ -120,7 +126,7 @@ pub(crate) fn read_context(
                 .into());
             }
         },
-    }))
+    })
 }
 
 pub(crate) fn write_context(mut builder: schema::context::Builder<'_>, context: &Context) {

@@ -1,12 +1,12 @@
 //! Lists of operations: parted by region, sent together, put together again.
 
+use super::by_core::Round;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::handle::handles;
 use crate::raw::mismatch;
 use crate::retry::{Failure, Retry};
-use crate::{Atomicity, ColumnFamily, Error, OperationResult, Operations, Refusal, Results};
-use futures_util::future::join_all;
+use crate::{Atomicity, ColumnFamily, Error, Operations, Refusal, Results};
 use pinion_capnp::{ClientError, OperationKind, RawCall, RawReply, RawRequest};
 use pinion_types::RegionId;
 use pinion_types::key::Zone;
@@ -18,7 +18,7 @@ use std::time::Duration;
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 
 /// Operations of one region, by their places in the list.
-type Part = (Rc<Entry>, Vec<usize>);
+pub(super) type Part = (Rc<Entry>, Vec<usize>);
 
 handles! {
     /// Runs a mixed list of operations; each region's part is all or nothing.
@@ -124,21 +124,21 @@ impl Cluster {
     ) -> Results {
         let mut results = Results::new(operations.len());
         loop {
-            let tries = parts.iter().map(|part| self.run_part(operations, atomicity, part, &retry));
-            let outcomes = join_all(tries).await;
+            let failures =
+                Round::new(self, operations, atomicity, &retry, &mut results).run(&parts).await;
             let (mut rest, mut failed) = (Vec::new(), None);
-            for ((_, indexes), outcome) in parts.drain(..).zip(outcomes) {
-                match outcome {
-                    Ok(part) => merge(&mut results, &indexes, &part),
-                    Err(Failure::Final(error)) => {
-                        set_errors(&mut results, &indexes, &wire_error(error));
+            for (indexes, failure) in failures {
+                match failure {
+                    Failure::Final(error) => {
+                        set_errors(&mut results, indexes, &wire_error(error));
                     }
-                    Err(again @ Failure::Again(..)) => {
+                    again @ Failure::Again(..) => {
                         rest.extend(indexes);
                         failed = Some(again);
                     }
                 }
             }
+            parts.clear();
             rest.sort_unstable();
             while let Some(failure) = failed.take() {
                 if let Err(error) = retry.after(failure).await {
@@ -153,25 +153,6 @@ impl Cluster {
             if parts.is_empty() {
                 return results;
             }
-        }
-    }
-
-    async fn run_part(
-        &self,
-        operations: &Operations,
-        atomicity: Atomicity,
-        (entry, indexes): &Part,
-        retry: &Retry,
-    ) -> Result<Results, Failure> {
-        let bytes = operations.size_bytes() / operations.len() * indexes.len();
-        let mut part = Operations::with_capacity(indexes.len(), bytes);
-        for &index in indexes {
-            part.push(operations.at(index));
-        }
-        let mut request = RawRequest::new(RawCall::Batch { operations: part, atomicity });
-        match self.try_raw(entry, &mut request, retry).await? {
-            RawReply::Results(results) => Ok(results),
-            other => Err(Failure::Final(mismatch(&other))),
         }
     }
 
@@ -197,23 +178,6 @@ impl Cluster {
             parts[last].1.push(index);
         }
         Ok(parts)
-    }
-}
-
-/// Puts a part's results where they belong in the whole. An answer to writes alone carries none:
-/// all of it was done.
-fn merge(results: &mut Results, indexes: &[usize], part: &Results) {
-    for (place, &index) in indexes.iter().enumerate() {
-        if place >= part.len() {
-            results.set_done(index);
-            continue;
-        }
-        match part.at(place) {
-            OperationResult::Done => results.set_done(index),
-            OperationResult::NotFound => results.set_not_found(index),
-            OperationResult::Value(value) => results.set_value(index, value),
-            OperationResult::Error(error) => results.set_error(index, error.clone()),
-        }
     }
 }
 

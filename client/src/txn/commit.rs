@@ -38,7 +38,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 /// Keys of a one-phase or an async commit at most.
-const KEYS_AT_ONCE_MAX: usize = 256;
+pub(super) const KEYS_AT_ONCE_MAX: usize = 256;
 /// Bytes of keys and values of a one-phase commit at most: they are one entry of the log, with the
 /// versions that they replace.
 const ONE_PHASE_BYTES_MAX: usize = 2 << 20;
@@ -50,7 +50,7 @@ const CHUNK_BYTES_MAX: usize = 128 << 10;
 const TTL_MS: u64 = 3000;
 /// How often a client gives a sign of life while it commits.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
-/// Calls of one commit under way at most.
+/// Calls of a large commit under way at most.
 pub(super) const CALLS_MAX: usize = 16;
 
 /// A commit under way. The futures of its rare steps are boxed, so that its own is small.
@@ -277,8 +277,11 @@ impl<'a> Committing<'a> {
         let answers = if let [_] = calls.as_slice() {
             vec![self.send(calls.remove(0)).await]
         } else {
+            // The prewrites of a small transaction start together, and so share their calls.
+            let keys = calls.iter().map(|(_, prewrite)| prewrite.mutations.len()).sum();
+            let at_once = if self.fits_one_phase(keys) { KEYS_AT_ONCE_MAX } else { CALLS_MAX };
             let calls = stream::iter(calls).map(|call| self.send(call));
-            calls.buffer_unordered(CALLS_MAX).collect().await
+            calls.buffer_unordered(at_once).collect().await
         };
         self.judge(answers).await
     }
@@ -302,7 +305,10 @@ impl<'a> Committing<'a> {
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;
         let call = InRegion { header, command };
-        let ask = async |connection: &pinion_capnp::Client| connection.ask_txn(&call).await;
+        let ask = async |connection: &pinion_capnp::Client| match self.path {
+            CommitPath::OnePhase => connection.ask_txn(&call).await,
+            _ => boxed(|| connection.prewrite_shared(&call)).await,
+        };
         // Each call judges by itself how long its answer takes.
         let answer = self.cluster.at_leader(&entry, false, &self.retry.clone(), ask).await;
         (call.command.mutations, answer)

@@ -3,7 +3,6 @@
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
-use pinion_capnp::Context;
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{Header, InRegion, TxnKv};
 use pinion_runtime::now;
@@ -19,13 +18,8 @@ impl Cluster {
     /// The header of a call for a region. The store waits for other transactions' locks for
     /// `lock_wait`.
     pub(super) fn txn_header(&self, entry: &Entry, retry: &Retry, lock_wait: Duration) -> Header {
-        let context = Context {
-            region: entry.region.id,
-            epoch: Some(entry.region.epoch),
-            ..Context::default()
-        };
         Header {
-            context: Some(Box::new(context)),
+            context: Some(Box::new(entry.context())),
             observed_ts: self.known.clocks.observed(),
             issued_ts: self.known.clocks.issued(),
             timeout: Some(retry.deadline.since(now())),

@@ -1,14 +1,14 @@
 //! What became of a transaction whose lock is in somebody's way.
 
-use super::commit::CALLS_MAX;
+use super::commit::{CALLS_MAX, KEYS_AT_ONCE_MAX};
 use super::region::Part;
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
-use pinion_capnp::txn::ResolveLocks;
+use pinion_capnp::txn::{InRegion, ResolveLocks};
 use pinion_txn::Key;
 use pinion_txn::command::{
     BatchRollback, BlockedReader, CheckSecondaryLocks, CheckTxnStatus, SecondaryLocks, TxnStatus,
@@ -207,13 +207,32 @@ impl Cluster {
         let cluster = self.clone();
         self.known.cleanups.update(|count| count + 1);
         drop(pinion_runtime::spawn(async move {
+            let is_small = keys.len() <= KEYS_AT_ONCE_MAX;
             let parts = cluster.part_by_region(keys, Key::stored).await;
-            let parts: Vec<Part<Key>> = parts.unwrap_or_default();
+            let mut parts: Vec<Part<Key>> = parts.unwrap_or_default();
+            if is_small {
+                let resolve = ResolveLocks { start_ts, commit_ts };
+                let tries = parts.into_iter().map(|part| cluster.resolve_shared(part, resolve));
+                parts = join_all(tries).await.into_iter().flatten().collect();
+            }
             let calls =
                 parts.iter().map(|(_, keys)| cluster.resolve_region(start_ts, commit_ts, &keys[0]));
             stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
             cluster.known.cleanups.update(|count| count - 1);
         }));
+    }
+
+    /// Tries once to resolve the locks of a part, in a call that other cleanups share. Returns the
+    /// part if it may have locks left.
+    async fn resolve_shared(&self, part: Part<Key>, command: ResolveLocks) -> Option<Part<Key>> {
+        let retry = self.retry();
+        let call = InRegion { header: self.txn_header(&part.0, &retry, Duration::ZERO), command };
+        let ask =
+            async |connection: &pinion_capnp::Client| connection.resolve_lock_shared(&call).await;
+        match self.at_leader(&part.0, false, &retry, ask).await {
+            Ok(Ok(resolved)) if !resolved.has_more => None,
+            _ => Some(part),
+        }
     }
 
     /// Waits for the background tasks that remove the locks of this client's finished transactions.

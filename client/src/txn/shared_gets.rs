@@ -1,44 +1,42 @@
-//! Gets that start at the same moment share one call for each region.
+//! Gets that start at the same moment share one call for each core.
 //!
 //! One answer of the oracle begins many transactions, and all of them read next. A call costs
 //! client and store more than the lookup of a key does. So a get lets the other ready tasks run
-//! once, and gets for the same region join it. The call leaves right after that, without a timer.
+//! once, and gets for the same core join it. The call leaves right after that, without a timer.
 //!
 //! The store skips each key that it would have to wait for, so no get delays another one. A skipped
-//! get makes a call of its own. If the shared call fails, that is the first try of all its gets.
+//! get makes a call of its own. If the store does not answer, that is the first try of all the
+//! gets. An older store reads only the keys of the region that the call names.
 
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Pause, Retry};
 use futures_channel::oneshot;
+use futures_util::future::join_all;
 use pinion_capnp::ClientError;
+use pinion_capnp::client::SharingBackoff;
 use pinion_capnp::txn::{Found, KeysAt};
 use pinion_runtime::{Instant, after_ready_tasks, spawn};
 use pinion_txn::Key;
-use pinion_types::{RegionId, Timestamp};
-use std::cell::{Cell, RefCell};
+use pinion_types::{CoreId, Refusal, StoreId, Timestamp};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A shared call is in vain if the store skips more than this percentage of its keys. Each skipped
-/// get has lost a round trip.
-const SKIPPED_PERCENT_MAX: usize = 25;
-/// Gets that make their own calls after a shared call in vain, at most. Too small: more gets of
-/// keys on disk take two round trips. Too large: sharing begins late when it pays again.
-const PAUSE_MAX: u32 = 4095;
+/// A core of a store.
+type Core = (StoreId, CoreId);
 
 /// The gets that were not sent yet.
 #[derive(Default)]
 pub(crate) struct SharedGets {
     unsent: RefCell<Vec<Group>>,
-    /// How many of the next gets do not share, and how many will not after the next call in vain.
-    pause: Cell<u32>,
-    backoff: Cell<u32>,
+    backoff: SharingBackoff,
 }
 
-/// Gets for one region.
+/// Gets for one core.
 struct Group {
-    region: RegionId,
+    core: Core,
     gets: Vec<(Key, Timestamp)>,
     callers: Vec<Caller>,
     /// The latest deadline of the callers.
@@ -49,17 +47,11 @@ struct Group {
 type Caller = oneshot::Sender<Result<Found, (ClientError, Pause)>>;
 
 impl SharedGets {
-    /// Adds a get to its region's group. Returns how many gets the group has now.
-    fn join(
-        &self,
-        region: RegionId,
-        get: (Key, Timestamp),
-        caller: Caller,
-        deadline: Instant,
-    ) -> usize {
+    /// Adds a get to its core's group. Returns how many gets the group has now.
+    fn join(&self, core: Core, get: (Key, Timestamp), caller: Caller, deadline: Instant) -> usize {
         let mut unsent = self.unsent.borrow_mut();
-        let Some(group) = unsent.iter_mut().find(|group| group.region == region) else {
-            unsent.push(Group { region, gets: vec![get], callers: vec![caller], deadline });
+        let Some(group) = unsent.iter_mut().find(|group| group.core == core) else {
+            unsent.push(Group { core, gets: vec![get], callers: vec![caller], deadline });
             return 1;
         };
         group.gets.push(get);
@@ -68,30 +60,11 @@ impl SharedGets {
         group.gets.len()
     }
 
-    /// Takes a region's group if the number of its gets is wanted.
-    fn take(&self, region: RegionId, is_wanted: impl Fn(usize) -> bool) -> Option<Group> {
+    /// Takes a core's group if the number of its gets is wanted.
+    fn take(&self, core: Core, is_wanted: impl Fn(usize) -> bool) -> Option<Group> {
         let mut unsent = self.unsent.borrow_mut();
-        let place = unsent.iter().position(|group| group.region == region)?;
+        let place = unsent.iter().position(|group| group.core == core)?;
         is_wanted(unsent[place].gets.len()).then(|| unsent.swap_remove(place))
-    }
-
-    /// Counts a get, and says whether it shares a call.
-    fn may_share(&self) -> bool {
-        self.pause.replace(self.pause.get().saturating_sub(1)) == 0
-    }
-
-    /// Notes the outcome of a shared call. The pause doubles with each call in vain. Calls that
-    /// were under way when a pause began do not count.
-    fn note_outcome(&self, asked: usize, answered: usize) {
-        if self.pause.get() > 0 {
-            return;
-        }
-        if asked.saturating_sub(answered) * 100 > asked * SKIPPED_PERCENT_MAX {
-            self.pause.set(self.backoff.get());
-            self.backoff.update(|backoff| (backoff * 2 + 1).min(PAUSE_MAX));
-        } else {
-            self.backoff.update(|backoff| backoff / 2);
-        }
     }
 }
 
@@ -104,41 +77,88 @@ impl Cluster {
         get: (Key, Timestamp),
         retry: &Retry,
     ) -> Result<Option<Found>, Failure> {
-        let (shared, region) = (&self.shared_gets, entry.region.id);
-        if !shared.may_share() {
+        let shared = &self.shared_gets;
+        let Some(core) = self.leading_core(entry).filter(|_| shared.backoff.may_share()) else {
             return Ok(None);
-        }
+        };
         let (caller, answer) = oneshot::channel();
         // A task sends the call: a caller's future may be dropped, or not polled for a long time.
-        match shared.join(region, get, caller, retry.deadline) {
+        match shared.join(core, get, caller, retry.deadline) {
             1 => {
                 after_ready_tasks().await;
-                drop(shared.take(region, |count| count == 1));
+                drop(shared.take(core, |count| count == 1));
             }
-            2 => drop(spawn(self.clone().send_group(entry.clone(), None))),
+            2 => drop(spawn(self.clone().send_group(core, entry.clone(), None))),
             KeysAt::COUNT_MAX => {
-                let full = shared.take(region, |_| true);
-                drop(spawn(self.clone().send_group(entry.clone(), full)));
+                let full = shared.take(core, |_| true);
+                drop(spawn(self.clone().send_group(core, entry.clone(), full)));
             }
             _ => {}
         }
         match self.known.watch.until(retry.deadline, answer).await {
-            Some(answer) => {
-                answer.ok().transpose().map_err(|(why, pause)| Failure::Again(why, pause))
+            Some(Ok(Ok(found))) => Ok(Some(found)),
+            Some(Err(oneshot::Canceled)) => Ok(None),
+            Some(Ok(Err((why, pause)))) => {
+                if !matches!(why, ClientError::Refused(_)) {
+                    entry.is_not_leader(core.0);
+                }
+                Err(Failure::Again(why, pause))
             }
             None => Err(Failure::Again(ClientError::TimedOut(retry.timeout), Pause::None)),
         }
     }
 
-    /// Sends a full group, or the region's present one, and answers its callers.
-    async fn send_group(self, entry: Rc<Entry>, full: Option<Group>) {
-        let group = full.or_else(|| self.shared_gets.take(entry.region.id, |count| count > 1));
+    /// Reads the numbered keys of one caller, with shared calls for each core that has them in
+    /// several regions. A key gets `None` if the caller has to ask its region.
+    pub(super) async fn get_by_core(
+        &self,
+        keys: &[(usize, Key)],
+        at: Timestamp,
+        retry: &Retry,
+    ) -> Vec<Option<Found>> {
+        let backoff = &self.shared_gets.backoff;
+        let mut by_core: BTreeMap<Core, Vec<(usize, Rc<Entry>)>> = BTreeMap::new();
+        for (place, (_, key)) in keys.iter().enumerate() {
+            if let Some(entry) = self.known.cache.borrow().find(key.stored())
+                && let Some(core) = self.leading_core(&entry)
+            {
+                by_core.entry(core).or_default().push((place, entry));
+            }
+        }
+        by_core.retain(|_, gets| {
+            gets.iter().any(|(_, entry)| !Rc::ptr_eq(entry, &gets[0].1)) && backoff.may_share()
+        });
+        let found = RefCell::new(vec![None; keys.len()]);
+        let send = async |gets: &[(usize, Rc<Entry>)]| {
+            let (entry, retry) = (&gets[0].1, retry.clone());
+            let header = self.txn_header(entry, &retry, Duration::ZERO);
+            let call = KeysAt(gets.iter().map(|(place, _)| (keys[*place].1.clone(), at)).collect());
+            let answers = self.try_txn(entry, &retry, header, call).await;
+            let answers = answers.ok().and_then(Result::ok).unwrap_or_default();
+            backoff.note_outcome(gets.len(), answers.iter().flatten().count());
+            for ((place, _), answer) in gets.iter().zip(answers) {
+                found.borrow_mut()[*place] = answer;
+            }
+        };
+        join_all(by_core.values().flat_map(|gets| gets.chunks(KeysAt::COUNT_MAX)).map(send)).await;
+        found.into_inner()
+    }
+
+    /// Sends a full group, or the core's present one, and answers its callers.
+    async fn send_group(self, core: Core, entry: Rc<Entry>, full: Option<Group>) {
+        let group = full.or_else(|| self.shared_gets.take(core, |count| count > 1));
         let Some(Group { gets, callers, deadline, .. }) = group else { return };
         let retry = Retry::until(self.options.call_timeout, deadline);
         let header = self.txn_header(&entry, &retry, Duration::ZERO);
         // Some callers may be gone, so sending to them may fail.
         let answers = match self.try_txn(&entry, &retry, header, KeysAt(gets)).await {
             Ok(Ok(answers)) => answers,
+            // The refusal may be about the one region that the call names.
+            Err(Failure::Again(ClientError::Refused(why), _))
+                if !matches!(why, Refusal::ServerBusy { .. }) =>
+            {
+                return;
+            }
             Err(Failure::Again(why, pause)) => {
                 for caller in callers {
                     drop(caller.send(Err((why.clone(), pause))));
@@ -148,40 +168,11 @@ impl Cluster {
             // An older store does not know the call. A refusal may be about a single key.
             Ok(Err(_)) | Err(Failure::Final(_)) => Vec::new(),
         };
-        self.shared_gets.note_outcome(callers.len(), answers.iter().flatten().count());
+        self.shared_gets.backoff.note_outcome(callers.len(), answers.iter().flatten().count());
         for (caller, found) in callers.into_iter().zip(answers) {
             if let Some(found) = found {
                 drop(caller.send(Ok(found)));
             }
         }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// How many gets make their own calls from now on.
-    fn paused(shared: &SharedGets) -> usize {
-        std::iter::repeat_with(|| shared.may_share()).take_while(|may| !may).count()
-    }
-
-    #[test]
-    fn the_pause_grows_with_calls_in_vain_and_shrinks_with_others() {
-        let shared = SharedGets::default();
-        let after = |answered| {
-            shared.note_outcome(8, answered);
-            paused(&shared)
-        };
-        assert_eq!([5, 5, 5, 5].map(after), [0, 1, 3, 7]);
-        assert_eq!([6, 8, 0].map(after), [0, 0, 3]);
-        assert_eq!([0; 20].map(after).last(), Some(&(PAUSE_MAX as usize)));
-    }
-
-    #[test]
-    fn calls_that_are_in_vain_together_make_a_short_pause() {
-        let shared = SharedGets::default();
-        (0..20).for_each(|_| shared.note_outcome(8, 0));
-        assert_eq!(paused(&shared), 1);
     }
 }

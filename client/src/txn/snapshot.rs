@@ -183,6 +183,15 @@ impl Snapshot {
         let mut found = vec![Found::default(); keys.len()];
         let mut left: Vec<(usize, Key)> =
             keys.iter().enumerate().map(|(place, key)| (place, Key::new(key))).collect();
+        if keys.len() <= CALLS_MAX * KEYS_AT_ONCE {
+            let mut shared =
+                self.cluster.get_by_core(&left, self.read_ts, &retry).await.into_iter();
+            left.retain(|(place, _)| {
+                let Some(version) = shared.next().flatten() else { return true };
+                found[*place] = version;
+                false
+            });
+        }
         while !left.is_empty() {
             let parts = self.cluster.part_by_region(left.clone(), |(_, key)| key.stored()).await;
             let parts = match parts {

@@ -5,6 +5,7 @@
 //! prefetches for all. This only affects speed.
 
 use crate::core::Shard;
+use pinion_capnp::server::ReadyGets;
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, RegionId};
 use std::cell::RefCell;
@@ -12,14 +13,18 @@ use std::cell::RefCell;
 /// Keys that are prefetched together at most. More would push each other out of the cache.
 const KEYS_MAX: usize = 64;
 
-/// The keys that were announced and not prefetched yet.
+/// The keys that connections have received, and that are looked up together.
 #[derive(Default)]
-pub(crate) struct ExpectedKeys(RefCell<Vec<(RegionId, Key)>>);
+pub(crate) struct ExpectedKeys {
+    /// Transactional keys that were announced and not prefetched yet.
+    announced: RefCell<Vec<(RegionId, Key)>>,
+    pub(crate) raw_gets: ReadyGets,
+}
 
 impl Shard {
     /// Notes that the newest version of a key is read soon.
     pub(crate) fn expect_key(&self, region: RegionId, key: &Key) {
-        let mut expected = self.0.expected_keys.0.borrow_mut();
+        let mut expected = self.0.expected_keys.announced.borrow_mut();
         if expected.len() < KEYS_MAX {
             expected.push((region, key.clone()));
         }
@@ -27,7 +32,7 @@ impl Shard {
 
     /// Prefetches the expected keys, and forgets them.
     pub(crate) fn prefetch_expected(&self) {
-        let mut expected = self.0.expected_keys.0.borrow_mut();
+        let mut expected = self.0.expected_keys.announced.borrow_mut();
         for of_region in expected.chunk_by(|a, b| a.0 == b.0).filter(|keys| keys.len() > 1) {
             if let Some(peer) = self.peer(of_region[0].0) {
                 let keys: Vec<_> = of_region.iter().map(|(_, key)| key.stored()).collect();

@@ -165,25 +165,37 @@ impl Metrics {
     }
 
     /// Counts a call that began at `since` and has its answer now, and logs it if it was slow.
-    pub fn called(
+    pub fn called(&self, kind: CallKind, since: Instant, refused: Option<&Refusal>, waits: Waits) {
+        self.called_together(kind, 1, since, refused, waits);
+    }
+
+    /// The same for `count` calls that began and ended together. They get one line in the log.
+    pub(crate) fn called_together(
         &self,
         kind: CallKind,
+        count: usize,
         since: Instant,
         refused: Option<&Refusal>,
         mut waits: Waits,
     ) {
+        if count == 0 {
+            return;
+        }
         let ended = now();
         let took = ended.since(since);
-        self.calls[kind as usize].note(u64::try_from(took.as_nanos()).unwrap_or(u64::MAX));
+        let took_ns = u64::try_from(took.as_nanos()).unwrap_or(u64::MAX);
         if let Some(refusal) = refused {
-            *self.refused.borrow_mut().entry(reason(refusal)).or_default() += 1;
+            *self.refused.borrow_mut().entry(reason(refusal)).or_default() += count as u64;
         }
         waits.end(ended);
         self.log_if_slow(kind, took, refused, &waits);
-        let count = self.count.replace(self.count.get().wrapping_add(1));
-        if count.is_multiple_of(STAGE_SAMPLE) {
-            for (stage, nanos) in waits.stages() {
-                self.stages[stage as usize].note(nanos);
+        for _ in 0..count {
+            self.calls[kind as usize].note(took_ns);
+            let number = self.count.replace(self.count.get().wrapping_add(1));
+            if number.is_multiple_of(STAGE_SAMPLE) {
+                for (stage, nanos) in waits.stages() {
+                    self.stages[stage as usize].note(nanos);
+                }
             }
         }
     }

@@ -61,6 +61,11 @@ pub struct Waits {
 }
 
 impl Waits {
+    /// The waits of a call for this region that has not waited.
+    pub(crate) fn in_region(region: RegionId) -> Self {
+        Self { region, ..Self::default() }
+    }
+
     fn add(&mut self, stage: Stage, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let sum = &mut self.nanos[stage as usize];

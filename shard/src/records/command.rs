@@ -159,6 +159,8 @@ impl CommandsBuilder {
 
     fn begin(&mut self, kind: u8, len: usize) {
         if self.body.is_empty() {
+            // With many regions most entries have one command, and need one allocation.
+            self.body = BytesMut::with_capacity(HEADER_BYTES + COMMAND_HEADER_BYTES + len);
             // Space for the header. It is filled in when the stamp is known.
             self.body.put_bytes(0, HEADER_BYTES);
         }
@@ -189,6 +191,7 @@ impl CommandsBuilder {
 }
 
 const HEADER_BYTES: usize = 26;
+const COMMAND_HEADER_BYTES: usize = 5;
 
 fn put_header(to: &mut impl BufMut, kind: u8, header: Header) {
     to.put_u8(FORMAT);

@@ -16,6 +16,7 @@
 mod apply;
 mod barrier;
 mod compaction;
+mod endings;
 mod group;
 mod leadership;
 pub(crate) mod locks;
@@ -30,6 +31,7 @@ mod states;
 pub(crate) mod storage;
 
 pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
+pub(crate) use endings::Endings;
 pub(crate) use group::{Sender, is_initial};
 pub(crate) use leadership::Leadership;
 pub(crate) use locks::is_transactional;

@@ -2,6 +2,7 @@
 
 use super::Peer;
 use super::compaction::Compaction;
+use super::endings::{EndingSender, Endings};
 use crate::records::command::{self, CommandsBuilder, CompareAndSwap, Header, NewRegion};
 use crate::replica::storage::PeerStorage;
 use bytes::Bytes;
@@ -98,9 +99,15 @@ impl TurnTimes {
 /// A caller that waits for its command, and the latches that the command holds until it is applied
 /// or refused. The caller may go; its latches stay for as long as its command is on the way.
 pub(super) struct Waiter {
-    answer: oneshot::Sender<Ending>,
+    answer: Caller,
     latches: Option<LatchGuard>,
     times: Option<EntryTimes>,
+}
+
+/// The way to the call that has proposed a command.
+enum Caller {
+    Own(oneshot::Sender<Ending>),
+    Shared(EndingSender),
 }
 
 impl Waiter {
@@ -119,8 +126,11 @@ impl Waiter {
         if let (Some(latches), Outcome::Done) = (&latches, &outcome) {
             latches.set_applied();
         }
-        // The caller may have gone; ignore the error.
-        let _ = answer.send(Ending { outcome, times });
+        match answer {
+            // The caller may have gone; ignore the error.
+            Caller::Own(sender) => drop(sender.send(Ending { outcome, times })),
+            Caller::Shared(mut sender) => sender.send(Ending { outcome, times }),
+        }
         drop(latches);
     }
 }
@@ -340,7 +350,8 @@ impl Peer {
         proposal: Proposal,
         latches: Option<LatchGuard>,
     ) -> oneshot::Receiver<Ending> {
-        let (answer, outcome) = oneshot::channel();
+        let (sender, outcome) = oneshot::channel();
+        let answer = Caller::Own(sender);
         let waiter = Waiter { answer, latches, times: None };
         let (got, limit) = (proposal.byte_len(), self.entry_bytes_max);
         if got > limit {
@@ -352,6 +363,24 @@ impl Peer {
         let shared_bytes_max = SHARED_ENTRY_BYTES_MAX.min(limit);
         self.pending.borrow_mut().push(proposal, self.basis(), waiter, shared_bytes_max);
         outcome
+    }
+
+    /// Queues an encoded write batch as the next write of `endings`. Returns `false` and does
+    /// nothing if the batch is too large for the log.
+    pub(crate) fn propose_part(&self, batch: &[u8], endings: &Endings) -> bool {
+        if batch.len() > self.entry_bytes_max {
+            return false;
+        }
+        let mut pending = self.pending.borrow_mut();
+        let bytes_max = SHARED_ENTRY_BYTES_MAX.min(self.entry_bytes_max);
+        let (builder, waiters) = pending.shared_entry(batch.len(), self.basis(), bytes_max);
+        builder.write(batch);
+        waiters.push(Waiter {
+            answer: Caller::Shared(endings.sender()),
+            latches: None,
+            times: None,
+        });
+        true
     }
 
     /// Turns the queued commands into entries and gives them to Raft. The turn began at `now`.
@@ -476,7 +505,7 @@ mod tests {
 
     fn proposed(index: u64, term: u64) -> (Proposed, oneshot::Receiver<Ending>) {
         let (answer, outcome) = oneshot::channel();
-        let waiters = vec![Waiter { answer, latches: None, times: None }];
+        let waiters = vec![Waiter { answer: Caller::Own(answer), latches: None, times: None }];
         let times = TurnTimes { taken: Instant::default(), durable: Cell::default() }.into();
         (Proposed { index: LogIndex(index), term: Term(term), waiters, times }, outcome)
     }
@@ -487,7 +516,8 @@ mod tests {
         for term in [2, 4] {
             let write = Proposal::Write(WriteBatch::default().into_bytes());
             let basis = Basis { epoch: Epoch::INITIAL, term: Term(term) };
-            let waiter = Waiter { answer: oneshot::channel().0, latches: None, times: None };
+            let waiter =
+                Waiter { answer: Caller::Own(oneshot::channel().0), latches: None, times: None };
             pending.push(write, basis, waiter, SHARED_ENTRY_BYTES_MAX);
         }
         assert_eq!(pending.take_stale(Term(4)).len(), 1);

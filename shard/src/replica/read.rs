@@ -75,11 +75,8 @@ impl Peer {
         family: ColumnFamily,
         key: &[u8],
     ) -> Result<Option<ReadValue>, ShardError> {
-        match self.get_cached(family, key) {
-            Some(found) => found,
-            // A read from disk is a large future, and rare.
-            None => self.opened(Box::pin(self.tree().get(family, key)).await?),
-        }
+        // A read from disk is a large future.
+        self.opened(Box::pin(self.tree().get(family, key)).await?)
     }
 
     /// Like `get`, but returns `None` if a block would have to be read from disk.
@@ -99,6 +96,13 @@ impl Peer {
         key: &[u8],
     ) -> Result<Option<ReadValue>, ShardError> {
         self.opened(snapshot.get(family, key).await?)
+    }
+
+    /// The caller's bytes in a stored value; `None` if it has expired.
+    pub(crate) fn live_value<'a>(&self, stored: &'a [u8]) -> Result<Option<&'a [u8]>, ShardError> {
+        let Some(opened) = value::open(stored) else { return Err(ShardError::MalformedValue) };
+        let is_live = opened.expiry_ms.is_none() || !opened.is_expired(self.stamp.tick());
+        Ok(is_live.then(|| &stored[opened.value_offset..]))
     }
 
     fn opened(&self, stored: Option<Value>) -> Result<Option<ReadValue>, ShardError> {

@@ -7,6 +7,8 @@ pub mod admin;
 mod link;
 pub mod raw;
 mod raw_batch;
+mod raw_each;
+mod raw_lookup;
 mod raw_swap;
 pub(crate) mod route;
 mod tasks;

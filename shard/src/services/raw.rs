@@ -1,6 +1,7 @@
 //! Raw calls. A core checks the call, admits it, and passes it to the core that has the region.
 //! Calls with many operations are in `raw_batch`, compare-and-swap is in `raw_swap`, and what runs
-//! in tasks is in `tasks`.
+//! in tasks is in `tasks`. Gets that need no waiting are in `raw_lookup`, and the call for many
+//! regions is in `raw_each`.
 
 use crate::core::Shard;
 use crate::core::disk_reads::{Answer, Execution, GET_BYTES};
@@ -9,10 +10,11 @@ use crate::core::waits::Stage;
 use crate::records::command;
 use crate::records::value;
 use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
-use crate::services::checks;
 use crate::services::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
+use crate::services::{checks, raw_each, raw_lookup};
 use bytes::Bytes;
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
+use pinion_capnp::server::{AnswerRoom, ReadyGets};
 use pinion_capnp::{
     OperationKind, Page, RawAnswer, RawCall, RawReply, RawRequest, RawService, ReadFrom, Remaining,
     Scan,
@@ -47,6 +49,18 @@ impl RawService for Shard {
             shard.0.metrics.called(kind, begun, answer.as_ref().err(), waits);
             answer
         }
+    }
+
+    async fn run_each(&self, call: Each, room: &AnswerRoom) -> Result<EachAnswer, Refusal> {
+        raw_each::run(self, &call, room).await
+    }
+
+    fn ready_gets(&self) -> Option<&ReadyGets> {
+        Some(&self.0.expected_keys.raw_gets)
+    }
+
+    fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {
+        raw_lookup::get_ready(self, gets, answer);
     }
 }
 
@@ -103,6 +117,9 @@ impl Shard {
     fn locate(&self, request: &RawRequest) -> Result<(RegionId, CoreId), Refusal> {
         let router = self.router();
         let route = match &request.context {
+            Some(context) if self.peer(context.region).is_some_and(|peer| peer.serves()) => {
+                return Ok((context.region, self.0.core));
+            }
             Some(context) => {
                 router.get(context.region).ok_or(Refusal::RegionNotFound(context.region))?
             }

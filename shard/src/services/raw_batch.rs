@@ -2,6 +2,7 @@
 //! executed region by region, if the caller allows that.
 
 use super::raw::envelope;
+use super::raw_lookup::{Lookup, get_all_ready, set_value};
 use super::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::core::Shard;
 use crate::core::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
@@ -18,7 +19,7 @@ use pinion_capnp::{
 use pinion_engine::batch::WriteBatch;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
-use pinion_types::{ColumnFamily, Refusal, RegionId};
+use pinion_types::{Refusal, RegionId};
 use std::rc::Rc;
 
 impl Shard {
@@ -59,6 +60,9 @@ impl Shard {
         room: &AnswerRoom,
     ) -> RawAnswer {
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
+        if !writes && let Some(results) = get_all_ready(self, operations) {
+            return Ok(RawReply::Results(results));
+        }
         let mut results = Results::new(operations.len());
         let mut charge = room.charge(0);
         let mut rest: Vec<usize> = (0..operations.len()).collect();
@@ -124,12 +128,14 @@ impl Shard {
         operations: &Operations,
         execution: &Execution,
     ) -> RawAnswer {
-        let mut results = Results::done(operations.len());
+        let mut results = read_cached(peer, operations, execution)?;
         let mut batch = WriteBatch::default();
         let mut on_disk = Vec::new();
         let mut buffer = Vec::new();
-        touch(peer, operations);
         for (index, Operation { family, key, kind }) in operations.iter().enumerate() {
+            if results.at(index) != OperationResult::Done {
+                continue;
+            }
             let key = Zone::Raw.stored_in(key, &mut buffer);
             checks::key_in_region(&peer.region(), key)?;
             if !matches!(kind, OperationKind::Get) && batch.is_empty() {
@@ -139,13 +145,7 @@ impl Shard {
                 );
             }
             match kind {
-                OperationKind::Get => match peer.get_cached(family, key) {
-                    Some(found) => {
-                        set_found(&mut results, index, found);
-                        execution.check_growing(results.size_bytes())?;
-                    }
-                    None => on_disk.push((index, family, key.to_vec())),
-                },
+                OperationKind::Get => on_disk.push((index, family, key.to_vec())),
                 OperationKind::Put { value, ttl } => {
                     batch.put_parts(family, key, [&envelope(peer, ttl), value]);
                 }
@@ -189,32 +189,30 @@ fn part_of(operations: &Operations, indexes: &[usize]) -> Operations {
     part
 }
 
-/// Asks the processor to load the memory that the reads of a batch will need.
-fn touch(peer: &Peer, operations: &Operations) {
-    for family in ColumnFamily::ALL {
-        let is_read = |operation: &Operation<'_>| {
-            operation.family == family && matches!(operation.kind, OperationKind::Get)
-        };
-        let keys = || operations.iter().filter(is_read).map(|operation| operation.key);
-        let (count, len) = keys().fold((0, 0), |(count, len), key| (count + 1, len + key.len()));
-        if count < 2 {
-            continue;
-        }
-        let mut bytes = Vec::with_capacity(count + len);
-        for key in keys() {
-            bytes.push(Zone::Raw.prefix());
-            bytes.extend_from_slice(key);
-        }
-        let (mut rest, mut stored) = (bytes.as_slice(), Vec::with_capacity(count));
-        stored.extend(keys().filter_map(|key| rest.split_off(..=key.len())));
-        peer.tree().touch(family, &stored);
+/// The results of the gets whose keys are in the region and in memory. All others are `Done`.
+fn read_cached(
+    peer: &Rc<Peer>,
+    operations: &Operations,
+    execution: &Execution,
+) -> Result<Results, Refusal> {
+    let gets = || operations.iter().enumerate().filter(|(_, it)| it.kind == OperationKind::Get);
+    let mut lookup = Lookup::with_capacity(gets().count());
+    for (index, get) in gets() {
+        lookup.add(peer, index, get);
     }
+    let (mut results, mut has_room) = (Results::done(operations.len()), Ok(()));
+    lookup.run(|index, value| {
+        if has_room.is_ok() {
+            set_value(&mut results, index, value);
+            has_room = execution.check_growing(results.size_bytes());
+        }
+    });
+    has_room.map(|()| results)
 }
 
 fn set_found(results: &mut Results, index: usize, found: Result<Option<ReadValue>, ShardError>) {
     match found {
-        Ok(Some(value)) => results.set_value(index, &value),
-        Ok(None) => results.set_not_found(index),
+        Ok(value) => set_value(results, index, value.as_deref()),
         Err(error) => results.set_error(index, error.refusal()),
     }
 }

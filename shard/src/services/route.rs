@@ -2,7 +2,12 @@
 
 use crate::core::Shard;
 use crate::core::admission::Admitted;
+use crate::core::checks;
+use crate::replica::Peer;
+use pinion_capnp::Context;
+use pinion_capnp::server::AnswerRoom;
 use pinion_types::Refusal;
+use std::rc::Rc;
 use std::time::Duration;
 
 pub(super) use crate::core::propose::RETRY_AFTER;
@@ -22,4 +27,25 @@ impl Shard {
         }
         self.0.admission.admit(bytes).ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })
     }
+}
+
+/// This core's peer of a region, if it may execute a call with this context now.
+pub(super) fn serving_peer(shard: &Shard, context: &Context) -> Option<Rc<Peer>> {
+    shard.peer(context.region).filter(|peer| {
+        peer.serves()
+            && !shard.has_failed()
+            && checks::context(peer, shard.0.store, Some(context)).is_ok()
+    })
+}
+
+/// The same for the region of a stored key. The caller must still check the peer's range.
+pub(super) fn serving_peer_of(shard: &Shard, stored_key: &[u8]) -> Option<Rc<Peer>> {
+    let region = shard.router().find(stored_key)?.region.id;
+    serving_peer(shard, &Context { region, ..Context::default() })
+}
+
+/// Whether a shared call may answer `count` parts with tickets. A store that stops may be gone
+/// before the caller uses them.
+pub(super) fn may_issue_tickets(shard: &Shard, room: &AnswerRoom, count: usize) -> bool {
+    !shard.0.shutdown.is_draining() && room.tickets().make_room(count)
 }

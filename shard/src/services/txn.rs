@@ -3,11 +3,13 @@
 //! The rules are in the crate `pinion-txn`. Here is what surrounds them: the latches, the region's
 //! term and range, the lease, and the oracle's timestamps.
 //! - `run`: commands, from the latches to the answer;
+//! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
 //! - `read`: reads at a timestamp, and of the newest versions;
 //! - `room`: reads whose answers need room in the connection;
 //! - `reader`: a region's tree as the rules see it.
 
+mod each;
 mod facts;
 mod read;
 mod reader;
@@ -24,12 +26,13 @@ use crate::replica::Peer;
 use crate::services::checks;
 use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClockReport,
-    Commit, Found, GcBarrier, Get, GetEach, GetSafePoints, GetTimestamps, Header, Heartbeat,
-    InRegion, LockPage, Locks, PastTimestamp, Place, Prewrite, Refresh, ResolveLock, Resolved,
-    SafePointsReport, ScanCall, TimestampAgo, TxnCommand, TxnPage, answer_of,
+    CommandResult, Commands, Commit, Found, GcBarrier, Get, GetEach, GetSafePoints, GetTimestamps,
+    Header, Heartbeat, InRegion, LockPage, Locks, PastTimestamp, Place, Prewrite, Refresh,
+    ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo, TxnCommand, TxnPage,
+    answer_of,
 };
 use pinion_capnp::{TxnAnswer, TxnService};
 use pinion_runtime::boxed;
@@ -133,6 +136,14 @@ impl TxnService for Shard {
             }
         })
         .await
+    }
+
+    async fn each(&self, call: Commands, room: &AnswerRoom) -> Result<Vec<CommandResult>, Refusal> {
+        Ok(each::run(self, call, room).await)
+    }
+
+    async fn outcome(&self, ticket: Ticket, room: &AnswerRoom) -> Result<CommandResult, Refusal> {
+        room.tickets().redeem(ticket).await
     }
 
     async fn heartbeat(&self, call: Heartbeat) -> TxnAnswer<u64> {
@@ -271,6 +282,9 @@ impl Shard {
         let router = self.router();
         let missing = Refusal::RegionNotFound(RegionId(0));
         let route = match &call.header.context {
+            Some(context) if self.peer(context.region).is_some_and(|peer| peer.serves()) => {
+                return Ok((context.region, self.0.core));
+            }
             Some(context) => {
                 router.get(context.region).ok_or(Refusal::RegionNotFound(context.region))
             }

@@ -11,6 +11,7 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `shared_calls`: one call for many regions of a core;
 //! - `founding`, `growth` and `split_check`: clusters that get stores, and data; `healing`: what
 //!   the scheduler does when stores come and go; `health`: what monitoring sees of that;
 //! - `stores`: the cluster itself, its starts and restarts;
@@ -50,6 +51,7 @@ mod rolling;
 mod route;
 mod scheduler_refusals;
 mod scheduler_rows;
+mod shared_calls;
 mod shared_gets;
 mod slow_disks;
 mod snapshots;

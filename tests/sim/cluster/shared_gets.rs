@@ -98,7 +98,7 @@ fn the_store_skips_what_it_would_have_to_wait_for_or_to_refuse() {
                 (b"in flight", at),
                 (b"changed", before),
                 (b"free", Timestamp::MAX),
-                (b"z is in another region", at),
+                (b"z is in a region that does not know the time yet", at),
                 (b"absent", at),
             ];
             there.answered(&gets).await

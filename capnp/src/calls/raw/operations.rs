@@ -97,6 +97,12 @@ impl Operations {
         self.items.push(Item { key_end, end: self.position(), family, kind, ttl_ms });
     }
 
+    /// Removes all operations and keeps the memory.
+    pub(crate) fn clear(&mut self) {
+        self.bytes.clear();
+        self.items.clear();
+    }
+
     fn position(&self) -> u32 {
         u32::try_from(self.bytes.len()).expect("a batch is far below 4 GiB")
     }

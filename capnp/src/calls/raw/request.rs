@@ -2,11 +2,15 @@
 
 use super::method::RawMethod;
 use crate::calls::raw::ttl_ms;
-use crate::convert::region::{read_context, read_family, write_context, write_family};
+use crate::convert::region::{
+    read_context, read_family, read_unboxed_context, write_context, write_family,
+};
 use crate::convert::{DecodeError, list_length, millis32, too_large};
 use crate::generated::raw_capnp as schema;
 use crate::limits::{BOUND_BYTES_MAX, KEY_BYTES_MAX, RequestLimits};
-use crate::{Atomicity, Context, OperationKind, Operations, RawCall, RawRequest, Refusal, Scan};
+use crate::{
+    Atomicity, Context, Operation, OperationKind, Operations, RawCall, RawRequest, Refusal, Scan,
+};
 use capnp::any_pointer;
 use pinion_runtime::Instant;
 use pinion_types::ColumnFamily;
@@ -61,6 +65,22 @@ pub(crate) fn read_request(
     })
 }
 
+/// Reads the parameters of a `get` without a copy: the operation, its context, and its timeout in
+/// milliseconds. A call without a context gets region 0.
+pub(crate) fn read_get<'a>(
+    params: any_pointer::Reader<'a>,
+    limits: &RequestLimits,
+) -> Result<(Operation<'a>, Context, u32), DecodeError> {
+    let reader: schema::get_request::Reader<'a> = params.get_as()?;
+    let family = read_family(reader.get_family())?;
+    let key = Check { limits }.any_key(reader.get_key()?)?;
+    let context = match reader.has_context() {
+        true => read_unboxed_context(reader.get_context()?)?,
+        false => Context::default(),
+    };
+    Ok((Operation { family, key, kind: OperationKind::Get }, context, reader.get_timeout_ms()))
+}
+
 /// Reads a chunk of a bulk load.
 pub(crate) fn read_pairs(
     pairs: capnp::struct_list::Reader<'_, schema::key_value::Owned>,
@@ -84,8 +104,8 @@ pub(crate) fn read_pairs(
 type Read = Result<(RawCall, Envelope), DecodeError>;
 
 /// Reads parameters, one method for each method of the interface.
-struct Check<'l> {
-    limits: &'l RequestLimits,
+pub(super) struct Check<'l> {
+    pub(super) limits: &'l RequestLimits,
 }
 
 impl Check<'_> {
@@ -205,16 +225,16 @@ impl Check<'_> {
     }
 
     /// A key that is given a value.
-    fn key<'a>(&self, key: &'a [u8]) -> Result<&'a [u8], Refusal> {
+    pub(super) fn key<'a>(&self, key: &'a [u8]) -> Result<&'a [u8], Refusal> {
         key_within(key, self.limits.key_bytes_max)
     }
 
     /// A key that is read or deleted. It may have been written under a higher limit.
-    fn any_key<'a>(&self, key: &'a [u8]) -> Result<&'a [u8], Refusal> {
+    pub(super) fn any_key<'a>(&self, key: &'a [u8]) -> Result<&'a [u8], Refusal> {
         key_within(key, KEY_BYTES_MAX.max(self.limits.key_bytes_max))
     }
 
-    fn value<'a>(&self, value: &'a [u8]) -> Result<&'a [u8], Refusal> {
+    pub(super) fn value<'a>(&self, value: &'a [u8]) -> Result<&'a [u8], Refusal> {
         if value.len() > self.limits.value_bytes_max {
             return Err(too_large("a value's bytes", self.limits.value_bytes_max, value.len()));
         }
@@ -235,7 +255,7 @@ impl Check<'_> {
     }
 
     /// Makes room for a list's operations.
-    fn list(&self, length: u32) -> Result<Operations, Refusal> {
+    pub(super) fn list(&self, length: u32) -> Result<Operations, Refusal> {
         let length = length as usize;
         if length == 0 {
             return Err(Refusal::invalid("the list is empty; there is nothing to do"));
@@ -258,7 +278,7 @@ fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], Refusal> {
     Ok(key)
 }
 
-fn ttl(ms: u64) -> Option<Duration> {
+pub(super) fn ttl(ms: u64) -> Option<Duration> {
     (ms > 0).then(|| Duration::from_millis(ms))
 }
 

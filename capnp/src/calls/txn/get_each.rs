@@ -12,7 +12,7 @@ use bytes::Bytes;
 use pinion_txn::Key;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 
-/// Reads keys of a region, each at its own timestamp. The answer has `None` for each key that the
+/// Reads keys of a core, each at its own timestamp. The answer has `None` for each key that the
 /// store has skipped because it would have to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeysAt(pub Vec<(Key, Timestamp)>);

@@ -3,10 +3,13 @@
 //! All calls made in one turn of the core leave with one write; all answers of one read wake their
 //! callers together.
 
-use super::ClientError;
+use super::groups::{Group, Kind, PARTS_MAX, split_reply};
+use super::{ClientError, SharingBackoff};
 use crate::connection::frame::{MessageReader, ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 use crate::convert::DecodeError;
+use crate::interface::Message;
+use crate::server::Ticket;
 use crate::{RawReply, Refusal};
 use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::{cap_descriptor, exception, message, payload, return_};
@@ -36,6 +39,10 @@ pub(crate) enum Reply {
     Loaded(u64),
     /// Any other call's answer.
     Answer(Box<dyn Any>),
+    /// A part of a shared call has changed nothing.
+    Skipped,
+    /// A part of a shared call is under way.
+    Pending(Ticket),
 }
 
 /// A method of an interface, and how its results are read.
@@ -57,6 +64,10 @@ struct State {
     questions: Vec<Question>,
     free: Vec<u32>,
     task: Option<Waker>,
+    groups: [Group; Kind::ALL.len()],
+    backoffs: [SharingBackoff; Kind::ALL.len()],
+    /// Bytes of the parts of a shared call at most. It is 0 if the server knows no such calls.
+    shared_bytes_max: usize,
     /// Why no call can be made any more.
     closed: Option<ClientError>,
     /// The last caller is gone: what is to be sent is sent, and that is all.
@@ -68,8 +79,15 @@ struct State {
 enum Question {
     Free,
     Waiting {
-        target: Target,
+        /// `None` for a part of a shared call. The server does not know its question.
+        target: Option<Target>,
         waker: Option<Waker>,
+    },
+    /// A shared call, with the questions of its parts.
+    Shared {
+        target: Target,
+        kind: Kind,
+        parts: Vec<u32>,
     },
     Answered(Result<Reply, ClientError>),
     /// The caller gave up; the answer is still to come.
@@ -80,7 +98,7 @@ impl Shared {
     /// Asks for the server's bootstrap object.
     pub(super) fn bootstrap(self: &Rc<Self>) -> Result<Pending, ClientError> {
         let mut state = self.0.borrow_mut();
-        let id = state.ask(Target { interface: 0, method: 0, read: read_capability })?;
+        let id = state.ask(Some(Target { interface: 0, method: 0, read: read_capability }))?;
         let mut builder = rpc::message(NOTE_WORDS);
         builder.init_root::<message::Builder<'_>>().init_bootstrap().set_question_id(id);
         state.push(&builder);
@@ -96,16 +114,48 @@ impl Shared {
         words: usize,
         write: impl FnOnce(any_pointer::Builder<'_>),
     ) -> Result<Pending, ClientError> {
-        let mut builder = rpc::message(words);
-        let mut call = builder.init_root::<message::Builder<'_>>().init_call();
         let mut state = self.0.borrow_mut();
-        let id = state.ask(target)?;
-        call.set_question_id(id);
-        call.set_interface_id(target.interface);
-        call.set_method_id(target.method);
-        call.reborrow().init_target().set_imported_cap(capability);
-        write(call.init_params().get_content());
-        state.push(&builder);
+        let id = state.ask(Some(target))?;
+        state.push(&call_message(id, capability, target, words, write));
+        Ok(Pending { shared: self.clone(), id })
+    }
+
+    /// Allows shared calls whose parts have up to `bytes_max` bytes.
+    pub(super) fn share_up_to(&self, bytes_max: usize) {
+        self.0.borrow_mut().shared_bytes_max = bytes_max;
+    }
+
+    /// Counts a caller, and says whether its `bytes` should go in a shared call.
+    pub(super) fn may_share(&self, kind: Kind, bytes: usize) -> bool {
+        let state = self.0.borrow();
+        bytes <= state.shared_bytes_max && state.backoffs[kind as usize].may_share()
+    }
+
+    /// Notes how many operations of a shared call the server did not skip.
+    pub(super) fn note_outcome(&self, kind: Kind, asked: usize, taken: usize) {
+        self.0.borrow().backoffs[kind as usize].note_outcome(asked, taken);
+    }
+
+    /// Lets `add` put a part of `bytes` bytes into the group of its kind.
+    pub(super) fn join(
+        self: &Rc<Self>,
+        kind: Kind,
+        capability: u32,
+        bytes: usize,
+        add: impl FnOnce(&mut Group),
+    ) -> Result<Pending, ClientError> {
+        let mut state = self.0.borrow_mut();
+        let id = state.ask(None)?;
+        let group = &state.groups[kind as usize];
+        if group.questions.len() == PARTS_MAX || group.bytes + bytes > state.shared_bytes_max {
+            state.send_group(kind);
+        }
+        let group = &mut state.groups[kind as usize];
+        group.capability = capability;
+        group.bytes += bytes;
+        group.questions.push(id);
+        add(group);
+        state.wake();
         Ok(Pending { shared: self.clone(), id })
     }
 
@@ -140,20 +190,69 @@ impl Shared {
 }
 
 impl State {
-    fn ask(&mut self, target: Target) -> Result<u32, ClientError> {
+    fn ask(&mut self, target: Option<Target>) -> Result<u32, ClientError> {
         if let Some(error) = &self.closed {
             return Err(error.clone());
         }
-        let question = Question::Waiting { target, waker: None };
-        if let Some(id) = self.free.pop() {
-            self.questions[id as usize] = question;
-            return Ok(id);
-        }
-        if self.questions.len() >= CALLS_MAX {
+        if self.questions.len() - self.free.len() >= CALLS_MAX {
             return Err(ClientError::TooManyCalls(CALLS_MAX));
         }
-        self.questions.push(question);
-        Ok(u32::try_from(self.questions.len() - 1).expect("fewer calls than CALLS_MAX"))
+        let id = self.free_question();
+        self.questions[id as usize] = Question::Waiting { target, waker: None };
+        Ok(id)
+    }
+
+    fn free_question(&mut self) -> u32 {
+        self.free.pop().unwrap_or_else(|| {
+            self.questions.push(Question::Free);
+            u32::try_from(self.questions.len() - 1).expect("there are about CALLS_MAX at most")
+        })
+    }
+
+    /// Moves the parts of a group to the send buffer.
+    fn send_group(&mut self, kind: Kind) {
+        let group = &mut self.groups[kind as usize];
+        group.bytes = 0;
+        match group.questions[..] {
+            [] => {}
+            [id] => {
+                group.questions.clear();
+                let (sent, message) = group.take_lone(id);
+                self.send.push(&message);
+                match &mut self.questions[id as usize] {
+                    Question::Waiting { target, .. } => *target = Some(sent),
+                    _ => self.finish(id),
+                }
+            }
+            _ => {
+                let parts = group.questions.drain(..).collect();
+                let id = self.free_question();
+                let (target, message) = self.groups[kind as usize].take_shared(id, kind);
+                self.send.push(&message);
+                self.questions[id as usize] = Question::Shared { target, kind, parts };
+            }
+        }
+    }
+
+    /// Gives each part of a shared call its reply.
+    fn answer_parts(&mut self, kind: Kind, parts: &[u32], reply: Result<Reply, ClientError>) {
+        let replies = split_reply(kind, parts.len(), reply);
+        let taken = replies.iter().filter(|reply| !matches!(reply, Ok(Reply::Skipped))).count();
+        self.backoffs[kind as usize].note_outcome(parts.len(), taken);
+        for (&id, reply) in parts.iter().zip(replies) {
+            let question = &mut self.questions[id as usize];
+            match question {
+                Question::Waiting { target: None, waker } => {
+                    waker.take().into_iter().for_each(Waker::wake);
+                    *question = Question::Answered(reply);
+                }
+                Question::Abandoned => {
+                    *question = Question::Free;
+                    self.free.push(id);
+                }
+                _ => {}
+            }
+        }
     }
 
     fn push(&mut self, builder: &capnp::message::Builder<capnp::message::HeapAllocator>) {
@@ -210,13 +309,21 @@ impl State {
     fn handle_return(&mut self, returned: return_::Reader<'_>) -> Result<(), ClientError> {
         let id = returned.get_answer_id();
         let question = self.questions.get_mut(id as usize);
-        let Some(question) = question else {
+        let is_sent = |it: &&mut Question| !matches!(it, Question::Waiting { target: None, .. });
+        let Some(question) = question.filter(is_sent) else {
             return Err(ClientError::Protocol(format!(
                 "an answer to question {id}, which was never asked"
             )));
         };
         match std::mem::replace(question, Question::Free) {
-            Question::Waiting { target, waker } => {
+            Question::Shared { target, kind, parts } => {
+                self.answer_parts(kind, &parts, read_return(target, returned));
+                if !returned.get_no_finish_needed() {
+                    self.finish(id);
+                }
+                self.free.push(id);
+            }
+            Question::Waiting { target: Some(target), waker } => {
                 *question = Question::Answered(read_return(target, returned));
                 waker.into_iter().for_each(Waker::wake);
                 if !returned.get_no_finish_needed() {
@@ -225,12 +332,30 @@ impl State {
             }
             // Its `Finish` went when the caller gave up.
             Question::Abandoned => self.free.push(id),
-            Question::Free | Question::Answered(_) => {
+            Question::Free | Question::Answered(_) | Question::Waiting { .. } => {
                 return Err(ClientError::Protocol(format!("a second answer to question {id}")));
             }
         }
         Ok(())
     }
+}
+
+/// The message that calls a method of a capability. It takes about `words` words.
+pub(super) fn call_message(
+    question: u32,
+    capability: u32,
+    target: Target,
+    words: usize,
+    write: impl FnOnce(any_pointer::Builder<'_>),
+) -> Message {
+    let mut builder = rpc::message(words);
+    let mut call = builder.init_root::<message::Builder<'_>>().init_call();
+    call.set_question_id(question);
+    call.set_interface_id(target.interface);
+    call.set_method_id(target.method);
+    call.reborrow().init_target().set_imported_cap(capability);
+    write(call.init_params().get_content());
+    builder
 }
 
 fn read_return(target: Target, returned: return_::Reader<'_>) -> Result<Reply, ClientError> {
@@ -302,7 +427,9 @@ impl Future for Pending {
                 state.free.push(self.id);
                 Poll::Ready(reply)
             }
-            Question::Free | Question::Abandoned => panic!("a question is polled after its answer"),
+            Question::Free | Question::Abandoned | Question::Shared { .. } => {
+                panic!("a question is polled after its answer")
+            }
         }
     }
 }
@@ -312,6 +439,9 @@ impl Drop for Pending {
         let mut state = self.shared.0.borrow_mut();
         let closed = state.closed.is_some();
         match &mut state.questions[self.id as usize] {
+            question @ Question::Waiting { target: None, .. } if !closed => {
+                *question = Question::Abandoned;
+            }
             question @ Question::Waiting { .. } if !closed => {
                 *question = Question::Abandoned;
                 state.finish(self.id);
@@ -320,7 +450,7 @@ impl Drop for Pending {
                 *question = Question::Free;
                 state.free.push(self.id);
             }
-            Question::Free | Question::Abandoned => {}
+            Question::Free | Question::Abandoned | Question::Shared { .. } => {}
         }
     }
 }
@@ -349,6 +479,9 @@ fn poll<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> Poll<Result<(), ClientError>> {
     if state.aborted {
         return Poll::Ready(Ok(()));
+    }
+    for kind in Kind::ALL {
+        state.send_group(kind);
     }
     loop {
         while state.send.len() > 0 {

@@ -34,13 +34,15 @@ pub(super) struct Calls<F> {
     bytes: usize,
 }
 
-struct Place<F> {
+pub(super) struct Place<F> {
     future: Option<Pin<Box<F>>>,
     waker: Waker,
     question: u32,
     bytes: usize,
-    may_cancel: bool,
-    may_postpone: bool,
+    /// Whether a `Finish` of the peer drops the call.
+    pub(super) may_cancel: bool,
+    /// Whether the call pauses while there is no room for answers.
+    pub(super) may_postpone: bool,
     is_postponed: bool,
 }
 
@@ -118,7 +120,12 @@ impl<F: Future> Calls<F> {
     /// # Panics
     /// When there are as many as there is room for, or the question is in flight already: the
     /// caller looks first.
-    pub(super) fn start(&mut self, question: u32, bytes: usize, future: Pin<Box<F>>) {
+    pub(super) fn start(
+        &mut self,
+        question: u32,
+        bytes: usize,
+        future: Pin<Box<F>>,
+    ) -> &mut Place<F> {
         let index = self.free.pop().unwrap_or_else(|| self.add_place());
         let place = &mut self.places[index];
         place.question = question;
@@ -130,16 +137,7 @@ impl<F: Future> Calls<F> {
         let before = self.by_question.insert(question, index);
         assert!(before.is_none(), "question {question} is in flight already");
         self.fresh.push(index);
-    }
-
-    /// Lets a call go on even if there is no room for answers.
-    pub(super) fn never_postpone(&mut self, question: u32) {
-        self.places[self.by_question[&question]].may_postpone = false;
-    }
-
-    /// Lets a call run to its end even if the peer finishes it.
-    pub(super) fn never_cancel(&mut self, question: u32) {
-        self.places[self.by_question[&question]].may_cancel = false;
+        place
     }
 
     /// Drops a call that the peer has finished, if that is allowed. Says whether it was dropped.
@@ -267,9 +265,9 @@ mod tests {
     fn without_room_for_answers_only_calls_with_latches_go_on() {
         let mut calls = Calls::new(100);
         for question in 1..=4 {
-            calls.start(question, 10, Box::pin(std::future::ready(())));
+            calls.start(question, 10, Box::pin(std::future::ready(()))).may_postpone =
+                question != 3;
         }
-        calls.never_postpone(3);
         let mut context = Context::from_waker(Waker::noop());
         assert_eq!(calls.poll_next(&mut context, false), Poll::Ready((3, ())));
         assert_eq!(calls.poll_next(&mut context, false), Poll::Pending);

@@ -8,15 +8,19 @@ use super::acknowledgements::Acknowledgements;
 use super::calls::Calls;
 use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
+use super::gets::QueuedGets;
 use super::pool::Membership;
 use super::room::AnswerRoom;
 use super::turns::Usage;
 use super::work::Task;
+use crate::calls::raw::method::RawMethod;
+use crate::calls::raw::request::{read_get, request_words};
 use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 use crate::interface::Message;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
 use crate::{Limits, LinkHello, Refusal};
+use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
@@ -44,6 +48,7 @@ pub(super) struct Connection<S, F, M, J> {
     /// Says whether a link may be opened.
     pub(super) judge: J,
     pub(super) calls: Calls<F>,
+    pub(super) gets: QueuedGets,
     pub(super) exports: Exports,
     pub(super) failed: FailedAnswers,
     watch: Watch,
@@ -78,6 +83,7 @@ where
         limits: Rc<Limits>,
         membership: Membership,
         room: &AnswerRoom,
+        gets: QueuedGets,
         start: M,
         judge: J,
     ) -> Self {
@@ -89,6 +95,7 @@ where
             start,
             judge,
             calls: Calls::new(limits.calls_in_flight_max),
+            gets,
             exports: Exports::new(),
             failed: FailedAnswers::default(),
             watch: Watch { timer: None, check: now, received: now, unsent_since: None },
@@ -147,6 +154,7 @@ where
     fn is_to_stop(&self) -> bool {
         self.membership.is_pool_closed()
             && self.send.len() == 0
+            && self.gets.questions().is_empty()
             && self.calls.are_all_waiting()
             && !self.exports.has_link()
     }
@@ -162,7 +170,7 @@ where
 
     /// Whether all calls that have begun are answered.
     fn is_quiet(&self) -> bool {
-        self.calls.len() == 0 && self.send.len() == 0
+        self.calls_in_flight() == 0 && self.send.len() == 0
     }
 
     fn poll_rounds(
@@ -171,12 +179,18 @@ where
         now: Instant,
     ) -> Poll<Result<(), ConnectionError>> {
         let slice = TimeSlice::begin(now);
+        // These gets have waited for other connections once, and do not wait again.
+        let has_waited = self.collect_gets();
         for round in 0..ROUNDS_MAX {
             let started = self.start_calls(now)?;
             let received = self.poll_receive(context, now)?;
             if received {
                 self.start_calls(now)?;
             }
+            if round == 0 && !has_waited && self.waits_for_other_gets(now) {
+                break;
+            }
+            self.collect_gets();
             let collected = self.collect_answers(context, slice);
             let is_due = self.send.len() > 0 && !self.acknowledgements.wait(context, now);
             let sent = is_due && self.poll_send(context, now)?;
@@ -224,11 +238,20 @@ where
 
     /// The memory that the connection holds, in bytes.
     fn held_bytes(&self) -> usize {
-        self.receive.capacity() + self.send.capacity() + self.calls.held_bytes() + self.room.bytes()
+        self.receive.capacity()
+            + self.send.capacity()
+            + self.calls.held_bytes()
+            + self.room.bytes()
+            + self.room.tickets().held_bytes()
+            + self.gets.held_bytes()
+    }
+
+    fn calls_in_flight(&self) -> usize {
+        self.calls.len() + self.gets.questions().len()
     }
 
     fn is_at_bound(&self) -> bool {
-        self.calls.len() >= self.limits.calls_in_flight_max
+        self.calls_in_flight() >= self.limits.calls_in_flight_max
             || self.calls.bytes() >= self.limits.bytes_in_flight_max
             || self.send.len() >= self.limits.answer_bytes_max
     }
@@ -270,16 +293,61 @@ where
     /// Starts a call that is charged `bytes` bytes.
     pub(super) fn start(&mut self, question: u32, bytes: usize, task: Task) {
         self.membership.called(self.watch.received);
-        self.usage.add_call(matches!(task, Task::Raw { .. } | Task::Txn(_)));
+        for _ in 0..task.callers() {
+            self.usage.add_call(matches!(task, Task::Raw { .. } | Task::Each(_) | Task::Txn(_)));
+        }
+        self.start_counted(question, bytes, task);
+    }
+
+    fn start_counted(&mut self, question: u32, bytes: usize, task: Task) {
         self.acknowledgements.note(&task, bytes);
-        let (takes_latches, may_cancel) = (task.takes_latches(), task.may_cancel());
-        self.calls.start(question, bytes, (self.start)(question, task));
-        if !may_cancel {
-            self.calls.never_cancel(question);
+        let (may_postpone, may_cancel) = (!task.takes_latches(), task.may_cancel());
+        let place = self.calls.start(question, bytes, (self.start)(question, task));
+        (place.may_postpone, place.may_cancel) = (may_postpone, may_cancel);
+    }
+
+    /// Queues a raw get for a lookup with others. Returns `false` if it needs an ordinary call.
+    pub(super) fn queue_get(
+        &mut self,
+        question: u32,
+        params: any_pointer::Reader<'_>,
+        now: Instant,
+    ) -> bool {
+        let Ok((get, context, timeout_ms)) = read_get(params, &self.limits.request) else {
+            return false;
+        };
+        let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
+        let room_bytes = self.limits.answer_bytes_max.saturating_sub(self.send.len());
+        if !self.gets.push(question, (context, get), deadline, room_bytes) {
+            return false;
         }
-        if takes_latches {
-            self.calls.never_postpone(question);
+        self.membership.called(self.watch.received);
+        self.usage.add_call(true);
+        if self.gets.is_full() {
+            self.collect_gets();
         }
+        true
+    }
+
+    /// Whether the turn should end now, so that other connections add their gets to the lookup. A
+    /// light connection must not queue behind heavy ones.
+    fn waits_for_other_gets(&self, now: Instant) -> bool {
+        !self.gets.questions().is_empty()
+            && !self.ended
+            && !self.membership.turns().is_contended(now)
+            && self.gets.waits_for_others()
+    }
+
+    /// Answers the queued gets, or starts them as calls. Says whether there were any.
+    pub(super) fn collect_gets(&mut self) -> bool {
+        if self.gets.questions().is_empty() {
+            return false;
+        }
+        for (question, request) in self.gets.collect(&mut self.send) {
+            let bytes = request_words(&request) * 8;
+            self.start_counted(question, bytes, Task::Raw { method: RawMethod::Get, request });
+        }
+        true
     }
 
     /// Writes the answers of calls that are done to the send buffer. Without room there, only calls
@@ -344,6 +412,7 @@ where
     /// Gives memory back that a connection without calls does not need.
     fn rest(&mut self) {
         self.calls.shrink(0);
+        self.gets.shrink();
         self.receive.shrink();
         self.send = SendBuffer::default();
         self.membership.hold(self.held_bytes());

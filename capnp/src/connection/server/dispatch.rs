@@ -1,9 +1,9 @@
 //! Handles each message that a client sends on a connection, and sends the answers.
 
-use super::ConnectionError;
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
 use super::work::{Loader, Task};
+use super::{ConnectionError, Ticket};
 use crate::calls::admin::Admin;
 use crate::calls::link::{Link, read_hello};
 use crate::calls::raw::answer::raw_answer;
@@ -12,15 +12,15 @@ use crate::calls::raw::request::{read_pairs, read_request};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
-    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_LINK, PINION_RAW,
-    PINION_TXN, RAW,
+    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_LIMITS, PINION_LINK,
+    PINION_RAW, PINION_TXN, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::connection::rpc;
 use crate::convert::DecodeError;
 use crate::convert::refusal::write_error;
 use crate::convert::region::read_family;
-use crate::generated::{link_capnp, raw_capnp};
-use crate::interface::{Interface, MESSAGE_WORDS, Message};
+use crate::generated::{link_capnp, pinion_capnp, raw_capnp};
+use crate::interface::{Interface, MESSAGE_WORDS, Message, read_call};
 use crate::{LinkHello, Operations, RawCall, Refusal, RequestLimits};
 use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::{call, disembargo, exception, message, message_target};
@@ -61,6 +61,9 @@ where
             message::Finish(finish) => {
                 let finish = finish?;
                 let question = finish.get_question_id();
+                if self.gets.questions().contains(&question) {
+                    self.collect_gets();
+                }
                 if self.calls.finish(question) {
                     self.send.push(&rpc::canceled(question));
                 } else {
@@ -102,7 +105,10 @@ where
     }
 
     fn check_question(&mut self, question: u32) -> Result<(), ConnectionError> {
-        if self.calls.contains(question) || self.exports.has_answer(question) {
+        if self.calls.contains(question)
+            || self.gets.questions().contains(&question)
+            || self.exports.has_answer(question)
+        {
             return Err(ConnectionError::Protocol(format!(
                 "question {question} is in use already"
             )));
@@ -194,6 +200,12 @@ where
             (Target::Raw, (RAW, BULK_LOAD)) => {
                 return self.open_loader(id, params).map_err(|error| refuse(id, error));
             }
+            (Target::Raw, (RAW, RAW_EACH)) => Task::Each(Box::new(read_call(id, params, limits)?)),
+            (Target::Raw, (RAW, RAW_OUTCOME)) => {
+                let params: raw_capnp::raw::outcome_params::Reader<'_> =
+                    params.get_as().map_err(|error| rpc::malformed(id, &error))?;
+                Task::Outcome(Ticket(params.get_ticket()))
+            }
             (Target::Raw, (RAW, method)) => return self.begin_raw(question, method, params),
             (Target::Loader(loader), (LOADER, method)) => {
                 begin_load(loader, id, method, params, limits)?
@@ -221,6 +233,9 @@ where
     ) -> Result<(), Message> {
         let id = question.id;
         let method = RawMethod::of(method).ok_or_else(|| rpc::no_such_method(id))?;
+        if method == RawMethod::Get && self.queue_get(id, params, question.now) {
+            return Ok(());
+        }
         let request = read_request(method, params, &self.limits.request, question.now);
         let request = request.map_err(|error| match error {
             DecodeError::Malformed(error) => rpc::malformed(id, &error),
@@ -242,6 +257,13 @@ where
             PINION_RAW => self.grant(question, Grant::Raw),
             PINION_ADMIN => self.grant(question, Grant::Admin),
             PINION_TXN => self.grant(question, Grant::Txn),
+            PINION_LIMITS => {
+                let mut message = rpc::message(MESSAGE_WORDS);
+                let mut results: pinion_capnp::pinion::limits_results::Builder<'_> =
+                    rpc::begin_results(&mut message, question).init_as();
+                results.set_message_bytes_max(self.limits.message_bytes_max as u64);
+                self.send.push(&message);
+            }
             PINION_LINK => {
                 self.open_link(question, params).map_err(|error| refuse_link(question, error))?;
             }

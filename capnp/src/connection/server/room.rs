@@ -5,6 +5,7 @@
 //! once. So a caller takes room before it fetches a large answer. A core bounds its reads from disk
 //! in the same way.
 
+use super::Tickets;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -24,6 +25,7 @@ struct Inner {
     /// Callers that wait, with their numbers, in the order in which they came.
     waiting: RefCell<VecDeque<(u64, Waker)>>,
     next: Cell<u64>,
+    tickets: Tickets,
 }
 
 impl AnswerRoom {
@@ -35,7 +37,13 @@ impl AnswerRoom {
             known: Cell::new(0),
             waiting: RefCell::default(),
             next: Cell::new(0),
+            tickets: Tickets::default(),
         }))
+    }
+
+    /// The results that the connection's peer has yet to ask for.
+    pub fn tickets(&self) -> &Tickets {
+        &self.0.tickets
     }
 
     /// Waits until there is room for `bytes` more bytes, and takes it until the returned value is

@@ -157,6 +157,11 @@ impl Turns {
         }
     }
 
+    /// Whether a light connection is active beside heavy ones.
+    pub(super) fn is_contended(&self, now: Instant) -> bool {
+        now < self.contended_until.get()
+    }
+
     fn is_light(&self, usage: &Usage) -> bool {
         usage.load.bytes <= LIGHT_LOAD_MAX.min(self.heaviest.get().bytes / HEAVY_TIMES)
     }

@@ -1,9 +1,10 @@
 //! What a connection has in flight: calls to the services, each as one future.
 
-use super::Services;
 use super::room::AnswerRoom;
+use super::{Services, Ticket};
 use crate::calls::admin::Admin;
 use crate::calls::link::Link;
+use crate::calls::raw::Each;
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::txn::{Get, TxnCall};
@@ -29,6 +30,8 @@ const BUSY_TRIES_MAX: u32 = 100;
 /// A call to do.
 pub(super) enum Task {
     Raw { method: RawMethod, request: RawRequest },
+    Each(Box<Each>),
+    Outcome(Ticket),
     Chunk { loader: Rc<Loader>, turn: Turn, operations: Operations },
     LoadDone { loader: Rc<Loader>, turn: Turn },
     Admin(Box<Admin>),
@@ -37,15 +40,24 @@ pub(super) enum Task {
 }
 
 impl Task {
+    /// The number of calls that this one stands for in the connection's load.
+    pub(super) fn callers(&self) -> usize {
+        match self {
+            Self::Each(call) if !call.is_batch => call.operations.len(),
+            _ => 1,
+        }
+    }
+
     /// Whether a `Finish` may cancel the call. It may not if the caller could later take a change
     /// for done that was dropped or left half done.
     pub(super) fn may_cancel(&self) -> bool {
         match self {
             Self::Raw { request, .. } => !request.call.is_write(),
+            Self::Each(call) => !call.is_write(),
             // Later calls of a load wait for `done`, and through it for the chunks before it.
             Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) => false,
-            // A store takes a call that it has given up for failed.
-            Self::Link(_) => true,
+            // A store takes a call that it has given up for failed. A ticket's part goes on.
+            Self::Link(_) | Self::Outcome(_) => true,
             Self::Txn(call) => matches!(**call, TxnCall::GetTimestamps(_)) || !self.takes_latches(),
         }
     }
@@ -158,6 +170,12 @@ where
                 Some(deadline) => within(deadline, call).await,
             };
             raw_answer(question, method, &answer)
+        }
+        Task::Each(call) => {
+            write_answer(question, &boxed(|| services.raw.run_each(*call, &room)).await)
+        }
+        Task::Outcome(ticket) => {
+            write_answer::<()>(question, &room.tickets().redeem(ticket).await.flatten())
         }
         Task::Chunk { loader, mut turn, operations } => {
             turn.wait().await;

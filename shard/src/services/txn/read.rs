@@ -15,6 +15,7 @@ use crate::core::Shard;
 use crate::core::waits::Stage;
 use crate::replica::{Leadership, Peer};
 use crate::services::checks;
+use crate::services::route::serving_peer_of;
 use bytes::Bytes;
 use pinion_capnp::txn::{
     Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks, TxnPage, TxnPair,
@@ -50,17 +51,23 @@ impl Shard {
     }
 
     /// Answers the gets that [need no waiting](Self::read_at_once), until their values have
-    /// `bytes_max` bytes.
+    /// `bytes_max` bytes. The keys may be of any region that this core leads.
     pub(super) fn txn_get_each(
         &self,
         header: &Header,
         KeysAt(gets): &KeysAt,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        let peer = self.txn_peer(header)?;
-        PeerReader(&peer).prefetch(gets.iter().map(|(key, _)| key));
+        let mut peer = self.txn_peer(header)?;
+        if gets.last().is_some_and(|(key, _)| peer.region().contains(key.stored())) {
+            PeerReader(&peer).prefetch(gets.iter().map(|(key, _)| key));
+        }
         let (mut answers, mut bytes) = (vec![None; gets.len()], 0);
         for (answer, (key, at)) in answers.iter_mut().zip(gets) {
+            if !peer.region().contains(key.stored()) {
+                let Some(other) = serving_peer_of(self, key.stored()) else { continue };
+                peer = other;
+            }
             let found = self.read_at_once(&peer, header, key, *at);
             bytes += found.as_ref().map_or(0, value_bytes);
             if bytes > bytes_max {

@@ -1,0 +1,161 @@
+//! The calls of a client that may share one call with others. They have the results of ordinary
+//! calls: this module sends a skipped part again, and asks for the outcome of a pending one.
+
+use super::connection::{Reply, Target};
+use super::groups::{EACH, Kind, check_count, command_reply, skips_all};
+use super::{Client, ClientError, answer, mismatch};
+use crate::calls::raw::answer::read_done;
+use crate::calls::raw::{Each, EachAnswer, Progress, RegionOperations};
+use crate::calls::txn::{Prewrite, ResolveLock, SharedCommand, TxnKv};
+use crate::connection::methods::{PINION, PINION_LIMITS, RAW, RAW_OUTCOME};
+use crate::generated::{pinion_capnp, raw_capnp};
+use crate::interface::{Call, MESSAGE_WORDS, Method};
+use crate::server::Ticket;
+use crate::{Context, Operation, OperationKind, RawCall, RawReply, RawRequest, Refusal};
+use capnp_rpc::rpc_capnp::payload;
+
+/// Bytes of a call that may wait for others. To copy a larger one costs more than sharing saves.
+const PART_BYTES_MAX: usize = 8 << 10;
+
+pub(super) const LIMITS: Target =
+    Target { interface: PINION, method: PINION_LIMITS, read: read_limits };
+const OUTCOME: Target = Target { interface: RAW, method: RAW_OUTCOME, read: read_outcome };
+
+impl Client {
+    /// Like [`call`](Self::call), but gets, puts and deletes that start in one turn of the core
+    /// share a call. The request's context should name a region that the connection's core leads.
+    pub async fn call_shared(&self, request: &RawRequest) -> Result<RawReply, ClientError> {
+        if let Some((context, operation)) = as_part(request) {
+            let kind = raw_kind(operation.kind != OperationKind::Get);
+            let bytes = RegionOperations::message_bytes_of(operation);
+            if self.may_share(kind, bytes) {
+                let part = self.handle.0.join(kind, self.raw, bytes, |group| {
+                    group.raw.operations.push(*context, operation);
+                })?;
+                match part.await? {
+                    Reply::Raw(reply) => return Ok(reply),
+                    Reply::Pending(ticket) => {
+                        return Box::pin(self.outcome(ticket)).await.map(|()| RawReply::Done);
+                    }
+                    Reply::Skipped => {}
+                    other => return Err(mismatch(&other)),
+                }
+            }
+        }
+        self.call(request).await
+    }
+
+    /// Sends operations of many regions. All are skipped without a call if the store is too old or
+    /// takes no message of this size, and for a while after it has skipped many.
+    pub async fn each(&self, call: &Each) -> Result<EachAnswer, ClientError> {
+        let (shared, count) = (&self.handle.0, call.operations.len());
+        let kind = raw_kind(call.is_write());
+        if !shared.may_share(kind, call.operations.message_bytes()) {
+            return Ok(EachAnswer::skipped(count));
+        }
+        let words = MESSAGE_WORDS + call.words();
+        let pending = shared.call(self.raw, EACH, words, |params| call.write(params.init_as()))?;
+        let answer: EachAnswer = match self.wait(pending).await {
+            Err(error) if skips_all(&error) => EachAnswer::skipped(count),
+            reply => answer(reply?)?,
+        };
+        check_count(count, answer.progress.len())?;
+        let taken = answer.progress.iter().filter(|progress| **progress != Progress::Skipped);
+        shared.note_outcome(kind, count, taken.count());
+        Ok(answer)
+    }
+
+    /// Waits for writes that [`each`](Self::each) has left pending.
+    pub async fn outcome(&self, ticket: Ticket) -> Result<(), ClientError> {
+        let asked = async {
+            let pending = self.handle.0.call(self.raw, OUTCOME, MESSAGE_WORDS, |params| {
+                let mut params: raw_capnp::raw::outcome_params::Builder<'_> = params.init_as();
+                params.set_ticket(ticket.0);
+            })?;
+            self.wait(pending).await
+        };
+        match asked.await {
+            Ok(reply) => Ok(answer::<Result<(), Refusal>>(reply)??),
+            // An error may say that this call was not executed. The writes may still be.
+            Err(error) => Err(ClientError::Closed(format!("a write was under way: {error}"))),
+        }
+    }
+
+    /// Sends a prewrite, in one call with the others of this turn of the core.
+    pub async fn prewrite_shared(
+        &self,
+        call: &Prewrite,
+    ) -> Result<<Prewrite as Call>::Answer, ClientError> {
+        self.ask_shared(Kind::Prewrites, call, SharedCommand::Prewrite).await
+    }
+
+    /// Sends a cleanup that no caller waits for, in one call with the others of this turn.
+    pub async fn resolve_lock_shared(
+        &self,
+        call: &ResolveLock,
+    ) -> Result<<ResolveLock as Call>::Answer, ClientError> {
+        self.ask_shared(Kind::Cleanups, call, SharedCommand::ResolveLock).await
+    }
+
+    async fn ask_shared<C: Method<TxnKv> + Clone>(
+        &self,
+        kind: Kind,
+        call: &C,
+        as_command: fn(C) -> SharedCommand,
+    ) -> Result<C::Answer, ClientError> {
+        let txn = self.txn().await?;
+        let command = as_command(call.clone());
+        let bytes = command.words() * 8;
+        if self.may_share(kind, bytes) {
+            let part =
+                self.handle.0.join(kind, txn, bytes, |group| group.commands.push(command))?;
+            let reply = match part.await? {
+                Reply::Pending(ticket) => command_reply(self.ask_txn(&ticket).await?)?,
+                reply => reply,
+            };
+            if !matches!(reply, Reply::Skipped) {
+                return answer(reply);
+            }
+        }
+        self.ask_txn(call).await
+    }
+
+    fn may_share(&self, kind: Kind, bytes: usize) -> bool {
+        self.timeout.is_none() && bytes <= PART_BYTES_MAX && self.handle.0.may_share(kind, bytes)
+    }
+}
+
+fn raw_kind(is_write: bool) -> Kind {
+    if is_write { Kind::Writes } else { Kind::Gets }
+}
+
+/// The request as an operation of [`Each`], if that can say all of it.
+fn as_part(request: &RawRequest) -> Option<(&Context, Operation<'_>)> {
+    let context = request.context.as_deref().filter(|_| request.deadline.is_none())?;
+    let (family, key, kind) = match &request.call {
+        RawCall::Get { family, key } => (*family, key, OperationKind::Get),
+        RawCall::Delete { family, key } => (*family, key, OperationKind::Delete),
+        RawCall::Put { family, key, value, ttl } => {
+            (*family, key, OperationKind::Put { value, ttl: *ttl })
+        }
+        _ => return None,
+    };
+    let plain =
+        Context { region: context.region, epoch: Some(context.epoch?), ..Context::default() };
+    (*context == plain && context.region.0 != 0)
+        .then_some((context, Operation { family, key, kind }))
+}
+
+/// Reads how many bytes the parts of a shared call may have. Their sizes are estimates, so they get
+/// half of a message.
+fn read_limits(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+    let limits: pinion_capnp::pinion::limits_results::Reader<'_> =
+        payload.get_content().get_as()?;
+    let bytes = usize::try_from(limits.get_message_bytes_max() / 2).unwrap_or(usize::MAX);
+    Ok(Reply::Answer(Box::new(bytes.min(Each::BYTES_MAX))))
+}
+
+/// Reads a refusal as data, so that it differs from a failure of the call that asked.
+fn read_outcome(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+    Ok(Reply::Answer(Box::new(read_done(payload.get_content().get_as()?)?)))
+}

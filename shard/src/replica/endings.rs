@@ -1,0 +1,111 @@
+//! The outcomes of the writes of one shared call. They need no channel each.
+
+use super::{Ending, EntryTimes};
+use pinion_runtime::mailbox::oneshot;
+use pinion_types::{Outcome, Refusal};
+use std::cell::RefCell;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+
+/// The receiving end for some writes.
+#[derive(Default)]
+pub(crate) struct Endings(Rc<RefCell<State>>);
+
+#[derive(Default)]
+struct State {
+    slots: Vec<Slot>,
+    open: usize,
+    /// The times of the entry that was applied last.
+    times: Option<EntryTimes>,
+    /// The task that waits until at most so many writes are open.
+    waiting: Option<(usize, Waker)>,
+}
+
+enum Slot {
+    Open,
+    Done,
+    Refused(Box<Refusal>),
+    Forwarded(oneshot::Sender<Ending>),
+}
+
+/// The sending end for one write. If it is dropped unused, the outcome is unknown.
+pub(crate) struct EndingSender {
+    state: Option<Rc<RefCell<State>>>,
+    number: usize,
+}
+
+impl Endings {
+    /// Adds a write. Writes are numbered from 0.
+    pub(crate) fn sender(&self) -> EndingSender {
+        let mut state = self.0.borrow_mut();
+        state.slots.push(Slot::Open);
+        state.open += 1;
+        EndingSender { state: Some(self.0.clone()), number: state.slots.len() - 1 }
+    }
+
+    /// The number of writes without an outcome.
+    pub(crate) fn open(&self) -> usize {
+        self.0.borrow().open
+    }
+
+    /// The times of the entry that was applied last.
+    pub(crate) fn times(&self) -> Option<EntryTimes> {
+        self.0.borrow().times
+    }
+
+    /// Waits until at most `open_max` writes are without an outcome.
+    pub(crate) async fn wait(&self, open_max: usize) {
+        poll_fn(|context| {
+            let mut state = self.0.borrow_mut();
+            if state.open <= open_max {
+                return Poll::Ready(());
+            }
+            state.waiting = Some((open_max, context.waker().clone()));
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// The outcome of a write, if it has one.
+    pub(crate) fn outcome(&self, number: usize) -> Option<Result<(), Refusal>> {
+        match &self.0.borrow().slots[number] {
+            Slot::Done => Some(Ok(())),
+            Slot::Refused(refusal) => Some(Err((**refusal).clone())),
+            Slot::Open | Slot::Forwarded(_) => None,
+        }
+    }
+
+    /// Gives a write without an outcome a channel of its own.
+    pub(crate) fn forward(&self, number: usize) -> oneshot::Receiver<Ending> {
+        let (sender, receiver) = oneshot::channel();
+        self.0.borrow_mut().slots[number] = Slot::Forwarded(sender);
+        receiver
+    }
+}
+
+impl EndingSender {
+    pub(super) fn send(&mut self, ending: Ending) {
+        let Some(state) = self.state.take() else { return };
+        let State { slots, open, times, waiting } = &mut *state.borrow_mut();
+        *open -= 1;
+        *times = ending.times.or(*times);
+        if let Slot::Forwarded(sender) = std::mem::replace(&mut slots[self.number], Slot::Done) {
+            // The caller may have gone; ignore the error.
+            let _ = sender.send(ending);
+        } else if let Outcome::Refused(refusal) = ending.outcome {
+            slots[self.number] = Slot::Refused(Box::new(refusal));
+        }
+        if let Some((_, waker)) = waiting.take_if(|(open_max, _)| *open <= *open_max) {
+            waker.wake();
+        }
+    }
+}
+
+impl Drop for EndingSender {
+    fn drop(&mut self) {
+        if self.state.is_some() {
+            self.send(Ending { outcome: Outcome::Refused(Refusal::Undetermined), times: None });
+        }
+    }
+}
