@@ -241,7 +241,7 @@ fn a_stuck_region_delays_no_other_and_each_put_keeps_its_deadline() {
             client.put(FAMILY, b"b", b"", None).await.unwrap();
             assert!(begun.elapsed() < 3 * SHORT, "{:?}", begun.elapsed());
         };
-        let all = async { join!(patient, late, other).0 };
+        let all = Box::pin(async { join!(patient, late, other).0 });
         assert_eq!(counted(&cluster.stores[0], all).await, (Ok(()), 1), "nothing is sent again");
     });
 }
