@@ -19,9 +19,11 @@ use super::statistics::count;
 use crate::Error;
 use crate::compaction::CompactionStep;
 use crate::patience::WaitingStep;
+use futures_util::future::select;
 use pinion_runtime::{Instant, Lane, fs, now, spawn_in};
 use pinion_types::{LogIndex, RegionId};
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -32,6 +34,10 @@ const RETRY_WAIT: Duration = Duration::from_millis(250);
 const RETRY_WAIT_MAX: Duration = Duration::from_secs(1);
 /// How often the disk's free space is looked at.
 const SPACE_LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The next look waits this much longer, or until a write, if so many bytes are free. The looks
+/// would otherwise be most of the work of an idle core.
+const IDLE_SPACE_WAIT: Duration = Duration::from_millis(900);
+const AMPLE_BYTES: u64 = 1 << 30;
 /// How often writes make the tasks look for the holders of a log that should shrink.
 const LOG_LOOK_EVERY: Duration = Duration::from_millis(20);
 /// How often deletions are flushed while the disk is full.
@@ -80,6 +86,7 @@ impl Bell {
 #[derive(Default)]
 pub(crate) struct Maintenance {
     work: Bell,
+    writes: Bell,
     disk_full: Cell<bool>,
     /// The disk has room for little more than what is to be flushed.
     short_of_space: Cell<bool>,
@@ -155,6 +162,7 @@ impl Engine {
     /// have: from here on nothing touches the trees' files.
     pub(crate) async fn stop_maintenance(&self) {
         self.0.closing.set(true);
+        self.0.maintenance.writes.ring();
         self.0.maintenance.ring();
         while self.0.maintenance.running.get() > 0 {
             pinion_runtime::sleep(STOP_LOOK_EVERY).await;
@@ -163,7 +171,8 @@ impl Engine {
 
     /// To be called after writes: wakes the tasks when there is something to do for them.
     pub fn after_writes(&self) {
-        let Maintenance { is_flushing, log_looked, work, .. } = &self.0.maintenance;
+        let Maintenance { is_flushing, log_looked, work, writes, .. } = &self.0.maintenance;
+        writes.ring();
         if is_flushing.get() {
             return;
         }
@@ -443,7 +452,20 @@ impl Engine {
                     );
                 }
             }
-            pinion_runtime::sleep(SPACE_LOOK_EVERY).await;
+            self.wait_for_space_look().await;
+        }
+    }
+
+    async fn wait_for_space_look(&self) {
+        let writes = &self.0.maintenance.writes;
+        let seen = writes.rings.get();
+        pinion_runtime::sleep(SPACE_LOOK_EVERY).await;
+        let is_ample = self.available_bytes() >= AMPLE_BYTES && !self.0.maintenance.is_disk_full();
+        if is_ample && !self.0.closing.get() {
+            select(pin!(writes.wait_past(seen)), pin!(pinion_runtime::sleep(IDLE_SPACE_WAIT)))
+                .await;
+            // After a timeout this task's waker is still there.
+            writes.waiting.take();
         }
     }
 
