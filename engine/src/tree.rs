@@ -282,9 +282,6 @@ impl Tree {
         key: &[u8],
         at: u64,
     ) -> Result<Option<Value>, Error> {
-        if let Some(found) = self.get_cached_at(family, key, at) {
-            return Ok(found);
-        }
         let view = self.view();
         let tree_key = [&[family.as_byte()], key].concat();
         let key = tree_key.as_slice();

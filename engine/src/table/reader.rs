@@ -196,10 +196,8 @@ impl Table {
     /// # Errors
     /// When a block cannot be read or is damaged.
     pub async fn get(&self, key: &[u8], hash: u64, at: u64) -> Result<Option<Found>> {
-        match self.get_cached(key, hash, at) {
-            Lookup::Absent => return Ok(None),
-            Lookup::Found(found) => return Ok(Some(found)),
-            Lookup::NeedsRead => {}
+        if !self.may_contain(hash) {
+            return Ok(None);
         }
         let target = Target { key, sequence: at };
         let Some(child) = self.child_of(target) else { return Ok(None) };

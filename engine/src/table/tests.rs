@@ -195,3 +195,16 @@ fn a_get_caches_undamaged_neighbours_only_while_the_cache_has_room() {
         assert_eq!((0..24).filter(is_cached).collect::<Vec<_>>(), [0, 1, 2, 4, 5, 6, 7, 20]);
     });
 }
+
+#[test]
+fn a_block_of_large_values_does_not_fill_a_second_page() {
+    on_core(|directory| async move {
+        let entries: Vec<_> = (0..200).map(|at| Entry::put([b'k', at], 7, [at; 1024])).collect();
+        let path = directory.join("1.sst");
+        write(&path, TableOptions::default(), &entries, &[]).await;
+        let table = open(&path, &BlockCache::new(1 << 20)).await.unwrap();
+        let distance = |at: u8| table.approximate_size(&[b'k', at], Some(&[b'k', at + 1]));
+        let longest = (0..200).map(distance).max().unwrap();
+        assert!((3 << 10..5 << 10).contains(&longest), "a block of {longest} bytes");
+    });
+}

@@ -64,9 +64,8 @@ pub struct TableWriter {
     salt: Salt,
     output: Output,
     block: BlockBuilder,
-    /// The length that the block is filled to, and how far that may grow.
+    /// The length that the block is filled to.
     limit: usize,
-    limit_max: usize,
     frame: Vec<u8>,
     skipping: Skipping,
     index: IndexBuilder,
@@ -92,7 +91,6 @@ impl TableWriter {
             output,
             block: BlockBuilder::default(),
             limit: 0,
-            limit_max: 0,
             frame: Vec::new(),
             skipping: Skipping::default(),
             index: IndexBuilder::default(),
@@ -253,31 +251,23 @@ impl TableWriter {
             && self.options.block_size_bytes.is_multiple_of(ALIGNMENT)
     }
 
-    /// Decides how long the next block gets: up to a page's end when three quarters of a block lie
-    /// before it.
+    /// Decides how long the next block gets: up to a page's end, if one is near its usual end.
     fn begin_block(&mut self) {
         let size = self.options.block_size_bytes;
         self.limit = size;
-        self.limit_max = size;
         if self.keeps_to_pages() {
             let start = to_usize(self.output.position() % ALIGNMENT as u64);
-            self.limit = (start + size / 4 * 3).next_multiple_of(ALIGNMENT) - start;
-            self.limit_max = self.limit + size;
+            let to_page = (start + size / 4 * 3).next_multiple_of(ALIGNMENT) - start;
+            self.limit = to_page.min(size + size / WASTE_SHARE);
         }
     }
 
-    /// Whether a block of that length is too long; lets it grow by a page when the block without
-    /// the new entry is far from full.
-    fn is_too_long(&mut self, byte_len: usize) -> bool {
-        let stored = byte_len + TRAILER_LEN;
-        let full_from = self.limit - self.limit / WASTE_SHARE;
-        while stored > self.limit
-            && self.limit < self.limit_max
-            && self.block.byte_len() + TRAILER_LEN < full_from
-        {
-            self.limit += ALIGNMENT;
-        }
-        stored > self.limit
+    /// Whether a block of that length is too long. A block that is far from full takes one more
+    /// entry across the page's end. It does not fill the next page: each get would read all of it.
+    fn is_too_long(&self, byte_len: usize) -> bool {
+        let is_full = self.block.byte_len() + TRAILER_LEN >= self.limit - self.limit / WASTE_SHARE;
+        let may_grow = self.keeps_to_pages() && !is_full;
+        byte_len + TRAILER_LEN > self.limit + if may_grow { self.limit / 2 } else { 0 }
     }
 
     /// Writes the block that is being filled; `next` is the entry that goes into the next one.
