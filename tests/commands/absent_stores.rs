@@ -1,6 +1,6 @@
 //! What `pinion cluster` says and refuses while stores are dead or have left.
 
-use super::cluster::{cluster, three, three_with, wait_until};
+use super::cluster::{cluster, put_in_term, region, three, three_with, wait_until};
 use super::process::{Server, assert_refused, scratch, text};
 use super::scheduler::wait_for;
 use serde_json::json;
@@ -58,7 +58,9 @@ fn a_drain_that_takes_long_ends_at_its_timeout() {
     let servers = three_with(home.path(), &slow);
     let mut random = pinion_workload::Random::new(1);
     let value: Vec<u8> = (0..7 << 17).flat_map(|_| random.below(1 << 63).to_le_bytes()).collect();
-    assert!(servers[0].raw_with_input(&["put", "key", "-"], &value).status.success());
+    wait_for("no leader stays", || {
+        put_in_term(&servers[0], &region(&servers[0], "k")["term"], "key", &value)
+    });
     let _fourth = Server::start(&home.path().join("4"), &["--join", &servers[0].address]);
     let drain = |more: &str| cluster(&servers[0], &format!("drain 2 {more}"));
     wait_for("the fourth store is no place", || drain("--dry-run").status.success());

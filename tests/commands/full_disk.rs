@@ -111,8 +111,13 @@ fn single_keys_that_are_deleted_give_their_room_back() {
         Client::connect(address).await?.batch_delete(ColumnFamily::Default, &keys).await
     });
     deleted.unwrap().unwrap();
-    // A flush alone frees a few segments of the log.
-    assert!(until(|| free_mebibytes(&mounted) > taken / 2), "the room of {taken} values");
+    // A flush alone frees a few segments of the log. The store may then take writes again, and
+    // compacts only when they have filled the disk once more.
+    let has_room = || {
+        put_large(&server, 400);
+        free_mebibytes(&mounted) > taken / 2
+    };
+    assert!(until(has_room), "the room of {taken} values");
     assert!(until(|| put_large(&server, 400).status.success()), "writes go on");
     assert!(server.raw(&["get", "large0"]).status.success());
 }

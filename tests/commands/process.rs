@@ -80,6 +80,16 @@ impl Server {
 }
 
 impl Server {
+    /// Waits until the process ends by itself.
+    pub(crate) fn wait_for_end(mut self, within: std::time::Duration) -> std::process::ExitStatus {
+        let begun = std::time::Instant::now();
+        while self.child.try_wait().unwrap().is_none() {
+            assert!(begun.elapsed() < within, "the store runs on");
+            std::thread::sleep(std::time::Duration::from_millis(20));
+        }
+        self.child.wait().unwrap()
+    }
+
     /// Stops it with SIGTERM, and gives how it ended.
     pub(crate) fn stop(mut self) -> std::process::ExitStatus {
         let pid = rustix::process::Pid::from_child(&self.child);

@@ -1,7 +1,7 @@
 //! A rolling restart or upgrade: the stores of a cluster stop and start, one after the other, under
 //! callers who must not notice.
 
-use super::cluster::{cluster, region, three_of, wait_until};
+use super::cluster::{cluster, put_in_term, region, three_of, wait_until};
 use super::process::{PINION, Server, run, scratch, text};
 use super::scheduler::wait_for;
 use pinion_client::{Client, ColumnFamily, OperationResult, Options};
@@ -112,11 +112,15 @@ fn limits_are_lowered_one_store_after_the_other() {
     for number in 1..=3 {
         // Its followers have the lower limits already, from the second round on.
         let id = region(&servers[0], "k")["id"].to_string();
-        assert!(cluster(&servers[0], &format!("transfer-leader {id} {number}")).status.success());
         // Without a leader the client tries every store, and those with lower limits refuse.
-        wait_for("the store does not lead", || region(&servers[0], "k")["leader_store"] == number);
-        let put = servers[0].raw_with_input(&["put", &key(number), "-"], &value);
-        assert!(put.status.success(), "{}", text(&put.stderr));
+        wait_for("the store does not lead", || {
+            assert!(
+                cluster(&servers[0], &format!("transfer-leader {id} {number}")).status.success()
+            );
+            let led = region(&servers[0], "k");
+            led["leader_store"] == number
+                && put_in_term(&servers[0], &led["term"], &key(number), &value)
+        });
         let address = servers[0].address.clone();
         assert!(servers.remove(0).stop().success());
         let options = ["--config", settings.to_str().unwrap()];

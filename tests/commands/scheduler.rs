@@ -217,7 +217,8 @@ fn a_store_is_drained_and_removed() {
     let ended = text(&cluster(&servers[0], "operators --ended").stdout);
     assert!(ended.contains("misplaced"), "{ended}");
     assert!(cluster(&servers[0], "remove 2").status.success());
-    assert!(servers.remove(1).stop().success());
+    // The store ends by itself when it learns of its removal.
+    assert_eq!(servers.remove(1).wait_for_end(WITHIN).code(), Some(3));
     wait_until(&servers[0].address, |status| status["stores"] == 3 && is_well(status));
 }
 
