@@ -13,6 +13,10 @@
 //! threads handles its messages in order, and none may be lost. Responses to this node go to
 //! [`RawNode::step_local`], the others to the network.
 
+mod work;
+
+pub use work::{Work, Write};
+
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -136,6 +140,28 @@ impl<S: Storage> RawNode<S> {
     /// One tick of the driver's clock has passed.
     pub fn tick(&mut self) {
         self.raft.tick();
+    }
+
+    /// The driver ticks the node again after a time without ticks. A leader sends heartbeats at
+    /// once, and steps down unless a quorum answers within an election timeout. A follower sends
+    /// its leader a response to no heartbeat, so that the leader's driver resumes too.
+    ///
+    /// With `is_leader_lost`, a follower counts the least election timeout as passed. Promises and
+    /// leases go by the clock, so a time without ticks does not affect them.
+    pub fn resume(&mut self, is_leader_lost: bool) {
+        self.raft.resume(is_leader_lost);
+    }
+
+    /// From now on a new commit index waits for the next append or heartbeat. It still gets a
+    /// message of its own for the first entry of a term, for a configuration change, for a read on
+    /// a follower, and after [`RawNode::announce_commit`]. Needs [`Config::batch_append`].
+    pub fn hold_back_commits(&mut self) {
+        self.raft.announced_through = LogIndex(0);
+    }
+
+    /// Tells the followers a commit index that is held back.
+    pub fn announce_commit(&mut self) {
+        self.raft.announce_commit();
     }
 
     /// Starts an election if the node may campaign: it is a voter, does not lead, and has applied

@@ -50,6 +50,8 @@ pub(crate) struct Raft<S> {
     pub(crate) read_states: Vec<ReadState>,
     /// The next [`crate::Ready`] is to tell the followers of new entries or of a new commit index.
     pub(crate) appends_due: bool,
+    /// A commit index alone is sent only until the followers know that this entry is committed.
+    pub(crate) announced_through: LogIndex,
     /// The peer that takes over leadership.
     pub(crate) transferee: PeerId,
     /// An index that is not below that of the latest configuration change in the log. Another
@@ -149,6 +151,7 @@ impl<S: Storage> Raft<S> {
             own_acknowledgement: None,
             read_states: Vec::new(),
             appends_due: false,
+            announced_through: LogIndex(u64::MAX),
             transferee: NO_PEER,
             pending_conf_index: LogIndex(0),
             term_start: LogIndex(0),
@@ -318,6 +321,24 @@ impl<S: Storage> Raft<S> {
         } else if self.promotable() && self.election_elapsed >= self.randomized_election_timeout {
             self.election_elapsed = 0;
             self.start_election();
+        }
+    }
+
+    /// See [`crate::RawNode::resume`].
+    pub(crate) fn resume(&mut self, is_leader_lost: bool) {
+        if self.role == Role::Leader {
+            (self.election_elapsed, self.heartbeat_elapsed) = (0, 0);
+            for (member, progress) in self.tracker.progress.iter_mut() {
+                progress.recently_active = member == self.id;
+            }
+            return self.broadcast_heartbeat();
+        }
+        if is_leader_lost {
+            self.election_elapsed = self.election_elapsed.max(self.settings.election_timeout);
+        }
+        if self.leader != NO_PEER {
+            let (kind, to) = (MessageKind::HeartbeatResponse, self.leader);
+            self.send(Message { kind, to, ..Message::default() });
         }
     }
 

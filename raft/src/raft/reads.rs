@@ -49,6 +49,8 @@ impl<S: Storage> Raft<S> {
         if from == NO_PEER || from == self.id {
             self.read_states.push(ReadState { index, context });
         } else {
+            // The follower cannot answer before it has applied this index.
+            self.announce_commit();
             self.send(Message {
                 kind: MessageKind::ReadIndexResponse,
                 to: from,

@@ -234,15 +234,28 @@ impl<S: Storage> Raft<S> {
         }
     }
 
+    /// Tells the followers the present commit index, even if commit indexes are held back.
+    pub(crate) fn announce_commit(&mut self) {
+        if self.role == Role::Leader && self.announced_through < self.log.committed {
+            self.announced_through = self.log.committed;
+            self.announce();
+        }
+    }
+
     /// Sends the appends that have become due since the last [`crate::Ready`].
     pub(crate) fn send_due_appends(&mut self) {
         if !std::mem::take(&mut self.appends_due) {
             return;
         }
         let (committed, last) = (self.log.committed, self.log.last_index());
+        let awaited = self.announced_through.max(self.term_start).max(self.pending_conf_index);
         self.for_each_follower(|raft, id| {
             let Some(progress) = raft.tracker.progress.get(id) else { return };
-            let mut is_behind = progress.next <= last || progress.can_bump_commit(committed);
+            let mut is_behind = progress.next <= last
+                || (progress.sent_commit < awaited && progress.can_bump_commit(committed));
+            if !is_behind && raft.announced_through != LogIndex(u64::MAX) {
+                return;
+            }
             while raft.maybe_send_append(id, is_behind) {
                 is_behind = false;
             }
