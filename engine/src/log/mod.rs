@@ -47,6 +47,7 @@ pub use writer::Ticket;
 use crate::Error;
 use bytes::Bytes;
 use format::{ENTRY_HEADER, GROUP_HEADER, RECORD_HEADER};
+use pinion_types::map::HashMap;
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
 use segments::{Segments, Shortage};
 use std::cell::{Cell, RefCell};
@@ -164,7 +165,7 @@ struct Inner {
 /// The index.
 #[derive(Default)]
 struct State {
-    streams: BTreeMap<RegionId, Stream>,
+    streams: HashMap<RegionId, Stream>,
     structures: Vec<(u64, u64, Bytes)>,
     structure_sequence: u64,
     /// Streams that were removed, with the sequence of the record that says so: one that comes back
@@ -172,7 +173,7 @@ struct State {
     removed: BTreeMap<RegionId, u64>,
     cache: PayloadCache,
     /// Up to where each stream's entries were applied: what is not applied stays cached.
-    applied: BTreeMap<RegionId, LogIndex>,
+    applied: HashMap<RegionId, LogIndex>,
 }
 
 impl Log {
@@ -212,17 +213,35 @@ impl Log {
             let bytes = records.iter().map(Record::encoded_len).sum();
             let group = writer.pending_group(bytes, self.group_bytes_max());
             let mut state = self.0.state.borrow_mut();
-            for record in records {
-                state.append(record, group, writer.body());
-            }
+            let append = |record| state.append(record, group, writer.body());
+            let count = records.iter().map(append).sum();
             let cache_bytes = self.0.config.cache_bytes;
             state.shrink_cache(cache_bytes, writer.durable_through);
-            writer.appended(records.len(), durability)
+            writer.appended(count, durability)
         };
         self.write_soon();
         match durability {
             Durability::Sync => Ticket::waiting(group),
             Durability::Buffered => Ticket::done(),
+        }
+    }
+
+    /// Raises a stream's commit index without a record of its own. The index is written in front of
+    /// the stream's next record, or when the log is closed. So a crash may lose it, but no flush
+    /// and no compaction is ever ahead of it. The entries up to `commit` must have been appended.
+    pub fn note_commit(&self, stream: RegionId, commit: LogIndex) {
+        if let Some(stream) = self.0.state.borrow_mut().streams.get_mut(&stream) {
+            stream.hard_state.value.2 = commit;
+            stream.has_unwritten_commit = true;
+        }
+    }
+
+    /// Appends the commit indexes that were only noted, while the log has room.
+    fn append_commits(&self) {
+        let unwritten = |(id, stream): (&RegionId, &Stream)| stream.unwritten_commit(*id);
+        let records: Vec<_> = self.0.state.borrow().streams.iter().filter_map(unwritten).collect();
+        for record in records {
+            drop(self.append(&[record], Durability::Sync));
         }
     }
 
@@ -478,20 +497,28 @@ impl Log {
 }
 
 impl State {
-    /// Encodes a record into a group's body, and takes it into the index.
-    fn append(&mut self, record: &Record<'_>, group: u64, body: &mut Vec<u8>) {
+    /// Encodes a record into a group's body, and takes it into the index. Returns the number of
+    /// records that it has encoded.
+    fn append(&mut self, record: &Record<'_>, group: u64, body: &mut Vec<u8>) -> usize {
         let id = record.stream();
         if let Record::Structure { payload } = record {
             self.structure_sequence += 1;
             record.encode(self.structure_sequence, body);
             self.structures.push((self.structure_sequence, group, Bytes::copy_from_slice(payload)));
-            return;
+            return 1;
         }
-        let before = self.removed.get(&id).copied().unwrap_or_default();
-        let stream = self
-            .streams
-            .entry(id)
-            .or_insert_with(|| Stream { sequence: before, ..Stream::default() });
+        let stream = self.streams.entry(id).or_insert_with(|| Stream {
+            sequence: self.removed.get(&id).copied().unwrap_or_default(),
+            ..Stream::default()
+        });
+        let commit =
+            stream.unwritten_commit(id).filter(|_| !matches!(record, Record::HardState { .. }));
+        if let Some(commit) = commit {
+            stream.sequence += 1;
+            commit.encode(stream.sequence, body);
+            (stream.hard_state.sequence, stream.hard_state.group) = (stream.sequence, group);
+        }
+        stream.has_unwritten_commit = false;
         stream.sequence += 1;
         let sequence = stream.sequence;
         record.encode(sequence, body);
@@ -535,6 +562,7 @@ impl State {
             }
             Record::Structure { .. } => unreachable!("handled above"),
         }
+        1 + usize::from(commit.is_some())
     }
 
     /// Lets go of payloads, but of none that is still to be applied, and of none that the disk does

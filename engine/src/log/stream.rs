@@ -1,10 +1,12 @@
 //! What the log holds of each stream, in memory: an index from positions to places, and what is
 //! still needed.
 
+use super::Record;
 use bytes::Bytes;
+use pinion_types::map::HashMap;
 use pinion_types::{LogIndex, RegionId, Term};
 use std::cell::Cell;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 /// Where a record is: its group, and where in the group's body its payload begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -46,6 +48,8 @@ pub(super) struct Stream {
     pub(super) sequence: u64,
     pub(super) generation: Latest<u64>,
     pub(super) hard_state: Latest<(Term, u64, LogIndex)>,
+    /// Whether `hard_state` has a later commit index than its record.
+    pub(super) has_unwritten_commit: bool,
     pub(super) compacted: Latest<(LogIndex, Term)>,
     /// The position of the first slot.
     pub(super) first: LogIndex,
@@ -72,6 +76,12 @@ impl Stream {
         } else {
             last.max(self.compacted.value.0)
         }
+    }
+
+    /// The record for a commit index that was only noted.
+    pub(super) fn unwritten_commit(&self, stream: RegionId) -> Option<Record<'static>> {
+        let (term, vote, commit) = self.hard_state.value;
+        self.has_unwritten_commit.then_some(Record::HardState { stream, term, vote, commit })
     }
 
     /// The entry at a position, if it is there.
@@ -211,7 +221,7 @@ impl PayloadCache {
     pub(super) fn shrink(
         &mut self,
         bytes_max: usize,
-        streams: &mut BTreeMap<RegionId, Stream>,
+        streams: &mut HashMap<RegionId, Stream>,
         is_needed: impl Fn(RegionId, LogIndex, &Slot) -> bool,
     ) {
         while self.bytes > bytes_max {

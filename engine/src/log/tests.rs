@@ -1,5 +1,6 @@
 //! The log on real files: what was acknowledged is found again, and damage is named.
 
+mod commits;
 mod shortages;
 
 use super::*;

@@ -317,6 +317,7 @@ impl Log {
 
     /// Waits until nothing of the log runs in the background and everything is durable.
     pub async fn close(&self) -> Result<(), Error> {
+        self.append_commits();
         self.sync().await?;
         self.settle().await;
         // From here on the directory may be another log's: a marker that still waits must not write

@@ -1,0 +1,28 @@
+//! Commit indexes that get no record of their own.
+
+use super::*;
+
+#[test]
+fn a_noted_commit_index_is_written_with_the_next_record_or_at_the_close() {
+    run("noted-commit", async |directory| {
+        let (log, _) = Log::open(&directory, config()).await.unwrap();
+        let stream = RegionId(1);
+        for index in 1..=5 {
+            append(&log, index, b"payload").await;
+        }
+        let state = Record::HardState { stream, term: Term(3), vote: 7, commit: LogIndex(1) };
+        log.append(&[state], Durability::Sync).await.unwrap();
+        let records = log.last_sequence(stream);
+        log.note_commit(stream, LogIndex(2));
+        log.note_commit(stream, LogIndex(3));
+        assert_eq!(log.last_sequence(stream), records);
+        assert_eq!(log.hard_state(stream), (Term(3), 7, LogIndex(3)));
+        log.append(&[Record::Edit { stream, payload: b"flush" }], Durability::Sync).await.unwrap();
+        assert_eq!(log.last_sequence(stream), records + 2);
+
+        log.note_commit(stream, LogIndex(5));
+        log.close().await.unwrap();
+        let (_, recovered) = Log::open(&directory, config()).await.unwrap();
+        assert_eq!(recovered.streams[&stream].hard_state, (Term(3), 7, LogIndex(5)));
+    });
+}
