@@ -78,6 +78,34 @@ interface Link {
   holdRegion @10 (regionId :UInt64) -> Raw.DoneAnswer;
   # An administrator is about to change a region. The scheduler leaves it alone for an hour, except
   # that lost replicas are replaced.
+
+  frame @11 Frame -> ();
+  # Does what `messages` does, with a few integers for each message. A sender begins each connection
+  # with an empty frame, and uses `messages` if that fails.
+
+  confirmTerms @12 (peers :List(PeerTerm)) -> (confirmed :List(Bool));
+  # Says for each peer whether it is on this core, remembers its votes, and is still in that term.
+  # The question wakes no region. At most 16,384 peers.
+}
+
+struct Frame {
+  # The messages of all regions from one core to another.
+
+  rows @0 :Data;
+  payloads @1 :Data;
+  # capnp/src/calls/link/frame.rs describes the bytes.
+
+  liveStoreId @2 :UInt64;
+  life @3 :UInt64;
+  livenessEpoch @4 :UInt64;
+  # Unless the id is 0, all cores of the sending store are running. `life` differs after each start.
+  # When `livenessEpoch` changes, the receiver wakes the quiet regions that the sender leads.
+}
+
+struct PeerTerm {
+  regionId @0 :UInt64;
+  peerId @1 :UInt64;
+  term @2 :UInt64;
 }
 
 struct StoreHeartbeat {
@@ -223,11 +251,12 @@ struct RaftMessage {
   logTerm @5 :UInt64;
   # The term of the entry at `index`.
   index @6 :UInt64;
-  # A position in the log.
+  # A position in the log. A heartbeat that has one offers to let the region go quiet at that
+  # position, and a heartbeat response that has one accepts.
   commit @7 :UInt64;
   # The sender's commit index, as far as the receiver may use it.
   rejectHint @8 :UInt64;
-  # Where a rejected append should be tried next.
+  # Where a rejected append should be tried next. In an offer to go quiet, the liveness epoch.
   priority @9 :Int64;
   # The candidate's.
   lease @10 :UInt64;

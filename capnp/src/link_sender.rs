@@ -18,13 +18,13 @@ mod stream;
 
 pub use limits::LinkLimits;
 
-use crate::calls::link::Link;
+use crate::calls::link::{Frame, Link, Liveness};
 use crate::interface::Method;
 use crate::{ClientError, LinkClient, LinkHello, RegionMessage};
 use pinion_runtime::{Instant, now, random_u64, sleep, spawn};
 use pinion_types::{PeerId, RegionId};
 use queue::{Batch, Queue, Receiver};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -76,6 +76,8 @@ struct Shared {
     address: Box<dyn Fn() -> Option<SocketAddr>>,
     limits: LinkLimits,
     tell_lost: Box<dyn Fn(RegionId, PeerId)>,
+    /// Whether each connection tries frames first.
+    prefers_frames: Cell<bool>,
     state: RefCell<State>,
     /// The connection for everything but messages.
     second: RefCell<Option<(LinkClient, Instant)>>,
@@ -84,6 +86,8 @@ struct Shared {
 #[derive(Default)]
 struct State {
     queue: Queue,
+    /// The sign of life that the next frame carries.
+    liveness: Option<Liveness>,
     /// After a failure, for a pause: nothing is taken.
     is_down: bool,
     /// The other store has restarted or moved since the last attempt to connect began.
@@ -119,11 +123,28 @@ impl LinkSender {
             address: Box::new(address),
             limits,
             tell_lost: Box::new(lost),
+            prefers_frames: Cell::new(false),
             state: RefCell::default(),
             second: RefCell::new(None),
         });
         spawn(run(shared.clone()));
         Self(Rc::new(Handle(shared)))
+    }
+
+    /// Sends [`Frame`]s if the other store takes them. Each connection finds that out anew.
+    #[must_use]
+    pub fn with_frames(self) -> Self {
+        self.0.0.prefers_frames.set(true);
+        self
+    }
+
+    /// Sends a sign of life. It is dropped if the link is down or carries no frames.
+    pub fn send_liveness(&self, liveness: Liveness) {
+        let mut state = self.0.0.state.borrow_mut();
+        if !state.is_down {
+            state.liveness = Some(liveness);
+            state.wake();
+        }
     }
 
     /// Sends a message, or drops it when there is no room or the link is down. Never waits.
@@ -186,15 +207,15 @@ async fn run(shared: Rc<Shared>) {
         if std::mem::take(&mut shared.state.borrow_mut().may_be_back) {
             pause = shared.limits.backoff_min;
         }
-        let mut opening = pin!(shared.open());
+        let mut opening = pin!(shared.open_for_messages());
         let Some(opened) = shared.attend(|context| opening.as_mut().poll(context)).await else {
             return;
         };
         let end = match opened {
             Err(error) => End::Failed { was_useful: false, error },
-            Ok(client) => {
+            Ok((client, has_frames)) => {
                 shared.state.borrow_mut().statistics.connections += 1;
-                let mut stream = Stream::new(&shared, client);
+                let mut stream = Stream::new(&shared, client, has_frames);
                 let Some(end) = shared.attend(|context| stream.poll(context)).await else { return };
                 end
             }
@@ -248,7 +269,22 @@ impl Shared {
     }
 
     fn has_messages(&self) -> bool {
-        !self.state.borrow().queue.is_empty()
+        let state = self.state.borrow();
+        !state.queue.is_empty() || state.liveness.is_some()
+    }
+
+    /// Opens a connection, and returns whether it carries frames.
+    async fn open_for_messages(&self) -> Result<(LinkClient, bool), ClientError> {
+        let client = self.open().await?;
+        if !self.prefers_frames.get() {
+            return Ok((client, false));
+        }
+        match within(self.limits.connect_timeout, client.ask(&Frame::default())).await {
+            Err(error) if client.is_closed() || matches!(error, ClientError::TimedOut(_)) => {
+                Err(error)
+            }
+            taken => Ok((client, taken.is_ok())),
+        }
     }
 
     async fn open(&self) -> Result<LinkClient, ClientError> {
@@ -269,6 +305,7 @@ impl Shared {
         state.statistics.failures += 1;
         state.lost.extend(waiting);
         state.is_down = true;
+        state.liveness = None;
         state.error = Some(error);
     }
 

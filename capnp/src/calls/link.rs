@@ -22,13 +22,17 @@ use pinion_raft::{Message, MessageKind};
 use pinion_scheduler::Heartbeat;
 use pinion_types::{CoreId, Epoch, LogIndex, Peer, PeerId, RegionId, StoreId, Term, Timestamp};
 
+mod frame;
 mod heartbeat;
+mod terms;
+pub use frame::{Frame, Liveness};
 pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
+pub use terms::{ConfirmTerms, Confirmed};
 
 interface! {
     /// The calls that a store makes to another one. The core of the connection serves them.
     /// Dropping a future never undoes what it began.
-    pub trait LinkService serves Link(schema::link::Client) by pub enum Link {
+    pub trait LinkService serves Link(schema::link::Client) by pub(crate) enum LinkCall {
         /// Takes messages, in their order. Never waits: a service drops the messages that it has no
         /// room for.
         @0 messages(Messages);
@@ -53,10 +57,31 @@ interface! {
         @9 store_heartbeat(Heartbeat);
         /// Leaves a region alone that an administrator is about to change.
         @10 hold_region(HoldRegion);
+        /// Takes messages as [`messages`](Self::messages) does, and their store's sign of life.
+        @11 frame(Frame);
+        /// Says which peers are still in their terms.
+        @12 confirm_terms(ConfirmTerms);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;
     }
+}
+
+/// Names the interface `Link`. The variants are its first 11 calls, and get no more.
+#[expect(missing_docs, reason = "each variant is documented at its type")]
+#[allow(clippy::large_enum_variant, reason = "the enum only names the interface")]
+pub enum Link {
+    Messages(Messages),
+    SnapshotOffer(SnapshotOffer),
+    SnapshotChunk(SnapshotChunk),
+    SnapshotDone(SnapshotDone),
+    SnapshotAbort(SnapshotAbort),
+    AllocateIds(AllocateIds),
+    LinkTimestamps(LinkTimestamps),
+    CleanReport(CleanReport),
+    GcBarrier(GcBarrier),
+    Heartbeat(Heartbeat),
+    HoldRegion(HoldRegion),
 }
 
 /// The service of a store that takes no links.

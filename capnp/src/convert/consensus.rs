@@ -192,7 +192,7 @@ fn read_peers(list: primitive_list::Reader<'_, u64>) -> Result<Vec<PeerId>, Deco
     Ok(list.iter().map(PeerId).collect())
 }
 
-fn write_kind(kind: MessageKind) -> Option<schema::MessageKind> {
+pub(crate) fn write_kind(kind: MessageKind) -> Option<schema::MessageKind> {
     Some(match kind {
         MessageKind::Propose => schema::MessageKind::Propose,
         MessageKind::Append => schema::MessageKind::Append,
@@ -215,7 +215,7 @@ fn write_kind(kind: MessageKind) -> Option<schema::MessageKind> {
     })
 }
 
-fn read_kind(kind: schema::MessageKind) -> MessageKind {
+pub(crate) fn read_kind(kind: schema::MessageKind) -> MessageKind {
     match kind {
         schema::MessageKind::Propose => MessageKind::Propose,
         schema::MessageKind::Append => MessageKind::Append,

@@ -31,8 +31,8 @@ pub struct LinkLimits {
     /// urgent messages on a slow network. TCP: the congestion window.
     pub bytes_in_flight_max: usize,
     /// How long a message that only tells a follower what is committed waits for others, with which
-    /// it goes as one call. Default 2 ms. Without a wait each write costs every store two calls in
-    /// the place of one; with a long one followers apply late, and their readers wait.
+    /// it goes as one call. Default 2 ms. Without a wait each such message costs a call of
+    /// its own; with a long one followers apply late, and their readers wait.
     pub commit_delay: Duration,
     /// How long the other end may leave the oldest batch unanswered before the connection counts as
     /// dead, and that of the calls with it; and how long the latter may be idle and still be used.

@@ -108,6 +108,9 @@ impl Queue {
     ) -> Batch {
         let mut batch = Batch::default();
         let count_max = limits.batch_messages_max.min(MESSAGES_MAX as usize);
+        batch
+            .messages
+            .reserve_exact(count_max.min(self.urgent.messages.len() + self.large.messages.len()));
         if may_send_urgent {
             batch.urgent_bytes =
                 self.urgent.take(&mut batch.messages, count_max, limits.batch_bytes_max);
@@ -151,7 +154,10 @@ impl Queue {
 impl Lane {
     /// Removes an append without entries if `new` is an append that says all that it says.
     fn remove_replaced_by(&mut self, new: &RegionMessage) {
-        if new.gone || new.message.kind != MessageKind::Append {
+        if self.hurried == self.messages.len()
+            || new.gone
+            || new.message.kind != MessageKind::Append
+        {
             return;
         }
         let place = |of: &RegionMessage| (receiver(of), of.message.term, of.message.index);

@@ -3,7 +3,7 @@
 
 use super::Shared;
 use super::queue::{Receiver, receiver};
-use crate::calls::link::Messages;
+use crate::calls::link::{Frame, Messages};
 use crate::connection::client::Pending;
 use crate::{ClientError, LinkClient};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
@@ -31,6 +31,7 @@ pub(super) enum End {
 pub(super) struct Stream<'s> {
     shared: &'s Shared,
     client: LinkClient,
+    has_frames: bool,
     /// Batches that are not answered yet, the oldest first. The other end answers in order.
     flights: VecDeque<Flight>,
     /// Bytes of the urgent messages under way, and of the large ones.
@@ -79,10 +80,11 @@ struct Flight {
 }
 
 impl<'s> Stream<'s> {
-    pub(super) fn new(shared: &'s Shared, client: LinkClient) -> Self {
+    pub(super) fn new(shared: &'s Shared, client: LinkClient, has_frames: bool) -> Self {
         Self {
             shared,
             client,
+            has_frames,
             flights: VecDeque::new(),
             urgent_bytes: 0,
             large_bytes: 0,
@@ -167,12 +169,17 @@ impl<'s> Stream<'s> {
         let may_send_urgent = self.urgent_bytes < limits.urgent_bytes_max;
         let may_send_large = self.large_bytes < limits.bytes_in_flight_max;
         let batch = self.shared.take(may_send_urgent, may_send_large);
-        if batch.messages.is_empty() {
+        let liveness = self.shared.state.borrow_mut().liveness.take().filter(|_| self.has_frames);
+        if batch.messages.is_empty() && liveness.is_none() {
             return false;
         }
         let messages = batch.messages.len();
         let receivers: Vec<_> = batch.messages.iter().map(receiver).collect();
-        match self.client.begin(&Messages(batch.messages)) {
+        let begun = match self.has_frames {
+            true => self.client.begin(&Frame { messages: batch.messages, liveness }),
+            false => self.client.begin(&Messages(batch.messages)),
+        };
+        match begun {
             Ok(pending) => {
                 let (urgent_bytes, large_bytes) = (batch.urgent_bytes, batch.large_bytes);
                 self.urgent_bytes += urgent_bytes;

@@ -6,7 +6,7 @@
 //! stores, and each would wake the other core.
 
 use super::work::Task;
-use crate::calls::link::Link;
+use crate::calls::link::LinkCall;
 use pinion_runtime::{Instant, sleep};
 use std::pin::Pin;
 use std::task::Context;
@@ -32,7 +32,9 @@ impl Acknowledgements {
     /// Notes a call of so many bytes.
     pub(super) fn note(&mut self, task: &Task, bytes: usize) {
         match task {
-            Task::Link(call) if matches!(**call, Link::Messages(_)) => self.bytes += bytes,
+            Task::Link(call) if matches!(**call, LinkCall::Messages(_) | LinkCall::Frame(_)) => {
+                self.bytes += bytes;
+            }
             _ => self.has_other_calls = true,
         }
     }
@@ -77,11 +79,11 @@ mod tests {
                     due.await;
                     begun.elapsed() > SEND_EVERY / 2
                 };
-                let messages = || Link::Messages(Messages(Vec::new()));
+                let messages = || LinkCall::Messages(Messages(Vec::new()));
                 assert!(!waits(messages(), 100).await, "the first after a silence");
                 assert!(waits(messages(), 100).await);
                 assert!(!waits(messages(), BYTES_MAX).await);
-                assert!(!waits(Link::AllocateIds(AllocateIds { count: 1 }), 100).await);
+                assert!(!waits(LinkCall::AllocateIds(AllocateIds { count: 1 }), 100).await);
             });
         });
     }

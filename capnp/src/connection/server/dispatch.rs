@@ -5,7 +5,7 @@ use super::exports::{Grant, Target, grant_message};
 use super::work::{Loader, Task};
 use super::{ConnectionError, Ticket};
 use crate::calls::admin::Admin;
-use crate::calls::link::{Link, read_hello};
+use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{read_pairs, read_request};
@@ -214,7 +214,7 @@ where
                 Task::Admin(Box::new(Admin::read(id, method, params, limits)?))
             }
             (Target::Link, (Link::ID, method)) => {
-                Task::Link(Box::new(Link::read(id, method, params, limits)?))
+                Task::Link(Box::new(LinkCall::read(id, method, params, limits)?))
             }
             (Target::Txn, (TxnKv::ID, method)) => {
                 Task::Txn(Box::new(TxnCall::read(id, method, params, limits)?))

@@ -3,7 +3,7 @@
 use super::room::AnswerRoom;
 use super::{Services, Ticket};
 use crate::calls::admin::Admin;
-use crate::calls::link::Link;
+use crate::calls::link::LinkCall;
 use crate::calls::raw::Each;
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
@@ -35,7 +35,7 @@ pub(super) enum Task {
     Chunk { loader: Rc<Loader>, turn: Turn, operations: Operations },
     LoadDone { loader: Rc<Loader>, turn: Turn },
     Admin(Box<Admin>),
-    Link(Box<Link>),
+    Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
 }
 
