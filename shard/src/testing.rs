@@ -151,6 +151,40 @@ pub fn went_back(shard: &Shard) -> bool {
     shard.0.log_loss.positions().lives.first > 0
 }
 
+/// Whether the core's peer of a region is quiet: it gets no ticks.
+pub fn is_asleep(shard: &Shard, region: RegionId) -> bool {
+    shard.peer(region).is_some_and(|peer| peer.is_asleep())
+}
+
+/// The number of other stores that the core may send messages to.
+pub fn stores_reached(shard: &Shard) -> usize {
+    shard.0.links.introduced.borrow().len()
+}
+
+/// How often a peer of the core has gone quiet.
+pub fn times_gone_quiet(shard: &Shard) -> u64 {
+    shard.0.regions.roster().last_number()
+}
+
+/// The messages that the core has sent to other stores, and the calls that carried them.
+pub fn messages_sent(shard: &Shard) -> (u64, u64) {
+    let links = shard.0.links.senders.borrow();
+    let each = links.values().map(pinion_capnp::LinkSender::statistics);
+    each.fold((0, 0), |sum, link| (sum.0 + link.messages, sum.1 + link.batches))
+}
+
+/// Makes a core that has just started speak as a store of a release without frames.
+pub fn go_without_frames(shard: &Shard) {
+    shard.0.links.lacks_frames.set(true);
+}
+
+/// Doubts the core's peer of a region, as damage does. The peer stops without a message.
+pub fn doubt(shard: &Shard, region: RegionId) {
+    if let Some(peer) = shard.peer(region) {
+        shard.doubt_damaged(&peer);
+    }
+}
+
 /// The calls in progress on a core.
 pub fn calls(shard: &Shard) -> usize {
     shard.0.admission.calls()

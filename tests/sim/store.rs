@@ -13,9 +13,9 @@ use pinion_shard::{
     AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, Shard, ShardLimits, ports,
     testing,
 };
-use pinion_types::CoreId;
+use pinion_types::{CoreId, StoreId};
 use pinion_workload::store::{Answer, Store, conclude};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -83,6 +83,11 @@ pub(crate) fn limits() -> ShardLimits {
     }
 }
 
+thread_local! {
+    /// The store that speaks like one of a release without frames, from its next start on.
+    pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
+}
+
 /// How a store accepts connections.
 fn accept_limits() -> AcceptLimits {
     AcceptLimits {
@@ -131,6 +136,9 @@ impl Life {
             drop(host.spawn_core(CoreId(core), async move {
                 match start(CoreId(core), port, &join, limits).await {
                     Ok(shard) => {
+                        if WITHOUT_FRAMES.get() == Some(shard.store()) {
+                            pinion_shard::testing::go_without_frames(&shard);
+                        }
                         let listener = TcpListener::bind(address).unwrap();
                         shard.accept(listener, &listen, "test", accept_limits());
                         started.borrow_mut().push(Ok(shard));

@@ -142,6 +142,7 @@ impl Shard {
             }
         };
         let link = LinkSender::new(hello, address, LinkLimits::default(), lost);
+        let link = if links.lacks_frames.get() { link } else { link.with_frames() };
         links.senders.borrow_mut().insert((store, core), link.clone());
         Some(link)
     }

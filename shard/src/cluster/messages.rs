@@ -13,9 +13,10 @@ impl Shard {
     pub(crate) fn addressed(
         &self,
         peer: &Peer,
-        message: Message,
+        mut message: Message,
     ) -> Option<(CoreId, RegionMessage)> {
         let to = peer.member(message.to)?;
+        peer.mark_quiet(to, &mut message);
         let region = peer.region();
         let (start, end) = match is_initial(&message) || message.kind == MessageKind::Snapshot {
             true => (region.start.clone(), region.end.clone()),

@@ -2,6 +2,7 @@
 //!
 //! - `links`, `messages`, `message_checks`: how Raft messages leave, and which ones may arrive;
 //! - [`membership`]: changes of a region's members; `stale_peer`: how a removed peer finds out;
+//! - `quiet_leaders`: confirms them without waking their regions;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores.
 
@@ -13,6 +14,7 @@ pub mod membership;
 pub(crate) mod message_checks;
 mod messages;
 pub(crate) mod metadata;
+pub(crate) mod quiet_leaders;
 pub(crate) mod stale_peer;
 pub(crate) mod store_list;
 pub(crate) mod system_region;

@@ -55,6 +55,10 @@ impl Shard {
     /// Tells the sender that it was removed, if that is certain.
     pub(crate) fn answer_inquiry(&self, peer: &Peer, question: &RegionMessage) {
         let asker = question.from.id;
+        if peer.is_leader() && peer.has_member(asker) {
+            // The member needs a heartbeat.
+            peer.wake();
+        }
         if peer.is_uninitialized() || peer.is_silent() || peer.has_member(asker) {
             return;
         }

@@ -63,12 +63,13 @@ impl Shard {
     }
 
     fn condition(&self) -> Condition {
-        let (mut led, mut silent) = (BTreeSet::new(), BTreeSet::new());
-        for peer in self.peers().iter().filter(|peer| peer.is_leader()) {
-            led.insert(peer.id());
-            let lost = peer.unreachable().into_iter().filter_map(|id| peer.member(id));
-            silent.extend(lost.map(|member| member.store));
-        }
+        let mut survey = self.0.placement.led.borrow_mut();
+        survey.update(&self.0.regions, |peer| {
+            let lost = peer.is_leader().then(|| peer.unreachable())?.into_iter();
+            Some(lost.filter_map(|id| Some(peer.member(id)?.store)).collect())
+        });
+        let led = survey.facts().keys().copied().collect();
+        let silent = survey.facts().values().flatten().copied().collect();
         Condition { led, silent, write_time: self.0.engine.log().write_time() }
     }
 }

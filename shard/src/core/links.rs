@@ -32,6 +32,8 @@ pub(crate) struct Links {
     /// Where this store looks for the others if it cannot reach them: see
     /// [`join_list`](crate::cluster::join_list).
     pub(crate) join_list: RefCell<Vec<String>>,
+    /// Set by tests: the core neither sends nor takes frames, like a store of an earlier release.
+    pub(crate) lacks_frames: Cell<bool>,
     /// What is known of the other stores.
     pub(crate) known: Rc<RefCell<BTreeMap<StoreId, Listed>>>,
     pub(crate) senders: RefCell<BTreeMap<(StoreId, CoreId), LinkSender>>,

@@ -425,6 +425,8 @@ impl Shard {
         let leaders = peers.iter().filter(|peer| peer.is_leader()).count();
         samples.level("regions", "Regions that the core has a replica of", peers.len());
         samples.level("regions_led", "Regions that the core leads", leaders);
+        let quiet = self.0.regions.roster().quiet_count();
+        samples.level("regions_quiet", "Idle regions that get no ticks or heartbeats", quiet);
         let has_failed = usize::from(self.has_failed());
         samples.level("core_failed", "1 if the core has stopped serving", has_failed);
         samples.level(

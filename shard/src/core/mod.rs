@@ -5,6 +5,7 @@
 //! - `propose`, `turns`, `group_commit`: how work gets to the core's loop;
 //! - `links`, `transfers`, `timestamps`, `placement`, `log_loss`: what the core keeps for its work
 //!   with other stores;
+//! - `liveness`: which stores are live; `survey`: facts about the peers, for periodic work;
 //! - [`admission`], [`checks`]: which calls may run;
 //! - `disk_reads`: which calls may read from disk;
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
@@ -26,6 +27,7 @@ mod failure;
 mod group_commit;
 pub mod health;
 pub(crate) mod links;
+pub(crate) mod liveness;
 pub(crate) mod log_loss;
 pub mod mailbox;
 pub mod metrics;
@@ -36,6 +38,7 @@ pub(crate) mod regions;
 pub mod router;
 pub(crate) mod shard;
 pub(crate) mod shutdown;
+pub(crate) mod survey;
 pub(crate) mod timestamps;
 pub(crate) mod transfers;
 mod turns;

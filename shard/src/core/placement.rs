@@ -3,12 +3,13 @@
 
 use crate::core::event::Event;
 use crate::core::operator_log::OperatorLog;
+use crate::core::survey::Survey;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::view::RegionReport;
 use pinion_scheduler::{ClusterView, StepKind};
 use pinion_types::map::HashMap;
-use pinion_types::{RegionId, Term};
+use pinion_types::{Epoch, RegionId, StoreId, Term};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
@@ -17,6 +18,9 @@ use std::time::Duration;
 pub(crate) struct PlacementState {
     /// What the scheduler was told of the regions that this core leads.
     pub(crate) told: RefCell<HashMap<RegionId, RegionReport>>,
+    pub(crate) summaries: RefCell<Survey<PeerSummary>>,
+    /// The regions that this core leads, each with the stores that do not answer.
+    pub(crate) led: RefCell<Survey<Vec<StoreId>>>,
     /// Steps that this core executes.
     pub(crate) steps: RefCell<HashMap<RegionId, StepUnderWay>>,
     /// The scheduler should hear from this store before the next heartbeat is due. Used on core 0
@@ -28,6 +32,16 @@ pub(crate) struct PlacementState {
     pub(crate) leaders_uneven_since: Cell<Option<Instant>>,
     /// The scheduler, if this core leads the system region.
     pub(crate) scheduler: RefCell<Option<PresentScheduler>>,
+}
+
+/// A peer's part in the totals of its store's heartbeat.
+pub(crate) struct PeerSummary {
+    pub(crate) bytes: u64,
+    /// The region's epoch, if the peer serves as its leader.
+    pub(crate) led_in: Option<Epoch>,
+    /// Whether the peer may change cores: it is initialized, and not of the system region.
+    pub(crate) may_move: bool,
+    pub(crate) moves_without_election: bool,
 }
 
 /// A step that the core executes.

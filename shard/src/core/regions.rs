@@ -3,6 +3,7 @@
 use crate::core::router::{Route, Router};
 use crate::records::structures::Tombstone;
 use crate::replica::Peer;
+use crate::replica::roster::Roster;
 use pinion_capnp::link::RegionMessage;
 use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{CoreId, PeerId, Region, RegionId, StoreId};
@@ -20,6 +21,7 @@ const EARLY_REQUEST_BYTES_MAX: usize = 4 << 10;
 #[derive(Default)]
 pub(crate) struct Regions {
     peers: RefCell<HashMap<RegionId, Rc<Peer>>>,
+    roster: Rc<Roster>,
     router: RefCell<Router>,
     /// The core of each region. This includes regions whose peer here is uninitialized, which have
     /// no route.
@@ -52,23 +54,35 @@ impl Regions {
     /// All peers, in the order of their regions' ids.
     pub(crate) fn peers(&self) -> Vec<Rc<Peer>> {
         let mut peers: Vec<_> = self.peers.borrow().values().cloned().collect();
-        peers.sort_by_key(|peer| peer.id());
+        peers.sort_by_cached_key(|peer| peer.id());
         peers
     }
 
     /// The memory of the locks of all peers, in bytes.
     pub(crate) fn locks_bytes(&self) -> usize {
-        let peers = self.peers.borrow();
-        peers.values().map(|peer| peer.with_locks(pinion_txn::LockTable::byte_len)).sum()
+        self.roster.locks_bytes()
+    }
+
+    /// The peers that are not quiet, in the order of their regions' ids.
+    pub(crate) fn awake(&self) -> Vec<Rc<Peer>> {
+        self.roster.awake().into_iter().filter_map(|id| self.peer(id)).collect()
+    }
+
+    pub(crate) fn roster(&self) -> &Rc<Roster> {
+        &self.roster
     }
 
     /// Adds a peer without giving it a route.
     pub(crate) fn insert(&self, peer: &Rc<Peer>) {
+        self.remove(peer.id());
         self.peers.borrow_mut().insert(peer.id(), peer.clone());
+        peer.enter_roster();
     }
 
     pub(crate) fn remove(&self, id: RegionId) {
-        self.peers.borrow_mut().remove(&id);
+        if let Some(peer) = self.peers.borrow_mut().remove(&id) {
+            peer.leave_roster();
+        }
     }
 
     pub(crate) fn router(&self) -> Ref<'_, Router> {

@@ -5,6 +5,7 @@ use crate::core::disk_reads::ReadBudgets;
 use crate::core::expected_keys::ExpectedKeys;
 use crate::core::group_commit::Gathering;
 use crate::core::links::Links;
+use crate::core::liveness::FailureDetector;
 use crate::core::log_loss::LogLoss;
 use crate::core::mailbox::{Mailbox, Message};
 use crate::core::metrics::Metrics;
@@ -55,6 +56,7 @@ pub(crate) struct Inner {
     pub(crate) budgets: ReadBudgets,
     pub(crate) expected_keys: ExpectedKeys,
     pub(crate) links: Links,
+    pub(crate) liveness: FailureDetector,
     /// The timestamp oracle, on the core that leads the system region.
     pub(crate) oracle: OracleState,
     pub(crate) timestamps: TimestampQueue,
@@ -89,6 +91,7 @@ impl Shard {
             budgets: ReadBudgets::default(),
             expected_keys: ExpectedKeys::default(),
             links: Links::default(),
+            liveness: FailureDetector::new(),
             oracle: OracleState::default(),
             timestamps: TimestampQueue::default(),
             watch: Watch::default(),
@@ -123,8 +126,9 @@ impl Shard {
         &self.0.engine
     }
 
-    /// Adds a peer to the queue of the next turn.
+    /// Wakes a peer, and adds it to the queue of the next turn.
     pub(crate) fn enqueue(&self, peer: &Rc<Peer>) {
+        peer.wake();
         self.0.turns.enqueue(peer);
     }
 

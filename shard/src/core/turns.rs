@@ -4,8 +4,9 @@ use crate::core::event::Event;
 use crate::replica::{Peer, Persist};
 use pinion_capnp::link::RegionMessage;
 use pinion_engine::log::Ticket;
+use pinion_raft::Work;
 use pinion_runtime::Instant;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -17,6 +18,8 @@ pub(crate) struct Turns {
     /// Messages that came before their peers existed.
     redelivered: RefCell<Vec<RegionMessage>>,
     work: Event,
+    /// The lists in which each peer returns its work.
+    buffers: RefCell<Work>,
     now: Cell<Instant>,
 }
 
@@ -28,8 +31,19 @@ impl Turns {
         }
     }
 
+    /// Queues a peer that has work left.
+    pub(crate) fn enqueue_if_busy(&self, peer: &Rc<Peer>) {
+        if peer.has_work() && peer.takes_turns() {
+            self.enqueue(peer);
+        }
+    }
+
     pub(crate) fn take_queue(&self) -> Vec<Rc<Peer>> {
-        self.queue.take()
+        self.queue.borrow_mut().split_off(0)
+    }
+
+    pub(crate) fn buffers(&self) -> RefMut<'_, Work> {
+        self.buffers.borrow_mut()
     }
 
     pub(crate) fn redeliver(&self, message: RegionMessage) {

@@ -9,7 +9,7 @@
 //! store's disk, so it always goes on.
 
 use crate::core::Shard;
-use crate::replica::Peer;
+use crate::replica::{Peer, Slow};
 use std::rc::Rc;
 
 /// Bytes of entries that are applied before the memtables are checked for room again.
@@ -19,6 +19,16 @@ const APPLY_BYTES_MAX: usize = 64 << 10;
 const ENTRIES_FACTOR: usize = 2;
 
 impl Shard {
+    /// Applies the committed entries of peers, and queues those that have more work.
+    pub(super) fn apply_all(&self, peers: &[Rc<Peer>]) {
+        for peer in peers {
+            if peer.can_apply() {
+                self.apply(peer);
+            }
+            self.0.turns.enqueue_if_busy(peer);
+        }
+    }
+
     /// Applies a peer's committed entries. An entry that needs the disk is applied in a separate
     /// task.
     pub(crate) fn apply(&self, peer: &Rc<Peer>) {
@@ -38,6 +48,11 @@ impl Shard {
         match applied {
             Ok(None) => self.after_applying(peer),
             Ok(Some(slow)) => {
+                if matches!(slow, Slow::Split(..)) {
+                    // The new regions need the votes of the followers, which must split first.
+                    peer.announce_commit();
+                    self.0.turns.enqueue_if_busy(peer);
+                }
                 let (shard, peer) = (self.clone(), peer.clone());
                 pinion_runtime::spawn(async move {
                     match shard.apply_slow(&peer, slow).await {
@@ -92,19 +107,22 @@ impl Shard {
         let has_applied = peer.acknowledge_applied();
         let engine = &self.0.engine;
         engine.log().applied(peer.id(), peer.tree().applied().0);
-        // This looks at all regions of the core, which is too much for each heartbeat.
+
         if has_applied {
             engine.after_writes();
         }
         let (now, write_time) = (self.0.turns.now(), engine.log().fastest_write_time());
         self.0.gathering.answered(peer.take_answered(), now, write_time);
-        if peer.has_work() && peer.takes_turns() {
-            self.enqueue(peer);
-        }
+        self.0.turns.enqueue_if_busy(peer);
+        self.compact_if_due(peer);
+    }
+
+    /// Lets a leader propose to compact its log, if the log is long enough.
+    pub(super) fn compact_if_due(&self, peer: &Rc<Peer>) {
         if !peer.is_leader() || peer.is_leaving() {
             return;
         }
-        let limits = &self.0.limits;
+        let (engine, limits) = (&self.0.engine, &self.0.limits);
         let due = peer.compaction_due(engine.log(), limits.log_entries_max, limits.log_bytes_max);
         self.compact_log_through(peer, due);
     }

@@ -11,11 +11,12 @@
 use crate::cluster::message_checks::may_be_member;
 use crate::cluster::stale_peer::is_inquiry;
 use crate::core::Shard;
-use crate::replica::{Sender, is_initial};
+use crate::replica::{Peer, Sender, is_initial};
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::MessageKind;
 use pinion_types::CoreId;
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// Peers of a core that wait for their first snapshot. A message creates no further one until some
 /// have got theirs. Its sender tries again.
@@ -23,16 +24,13 @@ const UNINITIALIZED_MAX: usize = 1024;
 
 impl Shard {
     /// Takes messages of another store. Passes those for other cores on.
-    pub(crate) fn receive_messages(&self, messages: Vec<RegionMessage>) {
+    pub(crate) fn receive_messages(&self, mut messages: Vec<RegionMessage>) {
+        messages.retain(|message| self.is_credible(message));
         let mut elsewhere: BTreeMap<CoreId, Vec<RegionMessage>> = BTreeMap::new();
-        for message in messages.into_iter().filter(|message| self.is_credible(message)) {
-            let core = self.core_of(message.region);
-            if core == self.0.core {
-                self.receive_message(message);
-            } else {
-                elsewhere.entry(core).or_default().push(message);
-            }
+        for message in messages.extract_if(.., |it| self.core_of(it.region) != self.0.core) {
+            elsewhere.entry(self.core_of(message.region)).or_default().push(message);
         }
+        self.receive_messages_here(messages);
         for (core, messages) in elsewhere {
             // If the core's mailbox is full the messages are lost, as they may be in a network.
             self.try_tell(core, move |shard| shard.receive_messages_here(messages));
@@ -41,13 +39,21 @@ impl Shard {
 
     /// Takes messages for regions of this core.
     pub(crate) fn receive_messages_here(&self, messages: Vec<RegionMessage>) {
-        for message in messages {
-            self.receive_message(message);
+        if messages.is_empty() {
+            return;
         }
+        self.0.turns.read_clock();
+        let mut committing = Vec::new();
+        for message in messages {
+            self.receive_message(message, &mut committing);
+        }
+        // A turn would wait for the log, which may be writing the next entries.
+        self.advance(&committing);
     }
 
-    /// Takes a message for a region of this core.
-    pub(crate) fn receive_message(&self, message: RegionMessage) {
+    /// Takes a message for a region of this core. Adds a leader to `committing` if the message may
+    /// have committed entries.
+    fn receive_message(&self, message: RegionMessage, committing: &mut Vec<Rc<Peer>>) {
         if message.to.store != self.0.store || self.0.shutdown.is_stopping() {
             return;
         }
@@ -106,15 +112,16 @@ impl Shard {
             peer: message.from,
             core: message.from_core,
             conf_ver: message.epoch.conf_ver,
+            heard: self.0.turns.now(),
         };
         let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
         peer.step(from, message.message);
-        if may_commit {
-            // A turn would wait for the log, which may be writing the next entries.
-            self.0.turns.read_clock();
-            return self.advance(&peer);
+        // Raft may also have asked its storage for entries or for a snapshot.
+        match peer.has_work() || peer.waits_for_storage() {
+            true if may_commit => committing.push(peer),
+            true => self.0.turns.enqueue(&peer),
+            false => {}
         }
-        self.enqueue(&peer);
     }
 
     /// Handles a message for a region that is not on this store. It may create the peer.
@@ -136,18 +143,20 @@ impl Shard {
             }
             return;
         }
-        let waiting = self.peers().iter().filter(|peer| peer.is_uninitialized()).count();
+        if self.0.regions.has_keys_of(region, &message.start, &message.end) {
+            return self.0.regions.keep_early_request(message);
+        }
+        let waiting = self.0.regions.awake().iter().filter(|peer| peer.is_uninitialized()).count();
         if waiting + self.0.regions.transitions() >= UNINITIALIZED_MAX {
             return log::debug!("region {region} gets no peer yet: {waiting} wait for snapshots");
         }
-        let is_early = self.0.regions.has_keys_of(region, &message.start, &message.end);
-        if is_early || !self.0.regions.begin_transition(region) {
+        if !self.0.regions.begin_transition(region) {
             return self.0.regions.keep_early_request(message);
         }
         let shard = self.clone();
         pinion_runtime::spawn(async move {
             match shard.create_uninitialized(region, to, message.epoch).await {
-                Ok(()) => shard.receive_message(message),
+                Ok(()) => shard.receive_messages_here(vec![message]),
                 Err(error) => shard.fail(&error),
             }
         });

@@ -19,7 +19,7 @@ impl Shard {
         self.0.snapshots.put_back(key, files, finished.is_ok());
         finished.map_err(|error| ShardError::from(error).refusal())?;
         if let Some(message) = self.0.snapshots.message_of(key) {
-            self.receive_message(message);
+            self.receive_messages_here(vec![message]);
             // A snapshot that Raft does not accept is of no use.
             self.0.snapshots.forget(key, &self.0.regions);
         }

@@ -1,30 +1,50 @@
 //! The clock of the core's Raft nodes.
 
 use crate::core::Shard;
+use crate::core::liveness::WOKEN_PER_TICK;
+use crate::replica::Peer;
+use pinion_types::CoreId;
+use std::rc::Rc;
 
 /// A peer without a leader asks whether it is still a member after this many times the least
 /// election timeout. By then, a group that can elect a leader has one.
 const INQUIRE_ELECTIONS: u32 = 5;
 
 impl Shard {
-    /// Ticks every peer that has other members, until the core stops.
+    /// Ticks the peers that are awake, and sends the store's signs of life.
     pub(crate) async fn tick(self) {
-        let election_ticks = u32::try_from(self.0.limits.raft.election_ticks).unwrap_or(u32::MAX);
-        let inquire_ticks = election_ticks.saturating_mul(INQUIRE_ELECTIONS);
-        loop {
+        // After a start all peers are awake. They begin to tick at the rate at which peers wake.
+        for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
             pinion_runtime::sleep(self.0.limits.raft.tick).await;
-            for peer in self.peers() {
-                let rests = peer.is_alone() && peer.is_leader();
-                if !rests && !peer.is_silent() && !peer.is_passive() {
-                    peer.tick();
-                    if peer.is_forgotten(inquire_ticks) {
-                        self.inquire(&peer);
-                    }
-                    if peer.has_work() && peer.takes_turns() {
-                        self.enqueue(&peer);
-                    }
+            let signs = self.0.liveness.tick(&self);
+            for peer in self.0.regions.awake().iter().take(ticked_max) {
+                self.tick_peer(peer);
+            }
+            // The turn that sends the heartbeats is queued first, so both share a frame.
+            for (store, liveness) in signs {
+                if let Some(link) = self.link(store, CoreId(0)) {
+                    link.send_liveness(liveness);
                 }
             }
         }
+    }
+
+    fn tick_peer(&self, peer: &Rc<Peer>) {
+        let election_ticks = self.0.limits.raft.election_ticks;
+        if peer.takes_turns() && !self.has_failed() {
+            // A follower may have caught up since the last entry was applied.
+            self.compact_if_due(peer);
+        }
+        peer.tick_quiet(election_ticks);
+        let rests = peer.is_asleep() || (peer.is_alone() && peer.is_leader());
+        if rests || peer.is_silent() || peer.is_passive() {
+            return;
+        }
+        peer.tick();
+        let election_ticks = u32::try_from(election_ticks).unwrap_or(u32::MAX);
+        if peer.is_forgotten(election_ticks.saturating_mul(INQUIRE_ELECTIONS)) {
+            self.inquire(peer);
+        }
+        self.0.turns.enqueue_if_busy(peer);
     }
 }

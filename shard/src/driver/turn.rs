@@ -10,7 +10,7 @@
 
 use crate::core::Shard;
 use crate::driver::appends::in_appends;
-use crate::replica::{Peer, Persist, Turn};
+use crate::replica::{Peer, Persist};
 use pinion_engine::log::Durability;
 use pinion_raft::{Message, MessageKind};
 use std::rc::Rc;
@@ -32,48 +32,79 @@ impl Shard {
         }
     }
 
-    /// Runs one turn. It sends the messages of the queued peers, gives their records to the log,
-    /// and then applies what they have committed. The order matters: a tree must not have entries
-    /// that the log was not given, because the records of its flushes follow them in the log.
+    /// Runs one turn: the queued peers propose their commands, and do their work.
     fn turn(&self) {
         let (queue, now) = (self.0.turns.take_queue(), self.0.turns.read_clock());
         for peer in &queue {
             peer.dequeued();
         }
-        let collect = |peer: &Peer| peer.collect(now);
-        let parts = queue.iter().filter_map(|peer| self.take_from(peer, collect)).collect();
-        self.persist(parts);
-        for peer in queue {
-            self.apply(&peer);
-            if peer.has_work() && peer.takes_turns() {
-                self.enqueue(&peer);
+        self.work_on(&queue, |peer| peer.collect(now));
+    }
+
+    /// Applies what peers have committed, between two turns. New proposals wait for the next turn,
+    /// which collects more of them. If the log has no room, all of it waits.
+    pub(super) fn advance(&self, peers: &[Rc<Peer>]) {
+        match self.0.engine.log().takes_records() {
+            true => self.work_on(peers, |_| {}),
+            false => peers.iter().for_each(|peer| self.0.turns.enqueue(peer)),
+        }
+    }
+
+    /// Sends the messages of the peers, gives their records to the log, and then applies what they
+    /// have committed. The order matters: a tree must not have entries that the log was not given,
+    /// because the records of its flushes follow them in the log.
+    fn work_on(&self, peers: &[Rc<Peer>], prepare: impl Fn(&Peer)) {
+        let mut parts = Vec::new();
+        for (done, peer) in peers.iter().enumerate().filter(|(_, peer)| peer.takes_turns()) {
+            prepare(peer);
+            match self.take_from(peer) {
+                Some(persist) if persist.snapshot().is_some() => {
+                    self.install_snapshot(peer, persist);
+                }
+                Some(persist) => {
+                    parts.reserve(peers.len() - done);
+                    parts.push((peer.clone(), persist));
+                }
+                None => {}
             }
         }
+        self.persist(parts);
+        self.apply_all(peers);
     }
 
     /// Takes from a peer what it has to write, and sends its messages. Starts to load the entries
     /// that its Raft node lacks.
-    fn take_from(
-        &self,
-        peer: &Rc<Peer>,
-        take: impl FnOnce(&Peer) -> Option<Turn>,
-    ) -> Option<(Rc<Peer>, Persist)> {
-        if !peer.takes_turns() {
-            return None;
+    fn take_from(&self, peer: &Rc<Peer>) -> Option<Persist> {
+        let mut work = self.0.turns.buffers();
+        let persist = peer.take_work(&mut work);
+        // The log of a core that has failed may lack the committed entries.
+        if let Some(commit) = work.commit.filter(|_| !self.has_failed()) {
+            self.0.engine.log().note_commit(peer.id(), commit);
         }
-        let turn = take(peer);
         self.load_entries(peer);
-        let Turn { persist, messages } = turn?;
-        self.send_to_peers(peer, messages);
+        self.send_to_peers(peer, &mut work.messages);
         if peer.snapshots().begin() {
             self.make_snapshot(peer);
         }
-        match persist? {
-            persist if persist.snapshot().is_some() => {
-                self.install_snapshot(peer, persist);
-                None
+        persist
+    }
+
+    /// Sends a peer's messages to the other members. Messages without an address are reported to
+    /// Raft as lost.
+    fn send_to_peers(&self, peer: &Rc<Peer>, messages: &mut Vec<Message>) {
+        if messages.is_empty() || peer.is_mute() {
+            return messages.clear();
+        }
+        for message in messages.drain(..) {
+            let to = message.to;
+            if message.kind == MessageKind::Snapshot {
+                self.send_snapshot(peer, message);
+                continue;
             }
-            persist => Some((peer.clone(), persist)),
+            match self.addressed(peer, message) {
+                Some((core, message)) => self.send_message(core, message),
+                None => peer.report_unreachable(to),
+            }
         }
     }
 
@@ -84,7 +115,7 @@ impl Shard {
         if parts.is_empty() || self.has_failed() {
             return;
         }
-        let mut records = Vec::new();
+        let mut records = Vec::with_capacity(2 * parts.len());
         for (peer, persist) in &parts {
             persist.records(peer.id(), &mut records);
         }
@@ -129,42 +160,14 @@ impl Shard {
 
     /// The records of a turn are durable: the peers commit, apply and answer.
     fn persisted(&self, parts: Vec<(Rc<Peer>, Persist)>) {
+        let mut busy = Vec::new();
         for (peer, persist) in parts {
-            let messages = peer.persisted(persist, self.0.turns.now());
-            self.send_to_peers(&peer, messages);
-            // Taking the next Ready now saves a turn: it has what was just committed.
-            self.advance(&peer);
-        }
-    }
-
-    /// Applies what a peer has committed, and queues the peer again if it has more work. New
-    /// proposals wait for that turn, which collects more of them. If the log has no room, all of it
-    /// waits.
-    pub(crate) fn advance(&self, peer: &Rc<Peer>) {
-        if !self.0.engine.log().takes_records() {
-            return self.enqueue(peer);
-        }
-        let part = self.take_from(peer, Peer::take_ready);
-        self.persist(part.into_iter().collect());
-        self.apply(peer);
-        if peer.has_work() && peer.takes_turns() {
-            self.enqueue(peer);
-        }
-    }
-
-    /// Sends a peer's messages to the other members. Messages without an address are reported to
-    /// Raft as lost.
-    pub(crate) fn send_to_peers(&self, peer: &Rc<Peer>, messages: Vec<Message>) {
-        for message in messages.into_iter().filter(|_| !peer.is_mute()) {
-            let to = message.to;
-            if message.kind == MessageKind::Snapshot {
-                self.send_snapshot(peer, message);
-                continue;
-            }
-            match self.addressed(peer, message) {
-                Some((core, message)) => self.send_message(core, message),
-                None => peer.report_unreachable(to),
+            let mut messages = peer.persisted(persist, self.0.turns.now());
+            self.send_to_peers(&peer, &mut messages);
+            if peer.has_work() {
+                busy.push(peer);
             }
         }
+        self.advance(&busy);
     }
 }

@@ -26,7 +26,8 @@ impl Shard {
     ) -> Result<Rc<Peer>, ShardError> {
         let log = self.0.engine.log();
         let lost = self.give_up_damaged_entries(&found);
-        let peer = Peer::open(self.0.store, log, &self.0.limits.raft, found, past).await?;
+        let roster = self.0.regions.roster().clone();
+        let peer = Peer::open(self.0.store, log, &self.0.limits.raft, found, past, roster).await?;
         log.applied(peer.id(), peer.applied().0);
         // Others may have what is lost here.
         let is_broken = || match lost {

@@ -54,6 +54,8 @@ impl Shard {
             return Err(stays(&peer));
         }
         peer.freeze();
+        // The leader of a quiet region must wake, so that the new peer hears from it.
+        self.enqueue(&peer);
         let moved = self.hand_over(&peer, to).await;
         match moved {
             Ok(()) => {

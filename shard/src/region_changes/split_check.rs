@@ -9,6 +9,7 @@
 //! All versions of a transactional key stay in one region. The system region is never split.
 
 use crate::core::Shard;
+use crate::core::survey::Survey;
 use crate::error::ShardError;
 use crate::replica::Peer;
 use pinion_engine::tree::{Tree, TreeSize};
@@ -32,10 +33,17 @@ impl Shard {
     /// until the core stops.
     pub(crate) async fn split_large_regions(self) {
         let mut resting: HashMap<RegionId, Instant> = HashMap::default();
+        let mut large = Survey::default();
         loop {
             pinion_runtime::sleep(LOOK_EVERY).await;
             resting.retain(|_, begun| begun.elapsed() < REST);
-            let Some(peer) = self.largest_of_large(&resting).await else { continue };
+            large.update(&self.0.regions, |peer| self.is_large(peer).then_some(()));
+            let candidates = large.facts().keys().filter(|id| !resting.contains_key(*id));
+            let candidates =
+                candidates.filter_map(|id| self.peer(*id)).filter(|it| self.is_large(it));
+            let Some(peer) = candidates.max_by_key(|peer| peer.tree().size().lasting_bytes) else {
+                continue;
+            };
             match self.split_in_two(&peer).await {
                 Ok(true) => {}
                 Ok(false) => {
@@ -48,22 +56,6 @@ impl Shard {
                 }
             }
         }
-    }
-
-    async fn largest_of_large(&self, resting: &HashMap<RegionId, Instant>) -> Option<Rc<Peer>> {
-        let mut largest: Option<(u64, Rc<Peer>)> = None;
-        for peer in self.peers() {
-            if pinion_runtime::should_yield() {
-                pinion_runtime::yield_now().await;
-            }
-            if !resting.contains_key(&peer.id()) && self.is_large(&peer) {
-                let bytes = peer.tree().size().lasting_bytes;
-                if largest.as_ref().is_none_or(|(most, _)| bytes > *most) {
-                    largest = Some((bytes, peer));
-                }
-            }
-        }
-        largest.map(|(_, peer)| peer)
     }
 
     /// Whether this core leads the region, may split it now, and the region is too large.

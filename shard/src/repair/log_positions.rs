@@ -233,7 +233,9 @@ impl Shard {
             to_replace: self.0.log_loss.forgotten(),
         };
         let own = self.0.log_loss.reported_by(self.0.store);
-        for peer in self.peers() {
+        // A doubted peer is awake, but a peer with doubted members may be quiet.
+        let peers = if own.is_empty() { self.0.regions.awake() } else { self.peers() };
+        for peer in peers {
             let (region, id) = (peer.id(), peer.peer().id);
             if peer.is_doubted() {
                 state.doubted.push((region, id));

@@ -62,7 +62,7 @@ impl Shard {
         let (mut rounds, mut waited) = (0_u64, HashMap::<RegionId, (Instant, u32)>::default());
         loop {
             pinion_runtime::sleep(LOOK_EVERY).await;
-            let doubted = self.peers().into_iter().filter(|peer| peer.is_doubted());
+            let doubted = self.0.regions.awake().into_iter().filter(|peer| peer.is_doubted());
             let doubted: Vec<_> = doubted.filter(|peer| !peer.is_gone()).collect();
             waited.retain(|region, _| doubted.iter().any(|peer| peer.id() == *region));
             if doubted.is_empty() {

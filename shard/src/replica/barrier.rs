@@ -53,6 +53,10 @@ impl Reads {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.unasked.is_empty() && self.asked.is_empty() && self.waiting.is_empty()
+    }
+
     /// Time passes.
     pub(super) fn tick(&mut self) {
         for question in &mut self.asked {
@@ -72,6 +76,12 @@ impl Reads {
 impl Peer {
     /// Whether a read that begins now may be answered from the tree as it is.
     pub(crate) fn reads_at_once(&self) -> bool {
+        self.note_use();
+        self.is_readable()
+    }
+
+    /// The same for background work, which does not keep the region from going quiet.
+    pub(crate) fn is_readable(&self) -> bool {
         // Another core may have the region already, and may know more.
         if self.is_silent() {
             return false;

@@ -123,7 +123,7 @@ impl Peer {
     }
 
     /// The index up to which a member has the log. No bound for a peer that is no member.
-    fn matched(&self, peer: PeerId) -> LogIndex {
+    pub(super) fn matched(&self, peer: PeerId) -> LogIndex {
         let node = self.node.borrow();
         node.tracker()
             .progress

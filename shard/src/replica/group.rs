@@ -22,6 +22,8 @@ pub(crate) struct Sender {
     pub(crate) core: CoreId,
     /// The version of the region's members that it has applied.
     pub(crate) conf_ver: u64,
+    /// When the message arrived.
+    pub(crate) heard: Instant,
 }
 
 /// Where a peer is: its store, the core that it last sent from, and when; and the version of the
@@ -69,11 +71,9 @@ impl Peer {
     /// Whether the region cannot have members that this peer does not know. That is so if the peer
     /// leads, or has just heard from a leader that knows of no later change.
     pub(crate) fn knows_all_members(&self) -> bool {
-        let is_current = |seat: &Seat| {
-            seat.heard.elapsed() < self.silence_max
-                && seat.conf_ver <= self.region.borrow().epoch.conf_ver
-        };
-        let leader = self.leader().filter(|leader| self.has_member(leader.id));
+        let is_current = |seat: &Seat| seat.conf_ver <= self.region.borrow().epoch.conf_ver;
+        let leader =
+            self.leader().filter(|leader| self.has_member(leader.id) && self.is_reached(leader.id));
         self.is_only_voter()
             || self.is_leader()
             || leader
@@ -105,6 +105,7 @@ impl Peer {
     /// Passes a message of another peer to Raft.
     pub(crate) fn step(&self, from: Sender, message: Message) {
         self.remember(from);
+        self.note_message(&message);
         let is_of_leader = matches!(
             message.kind,
             MessageKind::Append | MessageKind::Heartbeat | MessageKind::Snapshot
@@ -123,11 +124,21 @@ impl Peer {
 
     fn remember(&self, from: Sender) {
         let mut seats = self.seats.borrow_mut();
-        let Sender { peer, core, conf_ver } = from;
-        let is_known = seats.contains_key(&peer.id) || self.has_member(peer.id);
-        if is_known || seats.len() < STRANGERS_MAX {
-            let heard = pinion_runtime::now();
-            seats.insert(peer.id, Seat { store: peer.store, core, heard, conf_ver });
+        let Sender { peer, core, conf_ver, heard } = from;
+        let seat = Seat { store: peer.store, core, heard, conf_ver };
+        if let Some(known) = seats.get_mut(&peer.id) {
+            *known = seat;
+        } else if self.has_member(peer.id) || seats.len() < STRANGERS_MAX {
+            seats.insert(peer.id, seat);
+        }
+    }
+
+    /// Counts the members as heard now whose stores were live while this peer was quiet.
+    pub(super) fn renew_seats(&self) {
+        for member in self.region().peers.iter().filter(|member| self.is_vouched_for(member.id)) {
+            if let Some(seat) = self.seats.borrow_mut().get_mut(&member.id) {
+                seat.heard = pinion_runtime::now();
+            }
         }
     }
 
@@ -205,10 +216,12 @@ impl Peer {
     }
 
     /// Whether a member has sent a message within the least election timeout. A leader hears from
-    /// each member several times in that time.
+    /// each member several times in that time. While the region is quiet, the liveness of the
+    /// member's store counts instead.
     pub(crate) fn is_reached(&self, id: PeerId) -> bool {
         let seats = self.seats.borrow();
         seats.get(&id).is_some_and(|seat| seat.heard.elapsed() <= self.silence_max)
+            || self.is_vouched_for(id)
     }
 
     /// Members that this leader does not hear from.
@@ -243,6 +256,7 @@ impl Peer {
 
     /// Asks a voter to take over leadership.
     pub(crate) fn transfer_to(&self, id: PeerId) {
+        self.wake();
         self.node.borrow_mut().transfer_leader(id);
     }
 

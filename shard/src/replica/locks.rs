@@ -4,6 +4,7 @@
 //! the family `lock` of the tree entry by entry.
 
 use super::Peer;
+use super::roster::Roster;
 use crate::error::ShardError;
 use pinion_engine::batch::{BatchView, Operation};
 use pinion_engine::tree::{IterOptions, Tree};
@@ -14,14 +15,41 @@ use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Region};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::rc::Rc;
 
 /// A peer's locks.
-#[derive(Default)]
 pub(super) struct Locks {
+    roster: Rc<Roster>,
     table: RefCell<LockTable>,
     waiting: RefCell<BTreeMap<Key, Vec<oneshot::Sender<()>>>>,
     /// How many callers wait, those that have gone included.
     waiters: Cell<usize>,
+}
+
+impl Locks {
+    pub(super) fn new(roster: Rc<Roster>) -> Self {
+        Self {
+            roster,
+            table: RefCell::default(),
+            waiting: RefCell::default(),
+            waiters: Cell::new(0),
+        }
+    }
+
+    /// Changes the table, and keeps the core's total of its memory.
+    fn change<T>(&self, change: impl FnOnce(&mut LockTable) -> T) -> T {
+        let mut table = self.table.borrow_mut();
+        let before = table.byte_len();
+        let result = change(&mut table);
+        self.roster.replace_locks_bytes(before, table.byte_len());
+        result
+    }
+}
+
+impl Drop for Locks {
+    fn drop(&mut self) {
+        self.change(std::mem::take);
+    }
 }
 
 /// Callers that wait for the locks of a region at most. A further one is told of the lock at once.
@@ -61,7 +89,7 @@ impl Peer {
 
     /// Takes over the locks that the tree has. Whoever waits for a lock looks again.
     pub(crate) fn set_locks(&self, locks: LockTable) {
-        *self.locks.table.borrow_mut() = locks;
+        self.locks.change(|table| *table = locks);
         self.tell_all_waiting();
     }
 
@@ -83,11 +111,11 @@ impl Peer {
         for operation in &batch {
             match operation {
                 Operation::Put { family: ColumnFamily::Lock, key, value } => {
-                    let put = self.locks.table.borrow_mut().apply_put(key, value);
+                    let put = self.locks.change(|table| table.apply_put(key, value));
                     put.map_err(|error| damaged(key, error))?;
                 }
                 Operation::Delete { family: ColumnFamily::Lock, key } => {
-                    self.locks.table.borrow_mut().apply_delete(key);
+                    self.locks.change(|table| table.apply_delete(key));
                     self.tell_waiting(key);
                 }
                 _ => {}
@@ -130,7 +158,7 @@ impl Peer {
     pub(super) fn narrow_locks(&self) {
         let end = self.region().end.clone();
         if !end.is_empty() {
-            drop(self.locks.table.borrow_mut().split_off(&end));
+            drop(self.locks.change(|table| table.split_off(&end)));
             self.tell_all_waiting();
         }
     }

@@ -31,6 +31,7 @@ impl Peer {
     /// The store has lost part of its log, or of this peer's tables: the peer takes no part in the
     /// region until it is replaced.
     pub(crate) fn doubt(&self) {
+        self.wake();
         self.trust.set(Trust::Doubted);
         self.node.borrow_mut().step_down();
         self.abandon(true);
@@ -38,6 +39,7 @@ impl Peer {
 
     /// The peer cannot apply its log, because of damaged data.
     pub(crate) fn set_broken(&self) {
+        self.wake();
         self.trust.set(Trust::Broken);
         self.node.borrow_mut().step_down();
         self.abandon(true);

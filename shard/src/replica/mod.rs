@@ -4,6 +4,7 @@
 //! - [`apply`]: committed entries change the tree in order, and then the callers get their answers;
 //! - [`read`]: reads from the tree; `barrier`: when a read may be answered;
 //! - `group` and `members`: the other peers of the region;
+//! - `quiet`: an idle region gets no ticks; `roster`: which peers of the core are awake;
 //! - `compaction`: how much of the log is kept for them;
 //! - `states`: the peer's life cycle, and what it is busy with;
 //! - `leadership` and `locks`: what transactions need;
@@ -23,9 +24,11 @@ pub(crate) mod locks;
 mod log_loss;
 mod members;
 mod propose;
+mod quiet;
 mod read;
 mod ready;
 mod recover;
+pub(crate) mod roster;
 pub(crate) mod stamp;
 mod states;
 pub(crate) mod storage;
@@ -38,7 +41,7 @@ pub(crate) use locks::is_transactional;
 pub(crate) use members::Change;
 pub(crate) use propose::{Basis, Ending, EntryTimes, Proposal};
 pub(crate) use read::{ReadValue, ScanLimits};
-pub(crate) use ready::{Persist, Turn};
+pub(crate) use ready::Persist;
 pub(crate) use recover::Past;
 
 use crate::records::meta::Meta;
@@ -50,10 +53,12 @@ use group::Seats;
 use locks::Locks;
 use log_loss::Trust;
 use pinion_engine::tree::Tree;
-use pinion_raft::{Entry, Message, RawNode};
+use pinion_raft::{Entry, RawNode};
 use pinion_txn::LockTable;
 use pinion_types::{LogIndex, Region, RegionId, Term};
 use propose::{Awaited, Pending, TurnTimes};
+use quiet::Quiet;
+use roster::Roster;
 use states::{Busy, Life};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -99,8 +104,8 @@ pub(crate) struct Peer {
     compaction: Cell<Compaction>,
     /// Parts of turns that the log is writing.
     writing: Cell<usize>,
-    /// Responses for Raft that are due when entries are applied, in order.
-    to_acknowledge: RefCell<Vec<Message>>,
+    quiet: Quiet,
+    roster: Rc<Roster>,
     /// Whether the peer is in the queue of the core's loop.
     queued: Cell<bool>,
     life: Cell<Life>,
@@ -163,7 +168,7 @@ impl Peer {
         let hard_state = node.hard_state();
         format!(
             "{:?}, {:?}, {:?}, term {}, last index {}, commit {}, applied {} of term {}, {} to \
-             apply{}{}",
+             apply{}{}{}",
             node.soft_state().role,
             self.life.get(),
             self.busy.get(),
@@ -175,6 +180,7 @@ impl Peer {
             self.to_apply.borrow().len(),
             if self.writing.get() > 0 { ", writing" } else { "" },
             if self.queued.get() { ", queued" } else { "" },
+            if self.is_asleep() { ", quiet" } else { "" },
         )
     }
 

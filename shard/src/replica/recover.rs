@@ -7,6 +7,8 @@ use super::locks::{Locks, is_transactional};
 use super::log_loss::Trust;
 use super::members::conf_state;
 use super::propose::{Pending, entry_bytes_max};
+use super::quiet::Quiet;
+use super::roster::Roster;
 use super::states::{Busy, Life};
 use crate::error::ShardError;
 use crate::options::RaftTiming;
@@ -55,6 +57,7 @@ impl Peer {
         timing: &RaftTiming,
         found: RecoveredRegion,
         past: Past,
+        roster: Rc<Roster>,
     ) -> Result<Rc<Self>, ShardError> {
         let id = found.id;
         let meta = Meta::decode(found.meta)
@@ -88,7 +91,8 @@ impl Peer {
         while next <= last {
             next = log.load(id, next, last.next(), REPLAY_BYTES_MAX).await?.next();
         }
-        let node = RawNode::new(config, storage).map_err(|error| raft_error(id, &error))?;
+        let mut node = RawNode::new(config, storage).map_err(|error| raft_error(id, &error))?;
+        node.hold_back_commits();
         Ok(Rc::new(Self {
             id,
             replica: own,
@@ -115,12 +119,13 @@ impl Peer {
             to_apply: RefCell::new(VecDeque::new()),
             compaction: Cell::new(Compaction::None),
             writing: Cell::new(0),
-            to_acknowledge: RefCell::default(),
+            quiet: Quiet::default(),
             queued: Cell::new(false),
             life: Cell::new(Life::Active),
             trust: Cell::new(Trust::Whole),
             busy: Cell::new(Busy::Idle),
-            locks: Locks::default(),
+            locks: Locks::new(roster.clone()),
+            roster,
             leadership: RefCell::default(),
         }))
     }

@@ -58,6 +58,7 @@ impl Peer {
     fn live(&self, next: Life) {
         let now = self.life.get();
         assert!(now.allows(next), "region {}: a peer that is {now:?} becomes {next:?}", self.id);
+        self.wake();
         self.life.set(next);
     }
 

@@ -26,6 +26,10 @@ impl Wanted {
         !self.pieces.borrow().is_empty() && !self.is_loading.replace(true)
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.pieces.borrow().is_empty()
+    }
+
     /// The task that loads the entries has ended.
     pub(crate) fn end_loading(&self) {
         self.is_loading.set(false);
@@ -86,6 +90,10 @@ impl Snapshots {
     /// Whether the caller should make a snapshot now.
     pub(crate) fn begin(&self) -> bool {
         self.0.wanted.take() && !self.0.making.replace(true)
+    }
+
+    pub(crate) fn is_wanted(&self) -> bool {
+        self.0.wanted.get()
     }
 
     /// Replaces the latest snapshot.

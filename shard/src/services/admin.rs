@@ -101,6 +101,17 @@ impl AdminService for StoreAdmin {
     }
 
     async fn region(&self, FindRegion { stored_key }: FindRegion) -> Result<RegionInfo, Refusal> {
+        let route =
+            self.shard.router().find(&stored_key).map(|route| (route.core, route.region.id));
+        let (core, id) = route.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+        let describe = async move |shard: Shard| {
+            shard.peer(id).filter(|it| !it.is_uninitialized()).map(|it| shard.describe_peer(&it))
+        };
+        let found = self.shard.call(core, describe).await.map_err(NoAnswer::for_read)?;
+        if let Some(info) = found.filter(|info| info.region.contains(&stored_key)) {
+            return Ok(info);
+        }
+        // The region has just moved or split.
         let regions = self.shard.all_regions().await?;
         let found = regions.into_iter().find(|info| info.region.contains(&stored_key));
         found.ok_or(Refusal::RegionNotFound(RegionId(0)))

@@ -1,10 +1,13 @@
 //! The calls that other stores make over their links.
 
+use crate::cluster::quiet_leaders;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
+use crate::core::liveness::FailureDetector;
 use pinion_capnp::link::{
-    AllocateIds, CleanReport, FirstId, HoldRegion, LinkHello, LinkService, LinkTimestamps,
-    Messages, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer, Taken,
+    AllocateIds, CleanReport, ConfirmTerms, Confirmed, FirstId, Frame, HoldRegion, LinkHello,
+    LinkService, LinkTimestamps, Messages, SnapshotAbort, SnapshotChunk, SnapshotDone,
+    SnapshotOffer, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 use pinion_scheduler::{Heartbeat, HeartbeatReply};
@@ -28,6 +31,21 @@ impl LinkService for Shard {
     async fn messages(&self, Messages(messages): Messages) -> Result<Taken, Refusal> {
         self.receive_messages(messages);
         Ok(Taken)
+    }
+
+    async fn frame(&self, frame: Frame) -> Result<Taken, Refusal> {
+        if self.0.links.lacks_frames.get() {
+            return Err(Refusal::invalid("this store takes no frames"));
+        }
+        if let Some(liveness) = frame.liveness {
+            FailureDetector::hear(self, liveness);
+        }
+        self.receive_messages(frame.messages);
+        Ok(Taken)
+    }
+
+    async fn confirm_terms(&self, question: ConfirmTerms) -> Result<Confirmed, Refusal> {
+        Ok(quiet_leaders::answer(self, &question))
     }
 
     async fn snapshot_offer(&self, offer: SnapshotOffer) -> Result<Vec<(u64, u64)>, Refusal> {

@@ -9,6 +9,7 @@
 //!    the GC safe point: one that leads already raises its clock before the mark, and a new one
 //!    hears the safe points from the oracle before it answers anything.
 
+use crate::cluster::quiet_leaders::Confirmations;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::replica::{Peer, is_transactional};
@@ -102,8 +103,9 @@ impl Shard {
         if points.txn > Timestamp::ZERO {
             let has_versions = |peer: &Rc<Peer>| is_transactional(&peer.region());
             let peers: Vec<_> = self.peers().into_iter().filter(has_versions).collect();
+            let quiet = Confirmations::ask(self, &peers).await;
             for some in peers.chunks(REGIONS_AT_ONCE) {
-                let cleaned = some.iter().map(|peer| self.clean(peer, points));
+                let cleaned = some.iter().map(|peer| self.clean(peer, points, &quiet));
                 for Round { clean, old } in join_all(cleaned).await.into_iter().flatten() {
                     round.clean.extend(clean);
                     round.old.extend(old);
@@ -130,7 +132,12 @@ impl Shard {
 
     /// Lets a replica remove versions up to the GC safe point. If it leads its region, it refuses
     /// transactions from before the txn safe point from now on, and looks for their locks.
-    async fn clean(&self, peer: &Rc<Peer>, points: &SafePointsReport) -> Result<Round, Refusal> {
+    async fn clean(
+        &self,
+        peer: &Rc<Peer>,
+        points: &SafePointsReport,
+        quiet: &Confirmations,
+    ) -> Result<Round, Refusal> {
         if !peer.is_leader() {
             peer.tree().set_mark(points.gc.0);
             return Ok(Round::default());
@@ -151,6 +158,7 @@ impl Shard {
         let range = (peer.region().start.clone(), peer.region().end.clone());
         match leadership.latches.is_idle() {
             // Whoever leads later learns the txn safe point first.
+            true if peer.is_readable() || quiet.confirm(peer) => {}
             true => self.wait_until_readable(peer).await?,
             false => self.wait_for_entries(peer).await?,
         }

@@ -7,7 +7,8 @@
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
-use crate::core::placement::StepUnderWay;
+use crate::core::placement::{PeerSummary, StepUnderWay};
+use crate::core::survey::Survey;
 use crate::core::transfers::{RECEIVING_MAX, SENDING_MAX};
 use crate::region_changes::balance::CoreLoad;
 use crate::region_changes::core_moves::moves_without_election;
@@ -52,6 +53,25 @@ struct News {
     write_time: Option<Duration>,
     /// What the core lacks.
     shortages: BTreeSet<String>,
+}
+
+impl News {
+    fn count(&mut self, region: RegionId, peer: &PeerSummary) {
+        let this = (peer.bytes, region);
+        let least = |other: Option<(u64, RegionId)>| Some(other.map_or(this, |it| it.min(this)));
+        self.bytes += peer.bytes;
+        self.load.peers += 1;
+        if peer.may_move && peer.moves_without_election {
+            self.load.smallest = least(self.load.smallest);
+        }
+        if let Some(epoch) = peer.led_in {
+            self.digest.add(region, epoch);
+            if peer.may_move {
+                self.load.led += 1;
+                self.load.smallest_led = least(self.load.smallest_led);
+            }
+        }
+    }
 }
 
 impl Shard {
@@ -175,40 +195,35 @@ impl Shard {
         news.write_time = self.0.engine.log().write_time();
         self.0.engine.log().forget_write_time();
         news.shortages.extend(self.0.engine.shortages());
-        let mut before = std::mem::take(&mut *told);
-        for peer in self.peers() {
-            let (bytes, is_led) = (peer.tree().size().bytes(), peer.serves());
-            news.bytes += bytes;
-            news.load.peers += 1;
-            if !peer.region().start.is_empty() && moves_without_election(&peer) {
-                let this = (bytes, peer.id());
-                news.load.smallest = Some(news.load.smallest.map_or(this, |least| least.min(this)));
+        let mut summaries = self.0.placement.summaries.borrow_mut();
+        if all {
+            told.clear();
+            *summaries = Survey::default();
+        }
+        let has_seen_all = summaries.update(&self.0.regions, |peer| {
+            if !peer.serves() {
+                news.no_longer_led.extend(told.remove(&peer.id()).map(|_| peer.id()));
+            } else if told.get(&peer.id()).is_none_or(|there| is_news(there, peer)) {
+                let report = report_of(peer);
+                news.changed.push(report.clone());
+                told.insert(peer.id(), report);
             }
-            if !is_led {
-                continue;
-            }
-            if !peer.region().start.is_empty() {
-                news.load.led += 1;
-                news.load.smallest_led =
-                    news.load.smallest_led.into_iter().chain([(bytes, peer.id())]).min();
-            }
-            news.digest.add(peer.id(), peer.region().epoch);
-            match before.remove(&peer.id()) {
-                Some(there) if !all && !is_news(&there, &peer) => {
-                    told.insert(peer.id(), there);
-                }
-                _ => {
-                    let report = report_of(&peer);
-                    news.changed.push(report.clone());
-                    told.insert(report.region.id, report);
-                }
-            }
+            Some(PeerSummary {
+                bytes: peer.tree().size().bytes(),
+                led_in: peer.serves().then(|| peer.region().epoch),
+                may_move: !peer.region().start.is_empty(),
+                moves_without_election: moves_without_election(peer),
+            })
+        });
+        if has_seen_all {
+            let gone = told.extract_if(|id, _| !summaries.facts().contains_key(id));
+            news.no_longer_led.extend(gone.map(|(id, _)| id));
+        }
+        news.no_longer_led.sort_unstable();
+        for (id, summary) in summaries.facts() {
+            news.count(*id, summary);
         }
         news.load.wants_leader = news.digest.regions == 0 && !news.refuses_writes;
-        if !all {
-            news.no_longer_led = before.into_keys().collect();
-            news.no_longer_led.sort_unstable();
-        }
         news
     }
 

@@ -10,7 +10,7 @@ use super::route::Routes;
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
 use super::{convergence, observer};
-use crate::store::{PORT, limits};
+use crate::store::{PORT, WITHOUT_FRAMES, limits};
 use crate::{replay, seeds};
 use pinion_linearizability::{Limits, Verdict, check};
 use pinion_runtime::sim::{Config, Host, Simulation, run};
@@ -75,6 +75,9 @@ const TWICE: &str = "PINION_SIM_TWICE";
 const SPEED_MIN: f64 = 20.0;
 /// Seeds of a plain test.
 const FEW: u64 = 12;
+/// How long the callers work between two lulls at most, and how long a lull lasts at most.
+const BUSY_MAX_MS: u64 = 8000;
+const LULL_MAX_MS: u64 = 6000;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
 struct Play<'a> {
@@ -104,6 +107,10 @@ impl Play<'_> {
             callers.push(self.clients.spawn_core(core(number), caller.run()));
         }
         let (routes, random) = (self.routes(), self.random.fork());
+        if self.random.below(2) == 0 {
+            let lulls = make_lulls(self.session.clone(), self.random.fork());
+            drop(self.clients.spawn_core(core(self.setting.callers + 2), lulls));
+        }
         let administrator = Administrator::new(
             self.session.clone(),
             routes,
@@ -165,6 +172,16 @@ impl Play<'_> {
     }
 }
 
+/// Lets all callers pause now and then, so that faults meet quiet regions.
+async fn make_lulls(session: Rc<Session>, mut random: Random) {
+    while !session.stopped.get() {
+        pinion_runtime::sleep(Duration::from_millis(random.below(BUSY_MAX_MS))).await;
+        let lull = Duration::from_millis(random.below(LULL_MAX_MS));
+        session.lull_ends.set(pinion_runtime::now() + lull);
+        pinion_runtime::sleep(lull).await;
+    }
+}
+
 fn core(number: u32) -> CoreId {
     CoreId(u16::try_from(number).expect("there are few clients"))
 }
@@ -178,6 +195,8 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     let region_split_bytes = if seed.is_multiple_of(2) { setting.region_split_bytes } else { 0 };
     let limits =
         ShardLimits { region_split_bytes, log_entries_max: setting.log_entries_max, ..limits() };
+    let is_mixed = seed.is_multiple_of(5);
+    WITHOUT_FRAMES.set(is_mixed.then(|| Store::id(random.index(cores.len()))));
     let mut cluster = Cluster::start_with(simulation, &cores, limits);
     cluster.wait_for_voters(3);
     let joins = setting.joins && stores < STORES_MAX && random.below(2) == 0;
@@ -209,6 +228,8 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
         cluster.end_life(place);
     }
     reached.add("seeds", 1);
+    reached.add("peers that went quiet", cluster.gone_quiet.get());
+    reached.add("seeds with a store without frames", WITHOUT_FRAMES.take().is_some().into());
     if setting.joins {
         reached.add("stores that joined meanwhile", u64::from(joins));
     }

@@ -37,6 +37,8 @@ pub(super) struct Session {
     pub(super) history: RefCell<History>,
     values: Cell<u64>,
     pub(super) stopped: Cell<bool>,
+    /// No call begins before this time, so that regions go quiet.
+    pub(super) lull_ends: Cell<pinion_runtime::Instant>,
     /// Operations that were done, were refused, and of which nobody knows.
     pub(super) counts: [Cell<u64>; 3],
     /// Reads that any peer answered: of the newest state, and of one of bounded age.
@@ -50,6 +52,7 @@ impl Session {
             history: RefCell::default(),
             values: Cell::new(0),
             stopped: Cell::new(false),
+            lull_ends: Cell::default(),
             counts: Default::default(),
             replica_reads: Cell::default(),
             stale_reads: Cell::default(),
@@ -143,6 +146,7 @@ impl Caller {
     pub(super) async fn run(mut self) {
         while !self.session.stopped.get() {
             self.once().await;
+            pinion_runtime::sleep(self.session.lull_ends.get().since(pinion_runtime::now())).await;
             pinion_runtime::sleep(Duration::from_micros(self.random.below(THINKS_MAX_US))).await;
         }
     }

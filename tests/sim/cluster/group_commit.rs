@@ -15,7 +15,7 @@ fn a_put_is_synced_once_on_each_store() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[1, 1, 1]);
         cluster.wait_for_voters(3);
-        // In the pause the followers hear of the commit in a message of its own.
+
         let groups = simulation.block_on(groups_for(&cluster, 1, Duration::from_millis(4)));
         assert!(groups < 3 * PUTS + PUTS / 2, "{groups} groups");
     });

@@ -19,6 +19,7 @@
 //!   `administrator`: what is asked of the regions meanwhile;
 //! - `clients`: who reads and writes, and remembers what came back; `route`: how a client finds a
 //!   region's leader;
+//! - `quiet`: idle regions, and the messages that busy ones share;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
 //!   trouble has ended;
@@ -46,6 +47,7 @@ mod links;
 mod lost_majority;
 mod members;
 mod observer;
+mod quiet;
 mod reads;
 mod rolling;
 mod route;

@@ -37,6 +37,8 @@ pub(super) struct Cluster<'a> {
     pub(super) join_list: Vec<String>,
     /// Regions that lives that have ended split because they were too large.
     pub(super) regions_split: Cell<u64>,
+    /// How often peers went quiet in those lives.
+    pub(super) gone_quiet: Cell<u64>,
 }
 
 pub(super) struct Store {
@@ -111,6 +113,7 @@ impl<'a> Cluster<'a> {
             limits,
             join_list: Vec::new(),
             regions_split: Cell::default(),
+            gone_quiet: Cell::default(),
         };
         for cores in cores {
             cluster.add_store(*cores);
@@ -191,6 +194,8 @@ impl<'a> Cluster<'a> {
             self.done.borrow_mut().extend(life.statistics());
             let split = life.shards().iter().map(testing::regions_split).sum::<u64>();
             self.regions_split.update(|before| before + split);
+            let quiet = life.shards().iter().map(testing::times_gone_quiet).sum::<u64>();
+            self.gone_quiet.update(|before| before + quiet);
         }
     }
 

@@ -61,6 +61,10 @@ pub(super) fn tell_with(
                 for place in 0..STORES {
                     told.change(place, PeerChangeKind::AddVoter).await;
                 }
+                // A store learns of later stores from the first one, which a story may take away.
+                let shards = || cluster.stores.iter().flat_map(Store::shards);
+                let know_all = || shards().all(|it| testing::stores_reached(&it) == STORES - 1);
+                told.wait_for("links between all stores", || know_all().then_some(())).await;
                 story(told).await;
             });
         });

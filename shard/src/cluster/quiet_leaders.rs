@@ -1,0 +1,62 @@
+//! Confirms the leaders of quiet regions without waking them, with one call for each other core.
+//!
+//! If a quorum is still in a leader's term, no other leader was elected before the call began. That
+//! is the argument of Raft's read index (thesis §6.4). The followers promise nothing.
+
+use crate::cluster::store_list::ASK_TIMEOUT;
+use crate::core::Shard;
+use crate::replica::Peer;
+use futures_util::future::join_all;
+use pinion_capnp::link::{ConfirmTerms, Confirmed};
+use pinion_runtime::time::timeout;
+use pinion_types::map::HashSet;
+use pinion_types::{PeerId, RegionId, Term};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Peers of one call. The other core looks at all of them without a pause.
+const PEERS_PER_CALL: usize = 1024;
+
+/// The peers that were in a term after [`Confirmations::ask`] was called.
+pub(crate) struct Confirmations(HashSet<(RegionId, PeerId, Term)>);
+
+impl Confirmations {
+    /// Asks the followers of those of `peers` that are quiet leaders.
+    pub(crate) async fn ask(shard: &Shard, peers: &[Rc<Peer>]) -> Self {
+        let mut by_core: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for peer in peers.iter().filter(|peer| peer.is_asleep() && peer.is_leader()) {
+            for member in peer.region().peers.iter().filter(|member| peer.is_reached(member.id)) {
+                let of_core = by_core.entry((member.store, peer.core_of(member.id))).or_default();
+                of_core.push((peer.id(), member.id, peer.term()));
+            }
+        }
+        let asked = by_core.into_iter().map(async |((store, core), members)| {
+            let (link, mut confirmed) = (shard.link(store, core)?, Vec::new());
+            for some in members.chunks(PEERS_PER_CALL) {
+                let answer = timeout(ASK_TIMEOUT, link.ask(&ConfirmTerms(some.to_vec()))).await?;
+                let answers = some.iter().zip(answer.ok()?.0);
+                confirmed.extend(answers.filter_map(|(member, is_so)| is_so.then_some(*member)));
+            }
+            Some(confirmed)
+        });
+        Self(join_all(asked).await.into_iter().flatten().flatten().collect())
+    }
+
+    /// Whether a quiet leader has applied everything that was committed before the question.
+    pub(crate) fn confirm(&self, peer: &Peer) -> bool {
+        let is_in_term =
+            |id| id == peer.peer().id || self.0.contains(&(peer.id(), id, peer.term()));
+        peer.is_asleep() && peer.region().has_quorum(|member| is_in_term(member.id))
+    }
+}
+
+/// Answers the question of another store.
+pub(crate) fn answer(shard: &Shard, question: &ConfirmTerms) -> Confirmed {
+    let is_in_term = |&(region, id, term): &(RegionId, PeerId, Term)| {
+        // A peer that has just started is awake. It may not know yet that it has lost its log.
+        shard
+            .peer(region)
+            .is_some_and(|peer| peer.is_asleep() && (peer.peer().id, peer.term()) == (id, term))
+    };
+    Confirmed(question.0.iter().map(is_in_term).collect())
+}

@@ -1,0 +1,112 @@
+//! The state that the peers of a core share: which of them are awake, how much memory their locks
+//! take, and which stores are live. It spares the core from visiting every peer.
+
+use pinion_types::{RegionId, StoreId};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The liveness of another store. A store that has never sent a sign of life has none: it may be
+/// of a version without quiet regions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct StoreLiveness {
+    /// Whether its last sign of life came within an election timeout.
+    pub(crate) is_live: bool,
+    pub(crate) life: u64,
+    /// The epoch that the other store tells this one.
+    pub(crate) epoch: u64,
+    /// The epoch that this store tells the other one.
+    pub(crate) own_epoch: u64,
+}
+
+#[derive(Default)]
+pub(crate) struct Roster {
+    awake: RefCell<BTreeSet<RegionId>>,
+    /// The quiet regions, numbered from 1 in the order in which they went quiet.
+    quiet: RefCell<BTreeMap<u64, RegionId>>,
+    last_number: Cell<u64>,
+    /// Grows when a peer leaves, and when the liveness of a store changes.
+    version: Cell<u64>,
+    stores: RefCell<BTreeMap<StoreId, StoreLiveness>>,
+    /// Own epochs that must end, because a quiet follower on that store may have lost its leader.
+    revoked: RefCell<BTreeSet<(StoreId, u64)>>,
+    locks_bytes: Cell<usize>,
+}
+
+impl Roster {
+    pub(crate) fn awake(&self) -> Vec<RegionId> {
+        self.awake.borrow().iter().copied().collect()
+    }
+
+    /// At most `count` quiet regions whose numbers follow `number`.
+    pub(crate) fn quiet_after(&self, number: u64, count: usize) -> Vec<(u64, RegionId)> {
+        let quiet = self.quiet.borrow();
+        quiet.range(number + 1..).take(count).map(|(number, id)| (*number, *id)).collect()
+    }
+
+    pub(crate) fn quiet_count(&self) -> usize {
+        self.quiet.borrow().len()
+    }
+
+    /// How often a peer has gone quiet.
+    pub(crate) fn last_number(&self) -> u64 {
+        self.last_number.get()
+    }
+
+    pub(crate) fn version(&self) -> u64 {
+        self.version.get()
+    }
+
+    /// Lists a region as quiet, and returns its number.
+    pub(super) fn set_quiet(&self, region: RegionId) -> u64 {
+        self.awake.borrow_mut().remove(&region);
+        self.last_number.update(|number| number + 1);
+        self.quiet.borrow_mut().insert(self.last_number(), region);
+        self.last_number()
+    }
+
+    pub(super) fn set_awake(&self, region: RegionId, number: u64) {
+        self.quiet.borrow_mut().remove(&number);
+        self.awake.borrow_mut().insert(region);
+    }
+
+    pub(super) fn remove(&self, region: RegionId, number: u64) {
+        self.quiet.borrow_mut().remove(&number);
+        self.awake.borrow_mut().remove(&region);
+        self.version.update(|version| version + 1);
+    }
+
+    pub(crate) fn store(&self, store: StoreId) -> Option<StoreLiveness> {
+        self.stores.borrow().get(&store).copied()
+    }
+
+    pub(super) fn live_store(&self, store: StoreId) -> Option<StoreLiveness> {
+        self.store(store).filter(|store| store.is_live)
+    }
+
+    /// Sets the liveness of a store, and returns the one before.
+    pub(crate) fn set_store(
+        &self,
+        store: StoreId,
+        liveness: StoreLiveness,
+    ) -> Option<StoreLiveness> {
+        self.version.update(|version| version + 1);
+        self.stores.borrow_mut().insert(store, liveness)
+    }
+
+    pub(super) fn revoke(&self, store: StoreId, own_epoch: u64) {
+        self.revoked.borrow_mut().insert((store, own_epoch));
+    }
+
+    pub(crate) fn take_revoked(&self) -> BTreeSet<(StoreId, u64)> {
+        self.revoked.take()
+    }
+
+    /// The memory of the locks of all peers, in bytes.
+    pub(crate) fn locks_bytes(&self) -> usize {
+        self.locks_bytes.get()
+    }
+
+    pub(super) fn replace_locks_bytes(&self, before: usize, now: usize) {
+        self.locks_bytes.update(|bytes| bytes + now - before);
+    }
+}
