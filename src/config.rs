@@ -67,6 +67,9 @@ pub(crate) struct Config {
     /// machine is busy; pinned, two stores on the same processors slow each other. So `auto` does
     /// not pin on processors that are shared under a quota.
     pub(crate) cpus: Cpus,
+    /// Whether a thread may interrupt other busy processes while they delay the log's writes.
+    /// Default true. Without it, a write beside such a process can take 4 ms.
+    pub(crate) ticker: bool,
     /// Memory of the whole process in bytes, shared out to memtables, caches and buffers. Default
     /// 0: a quarter of what the machine or the container has, and 64M a core at least. Less than
     /// 64M a core is refused. Too small: more reads go to disk and more flushes write smaller
@@ -223,6 +226,7 @@ impl Default for Config {
             join: StoreList::default(),
             cores: 0,
             cpus: Cpus::Auto,
+            ticker: true,
             memory: Size(0),
             replicas: 3,
             log_level: LogLevel::Info,

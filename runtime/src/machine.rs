@@ -150,6 +150,13 @@ pub fn release_freed_memory() {
     memory::release_freed();
 }
 
+/// Says whether a core may start a ticker thread when other processes delay its writes. It may by
+/// default.
+pub fn allow_ticker(is_allowed: bool) {
+    crate::glommio_machine::ticker::IS_ALLOWED
+        .store(is_allowed, std::sync::atomic::Ordering::Relaxed);
+}
+
 /// The processors that this process may run on; none where the system does not tell.
 pub fn allowed_processors() -> Vec<usize> {
     check::allowed_processors().unwrap_or_default()

@@ -84,6 +84,7 @@ pub(crate) fn found(config: &Config) -> Result<u64> {
 
 /// Runs the store until it is told to stop. Settings are checked already.
 pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Result<()> {
+    machine::allow_ticker(config.ticker);
     let machine_config = plan::machine(config);
     let registered_bytes = machine::check_config(&machine_config)?;
     if registered_bytes < machine_config.io_memory_bytes {

@@ -13,5 +13,5 @@ mod nudge;
 pub(crate) mod random;
 mod ring;
 pub(crate) mod task;
-mod ticker;
+pub(crate) mod ticker;
 pub(crate) mod time;

@@ -34,6 +34,9 @@ const PERIOD: Duration = Duration::from_micros(250);
 /// Whether this process has a ticker on each processor.
 static HAS_TICKER: [AtomicBool; CpuSet::MAX_CPU] = [const { AtomicBool::new(false) }; _];
 
+/// Whether this process may start tickers.
+pub(crate) static IS_ALLOWED: AtomicBool = AtomicBool::new(true);
+
 thread_local! {
     static LATE_COUNT: LateCount = LateCount::default();
 }
@@ -42,7 +45,7 @@ thread_local! {
 pub(super) fn note_write(begun: Instant, bytes: usize) {
     let now = crate::now();
     let is_late = now.since(begun) >= LATE && bytes <= SMALL_BYTES_MAX;
-    if is_late && LATE_COUNT.with(|count| count.add(now)) {
+    if is_late && IS_ALLOWED.load(Ordering::Relaxed) && LATE_COUNT.with(|count| count.add(now)) {
         let own = sched_getcpu();
         // The thread inherits the core's short slice.
         let ticker = thread::Builder::new().name("ticker".to_owned());
