@@ -47,7 +47,7 @@ pub use writer::Ticket;
 use crate::Error;
 use bytes::Bytes;
 use format::{ENTRY_HEADER, GROUP_HEADER, RECORD_HEADER};
-use pinion_types::map::HashMap;
+use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
 use segments::{Segments, Shortage};
 use std::cell::{Cell, RefCell};
@@ -172,6 +172,8 @@ struct State {
     /// goes on from there.
     removed: BTreeMap<RegionId, u64>,
     cache: PayloadCache,
+    /// Streams that may have an unwritten commit index.
+    noted: HashSet<RegionId>,
     /// Up to where each stream's entries were applied: what is not applied stays cached.
     applied: HashMap<RegionId, LogIndex>,
 }
@@ -227,10 +229,12 @@ impl Log {
     }
 
     /// Raises a stream's commit index without a record of its own. The index is written in front of
-    /// the stream's next record, or when the log is closed. So a crash may lose it, but no flush
-    /// and no compaction is ever ahead of it. The entries up to `commit` must have been appended.
+    /// the stream's next record, or when the log falls idle or is closed. So a crash may lose it,
+    /// but no flush or compaction is ahead of it. The entries up to `commit` must be in the log.
     pub fn note_commit(&self, stream: RegionId, commit: LogIndex) {
-        if let Some(stream) = self.0.state.borrow_mut().streams.get_mut(&stream) {
+        let mut state = self.0.state.borrow_mut();
+        state.noted.insert(stream);
+        if let Some(stream) = state.streams.get_mut(&stream) {
             stream.hard_state.value.2 = commit;
             stream.has_unwritten_commit = true;
         }
@@ -238,10 +242,14 @@ impl Log {
 
     /// Appends the commit indexes that were only noted, while the log has room.
     fn append_commits(&self) {
-        let unwritten = |(id, stream): (&RegionId, &Stream)| stream.unwritten_commit(*id);
-        let records: Vec<_> = self.0.state.borrow().streams.iter().filter_map(unwritten).collect();
-        for record in records {
-            drop(self.append(&[record], Durability::Sync));
+        if !self.takes_records() {
+            return;
+        }
+        let noted = std::mem::take(&mut self.0.state.borrow_mut().noted);
+        for id in noted {
+            if let Some(record) = self.with(id, |stream| stream.unwritten_commit(id)).flatten() {
+                drop(self.append(&[record], Durability::Buffered));
+            }
         }
     }
 

@@ -198,6 +198,9 @@ impl Stream {
     }
 }
 
+/// Entries that one eviction passes over at most. All of them may be needed.
+const PASSED_MAX: usize = 64;
+
 /// The cached payloads of entries, oldest first, within a budget.
 #[derive(Debug, Default)]
 pub(super) struct PayloadCache {
@@ -218,18 +221,27 @@ impl PayloadCache {
     }
 
     /// Drops the oldest payloads until the rest is within `bytes_max`, or up to one that is needed.
+    /// An entry that waits for its commit index is passed over: that can take a heartbeat.
     pub(super) fn shrink(
         &mut self,
         bytes_max: usize,
         streams: &mut HashMap<RegionId, Stream>,
         is_needed: impl Fn(RegionId, LogIndex, &Slot) -> bool,
     ) {
+        let mut passed = 0;
         while self.bytes > bytes_max {
             let Some(&(id, index, sequence, len)) = self.order.front() else { break };
-            let slot = streams.get_mut(&id).and_then(|stream| stream.slot_mut(index));
+            let stream = streams.get_mut(&id);
+            let is_committed = stream.as_ref().is_some_and(|it| index <= it.hard_state.value.2);
+            let slot = stream.and_then(|stream| stream.slot_mut(index));
             if let Some(slot) = slot.filter(|slot| slot.sequence == sequence) {
                 if is_needed(id, index, slot) {
-                    break;
+                    if is_committed || passed == PASSED_MAX {
+                        break;
+                    }
+                    passed += 1;
+                    self.order.rotate_left(1);
+                    continue;
                 }
                 slot.cached = None;
             }

@@ -599,6 +599,9 @@ impl Log {
                     && writer.in_flight.is_empty()
                     && writer.durable_through > writer.told
             };
+            if idle {
+                log.append_commits();
+            }
             let is_marker = log.0.writer.borrow().next().records == 0;
             if !idle || !log.write_group() {
                 log.mark_when_idle();

@@ -26,3 +26,20 @@ fn a_noted_commit_index_is_written_with_the_next_record_or_at_the_close() {
         assert_eq!(recovered.streams[&stream].hard_state, (Term(3), 7, LogIndex(5)));
     });
 }
+
+#[test]
+fn an_entry_that_waits_for_its_commit_index_keeps_no_others_in_memory() {
+    run("uncommitted-cached", async |directory| {
+        let config = LogConfig { cache_bytes: 4000, ..config() };
+        let (log, _) = Log::open(&directory, config).await.unwrap();
+        let (stream, index, payload) = (RegionId(2), LogIndex(1), &Bytes::from_static(b"cold"));
+        let cold = Record::Entry { stream, index, term: Term(1), kind: 0, payload };
+        log.append(&[cold], Durability::Sync).await.unwrap();
+        for index in 1..=10 {
+            append(&log, index, &[7; 1000]).await;
+            log.applied(RegionId(1), LogIndex(index));
+        }
+        assert!(log.cached_bytes() <= 4000, "{} bytes", log.cached_bytes());
+        assert!(log.entries_cached(stream, index, index.next(), usize::MAX).is_some());
+    });
+}
