@@ -33,8 +33,9 @@ impl Confirmations {
         let asked = by_core.into_iter().map(async |((store, core), members)| {
             let (link, mut confirmed) = (shard.link(store, core)?, Vec::new());
             for some in members.chunks(PEERS_PER_CALL) {
-                let answer = timeout(ASK_TIMEOUT, link.ask(&ConfirmTerms(some.to_vec()))).await?;
-                let answers = some.iter().zip(answer.ok()?.0);
+                let answer = timeout(ASK_TIMEOUT, link.ask(&ConfirmTerms(some.to_vec()))).await;
+                let Some(Ok(Confirmed(answers))) = answer else { break };
+                let answers = some.iter().zip(answers);
                 confirmed.extend(answers.filter_map(|(member, is_so)| is_so.then_some(*member)));
             }
             Some(confirmed)

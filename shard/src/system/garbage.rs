@@ -111,6 +111,9 @@ impl Shard {
                     round.old.extend(old);
                 }
                 round.old.truncate(OLD_LOCKS_MAX);
+                if pinion_runtime::should_yield() {
+                    pinion_runtime::yield_now().await;
+                }
             }
             self.0.engine.after_mark();
         }
