@@ -89,16 +89,13 @@ fn can_be_applied(entry: &Entry) -> bool {
     if entry.data.is_empty() {
         return true;
     }
+    if let Some((_, mut batches)) = command::decode_writes(&entry.data) {
+        return batches.all(|batch| {
+            WriteBatch::decode(batch).is_ok_and(|batch| batch.iter().all(is_readable))
+        });
+    }
     match command::decode(&entry.data) {
-        Ok((_, Body::Commands(commands))) => {
-            let is_alone = commands.len() == 1;
-            commands.iter().all(|command| match command {
-                Command::Write(batch) => {
-                    WriteBatch::decode(batch).is_ok_and(|batch| batch.iter().all(is_readable))
-                }
-                Command::CompareAndSwap(_) => is_alone,
-            })
-        }
+        Ok((_, Body::Commands(commands))) => matches!(commands[..], [Command::CompareAndSwap(_)]),
         Ok((_, Body::Split(new))) => new.iter().all(|new| {
             new.id != RegionId(0) && !new.peers.contains(&PeerId(0)) && new.id.0 < COUNTER_MAX
         }),

@@ -51,6 +51,13 @@ impl Regions {
         self.peers.borrow().get(&id).cloned()
     }
 
+    /// Starts to load a peer into the processor's cache.
+    pub(crate) fn prefetch(&self, id: RegionId) {
+        if let Some(peer) = self.peers.borrow().get(&id) {
+            pinion_runtime::prefetch_all(&**peer);
+        }
+    }
+
     /// All peers, in the order of their regions' ids.
     pub(crate) fn peers(&self) -> Vec<Rc<Peer>> {
         let mut peers: Vec<_> = self.peers.borrow().values().cloned().collect();

@@ -17,15 +17,22 @@ const APPLY_BYTES_MAX: usize = 64 << 10;
 /// The log's entries in memory may reach this many times their budget before a region that is
 /// behind accepts no more entries.
 const ENTRIES_FACTOR: usize = 2;
+/// Peers whose writes are prefetched together.
+const PREFETCHED_PEERS: usize = 16;
 
 impl Shard {
     /// Applies the committed entries of peers, and queues those that have more work.
     pub(super) fn apply_all(&self, peers: &[Rc<Peer>]) {
-        for peer in peers {
-            if peer.can_apply() {
-                self.apply(peer);
+        for peers in peers.chunks(PREFETCHED_PEERS) {
+            if peers.len() > 1 {
+                Peer::prefetch_applies(peers);
             }
-            self.0.turns.enqueue_if_busy(peer);
+            for peer in peers {
+                if peer.can_apply() {
+                    self.apply(peer);
+                }
+                self.0.turns.enqueue_if_busy(peer);
+            }
         }
     }
 
@@ -114,7 +121,6 @@ impl Shard {
         let (now, write_time) = (self.0.turns.now(), engine.log().fastest_write_time());
         self.0.gathering.answered(peer.take_answered(), now, write_time);
         self.0.turns.enqueue_if_busy(peer);
-        self.compact_if_due(peer);
     }
 
     /// Lets a leader propose to compact its log, if the log is long enough.

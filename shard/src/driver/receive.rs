@@ -44,7 +44,11 @@ impl Shard {
         }
         self.0.turns.read_clock();
         let mut committing = Vec::new();
-        for message in messages {
+        let mut messages = messages.into_iter();
+        while let Some(message) = messages.next() {
+            if let Some(next) = messages.as_slice().first() {
+                self.0.regions.prefetch(next.region);
+            }
             self.receive_message(message, &mut committing);
         }
         // A turn would wait for the log, which may be writing the next entries.

@@ -56,6 +56,9 @@ impl Shard {
     fn work_on(&self, peers: &[Rc<Peer>], prepare: impl Fn(&Peer)) {
         let mut parts = Vec::new();
         for (done, peer) in peers.iter().enumerate().filter(|(_, peer)| peer.takes_turns()) {
+            if let Some(next) = peers.get(done + 1) {
+                pinion_runtime::prefetch_all(&**next);
+            }
             prepare(peer);
             match self.take_from(peer) {
                 Some(persist) if persist.snapshot().is_some() => {

@@ -279,6 +279,33 @@ pub fn decode(entry: &Bytes) -> Result<(Header, Body), MalformedEntry> {
     Ok((header, body))
 }
 
+/// Decodes an entry that consists of write batches, without allocating. Returns `None` for any
+/// other entry; [`decode`] then tells what it is.
+pub(crate) fn decode_writes(entry: &[u8]) -> Option<(Header, impl Iterator<Item = &[u8]>)> {
+    let ([FORMAT, KIND_COMMANDS, fields @ ..], mut body) =
+        entry.split_first_chunk::<HEADER_BYTES>()?
+    else {
+        return None;
+    };
+    let mut rest = body;
+    while !rest.is_empty() {
+        next_write(&mut rest)?;
+    }
+    let mut fields = fields.as_slice();
+    let stamp_ms = fields.get_u64_le();
+    let epoch = Epoch { version: fields.get_u64_le(), conf_ver: fields.get_u64_le() };
+    Some((Header { stamp_ms, epoch }, std::iter::from_fn(move || next_write(&mut body))))
+}
+
+fn next_write<'a>(body: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let ([COMMAND_WRITE, len @ ..], rest) = body.split_first_chunk::<COMMAND_HEADER_BYTES>()?
+    else {
+        return None;
+    };
+    *body = rest;
+    body.split_off(..usize::try_from(u32::from_le_bytes(*len)).ok()?)
+}
+
 fn decode_commands(reader: &mut Reader) -> Result<Vec<Command>, MalformedEntry> {
     let mut commands = Vec::new();
     while reader.rest.has_remaining() {
@@ -375,6 +402,27 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn both_decoders_agree_on_cut_and_changed_entries() {
+        let mut builder = CommandsBuilder::default();
+        for batch in [&b"first"[..], b"", b"third"] {
+            builder.write(batch);
+        }
+        let whole =
+            builder.finish(Header { stamp_ms: 9, epoch: Epoch { version: 3, conf_ver: 4 } });
+        for (place, byte) in (0..whole.len()).flat_map(|place| [0, 1, 2, 255].map(|it| (place, it)))
+        {
+            let mut changed = whole.to_vec();
+            changed[place] = byte;
+            for entry in [changed.into(), whole.slice(..place)] {
+                let write = |batch| Command::Write(Bytes::copy_from_slice(batch));
+                let fast = decode_writes(&entry)
+                    .map(|(header, writes)| (header, Body::Commands(writes.map(write).collect())));
+                assert_eq!(fast, decode(&entry).ok(), "{entry:?}");
+            }
+        }
+    }
 
     const HEADER: Header = Header { stamp_ms: 77, epoch: Epoch { conf_ver: 2, version: 9 } };
 

@@ -13,9 +13,10 @@ use crate::records::command::{self, Body, Command, CompareAndSwap, Header, NewRe
 use bytes::Bytes;
 use pinion_engine::Patience;
 use pinion_engine::batch::WriteBatch;
+use pinion_engine::tree::touch_writes;
 use pinion_raft::Entry;
 use pinion_runtime::Instant;
-use pinion_types::{LogIndex, Outcome, Refusal, Term};
+use pinion_types::{EpochCheck, LogIndex, Outcome, Refusal, Term};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -30,6 +31,8 @@ pub(crate) const LARGE_MISMATCH: Refusal =
 const CHANGE_WAIT: Duration = Duration::from_millis(100);
 /// Batches of an entry whose places in the memtable are prefetched together.
 const PREFETCHED_BATCHES: usize = 16;
+/// An entry of up to so many bytes has too few keys to hide their cache misses by itself.
+const PREFETCHED_BYTES_MAX: usize = 512;
 
 /// An entry that cannot be applied to the memtable alone. A separate task, which may wait, applies
 /// it.
@@ -112,40 +115,66 @@ impl Peer {
             }
             return Ok(None);
         }
+        if let Some((header, batches)) = command::decode_writes(&entry.data) {
+            if let Some(applying) =
+                self.admit(Applying { position, header, waiters }, EpochCheck::Version)
+            {
+                self.apply_writes(applying, batches)?;
+            }
+            return Ok(None);
+        }
         let (header, body) = command::decode(&entry.data).map_err(|source| {
             ShardError::MalformedEntry { region: self.id, index: entry.index, source }
         })?;
-        self.stamp.raise(header.stamp_ms);
-        // The mark of a transactional region is the GC safe point, which its core sets.
-        if !is_transactional(&self.region()) {
-            self.tree.borrow().set_mark(header.stamp_ms);
-        }
         let applying = Applying { position, header, waiters };
-        if !header.epoch.matches(self.region.borrow().epoch, body.epoch_check()) {
-            self.refuse(applying);
-            return Ok(None);
-        }
+        let Some(applying) = self.admit(applying, body.epoch_check()) else { return Ok(None) };
         match body {
-            Body::Commands(commands) => self.apply_commands(applying, &commands),
+            Body::Commands(commands) => match &commands[..] {
+                [Command::CompareAndSwap(command)] => {
+                    self.apply_condition(applying, command.clone())
+                }
+                _ => unreachable!("a condition is alone in its entry"),
+            },
             Body::Split(new) => Ok(Some(Slow::Split(applying, new))),
             Body::Compact(index, term) => Ok(Some(Slow::Compact(applying, index, term))),
         }
     }
 
-    fn apply_commands(
+    /// Takes over an entry's stamp. Skips the entry if it was proposed in another epoch.
+    fn admit(&self, applying: Applying, check: EpochCheck) -> Option<Applying> {
+        let header = applying.header;
+        self.stamp.raise(header.stamp_ms);
+        // The mark of a transactional region is the GC safe point, which its core sets.
+        if !is_transactional(&self.region()) {
+            self.tree.borrow().set_mark(header.stamp_ms);
+        }
+        if !header.epoch.matches(self.region.borrow().epoch, check) {
+            self.refuse(applying);
+            return None;
+        }
+        Some(applying)
+    }
+
+    /// Prefetches the places in the memtables that the next small entries of these peers write.
+    pub(crate) fn prefetch_applies(peers: &[Rc<Self>]) {
+        let with_entries = peers.iter().filter(|peer| peer.can_apply());
+        let next: Vec<_> =
+            with_entries.map(|it| (it.tree.borrow(), it.to_apply.borrow())).collect();
+        touch_writes(next.iter().flat_map(|(tree, entries)| {
+            let small = entries.front().filter(|entry| entry.data.len() <= PREFETCHED_BYTES_MAX);
+            let writes = small.and_then(|entry| command::decode_writes(&entry.data));
+            let batches = writes.into_iter().flat_map(|(_, batches)| batches);
+            batches.filter_map(|batch| Some((&**tree, WriteBatch::decode(batch).ok()?)))
+        }));
+    }
+
+    fn apply_writes<'a>(
         &self,
         applying: Applying,
-        commands: &[Command],
-    ) -> Result<Option<Slow>, ShardError> {
+        batches: impl Iterator<Item = &'a [u8]>,
+    ) -> Result<(), ShardError> {
         let before = self.applied.get();
-        if let [Command::CompareAndSwap(command)] = commands {
-            return self.apply_condition(applying, command.clone());
-        }
-        let batches = commands.iter().map(|command| match command {
-            Command::Write(bytes) => WriteBatch::decode(bytes),
-            Command::CompareAndSwap(_) => unreachable!("a condition is alone in its entry"),
-        });
-        let batches: Vec<_> = batches.collect::<Result<_, _>>()?;
+        let batches: Vec<_> = batches.map(WriteBatch::decode).collect::<Result<_, _>>()?;
         let mut left = batches.len();
         for batches in batches.chunks(PREFETCHED_BATCHES) {
             if batches.len() > 1 {
@@ -162,7 +191,7 @@ impl Peer {
         for waiter in applying.waiters {
             waiter.send(Outcome::Done);
         }
-        Ok(None)
+        Ok(())
     }
 
     fn apply_condition(
