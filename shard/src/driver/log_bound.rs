@@ -19,15 +19,19 @@ impl Shard {
         }
     }
 
-    /// Keeps the core's log within its bound by compacting the region that holds the oldest
-    /// records, however short its Raft log is. Entries that follow a snapshot in transfer are kept.
+    /// Keeps the core's log within its bound by compacting the regions that hold the oldest
+    /// records, however short their Raft logs are. Entries after a snapshot in transfer are kept.
     /// A follower compacts its own log; its leader decides for itself what it still needs. Ends
     /// when the engine closes.
     pub(crate) async fn keep_log_in_bound(self) {
-        while let Some(region) = self.0.engine.log_past_bound().await {
+        loop {
+            let regions = self.0.engine.logs_past_bound().await;
+            if regions.is_empty() {
+                return;
+            }
             // One that is silent is about to be opened anew, with other members perhaps.
             let is_here = |peer: &Rc<Peer>| !peer.is_silent() && !peer.is_installing();
-            if let Some(peer) = self.peer(region).filter(is_here) {
+            for peer in regions.into_iter().filter_map(|id| self.peer(id)).filter(is_here) {
                 let (log, bytes_max) =
                     (self.0.engine.log(), self.0.engine.options().replay_bytes_max);
                 let due =
