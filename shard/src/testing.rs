@@ -190,6 +190,11 @@ pub fn calls(shard: &Shard) -> usize {
     shard.0.admission.calls()
 }
 
+/// The bytes of the calls in progress on a core.
+pub fn bytes_admitted(shard: &Shard) -> usize {
+    shard.0.admission.bytes()
+}
+
 /// The calls that a core has admitted so far.
 pub fn calls_admitted(shard: &Shard) -> u64 {
     shard.0.admission.admitted()

@@ -258,7 +258,12 @@ fn write(client: &Client, writer: u32, stop: &AtomicBool) -> Vec<(Vec<u8>, Insta
 
 /// Puts a large value. Returns `false` if that failed and the one raw region held an election
 /// meanwhile, as it does when a busy disk takes longer than the election timeout for the value.
-pub(crate) fn put_in_term(server: &Server, term: &Value, key: &str, value: &[u8]) -> bool {
+pub(crate) fn put_in_term(
+    server: &Server,
+    term: &serde_json::Value,
+    key: &str,
+    value: &[u8],
+) -> bool {
     let put = server.raw_with_input(&["put", key, "-"], value);
     if !put.status.success() {
         super::scheduler::wait_for(&text(&put.stderr), || region(server, "k")["term"] != *term);

@@ -50,9 +50,22 @@ impl Admission {
         self.calls.get()
     }
 
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes.get()
+    }
+
     /// How many calls were admitted since the core began.
     pub fn admitted(&self) -> u64 {
         self.admitted.get()
+    }
+}
+
+impl Admitted {
+    /// Gives back all but `bytes` of the call's memory.
+    pub(crate) fn shrink_to(&mut self, bytes: usize) {
+        let freed = self.bytes.saturating_sub(bytes);
+        self.bytes -= freed;
+        self.admission.bytes.update(|total| total - freed);
     }
 }
 

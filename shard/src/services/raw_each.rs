@@ -19,7 +19,7 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::{Stage, Waits};
 use crate::replica::{Ending, Endings, Peer};
 use futures_util::future::join_all;
-use pinion_capnp::raw::{Each, EachAnswer, Progress};
+use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::{Operation, OperationKind, OperationResult};
 use pinion_engine::batch::WriteBatch;
@@ -73,9 +73,11 @@ impl SharedCall<'_> {
         let operations = &self.call.operations;
         let bytes = operations.message_bytes() + operations.len() * OPERATION_BYTES;
         // A call that fits a message must be admitted by an idle core.
-        let admitted = self.shard.admit(bytes.min(self.shard.0.limits.admission.bytes_max))?;
+        let mut admitted = self.shard.admit(bytes.min(self.shard.0.limits.admission.bytes_max))?;
         let is_write = self.call.is_write();
-        if is_write {
+        // The caller should hear at once if other stores lead the regions now.
+        if is_write && operations.contexts().iter().any(|it| serving_peer(self.shard, it).is_some())
+        {
             self.shard.wait_for_room().await?;
         }
         self.find_parts();
@@ -94,6 +96,9 @@ impl SharedCall<'_> {
         }
         let endings = self.propose();
         self.wait_for(&endings).await;
+        if endings.open() > 0 {
+            admitted.shrink_to(self.pending_bytes(&endings));
+        }
         self.take_outcomes(&endings, &Rc::new(admitted));
         Ok(())
     }
@@ -221,6 +226,16 @@ impl SharedCall<'_> {
         self.shard.0.metrics.proposed(Ending { outcome: Outcome::Done, times: endings.times() });
     }
 
+    fn pending_bytes(&self, endings: &Endings) -> usize {
+        let operations = self.call.operations.operations();
+        let pending =
+            self.parts.iter().enumerate().filter(|(it, _)| endings.outcome(*it).is_none());
+        let indexes = pending.flat_map(|(_, part)| part.indexes.clone());
+        indexes
+            .map(|it| RegionOperations::message_bytes_of(operations.at(it)) + OPERATION_BYTES)
+            .sum()
+    }
+
     fn take_outcomes(&mut self, endings: &Endings, admitted: &Rc<Admitted>) {
         let operations = self.call.operations.operations();
         for (number, part) in self.parts.iter().enumerate() {
@@ -242,7 +257,7 @@ impl SharedCall<'_> {
         }
     }
 
-    /// Lets a slow part go on as a call of its own. The whole call stays admitted until it ends.
+    /// Lets a slow part go on as a call of its own. It stays admitted until it ends.
     fn issue_ticket(
         &self,
         part: &Part,

@@ -322,3 +322,28 @@ fn a_prewrite_waits_for_the_lock_of_another_one_in_its_call() {
         assert!(begun.elapsed() < 5 * SHORT, "{:?}", begun.elapsed());
     });
 }
+
+#[test]
+fn an_ordinary_call_does_not_overtake_an_earlier_shared_write() {
+    alone(async |there| {
+        let (client, large) = (&there.client, vec![7; 9 << 10]);
+        prepare(client).await;
+        let (first, second) =
+            join!(client.put(FAMILY, b"a", b"small", None), client.put(FAMILY, b"a", &large, None));
+        first.and(second).unwrap();
+        assert_eq!(client.get(FAMILY, b"a").await.unwrap().unwrap().len(), large.len());
+    });
+}
+
+#[test]
+fn a_pending_part_holds_only_its_own_memory() {
+    with_stuck_region(async |cluster, client| {
+        let large = OperationKind::Put { value: &[7; 8000], ttl: None };
+        let mut list = vec![("b", "b", large); 4];
+        list.push(("a", "a", PUT));
+        let answer = cluster.client(0).await.each(&each(client, &list).await).await.unwrap();
+        assert!(matches!(answer.progress[4], Progress::Pending(_)), "{:?}", answer.progress);
+        let bytes = testing::bytes_admitted(&cluster.stores[0].shards()[0]);
+        assert!((1..1000).contains(&bytes), "{bytes} bytes");
+    });
+}

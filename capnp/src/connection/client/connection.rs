@@ -6,6 +6,7 @@
 use super::groups::{Group, Kind, PARTS_MAX, split_reply};
 use super::{ClientError, SharingBackoff};
 use crate::connection::frame::{MessageReader, ReceiveBuffer, SendBuffer};
+use crate::connection::methods::RAW;
 use crate::connection::rpc;
 use crate::convert::DecodeError;
 use crate::interface::Message;
@@ -116,6 +117,10 @@ impl Shared {
     ) -> Result<Pending, ClientError> {
         let mut state = self.0.borrow_mut();
         let id = state.ask(Some(target))?;
+        // A raw call must not overtake the writes that were started before it.
+        if target.interface == RAW && !state.groups[Kind::Writes as usize].questions.is_empty() {
+            state.send_group(Kind::Writes);
+        }
         state.push(&call_message(id, capability, target, words, write));
         Ok(Pending { shared: self.clone(), id })
     }
