@@ -65,8 +65,8 @@ interface Raw {
   # that core's address. The call consists of parts, which succeed or fail independently.
   #
   # The store may skip any part: for example one whose region has another leader, core or version,
-  # or whose value is on disk or does not fit the answer. A skipped part has changed nothing. Send it
-  # with `get`, `put`, `delete` or `batch`, which waits or says why it refuses.
+  # or whose value is on disk or does not fit the answer. A skipped part has changed nothing. Send
+  # it with `get`, `put`, `delete` or `batch`, which waits or says why it refuses.
 
   outcome @13 (ticket :UInt64) -> DoneAnswer;
   # Waits for the writes of a part that `each` has answered with `pending`. A ticket is valid once,

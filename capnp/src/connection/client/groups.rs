@@ -1,8 +1,9 @@
 //! Calls that start in one turn of the core and leave as one call.
 //!
 //! The connection's task sends after the tasks that were ready before it. Until then, calls that
-//! may be shared wait in groups, so sharing adds no delay. Each of them is a *part*, with a question
-//! of its own that the server never sees. A part that stays alone leaves as an ordinary call.
+//! may be shared wait in groups, so sharing adds no delay. Each of them is a *part*, with a
+//! question of its own that the server never sees. A part that stays alone leaves as an ordinary
+//! call.
 
 use super::connection::{Reply, Target, call_message};
 use super::{ClientError, answer, raw_target, read_results, target_of};
