@@ -8,7 +8,7 @@ use super::transactions::{Client, begin, read, with_client_of};
 use crate::store::limits;
 use pinion_client::{At, Error, GcBarrier, SafePointsReport, Snapshot, Timestamp, TxnRefusal};
 use pinion_runtime::{now, sleep};
-use pinion_shard::ShardLimits;
+use pinion_shard::{ShardLimits, testing};
 use pinion_txn::command::{CommitPath, Prewrite};
 use pinion_txn::{Change, Key, Mutation};
 use std::time::Duration;
@@ -95,7 +95,13 @@ fn a_new_leader_does_not_show_what_may_be_removed() {
         let then = client.snapshot(At::Now).await.unwrap();
         write(client, b"k", Some(b"2")).await;
         wait_for_points(client, |points| points.gc > then.read_ts()).await;
-        for (place, store) in cluster.stores.iter().enumerate() {
+        let leads = |store: &Store| {
+            let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));
+            peers.any(|peer| peer.is_leader && peer.region.contains(Key::new(b"k").stored()))
+        };
+        for _ in &cluster.stores {
+            let place = cluster.stores.iter().position(leads).unwrap();
+            let store = &cluster.stores[place];
             cluster.cut_power(place);
             // Whoever leads now is asked before its next look at the safe points.
             let refused = then.get(b"k").await;
