@@ -57,7 +57,7 @@ interface! {
         @9 store_heartbeat(Heartbeat);
         /// Leaves a region alone that an administrator is about to change.
         @10 hold_region(HoldRegion);
-        /// Takes messages as [`messages`](Self::messages) does, and their store's sign of life.
+        /// Takes messages as `messages` does, and their store's sign of life.
         @11 frame(Frame);
         /// Says which peers are still in their terms.
         @12 confirm_terms(ConfirmTerms);

@@ -36,7 +36,7 @@ const HELD_FOR: Duration = Duration::from_hours(1);
 /// How long an administrator's call waits for the scheduler to hear of it.
 const HOLD_WAIT: Duration = Duration::from_millis(500);
 
-/// The name under which the end of [`BALANCE_OFF_FOR`] is kept.
+/// The name under which the end of `balance_off_for` is kept.
 pub(super) const BALANCE_OFF_UNTIL: &str = "balance_off_until";
 
 /// Bytes of all stores' settings at most.
