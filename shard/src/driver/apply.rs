@@ -114,13 +114,13 @@ impl Shard {
         let has_applied = peer.acknowledge_applied();
         let engine = &self.0.engine;
         engine.log().applied(peer.id(), peer.tree().applied().0);
-
         if has_applied {
             engine.after_writes();
         }
         let (now, write_time) = (self.0.turns.now(), engine.log().fastest_write_time());
         self.0.gathering.answered(peer.take_answered(), now, write_time);
         self.0.turns.enqueue_if_busy(peer);
+        self.compact_if_due(peer);
     }
 
     /// Lets a leader propose to compact its log, if the log is long enough.

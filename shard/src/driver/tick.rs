@@ -32,6 +32,7 @@ impl Shard {
     fn tick_peer(&self, peer: &Rc<Peer>) {
         let election_ticks = self.0.limits.raft.election_ticks;
         if peer.takes_turns() && !self.has_failed() {
+            // A follower may have caught up since the last entry was applied.
             self.compact_if_due(peer);
         }
         peer.tick_quiet(election_ticks);
