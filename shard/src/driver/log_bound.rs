@@ -13,7 +13,7 @@ const LOG_BOUND_WAIT: Duration = Duration::from_millis(20);
 impl Shard {
     pub(crate) fn compact_log_through(&self, peer: &Rc<Peer>, due: Option<(LogIndex, Term)>) {
         if let Some((index, term)) = due {
-            // Nobody waits for the outcome.
+            // The loop does not wait for the outcome.
             drop(peer.propose(Proposal::Compact(index, term)));
             self.enqueue(peer);
         }

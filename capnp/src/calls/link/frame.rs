@@ -6,10 +6,10 @@
 //! | integers | present | what |
 //! | --- | --- | --- |
 //! | 1 | always | the schema's `MessageKind` in bits 0 to 3, and the flags below |
-//! | 3 | with `ROUTE` | the sender's store and core, the receiver's store; else as in the row before |
+//! | 3 | with `ROUTE` | the sender's store and core, the receiver's store; else unchanged |
 //! | 5 | always | region, `conf_ver`, `version`, sending peer, receiving peer |
 //! | 5 | always | `term`, `log_term`, `index`, `commit`, `lease` |
-//! | 7 | with `RARE` | `from`, `to`, `reject_hint`, `priority`; lengths of `context`, `start`, `end` |
+//! | 7 | with `RARE` | `from`, `to`, `reject_hint`, `priority`; lengths: context, start, end |
 //! | 1 | always | the number of entries |
 //! | 4 each | always | an entry: `term` xor the row's, `index` minus the row's, kind, length |
 //!
