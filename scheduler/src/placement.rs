@@ -97,6 +97,19 @@ impl Placement {
         self.replicas.binary_search_by_key(&store, |(store, _)| *store)
     }
 
+    /// Whether the changes from `from` to `goal` can come to this placement on their way.
+    pub(crate) fn is_between(&self, from: &Self, goal: &Self) -> bool {
+        let mut stores = self.stores().chain(from.stores());
+        stores.all(|store| match (self.has(store), self.has_voter(store)) {
+            (false, _) => !goal.has(store),
+            (true, true) => from.has_voter(store) || goal.has_voter(store),
+            (true, false) => {
+                (from.has(store) || goal.has(store))
+                    && !(from.has_voter(store) && goal.has_voter(store))
+            }
+        })
+    }
+
     /// The changes of peers that lead from here to `goal`.
     pub fn changes_to(&self, goal: &Self) -> Vec<PeerChange> {
         let is_new = |(store, is_voter): &&(StoreId, bool)| {

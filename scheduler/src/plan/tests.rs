@@ -353,6 +353,29 @@ fn a_region_that_an_administrator_has_changed_is_left_alone() {
 }
 
 #[test]
+fn a_repair_that_was_planned_before_an_administrators_change_does_not_undo_it() {
+    let mut model = Model::new(Settings::default());
+    for id in 1..=5 {
+        model.store(id, "");
+    }
+    model.region(1, GIB, "1*");
+    model.report();
+    model.view.hold(RegionId(1), model.now + Duration::from_hours(1), model.now);
+    model.plan();
+    assert_eq!(model.view.operators().count(), 1, "the region seems to lack replicas");
+    let region = &mut model.regions.get_mut(&RegionId(1)).unwrap().region;
+    region.peers.extend((2..=5).map(|id| pinion_types::Peer {
+        id: PeerId(90 + id),
+        store: StoreId(id),
+        ..Default::default()
+    }));
+    region.epoch.conf_ver += 8;
+    model.report();
+    assert_eq!(model.settle(), Vec::<String>::new());
+    assert_eq!(model.regions[&RegionId(1)].region.peers.len(), 5);
+}
+
+#[test]
 fn new_stores_get_their_share_of_data_and_leaders() {
     let mut model = Model::new(Settings::default());
     model.store(1, "");

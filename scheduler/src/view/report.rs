@@ -264,12 +264,17 @@ impl ClusterView {
         }
         let inserted = self.reported.insert(report);
         assert!(inserted, "the newer regions were looked for");
+        let is_held = self.held.get(&id).is_some_and(|held| held.until > now);
         match self.operators.get(id) {
             Some(operator) if operator.version != version => {
                 self.end_operator(id, Ending::RegionChanged, now);
             }
             Some(operator) if operator.goal == actual && !is_joint => {
                 self.end_operator(id, Ending::Done, now);
+            }
+            // It was planned before the administrator's change was reported, and would undo it.
+            Some(operator) if is_held && !actual.is_between(&operator.from, &operator.goal) => {
+                self.end_operator(id, Ending::Canceled, now);
             }
             Some(operator) => {
                 let goal = operator.goal.clone();

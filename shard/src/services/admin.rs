@@ -214,6 +214,8 @@ impl Shard {
     ) -> Result<RegionInfo, Refusal> {
         self.end_step(region);
         self.change_members(region, changes).await?;
+        // A step that has begun meanwhile was planned without this change.
+        self.end_step(region);
         let peer = self.peer(region).ok_or(Refusal::RegionNotFound(region))?;
         Ok(self.describe_peer(&peer))
     }
