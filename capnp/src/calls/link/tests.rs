@@ -2,9 +2,10 @@
 
 use super::*;
 use crate::connection::frame::ReceiveBuffer;
+use bytes::Bytes;
 use capnp::any_pointer;
 use pinion_raft::{ConfState, Entry, EntryKind, Snapshot, SnapshotMetadata};
-use pinion_types::{Epoch, Peer, PeerRole};
+use pinion_types::{Epoch, LogIndex, Peer, PeerId, PeerRole, Term};
 
 /// What a batch has none of: those come otherwise.
 const KINDS_OF_NO_BATCH: [MessageKind; 2] = [MessageKind::Snapshot, MessageKind::Propose];
