@@ -97,6 +97,8 @@ fn with_stuck_region(test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send) {
                     client.change_peers(info.region.id, &[change]).await.unwrap();
                 }
             }
+            // The snapshot has flushed the key. A shared call skips a key that needs the disk.
+            client.get(FAMILY, b"a").await.unwrap();
             cluster.stores[1].host.pause();
             test(&cluster, &client).await;
         });
@@ -259,6 +261,8 @@ fn only_the_stuck_part_of_a_batch_is_undetermined() {
 fn a_leader_without_a_lease_answers_no_shared_get() {
     with_stuck_region(async |cluster, client| {
         let gets = each(client, &["a", "b"].map(|key| (key, key, OperationKind::Get))).await;
+        let with_lease = cluster.client(0).await.each(&gets).await.unwrap();
+        assert_eq!(with_lease.results.at(0), OperationResult::Value(b"a"));
         let mut has_waited = false;
         // The lease ends some time before the leader steps down.
         for _ in 0..200 {
