@@ -6,12 +6,13 @@
 //! and sleeps again. A *ticker* is a thread that does only that, on the worker's processor.
 //!
 //! A core starts a ticker when many of its writes are late. The ticker ends at once if the
-//! processor has idle time, because then the disk itself is slow. Nothing but speed depends on it,
-//! so errors are ignored. Measurements: docs/decisions/0015-ticker.md.
+//! processor has idle time, because then the disk itself is slow. It also ends if the core sleeps
+//! less than half of the time, because then the writes wait for the core. Nothing but speed depends
+//! on it, so errors are ignored. Measurements: docs/decisions/0015-ticker.md.
 
 use crate::Instant;
-use rustix::process::getpid;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_getcpu, sched_setaffinity};
+use rustix::process::{Pid, getpid};
+use rustix::thread::{CpuSet, gettid, sched_getaffinity, sched_getcpu, sched_setaffinity};
 use std::cell::Cell;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -46,10 +47,10 @@ pub(super) fn note_write(begun: Instant, bytes: usize) {
     let now = crate::now();
     let is_late = now.since(begun) >= LATE && bytes <= SMALL_BYTES_MAX;
     if is_late && IS_ALLOWED.load(Ordering::Relaxed) && LATE_COUNT.with(|count| count.add(now)) {
-        let own = sched_getcpu();
+        let (core, own) = (gettid(), sched_getcpu());
         // The thread inherits the core's short slice.
         let ticker = thread::Builder::new().name("ticker".to_owned());
-        drop(ticker.spawn(move || tick(own, now + LIFETIME)));
+        drop(ticker.spawn(move || tick(core, own, now + LIFETIME)));
     }
 }
 
@@ -76,10 +77,13 @@ impl LateCount {
     }
 }
 
-/// The ticker of the core on processor `own`. Returns `None` if it ends early.
-fn tick(own: usize, until: Instant) -> Option<()> {
-    let before = Counters::read()?;
+/// The ticker of the thread `core`, which runs on processor `own`. Returns `None` if it ends early.
+fn tick(core: Pid, own: usize, until: Instant) -> Option<()> {
+    let (before, awake_before) = (Counters::read()?, time_awake(core));
     thread::sleep(WATCH_FOR);
+    if time_awake(core).saturating_sub(awake_before) > WATCH_FOR / 2 {
+        return None;
+    }
     let processor = Counters::read()?.contended_since(&before, own)?;
     let has_ticker = HAS_TICKER.get(processor)?;
     // The main thread's processors are those that the operator gave to the process.
@@ -97,6 +101,14 @@ fn tick(own: usize, until: Instant) -> Option<()> {
     }
     has_ticker.store(false, Ordering::Relaxed);
     Some(())
+}
+
+/// How long a thread of this process has run, or has waited for a processor. It is zero if the
+/// kernel does not count that.
+fn time_awake(thread: Pid) -> Duration {
+    let path = format!("/proc/self/task/{}/schedstat", thread.as_raw_nonzero());
+    let text = std::fs::read_to_string(path).unwrap_or_default();
+    Duration::from_nanos(numbers(&text, "").iter().take(2).sum())
 }
 
 /// The text of /proc/softirqs and /proc/stat; see proc(5).
@@ -163,6 +175,15 @@ mod tests {
         assert_eq!(chosen(counters("501 40", 5)), Some(1), "a disk with one queue");
         assert_eq!(chosen(counters("500 7", 5)), Some(0), "a queue for each processor");
         assert_eq!(chosen(counters("501 40", 6)), None, "the disk itself is slow");
+    }
+
+    #[test]
+    fn a_thread_that_computes_counts_as_awake() {
+        let (before, used) = (time_awake(gettid()), crate::time::processor_time());
+        while crate::time::processor_time() < used + WATCH_FOR {}
+        // The kernel updates its counter when the thread sleeps.
+        thread::sleep(PERIOD);
+        assert!(time_awake(gettid()).saturating_sub(before) >= WATCH_FOR / 2);
     }
 
     #[test]
