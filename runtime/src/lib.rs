@@ -35,5 +35,5 @@ pub use random::random_u64;
 pub use task::{
     JoinHandle, Lane, TimeSlice, after_ready_tasks, should_yield, spawn, spawn_in, yield_now,
 };
-pub use time::{Instant, now, processor_time, sleep, wall_clock};
+pub use time::{Instant, now, pause, processor_time, sleep, wall_clock};
 pub use watch::Watch;

@@ -8,6 +8,9 @@ use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
 
+/// The time between the moments at which a [`pause`] ends.
+const PAUSE_GRID_NANOS: u64 = 50_000_000;
+
 /// A moment on the machine's monotonic clock, in nanoseconds since the machine's start.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Instant(u64);
@@ -84,6 +87,25 @@ pub async fn sleep(duration: Duration) {
     }
 }
 
+/// The pause between two rounds of periodic work. An idle core spends most of its time on waking
+/// up, so pauses that are multiples of 50 ms end at common moments, up to 25 ms early or late.
+/// Other pauses are exact, and so are all pauses in the simulator.
+pub async fn pause(duration: Duration) {
+    match sim::current() {
+        Some(here) => here.sleep(duration).await,
+        None => real::sleep(aligned(now(), duration)).await,
+    }
+}
+
+/// The length of a pause that begins at `begun`, if it ends at the nearest of the common moments.
+fn aligned(begun: Instant, duration: Duration) -> Duration {
+    if duration.is_zero() || !duration.as_nanos().is_multiple_of(PAUSE_GRID_NANOS.into()) {
+        return duration;
+    }
+    let latest = (begun + duration).0.saturating_add(PAUSE_GRID_NANOS / 2);
+    Instant(latest - latest % PAUSE_GRID_NANOS).since(begun)
+}
+
 /// Returns the future's result, or `None` if it takes longer than `duration`. The future is dropped
 /// then. Each call has a timer of its own; [`crate::Watch`] is cheaper for many calls.
 pub async fn timeout<T>(duration: Duration, future: impl Future<Output = T>) -> Option<T> {
@@ -93,4 +115,19 @@ pub async fn timeout<T>(duration: Duration, future: impl Future<Output = T>) -> 
         Poll::Pending => timer.as_mut().poll(context).map(|()| None),
     })
     .await
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pauses_end_together_and_keep_their_rate() {
+        let end_ms = |begun_ms, pause_ms| {
+            let begun = Instant::default() + Duration::from_millis(begun_ms);
+            (begun + aligned(begun, Duration::from_millis(pause_ms))).0 / 1_000_000
+        };
+        assert_eq!([end_ms(951, 50), end_ms(524, 500), end_ms(775, 200)], [1000; 3]);
+        assert_eq!([end_ms(951, 0), end_ms(951, 10), end_ms(951, 70)], [951, 961, 1021]);
+    }
 }

@@ -14,7 +14,7 @@ use crate::core::health::Probed;
 use pinion_capnp::Client;
 use pinion_capnp::admin::{ChangeRules, Info};
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, now, sleep, spawn};
+use pinion_runtime::{Instant, now, pause, spawn};
 use pinion_scheduler::Rule;
 use pinion_types::StoreId;
 use std::cell::{Cell, RefCell};
@@ -71,7 +71,7 @@ impl Probes {
                 }
             }
             self.publish();
-            sleep(PUBLISH_EVERY).await;
+            pause(PUBLISH_EVERY).await;
         }
     }
 
@@ -90,7 +90,7 @@ impl Probes {
                 self.stores.borrow_mut().insert(store, Status::Down);
             }
             self.probe_scheduler(store, client.as_ref()).await;
-            sleep(PROBE_EVERY).await;
+            pause(PROBE_EVERY).await;
         }
         self.stores.borrow_mut().remove(&store);
     }

@@ -459,10 +459,10 @@ impl Engine {
     async fn wait_for_space_look(&self) {
         let writes = &self.0.maintenance.writes;
         let seen = writes.rings.get();
-        pinion_runtime::sleep(SPACE_LOOK_EVERY).await;
+        pinion_runtime::pause(SPACE_LOOK_EVERY).await;
         let is_ample = self.available_bytes() >= AMPLE_BYTES && !self.0.maintenance.is_disk_full();
         if is_ample && !self.0.closing.get() {
-            select(pin!(writes.wait_past(seen)), pin!(pinion_runtime::sleep(IDLE_SPACE_WAIT)))
+            select(pin!(writes.wait_past(seen)), pin!(pinion_runtime::pause(IDLE_SPACE_WAIT)))
                 .await;
             // After a timeout this task's waker is still there.
             writes.waiting.take();

@@ -41,7 +41,7 @@ impl Shard {
     pub(crate) async fn log_events(self) {
         let mut seen = Seen::default();
         loop {
-            pinion_runtime::sleep(LOOK_EVERY).await;
+            pinion_runtime::pause(LOOK_EVERY).await;
             let conditions = join_all(self.all_cores().map(|core| self.condition_of(core))).await;
 
             let conditions: Vec<_> = conditions.into_iter().flatten().collect();

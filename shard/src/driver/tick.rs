@@ -15,7 +15,7 @@ impl Shard {
     pub(crate) async fn tick(self) {
         // After a start all peers are awake. They begin to tick at the rate at which peers wake.
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
-            pinion_runtime::sleep(self.0.limits.raft.tick).await;
+            pinion_runtime::pause(self.0.limits.raft.tick).await;
             let signs = self.0.liveness.tick(&self);
             for peer in self.0.regions.awake().iter().take(ticked_max) {
                 self.tick_peer(peer);

@@ -6,7 +6,7 @@
 use crate::core::Shard;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
-use pinion_runtime::{mailbox, sleep, spawn};
+use pinion_runtime::{mailbox, pause, spawn};
 use pinion_types::CoreId;
 use std::future::poll_fn;
 use std::task::{Poll, ready};
@@ -59,7 +59,7 @@ impl Tasks<'_> {
         self.start(name, Phase::Stopped, async move {
             loop {
                 round(&shard).await;
-                sleep(ROUND_PAUSE).await;
+                pause(ROUND_PAUSE).await;
             }
         });
     }

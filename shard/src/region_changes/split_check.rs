@@ -35,7 +35,7 @@ impl Shard {
         let mut resting: HashMap<RegionId, Instant> = HashMap::default();
         let mut large = Survey::default();
         loop {
-            pinion_runtime::sleep(LOOK_EVERY).await;
+            pinion_runtime::pause(LOOK_EVERY).await;
             resting.retain(|_, begun| begun.elapsed() < REST);
             large.update(&self.0.regions, |peer| self.is_large(peer).then_some(()));
             let candidates = large.facts().keys().filter(|id| !resting.contains_key(*id));

@@ -21,7 +21,7 @@ impl Shard {
     pub(crate) async fn watch_for_damage(self) {
         let mut told: HashSet<(RegionId, PeerId)> = HashSet::default();
         loop {
-            pinion_runtime::sleep(LOOK_EVERY).await;
+            pinion_runtime::pause(LOOK_EVERY).await;
             let damaged = self.0.engine.damaged_regions().into_iter();
             for peer in damaged.filter_map(|region| self.peer(region)) {
                 if peer.is_doubted() || peer.is_silent() || peer.is_uninitialized() {

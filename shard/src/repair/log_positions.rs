@@ -120,7 +120,7 @@ impl Shard {
                     self.keep_positions().await;
                 }
             }
-            pinion_runtime::sleep(LOOK_EVERY).await;
+            pinion_runtime::pause(LOOK_EVERY).await;
         }
     }
 
@@ -132,7 +132,7 @@ impl Shard {
                 told = None;
             }
             if told.as_ref() == Some(&present) {
-                pinion_runtime::sleep(TELL_EVERY).await;
+                pinion_runtime::pause(TELL_EVERY).await;
                 continue;
             }
             let asked = async {
@@ -148,7 +148,7 @@ impl Shard {
                     wait = TRY_AFTER;
                     told = Some(present);
                     self.set_introduced(store);
-                    pinion_runtime::sleep(TELL_EVERY).await;
+                    pinion_runtime::pause(TELL_EVERY).await;
                 }
                 Ok(Introduced::WentBack(remembered)) => {
                     self.doubt_own_logs(store, &remembered).await;

@@ -61,7 +61,7 @@ impl Shard {
         // followed another one in vain.
         let (mut rounds, mut waited) = (0_u64, HashMap::<RegionId, (Instant, u32)>::default());
         loop {
-            pinion_runtime::sleep(LOOK_EVERY).await;
+            pinion_runtime::pause(LOOK_EVERY).await;
             let doubted = self.0.regions.awake().into_iter().filter(|peer| peer.is_doubted());
             let doubted: Vec<_> = doubted.filter(|peer| !peer.is_gone()).collect();
             waited.retain(|region, _| doubted.iter().any(|peer| peer.id() == *region));

@@ -37,7 +37,7 @@ impl Shard {
                 self.keep_stores(&mut kept).await;
             }
 
-            pinion_runtime::sleep(LOOK_EVERY).await;
+            pinion_runtime::pause(LOOK_EVERY).await;
         }
     }
 

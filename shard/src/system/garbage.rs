@@ -19,7 +19,7 @@ use pinion_capnp::link::{CLEAN_RANGES_MAX, CleanReport};
 use pinion_capnp::txn::SafePointsReport;
 use pinion_client::Cluster;
 use pinion_runtime::net::resolve_all;
-use pinion_runtime::{now, sleep};
+use pinion_runtime::{now, pause};
 use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Refusal, Term, Timestamp};
 use std::rc::Rc;
@@ -60,7 +60,7 @@ impl Shard {
         let due = now() + self.0.limits.collect_every();
         let term = self.system_term();
         while now() < due && self.system_term() == term {
-            sleep(LOOK_EVERY.min(due.since(now()))).await;
+            pause(LOOK_EVERY.min(due.since(now()))).await;
         }
     }
 

@@ -107,8 +107,10 @@ impl Shard {
     /// Waits until the next heartbeat is due, or the scheduler should hear something at once.
     async fn wait_for_news(&self) {
         let (begun, was_fit) = (pinion_runtime::now(), self.is_fit_to_lead());
-        while begun.elapsed() < HEARTBEAT_EVERY && self.is_fit_to_lead() == was_fit {
-            let look = pinion_runtime::sleep(LOOK_EVERY);
+        // A pause may end a little early.
+        let is_due = || begun.elapsed() + LOOK_EVERY / 2 >= HEARTBEAT_EVERY;
+        while !is_due() && self.is_fit_to_lead() == was_fit {
+            let look = pinion_runtime::pause(LOOK_EVERY);
             let news = pin!(self.0.placement.news.wait());
             if let Either::Left(_) = select(news, pin!(look)).await {
                 return;
