@@ -88,7 +88,8 @@ impl<'s> Stream<'s> {
             flights: VecDeque::new(),
             urgent_bytes: 0,
             large_bytes: 0,
-            was_useful: false,
+            // The other end has answered the first frame, and delays its next answers.
+            was_useful: has_frames,
             failure: None,
             heard: now(),
             waits_until: None,

@@ -6,14 +6,15 @@
 //! stores, and each would wake the other core.
 
 use super::work::Task;
-use crate::calls::link::LinkCall;
+use crate::calls::link::{LinkCall, region_message_words};
 use pinion_runtime::{Instant, sleep};
 use std::pin::Pin;
 use std::task::Context;
 use std::time::Duration;
 
-/// The time between two sends of acknowledgements: far below `LinkLimits::silence_max`.
-const SEND_EVERY: Duration = Duration::from_millis(10);
+/// The time between two sends of acknowledgements: far below `LinkLimits::silence_max`, and
+/// longer than the time between two heartbeats.
+const SEND_EVERY: Duration = Duration::from_millis(250);
 /// Bytes of messages that are acknowledged at once: far below the sender's windows.
 const BYTES_MAX: usize = 128 << 10;
 
@@ -31,9 +32,13 @@ pub(super) struct Acknowledgements {
 impl Acknowledgements {
     /// Notes a call of so many bytes.
     pub(super) fn note(&mut self, task: &Task, bytes: usize) {
-        match task {
-            Task::Link(call) if matches!(**call, LinkCall::Messages(_) | LinkCall::Frame(_)) => {
-                self.bytes += bytes;
+        let call = if let Task::Link(call) = task { Some(&**call) } else { None };
+        match call {
+            Some(LinkCall::Messages(_)) => self.bytes += bytes,
+            // The sender's windows count what the messages would take without a frame.
+            Some(LinkCall::Frame(frame)) => {
+                let words: usize = frame.messages.iter().map(region_message_words).sum();
+                self.bytes += bytes.max(words * 8);
             }
             _ => self.has_other_calls = true,
         }
@@ -60,7 +65,7 @@ impl Acknowledgements {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::calls::link::{AllocateIds, Messages};
+    use crate::calls::link::{AllocateIds, Frame, Messages, RegionMessage};
     use pinion_runtime::{now, sim};
     use std::task::Poll;
 
@@ -83,6 +88,12 @@ mod tests {
                 assert!(!waits(messages(), 100).await, "the first after a silence");
                 assert!(waits(messages(), 100).await);
                 assert!(!waits(messages(), BYTES_MAX).await);
+                let frame = |count| {
+                    let messages = vec![RegionMessage::default(); count];
+                    LinkCall::Frame(Frame { messages, liveness: None })
+                };
+                assert!(waits(frame(10), 160).await);
+                assert!(!waits(frame(1000), 16_000).await, "a third of the sender's window");
                 assert!(!waits(LinkCall::AllocateIds(AllocateIds { count: 1 }), 100).await);
             });
         });
