@@ -37,8 +37,8 @@ use std::cell::{Cell, RefCell};
 pub(crate) const MEMTABLE_BYTES_MAX: usize = arena::ARENA_BYTES_MAX / 2;
 /// Operations of a batch whose places in the index are fetched from memory together.
 const TOUCHED_AHEAD: usize = 32;
-/// Operations of a batch that are too few for that.
-pub(crate) const SMALL_BATCH: usize = 2;
+/// Operations of a batch that are too few for that. The commit of a key has three.
+pub(crate) const SMALL_BATCH: usize = 4;
 
 /// A tree's newest writes.
 pub(crate) struct Memtable {

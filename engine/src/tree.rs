@@ -37,7 +37,7 @@ mod watch;
 
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
 pub use self::iterator::{IterOptions, TreeIterator};
-pub use self::many::{Get, get_many_cached, touch_writes};
+pub use self::many::{Get, get_many_cached, touch_gets, touch_writes};
 pub use self::options::TreeOptions;
 pub use self::snapshot::TreeSnapshot;
 pub use self::space::TreeSize;

@@ -63,6 +63,11 @@ pub fn touch_writes<'a>(writes: impl IntoIterator<Item = (&'a Tree, BatchView<'a
     in_groups(keys, |group| touch_memtables(group, &views_of(group), Access::Insert));
 }
 
+/// Prefetches what [`Tree::get_cached`] of these keys looks at in the newest memtables.
+pub fn touch_gets<'a>(gets: impl IntoIterator<Item = Get<'a>>) {
+    in_groups(gets.into_iter(), |group| touch_memtables(group, &views_of(group), Access::Read));
+}
+
 fn in_groups<'a>(gets: impl Iterator<Item = Get<'a>>, mut each: impl FnMut(&[Get<'a>])) {
     let mut gets = gets.fuse();
     while let Some(first) = gets.next() {

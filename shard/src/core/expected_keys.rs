@@ -6,6 +6,7 @@
 
 use crate::core::Shard;
 use pinion_capnp::server::ReadyGets;
+use pinion_engine::tree::{Get, touch_gets};
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, RegionId};
 use std::cell::RefCell;
@@ -33,11 +34,12 @@ impl Shard {
     /// Prefetches the expected keys, and forgets them.
     pub(crate) fn prefetch_expected(&self) {
         let mut expected = self.0.expected_keys.announced.borrow_mut();
-        for of_region in expected.chunk_by(|a, b| a.0 == b.0).filter(|keys| keys.len() > 1) {
-            if let Some(peer) = self.peer(of_region[0].0) {
-                let keys: Vec<_> = of_region.iter().map(|(_, key)| key.stored()).collect();
-                peer.tree().touch(ColumnFamily::Write, &keys);
-            }
+        if expected.len() > 1 {
+            let trees: Vec<_> =
+                expected.iter().map(|(region, _)| Some(self.peer(*region)?.tree())).collect();
+            touch_gets(trees.iter().zip(&*expected).filter_map(|(tree, (_, key))| {
+                Some(Get::new(tree.as_ref()?, ColumnFamily::Write, key.stored()))
+            }));
         }
         expected.clear();
     }

@@ -18,6 +18,13 @@ type Running = MaybeDone<LocalBoxFuture<'static, CommandResult>>;
 /// Runs the commands. Those that are much slower than the first get tickets.
 pub(super) async fn run(shard: &Shard, call: Commands, room: &AnswerRoom) -> Vec<CommandResult> {
     let mut running: Vec<Running> = Vec::with_capacity(call.commands.len());
+    for command in &call.commands {
+        if let SharedCommand::Prewrite(prewrite) = command
+            && let [mutation] = &prewrite.command.mutations[..]
+        {
+            shard.expect_read(&prewrite.header, &mutation.key);
+        }
+    }
     let mut slice = TimeSlice::begin(now());
     for command in call.commands {
         if slice.is_over() {

@@ -61,6 +61,13 @@ impl Shard {
         let mut peer = self.txn_peer(header)?;
         if gets.last().is_some_and(|(key, _)| peer.region().contains(key.stored())) {
             PeerReader(&peer).prefetch(gets.iter().map(|(key, _)| key));
+        } else {
+            for (key, _) in gets {
+                if let Some(route) = self.router().find(key.stored()) {
+                    self.expect_key(route.region.id, key);
+                }
+            }
+            self.prefetch_expected();
         }
         let (mut answers, mut bytes) = (vec![None; gets.len()], 0);
         for (answer, (key, at)) in answers.iter_mut().zip(gets) {
