@@ -156,6 +156,11 @@ pub fn is_asleep(shard: &Shard, region: RegionId) -> bool {
     shard.peer(region).is_some_and(|peer| peer.is_asleep())
 }
 
+/// The number of operations that were written to the tree of the core's peer of a region.
+pub fn operations_written(shard: &Shard, region: RegionId) -> u64 {
+    shard.peer(region).map_or(0, |peer| peer.tree().last_sequence())
+}
+
 /// The number of other stores that the core may send messages to.
 pub fn stores_reached(shard: &Shard) -> usize {
     shard.0.links.introduced.borrow().len()

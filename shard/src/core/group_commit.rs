@@ -13,9 +13,6 @@
 //! vain some turns do not wait, and their number doubles with each such wait. A wait for raw
 //! callers is also in vain if they came no faster than before it. Such callers do not depend on the
 //! answers, and waiting for them only delays the others.
-//!
-//! A command that no caller hurries for is *deferred*: it begins no turn, and shares the entry of
-//! its region's next command.
 
 use crate::core::Shard;
 use crate::core::event::Event;
@@ -23,7 +20,7 @@ use crate::replica::{Peer, is_transactional};
 use futures_util::future::select;
 use pinion_runtime::{Instant, now, sleep};
 use pinion_types::{RegionId, Timestamp};
-use std::cell::{Cell, RefCell};
+use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -44,10 +41,6 @@ const TXN_WAIT_WRITES: u32 = 6;
 /// came at most so far apart: the core is busy then, and each write that it saves counts.
 const FASTER_TIMES: u128 = 2;
 const BUSY_GAP: Duration = Duration::from_micros(25);
-/// How long a deferred command waits for others at most.
-const DEFERRED_MAX: Duration = Duration::from_millis(20);
-/// Deferred commands of a core at most. Each takes a place among its connection's calls.
-const DEFERRED_COUNT_MAX: usize = 32;
 /// Waits that are skipped after one in vain, at most. Too small: more commands wait in vain. Too
 /// large: callers that do come back soon are noticed later.
 const SKIPPED_MAX: u32 = 255;
@@ -62,9 +55,6 @@ pub(crate) struct Gathering {
     changed: Event,
     /// When the last turn with raw commands began.
     raw_turn_at: Cell<Instant>,
-    /// The peer of each deferred command.
-    deferred: RefCell<Vec<Rc<Peer>>>,
-    has_timer: Cell<bool>,
 }
 
 /// Callers of one kind. A turn that has the commands of `ENOUGH` of them waits for no more.
@@ -204,37 +194,12 @@ impl Shard {
     pub(crate) fn enqueue_proposal(&self, peer: &Rc<Peer>) {
         if is_transactional(&peer.region()) {
             self.0.gathering.note_txn_proposal();
-            self.0.gathering.deferred.borrow_mut().retain(|other| !Rc::ptr_eq(other, peer));
+            self.0.deferred.note_proposal(peer);
         } else {
             self.0.gathering.note_proposal();
         }
         peer.end_deferral();
         self.enqueue(peer);
-    }
-
-    /// Notes that a peer has a deferred command. It is proposed within [`DEFERRED_MAX`].
-    pub(crate) fn defer(&self, peer: &Rc<Peer>) {
-        self.0.gathering.deferred.borrow_mut().push(peer.clone());
-        if self.0.gathering.deferred.borrow().len() >= DEFERRED_COUNT_MAX {
-            return self.enqueue_deferred();
-        }
-        if !self.0.gathering.has_timer.replace(true) {
-            let shard = self.clone();
-            pinion_runtime::spawn(async move {
-                sleep(DEFERRED_MAX).await;
-                shard.0.gathering.has_timer.set(false);
-                shard.enqueue_deferred();
-            });
-        }
-    }
-
-    /// Queues the peers with deferred commands now. A call does so before it waits for one.
-    pub(crate) fn enqueue_deferred(&self) {
-        for peer in self.0.gathering.deferred.take() {
-            if peer.end_deferral() {
-                self.enqueue(&peer);
-            }
-        }
     }
 }
 

@@ -2,7 +2,8 @@
 //!
 //! - `shard`: the parts together;
 //! - `regions`, [`router`], `describe`: the peers of the core, and the core of each region;
-//! - `propose`, `turns`, `group_commit`: how work gets to the core's loop;
+//! - `propose`, `turns`, `group_commit`, `deferred`: how work gets to the core's loop;
+//! - `backlog`: the followers that apply their entries later;
 //! - `links`, `transfers`, `timestamps`, `placement`, `log_loss`: what the core keeps for its work
 //!   with other stores;
 //! - `liveness`: which stores are live; `survey`: facts about the peers, for periodic work;
@@ -17,7 +18,9 @@
 //! - [`mailbox`]: calls from one core to another.
 
 pub mod admission;
+pub(crate) mod backlog;
 pub mod checks;
+mod deferred;
 mod describe;
 pub(crate) mod disk_reads;
 pub(crate) mod event;

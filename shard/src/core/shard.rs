@@ -1,6 +1,8 @@
 //! One core of a store, as the sum of its parts. Each part keeps its own state.
 
 use crate::core::admission::Admission;
+use crate::core::backlog::Backlog;
+use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
 use crate::core::expected_keys::ExpectedKeys;
 use crate::core::group_commit::Gathering;
@@ -46,6 +48,8 @@ pub(crate) struct Inner {
     pub(crate) turns: Turns,
     pub(crate) writes: Writes,
     pub(crate) gathering: Gathering,
+    pub(crate) deferred: Deferred,
+    pub(crate) backlog: Backlog,
     pub(crate) mailbox: Mailbox,
     pub(crate) shutdown: Shutdown,
     pub(crate) log_loss: LogLoss,
@@ -83,6 +87,8 @@ impl Shard {
             turns: Turns::default(),
             writes: Writes::default(),
             gathering: Gathering::default(),
+            deferred: Deferred::default(),
+            backlog: Backlog::default(),
             mailbox: Mailbox::new(parts.mailbox),
             shutdown: Shutdown::default(),
             log_loss: parts.log_loss,

@@ -1,5 +1,5 @@
 //! Applying committed entries: at once if possible, in a separate task if an entry needs the disk,
-//! and later if the memtables are full.
+//! and later if the memtables are full or the entries may wait in the core's [`Backlog`].
 //!
 //! If this store leads a region, its writers wait for room before they propose. If it follows,
 //! other stores propose, and a slow disk would let the entries fill the memory. So committed
@@ -9,6 +9,7 @@
 //! store's disk, so it always goes on.
 
 use crate::core::Shard;
+use crate::core::backlog::Backlog;
 use crate::replica::{Peer, Slow};
 use std::rc::Rc;
 
@@ -21,17 +22,48 @@ const ENTRIES_FACTOR: usize = 2;
 const PREFETCHED_PEERS: usize = 16;
 
 impl Shard {
-    /// Applies the committed entries of peers, and queues those that have more work.
+    /// Applies the committed entries of peers, or adds them to the backlog. Queues the peers that
+    /// have more work.
     pub(super) fn apply_all(&self, peers: &[Rc<Peer>]) {
-        for peers in peers.chunks(PREFETCHED_PEERS) {
-            if peers.len() > 1 {
-                Peer::prefetch_applies(peers);
+        let (backlog, mut due) = (&self.0.backlog, Vec::new());
+        let may_wait = !self.0.shutdown.is_ending() && !self.holds_too_many_entries();
+        for peer in peers {
+            match peer.can_apply().then(|| may_wait.then(|| peer.put_off_applying()).flatten()) {
+                Some(Some(bytes)) => backlog.add(peer.id(), bytes),
+                Some(None) => due.push(peer.clone()),
+                None => {}
             }
+            self.0.turns.enqueue_if_busy(peer);
+        }
+        self.apply_each(&due);
+        if backlog.is_full() {
+            self.apply_backlog();
+        } else if backlog.begin_timer() {
+            let shard = self.clone();
+            pinion_runtime::spawn(async move {
+                pinion_runtime::sleep(Backlog::WAIT_MAX).await;
+                shard.0.backlog.end_timer();
+                // If the core has stopped, the next start applies the entries from the log.
+                if !shard.0.shutdown.is_stopping() {
+                    shard.0.turns.read_clock();
+                    shard.apply_backlog();
+                }
+            });
+        }
+    }
+
+    fn apply_backlog(&self) {
+        let regions = self.0.backlog.take().into_iter();
+        self.apply_each(&regions.filter_map(|region| self.peer(region)).collect::<Vec<_>>());
+    }
+
+    fn apply_each(&self, peers: &[Rc<Peer>]) {
+        for peers in peers.chunks(PREFETCHED_PEERS) {
+            Peer::prefetch_applies(peers);
             for peer in peers {
                 if peer.can_apply() {
                     self.apply(peer);
                 }
-                self.0.turns.enqueue_if_busy(peer);
             }
         }
     }
@@ -103,9 +135,12 @@ impl Shard {
     /// Whether the region accepts no more entries for now: it has entries to apply, and the log
     /// holds too many in memory.
     pub(crate) fn is_behind(&self, peer: &Peer) -> bool {
-        let log = self.0.engine.log();
-        log.cached_bytes() > ENTRIES_FACTOR * self.0.engine.options().log.cache_bytes
-            && peer.has_unapplied()
+        self.holds_too_many_entries() && peer.has_unapplied()
+    }
+
+    fn holds_too_many_entries(&self) -> bool {
+        let engine = &self.0.engine;
+        engine.log().cached_bytes() > ENTRIES_FACTOR * engine.options().log.cache_bytes
     }
 
     /// Reports to Raft, the log and the engine how far the peer has applied its log. Raft may then

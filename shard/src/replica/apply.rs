@@ -5,6 +5,7 @@
 //! If a flush happens in between, the whole entry is applied again after a restart. This does no
 //! harm, because an entry contains either unconditional writes only or a single condition.
 
+use super::batched_apply::small_writes;
 use super::locks::is_transactional;
 use super::propose::Waiter;
 use super::{Change, Peer, ReadValue};
@@ -31,8 +32,10 @@ pub(crate) const LARGE_MISMATCH: Refusal =
 const CHANGE_WAIT: Duration = Duration::from_millis(100);
 /// Batches of an entry whose places in the memtable are prefetched together.
 const PREFETCHED_BATCHES: usize = 16;
+/// Entries of each peer that are prefetched together with those of other peers.
+const PREFETCHED_ENTRIES: usize = 4;
 /// An entry of up to so many bytes has too few keys to hide their cache misses by itself.
-const PREFETCHED_BYTES_MAX: usize = 512;
+pub(super) const PREFETCHED_BYTES_MAX: usize = 2 << 10;
 
 /// An entry that cannot be applied to the memtable alone. A separate task, which may wait, applies
 /// it.
@@ -86,6 +89,10 @@ impl Peer {
     ) -> Result<Option<Slow>, ShardError> {
         let mut bytes = 0;
         while bytes < bytes_max && !self.is_applying() {
+            if let Some(applied) = self.apply_together(bytes_max - bytes)? {
+                bytes += applied;
+                continue;
+            }
             let Some(entry) = self.to_apply.borrow_mut().pop_front() else { break };
             bytes += entry.data.len();
             if let Some(slow) = self.apply(&entry, now)? {
@@ -143,16 +150,21 @@ impl Peer {
     /// Takes over an entry's stamp. Skips the entry if it was proposed in another epoch.
     fn admit(&self, applying: Applying, check: EpochCheck) -> Option<Applying> {
         let header = applying.header;
-        self.stamp.raise(header.stamp_ms);
-        // The mark of a transactional region is the GC safe point, which its core sets.
-        if !is_transactional(&self.region()) {
-            self.tree.borrow().set_mark(header.stamp_ms);
-        }
+        self.take_stamp(header.stamp_ms);
         if !header.epoch.matches(self.region.borrow().epoch, check) {
             self.refuse(applying);
             return None;
         }
         Some(applying)
+    }
+
+    /// Takes over the stamp of an entry that is being applied.
+    pub(super) fn take_stamp(&self, stamp_ms: u64) {
+        self.stamp.raise(stamp_ms);
+        // The mark of a transactional region is the GC safe point, which its core sets.
+        if !is_transactional(&self.region()) {
+            self.tree.borrow().set_mark(stamp_ms);
+        }
     }
 
     /// Prefetches the places in the memtables that the next small entries of these peers write.
@@ -161,9 +173,8 @@ impl Peer {
         let next: Vec<_> =
             with_entries.map(|it| (it.tree.borrow(), it.to_apply.borrow())).collect();
         touch_writes(next.iter().flat_map(|(tree, entries)| {
-            let small = entries.front().filter(|entry| entry.data.len() <= PREFETCHED_BYTES_MAX);
-            let writes = small.and_then(|entry| command::decode_writes(&entry.data));
-            let batches = writes.into_iter().flat_map(|(_, batches)| batches);
+            let writes = entries.iter().take(PREFETCHED_ENTRIES).map_while(small_writes);
+            let batches = writes.flat_map(|(_, batches)| batches);
             batches.filter_map(|batch| Some((&**tree, WriteBatch::decode(batch).ok()?)))
         }));
     }

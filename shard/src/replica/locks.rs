@@ -1,7 +1,7 @@
 //! The locks of a region's transactional keys in memory, and callers that wait for one to go.
 //!
 //! Every peer has the locks, not the leader alone: the next leader needs them at once. They follow
-//! the family `lock` of the tree entry by entry.
+//! the family `lock` of the tree with each write.
 
 use super::Peer;
 use super::roster::Roster;

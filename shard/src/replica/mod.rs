@@ -2,6 +2,7 @@
 //!
 //! - [`propose`]: commands wait for the core's next turn; many of them share a log entry;
 //! - [`apply`]: committed entries change the tree in order, and then the callers get their answers;
+//! - `batched_apply`: a follower applies many small entries at once;
 //! - [`read`]: reads from the tree; `barrier`: when a read may be answered;
 //! - `group` and `members`: the other peers of the region;
 //! - `quiet`: an idle region gets no ticks; `roster`: which peers of the core are awake;
@@ -16,6 +17,7 @@
 
 mod apply;
 mod barrier;
+mod batched_apply;
 mod compaction;
 mod endings;
 mod group;
@@ -99,6 +101,8 @@ pub(crate) struct Peer {
     /// Callers whose entries were applied since the core last asked.
     answered: Cell<usize>,
     to_apply: RefCell<VecDeque<Entry>>,
+    /// The last entry that was allowed to wait in `to_apply`.
+    put_off_through: Cell<LogIndex>,
     /// The last entry that was applied.
     applied: Cell<(LogIndex, Term)>,
     compaction: Cell<Compaction>,
@@ -259,11 +263,10 @@ impl Peer {
     }
 
     /// Whether nothing is being written or applied, and no caller waits. What Raft has for a silent
-    /// peer is never sent.
+    /// peer is never sent, and a doubted peer leaves its committed entries in the log.
     pub(crate) fn is_still(&self) -> bool {
-        (self.is_mute() || !self.has_work())
+        (self.is_mute() || (!self.has_work() && self.to_apply.borrow().is_empty()))
             && self.proposed.borrow().is_empty()
-            && self.to_apply.borrow().is_empty()
             && self.writing.get() == 0
             && !self.is_applying()
             && !self.is_installing()

@@ -117,6 +117,7 @@ impl Peer {
             turn_times: RefCell::default(),
             answered: Cell::new(0),
             to_apply: RefCell::new(VecDeque::new()),
+            put_off_through: Cell::default(),
             compaction: Cell::new(Compaction::None),
             writing: Cell::new(0),
             quiet: Quiet::default(),

@@ -109,3 +109,35 @@ fn what_is_left_serves_again_and_the_lost_stores_do_not_disturb_it() {
         });
     }
 }
+
+#[test]
+fn a_doubted_follower_goes_on_with_the_entries_that_it_had_put_off() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1; 3]);
+        cluster.wait_for_voters(3);
+        simulation.block_on(async {
+            let client = connect(&cluster.stores.iter().collect::<Vec<_>>()).await;
+            pinion_runtime::sleep(Duration::from_mins(1)).await;
+            for key in KEYS {
+                client.put(FAMILY, &[key], b"old", None).await.unwrap();
+            }
+            pinion_runtime::sleep(Duration::from_millis(5)).await;
+            let with_backlog = |place: usize| {
+                let peer = testing::peers(&cluster.stores[place].shards()[0])
+                    .into_iter()
+                    .find(|peer| peer.region.contains(&Zone::Raw.stored(b"b")))?;
+                (!peer.text.contains(" 0 to apply")).then_some((place, peer.region))
+            };
+            let (left, region) = (0..3).find_map(with_backlog).expect("a follower has a backlog");
+            let lost = [1, 2].map(|step| (left + step) % 3);
+            for place in lost {
+                cluster.cut_power(place);
+            }
+            testing::doubt(&cluster.stores[left].shards()[0], region.id);
+            pinion_runtime::sleep(Duration::from_secs(5)).await;
+            let client = connect(&[&cluster.stores[left]]).await;
+            let rest = client.recover(&lost.map(Store::id)).await.unwrap();
+            demand(&rest, &[b"old"], &[region]).await;
+        });
+    });
+}

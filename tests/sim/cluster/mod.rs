@@ -12,6 +12,7 @@
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
 //! - `shared_calls`: one call for many regions of a core;
+//! - `batching`: followers that apply many entries at once, and cleanups that share entries;
 //! - `founding`, `growth` and `split_check`: clusters that get stores, and data; `healing`: what
 //!   the scheduler does when stores come and go; `health`: what monitoring sees of that;
 //! - `stores`: the cluster itself, its starts and restarts;
@@ -26,6 +27,7 @@
 //! - `coverage`: whether everything that is to be shown has happened at all.
 
 mod administrator;
+mod batching;
 pub(crate) mod campaign;
 mod catch_up;
 mod clients;
