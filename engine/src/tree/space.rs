@@ -19,7 +19,7 @@ pub struct TreeSize {
     pub keys: u64,
     /// Bytes that would be left if memtables were flushed and compaction had done all it can. What
     /// memtables hold counts as new keys, what upper levels hold as newer versions of what is
-    /// below.
+    /// below, unless it is more than that.
     pub lasting_bytes: u64,
     /// The same of keys.
     pub lasting_keys: u64,

@@ -286,8 +286,9 @@ impl Version {
     }
 
     /// About what would be left after compaction: what is in a range that a lower level has tables
-    /// for counts as newer versions of what is there. Too little where much is new and compaction
-    /// is behind, and never what is written over and over.
+    /// for counts as newer versions of what is there. It is at least the largest sorted run, which
+    /// has each key once. Too little where much is new and compaction is behind, and never what is
+    /// written over and over.
     pub(crate) fn lasting(&self) -> Lasting {
         if let Some(known) = self.lasting.get() {
             return known;
@@ -296,14 +297,26 @@ impl Version {
         for levels in &self.families {
             // The counted tables' ranges, which do not overlap: ends by starts.
             let mut counted: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
+            let mut apart = Lasting::default();
             for table in levels.0.iter().rev().flat_map(|tables| tables.iter()) {
                 let before = counted.range(..table.end.as_slice()).next_back();
                 if before.is_none_or(|(_, end)| *end <= table.first.as_slice()) {
                     counted.insert(&table.first, &table.end);
-                    lasting.bytes += table.bytes;
-                    lasting.keys += table.keys();
+                    apart.bytes += table.bytes;
+                    apart.keys += table.keys();
                 }
             }
+            let lower = (1..=LAST_LEVEL).map(|level| &levels.level(level)[..]);
+            let runs = levels.level(0).chunks(1).chain(lower).map(|run| Lasting {
+                bytes: run.iter().map(|table| table.bytes).sum(),
+                keys: run.iter().map(|table| table.keys()).sum(),
+            });
+            let largest = runs.fold(apart, |most, run| Lasting {
+                bytes: most.bytes.max(run.bytes),
+                keys: most.keys.max(run.keys),
+            });
+            lasting.bytes += largest.bytes;
+            lasting.keys += largest.keys;
         }
         self.lasting.set(Some(lasting));
         lasting

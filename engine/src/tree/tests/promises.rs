@@ -379,6 +379,24 @@ fn what_is_written_over_and_over_is_counted_once() {
 }
 
 #[test]
+fn a_large_table_over_a_small_one_counts_whole() {
+    simulated(10, |directory| async move {
+        let mut fixture = Fixture::new(directory, tiny()).await;
+        for number in [0, 999] {
+            fixture.put(&key(number), &[1; 100]);
+        }
+        fixture.tree.flush().await.unwrap();
+        fixture.tree.settle().await.unwrap();
+        for number in 1..999 {
+            fixture.put(&key(number), &[2; 100]);
+        }
+        fixture.tree.flush().await.unwrap();
+        let size = fixture.tree.size();
+        assert!(size.lasting_keys >= 998 && size.lasting_bytes > 99_800, "{size:?}");
+    });
+}
+
+#[test]
 fn a_split_key_parts_the_bytes() {
     simulated(10, |directory| async move {
         let fixture = filled(directory, 1000).await;
