@@ -286,37 +286,37 @@ impl Version {
     }
 
     /// About what would be left after compaction: what is in a range that a lower level has tables
-    /// for counts as newer versions of what is there. It is at least the largest sorted run, which
-    /// has each key once. Too little where much is new and compaction is behind, and never what is
-    /// written over and over.
+    /// for counts as newer versions of what is there, unless one table has more than that. Too
+    /// little where much is new and compaction is behind, and never what is written over and over.
     pub(crate) fn lasting(&self) -> Lasting {
         if let Some(known) = self.lasting.get() {
             return known;
         }
         let mut lasting = Lasting::default();
         for levels in &self.families {
-            // The counted tables' ranges, which do not overlap: ends by starts.
-            let mut counted: BTreeMap<&[u8], &[u8]> = BTreeMap::new();
-            let mut apart = Lasting::default();
+            // The counted ranges, which do not overlap: ends and contents by starts.
+            let mut counted: BTreeMap<&[u8], (&[u8], Lasting)> = BTreeMap::new();
             for table in levels.0.iter().rev().flat_map(|tables| tables.iter()) {
-                let before = counted.range(..table.end.as_slice()).next_back();
-                if before.is_none_or(|(_, end)| *end <= table.first.as_slice()) {
-                    counted.insert(&table.first, &table.end);
-                    apart.bytes += table.bytes;
-                    apart.keys += table.keys();
+                let (mut first, mut end) = (table.first.as_slice(), table.end.as_slice());
+                let below = counted.range(..end).rev().take_while(|(_, (to, _))| *to > first);
+                let (mut starts, mut old) = (Vec::new(), Lasting::default());
+                for (start, (_, part)) in below {
+                    starts.push(*start);
+                    old.bytes += part.bytes;
+                    old.keys += part.keys;
                 }
+                let new =
+                    Lasting { bytes: old.bytes.max(table.bytes), keys: old.keys.max(table.keys()) };
+                if new == old {
+                    continue;
+                }
+                for (from, (to, _)) in starts.iter().filter_map(|it| counted.remove_entry(it)) {
+                    (first, end) = (first.min(from), end.max(to));
+                }
+                counted.insert(first, (end, new));
+                lasting.bytes += new.bytes - old.bytes;
+                lasting.keys += new.keys - old.keys;
             }
-            let lower = (1..=LAST_LEVEL).map(|level| &levels.level(level)[..]);
-            let runs = levels.level(0).chunks(1).chain(lower).map(|run| Lasting {
-                bytes: run.iter().map(|table| table.bytes).sum(),
-                keys: run.iter().map(|table| table.keys()).sum(),
-            });
-            let largest = runs.fold(apart, |most, run| Lasting {
-                bytes: most.bytes.max(run.bytes),
-                keys: most.keys.max(run.keys),
-            });
-            lasting.bytes += largest.bytes;
-            lasting.keys += largest.keys;
         }
         self.lasting.set(Some(lasting));
         lasting
