@@ -159,8 +159,10 @@ impl Planner<'_> {
                 }
             }
         }
-        // Some stores are still to lose their replicas, and the region has to wait with them.
-        let is_waiting = goal.stores().any(|store| !self.view.fits(&goal, store, of_region));
+        // Some stores are still to lose their replicas, and the region has to wait with them. Or an
+        // administrator has added the extra ones.
+        let is_waiting = self.is_held(region)
+            || goal.stores().any(|store| !self.view.fits(&goal, store, of_region));
         while goal.count() > wanted && !is_waiting {
             let Some(worst) = self.least_needed(&goal) else { break };
             goal.remove(worst);
@@ -169,10 +171,11 @@ impl Planner<'_> {
         (goal, why)
     }
 
-    /// Learners that lag, though an operator for the region has ended in vain a short time ago.
+    /// Learners that lag, though an operator for the region has ended in vain a short time ago. An
+    /// administrator's change also ends an operator, and its learners have only just begun.
     fn stuck_learners(&self, now: &Placement, region: RegionId) -> Vec<StoreId> {
-        let has_failed =
-            self.view.placed.get(&region).is_some_and(|placed| placed.cooldown.lasts(self.now));
+        let has_failed = !self.is_held(region)
+            && self.view.placed.get(&region).is_some_and(|placed| placed.cooldown.lasts(self.now));
         let is_stuck = |learner: &StoreId| has_failed && self.lags(region, *learner);
         now.learners().filter(is_stuck).collect()
     }

@@ -375,6 +375,38 @@ fn a_repair_that_was_planned_before_an_administrators_change_does_not_undo_it() 
     assert_eq!(model.regions[&RegionId(1)].region.peers.len(), 5);
 }
 
+/// A region on six stores that an administrator has just changed.
+fn held(replicas: &str) -> Model {
+    let mut model = Model::new(Settings::default());
+    (1..=6).for_each(|id| model.store(id, ""));
+    model.region(1, GIB, replicas);
+    model.report();
+    model.view.hold(RegionId(1), model.now + Duration::from_hours(1), model.now);
+    model
+}
+
+#[test]
+fn a_repair_takes_no_sound_replica_that_an_administrator_has_added() {
+    let mut model = held("1* 2 3 4 5");
+    go_down(&mut model, 5);
+    model.plan();
+    let goal = &model.view.operators().next().unwrap().goal;
+    assert_eq!(goal.voters().map(|store| store.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
+}
+
+#[test]
+fn an_administrators_learner_that_lags_is_not_replaced() {
+    let mut model = held("1* 2");
+    let mut report = model.view.region(RegionId(1)).unwrap().clone();
+    report.region.peers[1].role = pinion_types::PeerRole::Learner;
+    report.region.epoch.conf_ver += 1;
+    report.pending = vec![report.region.peers[1].id];
+    model.view.report_region(report, model.now).unwrap();
+    model.view.cool_down(RegionId(1), model.now);
+    model.plan();
+    assert!(model.view.operators().next().unwrap().goal.has(StoreId(2)));
+}
+
 #[test]
 fn new_stores_get_their_share_of_data_and_leaders() {
     let mut model = Model::new(Settings::default());
