@@ -75,7 +75,7 @@ impl std::ops::Deref for ReadBuffer {
 
     fn deref(&self) -> &[u8] {
         match &self.0 {
-            Bytes::Real(bytes) => bytes.as_deref().unwrap_or_default(),
+            Bytes::Real(bytes) => bytes,
             Bytes::Simulated(bytes) => bytes,
         }
     }

@@ -4,7 +4,7 @@
 
 use futures_util::future::join_all;
 use futures_util::{AsyncReadExt, AsyncWriteExt};
-use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions};
+use pinion_runtime::fs::{ALIGNMENT, Buffer, File, OpenOptions};
 use pinion_runtime::machine;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use std::cell::Cell;
@@ -161,6 +161,69 @@ fn a_large_write_goes_in_pieces_while_small_ones_are_favoured() {
 /// The bytes of a stream. Their period is a prime, so a lost or repeated piece shows.
 fn pattern(len: usize) -> Vec<u8> {
     (0..251).cycle().take(len).collect()
+}
+
+/// A file with so many bytes of the [`pattern`]. It has no name any more.
+async fn pattern_file(len: usize) -> File {
+    let name = format!("read-{:x}", pinion_runtime::random_u64());
+    let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    std::fs::write(&path, pattern(len)).unwrap();
+    let file = OpenOptions::read().open(&path).await.unwrap();
+    file.sync_data().await.unwrap();
+    std::fs::remove_file(path).unwrap();
+    file
+}
+
+#[test]
+fn more_reads_than_the_ring_has_room_for_bring_their_own_bytes() {
+    machine::block_on(async {
+        let (file, bytes) = (pattern_file(300_000).await, pattern(300_000));
+        // Some reads are large, some cross the end of the file, and some begin after it.
+        let read = async |number: usize| {
+            let (start, len) = (number * 509, number * 7919 % 70_000);
+            let wanted = bytes.get(start..bytes.len().min(start + len)).unwrap_or_default();
+            assert!(*file.read_at(start as u64, len).await.unwrap() == *wanted, "read {number}");
+        };
+        join_all((0..600).map(read)).await;
+    })
+    .unwrap();
+}
+
+#[test]
+fn reads_that_nobody_waits_for_leave_later_ones_alone() {
+    machine::block_on(async {
+        let (file, bytes) = (pattern_file(1 << 16).await, pattern(1 << 16));
+        for turn in 0..300 {
+            // The read is still queued, or the kernel has it, or it has ended.
+            let mut unwanted = Box::pin(file.read_at(1, 5000));
+            assert!(futures_util::poll!(&mut unwanted).is_pending());
+            match turn % 3 {
+                0 => {}
+                1 => pinion_runtime::after_ready_tasks().await,
+                _ => pinion_runtime::sleep(Duration::from_micros(300)).await,
+            }
+            drop(unwanted);
+            assert!(*file.read_at(turn as u64, 5000).await.unwrap() == bytes[turn..turn + 5000]);
+        }
+    })
+    .unwrap();
+}
+
+#[test]
+fn a_read_reaches_an_idle_disk_before_the_next_task_runs() {
+    let bytes_asked = || {
+        let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
+        let count = counts.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+        count.unwrap().parse::<usize>().unwrap()
+    };
+    machine::block_on(async move {
+        let (file, before) = (pattern_file(ALIGNMENT).await, bytes_asked());
+        let reading = pinion_runtime::spawn(async move { file.read_at(0, ALIGNMENT).await });
+        let next = pinion_runtime::spawn(async move { bytes_asked() });
+        assert!(next.await >= before + ALIGNMENT);
+        assert_eq!(reading.await.unwrap().len(), ALIGNMENT);
+    })
+    .unwrap();
 }
 
 /// Many connections at once share reads and writes, whose buffers have 1,024 bytes.

@@ -1,13 +1,15 @@
 //! Files by direct input and output; metadata work on the executor's helper thread.
 
-use super::device;
+use super::{device, ring};
 use crate::Instant;
 use crate::fs::{ALIGNMENT, DirEntry, OpenOptions};
 use glommio::io::DmaFile;
 use pinion_types::map::HashMap;
 use rustix::fs::{MemfdFlags, Mode, OFlags, fstat, memfd_create};
+use std::alloc::Layout;
 use std::cell::{Cell, RefCell};
 use std::io;
+use std::ops::{Deref, Range};
 use std::os::fd::{AsRawFd, BorrowedFd};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -24,6 +26,8 @@ const END_WAIT: Duration = Duration::from_micros(100);
 /// write, which takes as long as there is data in it.
 const PIECE_BYTES: usize = 64 << 10;
 const PIECE_PAUSE: Duration = Duration::from_millis(1);
+/// Bytes of a read that a caller is likely to wait for. Larger ones use glommio's buffers.
+const SMALL_READ_BYTES_MAX: usize = 64 << 10;
 
 thread_local! {
     /// Until when small reads and writes are favoured.
@@ -40,8 +44,29 @@ pub(crate) fn buffer(len: usize) -> Buffer {
     glommio::allocate_dma_buffer_global(len)
 }
 
-/// What a read brought; `None` when it brought nothing.
-pub(crate) type ReadBuffer = Option<glommio::io::ReadResult>;
+/// What a read brought.
+pub(crate) struct ReadBuffer {
+    sectors: Sectors,
+    /// The bytes that were asked for. They may lie beyond those that were read.
+    wanted: Range<usize>,
+}
+
+enum Sectors {
+    Glommio(glommio::io::ReadResult),
+    Ring(ring::ReadBytes),
+}
+
+impl Deref for ReadBuffer {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        let read: &[u8] = match &self.sectors {
+            Sectors::Glommio(read) => read,
+            Sectors::Ring(read) => read,
+        };
+        read.get(self.wanted.start..self.wanted.end.min(read.len())).unwrap_or_default()
+    }
+}
 
 /// Opens the file at `path` for direct input and output.
 pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> {
@@ -185,12 +210,13 @@ impl File {
         let start = offset - offset % self.read_alignment as u64;
         let before = usize::try_from(offset - start).map_err(io::Error::other)?;
         let aligned = (before + len).next_multiple_of(self.read_alignment);
-        let result = transfer(self.inner.read_at_aligned(start, aligned)).await?;
-        let got = result.len().saturating_sub(before).min(len);
-        Ok((got > 0).then(|| {
-            glommio::io::ReadResult::slice(&result, before, got)
-                .expect("the slice lies within what was read")
-        }))
+        let sectors = if (1..=SMALL_READ_BYTES_MAX).contains(&aligned) && ring::is_one() {
+            let layout = Layout::from_size_align(aligned, ALIGNMENT).map_err(io::Error::other)?;
+            Sectors::Ring(ring::Read::new(descriptor(&self.inner), start, layout).await?)
+        } else {
+            Sectors::Glommio(transfer(self.inner.read_at_aligned(start, aligned)).await?)
+        };
+        Ok(ReadBuffer { sectors, wanted: before..before + len })
     }
 
     pub(crate) async fn write_at(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {

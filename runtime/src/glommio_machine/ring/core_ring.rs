@@ -1,6 +1,7 @@
 //! The one ring of a core that the kernel knows, behind those that glommio sees.
 
 use super::guest::{Completion, GuestRing, Parameters, Submission};
+use super::reads::{self, Reads};
 use super::sockets::{self, Sockets};
 use io_uring::types::{CancelBuilder, SubmitArgs, Timespec};
 use io_uring::{IoUring, opcode, squeue};
@@ -42,6 +43,7 @@ pub(super) struct CoreRing {
     operations: Vec<u64>,
     begun: u32,
     pub(super) sockets: Sockets,
+    pub(super) reads: Reads,
     /// When the kernel's timeouts end, the next one last. Unlike the timeout of a wait, an alarm
     /// stays set from one wait to the next: on a virtual machine the host has to serve each change
     /// of the processor's next timer.
@@ -95,6 +97,7 @@ impl CoreRing {
             operations: Vec::new(),
             begun: 0,
             sockets: Sockets::default(),
+            reads: Reads::default(),
             alarms: Vec::new(),
             alarm_time: Box::default(),
             has_news: false,
@@ -262,15 +265,17 @@ impl CoreRing {
         pushed.expect("there is room for all submissions of one of glommio's rings");
     }
 
-    /// Moves the queued operations of sockets to the kernel's ring, in their order.
-    fn queue_sockets(&mut self) -> io::Result<()> {
-        while let Some(entry) = self.sockets.queued.front() {
-            // SAFETY: `sockets` keeps the operation's buffer until it has its completion, and leaks
-            // the buffer if it is dropped before.
-            if unsafe { self.kernel.submission().push(entry) }.is_ok() {
-                self.sockets.queued.pop_front();
-            } else if self.kernel.submit()? == 0 {
-                return Err(io::Error::from_raw_os_error(libc::EAGAIN));
+    /// Moves the queued reads and operations of sockets to the kernel's ring, in their order.
+    fn queue_own(&mut self) -> io::Result<()> {
+        for queued in [&mut self.reads.queued, &mut self.sockets.queued] {
+            while let Some(entry) = queued.front() {
+                // SAFETY: `reads` and `sockets` keep the operation's buffer until it has its
+                // completion, and leak the buffer if they are dropped before.
+                if unsafe { self.kernel.submission().push(entry) }.is_ok() {
+                    queued.pop_front();
+                } else if self.kernel.submit()? == 0 {
+                    return Err(io::Error::from_raw_os_error(libc::EAGAIN));
+                }
             }
         }
         Ok(())
@@ -288,8 +293,8 @@ impl CoreRing {
         // The kernel may have more for this thread than it could write into the ring.
         let is_asked = submissions.taskrun() || submissions.cq_overflow();
         drop(submissions);
-        if is_asked || !self.sockets.queued.is_empty() {
-            self.queue_sockets()?;
+        if is_asked || !self.sockets.queued.is_empty() || !self.reads.queued.is_empty() {
+            self.queue_own()?;
             self.kernel.submit()?;
         }
         loop {
@@ -300,7 +305,7 @@ impl CoreRing {
             }
             // A socket is not read again before its task has run, and a write is repeated only
             // after the kernel has reported room. So this loop ends.
-            self.queue_sockets()?;
+            self.queue_own()?;
             self.kernel.submit()?;
         }
     }
@@ -315,6 +320,10 @@ impl CoreRing {
                 sockets::TAG => {
                     let place = u32::try_from(id).expect("it is the low half");
                     self.has_news |= self.sockets.complete(place, result, is_last);
+                }
+                reads::TAG => {
+                    let place = u32::try_from(id).expect("it is the low half");
+                    self.has_news |= self.reads.complete(place, result);
                 }
                 ALARM => {
                     self.alarms.pop();
@@ -422,8 +431,8 @@ impl CoreRing {
     /// which glommio leaves its tasks to look at its rings.
     pub(super) fn before_task(&mut self) {
         // What the kernel does not take now it is offered again before the next task.
-        if !self.kernel.submission().is_empty() || self.sockets.is_due() {
-            let _ = self.queue_sockets();
+        if !self.kernel.submission().is_empty() || self.sockets.is_due() || self.reads.is_due() {
+            let _ = self.queue_own();
             let _ = self.kernel.submit();
         }
         // glommio runs all ready tasks before it sleeps.
@@ -446,12 +455,13 @@ impl CoreRing {
     /// operation may still be under way.
     pub(super) fn stop(&mut self) -> bool {
         let deadline = Instant::now() + END_WAIT;
-        let _ = self.queue_sockets();
+        let _ = self.queue_own();
         let _ = self.kernel.submit();
         // That there is none is no error here.
         let _ = self.kernel.submitter().register_sync_cancel(None, CancelBuilder::any());
         while self.take_completions().is_ok() {
-            if self.operations.iter().all(|&known| known == 0) && self.sockets.is_idle() {
+            let is_idle = self.sockets.is_idle() && self.reads.is_idle();
+            if is_idle && self.operations.iter().all(|&known| known == 0) {
                 return true;
             }
             let left = deadline.saturating_duration_since(Instant::now());

@@ -6,8 +6,8 @@
 //! through functions of its own, and a binary that is linked with `--wrap` for them (`link.rs`)
 //! calls the functions here instead. They give glommio rings that are only memory ([`guest`]), keep
 //! its timers themselves, and hand the rest to one ring of the kernel's ([`core_ring`]). A turn
-//! then takes one system call, and none while there is other work. Connected sockets use that ring
-//! directly ([`stream`], [`sockets`]).
+//! then takes one system call, and none while there is other work. Connected sockets
+//! ([`stream`], [`sockets`]) and small reads of files ([`reads`]) use that ring directly.
 //!
 //! The seam is the kernel's interface, which does not change: a newer glommio may use other
 //! operations, and they go to the kernel as they are. Its third ring, for devices that are polled,
@@ -18,11 +18,13 @@
 
 mod core_ring;
 mod guest;
+mod reads;
 mod sockets;
 mod stream;
 
 use core_ring::CoreRing;
 use guest::Parameters;
+pub(super) use reads::{Read, ReadBytes};
 use std::cell::RefCell;
 use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::io;
