@@ -138,6 +138,12 @@ impl LinkSender {
         self
     }
 
+    /// Lets a few urgent messages wait for each of so many regions, even if they exceed
+    /// [`LinkLimits::urgent_bytes_max`].
+    pub fn make_room_for(&self, regions: usize) {
+        self.0.0.state.borrow_mut().queue.regions = regions;
+    }
+
     /// Sends a sign of life. It is dropped if the link is down or carries no frames.
     pub fn send_liveness(&self, liveness: Liveness) {
         let mut state = self.0.0.state.borrow_mut();

@@ -21,6 +21,9 @@ const MESSAGE_ENTRIES_MAX: usize = ENTRIES_MAX as usize / 2;
 const REPLACED_AMONG: usize = 8;
 /// Leaders for which the last acknowledgement is remembered. With one more, all are forgotten.
 const ACKNOWLEDGED_MAX: usize = 1024;
+/// Bytes of urgent messages that may wait for each region: about four messages. One tick makes a
+/// heartbeat for each region, and a fixed bound would drop those of the same regions every time.
+const URGENT_BYTES_PER_REGION: usize = 1536;
 
 /// Whom a message is for.
 pub(super) type Receiver = (RegionId, PeerId);
@@ -32,6 +35,8 @@ pub(super) struct Queue {
     large: Lane,
     /// What was last acknowledged to each leader.
     acknowledged: HashMap<Receiver, (Term, LogIndex)>,
+    /// The number of regions that may send.
+    pub(super) regions: usize,
 }
 
 /// One queue.
@@ -68,7 +73,8 @@ impl Queue {
         let bytes = region_message_words(&message) * 8;
         let is_hurried = !is_empty_append(&message) && !self.repeats_acknowledgement(&message);
         let (lane, bytes_max) = if is_urgent(&message) {
-            (&mut self.urgent, limits.urgent_bytes_max)
+            let of_regions = self.regions.saturating_mul(URGENT_BYTES_PER_REGION);
+            (&mut self.urgent, limits.urgent_bytes_max.max(of_regions))
         } else {
             (&mut self.large, limits.queue_bytes_max)
         };
@@ -311,6 +317,16 @@ mod tests {
         let batches = std::iter::from_fn(|| Some(queue.take(true, true, &limits)));
         let batches: Vec<_> = batches.take(4).map(|batch| indexes(&batch)).collect();
         assert_eq!(batches, [vec![1], vec![2, 3, 4], vec![5], vec![6]]);
+    }
+
+    #[test]
+    fn a_heartbeat_and_a_response_of_each_region_fit_however_many_there_are() {
+        let (mut queue, limits) =
+            (Queue { regions: 10_000, ..Queue::default() }, LinkLimits::default());
+        let kinds = [MessageKind::Heartbeat, MessageKind::HeartbeatResponse].into_iter().cycle();
+        let fits = |kind: &MessageKind| queue.push(message(*kind, 0, 0), &limits).is_ok();
+        let count = kinds.take(100_000).take_while(fits).count();
+        assert!((20_000..100_000).contains(&count), "{count} messages");
     }
 
     #[test]

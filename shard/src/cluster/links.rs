@@ -105,7 +105,10 @@ impl Shard {
     /// message is lost: Raft sends it again with the next heartbeat.
     pub(crate) fn send_message(&self, core: CoreId, message: RegionMessage) {
         match self.link(message.to.store, core) {
-            Some(link) => link.send(message),
+            Some(link) => {
+                link.make_room_for(self.0.regions.count());
+                link.send(message);
+            }
             None => log::debug!("store {} is not known yet", message.to.store),
         }
     }

@@ -51,6 +51,11 @@ impl Regions {
         self.peers.borrow().get(&id).cloned()
     }
 
+    /// The number of peers.
+    pub(crate) fn count(&self) -> usize {
+        self.peers.borrow().len()
+    }
+
     /// Starts to load a peer into the processor's cache.
     pub(crate) fn prefetch(&self, id: RegionId) {
         if let Some(peer) = self.peers.borrow().get(&id) {
