@@ -17,7 +17,11 @@ impl Shard {
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
             pinion_runtime::pause(self.0.limits.raft.tick).await;
             let signs = self.0.liveness.tick(&self);
-            for peer in self.0.regions.awake().iter().take(ticked_max) {
+            let awake = self.0.regions.awake();
+            for (done, peer) in awake.iter().take(ticked_max).enumerate() {
+                if let Some(next) = awake.get(done + 1) {
+                    pinion_runtime::prefetch_all(&**next);
+                }
                 self.tick_peer(peer);
             }
             // The turn that sends the heartbeats is queued first, so both share a frame.

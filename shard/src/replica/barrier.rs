@@ -76,7 +76,7 @@ impl Reads {
 impl Peer {
     /// Whether a read that begins now may be answered from the tree as it is.
     pub(crate) fn reads_at_once(&self) -> bool {
-        self.note_use();
+        self.note_read();
         self.is_readable()
     }
 

@@ -1,7 +1,8 @@
 //! Quiet regions: an idle region gets no ticks and sends no messages.
 //!
-//! 1. A leader that was idle for [`IDLE_ELECTIONS`] election timeouts turns its heartbeats into
-//!    *offers*. An offer names the end of the log, and the liveness epoch of the leader's store.
+//! 1. A leader that has had no read for a while, and no other work for a moment, turns its
+//!    heartbeats into *offers*. An offer names the end of the log, and the liveness epoch of the
+//!    leader's store.
 //! 2. A follower that has applied that log accepts in its response, and is quiet.
 //! 3. The leader is quiet when all followers have accepted, except those on dead stores.
 //!
@@ -23,9 +24,12 @@ use pinion_raft::{Message, MessageKind};
 use pinion_types::{LogIndex, PeerId, StoreId, Term};
 use std::cell::{Cell, RefCell};
 
-/// Election timeouts without a call after which a region goes quiet. Too few: more reads wait a
-/// round trip for a new lease. Too many: regions with rare calls never go quiet.
-const IDLE_ELECTIONS: usize = 2;
+/// Election timeouts without a read after which a region goes quiet. Too few: more reads wait a
+/// round trip for a new lease. Too many: regions with rare reads never go quiet.
+const UNREAD_ELECTIONS: usize = 2;
+/// The part of an election timeout without other work after which it does. A write to a quiet
+/// region waits for nothing, so the heartbeats need only cost as much as going quiet and waking.
+const IDLE_PART: usize = 3;
 
 /// The term and the lease stamp of a heartbeat. Later heartbeats have greater ones.
 type HeartbeatId = (Term, u64);
@@ -35,7 +39,9 @@ type HeartbeatId = (Term, u64);
 pub(super) struct Quiet {
     /// The peer's number in the roster while it is quiet; 0 while it is awake.
     number: Cell<u64>,
+    /// Ticks since the last work of any kind, and since the last read.
     idle_ticks: Cell<usize>,
+    unread_ticks: Cell<usize>,
     is_offering: Cell<bool>,
     /// The offers whose followers are not known to be awake again.
     offers: RefCell<Vec<Offer>>,
@@ -74,13 +80,19 @@ impl Peer {
         self.revoke_offers(|_| true);
     }
 
-    /// Keeps the peer from going quiet for a while. Does not wake it.
-    pub(super) fn note_use(&self) {
+    /// Keeps the peer from going quiet for a while, so that its lease lasts. Does not wake it.
+    pub(super) fn note_read(&self) {
+        self.quiet.unread_ticks.set(0);
+        self.note_use();
+    }
+
+    /// Keeps the peer from going quiet for a moment. Does not wake it.
+    fn note_use(&self) {
         self.quiet.idle_ticks.set(0);
         self.quiet.is_offering.set(false);
     }
 
-    /// Wakes the peer, and keeps it awake for a while. Its next turn wakes the other members.
+    /// Wakes the peer, and keeps it awake for a moment. Its next turn wakes the other members.
     pub(crate) fn wake(&self) {
         self.note_use();
         if self.is_asleep() {
@@ -98,6 +110,8 @@ impl Peer {
     fn go_quiet(&self) {
         if !self.is_asleep() {
             self.quiet.number.set(self.roster.set_quiet(self.id));
+            // A follower counts no ticks from now on, and may be elected when it wakes.
+            self.quiet.unread_ticks.set(usize::MAX);
         }
     }
 
@@ -136,7 +150,9 @@ impl Peer {
             offer.ticks > election_ticks || self.is_mute()
         });
         self.quiet.idle_ticks.update(|ticks| ticks.saturating_add(1));
-        let is_idle = self.quiet.idle_ticks.get() > IDLE_ELECTIONS * election_ticks;
+        self.quiet.unread_ticks.update(|ticks| ticks.saturating_add(1));
+        let is_idle = self.quiet.idle_ticks.get() > election_ticks.div_ceil(IDLE_PART)
+            && self.quiet.unread_ticks.get() > UNREAD_ELECTIONS * election_ticks;
         let offers = is_idle && self.may_offer();
         let has_offered = self.quiet.is_offering.replace(offers);
         if offers && !has_offered {
@@ -226,6 +242,9 @@ impl Peer {
     /// Wakes the peer for an incoming message, or lets it accept an offer.
     pub(super) fn note_message(&self, message: &Message) {
         self.note_answer(message);
+        if message.kind == MessageKind::ReadIndex {
+            self.note_read();
+        }
         match message.kind {
             MessageKind::Heartbeat if self.accepts(message) => self.go_quiet(),
             MessageKind::HeartbeatResponse if message.index != LogIndex(0) || !self.is_asleep() => {

@@ -122,6 +122,45 @@ fn an_entry_costs_two_messages_for_each_follower_and_regions_share_frames() {
 }
 
 #[test]
+fn a_write_wakes_a_region_for_a_few_heartbeats_and_a_read_for_a_second() {
+    with_regions(64, async |cluster, client, keys| {
+        let cost = async |work| {
+            let until_quiet = async {
+                Box::into_pin(work).await;
+                sleep(WITHIN).await;
+            };
+            sent_during(cluster, until_quiet).await.0
+        };
+        type Work<'a> = Box<dyn Future<Output = ()> + 'a>;
+        let idle = cost(Box::new(async {}) as Work<'_>).await;
+        // A round of heartbeats takes four messages, and so does an entry.
+        let rounds = |messages: u64| (messages - idle) / (64 * 4);
+        let written = rounds(cost(Box::new(put_all(client, keys))).await);
+        assert!(written <= 7, "{written} rounds");
+        let read = async { drop(client.batch_get(FAMILY, keys).await.unwrap()) };
+        let read = rounds(cost(Box::new(read)).await);
+        assert!(read >= 10, "{read} rounds");
+    });
+}
+
+#[test]
+fn a_new_client_looks_up_the_regions_of_a_batch_in_few_round_trips() {
+    with_regions(128, async |cluster, client, keys| {
+        client.batch_get(FAMILY, keys).await.unwrap();
+        let time_of = async |step| {
+            let (client, begun) = (connect(cluster).await, now());
+            for some in keys.chunks(step) {
+                assert_eq!(client.batch_get(FAMILY, some).await.unwrap().first_error(), None);
+            }
+            begun.elapsed()
+        };
+        // A key alone takes two round trips.
+        let (together, alone) = (time_of(keys.len()).await, time_of(1).await);
+        assert!(together * 8 < alone, "{together:?} and {alone:?} of simulated time");
+    });
+}
+
+#[test]
 fn a_quiet_region_elects_a_leader_when_its_store_dies() {
     tell(async |story| {
         story.cluster.cut_power(1);
