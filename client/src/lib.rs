@@ -23,6 +23,7 @@ mod cache;
 mod cluster;
 mod error;
 mod handle;
+mod lookup;
 mod options;
 mod pool;
 mod raw;

@@ -160,16 +160,19 @@ impl Cluster {
     async fn by_region(
         &self,
         operations: &Operations,
-        indexes: impl Iterator<Item = usize>,
+        indexes: impl Iterator<Item = usize> + Clone,
     ) -> Result<Vec<Part>, Failure> {
         let mut parts: Vec<Part> = Vec::new();
         let mut places: HashMap<RegionId, usize> = HashMap::default();
         let (mut buffer, mut last) = (Vec::new(), 0);
+        let mut unasked = Some(indexes.clone());
         for index in indexes {
             let stored = Zone::Raw.stored_in(operations.at(index).key, &mut buffer);
             // Neighbours in a list are often neighbours in the keyspace.
             if !parts.get(last).is_some_and(|(entry, _)| entry.region.contains(stored)) {
-                let entry = self.locate(stored).await?;
+                let stored_key = |index| Zone::Raw.stored(operations.at(index).key);
+                let all = || unasked.take().into_iter().flatten().map(stored_key).collect();
+                let entry = self.locate_among(stored, all).await?;
                 last = *places.entry(entry.region.id).or_insert(parts.len());
                 if last == parts.len() {
                     parts.push((entry, Vec::new()));

@@ -8,6 +8,7 @@ use pinion_capnp::txn::{Header, InRegion, TxnKv};
 use pinion_runtime::now;
 use pinion_txn::read::KnownTransactions;
 use pinion_types::TxnRefusal;
+use pinion_types::map::HashMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -73,20 +74,26 @@ impl Cluster {
     /// Parts things by the regions of their stored keys. Their order within a region stays.
     pub(super) async fn part_by_region<T>(
         &self,
-        things: impl IntoIterator<Item = T>,
+        things: Vec<T>,
         stored: impl Fn(&T) -> &[u8],
     ) -> Result<Vec<Part<T>>, Failure> {
         let mut parts: Vec<Part<T>> = Vec::new();
-        for thing in things {
+        let mut places: HashMap<*const Entry, usize> = HashMap::default();
+        let (mut things, mut has_asked, mut last) = (things.into_iter(), false, 0);
+        while let Some(thing) = things.next() {
             let key = stored(&thing);
-            let known = parts.iter().position(|(entry, _)| entry.region.contains(key));
-            match known {
-                Some(place) => parts[place].1.push(thing),
-                None => {
-                    let entry = self.locate(key).await?;
-                    parts.push((entry, vec![thing]));
+            if !parts.get(last).is_some_and(|(entry, _)| entry.region.contains(key)) {
+                let rest = || match std::mem::replace(&mut has_asked, true) {
+                    true => Vec::new(),
+                    false => things.as_slice().iter().map(|it| stored(it).to_vec()).collect(),
+                };
+                let entry = self.locate_among(key, rest).await?;
+                last = *places.entry(Rc::as_ptr(&entry)).or_insert(parts.len());
+                if last == parts.len() {
+                    parts.push((entry, Vec::new()));
                 }
             }
+            parts[last].1.push(thing);
         }
         Ok(parts)
     }
