@@ -20,9 +20,6 @@ use std::task::{Context, Poll, Waker};
 
 /// The highest byte of `user_data`, for all reads. The low half is the read's place.
 pub(super) const TAG: u64 = 0xfd << 56;
-/// Reads wait for others until they are one in so many of those that the kernel has. Too small: the
-/// disk runs out of work. Too large: more system calls.
-const SUBMITTED_PER_QUEUED: usize = 2;
 
 /// Aligned memory. It dereferences to the bytes that were read.
 pub(crate) struct ReadBytes {
@@ -75,10 +72,11 @@ pub(super) struct Reads {
 }
 
 impl Reads {
-    /// Whether the kernel must hear of the queued reads before the next task runs.
+    /// Whether the kernel must hear of the queued reads before the next task runs. They wait for
+    /// others as long as the kernel has more reads than are queued.
     pub(super) fn is_due(&self) -> bool {
         let queued = self.queued.len();
-        queued > 0 && queued * SUBMITTED_PER_QUEUED >= self.open - queued
+        queued > 0 && queued >= self.open - queued
     }
 
     /// Whether no read refers to a buffer.
