@@ -172,6 +172,10 @@ impl Cluster {
                 connection.ask(&admin::FindRegion { stored_key: stored.to_vec() }).await
             };
             let answers = self.ask_around(ask, |info| info.is_leader).await;
+            if answers.is_err() {
+                // The region may be on stores that have joined since the list was read.
+                self.learn_stores().await;
+            }
             let answers = answers.map_err(|error| Failure::Again(error, Pause::Growing))?;
             let rank = |info: &RegionInfo| {
                 let epoch = info.region.epoch;

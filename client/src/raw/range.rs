@@ -36,6 +36,7 @@ impl Cluster {
         check_range(&scan.start, &scan.end)?;
         let mut retry = self.retry();
         let (mut page, begun) = (Page::default(), pinion_runtime::now());
+        let bytes_max = scan.bytes_max;
         while scan.limit > 0 {
             let (region, got) = match self.scan_region(&scan, &retry).await {
                 Ok(got) => got,
@@ -49,7 +50,8 @@ impl Cluster {
             }
             scan.limit -= got.pairs.len().min(scan.limit);
             let bytes = page.pairs.size_bytes();
-            let is_full = bytes >= if scan.bytes_max == 0 { PAGE_BYTES } else { scan.bytes_max };
+            let is_full = bytes >= if bytes_max == 0 { PAGE_BYTES } else { bytes_max };
+            scan.bytes_max = bytes_max.saturating_sub(bytes);
             // Within a region only a limit ends a scan before the end of what it was asked for.
             let is_limited = got.resume.is_some();
             let Some(next) = got.resume.or_else(|| next_border(&scan, &region)) else {
