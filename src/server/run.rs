@@ -7,6 +7,7 @@ use crate::cli::exit;
 use crate::config::Config;
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select};
+use pinion_gateway::Gateway;
 use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
 use pinion_runtime::net::TcpListener;
@@ -404,6 +405,7 @@ fn accept(
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
+    Gateway::attach(shard, &limits.connection);
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);
     if let Some(reporter) = reporter {
         reporter.start(shard);

@@ -21,6 +21,7 @@ mod events;
 mod fixtures;
 mod founding;
 mod full_disk;
+mod gateway;
 mod inspect;
 mod large_calls;
 mod process;

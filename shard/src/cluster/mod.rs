@@ -4,6 +4,7 @@
 //! - [`membership`]: changes of a region's members; `stale_peer`: how a removed peer finds out;
 //! - `quiet_leaders`: confirms them without waking their regions;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
+//! - [`own_client`]: the store as a client of its cluster;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores.
 
 pub(crate) mod join_list;
@@ -14,6 +15,7 @@ pub mod membership;
 pub(crate) mod message_checks;
 mod messages;
 pub(crate) mod metadata;
+pub mod own_client;
 pub(crate) mod quiet_leaders;
 pub(crate) mod stale_peer;
 pub(crate) mod store_list;

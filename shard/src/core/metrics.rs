@@ -388,6 +388,8 @@ impl Shard {
         }
         let in_progress = self.0.admission.calls();
         samples.level("calls_in_progress", "Calls without an answer yet", in_progress);
+        let forwarded = self.0.forwarding.forwarded();
+        samples.count("calls_forwarded_total", "Calls passed on to their leaders", forwarded);
     }
 
     fn add_connections(&self, samples: &mut Samples) {

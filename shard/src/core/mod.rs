@@ -8,6 +8,7 @@
 //!   with other stores;
 //! - `liveness`: which stores are live; `survey`: facts about the peers, for periodic work;
 //! - [`admission`], [`checks`]: which calls may run;
+//! - [`forwarding`]: the way of calls whose regions other cores lead;
 //! - `disk_reads`: which calls may read from disk;
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
@@ -27,6 +28,7 @@ pub(crate) mod event;
 mod events;
 mod expected_keys;
 mod failure;
+pub mod forwarding;
 mod group_commit;
 pub mod health;
 pub(crate) mod links;

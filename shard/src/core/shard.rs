@@ -5,6 +5,7 @@ use crate::core::backlog::Backlog;
 use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
 use crate::core::expected_keys::ExpectedKeys;
+use crate::core::forwarding::Forwarding;
 use crate::core::group_commit::Gathering;
 use crate::core::links::Links;
 use crate::core::liveness::FailureDetector;
@@ -44,6 +45,7 @@ pub(crate) struct Inner {
 
     pub(crate) limits: ShardLimits,
     pub(crate) admission: Rc<Admission>,
+    pub(crate) forwarding: Forwarding,
     pub(crate) regions: Regions,
     pub(crate) turns: Turns,
     pub(crate) writes: Writes,
@@ -55,7 +57,7 @@ pub(crate) struct Inner {
     pub(crate) log_loss: LogLoss,
     /// The connections of clients and of other stores, once the core accepts them.
     pub(crate) connections: OnceCell<Rc<Pool>>,
-    /// Calls in progress that other cores have sent here.
+    /// Calls in progress that other cores have sent here, or that this core has forwarded.
     pub(crate) calls_of_others: UnderWay,
     pub(crate) budgets: ReadBudgets,
     pub(crate) expected_keys: ExpectedKeys,
@@ -83,6 +85,7 @@ impl Shard {
 
             limits: parts.limits,
             admission: Admission::new(parts.limits.admission),
+            forwarding: Forwarding::new(parts.limits.admission),
             regions: parts.regions,
             turns: Turns::default(),
             writes: Writes::default(),

@@ -4,6 +4,7 @@
 mod accept;
 pub mod admin;
 
+mod forward;
 mod link;
 pub mod raw;
 mod raw_batch;

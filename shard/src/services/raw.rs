@@ -1,7 +1,7 @@
 //! Raw calls. A core checks the call, admits it, and passes it to the core that has the region.
 //! Calls with many operations are in `raw_batch`, compare-and-swap is in `raw_swap`, and what runs
 //! in tasks is in `tasks`. Gets that need no waiting are in `raw_lookup`, and the call for many
-//! regions is in `raw_each`.
+//! regions is in `raw_each`. Calls that other stores may have to answer are in `forward`.
 
 use crate::core::Shard;
 use crate::core::disk_reads::{Answer, Execution, GET_BYTES};
@@ -11,7 +11,7 @@ use crate::records::command;
 use crate::records::value;
 use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
 use crate::services::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
-use crate::services::{checks, raw_each, raw_lookup};
+use crate::services::{checks, forward, raw_each, raw_lookup};
 use bytes::Bytes;
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, ReadyGets};
@@ -66,6 +66,9 @@ impl RawService for Shard {
 
 impl Shard {
     async fn serve(&self, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
+        if let Some(forwarder) = forward::forwarder(self, &request) {
+            return Box::pin(forward::serve(self, forwarder, request, room)).await;
+        }
         let _admitted = self.admit(size_bytes(&request.call))?;
         if request.context.is_some() {
             return self.routed(&request, room, Answer::Sent).await;
@@ -557,7 +560,7 @@ fn reads(call: &RawCall) -> bool {
 }
 
 /// A key of the call. A call that is routed by this key has all its keys in one region.
-fn first_key(call: &RawCall) -> &[u8] {
+pub(super) fn first_key(call: &RawCall) -> &[u8] {
     match call {
         RawCall::Get { key, .. }
         | RawCall::Put { key, .. }
@@ -572,7 +575,7 @@ fn first_key(call: &RawCall) -> &[u8] {
     }
 }
 
-fn size_bytes(call: &RawCall) -> usize {
+pub(super) fn size_bytes(call: &RawCall) -> usize {
     match call {
         RawCall::Get { key, .. }
         | RawCall::Delete { key, .. }

@@ -78,7 +78,7 @@ impl Shard {
 /// Bytes of the values in an answer, if the call may be executed again for their sake. A batch that
 /// writes has checked them before it wrote. The previous value of a swap is the expected one, for
 /// which the connection was charged.
-fn answer_bytes(answer: &RawAnswer) -> usize {
+pub(super) fn answer_bytes(answer: &RawAnswer) -> usize {
     match answer {
         Ok(
             RawReply::Value(Some(value)) | RawReply::Swap { swapped: false, previous: Some(value) },

@@ -9,6 +9,7 @@
 //!    the GC safe point: one that leads already raises its clock before the mark, and a new one
 //!    hears the safe points from the oracle before it answers anything.
 
+use crate::cluster::own_client;
 use crate::cluster::quiet_leaders::Confirmations;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
@@ -17,8 +18,6 @@ use crate::system::oracle::wall_ms;
 use futures_util::future::join_all;
 use pinion_capnp::link::{CLEAN_RANGES_MAX, CleanReport};
 use pinion_capnp::txn::SafePointsReport;
-use pinion_client::Cluster;
-use pinion_runtime::net::resolve_all;
 use pinion_runtime::{now, pause};
 use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Refusal, Term, Timestamp};
@@ -179,7 +178,7 @@ impl Shard {
         if locks.is_empty() {
             return;
         }
-        let cluster = match self.as_client().await {
+        let cluster = match own_client::connect(self).await {
             Ok(cluster) => cluster,
             Err(error) => return log::warn!("old locks stay for now: {error}"),
         };
@@ -201,18 +200,6 @@ impl Shard {
                 Err(error) => log::debug!("the locks of {} stay for now: {error}", lock.start_ts),
             }
         }
-    }
-
-    async fn as_client(&self) -> Result<Cluster, pinion_client::Error> {
-        let known = self.0.links.records().into_iter().flat_map(|record| record.addresses);
-        let names: Vec<String> = self.own_addresses().into_iter().chain(known).collect();
-        let addresses = resolve_all(&names).await;
-        let addresses = addresses.map_err(|error| Refusal::Internal(error.to_string()))?;
-        let options = pinion_client::Options {
-            cluster: Some(self.cluster()),
-            ..pinion_client::Options::default()
-        };
-        Cluster::connect(&addresses, options).await
     }
 }
 

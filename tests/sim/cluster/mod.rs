@@ -38,6 +38,7 @@ mod coverage;
 mod disks;
 mod founding;
 mod garbage;
+mod gateway;
 mod group_commit;
 mod growth;
 mod healing;

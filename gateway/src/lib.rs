@@ -1,0 +1,42 @@
+//! Serves callers who do not know where regions are.
+//!
+//! A core answers a raw call without a context itself if it leads the call's region. It gives the
+//! others to its gateway, which is an ordinary client of the cluster. So forwarded calls find
+//! leaders, are divided by region and share calls as those of `pinion-client` do.
+//!
+//! Invariants:
+//! - A forwarded call has a context, so no store forwards it again.
+//! - A write whose outcome is unknown is answered with `undetermined`, and is not sent again.
+//! - Nothing is sent after the caller's deadline.
+
+mod client;
+mod raw;
+
+use client::LazyClient;
+use futures_util::future::LocalBoxFuture;
+use pinion_capnp::{Limits, RawAnswer, RawRequest};
+use pinion_shard::Shard;
+use pinion_shard::core::forwarding::{self, Forwarder};
+use std::rc::Rc;
+
+/// One core's way to the leaders of all regions.
+#[derive(Clone)]
+pub struct Gateway {
+    client: Rc<LazyClient>,
+    /// The largest message that the other stores are expected to take, in bytes.
+    message_bytes_max: usize,
+}
+
+impl Gateway {
+    /// Lets a core forward calls from now on. `limits` are those of its connections.
+    pub fn attach(shard: &Shard, limits: &Limits) {
+        let gateway = Self { client: Rc::default(), message_bytes_max: limits.message_bytes_max };
+        forwarding::install(shard, Box::new(gateway));
+    }
+}
+
+impl Forwarder for Gateway {
+    fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer> {
+        Box::pin(raw::forward(self.clone(), shard, request))
+    }
+}
