@@ -1,11 +1,13 @@
 //! Files and directories.
 //!
 //! Data goes directly between the device and aligned memory ([`Buffer`]); there is no page cache
-//! between. Metadata work (links, listings, removals) runs on a helper thread, never on the core's
-//! own.
+//! between, except on the portable machine where the file system has no direct I/O. Metadata work
+//! (links, listings, removals) runs on a helper thread, never on the core's own.
 
-use crate::glommio_machine::fs as real;
-use crate::sim::{self, fs as simulated};
+use crate::dispatch::{dispatch, per_machine};
+use crate::os;
+#[cfg(feature = "sim")]
+use crate::sim::fs as simulated;
 use std::io;
 use std::path::Path;
 
@@ -15,10 +17,7 @@ pub const ALIGNMENT: usize = 4096;
 /// Aligned memory for direct input and output.
 pub struct Buffer(Memory);
 
-enum Memory {
-    Real(real::Buffer),
-    Simulated(simulated::Buffer),
-}
+per_machine!(enum Memory = fs::Buffer);
 
 impl Buffer {
     /// `len` bytes with arbitrary content, `len` a multiple of [`ALIGNMENT`].
@@ -27,10 +26,9 @@ impl Buffer {
             len.is_multiple_of(ALIGNMENT) && len > 0,
             "direct buffers are whole blocks, not {len} bytes"
         );
-        if sim::is_simulated() {
-            Self(Memory::Simulated(simulated::Buffer::garbage(len)))
-        } else {
-            Self(Memory::Real(real::buffer(len)))
+        dispatch! {
+            real(machine) => Self(machine::fs::buffer(len).into()),
+            simulated => Self(simulated::Buffer::garbage(len).into()),
         }
     }
 
@@ -46,18 +44,18 @@ impl std::ops::Deref for Buffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        match &self.0 {
-            Memory::Real(buffer) => buffer.as_bytes(),
-            Memory::Simulated(buffer) => buffer,
+        dispatch! { Memory, &self.0;
+            real(buffer) => buffer.as_bytes(),
+            simulated(buffer) => buffer,
         }
     }
 }
 
 impl std::ops::DerefMut for Buffer {
     fn deref_mut(&mut self) -> &mut [u8] {
-        match &mut self.0 {
-            Memory::Real(buffer) => buffer.as_bytes_mut(),
-            Memory::Simulated(buffer) => buffer,
+        dispatch! { Memory, &mut self.0;
+            real(buffer) => buffer.as_bytes_mut(),
+            simulated(buffer) => buffer,
         }
     }
 }
@@ -65,19 +63,13 @@ impl std::ops::DerefMut for Buffer {
 /// What a read brought: at most as many bytes as were asked for, fewer at the end of the file.
 pub struct ReadBuffer(Bytes);
 
-enum Bytes {
-    Real(real::ReadBuffer),
-    Simulated(simulated::ReadBuffer),
-}
+per_machine!(enum Bytes = fs::ReadBuffer);
 
 impl std::ops::Deref for ReadBuffer {
     type Target = [u8];
 
     fn deref(&self) -> &[u8] {
-        match &self.0 {
-            Bytes::Real(bytes) => bytes,
-            Bytes::Simulated(bytes) => bytes,
-        }
+        dispatch!(Bytes, &self.0; bytes => bytes)
     }
 }
 
@@ -135,9 +127,9 @@ impl OpenOptions {
     /// Opens the file at `path` for direct input and output.
     pub async fn open(self, path: impl AsRef<Path>) -> io::Result<File> {
         let path = path.as_ref();
-        match sim::current() {
-            Some(here) => Ok(File(Handle::Simulated(simulated::open(here, self, path).await?))),
-            None => Ok(File(Handle::Real(real::open(self, path).await?))),
+        dispatch! {
+            real(machine) => Ok(File(machine::fs::open(self, path).await?.into())),
+            simulated(here) => Ok(File(simulated::open(here, self, path).await?.into())),
         }
     }
 }
@@ -145,16 +137,18 @@ impl OpenOptions {
 /// Favours this core's small reads and synced writes until then: large writes that are not synced
 /// go to the disk in pieces, with pauses between them. It has no effect on a simulated disk.
 pub fn favour_small_io(until: crate::Instant) {
-    if !sim::is_simulated() {
-        real::FAVOURED_UNTIL.set(until);
+    dispatch! {
+        real => os::pacing::FAVOURED_UNTIL.set(until),
+        simulated => (),
     }
 }
 
 /// Suspends [`favour_small_io`] for a moment, because callers wait for large writes to end.
 pub fn hurry_large_writes() {
     const HURRIED_FOR: std::time::Duration = std::time::Duration::from_millis(20);
-    if !sim::is_simulated() {
-        real::HURRIED_UNTIL.set(crate::now() + HURRIED_FOR);
+    dispatch! {
+        real => os::pacing::HURRIED_UNTIL.set(crate::now() + HURRIED_FOR),
+        simulated => (),
     }
 }
 
@@ -162,22 +156,13 @@ pub fn hurry_large_writes() {
 #[derive(Clone)]
 pub struct File(Handle);
 
-#[derive(Clone)]
-enum Handle {
-    Real(real::File),
-    Simulated(simulated::File),
-}
+per_machine!(#[derive(Clone)] enum Handle = fs::File);
 
 impl File {
     /// Reads up to `len` bytes at `offset`, neither of which need be aligned (aligned ones cost
     /// less). Fewer come back only at the end of the file.
     pub async fn read_at(&self, offset: u64, len: usize) -> io::Result<ReadBuffer> {
-        match &self.0 {
-            Handle::Real(file) => Ok(ReadBuffer(Bytes::Real(file.read_at(offset, len).await?))),
-            Handle::Simulated(file) => {
-                Ok(ReadBuffer(Bytes::Simulated(file.read_at(offset, len).await?)))
-            }
-        }
+        dispatch!(Handle, &self.0; file => Ok(ReadBuffer(file.read_at(offset, len).await?.into())))
     }
 
     /// Writes the whole buffer at `offset`, a multiple of [`ALIGNMENT`]; gives the buffer back for
@@ -190,31 +175,27 @@ impl File {
             offset.is_multiple_of(ALIGNMENT as u64),
             "direct writes begin on a block, not at {offset}"
         );
-        match (&self.0, buffer.0) {
-            (Handle::Real(file), Memory::Real(memory)) => {
-                Ok(Buffer(Memory::Real(file.write_at(memory, offset).await?)))
-            }
-            (Handle::Simulated(file), Memory::Simulated(memory)) => {
+        dispatch! { Handle, &self.0;
+            real(file) => Ok(Buffer(file.write_at(buffer.0.into(), offset).await?.into())),
+            simulated(file) => {
+                let memory: simulated::Buffer = buffer.0.into();
                 file.write_at(&memory, offset).await?;
-                Ok(Buffer(Memory::Simulated(memory)))
-            }
-            _ => panic!("a buffer belongs to the machine on which it was made"),
+                Ok(Buffer(memory.into()))
+            },
         }
     }
 
     /// Makes the file's data and length durable.
     pub async fn sync_data(&self) -> io::Result<()> {
-        match &self.0 {
-            Handle::Real(file) => file.sync_data().await,
-            Handle::Simulated(file) => file.sync_data().await,
-        }
+        dispatch!(Handle, &self.0; file => file.sync_data().await)
     }
 
     /// The file's length in bytes.
+    #[cfg_attr(not(feature = "sim"), expect(clippy::unused_async, reason = "the simulator waits"))]
     pub async fn len(&self) -> io::Result<u64> {
-        match &self.0 {
-            Handle::Real(file) => file.len(),
-            Handle::Simulated(file) => file.len().await,
+        dispatch! { Handle, &self.0;
+            real(file) => file.len(),
+            simulated(file) => file.len().await,
         }
     }
 
@@ -225,18 +206,12 @@ impl File {
 
     /// Cuts or extends the file to `len` bytes.
     pub async fn set_len(&self, len: u64) -> io::Result<()> {
-        match &self.0 {
-            Handle::Real(file) => file.set_len(len).await,
-            Handle::Simulated(file) => file.set_len(len).await,
-        }
+        dispatch!(Handle, &self.0; file => file.set_len(len).await)
     }
 
     /// Reserves space for `len` bytes from the beginning, and makes the file that long.
     pub async fn allocate(&self, len: u64) -> io::Result<()> {
-        match &self.0 {
-            Handle::Real(file) => file.allocate(len).await,
-            Handle::Simulated(file) => file.allocate(len).await,
-        }
+        dispatch!(Handle, &self.0; file => file.allocate(len).await)
     }
 }
 
@@ -255,29 +230,22 @@ pub struct DirEntry {
 #[derive(Debug)]
 pub struct DirLock {
     #[expect(dead_code, reason = "held until it is dropped")]
-    held: Lock,
-}
-
-#[derive(Debug)]
-#[expect(dead_code, reason = "held until it is dropped")]
-enum Lock {
-    Real(real::DirLock),
-    Simulated(simulated::DirLock),
+    held: Box<dyn std::fmt::Debug>,
 }
 
 /// The names in a directory, sorted. Names that are not UTF-8 are an error.
 pub async fn read_dir(path: impl AsRef<Path>) -> io::Result<Vec<DirEntry>> {
-    match sim::current() {
-        Some(here) => simulated::read_dir(here, path.as_ref()).await,
-        None => real::read_dir(path.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::read_dir(path.as_ref().to_owned()).await,
+        simulated(here) => simulated::read_dir(here, path.as_ref()).await,
     }
 }
 
 /// Makes a directory and those above it that do not exist.
 pub async fn create_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
-    match sim::current() {
-        Some(here) => simulated::create_dir_all(here, path.as_ref()).await,
-        None => real::create_dir_all(path.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::create_dir_all(path.as_ref().to_owned()).await,
+        simulated(here) => simulated::create_dir_all(here, path.as_ref()).await,
     }
 }
 
@@ -295,25 +263,25 @@ pub async fn create_dir_durably(base: impl AsRef<Path>, path: impl AsRef<Path>) 
 
 /// Gives a file another name; replaces what had that name. Durable after [`sync_dir`].
 pub async fn rename(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-    match sim::current() {
-        Some(here) => simulated::rename(here, from.as_ref(), to.as_ref()).await,
-        None => real::rename(from.as_ref().to_owned(), to.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::rename(from.as_ref().to_owned(), to.as_ref().to_owned()).await,
+        simulated(here) => simulated::rename(here, from.as_ref(), to.as_ref()).await,
     }
 }
 
 /// Gives a file a second name. Durable after [`sync_dir`].
 pub async fn hard_link(from: impl AsRef<Path>, to: impl AsRef<Path>) -> io::Result<()> {
-    match sim::current() {
-        Some(here) => simulated::hard_link(here, from.as_ref(), to.as_ref()).await,
-        None => real::hard_link(from.as_ref().to_owned(), to.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::hard_link(from.as_ref().to_owned(), to.as_ref().to_owned()).await,
+        simulated(here) => simulated::hard_link(here, from.as_ref(), to.as_ref()).await,
     }
 }
 
 /// Removes a file's name.
 pub async fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
-    match sim::current() {
-        Some(here) => simulated::remove_file(here, path.as_ref()).await,
-        None => real::remove_file(path.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::remove_file(path.as_ref().to_owned()).await,
+        simulated(here) => simulated::remove_file(here, path.as_ref()).await,
     }
 }
 
@@ -321,58 +289,63 @@ pub async fn remove_file(path: impl AsRef<Path>) -> io::Result<()> {
 /// the device of every freed block lets synced writes wait for it, some milliseconds for 64 MiB at
 /// once. A crash on the way leaves a shorter file. A file with other names loses this one only.
 pub async fn remove_large_file(path: impl AsRef<Path>) -> io::Result<()> {
-    match sim::current() {
-        Some(here) => simulated::remove_file(here, path.as_ref()).await,
-        None => real::remove_large_file(path.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::remove_large_file(path.as_ref().to_owned()).await,
+        simulated(here) => simulated::remove_file(here, path.as_ref()).await,
     }
 }
 
 /// Removes a directory and all in it.
 pub async fn remove_dir_all(path: impl AsRef<Path>) -> io::Result<()> {
-    match sim::current() {
-        Some(here) => simulated::remove_dir_all(here, path.as_ref()).await,
-        None => real::remove_dir_all(path.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::remove_dir_all(path.as_ref().to_owned()).await,
+        simulated(here) => simulated::remove_dir_all(here, path.as_ref()).await,
     }
 }
 
 /// Whether there is something of that name.
 pub async fn exists(path: impl AsRef<Path>) -> io::Result<bool> {
-    match sim::current() {
-        Some(here) => simulated::exists(here, path.as_ref()).await,
-        None => real::exists(path.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::exists(path.as_ref().to_owned()).await,
+        simulated(here) => simulated::exists(here, path.as_ref()).await,
     }
 }
 
 /// Makes the names in a directory durable.
 pub async fn sync_dir(path: impl AsRef<Path>) -> io::Result<()> {
-    match sim::current() {
-        Some(here) => simulated::sync_dir(here, path.as_ref()).await,
-        None => real::sync_dir(path.as_ref().to_owned()).await,
+    dispatch! {
+        real => os::fs::sync_dir(path.as_ref().to_owned()).await,
+        simulated(here) => simulated::sync_dir(here, path.as_ref()).await,
     }
 }
 
-/// Bytes that may still be written to the file system that holds `path`.
+/// Bytes that may still be written to the file system that holds `path`. One that reports no size
+/// counts as having as much room as the process has memory.
 pub async fn available_bytes(path: impl AsRef<Path>) -> io::Result<u64> {
-    match sim::current() {
-        Some(here) => simulated::available_bytes(here).await,
-        None => real::available_bytes(path.as_ref()).await,
+    dispatch! {
+        real => os::fs::available_bytes(path.as_ref()).await,
+        simulated(here) => simulated::available_bytes(here).await,
     }
 }
 
-/// Whether `path` is on a file system that keeps its files in memory alone (tmpfs). A simulated
-/// disk never is.
+/// Whether `path` is on a file system that keeps its files in memory alone (tmpfs, ramfs). A
+/// simulated disk never is.
 pub async fn is_in_memory(path: impl AsRef<Path>) -> io::Result<bool> {
-    Ok(!sim::is_simulated() && real::is_in_memory(path.as_ref().to_owned()).await?)
+    dispatch! {
+        real => os::fs::is_in_memory(path.as_ref().to_owned()).await,
+        simulated => Ok(false),
+    }
 }
 
 /// Takes the lock file `path` for this process; an error of kind `WouldBlock` when another process
 /// holds it.
 pub async fn lock(path: impl AsRef<Path>) -> io::Result<DirLock> {
-    let held = match sim::current() {
-        Some(here) => Lock::Simulated(simulated::lock(here, path.as_ref()).await?),
-        None => Lock::Real(real::lock(path.as_ref().to_owned()).await?),
-    };
-    Ok(DirLock { held })
+    dispatch! {
+        real => Ok(DirLock { held: Box::new(os::fs::lock(path.as_ref().to_owned()).await?) }),
+        simulated(here) => {
+            Ok(DirLock { held: Box::new(simulated::lock(here, path.as_ref()).await?) })
+        },
+    }
 }
 
 /// Reads a whole small file.

@@ -2,10 +2,14 @@
 //! mailboxes between cores.
 //!
 //! The door looks like an ordinary async library. Which machine is behind it is known per thread,
-//! so that the code above is not generic over it and one test binary can do both:
+//! so that the code above is not generic over it and one test binary can use all three:
 //! - **glommio** ([`machine::run`]): io_uring, direct input and output, one executor a core;
-//! - **the simulator** ([`sim`]): one thread runs every core of every store in virtual time, from a
+//! - **the portable machine** ([`machine::Io`]): epoll, and files on a few threads, for where
+//!   io_uring is refused;
+//! - **the simulator** (`sim`): one thread runs every core of every store in virtual time, from a
 //!   seed.
+//!
+//! glommio and the simulator are the default features `glommio` and `sim`.
 //!
 //! Invariants:
 //! - Everything that waits, waits here. Code above never blocks its thread.
@@ -15,14 +19,19 @@
 
 mod allocator;
 mod boxed;
+mod dispatch;
 pub mod fs;
+#[cfg(feature = "glommio")]
 mod glommio_machine;
 pub mod machine;
 pub mod mailbox;
 pub mod net;
+mod os;
+mod portable;
 mod prefetch;
 pub mod random;
 pub mod signal;
+#[cfg(feature = "sim")]
 pub mod sim;
 pub mod task;
 pub mod time;

@@ -1,10 +1,15 @@
-//! Starting the real machine: one glommio executor, on a thread of its own, for every core.
+//! Starting a real machine: one executor, on a thread of its own, for every core. [`Io`] chooses
+//! between glommio and the portable machine.
 //!
 //! A core ends when its main future does: tasks that it spawned and that still run are **dropped**
 //! then, not awaited. A core that stops cleanly joins its tasks before its main future returns.
 
-use crate::glommio_machine::cgroup::Cgroups;
-use crate::glommio_machine::{check, executor, memory};
+mod choice;
+
+pub use choice::{Choice, Io};
+
+use crate::os::cgroup::Cgroups;
+use crate::os::{memory, process};
 use pinion_types::CoreId;
 use std::future::Future;
 use std::io;
@@ -85,6 +90,9 @@ pub enum MachineError {
         /// The kernel's release, as `uname -r` prints it.
         release: String,
     },
+    /// io_uring is demanded of a program that has only the portable machine.
+    #[error("this program is built without io_uring; enable pinion-runtime's feature `glommio`")]
+    IoUringNotBuilt,
 }
 
 fn io_uring_advice(source: &io::Error) -> &'static str {
@@ -110,17 +118,22 @@ impl From<MachineError> for io::Error {
     }
 }
 
-/// Whether one unpinned core of default size can start on this machine; the error says what to set.
+/// Whether one unpinned core of default size can start on io_uring; the error says what to set.
+/// [`Io::check`] also considers the portable machine.
 pub fn check() -> Result<(), MachineError> {
     check_config(&MachineConfig::unpinned(1)).map(drop)
 }
 
-/// Whether the cores of `config` can start on this machine, by trying; the error says what to set.
+/// Whether the cores of `config` can start on io_uring, by trying; the error says what to set.
 /// Returns the bytes of buffers that each ring can register: fewer than `io_memory_bytes` where
 /// RLIMIT_MEMLOCK allows no more, and 0 where the kernel registers none. The cores start
 /// all the same, and spend a little more processor time on each read and write.
 pub fn check_config(config: &MachineConfig) -> Result<usize, MachineError> {
-    check::check(config)
+    process::check_processors(config)?;
+    #[cfg(feature = "glommio")]
+    return crate::glommio_machine::check::check(config);
+    #[cfg(not(feature = "glommio"))]
+    Err(MachineError::IoUringNotBuilt)
 }
 
 /// Lets this process open as many files as the system allows it to, and returns how many that are.
@@ -129,7 +142,7 @@ pub fn check_config(config: &MachineConfig) -> Result<usize, MachineError> {
 /// # Errors
 /// When the system does not tell the limit or refuses to raise it.
 pub fn raise_open_files() -> io::Result<u64> {
-    check::raise_open_files()
+    process::raise_open_files()
 }
 
 /// Bytes of memory that this process may use: the machine's, or less where a control group (a
@@ -151,22 +164,25 @@ pub fn release_freed_memory() {
 }
 
 /// Says whether a core may start a ticker thread when other processes delay its writes. It may by
-/// default.
+/// default. The portable machine has no ticker.
 pub fn allow_ticker(is_allowed: bool) {
+    #[cfg(not(feature = "glommio"))]
+    let _ = is_allowed;
+    #[cfg(feature = "glommio")]
     crate::glommio_machine::ticker::IS_ALLOWED
         .store(is_allowed, std::sync::atomic::Ordering::Relaxed);
 }
 
 /// The processors that this process may run on; none where the system does not tell.
 pub fn allowed_processors() -> Vec<usize> {
-    check::allowed_processors().unwrap_or_default()
+    process::allowed_processors().unwrap_or_default()
 }
 
 /// Runs `core` once for each core, on its executor; returns when all have ended, with their results
-/// in the order of the cores.
+/// in the order of the cores. Where io_uring is refused, they run on the portable machine.
 ///
 /// # Errors
-/// When an executor cannot start: io_uring refused, too little lockable memory, no such processor.
+/// When an executor cannot start: too little lockable memory, no such processor.
 /// The error holds a [`MachineError`].
 pub fn run<T, F, G>(config: &MachineConfig, core: G) -> io::Result<Vec<T>>
 where
@@ -174,20 +190,11 @@ where
     F: Future<Output = T> + 'static,
     G: FnOnce(CoreId) -> F + Clone + Send + 'static,
 {
-    refuse_in_simulator();
-    let io_memory_bytes = check_config(config)?;
-    executor::run(&MachineConfig { io_memory_bytes, ..config.clone() }, &core)
+    Io::Auto.run(config, core)
 }
 
-/// Runs one future on an unpinned executor on this thread: for tools and tests.
+/// Runs one future on an unpinned executor on this thread: for tools and tests. Where io_uring is
+/// refused, it runs on the portable machine.
 pub fn block_on<T: 'static>(future: impl Future<Output = T> + 'static) -> io::Result<T> {
-    refuse_in_simulator();
-    executor::block_on(check_config(&MachineConfig::unpinned(1))?, future)
-}
-
-fn refuse_in_simulator() {
-    assert!(
-        !crate::sim::is_simulated(),
-        "the simulator starts cores itself; see sim::Host::spawn_core"
-    );
+    Io::Auto.block_on(future)
 }

@@ -1,7 +1,8 @@
 //! TCP sockets, with futures' `AsyncRead` and `AsyncWrite`; and the addresses of hosts.
 
-use crate::glommio_machine::net as real;
-use crate::sim::{self, net as simulated};
+use crate::dispatch::{dispatch, per_machine};
+#[cfg(feature = "sim")]
+use crate::sim::net as simulated;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::io;
 use std::net::SocketAddr;
@@ -14,8 +15,9 @@ pub(crate) const BACKLOG_MAX: i32 = 1024;
 /// Until then, this core writes to each socket at once. Otherwise a small write may wait for the
 /// running tasks, to share a system call with others. It has no effect on a simulated network.
 pub fn write_promptly(until: crate::Instant) {
-    if !sim::is_simulated() {
-        real::PROMPT_UNTIL.set(until);
+    dispatch! {
+        real(machine) => machine::net::write_promptly(until),
+        simulated => (),
     }
 }
 
@@ -29,9 +31,9 @@ pub async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     if let Ok(address) = name.parse() {
         return Ok(vec![address]);
     }
-    match sim::current() {
-        Some(here) => simulated::resolve(here, name).await,
-        None => real::resolve(name).await,
+    dispatch! {
+        real => crate::os::net::resolve(name).await,
+        simulated(here) => simulated::resolve(here, name).await,
     }
 }
 
@@ -66,66 +68,45 @@ pub async fn resolve_all(names: &[String]) -> io::Result<Vec<SocketAddr>> {
 /// process's too.
 pub struct TcpListener(Listener);
 
-enum Listener {
-    Real(real::TcpListener),
-    Simulated(simulated::TcpListener),
-}
+per_machine!(enum Listener = net::TcpListener);
 
 impl TcpListener {
     /// Listens on `address`; port 0 asks for any free port.
     pub fn bind(address: SocketAddr) -> io::Result<Self> {
-        match sim::current() {
-            Some(here) => {
-                Ok(Self(Listener::Simulated(simulated::TcpListener::bind(here, address)?)))
-            }
-            None => Ok(Self(Listener::Real(real::TcpListener::bind(address)?))),
+        dispatch! {
+            real(machine) => Ok(Self(machine::net::TcpListener::bind(address)?.into())),
+            simulated(here) => Ok(Self(simulated::TcpListener::bind(here, address)?.into())),
         }
     }
 
     /// The address that the socket is bound to.
     pub fn local_addr(&self) -> SocketAddr {
-        match &self.0 {
-            Listener::Real(listener) => listener.local_addr(),
-            Listener::Simulated(listener) => listener.local_addr(),
-        }
+        dispatch!(Listener, &self.0; listener => listener.local_addr())
     }
 
     /// Waits for the next connection.
     pub async fn accept(&self) -> io::Result<TcpStream> {
-        match &self.0 {
-            Listener::Real(listener) => Ok(TcpStream(Stream::Real(listener.accept().await?))),
-            Listener::Simulated(listener) => {
-                Ok(TcpStream(Stream::Simulated(listener.accept().await?)))
-            }
-        }
+        dispatch!(Listener, &self.0; listener => Ok(TcpStream(listener.accept().await?.into())))
     }
 }
 
 /// A connected socket, with TCP_NODELAY.
 pub struct TcpStream(Stream);
 
-enum Stream {
-    Real(real::TcpStream),
-    Simulated(simulated::TcpStream),
-}
+per_machine!(enum Stream = net::TcpStream);
 
 impl TcpStream {
     /// Connects to `address`.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
-        match sim::current() {
-            Some(here) => {
-                Ok(Self(Stream::Simulated(simulated::TcpStream::connect(here, address).await?)))
-            }
-            None => Ok(Self(Stream::Real(real::TcpStream::connect(address).await?))),
+        dispatch! {
+            real(machine) => Ok(Self(machine::net::TcpStream::connect(address).await?.into())),
+            simulated(here) => Ok(Self(simulated::TcpStream::connect(here, address).await?.into())),
         }
     }
 
     /// The other end's address.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
-        match &self.0 {
-            Stream::Real(stream) => stream.peer_addr(),
-            Stream::Simulated(stream) => stream.peer_addr(),
-        }
+        dispatch!(Stream, &self.0; stream => stream.peer_addr())
     }
 }
 
@@ -135,9 +116,9 @@ impl AsyncRead for TcpStream {
         cx: &mut Context<'_>,
         buf: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.0 {
-            Stream::Real(stream) => Pin::new(stream).poll_read(cx, buf),
-            Stream::Simulated(stream) => stream.poll_read(cx, buf),
+        dispatch! { Stream, &mut self.0;
+            real(stream) => Pin::new(stream).poll_read(cx, buf),
+            simulated(stream) => stream.poll_read(cx, buf),
         }
     }
 }
@@ -148,24 +129,24 @@ impl AsyncWrite for TcpStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
-        match &mut self.0 {
-            Stream::Real(stream) => Pin::new(stream).poll_write(cx, buf),
-            Stream::Simulated(stream) => stream.poll_write(cx, buf),
+        dispatch! { Stream, &mut self.0;
+            real(stream) => Pin::new(stream).poll_write(cx, buf),
+            simulated(stream) => stream.poll_write(cx, buf),
         }
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.0 {
-            Stream::Real(stream) => Pin::new(stream).poll_flush(cx),
+        dispatch! { Stream, &mut self.0;
+            real(stream) => Pin::new(stream).poll_flush(cx),
             // What was written is on its way already.
-            Stream::Simulated(_) => Poll::Ready(Ok(())),
+            simulated(_) => Poll::Ready(Ok(())),
         }
     }
 
     fn poll_close(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match &mut self.0 {
-            Stream::Real(stream) => Pin::new(stream).poll_close(cx),
-            Stream::Simulated(stream) => Poll::Ready(stream.close()),
+        dispatch! { Stream, &mut self.0;
+            real(stream) => Pin::new(stream).poll_close(cx),
+            simulated(stream) => Poll::Ready(stream.close()),
         }
     }
 }

@@ -1,9 +1,11 @@
-//! Random numbers: from the operating system on glommio, from the run's seed in the simulator.
+//! Random numbers: from the operating system, or from the run's seed in the simulator.
+
+use crate::dispatch::dispatch;
 
 /// 64 random bits.
 pub fn random_u64() -> u64 {
-    match crate::sim::current() {
-        Some(here) => here.random_u64(),
-        None => crate::glommio_machine::random::random_u64(),
+    dispatch! {
+        real => crate::os::random::random_u64(),
+        simulated(here) => here.random_u64(),
     }
 }

@@ -2,13 +2,23 @@
 //! main future ends.
 
 use crate::Instant;
-use crate::glommio_machine::task as real;
-use crate::sim::{self, task as simulated};
+use crate::dispatch::dispatch;
 use std::cell::Cell;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+/// How long a task of the latency lane may run before it should let others run. Such tasks are
+/// short but for long scans and batches; on glommio's own rings, letting others run costs 20 to 40
+/// us of processor time, most of it in the reactor's calls of the kernel.
+pub(crate) const SLICE_LATENCY: Duration = Duration::from_micros(400);
+/// How long one of the throughput lane may while the latency lane has something to do, and while it
+/// has not. A call takes several turns of the reactor and waits that long at each: with 100 us, a
+/// flush beside 38,000 puts a second left no room to make up for a pause.
+pub(crate) const SLICE_BESIDE: Duration = Duration::from_micros(40);
+pub(crate) const SLICE_ALONE: Duration = Duration::from_micros(200);
 
 /// Which of the core's two task queues a task runs in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -71,6 +81,7 @@ impl<T> JoinHandle<T> {
     }
 
     /// Whether the task has ended or was dropped.
+    #[cfg(feature = "sim")]
     pub(crate) fn is_over(&self) -> bool {
         self.0.is_over.get()
     }
@@ -110,17 +121,20 @@ pub fn spawn_in<T: 'static>(
     future: impl Future<Output = T> + 'static,
 ) -> JoinHandle<T> {
     let (work, handle) = with_handle(future);
-    match sim::current() {
+    dispatch! {
+        real(machine) => machine::task::spawn_in(lane, work),
         // Virtual time knows no shares: any ready task may be next.
-        Some(here) => here.spawn(work),
-        None => real::spawn_in(lane, work),
+        simulated(here) => here.spawn(work),
     }
     handle
 }
 
 /// Lets the other ready tasks of this core run.
 pub async fn yield_now() {
-    if sim::is_simulated() { simulated::yield_now().await } else { real::yield_now().await }
+    dispatch! {
+        real(machine) => machine::task::yield_now().await,
+        simulated => crate::sim::task::yield_now().await,
+    }
 }
 
 /// Lets the tasks run that are ready already. It is much cheaper than [`yield_now`], because it
@@ -151,17 +165,17 @@ impl TimeSlice {
 
     /// Whether it has taken so long that others should run. Cheap enough for inner loops.
     pub fn is_over(self) -> bool {
-        match sim::current() {
-            Some(here) => here.should_yield(),
-            None => crate::now().since(self.0) >= real::SLICE_LATENCY,
+        dispatch! {
+            real => crate::now().since(self.0) >= SLICE_LATENCY,
+            simulated(here) => here.should_yield(),
         }
     }
 }
 
 /// Whether this task has run long enough that it should yield. Cheap enough for inner loops.
 pub fn should_yield() -> bool {
-    match sim::current() {
-        Some(here) => here.should_yield(),
-        None => real::should_yield(),
+    dispatch! {
+        real(machine) => machine::task::should_yield(),
+        simulated(here) => here.should_yield(),
     }
 }

@@ -1,8 +1,8 @@
 //! Monotonic time for everything that matters; wall-clock time for the one documented use, expiry
 //! stamps.
 
-use crate::glommio_machine::time as real;
-use crate::sim;
+use crate::dispatch::dispatch;
+use crate::os;
 use std::ops::{Add, Sub};
 use std::pin::pin;
 use std::task::Poll;
@@ -55,35 +55,35 @@ impl Sub<Duration> for Instant {
 
 /// The monotonic clock's reading.
 pub fn now() -> Instant {
-    Instant(match sim::current() {
-        Some(here) => here.monotonic_nanos(),
-        None => real::monotonic_nanos(),
-    })
+    dispatch! {
+        real => Instant(os::time::monotonic_nanos()),
+        simulated(here) => Instant(here.monotonic_nanos()),
+    }
 }
 
 /// Wall-clock time since the Unix epoch. It may jump either way: nothing but expiry stamps may
 /// depend on it.
 pub fn wall_clock() -> Duration {
-    match sim::current() {
-        Some(here) => here.wall_clock(),
-        None => real::wall_clock(),
+    dispatch! {
+        real => os::time::wall_clock(),
+        simulated(here) => here.wall_clock(),
     }
 }
 
 /// The processor time that this core's thread has used. Reading it is a system call. A simulated
 /// core uses none.
 pub fn processor_time() -> Duration {
-    match sim::is_simulated() {
-        true => Duration::ZERO,
-        false => crate::glommio_machine::task::cpu_time(),
+    dispatch! {
+        real => os::time::cpu_time(),
+        simulated => Duration::ZERO,
     }
 }
 
 /// Waits at least `duration`.
 pub async fn sleep(duration: Duration) {
-    match sim::current() {
-        Some(here) => here.sleep(duration).await,
-        None => real::sleep(duration).await,
+    dispatch! {
+        real(machine) => machine::time::sleep(duration).await,
+        simulated(here) => here.sleep(duration).await,
     }
 }
 
@@ -91,9 +91,9 @@ pub async fn sleep(duration: Duration) {
 /// up, so pauses that are multiples of 50 ms end at common moments, up to 25 ms early or late.
 /// Other pauses are exact, and so are all pauses in the simulator.
 pub async fn pause(duration: Duration) {
-    match sim::current() {
-        Some(here) => here.sleep(duration).await,
-        None => real::sleep(aligned(now(), duration)).await,
+    dispatch! {
+        real(machine) => machine::time::sleep(aligned(now(), duration)).await,
+        simulated(here) => here.sleep(duration).await,
     }
 }
 

@@ -3,7 +3,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use pinion_runtime::machine::{self, MachineConfig, MachineError};
+use pinion_runtime::machine::{self, Choice, Io, MachineConfig, MachineError};
 use std::process::Command;
 
 /// Tells a child which refusal to bring about.
@@ -102,6 +102,32 @@ fn a_refused_io_uring_says_what_to_set() {
         said.contains("io_uring is refused") && said.contains("kernel.io_uring_disabled"),
         "{said}"
     );
+}
+
+/// A container may also lock less memory than glommio needs.
+#[test]
+fn cores_run_on_the_portable_machine_where_io_uring_is_refused() {
+    if is_child() {
+        refuse_io_uring();
+        limit_locked_memory(64 << 10);
+        let config = MachineConfig::unpinned(2);
+        let Ok(Choice::Portable { refusal: Some(refusal) }) = Io::Auto.check(&config) else {
+            panic!("there is no fallback");
+        };
+        let exists = || async { pinion_runtime::fs::exists("/").await.unwrap() };
+        assert_eq!(machine::run(&config, move |_| exists()).unwrap(), [true, true]);
+        assert!(machine::block_on(exists()).unwrap());
+        assert!(Io::Uring.block_on(exists()).is_err());
+        return report(Err(refusal));
+    }
+    let said = in_child("cores_run_on_the_portable_machine_where_io_uring_is_refused");
+    assert!(said.contains("io_uring is refused"), "{said}");
+}
+
+#[test]
+fn io_uring_is_chosen_where_it_is_allowed() {
+    let choice = Io::Auto.check(&MachineConfig::unpinned(1));
+    assert!(matches!(choice, Ok(Choice::Uring { .. })), "{choice:?}");
 }
 
 #[test]

@@ -21,12 +21,11 @@ const UNREGISTER_BUFFERS: libc::c_long = 1;
 const PARAMS_BYTES: usize = 120;
 const TRIAL_ENTRIES: libc::c_long = 8;
 
-/// Tries what the executors of `config` will do: processors, rings, registered buffers. Returns the
+/// Tries what the executors of `config` will do: rings and registered buffers. Returns the
 /// bytes that each ring can register: fewer than asked for where the kernel locks no more memory
 /// for this user, and 0 where it registers nothing. An executor works without registered buffers,
 /// at a little more processor time for each read and write.
 pub(crate) fn check(config: &MachineConfig) -> Result<usize, MachineError> {
-    check_processors(config)?;
     let limit = memlock_limit()?;
     if limit < MEMLOCK_MIN_BYTES {
         return Err(MachineError::MemlockTooSmall { limit, needed: MEMLOCK_MIN_BYTES });
@@ -42,6 +41,18 @@ pub(crate) fn check(config: &MachineConfig) -> Result<usize, MachineError> {
         bytes = (bytes / 2).next_multiple_of(PAGE_BYTES);
     }
     Ok(0)
+}
+
+/// Why this process cannot have io_uring, whatever its limits are. `None` if it can.
+pub(crate) fn refusal() -> Option<MachineError> {
+    match open_ring() {
+        Err(MachineError::IoUringRefused { source })
+            if matches!(source.raw_os_error(), Some(libc::EPERM | libc::EACCES | libc::ENOSYS)) =>
+        {
+            Some(MachineError::IoUringRefused { source })
+        }
+        _ => check_kernel(&rustix::system::uname().release().to_string_lossy()).err(),
+    }
 }
 
 /// Whether the kernel locks enough memory for every ring to register so many bytes at the same
@@ -70,31 +81,6 @@ fn check_kernel(release: &str) -> Result<(), MachineError> {
     }
 }
 
-fn check_processors(config: &MachineConfig) -> Result<(), MachineError> {
-    if config.cpus.is_empty() {
-        return Err(MachineError::NoCores);
-    }
-    let allowed = allowed_processors().map_err(|source| MachineError::Limits { source })?;
-    match config.cpus.iter().flatten().find(|cpu| !allowed.contains(cpu)) {
-        Some(&cpu) => Err(MachineError::NoSuchProcessor { cpu, allowed }),
-        None => Ok(()),
-    }
-}
-
-/// The processors that this process may run on.
-pub(crate) fn allowed_processors() -> io::Result<Vec<usize>> {
-    // SAFETY: a zeroed set is an empty set; the call gets its address and size, and CPU_ISSET
-    // indexes below CPU_SETSIZE.
-    unsafe {
-        let mut set: libc::cpu_set_t = std::mem::zeroed();
-        if libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut set) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        let count = usize::try_from(libc::CPU_SETSIZE).unwrap_or_default();
-        Ok((0..count).filter(|&cpu| libc::CPU_ISSET(cpu, &set)).collect())
-    }
-}
-
 fn memlock_limit() -> Result<u64, MachineError> {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the pointer is valid through the call.
@@ -102,22 +88,6 @@ fn memlock_limit() -> Result<u64, MachineError> {
         0 => Ok(limit.rlim_cur),
         _ => Err(MachineError::Limits { source: io::Error::last_os_error() }),
     }
-}
-
-/// Raises the number of files that the process may open to the highest allowed.
-pub(crate) fn raise_open_files() -> io::Result<u64> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: both calls get a pointer that is valid through them.
-    unsafe {
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        limit.rlim_cur = limit.rlim_max;
-        if libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) != 0 {
-            return Err(io::Error::last_os_error());
-        }
-    }
-    Ok(limit.rlim_cur)
 }
 
 fn open_ring() -> Result<OwnedFd, MachineError> {

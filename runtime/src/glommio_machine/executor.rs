@@ -4,16 +4,15 @@ use super::fs;
 use super::nudge::{Nudge, Started};
 use super::ring;
 use super::task::{AWAKE, LANES, Lanes};
-use crate::machine::MachineConfig;
-use crate::task::{self, Work};
+use crate::dispatch::Machine;
+use crate::os::process::{allowed_processors, ask_for_short_slice};
+use crate::task::Work;
 use glommio::{
     CpuSet, Latency, LocalExecutor, LocalExecutorBuilder, Placement, PoolPlacement, Shares,
 };
-use pinion_types::CoreId;
 use std::future::{Future, poll_fn};
 use std::io;
 use std::mem::ManuallyDrop;
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -45,60 +44,27 @@ const WAKE_AFTER: [Duration; 6] = [
     Duration::from_millis(1280),
     Duration::from_millis(5120),
 ];
-/// The shortest slice that the kernel gives.
-const SLICE_NANOS: u64 = 100_000;
 /// The largest buffer that is registered: the limit of older kernels, and of our ring.
 pub(super) const BUFFER_BYTES_MAX: usize = 1 << 30;
 /// Helper threads of a core, for metadata work.
 const HELPER_THREADS: usize = 1;
 
-/// One thread with an executor for each core; returns when all have ended. If a core panics, this
-/// thread panics at once: the other cores might never end.
-pub(crate) fn run<T, F, G>(config: &MachineConfig, core: &G) -> io::Result<Vec<T>>
-where
-    T: Send + 'static,
-    F: Future<Output = T> + 'static,
-    G: FnOnce(CoreId) -> F + Clone + Send + 'static,
-{
-    let mut handles = Vec::new();
-    let (panics, first_panic) = std::sync::mpsc::channel();
-    for (index, cpu) in config.cpus.iter().enumerate() {
-        let id = CoreId(u16::try_from(index).map_err(io::Error::other)?);
-        let (core, cpu, io_memory_bytes) = (core.clone(), *cpu, config.io_memory_bytes);
-        let panics = panics.clone();
-        let handle =
-            std::thread::Builder::new().name(format!("core-{index}")).spawn(move || {
-                let builder =
-                    LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
-                        .io_memory(io_memory(io_memory_bytes))
-                        .blocking_thread_pool_placement(helper_placement(cpu));
-                let run = AssertUnwindSafe(|| run_here(builder, async move { core(id).await }));
-                catch_unwind(run).unwrap_or_else(|panic| {
-                    // After an earlier panic nobody listens; ignore the error.
-                    let _ = panics.send(panic);
-                    Err(io::Error::other("the core has panicked"))
-                })
-            })?;
-        handles.push(handle);
-    }
-    drop(panics);
-    if let Ok(panic) = first_panic.recv() {
-        resume_unwind(panic);
-    }
-    let ended = handles.into_iter().map(|handle| match handle.join() {
-        Ok(ended) => ended,
-        Err(panic) => resume_unwind(panic),
-    });
-    ended.collect()
-}
-
-/// One executor, on this thread.
-pub(crate) fn block_on<T: 'static>(
-    io_memory_bytes: usize,
-    future: impl Future<Output = T> + 'static,
-) -> io::Result<T> {
-    let builder = LocalExecutorBuilder::new(Placement::Unbound);
-    run_here(builder.io_memory(io_memory(io_memory_bytes)), future)
+/// Does `work` on this thread, with an executor that is pinned to `cpu` if there is one.
+pub(crate) fn run(cpu: Option<usize>, io_memory_bytes: usize, work: Work) -> io::Result<()> {
+    let builder = LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
+        .io_memory(io_memory(io_memory_bytes))
+        .blocking_thread_pool_placement(helper_placement(cpu));
+    let _entered = Machine::Glommio.enter();
+    ask_for_short_slice();
+    let _caching = crate::allocator::begin();
+    let _ring = ring::begin();
+    let executor = builder.preempt_timer(PREEMPT_AFTER).make().map_err(io::Error::from)?;
+    let executor = Executor(ManuallyDrop::new(executor));
+    // With one ring the timer cannot fire before the first task, and nothing has to wake the core.
+    let nudge = if ring::is_one() { None } else { Some(Nudge::this_thread()?) };
+    let started = nudge.as_ref().map(Nudge::started);
+    executor.0.run(in_lanes(started, work));
+    Ok(())
 }
 
 /// What glommio is given to register so many bytes for each ring. It always tries to register
@@ -110,29 +76,6 @@ fn io_memory(registered_bytes: usize) -> usize {
         0 => BUFFER_BYTES_MAX + 1,
         bytes => bytes,
     }
-}
-
-/// Runs `future` on this thread to its end.
-fn run_here<T: 'static>(
-    builder: LocalExecutorBuilder,
-    future: impl Future<Output = T> + 'static,
-) -> io::Result<T> {
-    let (work, handle) = task::with_handle(future);
-    run_work(builder, work)?;
-    Ok(handle.take().expect("the future has ended"))
-}
-
-fn run_work(builder: LocalExecutorBuilder, work: Work) -> io::Result<()> {
-    ask_for_short_slice();
-    let _caching = crate::allocator::begin();
-    let _ring = ring::begin();
-    let executor = builder.preempt_timer(PREEMPT_AFTER).make().map_err(io::Error::from)?;
-    let executor = Executor(ManuallyDrop::new(executor));
-    // With one ring the timer cannot fire before the first task, and nothing has to wake the core.
-    let nudge = if ring::is_one() { None } else { Some(Nudge::this_thread()?) };
-    let started = nudge.as_ref().map(Nudge::started);
-    executor.0.run(in_lanes(started, work));
-    Ok(())
 }
 
 /// An executor owns the buffers of its operations, and glommio frees them without waiting for the
@@ -153,34 +96,13 @@ impl Drop for Executor {
     }
 }
 
-/// Asks for this thread, and those that it starts, to be run early and often instead of late and
-/// long, with as much processor time as before: beside other busy processes a request then waits
-/// less for the processor. Linux does so since 6.12. Older kernels, and threads that somebody gave
-/// another policy, go on as they are.
-fn ask_for_short_slice() {
-    // SAFETY: zeros are valid attributes.
-    let mut attributes: libc::sched_attr = unsafe { std::mem::zeroed() };
-    let size = u32::try_from(size_of::<libc::sched_attr>()).expect("it has some 50 bytes");
-    // SAFETY: both calls get attributes of the size that they are told, for this thread (0).
-    unsafe {
-        if libc::syscall(libc::SYS_sched_getattr, 0, &raw mut attributes, size, 0) != 0
-            || libc::c_int::try_from(attributes.sched_policy) != Ok(libc::SCHED_OTHER)
-        {
-            return;
-        }
-        attributes.size = size;
-        attributes.sched_runtime = SLICE_NANOS;
-        libc::syscall(libc::SYS_sched_setattr, 0, &raw const attributes, 0);
-    }
-}
-
 /// Where a core's helper thread runs: on any processor but the core's own, where glommio would put
 /// it, and where it would take the core's time.
 fn helper_placement(cpu: Option<usize>) -> PoolPlacement {
     let Some(own) = cpu else {
         return PoolPlacement::Unbound(HELPER_THREADS);
     };
-    let allowed = super::check::allowed_processors().unwrap_or_default();
+    let allowed = allowed_processors().unwrap_or_default();
     let others = CpuSet::online().map(|online| {
         online.filter(|location| location.cpu != own && allowed.contains(&location.cpu))
     });

@@ -1,11 +1,13 @@
 //! Files by direct input and output; metadata work on the executor's helper thread.
 
-use super::{device, ring};
-use crate::Instant;
-use crate::fs::{ALIGNMENT, DirEntry, OpenOptions};
+use super::ring;
+use crate::fs::{ALIGNMENT, OpenOptions};
+use crate::os::device;
+use crate::os::fs::{planted_no_data_sync, remove_file};
+use crate::os::pacing::{self, PIECE_BYTES, PIECE_PAUSE};
 use glommio::io::DmaFile;
 use pinion_types::map::HashMap;
-use rustix::fs::{MemfdFlags, Mode, OFlags, fstat, memfd_create};
+use rustix::fs::{Dev, MemfdFlags, Mode, OFlags, fstat, major, memfd_create};
 use std::alloc::Layout;
 use std::cell::{Cell, RefCell};
 use std::io;
@@ -15,26 +17,10 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Bytes of a large file that are given back to the file system at a time, and the pause before the
-/// next. A file system that discards freed blocks keeps the disk busy meanwhile.
-const REMOVED_AT_ONCE_BYTES: u64 = 1 << 20;
-const REMOVE_PAUSE: Duration = Duration::from_millis(2);
 /// How often a core that ends looks whether its helper thread is still at work.
 const END_WAIT: Duration = Duration::from_micros(100);
-/// Bytes of a large write that go to the disk at a time while small ones are favoured, and the
-/// pause after them. A device without durable single writes flushes its whole cache for each synced
-/// write, which takes as long as there is data in it.
-const PIECE_BYTES: usize = 64 << 10;
-const PIECE_PAUSE: Duration = Duration::from_millis(1);
 /// Bytes of a read that a caller is likely to wait for. Larger ones use glommio's buffers.
 const SMALL_READ_BYTES_MAX: usize = 64 << 10;
-
-thread_local! {
-    /// Until when small reads and writes are favoured.
-    pub(crate) static FAVOURED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
-    /// Until when large writes are not slowed down for them.
-    pub(crate) static HURRIED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
-}
 
 /// Memory from glommio's allocator.
 pub(crate) type Buffer = glommio::io::DmaBuffer;
@@ -81,7 +67,9 @@ pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> 
     let file = opened.await.map_err(|error| match error.raw_os_error() {
         Some(libc::EINVAL) => io::Error::new(
             error.kind(),
-            format!("the file system refuses direct I/O: {error}; use ext4 or XFS"),
+            format!(
+                "the file system refuses direct I/O: {error}; use ext4 or XFS, or --io portable"
+            ),
         ),
         _ => error,
     })?;
@@ -137,11 +125,6 @@ fn descriptor(file: &DmaFile) -> BorrowedFd<'_> {
     unsafe { BorrowedFd::borrow_raw(file.as_raw_fd()) }
 }
 
-/// Whether synchronous writes are left out on purpose: a test that cuts the power must find it.
-fn planted_no_data_sync() -> bool {
-    cfg!(feature = "planted") && std::env::var_os("PINION_PLANT_NO_DSYNC").is_some()
-}
-
 /// Examines the device of the directory that holds `path`, once for each directory.
 async fn probe(path: &Path) -> io::Result<Opener> {
     thread_local! {
@@ -155,8 +138,8 @@ async fn probe(path: &Path) -> io::Result<Opener> {
         return Ok(opener);
     }
     let owned = directory.to_owned();
-    let suits_glommio = move || Ok(device::suits_glommio(rustix::fs::stat(owned)?.st_dev));
-    let opener = if blocking(suits_glommio).await? {
+    let suits = move || Ok(suits_glommio(rustix::fs::stat(owned)?.st_dev));
+    let opener = if blocking(suits).await? {
         probe_polling(directory).await?;
         Opener::Glommio
     } else {
@@ -166,13 +149,21 @@ async fn probe(path: &Path) -> io::Result<Opener> {
     Ok(opener)
 }
 
+/// Whether glommio can open a file on `device` without a panic. It takes a device's properties
+/// from the device `MAJOR:0`. That is another device for every disk of a driver but the first, and
+/// it may be a partition, on which glommio panics.
+fn suits_glommio(device: Dev) -> bool {
+    let first = device::sysfs_directory(major(device), 0);
+    matches!(first.try_exists(), Ok(false)) || first.join("queue").exists()
+}
+
 /// Lets glommio find out, on a file with data, whether the device that holds `directory` can be
 /// polled for completions.
 ///
 /// glommio asks by reading from the first file that is opened on each device, and an empty file
 /// always answers yes: every later read would then fail with EOPNOTSUPP.
 async fn probe_polling(directory: &Path) -> io::Result<()> {
-    let probe = directory.join(format!(".probe-{:x}", super::random::random_u64()));
+    let probe = directory.join(format!(".probe-{:x}", crate::os::random::random_u64()));
     let made = probe.clone();
     let written = blocking(move || std::fs::write(made, [0; ALIGNMENT])).await;
     // A directory that cannot be written to holds files that are only read, and those have data.
@@ -220,8 +211,8 @@ impl File {
     }
 
     pub(crate) async fn write_at(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
-        let (begun, favoured) = (crate::now(), HURRIED_UNTIL.get()..FAVOURED_UNTIL.get());
-        if self.is_synced || buffer.len() <= PIECE_BYTES || !favoured.contains(&begun) {
+        let begun = crate::now();
+        if self.is_synced || !pacing::goes_in_pieces(buffer.len(), begun) {
             let buffer = self.write_whole(buffer, offset).await?;
             if self.is_synced {
                 super::ticker::note_write(begun, buffer.len());
@@ -277,13 +268,6 @@ impl File {
     }
 }
 
-/// A lock file that is held.
-#[derive(Debug)]
-pub(crate) struct DirLock {
-    #[expect(dead_code, reason = "held for its flock alone")]
-    file: std::fs::File,
-}
-
 thread_local! {
     /// How many operations the core's helper thread has to do.
     static UNDER_WAY: Cell<usize> = const { Cell::new(0) };
@@ -308,7 +292,7 @@ pub(super) fn may_be_transferring() -> bool {
 
 /// Does an operation on the core's helper thread. It is done to its end, even if nobody waits for
 /// it any more.
-async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> io::Result<T> + Send + 'static,
 ) -> io::Result<T> {
     if HAS_ENDED.get() {
@@ -336,123 +320,4 @@ pub(super) async fn end() {
     while UNDER_WAY.get() > 0 {
         super::time::sleep(END_WAIT).await;
     }
-}
-
-pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
-    blocking(move || {
-        let mut entries = Vec::new();
-        for entry in std::fs::read_dir(path)? {
-            let entry = entry?;
-            let name = entry.file_name().into_string().map_err(|name| {
-                io::Error::new(
-                    io::ErrorKind::InvalidData,
-                    format!("not a name of ours: {}", name.display()),
-                )
-            })?;
-            let metadata = match entry.metadata() {
-                // The file was removed after it was listed.
-                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
-                metadata => metadata?,
-            };
-            entries.push(DirEntry { name, is_dir: metadata.is_dir(), len: metadata.len() });
-        }
-        entries.sort();
-        Ok(entries)
-    })
-    .await
-}
-
-pub(crate) async fn create_dir_all(path: PathBuf) -> io::Result<()> {
-    blocking(move || std::fs::create_dir_all(path)).await
-}
-
-pub(crate) async fn rename(from: PathBuf, to: PathBuf) -> io::Result<()> {
-    blocking(move || std::fs::rename(from, to)).await
-}
-
-pub(crate) async fn hard_link(from: PathBuf, to: PathBuf) -> io::Result<()> {
-    blocking(move || std::fs::hard_link(from, to)).await
-}
-
-pub(crate) async fn remove_file(path: PathBuf) -> io::Result<()> {
-    blocking(move || std::fs::remove_file(path)).await
-}
-
-pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
-    let mut opened = None;
-    loop {
-        let (path, file) = (path.clone(), opened.take());
-        opened = blocking(move || remove_part(&path, file)).await?;
-        if opened.is_none() {
-            return Ok(());
-        }
-        super::time::sleep(REMOVE_PAUSE).await;
-    }
-}
-
-/// Cuts a part off the end of a large file, or removes what is left of it; `None` when it is gone.
-///
-/// The file stays open from one part to the next, because another file may get its name meanwhile.
-/// It is closed here and not on the core's thread: to close a removed file frees its blocks.
-fn remove_part(path: &Path, opened: Option<std::fs::File>) -> io::Result<Option<std::fs::File>> {
-    use std::os::unix::fs::MetadataExt;
-    let file = match opened {
-        Some(file) => file,
-        None => std::fs::OpenOptions::new().write(true).open(path)?,
-    };
-    let (metadata, named) = (file.metadata()?, std::fs::symlink_metadata(path)?);
-    if (named.dev(), named.ino()) != (metadata.dev(), metadata.ino()) {
-        return Ok(None);
-    }
-    if metadata.nlink() > 1 || metadata.len() <= REMOVED_AT_ONCE_BYTES {
-        std::fs::remove_file(path)?;
-        return Ok(None);
-    }
-    file.set_len(metadata.len() - REMOVED_AT_ONCE_BYTES)?;
-    Ok(Some(file))
-}
-
-pub(crate) async fn remove_dir_all(path: PathBuf) -> io::Result<()> {
-    blocking(move || std::fs::remove_dir_all(path)).await
-}
-
-pub(crate) async fn exists(path: PathBuf) -> io::Result<bool> {
-    blocking(move || std::fs::exists(path)).await
-}
-
-pub(crate) async fn sync_dir(path: PathBuf) -> io::Result<()> {
-    blocking(move || std::fs::File::open(path)?.sync_all()).await
-}
-
-pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
-    use std::os::unix::ffi::OsStrExt;
-    let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
-    blocking(move || {
-        // SAFETY: the path ends in a zero byte and the result is valid through the call.
-        unsafe {
-            let mut stat: libc::statvfs = std::mem::zeroed();
-            match libc::statvfs(path.as_ptr(), &raw mut stat) {
-                0 => Ok(stat.f_bavail.saturating_mul(stat.f_frsize)),
-                _ => Err(io::Error::last_os_error()),
-            }
-        }
-    })
-    .await
-}
-
-pub(crate) async fn is_in_memory(path: PathBuf) -> io::Result<bool> {
-    blocking(move || device::is_in_memory(&path)).await
-}
-
-pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {
-    blocking(move || {
-        let file =
-            std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
-        match file.try_lock() {
-            Ok(()) => Ok(DirLock { file }),
-            Err(std::fs::TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
-            Err(std::fs::TryLockError::Error(error)) => Err(error),
-        }
-    })
-    .await
 }

@@ -1,49 +1,22 @@
-//! TCP through io_uring; names of hosts through the system's resolver.
+//! TCP through io_uring.
 
 use super::ring;
 use crate::Instant;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::cell::Cell;
 use std::io;
-use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::net::SocketAddr;
 use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicUsize, Ordering};
 use std::task::{Context, Poll};
-
-/// Lookups of names at the same time, of the whole process; each has a thread.
-const LOOKUPS_MAX: usize = 16;
-
-static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 
 thread_local! {
     /// Before this time, no write waits for those of other sockets.
-    pub(crate) static PROMPT_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
+    pub(super) static PROMPT_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
 }
 
-/// Asks the system's resolver, which blocks its thread: neither the core's nor the one helper
-/// thread that the core's files need.
-pub(crate) async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
-    let (answer, answered) = futures_channel::oneshot::channel();
-    if LOOKUPS.fetch_add(1, Ordering::Relaxed) >= LOOKUPS_MAX {
-        LOOKUPS.fetch_sub(1, Ordering::Relaxed);
-        return Err(io::Error::new(
-            io::ErrorKind::WouldBlock,
-            format!("{LOOKUPS_MAX} host names are being looked up already"),
-        ));
-    }
-    let name = name.to_owned();
-    let lookup = std::thread::Builder::new().name("resolver".to_owned()).spawn(move || {
-        let found = name.to_socket_addrs().map(Iterator::collect);
-        LOOKUPS.fetch_sub(1, Ordering::Relaxed);
-        // The caller may have stopped waiting; ignore the error.
-        let _ = answer.send(found);
-    });
-    if let Err(error) = lookup {
-        LOOKUPS.fetch_sub(1, Ordering::Relaxed);
-        return Err(error);
-    }
-    answered.await.unwrap_or_else(|_| Err(io::Error::other("the resolver's thread panicked")))
+pub(crate) fn write_promptly(until: Instant) {
+    PROMPT_UNTIL.set(until);
 }
 
 /// A listening socket that owns its port alone.
@@ -54,18 +27,7 @@ pub(crate) struct TcpListener {
 
 impl TcpListener {
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
-        use socket2::{Domain, Protocol, Socket, Type};
-        let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
-        // SO_REUSEADDR lets a restarted store have its port back from connections in TIME_WAIT.
-        // SO_REUSEPORT, which glommio's own bind sets, would let a second server steal connections
-        // in silence.
-        socket.set_reuse_address(true)?;
-        socket.bind(&address.into())?;
-        socket.listen(crate::net::BACKLOG_MAX)?;
-        let address = socket
-            .local_addr()?
-            .as_socket()
-            .ok_or_else(|| io::Error::other("a TCP socket without an IP address"))?;
+        let (socket, address) = crate::os::net::listen(address)?;
         // SAFETY: the descriptor is a bound, listening socket whose ownership moves to glommio's
         // listener.
         let inner = unsafe { glommio::net::TcpListener::from_raw_fd(socket.into_raw_fd()) };

@@ -1,7 +1,8 @@
 //! Tasks in glommio's two queues.
 
 use crate::Instant;
-use crate::task::{Lane, Work};
+use crate::os::time::cpu_time;
+use crate::task::{Lane, SLICE_ALONE, SLICE_BESIDE, SLICE_LATENCY, Work};
 use glommio::timer::Timer;
 use std::cell::Cell;
 use std::future::Future;
@@ -65,15 +66,6 @@ fn stay_awake() {
     AWAKE.set(Some(timer));
 }
 
-/// How long a task of the latency lane may run before it should let others run. Such tasks are
-/// short but for long scans and batches; on glommio's own rings, letting others run costs 20 to 40
-/// us of processor time, most of it in the reactor's calls of the kernel.
-pub(crate) const SLICE_LATENCY: Duration = Duration::from_micros(400);
-/// How long one of the throughput lane may while the latency lane has something to do, and while it
-/// has not. A call takes several turns of the reactor and waits that long at each: with 100 us, a
-/// flush beside 38,000 puts a second left no room to make up for a pause.
-const SLICE_BESIDE: Duration = Duration::from_micros(40);
-const SLICE_ALONE: Duration = Duration::from_micros(200);
 /// A timer that is not over before the task waits for it, and is over when the reactor has looked
 /// at its rings.
 const NEXT_TURN: Duration = Duration::from_micros(1);
@@ -91,13 +83,6 @@ pub(crate) async fn yield_now() {
     SLICE_START.set(crate::now());
     SLICE_START_CPU.set(Some(cpu_time()));
     SLICE.set(next_slice());
-}
-
-/// This thread's processor time.
-pub(crate) fn cpu_time() -> Duration {
-    let time = rustix::time::clock_gettime(rustix::time::ClockId::ThreadCPUTime);
-    // It is never negative, and a clock's nanoseconds are less than a second.
-    Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
 
 /// How long the running task may run.

@@ -7,6 +7,7 @@ use super::random::{Random, nanos};
 use super::task::{DRIVER, Tasks};
 use super::time::Timer;
 use super::trace::{Kind, Trace};
+use crate::dispatch::{self, Machine};
 use std::cell::{Cell, RefCell};
 use std::cmp::Ordering;
 use std::collections::BinaryHeap;
@@ -40,30 +41,30 @@ impl std::fmt::Debug for Here {
 }
 
 thread_local! {
-    /// Whether `HERE` holds anything. Real cores ask at every call of the door, some as their
-    /// thread ends: this needs no destructor and costs them one load.
-    static SIMULATED: Cell<bool> = const { Cell::new(false) };
+    /// It holds a place while the thread's machine is [`Machine::Simulated`].
     static HERE: RefCell<Option<Here>> = const { RefCell::new(None) };
 }
 
 /// The simulated place of the running code; `None` on the real machine.
 pub(crate) fn current() -> Option<Here> {
-    if SIMULATED.get() { HERE.with_borrow(Clone::clone) } else { None }
+    if is_simulated() { HERE.with_borrow(Clone::clone) } else { None }
 }
 
 /// Whether the running code is simulated.
 pub(crate) fn is_simulated() -> bool {
-    SIMULATED.get()
+    Machine::current() == Machine::Simulated
 }
 
 /// Puts the place back that was current before.
-pub(super) struct Entered(Option<Here>);
+pub(super) struct Entered {
+    back: Option<Here>,
+    machine: Option<dispatch::Entered>,
+}
 
 impl Drop for Entered {
     fn drop(&mut self) {
-        let back = self.0.take();
-        SIMULATED.set(back.is_some());
-        let left = HERE.replace(back);
+        drop(self.machine.take());
+        let left = HERE.replace(self.back.take());
         drop(left);
     }
 }
@@ -187,8 +188,8 @@ impl World {
 
     /// Makes `place` the current one until what comes back is dropped.
     pub(super) fn enter(self: &Rc<Self>, place: Place) -> Entered {
-        SIMULATED.set(true);
-        Entered(HERE.replace(Some(Here { world: self.clone(), place })))
+        let machine = Some(Machine::Simulated.enter());
+        Entered { back: HERE.replace(Some(Here { world: self.clone(), place })), machine }
     }
 
     /// Runs the world until `driver` is done. The driver runs at the current place.

@@ -1,26 +1,56 @@
-//! The door on the real machine.
+//! The door on both real machines.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+/// Makes two tests of each function, one for each machine.
+macro_rules! on_both_machines {
+    ($($name:ident,)*) => {
+        $(mod $name {
+            #[test]
+            fn uring() {
+                super::$name(super::Io::Uring);
+            }
+
+            #[test]
+            fn portable() {
+                super::$name(super::Io::Portable);
+            }
+        })*
+    };
+}
+
+mod files;
+mod sockets;
+mod tasks;
+
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, OpenOptions};
-use pinion_runtime::machine::{self, MachineConfig};
+use pinion_runtime::machine::{Io, MachineConfig};
 use pinion_runtime::{Lane, mailbox, spawn_in};
 use pinion_types::CoreId;
 use std::cell::Cell;
 use std::rc::Rc;
 use std::time::Duration;
 
-fn scratch(name: &str) -> std::path::PathBuf {
-    let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+on_both_machines! {
+    a_file_gives_back_what_was_written,
+    a_large_file_that_is_removed_keeps_its_other_names,
+    cores_talk_by_mailbox,
+    a_port_has_one_listener,
+    a_task_that_yields_lets_the_reactor_look,
+    names_of_hosts_are_looked_up_and_a_wrong_one_is_an_error,
+    a_panic_of_a_later_core_does_not_wait_for_the_first,
+}
+
+fn scratch(io: Io, name: &str) -> std::path::PathBuf {
+    let dir = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(format!("{name}-{io:?}"));
     let _ = std::fs::remove_dir_all(&dir);
     std::fs::create_dir_all(&dir).unwrap();
     dir
 }
 
-#[test]
-fn a_file_gives_back_what_was_written() {
-    let dir = scratch("file");
-    machine::block_on(async move {
+fn a_file_gives_back_what_was_written(io: Io) {
+    let dir = scratch(io, "file");
+    io.block_on(async move {
         let file = OpenOptions::write().create_new().data_sync().open(dir.join("f")).await.unwrap();
         let mut buffer = Buffer::zeroed(2 * ALIGNMENT);
         buffer[5000] = 7;
@@ -37,10 +67,9 @@ fn a_file_gives_back_what_was_written() {
     .unwrap();
 }
 
-#[test]
-fn a_large_file_that_is_removed_keeps_its_other_names() {
-    let dir = scratch("large");
-    machine::block_on(async move {
+fn a_large_file_that_is_removed_keeps_its_other_names(io: Io) {
+    let dir = scratch(io, "large");
+    io.block_on(async move {
         let file = OpenOptions::write().create_new().open(dir.join("shared")).await.unwrap();
         file.set_len(20 << 20).await.unwrap();
         drop(file);
@@ -59,34 +88,33 @@ fn a_large_file_that_is_removed_keeps_its_other_names() {
     .unwrap();
 }
 
-#[test]
-fn cores_talk_by_mailbox() {
+fn cores_talk_by_mailbox(io: Io) {
     let ports = std::sync::Arc::new(std::sync::Mutex::new(
         mailbox::mesh::<u32>(2, 8).into_iter().map(Some).collect::<Vec<_>>(),
     ));
-    let sums = machine::run(&MachineConfig::unpinned(2), move |core| async move {
-        let (sender, mut receiver) = ports.lock().unwrap()[usize::from(core.0)].take().unwrap();
-        let sending = spawn_in(Lane::Throughput, async move {
-            for number in 0..100 {
-                while sender.try_send(CoreId(1 - core.0), number).is_err() {
-                    pinion_runtime::sleep(Duration::from_micros(10)).await;
+    let sums = io
+        .run(&MachineConfig::unpinned(2), move |core| async move {
+            let (sender, mut receiver) = ports.lock().unwrap()[usize::from(core.0)].take().unwrap();
+            let sending = spawn_in(Lane::Throughput, async move {
+                for number in 0..100 {
+                    while sender.try_send(CoreId(1 - core.0), number).is_err() {
+                        pinion_runtime::sleep(Duration::from_micros(10)).await;
+                    }
                 }
+            });
+            let mut sum = 0;
+            for _ in 0..100 {
+                sum += receiver.recv().await;
             }
-        });
-        let mut sum = 0;
-        for _ in 0..100 {
-            sum += receiver.recv().await;
-        }
-        sending.await;
-        sum
-    })
-    .unwrap();
+            sending.await;
+            sum
+        })
+        .unwrap();
     assert_eq!(sums, [4950, 4950]);
 }
 
-#[test]
-fn a_port_has_one_listener() {
-    machine::block_on(async {
+fn a_port_has_one_listener(io: Io) {
+    io.block_on(async {
         let first = pinion_runtime::net::TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let second = pinion_runtime::net::TcpListener::bind(first.local_addr());
         assert_eq!(second.err().unwrap().kind(), std::io::ErrorKind::AddrInUse);
@@ -94,36 +122,48 @@ fn a_port_has_one_listener() {
     .unwrap();
 }
 
-#[test]
-fn a_task_that_yields_lets_the_reactor_look() {
-    let yields = machine::block_on(async {
-        let yields = Rc::new(Cell::new(0));
-        let counted = yields.clone();
-        drop(spawn_in(Lane::Throughput, async move {
-            loop {
-                pinion_runtime::yield_now().await;
-                counted.update(|count| count + 1);
+fn a_task_that_yields_lets_the_reactor_look(io: Io) {
+    let yields = io
+        .block_on(async {
+            let yields = Rc::new(Cell::new(0));
+            let counted = yields.clone();
+            drop(spawn_in(Lane::Throughput, async move {
+                loop {
+                    pinion_runtime::yield_now().await;
+                    counted.update(|count| count + 1);
+                }
+            }));
+            for _ in 0..100 {
+                pinion_runtime::sleep(Duration::from_micros(5)).await;
             }
-        }));
-        for _ in 0..100 {
-            pinion_runtime::sleep(Duration::from_micros(5)).await;
-        }
-        yields.get()
-    })
-    .unwrap();
+            yields.get()
+        })
+        .unwrap();
     // A task that only lets ready tasks run comes here some thousand times a millisecond.
     assert!(yields < 100 * 50, "{yields} yields in 100 waits of 5 us");
 }
 
-#[test]
-fn names_of_hosts_are_looked_up_and_a_wrong_one_is_an_error() {
-    machine::block_on(async {
+fn names_of_hosts_are_looked_up_and_a_wrong_one_is_an_error(io: Io) {
+    io.block_on(async {
         let found = pinion_runtime::net::resolve("localhost:7").await.unwrap();
         assert!(found.iter().any(|address| address.ip().is_loopback() && address.port() == 7));
         assert!(pinion_runtime::net::resolve("localhost").await.is_err());
         assert!(pinion_runtime::net::resolve("no such host:7").await.is_err());
     })
     .unwrap();
+}
+
+fn a_panic_of_a_later_core_does_not_wait_for_the_first(io: Io) {
+    const LIFE: Duration = Duration::from_secs(20);
+    let config = MachineConfig { cpus: vec![None; 2], io_memory_bytes: 0 };
+    let begun = pinion_runtime::now();
+    let ended = std::panic::catch_unwind(|| {
+        io.run(&config, |core| async move {
+            pinion_runtime::spawn(async move { assert_eq!(core, CoreId(0), "on purpose") });
+            pinion_runtime::sleep(LIFE).await;
+        })
+    });
+    assert!(ended.is_err() && begun.elapsed() < LIFE);
 }
 
 /// glommio's helper thread panics if its core has ended before it has answered.
@@ -138,29 +178,16 @@ fn a_core_ends_after_its_helper_thread_has_answered() {
         usual(panic);
     }));
     for _ in 0..50 {
-        machine::block_on(async {
-            for _ in 0..20 {
-                drop(pinion_runtime::spawn(fs::read_dir("/proc/self/fd")));
-            }
-            pinion_runtime::yield_now().await;
-        })
-        .unwrap();
+        Io::Uring
+            .block_on(async {
+                for _ in 0..20 {
+                    drop(pinion_runtime::spawn(fs::read_dir("/proc/self/fd")));
+                }
+                pinion_runtime::yield_now().await;
+            })
+            .unwrap();
     }
     // The thread that is not waited for would panic a moment later.
     std::thread::sleep(Duration::from_millis(100));
     assert_eq!(panics.load(std::sync::atomic::Ordering::Relaxed), 0);
-}
-
-#[test]
-fn a_panic_of_a_later_core_does_not_wait_for_the_first() {
-    const LIFE: Duration = Duration::from_secs(20);
-    let config = MachineConfig { cpus: vec![None; 2], io_memory_bytes: 0 };
-    let begun = pinion_runtime::now();
-    let ended = std::panic::catch_unwind(|| {
-        machine::run(&config, |core| async move {
-            pinion_runtime::spawn(async move { assert_eq!(core, CoreId(0), "on purpose") });
-            pinion_runtime::sleep(LIFE).await;
-        })
-    });
-    assert!(ended.is_err() && begun.elapsed() < LIFE);
 }

@@ -1,10 +1,7 @@
 //! The properties of the device that holds a file.
-//!
-//! glommio takes them from the device `MAJOR:0`. That is another device for every disk of a driver
-//! but the first, and it may be a partition, on which glommio panics.
 
 use crate::fs::ALIGNMENT;
-use rustix::fs::{AtFlags, Dev, StatxFlags, fstat, major, minor, statx};
+use rustix::fs::{AtFlags, FsWord, StatxFlags, fstat, major, minor, statx};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
@@ -14,7 +11,7 @@ use std::path::{Path, PathBuf};
 ///
 /// # Errors
 /// When the device's sectors are larger than the blocks that are written.
-pub(super) fn read_alignment(file: BorrowedFd<'_>) -> io::Result<usize> {
+pub(crate) fn read_alignment(file: BorrowedFd<'_>) -> io::Result<usize> {
     // Linux tells since 6.1. Older kernels and some file systems leave the field 0, and others
     // report a large size that they prefer but do not need.
     let status = statx(file, "", AtFlags::EMPTY_PATH, StatxFlags::DIOALIGN);
@@ -41,19 +38,14 @@ fn sector_bytes(device: &Path) -> io::Result<usize> {
     }
 }
 
-/// Whether glommio can open a file on `device` without a panic.
-pub(super) fn suits_glommio(device: Dev) -> bool {
-    let first = sysfs_directory(major(device), 0);
-    matches!(first.try_exists(), Ok(false)) || first.join("queue").exists()
-}
-
-fn sysfs_directory(major: u32, minor: u32) -> PathBuf {
+pub(crate) fn sysfs_directory(major: u32, minor: u32) -> PathBuf {
     format!("/sys/dev/block/{major}:{minor}").into()
 }
 
-/// Whether `path` is on a tmpfs.
+/// Whether `path` is on a tmpfs or a ramfs.
 pub(super) fn is_in_memory(path: &Path) -> io::Result<bool> {
-    Ok(rustix::fs::statfs(path)?.f_type == libc::TMPFS_MAGIC)
+    const RAMFS_MAGIC: FsWord = 0x8584_58f6;
+    Ok(matches!(rustix::fs::statfs(path)?.f_type, libc::TMPFS_MAGIC | RAMFS_MAGIC))
 }
 
 #[cfg(test)]

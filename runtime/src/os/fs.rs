@@ -1,0 +1,156 @@
+//! Work on names and directories. It blocks, so it runs on the core's helper thread, in the order
+//! in which it was asked for.
+
+use super::device;
+use crate::dispatch::dispatch;
+use crate::fs::DirEntry;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// Bytes of a large file that are given back to the file system at a time, and the pause before the
+/// next. A file system that discards freed blocks keeps the disk busy meanwhile.
+const REMOVED_AT_ONCE_BYTES: u64 = 1 << 20;
+const REMOVE_PAUSE: Duration = Duration::from_millis(2);
+
+/// A lock file that is held.
+#[derive(Debug)]
+pub(crate) struct DirLock {
+    #[expect(dead_code, reason = "held for its flock alone")]
+    file: std::fs::File,
+}
+
+/// Whether synchronous writes are left out on purpose: a test that cuts the power must find it.
+pub(crate) fn planted_no_data_sync() -> bool {
+    cfg!(feature = "planted") && std::env::var_os("PINION_PLANT_NO_DSYNC").is_some()
+}
+
+async fn blocking<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    dispatch! {
+        real(machine) => machine::fs::blocking(work).await,
+        simulated => unreachable!("the simulator has a file system of its own"),
+    }
+}
+
+pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
+    blocking(move || {
+        let mut entries = Vec::new();
+        for entry in std::fs::read_dir(path)? {
+            let entry = entry?;
+            let name = entry.file_name().into_string().map_err(|name| {
+                io::Error::new(
+                    io::ErrorKind::InvalidData,
+                    format!("not a name of ours: {}", name.display()),
+                )
+            })?;
+            let metadata = match entry.metadata() {
+                // The file was removed after it was listed.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
+                metadata => metadata?,
+            };
+            entries.push(DirEntry { name, is_dir: metadata.is_dir(), len: metadata.len() });
+        }
+        entries.sort();
+        Ok(entries)
+    })
+    .await
+}
+
+pub(crate) async fn create_dir_all(path: PathBuf) -> io::Result<()> {
+    blocking(move || std::fs::create_dir_all(path)).await
+}
+
+pub(crate) async fn rename(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    blocking(move || std::fs::rename(from, to)).await
+}
+
+pub(crate) async fn hard_link(from: PathBuf, to: PathBuf) -> io::Result<()> {
+    blocking(move || std::fs::hard_link(from, to)).await
+}
+
+pub(crate) async fn remove_file(path: PathBuf) -> io::Result<()> {
+    blocking(move || std::fs::remove_file(path)).await
+}
+
+pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
+    let mut opened = None;
+    loop {
+        let (path, file) = (path.clone(), opened.take());
+        opened = blocking(move || remove_part(&path, file)).await?;
+        if opened.is_none() {
+            return Ok(());
+        }
+        crate::sleep(REMOVE_PAUSE).await;
+    }
+}
+
+/// Cuts a part off the end of a large file, or removes what is left of it; `None` when it is gone.
+///
+/// The file stays open from one part to the next, because another file may get its name meanwhile.
+/// It is closed here and not on the core's thread: to close a removed file frees its blocks.
+fn remove_part(path: &Path, opened: Option<std::fs::File>) -> io::Result<Option<std::fs::File>> {
+    use std::os::unix::fs::MetadataExt;
+    let file = match opened {
+        Some(file) => file,
+        None => std::fs::OpenOptions::new().write(true).open(path)?,
+    };
+    let (metadata, named) = (file.metadata()?, std::fs::symlink_metadata(path)?);
+    if (named.dev(), named.ino()) != (metadata.dev(), metadata.ino()) {
+        return Ok(None);
+    }
+    if metadata.nlink() > 1 || metadata.len() <= REMOVED_AT_ONCE_BYTES {
+        std::fs::remove_file(path)?;
+        return Ok(None);
+    }
+    file.set_len(metadata.len() - REMOVED_AT_ONCE_BYTES)?;
+    Ok(Some(file))
+}
+
+pub(crate) async fn remove_dir_all(path: PathBuf) -> io::Result<()> {
+    blocking(move || std::fs::remove_dir_all(path)).await
+}
+
+pub(crate) async fn exists(path: PathBuf) -> io::Result<bool> {
+    blocking(move || std::fs::exists(path)).await
+}
+
+pub(crate) async fn sync_dir(path: PathBuf) -> io::Result<()> {
+    blocking(move || std::fs::File::open(path)?.sync_all()).await
+}
+
+pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
+    use std::os::unix::ffi::OsStrExt;
+    let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
+    blocking(move || {
+        // SAFETY: the path ends in a zero byte and the result is valid through the call.
+        unsafe {
+            let mut stat: libc::statvfs = std::mem::zeroed();
+            match libc::statvfs(path.as_ptr(), &raw mut stat) {
+                // A file system without a size, such as ramfs, reports no blocks at all.
+                0 if stat.f_blocks == 0 => Ok(super::memory::available_bytes()),
+                0 => Ok(stat.f_bavail.saturating_mul(stat.f_frsize)),
+                _ => Err(io::Error::last_os_error()),
+            }
+        }
+    })
+    .await
+}
+
+pub(crate) async fn is_in_memory(path: PathBuf) -> io::Result<bool> {
+    blocking(move || device::is_in_memory(&path)).await
+}
+
+pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {
+    blocking(move || {
+        let file =
+            std::fs::OpenOptions::new().create(true).truncate(false).write(true).open(path)?;
+        match file.try_lock() {
+            Ok(()) => Ok(DirLock { file }),
+            Err(std::fs::TryLockError::WouldBlock) => Err(io::ErrorKind::WouldBlock.into()),
+            Err(std::fs::TryLockError::Error(error)) => Err(error),
+        }
+    })
+    .await
+}

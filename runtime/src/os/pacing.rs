@@ -1,0 +1,23 @@
+//! When a core's large writes go to the disk in pieces; see [`crate::fs::favour_small_io`].
+
+use crate::Instant;
+use std::cell::Cell;
+use std::time::Duration;
+
+/// Bytes of a large write that go to the disk at a time while small ones are favoured, and the
+/// pause after them. A device without durable single writes flushes its whole cache for each synced
+/// write, which takes as long as there is data in it.
+pub(crate) const PIECE_BYTES: usize = 64 << 10;
+pub(crate) const PIECE_PAUSE: Duration = Duration::from_millis(1);
+
+thread_local! {
+    /// Until when small reads and writes are favoured.
+    pub(crate) static FAVOURED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
+    /// Until when large writes are not slowed down for them.
+    pub(crate) static HURRIED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
+}
+
+/// Whether a write of `bytes` that is not synced, and that begins at `begun`, goes in pieces.
+pub(crate) fn goes_in_pieces(bytes: usize, begun: Instant) -> bool {
+    bytes > PIECE_BYTES && (HURRIED_UNTIL.get()..FAVOURED_UNTIL.get()).contains(&begun)
+}

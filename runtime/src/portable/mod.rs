@@ -1,0 +1,19 @@
+//! The portable machine: sockets on epoll through mio, and files on a few threads. It needs neither
+//! io_uring nor locked memory nor direct I/O.
+//!
+//! Invariants:
+//! - A file thread owns the buffer and shares the descriptor that it works with, so a dropped
+//!   future takes neither away.
+//! - A core ends only after its file threads have done all that they were given.
+//!
+//! Cost: each read and write of a socket is a system call, and each operation on a file wakes
+//! another thread and then the core. See docs/decisions/0029-portable-machine.md.
+
+mod buffer;
+pub(crate) mod executor;
+mod file_threads;
+pub(crate) mod fs;
+pub(crate) mod net;
+mod reactor;
+pub(crate) mod task;
+pub(crate) mod time;

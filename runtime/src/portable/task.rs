@@ -1,0 +1,191 @@
+//! A core's tasks, and the queue of ready tasks of each lane.
+//!
+//! A wake on the core's own thread goes straight into the lane's queue. A wake from another thread
+//! goes into the core's inbox, and makes a system call only if the core sleeps.
+
+use super::executor::{core, try_core};
+use crate::task::{Lane, Work};
+use crate::{Instant, now};
+use crossbeam_queue::SegQueue;
+use slab::Slab;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
+
+/// Starts a task in `lane`.
+pub(crate) fn spawn_in(lane: Lane, work: Work) {
+    core().tasks.spawn(lane, work);
+}
+
+/// Lets the other ready tasks of this core run, and those that become ready when the core next
+/// looks at its sockets. The operating system's threads come first, because a file thread may be
+/// waiting for this processor.
+pub(crate) async fn yield_now() {
+    std::thread::yield_now();
+    let turn = core().tasks.turn.get();
+    std::future::poll_fn(|context| {
+        let core = core();
+        if core.tasks.turn.get() != turn {
+            return Poll::Ready(());
+        }
+        core.tasks.yielded.borrow_mut().push(context.waker().clone());
+        Poll::Pending
+    })
+    .await;
+}
+
+/// Whether the running task has used up the slice of its lane.
+pub(crate) fn should_yield() -> bool {
+    try_core().is_some_and(|core| now() >= core.tasks.slice_ends.get())
+}
+
+/// The tasks of a core.
+pub(super) struct Tasks {
+    /// A task's place is empty while the task is polled.
+    all: RefCell<Slab<Option<Task>>>,
+    /// The ready tasks of each lane. A task that ends may leave its key here. The next task with
+    /// that key is then polled once without need.
+    ready: [RefCell<VecDeque<usize>>; 2],
+    /// They wait for the next turn.
+    yielded: RefCell<Vec<Waker>>,
+    inbox: Arc<Inbox>,
+    turn: Cell<u64>,
+    slice_ends: Cell<Instant>,
+}
+
+struct Task {
+    work: Work,
+    state: Arc<State>,
+    waker: Waker,
+}
+
+/// What the wakers of a task share.
+struct State {
+    key: usize,
+    lane: Lane,
+    /// The task is in a queue or has ended, so a wake has nothing to do.
+    is_woken: AtomicBool,
+    inbox: Arc<Inbox>,
+}
+
+/// The tasks that other threads have woken.
+struct Inbox {
+    woken: SegQueue<(Lane, usize)>,
+    is_asleep: AtomicBool,
+    reactor: mio::Waker,
+}
+
+impl Tasks {
+    /// `reactor` ends the core's sleep.
+    pub(super) fn new(reactor: mio::Waker) -> Self {
+        let inbox = Inbox { woken: SegQueue::new(), is_asleep: AtomicBool::new(false), reactor };
+        Self {
+            all: RefCell::default(),
+            ready: Default::default(),
+            yielded: RefCell::default(),
+            inbox: Arc::new(inbox),
+            turn: Cell::new(0),
+            slice_ends: Cell::default(),
+        }
+    }
+
+    pub(super) fn spawn(&self, lane: Lane, work: Work) {
+        let mut all = self.all.borrow_mut();
+        let (key, inbox) = (all.vacant_key(), self.inbox.clone());
+        let state = Arc::new(State { key, lane, is_woken: AtomicBool::new(true), inbox });
+        all.insert(Some(Task { work, waker: state.clone().into(), state }));
+        self.push(lane, key);
+    }
+
+    /// Runs the ready tasks of `lane` until none is left or `slice` is over. Returns how long that
+    /// took, or `None` if no task was ready.
+    pub(super) fn run(&self, lane: Lane, slice: Duration) -> Option<Duration> {
+        let mut key = self.pop(lane)?;
+        let begun = now();
+        let mut polled = begun;
+        loop {
+            self.slice_ends.set(polled + slice);
+            self.poll(key);
+            polled = now();
+            let took = polled.since(begun);
+            match (took < slice).then(|| self.pop(lane)).flatten() {
+                Some(next) => key = next,
+                None => return Some(took),
+            }
+        }
+    }
+
+    /// Whether the core may sleep. If so, other threads wake it until [`Self::begin_turn`].
+    pub(super) fn try_sleep(&self) -> bool {
+        let is_idle = self.ready.iter().all(|queue| queue.borrow().is_empty());
+        if !is_idle || !self.yielded.borrow().is_empty() {
+            return false;
+        }
+        self.inbox.is_asleep.store(true, Ordering::Relaxed);
+        // With the fence in `wake_by_ref`: the core sees the task, or the waker sees the flag.
+        fence(Ordering::SeqCst);
+        self.inbox.woken.is_empty()
+    }
+
+    /// Queues the tasks that other threads have woken, and behind them those that have yielded.
+    pub(super) fn begin_turn(&self) {
+        self.inbox.is_asleep.store(false, Ordering::Relaxed);
+        while let Some((lane, key)) = self.inbox.woken.pop() {
+            self.push(lane, key);
+        }
+        self.turn.update(|turn| turn + 1);
+        self.yielded.take().into_iter().for_each(Waker::wake);
+    }
+
+    /// Drops all tasks, and those that their destructors spawn.
+    pub(super) fn drop_all(&self) {
+        while !self.all.borrow().is_empty() {
+            drop(self.all.take());
+        }
+    }
+
+    fn poll(&self, key: usize) {
+        let Some(mut task) = self.all.borrow_mut().get_mut(key).and_then(Option::take) else {
+            return;
+        };
+        // A swap, so that the task sees what was written before a wake that found the flag set.
+        task.state.is_woken.swap(false, Ordering::AcqRel);
+        if task.work.as_mut().poll(&mut Context::from_waker(&task.waker)).is_pending() {
+            self.all.borrow_mut()[key] = Some(task);
+        } else {
+            task.state.is_woken.store(true, Ordering::Relaxed);
+            self.all.borrow_mut().remove(key);
+        }
+    }
+
+    fn push(&self, lane: Lane, key: usize) {
+        self.ready[lane as usize].borrow_mut().push_back(key);
+    }
+
+    fn pop(&self, lane: Lane) -> Option<usize> {
+        self.ready[lane as usize].borrow_mut().pop_front()
+    }
+}
+
+impl Wake for State {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if self.is_woken.swap(true, Ordering::AcqRel) {
+            return;
+        }
+        if let Some(core) = try_core().filter(|core| Arc::ptr_eq(&core.tasks.inbox, &self.inbox)) {
+            return core.tasks.push(self.lane, self.key);
+        }
+        self.inbox.woken.push((self.lane, self.key));
+        fence(Ordering::SeqCst);
+        if self.inbox.is_asleep.swap(false, Ordering::Relaxed) {
+            self.inbox.reactor.wake().expect("an open eventfd can be written to");
+        }
+    }
+}
