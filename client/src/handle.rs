@@ -33,7 +33,7 @@ impl Client {
     /// Connects to the cluster of the first of these stores that can be reached.
     ///
     /// # Errors
-    /// When no store can be reached, or the client's thread cannot have io_uring.
+    /// When no store can be reached, or the client's thread cannot start.
     pub async fn connect(addresses: &[SocketAddr], options: Options) -> Result<Self, Error> {
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
         let (ready, connected) = oneshot::channel();
