@@ -7,6 +7,7 @@ mod sources;
 mod spelling;
 mod store_list;
 
+use pinion_runtime::machine;
 use serde::{Deserialize, Serialize};
 use size::Size;
 use std::net::SocketAddr;
@@ -62,6 +63,11 @@ pub(crate) struct Config {
     /// machine is busy; pinned, two stores on the same processors slow each other. So `auto` does
     /// not pin on processors that are shared under a quota.
     pub(crate) cpus: Cpus,
+    /// How the cores do their input and output. Default `auto`: io_uring, or `portable` where the
+    /// kernel refuses it. `uring` does not start there. `portable` uses epoll and a few threads for
+    /// files; it takes more processor time, and also works on file systems without direct I/O.
+    #[serde(deserialize_with = "spelling::choice")]
+    pub(crate) io: Io,
     /// Whether a thread may interrupt other busy processes while they delay the log's writes.
     /// Default true. Without it, a write beside such a process can take 4 ms.
     pub(crate) ticker: bool,
@@ -221,6 +227,7 @@ impl Default for Config {
             join: StoreList::default(),
             cores: 0,
             cpus: Cpus::Auto,
+            io: Io::Auto,
             ticker: true,
             memory: Size(0),
             replicas: 3,
@@ -327,6 +334,30 @@ pub(crate) enum LogFormat {
     Json,
 }
 
+/// How the cores do their input and output.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Io {
+    /// io_uring, or `portable` where the kernel refuses it.
+    #[default]
+    Auto,
+    /// io_uring; an error where the kernel refuses it.
+    Uring,
+    /// epoll, and threads for files. It takes more processor time, and needs no direct I/O.
+    Portable,
+}
+
+impl Io {
+    /// The same choice as the runtime takes it.
+    pub(crate) fn machine(self) -> machine::Io {
+        match self {
+            Self::Auto => machine::Io::Auto,
+            Self::Uring => machine::Io::Uring,
+            Self::Portable => machine::Io::Portable,
+        }
+    }
+}
+
 /// Which processors the cores run on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
@@ -410,7 +441,7 @@ impl Config {
         if self.memory != Size(0) {
             return self.memory;
         }
-        Size(pinion_runtime::machine::memory_bytes() / MEMORY_PARTS).max(self.memory_min())
+        Size(machine::memory_bytes() / MEMORY_PARTS).max(self.memory_min())
     }
 
     /// The least memory for so many cores.

@@ -1,7 +1,7 @@
 //! Options of the modes that have to do with a store on this machine.
 
 use super::raw::{Output, family};
-use crate::config::LogFormat;
+use crate::config::{Io, LogFormat};
 use clap::{Args, Subcommand};
 use pinion_types::ColumnFamily;
 use std::ffi::OsString;
@@ -36,6 +36,9 @@ pub(crate) struct ServerArguments {
     /// Which processors the cores are pinned to: `auto`, `none`, or a list such as `0,2-4`.
     #[arg(long, env = "PINION_CPUS", value_name = "auto|none|LIST")]
     pub(crate) cpus: Option<String>,
+    /// How the cores do their input and output.
+    #[arg(long, env = "PINION_IO", value_enum, value_name = "KIND")]
+    pub(crate) io: Option<Io>,
     /// How much memory the store may take: 512M, say.
     #[arg(long, env = "PINION_MEMORY", value_name = "SIZE")]
     pub(crate) memory: Option<String>,
@@ -56,6 +59,9 @@ pub(crate) struct InitArguments {
     /// Where the cluster's first store is to keep its data: an empty directory, or a new one.
     #[arg(long, env = "PINION_DATA_DIR", value_name = "DIR")]
     pub(crate) data_dir: PathBuf,
+    /// How the files are written.
+    #[arg(long, env = "PINION_IO", value_enum, value_name = "KIND")]
+    pub(crate) io: Option<Io>,
     /// A file with the settings that the store will have.
     #[arg(long, env = "PINION_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
@@ -70,6 +76,9 @@ pub(crate) struct DemoArguments {
     /// How many cores each store has; by default the machine's processors are shared out.
     #[arg(long, env = "PINION_CORES", value_name = "N")]
     pub(crate) cores: Option<u16>,
+    /// How the cores do their input and output.
+    #[arg(long, env = "PINION_IO", value_enum, value_name = "KIND")]
+    pub(crate) io: Option<Io>,
     /// Stops when the process that started it ends.
     #[arg(long, hide = true)]
     pub(crate) end_with_parent: bool,
@@ -101,6 +110,9 @@ pub(crate) struct InspectArguments {
     /// How to print.
     #[arg(long, value_enum, default_value_t = Output::Plain, global = true)]
     pub(crate) output: Output,
+    /// How the files are read.
+    #[arg(long, env = "PINION_IO", value_enum, value_name = "KIND", global = true)]
+    pub(crate) io: Option<Io>,
     /// What to show; without it, an overview.
     #[command(subcommand)]
     pub(crate) command: Option<InspectCommand>,

@@ -27,7 +27,7 @@ use crate::cli::exit;
 use crate::reports::Folder;
 use anyhow::Context as _;
 use own_cluster::OwnCluster;
-use pinion_runtime::machine::{MachineConfig, run as run_machine};
+use pinion_runtime::machine::{Choice, Io, MachineConfig, run as run_machine};
 use pinion_runtime::wall_clock;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -84,9 +84,11 @@ fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Res
         arguments.keep = true;
     }
     let config = MachineConfig { cpus: vec![arguments.cpu], ..MachineConfig::unpinned(1) };
+    if let Ok(Choice::Portable { .. }) = Io::Auto.check(&config) {
+        say("io_uring is not available, so the client uses epoll and takes more processor time");
+    }
     let bench = move |_| async move { phases::run(&arguments, interface, folder.as_deref()).await };
-    let mut results =
-        run_machine(&config, bench).context("cannot start io_uring; is it allowed here?")?;
+    let mut results = run_machine(&config, bench).context("cannot start the client")?;
     results.pop().context("the client's core gave no result")?
 }
 

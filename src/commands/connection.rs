@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(crate) fn block_on<T: 'static>(
     future: impl Future<Output = anyhow::Result<T>> + 'static,
 ) -> anyhow::Result<T> {
-    machine::block_on(future).context("cannot start io_uring; is it allowed here?")?
+    machine::block_on(future).context("cannot start the client")?
 }
 
 /// Connects to the cluster of the stores at these addresses, if it is the one that is asked for.

@@ -92,6 +92,7 @@ fn config(
     let mut config = Config {
         data_dir: directory.to_owned(),
         cpus: Cpus::None,
+        io: arguments.io.unwrap_or_default(),
         status: Some(any_port),
         ..Config::default()
     };

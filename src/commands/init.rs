@@ -12,6 +12,7 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     let settings = ServerArguments {
         data_dir: Some(arguments.data_dir.clone()),
         config: arguments.config.clone(),
+        io: arguments.io,
         ..ServerArguments::default()
     };
     let config = match Config::from_arguments(&settings).and_then(Config::checked) {
@@ -23,8 +24,9 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
     };
     let id = format!("{:016x}", server::found(&config)?);
     super::printer::line(id.as_bytes()).with_context(|| format!("cluster {id} is founded"))?;
+    let io = config.io.machine();
     let warning = async move { server::data_dir::durability_warning(&config.data_dir).await };
-    if let Ok(Some(warning)) = pinion_runtime::machine::block_on(warning) {
+    if let Ok(Some(warning)) = io.block_on(warning) {
         eprintln!("pinion: warning: {warning}");
     }
     Ok(ExitCode::SUCCESS)

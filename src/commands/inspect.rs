@@ -24,11 +24,11 @@ use std::process::ExitCode;
 /// Runs the mode.
 pub(crate) fn run(arguments: &InspectArguments) -> anyhow::Result<ExitCode> {
     let arguments = arguments.clone();
-    pinion_runtime::machine::block_on(async move { look(arguments).await })?
+    arguments.io.unwrap_or_default().machine().block_on(async move { look(arguments).await })?
 }
 
 async fn look(arguments: InspectArguments) -> anyhow::Result<ExitCode> {
-    let InspectArguments { directory, output, command } = arguments;
+    let InspectArguments { directory, output, command, .. } = arguments;
     let _lock = data_dir::open_to_look(&directory).await?;
     let store = examine(&directory).await?;
     let mut printer = Printer { output, damaged: false, printed: Ok(()) };

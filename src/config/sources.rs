@@ -40,6 +40,9 @@ impl Config {
         if let Some(cpus) = &arguments.cpus {
             config.cpus = Cpus::from_str(cpus).map_err(anyhow::Error::msg).context("--cpus")?;
         }
+        if let Some(io) = arguments.io {
+            config.io = io;
+        }
         if let Some(memory) = &arguments.memory {
             config.memory = memory.parse().map_err(anyhow::Error::msg).context("--memory")?;
         }
@@ -134,6 +137,7 @@ mod tests {
             ("memory = 2e9", "memory = '2000000000'"),
             ("log_level = 'WARNING'", "log_level = 'warn'"),
             ("log_format = 'Json'", "log_format = 'json'"),
+            ("io = 'Portable'", "io = 'portable'"),
             ("cpus = 'None'", "cpus = 'none'"),
         ] {
             assert_eq!(read(spelled), read(plain));

@@ -66,8 +66,8 @@ pub(crate) async fn open(path: &Path) -> Result<DirLock> {
 pub(crate) async fn durability_warning(path: &Path) -> Option<String> {
     fs::is_in_memory(path).await.ok()?.then(|| {
         format!(
-            "the data directory {} is on tmpfs, which is memory: nothing there survives a power \
-             cut or a reboot",
+            "the data directory {} is on tmpfs or ramfs, which is memory: nothing there survives a \
+             power cut or a reboot",
             path.display()
         )
     })

@@ -75,7 +75,7 @@ struct Access {
 /// Founds a cluster whose first store has the directory that the settings name. Returns its id.
 pub(crate) fn found(config: &Config) -> Result<u64> {
     let (directory, options) = (config.data_dir.clone(), plan::engine(config, CoreId(0)));
-    machine::block_on(async move {
+    config.io.machine().block_on(async move {
         let lock = data_dir::open(&directory).await?;
         let cluster = pinion_shard::found(options).await;
         drop(lock);
@@ -87,18 +87,9 @@ pub(crate) fn found(config: &Config) -> Result<u64> {
 pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Result<()> {
     machine::allow_ticker(config.ticker);
     let machine_config = plan::machine(config);
-    let registered_bytes = machine::check_config(&machine_config)?;
-    if registered_bytes < machine_config.io_memory_bytes {
-        log::warn!(
-            "each core registers {}K of buffers with the kernel instead of {}K, which costs \
-             processor time: raise the limit on locked memory (`ulimit -l`, LimitMEMLOCK= in a \
-             systemd unit, --ulimit memlock=-1 for a container)",
-            registered_bytes >> 10,
-            machine_config.io_memory_bytes >> 10
-        );
-    }
+    let io = plan::io(config, &machine_config)?;
     plan::warn_of_memory(config);
-    let lock = machine::block_on(take_directory(config.clone()))??;
+    let lock = io.block_on(take_directory(config.clone()))??;
     let _purger = Purger::start().context("cannot start a thread")?;
     if !config.listen.ip().is_loopback() {
         log::warn!(
@@ -133,7 +124,7 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
     )]
     let kits = Arc::new(std::sync::Mutex::new(kits));
     let config = config.clone();
-    let ended = machine::run(&machine_config, move |core| {
+    let ended = io.run(&machine_config, move |core| {
         let kit = kits
             .lock()
             .ok()

@@ -15,7 +15,7 @@ struct Demo {
 }
 
 /// Held while a demo starts: two that start at the same moment can both see the same port free.
-static STARTS: Mutex<()> = Mutex::new(());
+pub(crate) static STARTS: Mutex<()> = Mutex::new(());
 
 impl Demo {
     fn start(temporary: &Path, stores: usize) -> Self {

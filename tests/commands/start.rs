@@ -3,6 +3,7 @@
 
 mod disks;
 mod limits;
+mod portable;
 
 use super::process::{Log, Server, assert_refused, found, run, scratch, server, text};
 use std::io::{BufRead as _, BufReader};
@@ -184,7 +185,7 @@ fn refuse_system_call(command: &mut Command, number: libc::c_long) {
 #[test]
 fn io_uring_that_is_refused_says_what_to_allow() {
     let home = scratch();
-    let mut refused = server(&home.path().join("store"), "127.0.0.1:0", &[]);
+    let mut refused = server(&home.path().join("store"), "127.0.0.1:0", &["--io", "uring"]);
     refuse_system_call(&mut refused, libc::SYS_io_uring_setup);
     assert_refused(&refused.output().unwrap(), 3, &["io_uring_setup", "seccomp"]);
 }

@@ -152,6 +152,23 @@ fn a_file_system_without_direct_io_is_refused_with_the_reason() {
     assert_refused(&run(&["init", "--data-dir", shown]), 3, &[shown, "refuses direct I/O"]);
 }
 
+/// ramfs also reserves no space, and reports no size.
+#[test]
+fn the_portable_machine_serves_from_a_file_system_without_direct_io() {
+    let Some(home) = may_mount().then(scratch) else { return };
+    let memory = mount("ramfs", "none", &home.path().join("memory"));
+    let shown = memory.0.to_str().unwrap();
+    let init = run(&["init", "--io", "portable", "--data-dir", shown]);
+    assert_refused(&init, 0, &["nothing there survives a power cut"]);
+    let start = || Server::start(&memory.0, &["--io", "portable"]);
+    let put = start().raw_with_input(&["batch-put", "-"], pairs("a").as_bytes());
+    assert!(put.status.success(), "{}", text(&put.stderr));
+    let verified = run(&["inspect", shown, "verify", "--io", "portable"]);
+    assert!(verified.status.success(), "{}", text(&verified.stderr));
+    let scan = start().raw(&["scan", "--limit", "5000"]);
+    assert!(text(&scan.stdout) == pairs("a"), "{}", text(&scan.stderr));
+}
+
 #[test]
 fn a_file_that_cannot_be_read_is_named() {
     let home = scratch();
