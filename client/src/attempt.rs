@@ -62,6 +62,10 @@ impl Cluster {
             Ok(connected) => connected,
             Err(error) => return Err(self.not_reached(entry, store, retry, error)),
         };
+        // Finding the leader may have taken all the time. A late write could replace a later one.
+        if is_write && now() >= retry.deadline {
+            return Err(Failure::Again(ClientError::TimedOut(retry.timeout), Pause::Growing));
+        }
         let call = pin!(call(&connection));
         match self.wait(entry, store, address, is_write, retry, call).await {
             Ok(value) => {

@@ -53,11 +53,11 @@ pub(super) async fn serve(
     let admitted = admitted.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
     let under_way = shard.0.calls_of_others.enter();
     let is_charged = matches!(request.call, RawCall::Scan(_));
-    let forwarded = forwarder.raw(shard.clone(), request);
+    let call = forwarder.raw(shard.clone(), request);
     // In a task, because a connection whose peer reads nothing does not poll its calls. It must be
     // charged for their answers anyway.
     let (answer, _taken) = pinion_runtime::spawn(async move {
-        let answer = forwarded.await;
+        let answer = call.await;
         taken.resize(if is_charged { 0 } else { answer_bytes(&answer) });
         drop((admitted, under_way));
         (answer, taken)

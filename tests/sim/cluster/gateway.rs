@@ -209,6 +209,19 @@ fn forwarded_calls_keep_their_deadline_and_their_own_budget() {
 }
 
 #[test]
+fn a_write_is_not_sent_if_its_leader_is_found_after_the_deadline() {
+    with_gateways(1, limits(), async |cluster, client| {
+        let (far, near) = (&cluster.stores[0].host, &cluster.stores[1].host);
+        let delay = Duration::from_millis(100);
+        cluster.simulation.set_network_delay(near, far, delay..delay + delay / 100);
+        let connection = cluster.client(1).await.with_timeout(delay / 2);
+        assert!(connection.put(FAMILY, b"a", b"late", None).await.is_err());
+        sleep(WITHIN).await;
+        assert_eq!(client.get(FAMILY, b"a").await, Ok(None));
+    });
+}
+
+#[test]
 fn a_store_that_stops_completes_the_calls_that_it_has_forwarded() {
     with_gateways(1, limits(), async |cluster, client| {
         let connection = cluster.client(1).await;

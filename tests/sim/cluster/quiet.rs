@@ -131,8 +131,7 @@ fn a_write_wakes_a_region_for_a_few_heartbeats_and_a_read_for_a_second() {
             };
             sent_during(cluster, until_quiet).await.0
         };
-        type Work<'a> = Box<dyn Future<Output = ()> + 'a>;
-        let idle = cost(Box::new(async {}) as Work<'_>).await;
+        let idle = cost(Box::new(async {}) as Box<dyn Future<Output = ()> + '_>).await;
         // A round of heartbeats takes four messages, and so does an entry.
         let rounds = |messages: u64| (messages - idle) / (64 * 4);
         let written = rounds(cost(Box::new(put_all(client, keys))).await);
