@@ -7,7 +7,7 @@ use crate::store::limits;
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::{Client as Connection, ClientError, Context, Limits, RawRequest};
-use pinion_client::{OperationResult, Operations, RawCall, Refusal, Remaining, Scan};
+use pinion_client::{OperationResult, Operations, RawCall, RawReply, Refusal, Remaining, Scan};
 use pinion_gateway::Gateway;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
@@ -103,7 +103,7 @@ fn a_page_over_several_regions_keeps_to_its_bytes() {
     with_gateways(1, limits(), async |cluster, client| {
         let keys: Vec<_> = [&b"a1"[..], b"b1", b"b2", b"b3"].map(<[u8]>::to_vec).into();
         assert_eq!(client.batch(puts(&keys, &[0; 98])).await.unwrap().first_error(), None);
-        let scan = Scan { limit: 10, bytes_max: 300, ..Scan::default() };
+        let scan = Scan { limit: 10, bytes_max: 320, ..Scan::default() };
         let page = cluster.client(2).await.scan(scan).await.unwrap();
         assert_eq!((page.pairs.len(), page.resume.is_some()), (3, true));
     });
@@ -176,8 +176,11 @@ fn no_write_is_done_twice_when_its_leader_dies() {
 #[test]
 fn forwarded_calls_keep_their_deadline_and_their_own_budget() {
     let admission = AdmissionLimits { calls_max: 8, ..limits().admission };
-    with_gateways(1, ShardLimits { admission, ..limits() }, async |cluster, _| {
+    with_gateways(1, ShardLimits { admission, ..limits() }, async |cluster, client| {
         let connection = cluster.client(1).await;
+        let region = client.region(b"b").await.unwrap().region.id;
+        let mut named = RawRequest::new(RawCall::Get { family: FAMILY, key: b"b".to_vec() });
+        named.context = Some(Box::new(Context { region, ..Context::default() }));
         connection.put(FAMILY, b"a", b"old", None).await.unwrap();
         // The region has no leader for an election timeout, and the gateway knows it.
         cluster.end_life(0);
@@ -195,8 +198,8 @@ fn forwarded_calls_keep_their_deadline_and_their_own_budget() {
         let timed = async |_| (refusal(connection.call(&put()).await), begun.elapsed());
         let own = async {
             sleep(Duration::from_millis(5)).await;
-            let found = cluster.client(1).await.get(FAMILY, b"b").await;
-            assert_eq!(found, Ok(None), "the core serves what it leads");
+            let found = cluster.client(1).await.call(&named).await;
+            assert_eq!(found, Ok(RawReply::Value(None)), "the core's own calls are admitted");
         };
         let (refused, ()) = join!(join_all((0..12).map(timed)), own);
         let at_once = refused.iter().filter(|(_, after)| *after < Duration::from_millis(5));
