@@ -33,11 +33,11 @@ fn refusal_of(error: Error, goes_in_steps: bool) -> Refusal {
         Error::Refused(refusal) => refusal,
         Error::Undetermined(_) => Refusal::Undetermined,
         Error::TimedOut { .. } if goes_in_steps => Refusal::TimedOut,
-        Error::TimedOut {
-            last:
-                ClientError::Refused(last @ (Refusal::NotLeader { .. } | Refusal::ServerBusy { .. })),
-            ..
-        } => last,
+        Error::TimedOut { last: ClientError::Refused(last), .. }
+            if matches!(last, Refusal::NotLeader { .. } | Refusal::ServerBusy { .. }) =>
+        {
+            last
+        }
         // Other refusals, such as `shuttingDown`, would seem to be about this store.
         Error::TimedOut { .. } => NO_WAY,
         other => Refusal::Internal(format!("the call was forwarded, and failed: {other}")),
