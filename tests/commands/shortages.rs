@@ -6,7 +6,8 @@ use super::process::{PINION, Server, found, run, scratch, server, text};
 use pinion_capnp::client::Client;
 use pinion_capnp::txn::{Get, GetKeys, GetTimestamps, Header, ScanCall, ScanKeys};
 use pinion_capnp::{
-    Atomicity, Operation, OperationKind, Operations, RawCall, RawReply, RawRequest, Scan,
+    Atomicity, ClientError, Operation, OperationKind, Operations, RawCall, RawReply, RawRequest,
+    Refusal, Scan,
 };
 use pinion_txn::Key;
 use pinion_types::ColumnFamily;
@@ -217,7 +218,14 @@ fn answers_that_nobody_reads_take_bounded_memory() {
                 assert!(client.get(FAMILY, b"none").await.unwrap().is_none());
                 let command = GetKeys { keys: vec![Key::new(b"large"); 128], read_ts: None };
                 let versions = Get { header: Header::default(), command };
-                assert_eq!(client.ask_txn(&versions).await.unwrap().unwrap().len(), 128);
+                let found = loop {
+                    match client.ask_txn(&versions).await {
+                        // The region is moving to the other core.
+                        Err(ClientError::Refused(Refusal::RegionNotFound(_))) => {}
+                        answer => break answer.unwrap().unwrap(),
+                    }
+                };
+                assert_eq!(found.len(), 128);
                 is_deaf.store(true, Ordering::Relaxed);
                 let keys = [&b"large"[..], b"larger"];
                 let get = async |number: usize| match keys.get(number % 4) {
