@@ -2,7 +2,7 @@
 //!
 //! The keys are sorted, and the region of the middle one is looked up. The keys before that region
 //! and those after it share no region, so both lists go on side by side. Each region is asked for
-//! once, and the round trips grow with the logarithm of their number.
+//! once, and up to [`LOOKUPS_MAX`] lookups share a round trip.
 
 use crate::cache::Entry;
 use crate::cluster::Cluster;

@@ -7,7 +7,7 @@
 //! Invariants:
 //! - A forwarded call has a context, so no store forwards it again.
 //! - A write whose outcome is unknown is answered with `undetermined`, and is not sent again.
-//! - Nothing is sent after the caller's deadline.
+//! - No write is sent after the caller's deadline.
 
 mod client;
 mod raw;

@@ -11,7 +11,7 @@ const ANSWER_MAX: u64 = 60 << 20;
 const _: () = assert!((KEY_MAX / 8 + 1) * 9 + 16 <= pinion_engine::table::KEY_LEN_MAX as u64);
 
 impl Config {
-    /// What is wrong with the settings, all of it; empty when nothing is.
+    /// Returns all problems of the settings. The list is empty if they are valid.
     pub(crate) fn problems(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let mut demand = |holds: bool, problem: String| {

@@ -30,7 +30,7 @@ pub(crate) fn buffer(len: usize) -> Buffer {
     glommio::allocate_dma_buffer_global(len)
 }
 
-/// What a read brought.
+/// The bytes that a read returned.
 pub(crate) struct ReadBuffer {
     sectors: Sectors,
     /// The bytes that were asked for. They may lie beyond those that were read.

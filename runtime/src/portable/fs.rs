@@ -17,7 +17,7 @@ use std::path::Path;
 use std::rc::Rc;
 use std::sync::Arc;
 
-/// What a read brought.
+/// The bytes that a read returned.
 pub(crate) struct ReadBuffer {
     sectors: Buffer,
     /// The bytes that were asked for and that the file has.
