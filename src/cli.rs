@@ -127,7 +127,9 @@ mod tests {
             include_str!("../README.md"),
             include_str!("../docs/command-line.md"),
             include_str!("../docs/monitoring.md"),
-            include_str!("../docs/operations.md"),
+            include_str!("../docs/operating/cluster.md"),
+            include_str!("../docs/operating/failures.md"),
+            include_str!("../docs/operating/running.md"),
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),
         ];

@@ -1,5 +1,5 @@
 //! `cargo xtask shortages`: plays shortages and abuse against real stores, and prints the table of
-//! docs/operations.md.
+//! docs/operating/failures.md.
 //!
 //! While something is short, a few other callers go on with small gets and puts. Their p99 is
 //! compared with that of the same callers before, and the store's memory with its budget. Whoever
