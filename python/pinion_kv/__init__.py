@@ -1,0 +1,51 @@
+"""Client of Pinion, a distributed transactional key-value store.
+
+`Client` blocks, and `AsyncClient` has the same methods for asyncio.
+"""
+
+from ._blocking import Client, Transaction
+from ._client import AsyncClient
+from ._connection import SCHEMA_DIR
+from ._errors import (
+    BatchSpansRegionsError,
+    ClosedError,
+    ConditionFailedError,
+    ConflictError,
+    InvalidArgumentError,
+    PinionError,
+    StoreError,
+    TimedOutError,
+    TooLargeError,
+    UnavailableError,
+    UndeterminedError,
+)
+from ._operations import Absent, Check, Condition, Delete, Equals, Exists, Get, Put, UnchangedSince
+from ._transaction import AsyncTransaction
+
+__all__ = [
+    "SCHEMA_DIR",
+    "Absent",
+    "AsyncClient",
+    "AsyncTransaction",
+    "BatchSpansRegionsError",
+    "Check",
+    "Client",
+    "ClosedError",
+    "Condition",
+    "ConditionFailedError",
+    "ConflictError",
+    "Delete",
+    "Equals",
+    "Exists",
+    "Get",
+    "InvalidArgumentError",
+    "PinionError",
+    "Put",
+    "StoreError",
+    "TimedOutError",
+    "TooLargeError",
+    "Transaction",
+    "UnavailableError",
+    "UnchangedSince",
+    "UndeterminedError",
+]

@@ -1,0 +1,141 @@
+"""The blocking client: the methods of the asyncio client, with a `Runner` that blocks."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
+
+from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient
+from ._operations import Family
+from ._thread import run_blocking
+from ._transaction import AsyncTransaction
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _finish(work: Awaitable[T]) -> T:
+    """Runs a coroutine that never suspends, and so needs no event loop."""
+    try:
+        next(work.__await__())
+    except StopIteration as end:
+        return cast(T, end.value)
+    raise AssertionError("the blocking client has suspended")
+
+
+def _plain(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return method(self._inner, *args, **kwargs)
+
+    return call
+
+
+def _blocking(
+    method: Callable[Concatenate[Any, P], Awaitable[T]],
+) -> Callable[Concatenate[Any, P], T]:
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return _finish(method(self._inner, *args, **kwargs))
+
+    return call
+
+
+def _iterating(
+    method: Callable[Concatenate[Any, P], AsyncIterator[T]],
+) -> Callable[Concatenate[Any, P], Iterator[T]]:
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+        items = method(self._inner, *args, **kwargs)
+        try:
+            while True:
+                yield _finish(anext(items))
+        except StopAsyncIteration:
+            return
+
+    return call
+
+
+class Transaction:
+    """The blocking form of `AsyncTransaction`, from `Client.transact` or `Client.begin`."""
+
+    def __init__(self, inner: AsyncTransaction) -> None:
+        self._inner = inner
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        _finish(self._inner.__aexit__(kind))
+
+    get = _blocking(AsyncTransaction.get)
+    batch_get = _blocking(AsyncTransaction.batch_get)
+    scan = _iterating(AsyncTransaction.scan)
+    put = _plain(AsyncTransaction.put)
+    delete = _plain(AsyncTransaction.delete)
+    check = _plain(AsyncTransaction.check)
+    commit = _blocking(AsyncTransaction.commit)
+    rollback = _plain(AsyncTransaction.rollback)
+
+
+class Client:
+    """The blocking form of `AsyncClient`, with the same arguments. Threads may share it."""
+
+    def __init__(
+        self,
+        addresses: str | Iterable[str],
+        *,
+        timeout: float = TIMEOUT_SECONDS,
+        failover_after: float = FAILOVER_SECONDS,
+        family: Family = "default",
+    ) -> None:
+        self._inner = AsyncClient(
+            addresses, timeout=timeout, failover_after=failover_after, family=family
+        )
+        self._inner._run = run_blocking
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    close = _blocking(AsyncClient.close)
+    get = _blocking(AsyncClient.get)
+    put = _blocking(AsyncClient.put)
+    delete = _blocking(AsyncClient.delete)
+    delete_range = _blocking(AsyncClient.delete_range)
+    compare_and_swap = _blocking(AsyncClient.compare_and_swap)
+    batch = _blocking(AsyncClient.batch)
+    batch_get = _blocking(AsyncClient.batch_get)
+    batch_put = _blocking(AsyncClient.batch_put)
+    batch_delete = _blocking(AsyncClient.batch_delete)
+    scan = _iterating(AsyncClient.scan)
+    atomic_write = _blocking(AsyncClient.atomic_write)
+
+    def begin(self, *, strict: bool = False, timeout: float | None = None) -> Transaction:
+        """Begins a transaction that is not retried. The options are those of `transact`."""
+        return Transaction(self._inner.begin(strict=strict, timeout=timeout))
+
+    def transact(
+        self,
+        function: Callable[[Transaction], T],
+        *,
+        strict: bool = False,
+        timeout: float | None = None,
+    ) -> T:
+        """Runs `function` in a transaction on the caller's thread. See `AsyncClient.transact`."""
+
+        async def attempt(transaction: AsyncTransaction) -> T:
+            result = function(Transaction(transaction))
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError("an async function needs AsyncClient.transact")
+            return result
+
+        return _finish(self._inner.transact(attempt, strict=strict, timeout=timeout))
