@@ -2,6 +2,7 @@
 
 use crate::attempt;
 use crate::cache::{Cache, Entry};
+use crate::gathering::Gathering;
 use crate::pool::{self, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
@@ -57,6 +58,7 @@ pub(crate) struct Known {
     pub(crate) clocks: Clocks,
     /// Tasks that remove the locks of transactions which are over.
     pub(crate) cleanups: Cell<usize>,
+    pub(crate) gathering: Gathering,
 }
 
 impl Known {
@@ -114,6 +116,7 @@ impl Cluster {
                 busy: Cell::default(),
                 clocks: Clocks::default(),
                 cleanups: Cell::default(),
+                gathering: Gathering::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());

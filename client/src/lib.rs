@@ -22,6 +22,7 @@ mod attempt;
 mod cache;
 mod cluster;
 mod error;
+mod gathering;
 mod handle;
 mod lookup;
 mod options;
@@ -44,7 +45,9 @@ pub use pinion_capnp::admin::{
     Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock, StorePlacement,
     TransferLeader, UnmetRule,
 };
-pub use pinion_capnp::txn::{ClockJump, ClockReport, GcBarrier, SafePointsReport};
+pub use pinion_capnp::txn::{
+    ClockJump, ClockReport, GcBarrier, SafePointsReport, TxnPage, TxnPair,
+};
 pub use pinion_capnp::{
     Atomicity, ClientError, OperationKind, OperationResult, Operations, Page, Pairs, PeerChange,
     PeerChangeKind, RawCall, RawReply, Refusal, RegionInfo, Remaining, Results, Scan, StoreInfo,
@@ -54,4 +57,6 @@ pub use pinion_txn::Condition;
 pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
-pub use txn::{At, Changes, Snapshot, Transaction, TxnOptions, TxnOutcome, TxnScan, Version};
+pub use txn::{
+    At, Changes, Relayed, Snapshot, Transaction, TxnOptions, TxnOutcome, TxnRange, TxnScan, Version,
+};

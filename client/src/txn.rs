@@ -8,6 +8,9 @@
 //! - `locks`: the locks of transactions under way;
 //! - `resolve`: what became of a transaction whose lock is in the way;
 //! - `snapshot`: reads;
+//! - `range`: scans;
+//! - `mutations`: versions of keys, and changes with conditions;
+//! - `relay`: calls that are made for others;
 //! - `shared_gets`: one call for the gets of many transactions;
 //! - `versions`: which versions are kept, and what they are;
 //! - `commit`: the ways to commit, and how a transaction is given up.
@@ -15,13 +18,18 @@
 mod clocks;
 mod commit;
 mod locks;
+mod mutations;
+mod range;
 mod region;
+mod relay;
 mod resolve;
 mod shared_gets;
 mod snapshot;
 mod timestamps;
 mod versions;
 
+pub use range::TxnRange;
+pub use relay::Relayed;
 pub use resolve::TxnOutcome;
 pub(crate) use shared_gets::SharedGets;
 pub use snapshot::{At, Snapshot, TxnScan};
@@ -193,16 +201,25 @@ impl Cluster {
         options: TxnOptions,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<T, Error> {
+        Ok(self.run_until_committed(options, work).await?.0)
+    }
+
+    /// The same, with the timestamp of the commit.
+    async fn run_until_committed<T>(
+        &self,
+        options: TxnOptions,
+        work: impl AsyncFn(&Transaction) -> Result<T, Error>,
+    ) -> Result<(T, Timestamp), Error> {
         let mut retry = Retry::new(options.timeout);
         loop {
             let begun = self.known.watch.until(retry.deadline, self.begin(options.clone())).await;
-            let mut transaction = begun.unwrap_or_else(|| {
+            let transaction = begun.unwrap_or_else(|| {
                 let (after, last) = (options.timeout, ClientError::TimedOut(options.timeout));
                 Err(Error::TimedOut { after, last })
             })?;
-            transaction.snapshot = transaction.snapshot.until(Some(retry.deadline));
+            let transaction = transaction.with_deadline(retry.deadline);
             let done = match work(&transaction).await {
-                Ok(value) => transaction.commit().await.map(|_| value),
+                Ok(value) => transaction.commit().await.map(|commit_ts| (value, commit_ts)),
                 Err(error) => Err(error),
             };
             let error = match done {
@@ -225,6 +242,7 @@ impl Cluster {
             snapshot: Snapshot::new(self.clone(), start_ts, &options),
             options,
             writes: RefCell::default(),
+            conditions: RefCell::default(),
             values: RefCell::default(),
             bytes: Cell::default(),
             seen: RefCell::default(),
@@ -301,6 +319,8 @@ pub struct Transaction {
     options: TxnOptions,
     /// What it does to keys.
     writes: RefCell<BTreeMap<Key, Change>>,
+    /// What must hold of some of these keys when it commits.
+    conditions: RefCell<BTreeMap<Key, Condition>>,
     /// The memory of the values in `writes`.
     values: RefCell<ValueBuffer>,
     /// Bytes of keys and values in `writes`.
@@ -329,6 +349,12 @@ impl Transaction {
         self.start_ts
     }
 
+    /// The same transaction, whose reads and commit are not tried again after a deadline.
+    #[must_use]
+    pub fn with_deadline(self, deadline: pinion_runtime::Instant) -> Self {
+        Self { snapshot: self.snapshot.with_deadline(deadline), ..self }
+    }
+
     /// A key's value.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let key = Key::new(key);
@@ -344,11 +370,7 @@ impl Transaction {
 
     /// The values of several keys, in their order. Those of one region take one call.
     pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
-        let own = |key: &Vec<u8>| match self.writes.borrow().get(&Key::new(key)) {
-            Some(Change::Put(value)) => Some(Some(value.clone())),
-            Some(Change::Delete) => Some(None),
-            Some(Change::Check) | None => None,
-        };
+        let own = |key: &Vec<u8>| Some(self.own_version(&Key::new(key))?.value);
         let own: Vec<_> = keys.iter().map(own).collect();
         let asked = keys.iter().zip(&own).filter(|(_, own)| own.is_none());
         let asked: Vec<Vec<u8>> = asked.map(|(key, _)| key.clone()).collect();
@@ -359,32 +381,8 @@ impl Transaction {
 
     /// The pairs of a range, in ascending order, up to `scan.limit`.
     pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
-        let own: Vec<_> = {
-            let writes = self.writes.borrow();
-            let end = Key::new(&scan.end);
-            let own = writes.range(Key::new(&scan.start)..);
-            let own = own.take_while(|(key, _)| scan.end.is_empty() || **key < end);
-            own.map(|(key, change)| (key.caller_key(), change.clone())).collect()
-        };
-        // Each own delete may hide a pair.
-        let limit = scan.limit.saturating_add(own.len());
-        let found = self.snapshot.scan(TxnScan { limit, ..scan.clone() }).await?;
-        // A scan that ended at its limit has not seen what is behind its last pair.
-        let last = found.last().filter(|_| found.len() == limit).map(|(key, _)| key.clone());
-        let end = last.as_ref().map_or(scan.end, |last| [last.as_slice(), &[0]].concat());
-        self.seen.borrow_mut().ranges.push((scan.start, end));
-        let mut pairs: BTreeMap<Vec<u8>, Bytes> = found.into_iter().collect();
-        for (key, change) in own {
-            if last.as_ref().is_some_and(|last| key > *last) {
-                continue;
-            }
-            match change {
-                Change::Put(value) => drop(pairs.insert(key, value)),
-                Change::Delete => drop(pairs.remove(&key)),
-                Change::Check => {}
-            }
-        }
-        Ok(pairs.into_iter().take(scan.limit).collect())
+        let mut retry = self.snapshot.retry();
+        TxnRange::from(scan).collect(async |range| self.page(range, &mut retry).await).await
     }
 
     /// Gives a key a value when the transaction commits.

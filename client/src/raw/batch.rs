@@ -123,9 +123,10 @@ impl Cluster {
         mut retry: Retry,
     ) -> Results {
         let mut results = Results::new(operations.len());
+        let gathered = self.known.gathering.begin();
         loop {
-            let failures =
-                Round::new(self, operations, atomicity, &retry, &mut results).run(&parts).await;
+            let round = Round::new(self, operations, atomicity, &retry, &gathered, &mut results);
+            let failures = round.run(&parts).await;
             let (mut rest, mut failed) = (Vec::new(), None);
             for (indexes, failure) in failures {
                 match failure {

@@ -7,6 +7,7 @@
 use super::batch::Part;
 use super::mismatch;
 use crate::cluster::Cluster;
+use crate::gathering::Gathered;
 use crate::retry::{Failure, Retry};
 use crate::{Atomicity, OperationKind, OperationResult, Operations, Results};
 use futures_util::future::join_all;
@@ -31,6 +32,7 @@ pub(super) struct Round<'a, 'p> {
     operations: &'a Operations,
     atomicity: Atomicity,
     retry: &'a Retry,
+    gathered: &'a Gathered<'a>,
     results: RefCell<&'a mut Results>,
     failures: RefCell<Vec<Failed<'p>>>,
 }
@@ -50,10 +52,11 @@ impl<'a, 'p> Round<'a, 'p> {
         operations: &'a Operations,
         atomicity: Atomicity,
         retry: &'a Retry,
+        gathered: &'a Gathered<'a>,
         results: &'a mut Results,
     ) -> Self {
         let (results, failures) = (RefCell::new(results), RefCell::default());
-        Self { cluster, operations, atomicity, retry, results, failures }
+        Self { cluster, operations, atomicity, retry, gathered, results, failures }
     }
 
     /// Sets the results of the parts that succeed, and returns the others.
@@ -199,7 +202,10 @@ impl<'a, 'p> Round<'a, 'p> {
             match result {
                 OperationResult::Done => results.set_done(index),
                 OperationResult::NotFound => results.set_not_found(index),
-                OperationResult::Value(value) => results.set_value(index, value),
+                OperationResult::Value(value) => match self.gathered.add(value.len()) {
+                    Ok(()) => results.set_value(index, value),
+                    Err(busy) => results.set_error(index, busy),
+                },
                 OperationResult::Error(error) => results.set_error(index, error.clone()),
             }
         }

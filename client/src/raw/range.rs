@@ -94,7 +94,10 @@ impl Cluster {
 
     /// The region of the keys just before a stored key. Stores find regions by the keys in them, so
     /// that all are asked for where it is not known.
-    async fn locate_before(&self, stored: &[u8]) -> Result<Rc<crate::cache::Entry>, Failure> {
+    pub(crate) async fn locate_before(
+        &self,
+        stored: &[u8],
+    ) -> Result<Rc<crate::cache::Entry>, Failure> {
         let found = self.known.cache.borrow().find_before(stored);
         if let Some(entry) = found {
             return Ok(entry);

@@ -14,6 +14,7 @@
 
 mod refresh;
 
+use super::mutations::condition_bytes;
 use super::region::Part;
 use super::{Transaction, is_alive};
 use crate::Error;
@@ -104,8 +105,7 @@ impl Transaction {
             true => cluster.timestamp().await?,
             false => cluster.known.clocks.observed(),
         };
-        let writes = self.writes.take().into_iter();
-        let mutations: Vec<_> = writes.map(|(key, change)| Mutation::new(key, change)).collect();
+        let mutations = self.take_mutations();
         let may_have_locks = Cell::new(false);
         let mut commit = Committing::new(&self, &mutations, observed_ts, &may_have_locks);
         // Most commits end with their first call. They need none of the large future of `go_on`.
@@ -325,7 +325,9 @@ impl<'a> Committing<'a> {
         let mut chunks: Vec<Vec<Mutation>> = vec![Vec::new()];
         let mut bytes = 0;
         for mutation in mutations {
-            let size = mutation.key.stored().len() + mutation.change.value().map_or(0, <[u8]>::len);
+            let size = mutation.key.stored().len()
+                + mutation.change.value().map_or(0, <[u8]>::len)
+                + condition_bytes(mutation.condition.as_ref());
             let last = chunks.last_mut().expect("there is one");
             if !last.is_empty()
                 && (bytes + size > CHUNK_BYTES_MAX || last.len() >= KEYS_AT_ONCE_MAX)

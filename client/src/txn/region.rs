@@ -4,7 +4,7 @@ use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use pinion_capnp::interface::{Call, Method};
-use pinion_capnp::txn::{Header, InRegion, TxnKv};
+use pinion_capnp::txn::{Header, InRegion, Place, TxnKv};
 use pinion_runtime::now;
 use pinion_txn::read::KnownTransactions;
 use pinion_types::TxnRefusal;
@@ -26,6 +26,14 @@ impl Cluster {
             timeout: Some(retry.deadline.since(now())),
             lock_wait,
             known: KnownTransactions::default(),
+        }
+    }
+
+    /// The region in which a call begins.
+    pub(super) async fn locate_place(&self, place: &Place) -> Result<Rc<Entry>, Failure> {
+        match place {
+            Place::Of(stored) => self.locate(stored).await,
+            Place::Before(stored) => Box::pin(self.locate_before(stored)).await,
         }
     }
 

@@ -1,23 +1,20 @@
 //! Reads of a snapshot.
 
-use super::TxnOptions;
+use super::{TxnOptions, TxnRange};
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use bytes::Bytes;
-use futures_util::{StreamExt as _, stream};
-use pinion_capnp::txn::{Found, GetKeys, Header, ScanKeys};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_capnp::txn::{Found, GetKeys, Header};
 use pinion_runtime::{Instant, boxed};
 use pinion_txn::Key;
 use pinion_txn::read::{Fate, KnownTransactions};
-use pinion_types::key::Zone;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::RefCell;
 use std::time::Duration;
 
-/// Pairs that a scan asks one region for at a time.
-const PAGE_PAIRS: usize = 4096;
 /// Calls of one read under way at most.
 const CALLS_MAX: usize = 16;
 /// Keys that one call reads at most: their values fit an answer, however large they are.
@@ -93,8 +90,9 @@ impl Snapshot {
     }
 
     /// The same, all of whose reads together end at a deadline.
-    pub(super) fn until(self, deadline: Option<Instant>) -> Self {
-        Self { deadline, ..self }
+    #[must_use]
+    pub fn with_deadline(self, deadline: Instant) -> Self {
+        Self { deadline: Some(deadline), ..self }
     }
 
     /// The tries of one read, or of a commit that follows the reads.
@@ -163,7 +161,7 @@ impl Snapshot {
     }
 
     /// The header of a read in a region.
-    fn header(&self, entry: &Entry, retry: &Retry) -> Header {
+    pub(super) fn header(&self, entry: &Entry, retry: &Retry) -> Header {
         let mut header = self.cluster.txn_header(entry, retry, self.lock_wait);
         header.known = self.known.borrow().clone();
         header
@@ -192,6 +190,8 @@ impl Snapshot {
                 false
             });
         }
+        let gathered = &self.cluster.known.gathering.begin();
+        gathered.add(value_bytes(&found))?;
         while !left.is_empty() {
             let parts = self.cluster.part_by_region(left.clone(), |(_, key)| key.stored()).await;
             let parts = match parts {
@@ -211,10 +211,17 @@ impl Snapshot {
                 let header = self.header(&entry, &retry);
                 // Each call judges by itself how long its answer takes.
                 let retry = retry.clone();
-                async move { (part, self.cluster.try_txn(&entry, &retry, header, get).await) }
+                async move {
+                    let answer = self.cluster.try_txn(&entry, &retry, header, get).await;
+                    if let Ok(Ok(values)) = &answer {
+                        gathered.add(value_bytes(values))?;
+                    }
+                    Ok::<_, Refusal>((part, answer))
+                }
             });
             let calls: Vec<_> = calls.collect();
-            let answers: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+            let answers: Vec<_> =
+                stream::iter(calls).buffer_unordered(CALLS_MAX).try_collect().await?;
             for (part, answer) in answers {
                 match answer {
                     Ok(Ok(values)) => {
@@ -234,47 +241,15 @@ impl Snapshot {
     /// The pairs of a range, in ascending order, up to `scan.limit`.
     pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
         let mut retry = self.retry();
-        let (mut start, end) = (scan.start, scan.end);
-        let mut pairs = Vec::new();
-        while pairs.len() < scan.limit && (end.is_empty() || start < end) {
-            let stored = match start.is_empty() {
-                true => vec![Zone::Transactional.prefix()],
-                false => Key::new(&start).stored().to_vec(),
-            };
-            let entry = match self.cluster.locate(&stored).await {
-                Ok(entry) => entry,
-                Err(failure) => {
-                    retry.after(failure).await?;
-                    continue;
-                }
-            };
-            let part = ScanKeys {
-                start: start.clone(),
-                end: end.clone(),
-                read_ts: self.read_ts,
-                limit: (scan.limit - pairs.len()).min(PAGE_PAIRS),
-                bytes_max: 0,
-                is_reverse: false,
-                keys_only: false,
-            };
-            let header = self.header(&entry, &retry);
-            match self.cluster.try_txn(&entry, &retry, header, part).await {
-                Ok(Ok(page)) => {
-                    pairs.extend(page.pairs.into_iter().map(|pair| (pair.key, pair.value)));
-                    match page.resume {
-                        Some(next) => start = next,
-                        None => break,
-                    }
-                }
-                Ok(Err(refusal)) => self.go_on_after(refusal, &mut retry).await?,
-                Err(failure) => retry.after(failure).await?,
-            }
-        }
-        Ok(pairs)
+        TxnRange::from(scan).collect(async |range| self.page(range, &mut retry).await).await
     }
 
     /// Finds a way past the lock that is in the way, or fails.
-    async fn go_on_after(&self, refusal: TxnRefusal, retry: &mut Retry) -> Result<(), Error> {
+    pub(super) async fn go_on_after(
+        &self,
+        refusal: TxnRefusal,
+        retry: &mut Retry,
+    ) -> Result<(), Error> {
         let TxnRefusal::Locked(lock) = refusal else { return Err(Error::from_txn(refusal)) };
         let fate = self.cluster.get_past(&lock, Some(self.read_ts), retry).await?;
         self.known.borrow_mut().add(lock.start_ts, fate);
@@ -284,4 +259,8 @@ impl Snapshot {
             _ => Ok(()),
         }
     }
+}
+
+fn value_bytes(found: &[Found]) -> usize {
+    found.iter().filter_map(|found| found.value.as_ref()).map(Bytes::len).sum()
 }

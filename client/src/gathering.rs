@@ -1,0 +1,52 @@
+//! A bound on the values that reads over several regions hold while they wait for further regions.
+
+use crate::{Cluster, Refusal};
+use std::cell::Cell;
+use std::time::Duration;
+
+const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(20) };
+
+/// The bytes of all such reads of a client.
+#[derive(Default)]
+pub(crate) struct Gathering {
+    bytes: Cell<usize>,
+    bytes_max: Cell<Option<usize>>,
+}
+
+/// The bytes of one read, until it is dropped.
+pub(crate) struct Gathered<'a> {
+    all: &'a Gathering,
+    bytes: Cell<usize>,
+}
+
+impl Cluster {
+    /// Bounds the bytes that unfinished reads over several regions hold, for all clones. Further
+    /// values are refused with [`Refusal::ServerBusy`]. A read that is alone may hold more.
+    pub fn limit_gathered_bytes(&self, bytes_max: usize) {
+        self.known.gathering.bytes_max.set(Some(bytes_max));
+    }
+}
+
+impl Gathering {
+    pub(crate) fn begin(&self) -> Gathered<'_> {
+        Gathered { all: self, bytes: Cell::new(0) }
+    }
+}
+
+impl Gathered<'_> {
+    pub(crate) fn add(&self, bytes: usize) -> Result<(), Refusal> {
+        let (own, all) = (self.bytes.get() + bytes, self.all.bytes.get() + bytes);
+        if own < all && self.all.bytes_max.get().is_some_and(|max| all > max) {
+            return Err(BUSY);
+        }
+        self.bytes.set(own);
+        self.all.bytes.set(all);
+        Ok(())
+    }
+}
+
+impl Drop for Gathered<'_> {
+    fn drop(&mut self) {
+        self.all.bytes.update(|all| all - self.bytes.get());
+    }
+}

@@ -1,0 +1,106 @@
+//! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
+
+use super::{BYTES_MAX, Snapshot, Transaction, TxnOptions, VALUE_BYTES_MAX, check_size};
+use crate::{Cluster, Error};
+use futures_util::future::try_join_all;
+use pinion_capnp::txn::Found;
+use pinion_txn::{Change, Condition, Key, Mutation};
+use pinion_types::{Refusal, Timestamp};
+use std::time::Duration;
+
+/// Up to so many keys join the gets of other transactions. More keys fill calls of their own.
+const SHARED_KEYS_MAX: usize = 8;
+
+impl Snapshot {
+    /// The values of keys with the timestamps of their commits, in the order of the keys.
+    pub async fn versions(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
+        if keys.len() <= SHARED_KEYS_MAX {
+            return try_join_all(keys.iter().map(|key| self.find_one(key))).await;
+        }
+        Box::pin(self.find(&keys.iter().map(Key::caller_key).collect::<Vec<_>>())).await
+    }
+}
+
+impl Transaction {
+    /// Like [`Snapshot::versions`], with the transaction's own writes. Their `commit_ts` is 0.
+    pub async fn versions(&self, mut keys: Vec<Key>) -> Result<Vec<Found>, Error> {
+        let own: Vec<_> = keys.iter().map(|key| self.own_version(key)).collect();
+        let mut is_asked = own.iter().map(Option::is_none);
+        keys.retain(|_| is_asked.next() == Some(true));
+        let mut found = self.snapshot.versions(&keys).await?.into_iter();
+        self.seen.borrow_mut().keys.extend(keys);
+        Ok(own.into_iter().filter_map(|own| own.or_else(|| found.next())).collect())
+    }
+
+    pub(super) fn own_version(&self, key: &Key) -> Option<Found> {
+        let value = match self.writes.borrow().get(key)? {
+            Change::Put(value) => Some(value.clone()),
+            Change::Delete => None,
+            Change::Check => return None,
+        };
+        Some(Found { value, commit_ts: Timestamp::ZERO })
+    }
+
+    /// Puts, deletes or checks a key. The commit fails unless the mutation's condition holds for
+    /// the newest version that others have committed.
+    ///
+    /// # Errors
+    /// As [`Self::put`], and for a condition on a key that the transaction has changed already.
+    pub fn mutate(&self, mutation: Mutation) -> Result<(), Error> {
+        if mutation.change == Change::Check {
+            self.seen.borrow_mut().keys.insert(mutation.key.clone());
+        }
+        self.mutate_blindly(mutation)
+    }
+
+    /// The same, but a check does not depend on the snapshot.
+    fn mutate_blindly(&self, Mutation { key, change, condition }: Mutation) -> Result<(), Error> {
+        let is_written = self.writes.borrow().contains_key(&key);
+        if is_written && condition.is_some() {
+            let text = format!("the condition on key {key:?} must come with its first change");
+            return Err(Refusal::invalid(text).into());
+        }
+        if is_written && change == Change::Check {
+            return Ok(());
+        }
+        let value_bytes = change.value().map_or(0, <[u8]>::len);
+        check_size("a transactional value's bytes", VALUE_BYTES_MAX, value_bytes)?;
+        let compared = condition_bytes(condition.as_ref());
+        check_size("a transaction's bytes", BYTES_MAX, self.bytes.get() + compared)?;
+        self.write(&key.caller_key_inline(), |_| change)?;
+        self.bytes.update(|bytes| bytes + compared);
+        self.conditions.borrow_mut().extend(condition.map(|condition| (key, condition)));
+        Ok(())
+    }
+
+    /// Takes the changes with their conditions, in the order of their keys.
+    pub(super) fn take_mutations(&self) -> Vec<Mutation> {
+        let mut conditions = self.conditions.take();
+        let whole = |(key, change)| Mutation { condition: conditions.remove(&key), key, change };
+        self.writes.take().into_iter().map(whole).collect()
+    }
+}
+
+/// Bytes of the value with which a condition compares.
+pub(super) fn condition_bytes(condition: Option<&Condition>) -> usize {
+    if let Some(Condition::Equals(value)) = condition { value.len() } else { 0 }
+}
+
+impl Cluster {
+    /// Changes keys of any regions if all conditions hold, by a transaction that reads nothing.
+    /// Returns the timestamp of the commit.
+    pub async fn write_all(
+        &self,
+        mutations: &[Mutation],
+        timeout: Duration,
+    ) -> Result<Timestamp, Error> {
+        if mutations.is_empty() {
+            return Err(Refusal::invalid("there is nothing to change").into());
+        }
+        let options = TxnOptions { timeout, tries_max: u32::MAX, ..TxnOptions::default() };
+        let write = async |transaction: &Transaction| {
+            mutations.iter().try_for_each(|mutation| transaction.mutate_blindly(mutation.clone()))
+        };
+        Ok(self.run_until_committed(options, write).await?.1)
+    }
+}

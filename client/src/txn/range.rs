@@ -1,0 +1,213 @@
+//! Scans of transactional keys, a page at a time, in both directions.
+
+use super::{Snapshot, Transaction, TxnScan};
+use crate::Error;
+use crate::retry::Retry;
+use bytes::Bytes;
+use pinion_capnp::txn::{ScanKeys, TxnCommand as _, TxnPage, TxnPair};
+use pinion_runtime::now;
+use pinion_txn::{Change, Key};
+use pinion_types::Timestamp;
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::time::Duration;
+
+/// Pairs of a page at most.
+const PAGE_PAIRS_MAX: usize = 4096;
+/// Bytes of a page's keys and values, unless the caller sets a bound.
+const PAGE_BYTES: usize = 1 << 20;
+/// After this time a page asks no further region: regions may be full of deleted keys.
+const PAGE_TIME: Duration = Duration::from_secs(2);
+
+/// A range of transactional keys, and how to scan it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct TxnRange(ScanKeys);
+
+impl TxnRange {
+    /// All pairs of `[start, end)`, in ascending order. An empty `end` is the end of all keys.
+    pub fn new(start: &[u8], end: &[u8]) -> Self {
+        TxnScan { start: start.to_vec(), end: end.to_vec(), limit: usize::MAX }.into()
+    }
+
+    /// Whether to begin at the end.
+    pub fn reverse(self, is_reverse: bool) -> Self {
+        Self(ScanKeys { is_reverse, ..self.0 })
+    }
+
+    /// Whether to leave the values empty.
+    pub fn keys_only(self, keys_only: bool) -> Self {
+        Self(ScanKeys { keys_only, ..self.0 })
+    }
+
+    /// Pairs of all pages at most.
+    pub fn limit(self, limit: usize) -> Self {
+        Self(ScanKeys { limit, ..self.0 })
+    }
+
+    /// A page ends with the pair that reaches so many bytes. The default is 1 MiB, also for 0.
+    pub fn bytes_max(self, bytes: usize) -> Self {
+        Self(ScanKeys { bytes_max: if bytes == 0 { PAGE_BYTES } else { bytes }, ..self.0 })
+    }
+
+    /// The rest of the range and of its limit after one of its pages, if there is any.
+    pub fn after(&self, page: &TxnPage) -> Option<Self> {
+        let mut rest = self.clone().limit(self.0.limit.saturating_sub(page.pairs.len()));
+        let bound = if self.0.is_reverse { &mut rest.0.end } else { &mut rest.0.start };
+        *bound = page.resume.clone()?;
+        (!rest.is_empty()).then_some(rest)
+    }
+
+    /// The part of the range that a page has seen.
+    fn seen_by(&self, page: &TxnPage) -> Self {
+        let mut seen = self.clone();
+        if let Some(resume) = &page.resume {
+            let bound = if self.0.is_reverse { &mut seen.0.start } else { &mut seen.0.end };
+            bound.clone_from(resume);
+        }
+        seen
+    }
+
+    fn is_empty(&self) -> bool {
+        self.0.limit == 0 || (!self.0.end.is_empty() && self.0.start >= self.0.end)
+    }
+
+    /// The changes within the range, in the order of the scan.
+    fn changes<'a>(
+        &self,
+        writes: &'a BTreeMap<Key, Change>,
+    ) -> impl Iterator<Item = (&'a Key, &'a Change)> + use<'a> {
+        let end = match self.0.end.as_slice() {
+            [] => Bound::Unbounded,
+            end => Bound::Excluded(Key::new(end.max(&self.0.start))),
+        };
+        let mut within = writes.range((Bound::Included(Key::new(&self.0.start)), end));
+        let is_reverse = self.0.is_reverse;
+        std::iter::from_fn(move || if is_reverse { within.next_back() } else { within.next() })
+    }
+
+    /// A page of the snapshot as a transaction with these writes sees it.
+    fn merge(&self, stored: TxnPage, writes: &BTreeMap<Key, Change>) -> TxnPage {
+        let ScanKeys { is_reverse, keys_only, bytes_max, limit, .. } = self.0;
+        let own = self.seen_by(&stored).changes(writes).filter_map(|(key, change)| {
+            let Change::Put(value) = change else { return None };
+            let value = if keys_only { Bytes::new() } else { value.clone() };
+            Some(TxnPair { key: key.caller_key(), value, commit_ts: Timestamp::ZERO })
+        });
+        let is_unchanged =
+            |pair: &TxnPair| matches!(writes.get(&Key::new(&pair.key)), None | Some(Change::Check));
+        let mut others = stored.pairs.into_iter().filter(is_unchanged).peekable();
+        let (mut own, mut pairs, mut bytes) = (own.peekable(), Vec::<TxnPair>::new(), 0);
+        while let Some(pair) = own
+            .next_if(|own| others.peek().is_none_or(|other| (own.key < other.key) != is_reverse))
+            .or_else(|| others.next())
+        {
+            let is_full = pairs.len() >= limit.min(PAGE_PAIRS_MAX) || bytes >= bytes_max;
+            if let Some(last) = pairs.last().filter(|_| is_full) {
+                let resume = Some(if is_reverse { last.key.clone() } else { pair.key });
+                return TxnPage { pairs, resume };
+            }
+            bytes += pair_bytes(&pair);
+            pairs.push(pair);
+        }
+        TxnPage { pairs, resume: stored.resume }
+    }
+
+    /// The pairs of all pages that `read` returns.
+    pub(super) async fn collect(
+        self,
+        mut read: impl AsyncFnMut(&Self) -> Result<TxnPage, Error>,
+    ) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
+        let (mut pairs, mut rest) = (Vec::new(), Some(self));
+        while let Some(range) = rest {
+            let page = read(&range).await?;
+            rest = range.after(&page);
+            pairs.extend(page.pairs.into_iter().map(|pair| (pair.key, pair.value)));
+        }
+        Ok(pairs)
+    }
+}
+
+impl From<TxnScan> for TxnRange {
+    fn from(TxnScan { start, end, limit }: TxnScan) -> Self {
+        let (read_ts, bytes_max) = (Timestamp::ZERO, PAGE_BYTES);
+        Self(ScanKeys {
+            start,
+            end,
+            read_ts,
+            limit,
+            bytes_max,
+            is_reverse: false,
+            keys_only: false,
+        })
+    }
+}
+
+fn pair_bytes(pair: &TxnPair) -> usize {
+    pair.key.len() + pair.value.len()
+}
+
+impl Snapshot {
+    /// The first page of a range, over any regions; [`TxnRange::after`] gives the rest. A page may
+    /// be short or empty although the range goes on.
+    pub async fn scan_page(&self, range: &TxnRange) -> Result<TxnPage, Error> {
+        self.page(range, &mut self.retry()).await
+    }
+
+    pub(super) async fn page(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
+        let (mut page, mut bytes, begun) = (TxnPage::default(), 0, now());
+        let first = range.clone().limit(range.0.limit.min(PAGE_PAIRS_MAX));
+        let mut rest = Some(first).filter(|first| !first.is_empty());
+        while let Some(part) = rest {
+            let part = part.bytes_max(range.0.bytes_max - bytes);
+            let found = self.page_of_region(&part, retry).await?;
+            bytes += found.pairs.iter().map(pair_bytes).sum::<usize>();
+            let goes_on = bytes < range.0.bytes_max && begun.elapsed() < PAGE_TIME;
+            rest = part.after(&found).filter(|_| goes_on);
+            page.pairs.extend(found.pairs);
+            page.resume = found.resume;
+        }
+        Ok(page)
+    }
+
+    async fn page_of_region(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
+        let place = range.0.place().expect("each scan begins somewhere");
+        loop {
+            let answer = match self.cluster().locate_place(&place).await {
+                Ok(entry) => {
+                    let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
+                    self.cluster().try_txn(&entry, retry, self.header(&entry, retry), scan).await
+                }
+                Err(failure) => Err(failure),
+            };
+            match answer {
+                Ok(Ok(page)) => return Ok(page),
+                Ok(Err(refusal)) => self.go_on_after(refusal, retry).await?,
+                Err(failure) => retry.after(failure).await?,
+            }
+        }
+    }
+}
+
+impl Transaction {
+    /// Like [`Snapshot::scan_page`], with the transaction's own writes. Their `commit_ts` is 0.
+    pub async fn scan_page(&self, range: &TxnRange) -> Result<TxnPage, Error> {
+        self.page(range, &mut self.snapshot.retry()).await
+    }
+
+    pub(super) async fn page(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
+        if range.is_empty() {
+            return Ok(TxnPage::default());
+        }
+        // Each own change may hide a pair.
+        let hidden = range.changes(&self.writes.borrow()).take(PAGE_PAIRS_MAX).count();
+        let wider = range.clone().limit(range.0.limit.saturating_add(hidden));
+        let mut page = self.snapshot.page(&wider, retry).await?;
+        if hidden > 0 {
+            page = range.merge(page, &self.writes.borrow());
+        }
+        let TxnRange(seen) = range.seen_by(&page);
+        self.seen.borrow_mut().ranges.push((seen.start, seen.end));
+        Ok(page)
+    }
+}
