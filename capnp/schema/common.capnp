@@ -60,7 +60,8 @@ struct Region {
 
   start @1 :Data;
   # First stored key of the region. A stored key is a zone byte and then the caller's key: raw keys
-  # live in the zone `r` (0x72), transactional keys in the zone `x` (0x78).
+  # live in the zone `r` (0x72), transactional keys in the zone `x` (0x78). A transactional key is
+  # in its memcomparable form there (docs/formats.md), so encode a key before comparing it.
 
   end @2 :Data;
   # First stored key after the region; empty for no end.
@@ -121,6 +122,8 @@ struct Error {
       # The peer does not lead the region. Ask `leader`, if there is one.
       regionId @2 :UInt64;
       leader @3 :Peer;
+      leaderAddress @26 :Text;
+      # Where the leader's store listens, as `host:port`. Empty if that is not known.
     }
 
     regionNotFound :group {

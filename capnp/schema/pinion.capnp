@@ -7,6 +7,7 @@
 using Raw = import "raw.capnp".Raw;
 using Admin = import "admin.capnp".Admin;
 using Link = import "link.capnp";
+using Txn = import "txn.capnp".Txn;
 using TxnKv = import "txn.capnp".TxnKv;
 
 interface Pinion {
@@ -28,4 +29,7 @@ interface Pinion {
   limits @4 () -> (messageBytesMax :UInt64);
   # A larger message ends the connection. A store that knows this method also knows `each` and
   # `outcome` of `Raw` and of `TxnKv`.
+
+  txn @5 () -> (txn :Txn);
+  # Transactions that the store runs.
 }

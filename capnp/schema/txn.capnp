@@ -6,12 +6,15 @@
 # `limits.key_max` says. A value has up to 64 KiB. Raw and transactional keys are different keys,
 # even if their bytes are the same.
 #
+# Most programs want `Txn`: the store runs their transactions, over any regions. `TxnKv` has the
+# steps of the protocol, for clients that run transactions themselves.
+#
 # A transaction is known by its start timestamp, which `getTimestamps` issues. It reads a snapshot,
 # locks the keys that it changes by `prewrite`, and is committed by `commit` at its primary key, or
 # by the prewrites alone. Whoever meets a lock asks `checkTxnStatus` what became of its transaction.
 # docs/transactions.md tells the whole story.
 #
-# Every call but `atomicWrite` may be sent again after its answer was lost.
+# Every call of `TxnKv` but `atomicWrite` may be sent again after its answer was lost.
 
 @0x9d1c7e5b3a60f284;
 
@@ -22,7 +25,11 @@ using Common = import "common.capnp";
 
 interface TxnKv {
   # Each call is for keys of one region, and is done as a whole or not at all. Clients that know
-  # where regions are name the region in the header; otherwise it is the region of the first key.
+  # where regions are name the region in the header.
+  #
+  # Any store answers a call that names no region. It forwards the call to the leader, and removes
+  # the locks of transactions that have ended or expired. `get` and `atomicWrite` may then have keys
+  # of several regions. The keys of the other calls must be in the region of the first one.
 
   get @0 GetRequest -> GetAnswer;
   # Reads keys.
@@ -204,6 +211,13 @@ struct Error {
       got @15 :UInt64;
     }
   }
+
+  retryable @16 :Bool;
+  # For `Transaction` and `Txn.atomicWrite`: nothing was committed, and the transaction may succeed
+  # if it is run again from its beginning, after a short pause.
+
+  message @17 :Text;
+  # For people. Only `Txn` and `Transaction` set it.
 }
 
 struct GetRequest {
@@ -222,6 +236,9 @@ struct GetAnswer {
 
     error @1 :Error;
   }
+
+  readTs @2 :UInt64;
+  # The timestamp of the snapshot that was read. Only `Txn` and `Transaction` set it.
 }
 
 struct Found {
@@ -268,7 +285,7 @@ struct ScanRequest {
   header @0 :Header;
   start @1 :Data;
   end @2 :Data;
-  # `[start, end)`; an empty end is that of all keys. What is outside of the region is left out.
+  # `[start, end)`; an empty end is that of all keys. A page of `TxnKv` ends with its region.
 
   readTs @3 :UInt64;
   limit @4 :UInt32;
@@ -292,6 +309,9 @@ struct ScanAnswer {
     }
     error @2 :Error;
   }
+
+  readTs @3 :UInt64;
+  # As in `GetAnswer`.
 }
 
 struct Pair {
@@ -638,4 +658,74 @@ struct CommandResult {
     prewrite @3 :PrewriteAnswer;
     resolveLock @4 :ResolveLockAnswer;
   }
+}
+
+interface Txn {
+  # Transactions that the store runs. Any store answers, for keys of any regions: it finds the
+  # leaders, tries again, and gets past the locks of other transactions.
+  #
+  # Of a header only `timeoutMs` counts here, and 0 stands for 10 s.
+  #
+  # After `undetermined`, or an exception of the type `disconnected`, a commit may have succeeded.
+  # After every other error it has not and never will, `timedOut` included.
+
+  begin @0 BeginRequest -> (transaction :Transaction);
+  # Begins a transaction. Send its first calls at once, without waiting for this answer.
+  # A connection may hold 1,024 transactions, ended or not. Beyond that, `begin` and the calls that
+  # are pipelined on it fail with an exception of the type `overloaded`.
+
+  get @1 GetRequest -> GetAnswer;
+  # Reads keys from one snapshot: that of `readTs`, or of now if it is 0.
+
+  scan @2 ScanRequest -> ScanAnswer;
+  # Reads a page of a range likewise. Pass the answer's `readTs` with the calls for further pages.
+
+  atomicWrite @3 AtomicWriteRequest -> CommitAnswer;
+  # Changes keys if all conditions hold: all of them, or none.
+
+  regions @4 () -> (kv :TxnKv);
+  # The same as `Pinion.txnKv`.
+}
+
+interface Transaction {
+  # A transaction with snapshot isolation. Its snapshot is taken during `begin`. If that fails,
+  # its calls get the error.
+  #
+  # Calls take effect in the order in which they are sent, so none has to wait for an answer.
+  # Dropping the capability or the connection rolls the transaction back. A commit that has begun
+  # runs to its end.
+  #
+  # After its end, calls are refused with `committed`, with `rolledBack`, or with the error that
+  # ended it. A second `commit` gets the answer of the first.
+
+  get @0 (keys :List(Data)) -> GetAnswer;
+  # Reads up to 256 keys from the snapshot and the transaction's own writes, whose `commitTs` is 0.
+
+  scan @1 ScanRequest -> ScanAnswer;
+  # Reads a page of a range likewise. `header` and `readTs` are ignored.
+
+  write @2 (mutations :List(Mutation)) -> DoneAnswer;
+  # Keeps changes until the commit. A `write` that fails ends the transaction, and `commit` gets
+  # its error. The commit checks conditions, against what others have committed. A key may have one
+  # condition, which must come with its first change.
+  #
+  # A transaction may hold 16 MiB, or `Pinion.limits` if that is less, and is `tooLarge` beyond.
+  # The transactions of a connection may hold as much together, and are `serverBusy` beyond. Each
+  # change counts with its bytes and 128 more, and so does each key or range that is read.
+
+  commit @3 () -> CommitAnswer;
+  # Commits. A transaction without writes gets the timestamp of its snapshot.
+
+  rollback @4 () -> DoneAnswer;
+  # Gives the transaction up. Refused if it is committed, or may be.
+}
+
+struct BeginRequest {
+  timeoutMs @0 :UInt32;
+  # How long the transaction may take, with its commit: 10 s if 0, and 10 minutes at most. After
+  # that it is rolled back, and its calls are `timedOut`.
+
+  strict @1 :Bool;
+  # The commit comes after everything that was committed before it began, by whomever. This costs
+  # the store another question for a timestamp.
 }

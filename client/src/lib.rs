@@ -58,5 +58,6 @@ pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
 pub use txn::{
-    At, Changes, Relayed, Snapshot, Transaction, TxnOptions, TxnOutcome, TxnRange, TxnScan, Version,
+    At, Changes, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction, TxnOptions,
+    TxnOutcome, TxnRange, TxnScan, Version,
 };

@@ -11,6 +11,7 @@
 //! - `range`: scans;
 //! - `mutations`: versions of keys, and changes with conditions;
 //! - `relay`: calls that are made for others;
+//! - `thin`: transactions that a store runs;
 //! - `shared_gets`: one call for the gets of many transactions;
 //! - `versions`: which versions are kept, and what they are;
 //! - `commit`: the ways to commit, and how a transaction is given up.
@@ -25,6 +26,7 @@ mod relay;
 mod resolve;
 mod shared_gets;
 mod snapshot;
+mod thin;
 mod timestamps;
 mod versions;
 
@@ -33,6 +35,7 @@ pub use relay::Relayed;
 pub use resolve::TxnOutcome;
 pub(crate) use shared_gets::SharedGets;
 pub use snapshot::{At, Snapshot, TxnScan};
+pub use thin::{ThinClient, ThinTransaction};
 pub(crate) use timestamps::Clocks;
 pub use versions::Version;
 

@@ -1,46 +1,44 @@
 //! The gateway's client. It connects when the first call needs it.
 
-use futures_util::lock::Mutex;
+use futures_util::FutureExt as _;
+use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_client::{Cluster, Refusal};
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::cluster::own_client;
+use pinion_shard::core::forwarding;
 use std::cell::RefCell;
+use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a call waits for the client to connect, unless its deadline is earlier.
-const CONNECT_MAX: Duration = Duration::from_secs(10);
+/// How long a call may take whose caller sets no limit.
+pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
 /// The answer to a call that has found no way to its leader. Nothing was done.
 pub(crate) const NO_WAY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
 
 #[derive(Default)]
 pub(crate) struct LazyClient {
     cluster: RefCell<Option<Cluster>>,
-    /// Held by the one call that connects.
-    connecting: Mutex<()>,
+    /// A task connects, because each of the calls that wait for it may give up before it is done.
+    connecting: RefCell<Option<Shared<LocalBoxFuture<'static, ()>>>>,
 }
 
 impl LazyClient {
-    /// A client whose calls end at the deadline, or after its default time.
-    pub(crate) async fn until(
-        &self,
+    /// The client, if it connects before the deadline.
+    pub(crate) async fn get(
+        self: &Rc<Self>,
         shard: &Shard,
         deadline: Option<Instant>,
     ) -> Result<Cluster, Refusal> {
-        let left = || deadline.map(|deadline| deadline.since(now()));
-        let cluster = match self.connected(shard) {
-            Some(cluster) => cluster,
-            None => {
-                let patience = left().map_or(CONNECT_MAX, |left| left.min(CONNECT_MAX));
-                timeout(patience, Box::pin(self.connect(shard))).await.flatten().ok_or(NO_WAY)?
-            }
-        };
-        match left() {
-            None => Ok(cluster),
-            Some(Duration::ZERO) => Err(Refusal::TimedOut),
-            Some(left) => Ok(cluster.with_timeout(left)),
+        if let Some(cluster) = self.connected(shard) {
+            return Ok(cluster);
         }
+        let connect = || spawn(self.clone().connect(shard.clone())).boxed_local().shared();
+        let connecting = self.connecting.borrow_mut().get_or_insert_with(connect).clone();
+        let patience = deadline.map_or(TIMEOUT, |deadline| deadline.since(now()).min(TIMEOUT));
+        Box::pin(timeout(patience, connecting)).await;
+        self.connected(shard).ok_or(NO_WAY)
     }
 
     /// The cluster gets a new id when it goes on without a majority, and then needs a new client.
@@ -48,14 +46,14 @@ impl LazyClient {
         self.cluster.borrow().clone().filter(|cluster| cluster.id() == shard.cluster())
     }
 
-    async fn connect(&self, shard: &Shard) -> Option<Cluster> {
-        let _turn = self.connecting.lock().await;
-        if self.connected(shard).is_none() {
-            match own_client::connect(shard).await {
-                Ok(cluster) => *self.cluster.borrow_mut() = Some(cluster),
-                Err(error) => log::debug!("the gateway cannot connect: {error}"),
+    async fn connect(self: Rc<Self>, shard: Shard) {
+        match own_client::connect(&shard).await {
+            Ok(cluster) => {
+                cluster.limit_gathered_bytes(forwarding::bytes_max(&shard));
+                *self.cluster.borrow_mut() = Some(cluster);
             }
+            Err(error) => log::debug!("the gateway cannot connect: {error}"),
         }
-        self.connected(shard)
+        self.connecting.take();
     }
 }

@@ -1,20 +1,27 @@
 //! Serves callers who do not know where regions are.
 //!
-//! A core answers a raw call without a context itself if it leads the call's region. It gives the
+//! A core answers a call without a context itself if it leads the call's region. It gives the
 //! others to its gateway, which is an ordinary client of the cluster. So forwarded calls find
-//! leaders, are divided by region and share calls as those of `pinion-client` do.
+//! leaders, are divided by region and share calls as those of `pinion-client` do. The gateway also
+//! runs the transactions of the interface `Txn` with that client.
 //!
 //! Invariants:
 //! - A forwarded call has a context, so no store forwards it again.
 //! - A write whose outcome is unknown is answered with `undetermined`, and is not sent again.
-//! - No write is sent after the caller's deadline.
+//! - No write or commit begins after the caller's deadline.
 
 mod client;
+mod hosted;
 mod raw;
+mod refusal;
+mod txn_kv;
 
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::{Limits, RawAnswer, RawRequest};
+use pinion_runtime::Watch;
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Forwarder};
 use std::rc::Rc;
@@ -23,6 +30,7 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub struct Gateway {
     client: Rc<LazyClient>,
+    watch: Watch,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
 }
@@ -30,7 +38,11 @@ pub struct Gateway {
 impl Gateway {
     /// Lets a core forward calls from now on. `limits` are those of its connections.
     pub fn attach(shard: &Shard, limits: &Limits) {
-        let gateway = Self { client: Rc::default(), message_bytes_max: limits.message_bytes_max };
+        let gateway = Self {
+            client: Rc::default(),
+            watch: Watch::default(),
+            message_bytes_max: limits.message_bytes_max,
+        };
         forwarding::install(shard, Box::new(gateway));
     }
 }
@@ -38,5 +50,9 @@ impl Gateway {
 impl Forwarder for Gateway {
     fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer> {
         Box::pin(raw::forward(self.clone(), shard, request))
+    }
+
+    fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {
+        Rc::new(hosted::Session::new(self.clone(), shard, room))
     }
 }

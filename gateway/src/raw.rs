@@ -1,45 +1,56 @@
-//! Forwarding a raw call, and the client's errors in the words of the wire.
+//! Forwarding a raw call.
 
-use crate::Gateway;
 use crate::client::NO_WAY;
+use crate::{Gateway, refusal};
 use pinion_capnp::raw::RegionOperations;
-use pinion_capnp::{ClientError, RawAnswer, RawCall, RawRequest, Refusal};
+use pinion_capnp::{OperationResult, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Results};
 use pinion_client::Error;
+use pinion_runtime::now;
 use pinion_shard::Shard;
+use std::time::Duration;
 
 pub(crate) async fn forward(gateway: Gateway, shard: Shard, request: RawRequest) -> RawAnswer {
-    check_size(&request.call, gateway.message_bytes_max)?;
-    let cluster = gateway.client.until(&shard, request.deadline).await?;
-    drop(shard);
-    let goes_in_steps = matches!(request.call, RawCall::DeleteRange { .. });
-    cluster.call(request.call).await.map_err(|error| refusal_of(error, goes_in_steps))
-}
-
-/// A list takes more bytes when it is forwarded. A message over the leader's limit would end the
-/// connection, which other callers share.
-fn check_size(call: &RawCall, limit: usize) -> Result<(), Refusal> {
-    let RawCall::Batch { operations, .. } = call else { return Ok(()) };
-    let got: usize = operations.iter().map(RegionOperations::message_bytes_of).sum();
-    if got <= limit {
-        return Ok(());
+    if let RawCall::Batch { operations, .. } = &request.call {
+        let bytes = operations.iter().map(RegionOperations::message_bytes_of).sum();
+        refusal::check_size(bytes, gateway.message_bytes_max)?;
     }
-    let what = "the bytes of a list that is forwarded to its leaders".to_owned();
-    Err(Refusal::TooLarge { what, limit: limit as u64, got: got as u64 })
+    let cluster = gateway.client.get(&shard, request.deadline).await?;
+    drop(shard);
+    let cluster = match request.deadline.map(|deadline| deadline.since(now())) {
+        None => cluster,
+        Some(Duration::ZERO) => return Err(Refusal::TimedOut),
+        Some(left) => cluster.with_timeout(left),
+    };
+    let goes_in_steps = matches!(request.call, RawCall::DeleteRange { .. });
+    match cluster.call(request.call).await {
+        Ok(RawReply::Results(results)) => Ok(RawReply::Results(for_caller(results))),
+        // Some regions may be done.
+        Err(Error::TimedOut { .. }) if goes_in_steps => Err(Refusal::TimedOut),
+        outcome => outcome.map_err(refusal::of_forwarded),
+    }
 }
 
-/// A call that `goes_in_steps` may be done in some regions when its time is over.
-fn refusal_of(error: Error, goes_in_steps: bool) -> Refusal {
-    match error {
-        Error::Refused(refusal) => refusal,
-        Error::Undetermined(_) => Refusal::Undetermined,
-        Error::TimedOut { .. } if goes_in_steps => Refusal::TimedOut,
-        Error::TimedOut { last: ClientError::Refused(last), .. }
-            if matches!(last, Refusal::NotLeader { .. } | Refusal::ServerBusy { .. }) =>
+/// Replaces the refusals that the caller would take for this store's.
+fn for_caller(mut results: Results) -> Results {
+    for index in 0..results.len() {
+        if matches!(results.at(index), OperationResult::Error(it) if refusal::is_about_the_way(it))
         {
-            last
+            results.set_error(index, NO_WAY);
         }
-        // Other refusals, such as `shuttingDown`, would seem to be about this store.
-        Error::TimedOut { .. } => NO_WAY,
-        other => Refusal::Internal(format!("the call was forwarded, and failed: {other}")),
+    }
+    results
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_does_not_say_that_this_store_stops_when_another_does() {
+        let mut results = Results::done(2);
+        results.set_error(0, Refusal::ShuttingDown);
+        results.set_error(1, Refusal::Undetermined);
+        let expected = [&NO_WAY, &Refusal::Undetermined].map(OperationResult::Error);
+        assert!(for_caller(results).iter().eq(expected));
     }
 }

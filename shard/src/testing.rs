@@ -200,6 +200,11 @@ pub fn bytes_admitted(shard: &Shard) -> usize {
     shard.0.admission.bytes()
 }
 
+/// The calls that a core has forwarded so far.
+pub fn calls_forwarded(shard: &Shard) -> u64 {
+    shard.0.forwarding.forwarded()
+}
+
 /// The calls that a core has admitted so far.
 pub fn calls_admitted(shard: &Shard) -> u64 {
     shard.0.admission.admitted()

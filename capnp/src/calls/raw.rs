@@ -277,4 +277,10 @@ pub trait RawService: 'static {
     fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {
         let _ = (gets, answer);
     }
+
+    /// The address of another store, which `notLeader` names in the answers of all interfaces.
+    fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {
+        let _ = store;
+        None
+    }
 }

@@ -1,11 +1,12 @@
 //! Calls of transactions. What a call says is a command of the crate `pinion-txn`, or a read.
 //!
 //! - `in_region`: the header of calls for one region, and how a store finds the region;
-//! - `request`: the calls and their parameters;
+//! - `request` and `scan`: the calls and their parameters;
 //! - `parts`: what several calls have in common;
 //! - `answer`: what they return;
 //! - `get_each`: the gets of many transactions in one call;
 //! - `each`: the commands of many regions in one call;
+//! - [`hosted`]: transactions that the store runs;
 //! - `clocks`: timestamps of the past, and trouble with clocks;
 //! - `error`: why a call was refused, and locks.
 
@@ -15,9 +16,11 @@ mod each;
 mod error;
 mod garbage;
 mod get_each;
+pub mod hosted;
 mod in_region;
 mod parts;
 mod request;
+mod scan;
 #[cfg(test)]
 mod tests;
 
@@ -27,18 +30,18 @@ pub use each::{CommandResult, Commands, SharedCommand};
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
-pub use request::{
-    GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanKeys, ScanLocks, TIMESTAMPS_MAX,
-};
+pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, TIMESTAMPS_MAX};
+pub use scan::ScanKeys;
 
 use crate::Refusal;
 use crate::generated::txn_capnp as schema;
 use crate::interface::DecodeError;
 use crate::interface::interface;
-use crate::server::Ticket;
+use crate::server::{AnswerRoom, Ticket};
 use pinion_txn::{Key, Mutation, command};
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
+use std::rc::Rc;
 
 /// Reads keys.
 pub type Get = InRegion<GetKeys>;
@@ -113,6 +116,12 @@ interface! {
         @19 outcome(Ticket, room);
     }
     and {
+        /// Serves the interface `Txn` to the connection that has this room, if the store can.
+        fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
+            let _ = room;
+            None
+        }
+
         /// Announces a call that reads a single key soon, so that the store can prefetch keys
         /// together.
         fn expect_read(&self, header: &Header, key: &Key) {

@@ -6,12 +6,14 @@
 mod backoff;
 mod connection;
 mod groups;
+mod hosted;
 mod link;
 mod load;
 mod sharing;
 
 pub use backoff::SharingBackoff;
 pub(crate) use connection::Pending;
+pub use hosted::{RemoteHost, RemoteTransaction};
 pub use link::LinkClient;
 pub use load::BulkLoad;
 

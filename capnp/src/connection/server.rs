@@ -25,6 +25,7 @@ mod dispatch;
 mod exports;
 mod failed_answers;
 mod gets;
+mod hosted;
 mod pool;
 mod room;
 mod tickets;
@@ -32,6 +33,7 @@ mod turns;
 mod work;
 
 use crate::connection::frame::FrameError;
+use crate::convert::addresses::{self, Addresses};
 use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService};
 use connection::Connection;
 use futures_util::io::{AsyncRead, AsyncWrite};
@@ -117,7 +119,10 @@ where
     let judge = |hello: &LinkHello| services.link.hello(hello);
     let gets = gets::QueuedGets::new(services.clone());
     let mut connection = Connection::new(stream, limits, pool.join(), &room, gets, start, judge);
-    let ended = poll_fn(|context| connection.poll(context)).await;
+    connection.exports.host = services.txn.host(&room);
+    let services = services.clone();
+    let addresses: Addresses = Rc::new(move |store| services.raw.address_of(store));
+    let ended = poll_fn(|context| addresses::lend(&addresses, || connection.poll(context))).await;
     if matches!(ended, Err(ConnectionError::Stopping)) {
         // A closed socket answers late calls with a reset, which could overtake the `Abort`.
         pinion_runtime::sleep(pool::CLOSE_WAIT).await;

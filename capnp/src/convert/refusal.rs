@@ -17,6 +17,9 @@ pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
             let mut group = builder.init_not_leader();
             group.set_region_id(region.0);
             if let Some(leader) = leader {
+                if let Some(address) = super::addresses::of(leader.store) {
+                    group.set_leader_address(address);
+                }
                 write_peer(group.init_leader(), *leader);
             }
         }

@@ -22,7 +22,7 @@ const PAGE_TIME: Duration = Duration::from_secs(2);
 /// A range of transactional keys, and how to scan it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct TxnRange(ScanKeys);
+pub struct TxnRange(pub(super) ScanKeys);
 
 impl TxnRange {
     /// All pairs of `[start, end)`, in ascending order. An empty `end` is the end of all keys.

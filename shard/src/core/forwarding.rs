@@ -2,17 +2,82 @@
 
 use crate::core::Shard;
 use crate::core::admission::{Admission, Admitted};
+use crate::core::propose::RETRY_AFTER;
+use crate::core::under_way::Entered;
 use crate::options::AdmissionLimits;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::{RawAnswer, RawRequest};
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::txn::hosted::Host;
+use pinion_capnp::txn::{GetKeys, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand};
+use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
+use pinion_txn::command::{
+    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, Heartbeat, Prewrite,
+};
 use std::cell::OnceCell;
 use std::rc::Rc;
 
+/// Room for an answer whose size is not known yet. Too small: more large answers arrive at once
+/// than the connection may hold, and it ends. Too large: few reads of a connection are under way.
+const ANSWER_BYTES_EXPECTED: usize = 16 << 10;
+
 /// Does calls without a context wherever their regions are led. The core owns it, so it must not
 /// keep the [`Shard`] beyond a call.
-pub trait Forwarder {
+pub trait Forwarder:
+    Forward<GetKeys>
+    + Forward<KeysAt>
+    + Forward<ScanKeys>
+    + Forward<ScanLocks>
+    + Forward<RefreshKeys>
+    + Forward<Prewrite>
+    + Forward<Commit>
+    + Forward<BatchRollback>
+    + Forward<CheckTxnStatus>
+    + Forward<CheckSecondaryLocks>
+    + Forward<Heartbeat>
+    + Forward<AtomicWrite>
+{
     /// Does a raw call.
     fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer>;
+
+    /// Runs the hosted transactions of the connection that has this room.
+    fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host>;
+}
+
+/// Does a call of `TxnKv` wherever its region is led.
+pub trait Forward<C: TxnCommand> {
+    /// Admits and does the call. `room` is for its answer.
+    fn forward(
+        &self,
+        shard: Shard,
+        call: InRegion<C>,
+        room: Option<TakenRoom>,
+    ) -> LocalBoxFuture<'_, TxnAnswer<C::Answer>>;
+}
+
+/// A forwarded call in progress, until this is dropped. A core that stops waits for it.
+pub struct Permit {
+    _admitted: Admitted,
+    _under_way: Entered,
+}
+
+/// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.
+pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
+    if shard.0.shutdown.is_draining() {
+        return Err(Refusal::ShuttingDown);
+    }
+    let admitted = shard.0.forwarding.admission.admit(bytes.min(bytes_max(shard)));
+    let admitted = admitted.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
+    Ok(Permit { _admitted: admitted, _under_way: shard.0.calls_of_others.enter() })
+}
+
+/// Bytes of a core's forwarded calls at most.
+pub fn bytes_max(shard: &Shard) -> usize {
+    shard.0.forwarding.bytes_max
+}
+
+/// Waits until a connection has room for the answer to a forwarded read.
+pub async fn room_for_answer(room: &AnswerRoom) -> TakenRoom {
+    room.take(ANSWER_BYTES_EXPECTED).await
 }
 
 /// Lets a core forward calls. Without a forwarder it answers them with `notLeader`. A core keeps
@@ -38,13 +103,8 @@ impl Forwarding {
         Self { forwarder: OnceCell::new(), admission, bytes_max }
     }
 
-    pub(crate) fn forwarder(&self) -> Option<&dyn Forwarder> {
+    pub(crate) fn forwarder(&self) -> Option<&(dyn Forwarder + 'static)> {
         self.forwarder.get().map(Box::as_ref)
-    }
-
-    /// Admits a call of `bytes`. One of any size is admitted if it is alone.
-    pub(crate) fn admit(&self, bytes: usize) -> Option<Admitted> {
-        self.admission.admit(bytes.min(self.bytes_max))
     }
 
     /// How many calls were forwarded since the core began.

@@ -112,6 +112,11 @@ impl Links {
         self.known.borrow().values().map(record).collect()
     }
 
+    /// The address or name that another store gives to clients for its core 0.
+    pub(crate) fn advertised(&self, store: StoreId) -> Option<String> {
+        self.known.borrow().get(&store)?.record.addresses.first().cloned()
+    }
+
     /// The address of a store's core 0.
     pub(crate) fn address_of(&self, store: StoreId) -> Option<SocketAddr> {
         self.known.borrow().get(&store)?.address(CoreId(0))

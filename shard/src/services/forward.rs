@@ -2,22 +2,21 @@
 //! those of one region that it leads, and forwards all others.
 
 use super::raw::{first_key, size_bytes};
-use super::route::{RETRY_AFTER, serving_peer_of};
+use super::route::serving_peer_of;
 use super::tasks::answer_bytes;
 use crate::core::Shard;
 use crate::core::disk_reads::Answer;
-use crate::core::forwarding::Forwarder;
+use crate::core::forwarding::{self, Forwarder};
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::{OperationKind, RawAnswer, RawCall, RawRequest};
 use pinion_types::Refusal;
 use pinion_types::key::Zone;
 
-/// Room for an answer whose size is not known yet. Too small: more large answers arrive at once
-/// than the connection may hold, and it ends. Too large: few reads of a connection are under way.
-const ANSWER_BYTES_EXPECTED: usize = 16 << 10;
-
 /// The core's forwarder, if a call may need it.
-pub(super) fn forwarder<'a>(shard: &'a Shard, request: &RawRequest) -> Option<&'a dyn Forwarder> {
+pub(super) fn forwarder<'a>(
+    shard: &'a Shard,
+    request: &RawRequest,
+) -> Option<&'a (dyn Forwarder + 'static)> {
     let may_need = request.context.is_none() && !shard.0.links.known.borrow().is_empty();
     shard.0.forwarding.forwarder().filter(|_| may_need)
 }
@@ -43,15 +42,10 @@ pub(super) async fn serve(
         }
     }
     let mut taken = match has_values_of_any_size(&request.call) {
-        true => room.take(ANSWER_BYTES_EXPECTED).await,
+        true => forwarding::room_for_answer(room).await,
         false => room.charge(0),
     };
-    if shard.0.shutdown.is_draining() {
-        return Err(Refusal::ShuttingDown);
-    }
-    let admitted = shard.0.forwarding.admit(size_bytes(&request.call));
-    let admitted = admitted.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
-    let under_way = shard.0.calls_of_others.enter();
+    let permit = forwarding::admit(shard, size_bytes(&request.call))?;
     let is_charged = matches!(request.call, RawCall::Scan(_));
     let call = forwarder.raw(shard.clone(), request);
     // In a task, because a connection whose peer reads nothing does not poll its calls. It must be
@@ -59,7 +53,7 @@ pub(super) async fn serve(
     let (answer, _taken) = pinion_runtime::spawn(async move {
         let answer = call.await;
         taken.resize(if is_charged { 0 } else { answer_bytes(&answer) });
-        drop((admitted, under_way));
+        drop(permit);
         (answer, taken)
     })
     .await;

@@ -55,6 +55,10 @@ impl RawService for Shard {
         raw_each::run(self, &call, room).await
     }
 
+    fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {
+        self.0.links.advertised(store)
+    }
+
     fn ready_gets(&self) -> Option<&ReadyGets> {
         Some(&self.0.expected_keys.raw_gets)
     }

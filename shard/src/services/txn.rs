@@ -5,17 +5,20 @@
 //! - `run`: commands, from the latches to the answer;
 //! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
+//! - `forward`: calls that name no region;
 //! - `read`: reads at a timestamp, and of the newest versions;
 //! - `room`: reads whose answers need room in the connection;
 //! - `reader`: a region's tree as the rules see it.
 
 mod each;
 mod facts;
+mod forward;
 mod read;
 mod reader;
 mod room;
 mod run;
 
+use self::forward::anywhere;
 use self::run::Started;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
@@ -27,6 +30,7 @@ use crate::services::checks;
 use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::{AnswerRoom, Ticket};
+use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClockReport,
     CommandResult, Commands, Commit, Found, GcBarrier, Get, GetEach, GetSafePoints, GetTimestamps,
@@ -65,7 +69,11 @@ enum Effect {
 
 impl TxnService for Shard {
     async fn get(&self, call: Get, room: &AnswerRoom) -> TxnAnswer<Vec<Found>> {
-        self.read_with_room(call, room).await
+        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
+    }
+
+    fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn Host>> {
+        Some(self.0.forwarding.forwarder()?.host(self.clone(), room.clone()))
     }
 
     fn expect_read(&self, header: &Header, key: &Key) {
@@ -83,32 +91,32 @@ impl TxnService for Shard {
     }
 
     async fn get_each(&self, call: GetEach, room: &AnswerRoom) -> TxnAnswer<Vec<Option<Found>>> {
-        self.read_with_room(call, room).await
+        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
     }
 
     async fn scan(&self, call: ScanCall, room: &AnswerRoom) -> TxnAnswer<TxnPage> {
-        self.read_with_room(call, room).await
+        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
         let bytes = change_bytes(&call.command.mutations).max(primary_copies_bytes(&call.command)?);
-        self.command_at_region(call, bytes).await
+        anywhere(self, call, None, |call| self.command_at_region(call, bytes)).await
     }
 
     async fn commit(&self, call: Commit) -> TxnAnswer<()> {
-        self.command_at_region(call, 0).await
+        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
     }
 
     async fn batch_rollback(&self, call: BatchRollback) -> TxnAnswer<()> {
-        self.command_at_region(call, 0).await
+        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
     }
 
     async fn check_txn_status(&self, call: CheckTxnStatus) -> TxnAnswer<TxnStatus> {
-        self.command_at_region(call, 0).await
+        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
     }
 
     async fn check_secondary_locks(&self, call: CheckSecondaryLocks) -> TxnAnswer<SecondaryLocks> {
-        self.command_at_region(call, 0).await
+        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
     }
 
     async fn resolve_lock(&self, call: ResolveLock) -> TxnAnswer<Resolved> {
@@ -147,23 +155,25 @@ impl TxnService for Shard {
     }
 
     async fn heartbeat(&self, call: Heartbeat) -> TxnAnswer<u64> {
-        self.command_at_region(call, 0).await
+        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
     }
 
     async fn refresh(&self, call: Refresh) -> TxnAnswer<()> {
-        self.at_region(call, 0, Effect::Reads, async |shard, header, refresh| {
-            shard.txn_refresh(&header, &refresh).await.map(Started::Done)
-        })
-        .await
+        let here = |call| {
+            self.at_region(call, 0, Effect::Reads, async |shard, header, refresh| {
+                shard.txn_refresh(&header, &refresh).await.map(Started::Done)
+            })
+        };
+        anywhere(self, call, None, here).await
     }
 
     async fn atomic_write(&self, call: AtomicWrite) -> TxnAnswer<Timestamp> {
         let bytes = change_bytes(&call.command.mutations);
-        self.command_at_region(call, bytes).await
+        anywhere(self, call, None, |call| self.command_at_region(call, bytes)).await
     }
 
     async fn scan_locks(&self, call: Locks, room: &AnswerRoom) -> TxnAnswer<LockPage> {
-        self.read_with_room(call, room).await
+        anywhere(self, call, Some(room), |call| self.read_with_room(call, room)).await
     }
 
     async fn get_timestamps(&self, call: GetTimestamps) -> Result<Issued, Refusal> {

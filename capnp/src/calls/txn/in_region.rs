@@ -2,10 +2,11 @@
 //! call's first key.
 
 use crate::Context;
+use crate::connection::rpc;
 use crate::convert::region::{read_context, write_context};
 use crate::convert::{DecodeError, list_length, millis32};
 use crate::generated::txn_capnp as schema;
-use crate::interface::{Answer, Call};
+use crate::interface::{Answer, Call, MESSAGE_WORDS};
 use crate::limits::RequestLimits;
 use capnp::traits::Owned;
 use pinion_txn::Key;
@@ -143,6 +144,15 @@ impl<C> InRegion<C> {
         command: C,
     ) -> Result<Self, DecodeError> {
         Ok(Self { header: Header::read(header)?, command })
+    }
+}
+
+impl<C: TxnCommand> InRegion<C> {
+    /// The exact bytes of the parameters in a message. This writes them.
+    pub fn size_bytes(&self) -> usize {
+        let mut message = rpc::message(MESSAGE_WORDS + self.command.words());
+        self.command.write(&self.header, message.init_root());
+        message.size_in_words() * 8
     }
 }
 

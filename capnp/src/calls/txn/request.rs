@@ -1,6 +1,6 @@
 //! The calls of transactions, and what each of them says.
 
-use super::answer::{Found, LockPage, Resolved, TxnPage};
+use super::answer::{Found, LockPage, Resolved};
 use super::in_region::{Header, InRegion, Place, TxnCommand};
 use super::parts::{
     check_key, key_words, mutation_words, read_blocked, read_key_set, read_keys, read_mutations,
@@ -18,7 +18,6 @@ use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, CommitPath, Heartbeat,
     Prewrite, Prewritten, SecondaryLocks, TxnStatus,
 };
-use pinion_types::key::Zone;
 use pinion_types::{Issued, Timestamp};
 use std::collections::BTreeSet;
 
@@ -26,7 +25,7 @@ use std::collections::BTreeSet;
 const RANGES_MAX: u32 = 1024;
 
 /// Keys that one call reads at most: the store holds all their values at the same time.
-const KEYS_AT_ONCE_MAX: u32 = 256;
+pub(super) const KEYS_AT_ONCE_MAX: u32 = 256;
 
 /// Reads keys of a region.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -65,72 +64,6 @@ impl TxnCommand for GetKeys {
 
     fn words(&self) -> usize {
         key_words(&self.keys)
-    }
-}
-
-/// Reads a range of keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ScanKeys {
-    /// The first of the callers' keys.
-    pub start: Vec<u8>,
-    /// The first one after the range; empty for the end of all keys.
-    pub end: Vec<u8>,
-    /// The snapshot.
-    pub read_ts: Timestamp,
-    /// Pairs at most.
-    pub limit: usize,
-    /// Bytes of keys and values at most.
-    pub bytes_max: usize,
-    /// Whether to begin at the end.
-    pub is_reverse: bool,
-    /// Whether to leave the values out.
-    pub keys_only: bool,
-}
-
-impl TxnCommand for ScanKeys {
-    type Params = schema::scan_request::Owned;
-    type Answer = TxnPage;
-
-    fn write(&self, header: &Header, mut params: schema::scan_request::Builder<'_>) {
-        params.set_start(&self.start);
-        params.set_end(&self.end);
-        params.set_read_ts(self.read_ts.0);
-        params.set_limit(u32::try_from(self.limit).unwrap_or(u32::MAX));
-        params.set_bytes_max(u32::try_from(self.bytes_max).unwrap_or(u32::MAX));
-        params.set_reverse(self.is_reverse);
-        params.set_keys_only(self.keys_only);
-        header.write(params.init_header());
-    }
-
-    fn read(
-        params: schema::scan_request::Reader<'_>,
-        limits: &RequestLimits,
-    ) -> Result<InRegion<Self>, DecodeError> {
-        let bounded = |wanted: u32, limit: usize| match wanted {
-            0 => limit,
-            wanted => limit.min(wanted as usize),
-        };
-        if params.get_read_ts() == 0 {
-            return Err(Refusal::invalid("a scan needs a readTs; getTimestamps issues one").into());
-        }
-        let scan = Self {
-            start: params.get_start()?.to_vec(),
-            end: params.get_end()?.to_vec(),
-            read_ts: Timestamp(params.get_read_ts()),
-            limit: bounded(params.get_limit(), limits.scan_pairs_max),
-            bytes_max: bounded(params.get_bytes_max(), limits.scan_bytes_max),
-            is_reverse: params.get_reverse(),
-            keys_only: params.get_keys_only(),
-        };
-        InRegion::with_header(params.get_header()?, scan)
-    }
-
-    fn place(&self) -> Option<Place> {
-        Some(match (self.is_reverse, self.end.as_slice()) {
-            (false, _) => Place::of_start(&self.start),
-            (true, []) => Place::Before(Zone::Transactional.end().to_vec()),
-            (true, end) => Place::Before(Key::new(end).stored().to_vec()),
-        })
     }
 }
 

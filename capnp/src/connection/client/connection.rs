@@ -3,6 +3,8 @@
 //! All calls made in one turn of the core leave with one write; all answers of one read wake their
 //! callers together.
 
+mod pipeline;
+
 use super::groups::{Group, Kind, PARTS_MAX, split_reply};
 use super::{ClientError, SharingBackoff};
 use crate::connection::frame::{MessageReader, ReceiveBuffer, SendBuffer};
@@ -13,7 +15,7 @@ use crate::interface::Message;
 use crate::server::Ticket;
 use crate::{RawReply, Refusal};
 use capnp::any_pointer;
-use capnp_rpc::rpc_capnp::{cap_descriptor, exception, message, payload, return_};
+use capnp_rpc::rpc_capnp::{call, cap_descriptor, exception, message, payload, return_};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::any::Any;
 use std::cell::RefCell;
@@ -354,13 +356,18 @@ pub(super) fn call_message(
     write: impl FnOnce(any_pointer::Builder<'_>),
 ) -> Message {
     let mut builder = rpc::message(words);
+    let mut call = begin_call(&mut builder, question, target);
+    call.reborrow().init_target().set_imported_cap(capability);
+    write(call.init_params().get_content());
+    builder
+}
+
+fn begin_call(builder: &mut Message, question: u32, target: Target) -> call::Builder<'_> {
     let mut call = builder.init_root::<message::Builder<'_>>().init_call();
     call.set_question_id(question);
     call.set_interface_id(target.interface);
     call.set_method_id(target.method);
-    call.reborrow().init_target().set_imported_cap(capability);
-    write(call.init_params().get_content());
-    builder
+    call
 }
 
 fn read_return(target: Target, returned: return_::Reader<'_>) -> Result<Reply, ClientError> {

@@ -294,7 +294,10 @@ where
     pub(super) fn start(&mut self, question: u32, bytes: usize, task: Task) {
         self.membership.called(self.watch.received);
         for _ in 0..task.callers() {
-            self.usage.add_call(matches!(task, Task::Raw { .. } | Task::Each(_) | Task::Txn(_)));
+            self.usage.add_call(matches!(
+                task,
+                Task::Raw { .. } | Task::Each(_) | Task::Txn(_) | Task::Hosted(_)
+            ));
         }
         self.start_counted(question, bytes, task);
     }

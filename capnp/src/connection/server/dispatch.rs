@@ -3,17 +3,18 @@
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
 use super::work::{Loader, Task};
-use super::{ConnectionError, Ticket};
+use super::{ConnectionError, Ticket, hosted};
 use crate::calls::admin::Admin;
 use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{read_pairs, read_request};
+use crate::calls::txn::hosted::wire::{BEGIN, REGIONS, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
-    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_LIMITS, PINION_LINK,
-    PINION_RAW, PINION_TXN, RAW, RAW_EACH, RAW_OUTCOME,
+    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_HOST, PINION_LIMITS,
+    PINION_LINK, PINION_RAW, PINION_TXN, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::connection::rpc;
 use crate::convert::DecodeError;
@@ -149,9 +150,14 @@ where
                 }
                 _ => Err(rpc::exception(question.id, exception::Type::Unimplemented, NO_REDIRECT)),
             };
-            if let (Err(_), Target::Loader(loader), (LOADER, LOADER_PUT)) = (&begun, target, method)
-            {
-                loader.fail(Refusal::invalid("a chunk of the load is malformed"));
+            match (&begun, target, method) {
+                (Err(_), Target::Loader(loader), (LOADER, LOADER_PUT)) => {
+                    loader.fail(Refusal::invalid("a chunk of the load is malformed"));
+                }
+                (Err(_), Target::Transaction(transaction), (TRANSACTION, WRITE)) => {
+                    transaction.fail(Refusal::invalid("a write of the transaction is malformed"));
+                }
+                _ => {}
             }
             begun
         });
@@ -159,7 +165,7 @@ where
             self.failed.note(
                 question.id,
                 &answer,
-                matches!(method, (PINION, _) | (RAW, BULK_LOAD)),
+                matches!(method, (PINION, _) | (RAW, BULK_LOAD) | (TXN, BEGIN | REGIONS)),
             );
             self.send.push(&answer);
         }
@@ -219,9 +225,35 @@ where
             (Target::Txn, (TxnKv::ID, method)) => {
                 Task::Txn(Box::new(TxnCall::read(id, method, params, limits)?))
             }
-            _ => return Err(rpc::no_such_method(id)),
+            _ => return self.begin_hosted(question, target, method, params),
         };
         self.start(id, question.bytes, task);
+        Ok(())
+    }
+
+    fn begin_hosted(
+        &mut self,
+        question: Question,
+        target: &Target,
+        method: (u64, u16),
+        params: any_pointer::Reader<'_>,
+    ) -> Result<(), Message> {
+        let (id, limits) = (question.id, &self.limits.request);
+        let (task, answer_bytes) = match (target, method) {
+            // Its results have the layout of those of `Pinion.txnKv`.
+            (Target::Host(_), (TXN, REGIONS)) => return self.hand_out(id, PINION_TXN, params),
+            (Target::Host(host), (TXN, BEGIN)) => {
+                hosted::begin(&**host, &mut self.exports, id, params)?
+            }
+            (Target::Host(host), (TXN, method)) => {
+                hosted::single(&**host, id, method, params, limits)?
+            }
+            (Target::Transaction(transaction), (TRANSACTION, method)) => {
+                hosted::step(&**transaction, id, method, params, limits)?
+            }
+            _ => return Err(rpc::no_such_method(id)),
+        };
+        self.start(id, question.bytes + answer_bytes, task);
         Ok(())
     }
 
@@ -257,6 +289,7 @@ where
             PINION_RAW => self.grant(question, Grant::Raw),
             PINION_ADMIN => self.grant(question, Grant::Admin),
             PINION_TXN => self.grant(question, Grant::Txn),
+            PINION_HOST if self.exports.host.is_some() => self.grant(question, Grant::Host),
             PINION_LIMITS => {
                 let mut message = rpc::message(MESSAGE_WORDS);
                 let mut results: pinion_capnp::pinion::limits_results::Builder<'_> =

@@ -1,10 +1,11 @@
 //! The capabilities that a connection's peer holds.
 //!
-//! Five are the same for every connection and live as long as it does; the link is there once its
-//! peer was found to be a store of this cluster. A bulk load lives while the peer holds a reference
-//! to it, or has not finished the call that made it.
+//! Six are the same for every connection and live as long as it does; the link is there once its
+//! peer was found to be a store of this cluster. A bulk load or a transaction lives while the peer
+//! holds a reference to it, or has not finished the call that made it.
 
 use super::work::Loader;
+use crate::calls::txn::hosted::{Host, Transaction};
 use crate::connection::rpc;
 use crate::generated::{admin_capnp, link_capnp, pinion_capnp, raw_capnp, txn_capnp};
 use capnp::message::{Builder, HeapAllocator};
@@ -19,7 +20,8 @@ const RAW: u32 = 1;
 const ADMIN: u32 = 2;
 const LINK: u32 = 3;
 const TXN: u32 = 4;
-const FIRST_LOADER: u32 = 16;
+const HOST: u32 = 5;
+const FIRST_OPENED: u32 = 16;
 /// Words of an answer with a capability.
 const GRANT_WORDS: usize = 32;
 /// Capabilities handed out and not finished, and bulk loads open, at most.
@@ -33,7 +35,9 @@ pub(super) enum Target {
     Admin,
     Link,
     Txn,
+    Host(Rc<dyn Host>),
     Loader(Rc<Loader>),
+    Transaction(Rc<dyn Transaction>),
 }
 
 /// What a call answers when it answers with a capability.
@@ -45,22 +49,30 @@ pub(super) enum Grant {
     Admin,
     Link,
     Txn,
+    Host,
     /// The bulk load of this export.
     Loader(u32),
+    /// The transaction of this export.
+    Transaction(u32),
 }
 
-struct OpenLoader {
-    loader: Rc<Loader>,
+struct Opened {
+    target: Target,
     /// References that the peer holds.
     references: u32,
-    /// Whether the peer may still address the loader by the call that made it.
+    /// Whether the peer may still address it by the call that made it.
     by_answer: bool,
 }
 
 /// The capabilities that the peer holds, and the calls by which it may address them.
 pub(super) struct Exports {
     answers: HashMap<u32, Grant>,
-    loaders: HashMap<u32, OpenLoader>,
+    opened: HashMap<u32, Opened>,
+    /// How many of `opened` are transactions, and how many of `answers`. They have their own bound.
+    transactions: usize,
+    begins: usize,
+    /// Serves the interface `Txn`.
+    pub(super) host: Option<Rc<dyn Host>>,
     next: u32,
     /// Whether the peer may call the link.
     has_link: bool,
@@ -70,15 +82,19 @@ impl Exports {
     pub(super) fn new() -> Self {
         Self {
             answers: HashMap::default(),
-            loaders: HashMap::default(),
-            next: FIRST_LOADER,
+            opened: HashMap::default(),
+            transactions: 0,
+            begins: 0,
+            host: None,
+            next: FIRST_OPENED,
             has_link: false,
         }
     }
 
     /// Whether no further capability may be handed out until the peer finishes with one.
     pub(super) fn is_full(&self) -> bool {
-        self.answers.len() >= CAPABILITIES_MAX || self.loaders.len() >= CAPABILITIES_MAX
+        self.answers.len() - self.begins >= CAPABILITIES_MAX
+            || self.opened.len() - self.transactions >= CAPABILITIES_MAX
     }
 
     /// Remembers that the call `question` answers with this capability.
@@ -98,12 +114,35 @@ impl Exports {
 
     /// Opens a bulk load for the call `question`.
     pub(super) fn open(&mut self, question: u32, loader: Loader) -> Grant {
-        let export = self.next;
-        self.next = self.next.wrapping_add(1).max(FIRST_LOADER);
-        let open = OpenLoader { loader: Rc::new(loader), references: 1, by_answer: true };
-        self.loaders.insert(export, open);
-        self.grant(question, Grant::Loader(export));
-        Grant::Loader(export)
+        let grant = Grant::Loader(self.export(Target::Loader(Rc::new(loader))));
+        self.grant(question, grant);
+        grant
+    }
+
+    /// Hands out a transaction with the call `question`.
+    pub(super) fn open_transaction(&mut self, question: u32, it: Rc<dyn Transaction>) -> Grant {
+        let grant = Grant::Transaction(self.export(Target::Transaction(it)));
+        self.transactions += 1;
+        self.begins += 1;
+        self.grant(question, grant);
+        grant
+    }
+
+    /// How many transactions the peer holds.
+    pub(super) fn transactions(&self) -> usize {
+        self.transactions
+    }
+
+    fn export(&mut self, target: Target) -> u32 {
+        loop {
+            let export = self.next;
+            self.next = self.next.wrapping_add(1).max(FIRST_OPENED);
+            // The numbers wrap around, and the peer may keep one for ever.
+            if self.imported(export).is_none() {
+                self.opened.insert(export, Opened { target, references: 1, by_answer: true });
+                return export;
+            }
+        }
     }
 
     /// Whether the call `question` was answered with a capability and is not finished.
@@ -119,7 +158,8 @@ impl Exports {
             ADMIN => Some(Target::Admin),
             LINK => self.has_link.then_some(Target::Link),
             TXN => Some(Target::Txn),
-            _ => self.loaders.get(&export).map(|open| Target::Loader(open.loader.clone())),
+            HOST => self.host.clone().map(Target::Host),
+            _ => self.opened.get(&export).map(|open| open.target.clone()),
         }
     }
 
@@ -143,15 +183,18 @@ impl Exports {
             (Grant::Admin, 1) => Some(Target::Admin),
             (Grant::Link, 1) => Some(Target::Link),
             (Grant::Txn, 1) => Some(Target::Txn),
-            (Grant::Loader(export), 1) => self.imported(export),
+            (Grant::Host, 1) => self.imported(HOST),
+            (Grant::Loader(export) | Grant::Transaction(export), 1) => self.imported(export),
             _ => None,
         })
     }
 
     /// The peer finished a call.
     pub(super) fn finish(&mut self, question: u32, release: bool) {
-        if let Some(Grant::Loader(export)) = self.answers.remove(&question)
-            && let Some(open) = self.loaders.get_mut(&export)
+        let grant = self.answers.remove(&question);
+        self.begins -= usize::from(matches!(grant, Some(Grant::Transaction(_))));
+        if let Some(Grant::Loader(export) | Grant::Transaction(export)) = grant
+            && let Some(open) = self.opened.get_mut(&export)
         {
             open.by_answer = false;
             open.references = open.references.saturating_sub(u32::from(release));
@@ -161,15 +204,16 @@ impl Exports {
 
     /// The peer gave up `count` references.
     pub(super) fn release(&mut self, export: u32, count: u32) {
-        if let Some(open) = self.loaders.get_mut(&export) {
+        if let Some(open) = self.opened.get_mut(&export) {
             open.references = open.references.saturating_sub(count);
             self.close_unused(export);
         }
     }
 
     fn close_unused(&mut self, export: u32) {
-        if self.loaders.get(&export).is_some_and(|open| open.references == 0 && !open.by_answer) {
-            self.loaders.remove(&export);
+        if self.opened.get(&export).is_some_and(|open| open.references == 0 && !open.by_answer) {
+            let closed = self.opened.remove(&export).map(|open| open.target);
+            self.transactions -= usize::from(matches!(closed, Some(Target::Transaction(_))));
         }
     }
 }
@@ -185,7 +229,8 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
         Grant::Admin => ADMIN,
         Grant::Link => LINK,
         Grant::Txn => TXN,
-        Grant::Loader(export) => export,
+        Grant::Host => HOST,
+        Grant::Loader(export) | Grant::Transaction(export) => export,
     });
     let mut content = payload.get_content();
     content.imbue_mut(&mut table);
@@ -208,6 +253,12 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
         Grant::Txn => content
             .init_as::<pinion_capnp::pinion::txn_kv_results::Builder<'_>>()
             .set_txn_kv(capnp_rpc::new_client(Stand)),
+        Grant::Host => content
+            .init_as::<pinion_capnp::pinion::txn_results::Builder<'_>>()
+            .set_txn(capnp_rpc::new_client(Stand)),
+        Grant::Transaction(_) => content
+            .init_as::<txn_capnp::txn::begin_results::Builder<'_>>()
+            .set_transaction(capnp_rpc::new_client(Stand)),
         Grant::Loader(_) => content
             .init_as::<raw_capnp::raw::bulk_load_results::Builder<'_>>()
             .set_loader(capnp_rpc::new_client(Stand)),
@@ -226,6 +277,8 @@ impl raw_capnp::bulk_loader::Server for Stand {}
 impl admin_capnp::admin::Server for Stand {}
 impl link_capnp::link::Server for Stand {}
 impl txn_capnp::txn_kv::Server for Stand {}
+impl txn_capnp::txn::Server for Stand {}
+impl txn_capnp::transaction::Server for Stand {}
 
 #[cfg(test)]
 mod tests {

@@ -16,6 +16,7 @@ use crate::{
     AdminService, Atomicity, LinkService, Operations, RawAnswer, RawCall, RawReply, RawRequest,
     RawService, Refusal, TxnService,
 };
+use futures_util::future::LocalBoxFuture;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, boxed, now, sleep};
 use pinion_types::ColumnFamily;
@@ -37,6 +38,7 @@ pub(super) enum Task {
     Admin(Box<Admin>),
     Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
+    Hosted(LocalBoxFuture<'static, Message>),
 }
 
 impl Task {
@@ -55,7 +57,8 @@ impl Task {
             Self::Raw { request, .. } => !request.call.is_write(),
             Self::Each(call) => !call.is_write(),
             // Later calls of a load wait for `done`, and through it for the chunks before it.
-            Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) => false,
+            // A hosted call stays in its transaction's queue, so it must count until it ends.
+            Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) | Self::Hosted(_) => false,
             // A store takes a call that it has given up for failed. A ticket's part goes on.
             Self::Link(_) | Self::Outcome(_) => true,
             Self::Txn(call) => matches!(**call, TxnCall::GetTimestamps(_)) || !self.takes_latches(),
@@ -188,6 +191,7 @@ where
             turn.wait().await;
             load_answer(question, &loader.outcome())
         }
+        Task::Hosted(answer) => answer.await,
         Task::Admin(call) => call.run(question, &services.admin, &room).await,
         Task::Link(call) => call.run(question, &services.link, &room).await,
         Task::Txn(call) => {

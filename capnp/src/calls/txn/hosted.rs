@@ -1,0 +1,122 @@
+//! Hosted transactions: those that a store runs for its caller, by the interfaces `Txn` and
+//! `Transaction`. `wire` converts their calls and answers.
+
+pub(crate) mod wire;
+
+use super::{Found, ScanKeys, TxnPage};
+use futures_util::future::LocalBoxFuture;
+use pinion_txn::{Key, Mutation};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Transactions whose capabilities a connection's peer holds, at most.
+pub const TRANSACTIONS_MAX: usize = 1024;
+
+/// The options of a hosted transaction.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Begin {
+    /// How long it may take; `None` leaves that to the store.
+    pub timeout: Option<Duration>,
+    /// Whether its commit follows everything that was committed before.
+    pub is_strict: bool,
+}
+
+impl Begin {
+    /// A transaction that may take so long.
+    pub fn within(timeout: Duration) -> Self {
+        Self { timeout: Some(timeout), is_strict: false }
+    }
+}
+
+/// A call of `Transaction`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Step {
+    /// Reads keys.
+    Get(Vec<Key>),
+    /// Reads a page. Its `read_ts` is ignored.
+    Scan(ScanKeys),
+    /// Keeps changes until the commit.
+    Write(Vec<Mutation>),
+    /// Commits.
+    Commit,
+    /// Gives the transaction up.
+    Rollback,
+}
+
+/// A call of `Txn` that needs no `Transaction`. A timestamp of 0 reads the state of now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Single {
+    /// Reads keys at a timestamp.
+    Get(Vec<Key>, Timestamp),
+    /// Reads a page.
+    Scan(ScanKeys),
+    /// Changes keys if all conditions hold.
+    AtomicWrite(Vec<Mutation>),
+}
+
+/// What a call returns.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Reply {
+    /// The versions of keys, and the snapshot's timestamp.
+    Found(Vec<Found>, Timestamp),
+    /// A page, and the snapshot's timestamp.
+    Page(TxnPage, Timestamp),
+    /// The changes are kept, or the transaction is rolled back.
+    Done,
+    /// The timestamp of the commit.
+    Committed(Timestamp),
+}
+
+/// A call's reply, or why it has none.
+pub type Answer = Result<Reply, TxnRefusal>;
+
+/// An answer that is under way. Dropping it says that the connection has ended.
+pub type Promise = LocalBoxFuture<'static, Answer>;
+
+/// Runs the hosted transactions of one connection.
+pub trait Host {
+    /// Begins a transaction. The promise ends when it has its snapshot, or has failed.
+    fn begin(&self, options: Begin) -> (Rc<dyn Transaction>, Promise);
+
+    /// Does a call within `timeout`, or within the store's default.
+    fn call(&self, call: Single, timeout: Option<Duration>) -> Promise;
+}
+
+/// A hosted transaction. Dropping it rolls it back, unless it was told to commit.
+pub trait Transaction {
+    /// Does a step after all earlier ones, whether or not their promises are polled.
+    fn call(&self, step: Step) -> Promise;
+
+    /// Ends the transaction in the place of a write that could not be read.
+    fn fail(&self, refusal: Refusal);
+}
+
+/// Whether nothing was committed, and the transaction may succeed if it is run again.
+pub fn is_retryable(refusal: &TxnRefusal) -> bool {
+    matches!(
+        refusal,
+        TxnRefusal::Locked(_)
+            | TxnRefusal::Conflict { .. }
+            | TxnRefusal::RolledBack
+            | TxnRefusal::RefreshFailed(_)
+            | TxnRefusal::TooOld(_)
+            | TxnRefusal::Store(Refusal::ServerBusy { .. } | Refusal::ShuttingDown)
+    )
+}
+
+impl Reply {
+    /// Bytes that it takes in a message, roughly.
+    pub fn size_bytes(&self) -> usize {
+        use super::answer::Payload as _;
+        8 * match self {
+            Self::Found(found, _) => found.words(),
+            Self::Page(page, _) => page.words(),
+            Self::Done | Self::Committed(_) => 0,
+        }
+    }
+}

@@ -1,0 +1,78 @@
+//! Hosted transactions from this end, with promise pipelining.
+
+use super::connection::{Pending, Reply, Target, read_capability};
+use super::{Client, ClientError, answer, capability};
+use crate::calls::txn::hosted::wire::{BEGIN, Results, TRANSACTION, TXN};
+use crate::calls::txn::hosted::{Answer, Begin, Single, Step};
+use crate::connection::methods::{PINION, PINION_HOST};
+use crate::interface::MESSAGE_WORDS;
+use capnp_rpc::rpc_capnp::payload;
+
+/// The interface `Txn` of a store. Clones share the connection.
+#[derive(Clone)]
+pub struct RemoteHost {
+    client: Client,
+    capability: u32,
+}
+
+/// A transaction that a store runs. Dropping it rolls it back, unless its commit was sent.
+pub struct RemoteTransaction {
+    /// The call `begin`. Nobody takes its answer: the steps are addressed to it.
+    begun: Pending,
+    client: Client,
+}
+
+impl Client {
+    /// Asks for the store's interface `Txn`.
+    pub async fn host(&self) -> Result<RemoteHost, ClientError> {
+        let target = Target { interface: PINION, method: PINION_HOST, read: read_capability };
+        let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
+        Ok(RemoteHost { client: self.clone(), capability: capability(self.wait(pending).await?)? })
+    }
+}
+
+impl RemoteHost {
+    /// Begins a transaction, without waiting for the store.
+    pub fn begin(&self, options: Begin) -> Result<RemoteTransaction, ClientError> {
+        let target = Target { interface: TXN, method: BEGIN, read: read_capability };
+        let shared = &self.client.handle.0;
+        let begun = shared.call(self.capability, target, MESSAGE_WORDS, |to| options.write(to))?;
+        Ok(RemoteTransaction { begun, client: self.client.clone() })
+    }
+
+    /// Makes a call without a transaction.
+    pub async fn call(&self, call: Single) -> Result<Answer, ClientError> {
+        let (method, words) = call.method();
+        let target = Target { interface: TXN, method, read: read_answer::<TXN> };
+        let Client { handle, timeout, .. } = &self.client;
+        let pending = handle.0.call(self.capability, target, MESSAGE_WORDS + words, |params| {
+            call.write(*timeout, params);
+        })?;
+        answer(self.client.wait(pending).await?)
+    }
+}
+
+impl RemoteTransaction {
+    /// Sends a step at once. The future only waits for its answer.
+    pub fn call(&self, step: &Step) -> impl Future<Output = Result<Answer, ClientError>> + use<> {
+        let (method, words) = step.method();
+        let target = Target { interface: TRANSACTION, method, read: read_answer::<TRANSACTION> };
+        let pending = self.begun.call(target, MESSAGE_WORDS + words, |params| step.write(params));
+        let client = self.client.clone();
+        async move { answer(client.wait(pending?).await?) }
+    }
+}
+
+impl Drop for RemoteTransaction {
+    fn drop(&mut self) {
+        self.begun.release();
+    }
+}
+
+fn read_answer<const INTERFACE: u64>(
+    method: u16,
+    payload: payload::Reader<'_>,
+) -> Result<Reply, ClientError> {
+    let results = Results::of((INTERFACE, method)).expect("this end has sent the method");
+    Ok(Reply::Answer(Box::new(results.read(payload.get_content())?)))
+}

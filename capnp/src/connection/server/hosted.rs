@@ -1,0 +1,80 @@
+//! Starts the calls of hosted transactions. They reach their host as they are read, so that their
+//! order does not depend on when the connection polls them.
+
+use super::exports::{Exports, grant_message};
+use super::work::Task;
+use crate::RequestLimits;
+use crate::calls::txn::hosted::wire::{Results, TRANSACTION, TXN, WRITE};
+use crate::calls::txn::hosted::{
+    Begin, Host, Promise, Single, Step, TRANSACTIONS_MAX, Transaction,
+};
+use crate::connection::rpc;
+use crate::convert::DecodeError;
+use crate::interface::Message;
+use capnp::any_pointer::Reader;
+use capnp_rpc::rpc_capnp::exception;
+use futures_util::FutureExt as _;
+
+/// A call's task, and the bytes that its answer is charged in advance. An error is its answer.
+pub(super) type Started = Result<(Task, usize), Message>;
+
+/// The capability exists at once, so that calls may be pipelined on it.
+pub(super) fn begin(
+    host: &dyn Host,
+    exports: &mut Exports,
+    question: u32,
+    params: Reader<'_>,
+) -> Started {
+    let options = Begin::read(params).map_err(|error| rpc::malformed(question, &error))?;
+    if exports.transactions() >= TRANSACTIONS_MAX {
+        let reason = format!("this connection holds {TRANSACTIONS_MAX} transactions: drop some");
+        return Err(rpc::exception(question, exception::Type::Overloaded, &reason));
+    }
+    let (transaction, begun) = host.begin(options);
+    let grant = exports.open_transaction(question, transaction);
+    Ok((Task::Hosted(Box::pin(begun.map(move |_| grant_message(question, grant)))), 0))
+}
+
+pub(super) fn single(
+    host: &dyn Host,
+    question: u32,
+    method: u16,
+    params: Reader<'_>,
+    limits: &RequestLimits,
+) -> Started {
+    let results = Results::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
+    let (call, timeout) =
+        Single::read(method, params, limits).map_err(|error| refuse(question, results, error))?;
+    let bytes = if let Single::Scan(scan) = &call { scan.bytes_max } else { 0 };
+    Ok((task(question, results, host.call(call, timeout)), bytes))
+}
+
+pub(super) fn step(
+    transaction: &dyn Transaction,
+    question: u32,
+    method: u16,
+    params: Reader<'_>,
+    limits: &RequestLimits,
+) -> Started {
+    let results =
+        Results::of((TRANSACTION, method)).ok_or_else(|| rpc::no_such_method(question))?;
+    let step = Step::read(method, params, limits).map_err(|error| {
+        if let (DecodeError::Refused(refusal), WRITE) = (&error, method) {
+            transaction.fail(refusal.clone());
+        }
+        refuse(question, results, error)
+    })?;
+    let bytes = if let Step::Scan(scan) = &step { scan.bytes_max } else { 0 };
+    Ok((task(question, results, transaction.call(step)), bytes))
+}
+
+fn task(question: u32, results: Results, promise: Promise) -> Task {
+    Task::Hosted(Box::pin(promise.map(move |answer| results.write(question, &answer))))
+}
+
+fn refuse(question: u32, results: Results, error: DecodeError) -> Message {
+    match error {
+        DecodeError::Malformed(error) => rpc::malformed(question, &error),
+        DecodeError::Refused(refusal) => results.write(question, &Err(refusal.into())),
+    }
+}

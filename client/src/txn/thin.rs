@@ -1,0 +1,143 @@
+//! A client that knows no regions and leaves all to one store, as those in other languages do.
+
+use super::{Changes, TxnRange, TxnScan};
+use crate::{ClientError, Error};
+use bytes::Bytes;
+use pinion_capnp::client::{RemoteHost, RemoteTransaction};
+use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step};
+use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
+use pinion_runtime::{Watch, now};
+use pinion_txn::{Change, Key, Mutation};
+use pinion_types::{Refusal, Timestamp};
+use std::cell::RefCell;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// One connection to one store, which forwards calls and runs transactions. It tries nothing again.
+/// Clones share it; runs on `pinion_runtime`.
+#[derive(Clone)]
+pub struct ThinClient {
+    connection: Connection,
+    host: RemoteHost,
+    watch: Watch,
+    timeout: Duration,
+}
+
+/// A transaction that the store runs. Dropping it rolls it back.
+pub struct ThinTransaction<'a> {
+    client: &'a ThinClient,
+    remote: RemoteTransaction,
+    /// Changes that leave with the next read, or with the commit.
+    unsent: RefCell<Vec<Mutation>>,
+}
+
+impl ThinClient {
+    /// Connects to a store. That, each call and each transaction may take `timeout`.
+    pub async fn connect(address: SocketAddr, timeout: Duration) -> Result<Self, Error> {
+        let watch = Watch::default();
+        let connect = async {
+            let connection = Connection::connect(address).await?;
+            Ok(Self { host: connection.host().await?, connection, watch: watch.clone(), timeout })
+        };
+        let connected = watch.until(now() + timeout, connect).await;
+        let connected = connected.unwrap_or(Err(ClientError::TimedOut(timeout)));
+        connected.map_err(|last| Error::Unreachable { addresses: vec![address], last })
+    }
+
+    /// Does a raw call.
+    pub async fn call(&self, call: RawCall) -> Result<RawReply, Error> {
+        self.wait(call.is_write(), self.connection.call(&RawRequest::new(call))).await
+    }
+
+    /// Changes keys of any regions if all conditions hold. Returns the timestamp of the commit.
+    pub async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
+        self.committed(self.host.call(Single::AtomicWrite(changes.0))).await
+    }
+
+    /// Begins a transaction, without a round trip of its own.
+    pub fn begin(&self) -> Result<ThinTransaction<'_>, Error> {
+        let remote = self.host.begin(Begin::within(self.timeout)).map_err(Error::Failed)?;
+        Ok(ThinTransaction { client: self, remote, unsent: RefCell::default() })
+    }
+
+    async fn committed(
+        &self,
+        commit: impl Future<Output = Result<Answer, ClientError>>,
+    ) -> Result<Timestamp, Error> {
+        match self.wait(true, commit).await?.map_err(Error::from_txn) {
+            Ok(Reply::Committed(commit_ts)) => Ok(commit_ts),
+            Ok(_) => unreachable!("an answer is read by its method"),
+            Err(Error::Refused(why @ Refusal::Undetermined)) => {
+                Err(Error::Undetermined(why.into()))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    async fn wait<T>(
+        &self,
+        is_write: bool,
+        call: impl Future<Output = Result<T, ClientError>>,
+    ) -> Result<T, Error> {
+        use Refusal::{Internal, TimedOut, Undetermined};
+        if self.connection.is_closed() {
+            return Err(Error::Failed(ClientError::Closed("the call was not sent".to_owned())));
+        }
+        let answer = self.watch.until(now() + self.timeout, call).await;
+        answer.unwrap_or(Err(ClientError::TimedOut(self.timeout))).map_err(|error| match error {
+            ClientError::Refused(Undetermined | TimedOut | Internal(_)) if is_write => {
+                Error::Undetermined(error)
+            }
+            ClientError::Refused(refusal) => Error::Refused(refusal),
+            error if is_write => Error::Undetermined(error),
+            last @ ClientError::TimedOut(after) => Error::TimedOut { after, last },
+            error => Error::Failed(error),
+        })
+    }
+}
+
+impl ThinTransaction<'_> {
+    /// The values of up to 256 keys, in their order.
+    pub async fn get<const N: usize>(&self, keys: [&[u8]; N]) -> Result<[Option<Bytes>; N], Error> {
+        let Reply::Found(found, _) = self.read(Step::Get(keys.map(Key::new).into())).await? else {
+            unreachable!("an answer is read by its method")
+        };
+        let found = <[_; N]>::try_from(found).map_err(|found| {
+            Error::Failed(ClientError::Protocol(format!("{} results for {N} keys", found.len())))
+        })?;
+        Ok(found.map(|found| found.value))
+    }
+
+    /// The pairs of a range, in ascending order, up to `scan.limit`.
+    pub async fn scan(&self, scan: TxnScan) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
+        if scan.limit == 0 {
+            return Ok(Vec::new());
+        }
+        let page = async |range: &TxnRange| match self.read(Step::Scan(range.0.clone())).await? {
+            Reply::Page(page, _) => Ok(page),
+            _ => unreachable!("an answer is read by its method"),
+        };
+        TxnRange::from(scan).collect(page).await
+    }
+
+    /// Gives a key a value. If the store refuses that, the next read or the commit fails.
+    pub fn put(&self, key: &[u8], value: &[u8]) {
+        let change = Change::Put(Bytes::copy_from_slice(value));
+        self.unsent.borrow_mut().push(Mutation::new(Key::new(key), change));
+    }
+
+    /// Commits, and returns the timestamp of the commit.
+    pub async fn commit(self) -> Result<Timestamp, Error> {
+        self.client.committed(self.after_writes(Step::Commit)).await
+    }
+
+    async fn read(&self, step: Step) -> Result<Reply, Error> {
+        self.client.wait(false, self.after_writes(step)).await?.map_err(Error::from_txn)
+    }
+
+    async fn after_writes(&self, step: Step) -> Result<Answer, ClientError> {
+        let unsent = self.unsent.take();
+        let _written = (!unsent.is_empty()).then(|| self.remote.call(&Step::Write(unsent)));
+        self.remote.call(&step).await
+    }
+}

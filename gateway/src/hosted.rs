@@ -1,0 +1,165 @@
+//! Hosted transactions: the interface `Txn` for one connection.
+//!
+//! - `transaction`: the task that runs a transaction's steps in their order;
+//! - `holding`: the bound on the memory of open transactions.
+//!
+//! All work runs in tasks. A connection does not poll its calls while its peer takes no answers,
+//! and a commit must neither pause with its locks nor end with its connection.
+
+mod holding;
+mod transaction;
+
+use crate::client::TIMEOUT;
+use crate::{Gateway, refusal};
+use futures_util::future::{Either, select};
+use holding::Holdings;
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::txn::ScanKeys;
+use pinion_capnp::txn::hosted::{Answer, Begin, Host, Promise, Reply, Single, Transaction};
+use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{Instant, now, spawn};
+use pinion_shard::Shard;
+use pinion_shard::core::forwarding;
+use pinion_txn::Mutation;
+use std::pin::pin;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a transaction or a call may take, whatever its caller asks for.
+const TIMEOUT_MAX: Duration = Duration::from_mins(10);
+
+/// What the calls of one connection share.
+pub(crate) struct Session(Rc<Shared>);
+
+struct Shared {
+    gateway: Gateway,
+    shard: Shard,
+    room: AnswerRoom,
+    holdings: Holdings,
+}
+
+/// The way back to a call's connection. A large answer keeps its room until it is written.
+struct Responder(oneshot::Sender<(Answer, Option<TakenRoom>)>);
+
+impl Session {
+    pub(crate) fn new(gateway: Gateway, shard: Shard, room: AnswerRoom) -> Self {
+        let holdings = Holdings::new(room.clone(), gateway.message_bytes_max);
+        Self(Rc::new(Shared { gateway, shard, room, holdings }))
+    }
+}
+
+impl Host for Session {
+    fn begin(&self, options: Begin) -> (Rc<dyn Transaction>, Promise) {
+        let (responder, begun) = Responder::new();
+        (Rc::new(transaction::start(self.0.clone(), options, responder)), begun)
+    }
+
+    fn call(&self, call: Single, timeout: Option<Duration>) -> Promise {
+        let (session, deadline) = (self.0.clone(), deadline_after(timeout));
+        let (responder, promise) = Responder::new();
+        match call {
+            Single::Get(keys, at) => drop(spawn(async move {
+                let get = async {
+                    let snapshot = session.snapshot(at, deadline).await?;
+                    Ok(Reply::Found(snapshot.versions(&keys).await?, snapshot.read_ts()))
+                };
+                session.read(responder, holding::of_keys(&keys), deadline, get).await;
+            })),
+            Single::Scan(scan) => drop(spawn(async move {
+                let page = async {
+                    let snapshot = session.snapshot(scan.read_ts, deadline).await?;
+                    Ok(Reply::Page(snapshot.scan_page(&range_of(&scan)).await?, snapshot.read_ts()))
+                };
+                session.read(responder, holding::of_range(&scan), deadline, page).await;
+            })),
+            Single::AtomicWrite(mutations) => drop(spawn(async move {
+                responder.send(session.atomic_write(&mutations, deadline).await);
+            })),
+            _ => responder.send(Err(unknown_call())),
+        }
+        promise
+    }
+}
+
+impl Shared {
+    async fn cluster(&self, deadline: Instant) -> Result<Cluster, Refusal> {
+        self.gateway.client.get(&self.shard, Some(deadline)).await
+    }
+
+    async fn snapshot(&self, ts: Timestamp, deadline: Instant) -> Result<Snapshot, Error> {
+        let at = if ts == Timestamp::ZERO { At::Now } else { At::Timestamp(ts) };
+        Ok(self.cluster(deadline).await?.snapshot(at).await?.with_deadline(deadline))
+    }
+
+    async fn atomic_write(&self, mutations: &[Mutation], deadline: Instant) -> Answer {
+        let bytes = holding::of_mutations(mutations);
+        self.holdings.check_size(bytes)?;
+        let _permit = forwarding::admit(&self.shard, bytes)?;
+        let cluster = self.cluster(deadline).await?;
+        let written = cluster.write_all(mutations, deadline.since(now())).await;
+        written.map(Reply::Committed).map_err(refusal::of_hosted)
+    }
+
+    /// Answers a read of `bytes`, once the connection has room for it.
+    async fn read(
+        &self,
+        mut responder: Responder,
+        bytes: usize,
+        deadline: Instant,
+        read: impl Future<Output = Result<Reply, Error>>,
+    ) {
+        let admitted = pin!(async {
+            let mut room = forwarding::room_for_answer(&self.room).await;
+            let _permit = forwarding::admit(&self.shard, bytes)?;
+            let reply = read.await?;
+            room.resize(reply.size_bytes());
+            Ok((reply, room))
+        });
+        match self.while_wanted(&mut responder, deadline, admitted).await {
+            Ok((reply, room)) => drop(responder.0.send((Ok(reply), Some(room)))),
+            Err(refusal) => responder.send(Err(refusal)),
+        }
+    }
+
+    /// Runs work that changes nothing, until the deadline or the end of the connection.
+    async fn while_wanted<T>(
+        &self,
+        responder: &mut Responder,
+        deadline: Instant,
+        work: impl Future<Output = Result<T, Error>> + Unpin,
+    ) -> Result<T, TxnRefusal> {
+        match self.gateway.watch.until(deadline, select(work, responder.0.cancellation())).await {
+            Some(Either::Left((outcome, _))) => outcome.map_err(refusal::of_hosted),
+            Some(Either::Right(_)) => Err(TxnRefusal::RolledBack),
+            None => Err(Refusal::TimedOut.into()),
+        }
+    }
+}
+
+impl Responder {
+    fn new() -> (Self, Promise) {
+        let (sender, receiver) = oneshot::channel();
+        // A task ends without an answer only with its core.
+        let answer = async { receiver.await.map_err(|_| Refusal::Undetermined).map(|(it, _)| it)? };
+        (Self(sender), Box::pin(answer))
+    }
+
+    fn send(self, answer: Answer) {
+        // The connection may have ended.
+        drop(self.0.send((answer, None)));
+    }
+}
+
+fn deadline_after(timeout: Option<Duration>) -> Instant {
+    now() + timeout.unwrap_or(TIMEOUT).min(TIMEOUT_MAX)
+}
+
+fn range_of(scan: &ScanKeys) -> TxnRange {
+    let range = TxnRange::new(&scan.start, &scan.end).limit(scan.limit).bytes_max(scan.bytes_max);
+    range.reverse(scan.is_reverse).keys_only(scan.keys_only)
+}
+
+fn unknown_call() -> TxnRefusal {
+    Refusal::invalid("this store does not know the call").into()
+}
