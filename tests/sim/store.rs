@@ -86,6 +86,8 @@ pub(crate) fn limits() -> ShardLimits {
 thread_local! {
     /// The store that speaks like one of a release without frames, from its next start on.
     pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
+    /// Whether stores forward calls without a context, from their next start on.
+    pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
 }
 
 /// How a store accepts connections.
@@ -138,6 +140,9 @@ impl Life {
                     Ok(shard) => {
                         if WITHOUT_FRAMES.get() == Some(shard.store()) {
                             pinion_shard::testing::go_without_frames(&shard);
+                        }
+                        if WITH_GATEWAYS.get() {
+                            pinion_gateway::Gateway::attach(&shard, &accept_limits().connection);
                         }
                         let listener = TcpListener::bind(address).unwrap();
                         shard.accept(listener, &listen, "test", accept_limits());

@@ -1,10 +1,12 @@
 //! A client that runs random transactions, one after the other.
 
 use crate::history::{Access, Event, History, KEYS, Kind};
+use crate::runner::Runner;
 use futures_util::future::try_join_all;
-use pinion_client::{At, Changes, Cluster, Condition, Error, TxnOptions, TxnScan};
+use pinion_client::{At, Changes, Cluster, Condition, Error, ThinClient, TxnOptions, TxnScan};
 use pinion_runtime::{now, sleep};
 use pinion_workload::Random;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -56,13 +58,27 @@ pub struct Caller {
     history: Rc<History>,
     random: Random,
     session: u64,
+    /// Stores that run its transactions; without any, the client does.
+    hosts: Vec<SocketAddr>,
+    hosted_commits: u64,
 }
 
 impl Caller {
     /// A caller that has done nothing yet.
     pub fn new(client: Cluster, history: Rc<History>, random: Random) -> Self {
         let session = history.fresh_session();
-        Self { client, history, random, session }
+        Self { client, history, random, session, hosts: Vec::new(), hosted_commits: 0 }
+    }
+
+    /// The same caller, which lets a random one of these stores run each transaction.
+    #[must_use]
+    pub fn through(self, hosts: Vec<SocketAddr>) -> Self {
+        Self { hosts, ..self }
+    }
+
+    /// How many transactions stores have committed for it.
+    pub fn hosted_commits(&self) -> u64 {
+        self.hosted_commits
     }
 
     /// Runs one transaction, or changes one key without.
@@ -109,13 +125,19 @@ impl Caller {
 
     /// Does steps and remembers them. Whether they committed.
     async fn play(&mut self, steps: &[Step], is_atomic: bool) -> bool {
+        let mut host = None;
+        if !self.hosts.is_empty() {
+            let address = self.hosts[self.random.index(self.hosts.len())];
+            let Ok(connected) = ThinClient::connect(address, TIMEOUT).await else { return false };
+            host = Some(connected);
+        }
         let planned: Vec<Access> = steps.iter().flat_map(|step| step.planned()).collect();
         self.history.note(self.session, Event::Begun, &planned);
         let done = match steps {
             [Step::Write(key, value)] if is_atomic => {
-                self.change(*key, *value).await.map(|()| planned.clone())
+                self.change(host.as_ref(), *key, *value).await.map(|()| planned.clone())
             }
-            steps => self.transact(steps).await,
+            steps => self.transact(host.as_ref(), steps).await,
         };
         match &done {
             Ok(accesses) => self.history.note(self.session, Event::Committed, accesses),
@@ -126,12 +148,20 @@ impl Caller {
             }
             Err(_) => self.history.note(self.session, Event::Aborted, &planned),
         }
+        self.hosted_commits += u64::from(host.is_some() && done.is_ok());
         done.is_ok()
     }
 
-    async fn transact(&self, steps: &[Step]) -> Result<Vec<Access>, Error> {
+    async fn transact(
+        &self,
+        host: Option<&ThinClient>,
+        steps: &[Step],
+    ) -> Result<Vec<Access>, Error> {
         let options = TxnOptions { timeout: TIMEOUT, ..TxnOptions::default() };
-        let transaction = self.client.begin(options).await?;
+        let transaction = match host {
+            Some(host) => Runner::Store(host.begin()?),
+            None => Runner::Client(Box::new(self.client.begin(options).await?)),
+        };
         let mut done = Vec::new();
         let get = async |key| {
             let value = transaction.get(&self.history.key_name(key)).await?;
@@ -176,7 +206,7 @@ impl Caller {
     }
 
     /// Writes a value without a transaction. A list must be as it was when it was read.
-    async fn change(&self, key: u64, value: u64) -> Result<(), Error> {
+    async fn change(&self, host: Option<&ThinClient>, key: u64, value: u64) -> Result<(), Error> {
         let name = self.history.key_name(key);
         let changes = match self.history.kind() {
             Kind::Registers => Changes::default().put(&name, &appended(None, value)),
@@ -187,7 +217,10 @@ impl Caller {
                 Changes::default().put_if(condition, &name, &list)
             }
         };
-        self.client.atomic_write(changes).await.map(drop)
+        match host {
+            Some(host) => host.atomic_write(changes).await.map(drop),
+            None => self.client.atomic_write(changes).await.map(drop),
+        }
     }
 }
 

@@ -10,6 +10,7 @@
 mod bank;
 mod caller;
 mod history;
+mod runner;
 
 pub use bank::Bank;
 pub use caller::Caller;

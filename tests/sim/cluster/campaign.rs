@@ -10,7 +10,7 @@ use super::route::Routes;
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
 use super::{convergence, observer};
-use crate::store::{PORT, WITHOUT_FRAMES, limits};
+use crate::store::{PORT, WITH_GATEWAYS, WITHOUT_FRAMES, limits};
 use crate::{replay, seeds};
 use pinion_linearizability::{Limits, Verdict, check};
 use pinion_runtime::sim::{Config, Host, Simulation, run};
@@ -197,6 +197,7 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
         ShardLimits { region_split_bytes, log_entries_max: setting.log_entries_max, ..limits() };
     let is_mixed = seed.is_multiple_of(5);
     WITHOUT_FRAMES.set(is_mixed.then(|| Store::id(random.index(cores.len()))));
+    WITH_GATEWAYS.set(true);
     let mut cluster = Cluster::start_with(simulation, &cores, limits);
     cluster.wait_for_voters(3);
     let joins = setting.joins && stores < STORES_MAX && random.below(2) == 0;
@@ -228,6 +229,7 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
         cluster.end_life(place);
     }
     reached.add("seeds", 1);
+    reached.add("calls forwarded", cluster.forwarded.get());
     reached.add("peers that went quiet", cluster.gone_quiet.get());
     reached.add("seeds with a store without frames", WITHOUT_FRAMES.take().is_some().into());
     if setting.joins {

@@ -268,6 +268,13 @@ impl Caller {
             return;
         };
         let values = read_values(&results);
+        // Without a context the keys may be of two regions, each of which is read at its own moment.
+        if !self.routes.had_context {
+            for (key, value) in keys.into_iter().zip(values) {
+                self.record(begun, Operation::get(key), Outcome::Read(value));
+            }
+            return;
+        }
         self.record(
             since(begun, read_from),
             Operation::BatchGet { keys },

@@ -1,5 +1,7 @@
 //! Raw calls without a context, through stores that do not lead their regions.
 
+mod transactions;
+
 use super::stores::{Cluster, Store};
 use super::stories::{FAMILY, WITHIN};
 use super::transactions::{Client, connect};
@@ -245,5 +247,68 @@ fn a_store_that_stops_completes_the_calls_that_it_has_forwarded() {
         assert_eq!(why, Refusal::ShuttingDown);
         let last = client.get(FAMILY, b"a").await.unwrap().unwrap();
         assert_eq!(last, &(refused - 1).to_le_bytes()[..]);
+    });
+}
+
+#[test]
+fn a_gateway_connects_although_each_caller_gives_up_before() {
+    with_gateways(1, limits(), async |cluster, _| {
+        let hasty = cluster.client(1).await.with_timeout(Duration::from_millis(30));
+        let (own, delay) = (&cluster.stores[1].host, Duration::from_millis(20));
+        cluster.simulation.set_network_delay(own, own, delay..delay + delay / 100);
+        assert!(hasty.get(FAMILY, b"a").await.is_err());
+        let begun = now();
+        while hasty.get(FAMILY, b"a").await.is_err() {
+            assert!(begun.elapsed() < WITHIN);
+        }
+    });
+}
+
+#[test]
+fn batches_that_wait_for_a_region_hold_bounded_values() {
+    let admission = AdmissionLimits { bytes_max: 1 << 20, ..limits().admission };
+    with_gateways(1, ShardLimits { admission, ..limits() }, async |cluster, _| {
+        let (connection, keys) = (cluster.client(1).await, keys());
+        connection.put(FAMILY, b"a", b"", None).await.unwrap();
+        connection.put(FAMILY, b"b", &vec![0; 100 << 10], None).await.unwrap();
+        cluster.cut_power(0);
+        let batches = join_all((0..20).map(|_| connection.batch_get(FAMILY, &keys[..2]))).await;
+        let errors = batches.iter().filter_map(|results| results.as_ref().unwrap().first_error());
+        assert_eq!(errors.filter(|it| matches!(it, Refusal::ServerBusy { .. })).count(), 15);
+        assert_eq!(connection.batch_get(FAMILY, &keys[..2]).await.unwrap().first_error(), None);
+    });
+}
+
+#[test]
+fn writes_are_done_once_while_two_gateways_pass_the_leadership_back_and_forth() {
+    with_gateways(1, limits(), async |cluster, client| {
+        let region = client.region(b"a").await.unwrap().region.id;
+        let is_over = Cell::new(false);
+        let forwarded = || -> u64 {
+            cluster
+                .stores
+                .iter()
+                .flat_map(Store::shards)
+                .map(|it| testing::calls_forwarded(&it))
+                .sum()
+        };
+        let write = async |place: u8| {
+            let (connection, mut calls) = (cluster.client(place.into()).await, 0_u64);
+            while !is_over.get() {
+                calls += 1;
+                let key = format!("a{place}-{calls}").into_bytes();
+                let swap = connection.compare_and_swap(FAMILY, &key, None, b"", None).await;
+                assert_eq!(swap, Ok((true, None)), "it was done once");
+            }
+            calls
+        };
+        let pass_back_and_forth = async {
+            for turn in 1..=20 {
+                client.transfer_leader(region, Store::id(turn % 2)).await.unwrap();
+            }
+            is_over.set(true);
+        };
+        let (first, second, ()) = join!(write(0), write(1), pass_back_and_forth);
+        assert!((1..=first + second).contains(&forwarded()), "no call is forwarded twice");
     });
 }

@@ -4,7 +4,7 @@
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
 use crate::seeds;
-use crate::store::{REPLICAS, limits};
+use crate::store::{REPLICAS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use pinion_client::{Error, Options, Transaction, TxnOptions, TxnScan, Zone};
 use pinion_isolation::{Caller, History, Kind};
@@ -22,6 +22,8 @@ use std::time::Duration;
 
 const STORES: usize = 3;
 const CALLERS: u16 = 5;
+/// So many of them let stores run their transactions.
+const THIN_CALLERS: u16 = 2;
 /// Transactions of a seed at least, and how long its trouble lasts at least.
 const TRANSACTIONS_MIN: u64 = 200;
 const LASTS_MIN: Duration = Duration::from_secs(10);
@@ -37,6 +39,7 @@ const MANY: u64 = 10;
 struct Reached {
     seeds: u64,
     committed: u64,
+    hosted: u64,
     with_write_skew: u64,
     undecided: u64,
 }
@@ -45,6 +48,7 @@ impl AddAssign for Reached {
     fn add_assign(&mut self, other: Self) {
         self.seeds += other.seeds;
         self.committed += other.committed;
+        self.hosted += other.hosted;
         self.with_write_skew += other.with_write_skew;
         self.undecided += other.undecided;
     }
@@ -57,6 +61,8 @@ struct Signals {
     ends: Cell<bool>,
     /// All trouble is over: they read everything once more.
     is_calm: Cell<bool>,
+    /// Their transactions that stores committed during the trouble.
+    hosted: Cell<u64>,
 }
 
 async fn connect(stores: &[SocketAddr]) -> pinion_client::Cluster {
@@ -69,6 +75,7 @@ async fn connect(stores: &[SocketAddr]) -> pinion_client::Cluster {
 }
 
 async fn call(
+    is_thin: bool,
     stores: Vec<SocketAddr>,
     history: Rc<History>,
     mut random: Random,
@@ -76,10 +83,14 @@ async fn call(
 ) {
     let mut pauses = random.fork();
     let mut caller = Caller::new(connect(&stores).await, history, random);
+    if is_thin {
+        caller = caller.through(stores);
+    }
     while !signals.ends.get() {
         sleep(Duration::from_micros(pauses.below(THINKS_MAX_US))).await;
         caller.once().await;
     }
+    signals.hosted.update(|count| count + caller.hosted_commits());
     while !signals.is_calm.get() {
         sleep(LOOK_EVERY).await;
     }
@@ -99,17 +110,24 @@ async fn split(stores: Vec<SocketAddr>, history: Rc<History>, signals: Rc<Signal
 }
 
 /// Runs callers on a host of their own, amid all kinds of trouble, until they have done enough.
+/// Returns how many transactions stores have committed for them.
 async fn let_loose(
     cluster: &Cluster<'_>,
     clients: &Host,
     history: &Rc<History>,
     mut random: Random,
-) {
+) -> u64 {
     let stores: Vec<_> = cluster.stores.iter().map(Store::address).collect();
     let signals = Rc::new(Signals::default());
     let mut tasks: Vec<_> = (0..CALLERS)
         .map(|number| {
-            let caller = call(stores.clone(), history.clone(), random.fork(), signals.clone());
+            let caller = call(
+                number < THIN_CALLERS,
+                stores.clone(),
+                history.clone(),
+                random.fork(),
+                signals.clone(),
+            );
             clients.spawn_core(CoreId(number), caller)
         })
         .collect();
@@ -140,6 +158,7 @@ async fn let_loose(
     for ended in join_all(tasks).await {
         ended.expect("the clients' host is up");
     }
+    signals.hosted.get()
 }
 
 fn play(seed: u64) -> Reached {
@@ -151,12 +170,13 @@ fn play(seed: u64) -> Reached {
         let retention =
             if seed.is_multiple_of(3) { Duration::from_secs(1) } else { limits().retention };
         let limits = ShardLimits { retention, ..limits() };
+        WITH_GATEWAYS.set(true);
         let cluster = Cluster::start_with(simulation, &cores, limits);
         cluster.wait_for_voters(REPLICAS);
         let clients = simulation.add_host("clients");
         let kind = if seed.is_multiple_of(2) { Kind::Lists } else { Kind::Registers };
         let history = History::new(kind, "isolation");
-        simulation.block_on(let_loose(&cluster, &clients, &history, random));
+        let hosted = simulation.block_on(let_loose(&cluster, &clients, &history, random));
         let transcript = history.transcript();
         let judged = match transcript.judge() {
             Ok(judged) => judged,
@@ -165,6 +185,7 @@ fn play(seed: u64) -> Reached {
         Reached {
             seeds: 1,
             committed: history.committed(),
+            hosted,
             with_write_skew: u64::from(judged.has_write_skew),
             undecided: u64::from(!judged.is_decided),
         }
@@ -175,12 +196,17 @@ fn play(seed: u64) -> Reached {
 fn transactions_are_isolated_in_all_kinds_of_trouble() {
     let reached = seeds::play("transactions_are_isolated", MANY, u64::MAX, play);
     println!(
-        "{} seeds: {} transactions committed; write skew in {}, undecided {}",
-        reached.seeds, reached.committed, reached.with_write_skew, reached.undecided
+        "{} seeds: {} transactions committed, {} of them by stores; write skew in {}, undecided {}",
+        reached.seeds,
+        reached.committed,
+        reached.hosted,
+        reached.with_write_skew,
+        reached.undecided
     );
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     // One seed that is played again need not have it.
     assert!(reached.seeds < MANY || reached.with_write_skew > 0, "the load is too tame");
+    assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
 }
 
 /// Keys that are there at any moment.

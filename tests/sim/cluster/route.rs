@@ -27,6 +27,8 @@ pub(super) struct Routes {
     regions: BTreeMap<RegionId, Region>,
     leaders: BTreeMap<RegionId, StoreId>,
     connections: BTreeMap<SocketAddr, Client>,
+    /// Whether the last call named its region.
+    pub(super) had_context: bool,
 }
 
 impl Routes {
@@ -38,6 +40,7 @@ impl Routes {
             regions: BTreeMap::new(),
             leaders: BTreeMap::new(),
             connections: BTreeMap::new(),
+            had_context: false,
         }
     }
 
@@ -113,7 +116,13 @@ impl Routes {
     }
 
     async fn try_once(&mut self, region: &Region, call: &RawCall, read_from: ReadFrom) -> Answer {
+        let is_needed = matches!(call, RawCall::Scan(_)) || read_from != ReadFrom::Leader;
+        let with_context = is_needed || self.random.below(4) > 0;
+        self.had_context = with_context;
         let store = match read_from {
+            _ if !with_context && !self.stores.is_empty() => {
+                self.stores()[self.random.index(self.stores.len())]
+            }
             ReadFrom::Leader => self.leader(region),
             ReadFrom::Replica | ReadFrom::Stale(_) => {
                 region.peers[self.random.index(region.peers.len())].store
@@ -124,8 +133,6 @@ impl Routes {
             self.leaders.remove(&region.id);
             return Answer::Refused(Refusal::StaleCommand);
         };
-        let is_needed = matches!(call, RawCall::Scan(_)) || read_from != ReadFrom::Leader;
-        let with_context = is_needed || self.random.below(4) > 0;
         let context = Context {
             region: region.id,
             epoch: Some(region.epoch),

@@ -39,6 +39,8 @@ pub(super) struct Cluster<'a> {
     pub(super) regions_split: Cell<u64>,
     /// How often peers went quiet in those lives.
     pub(super) gone_quiet: Cell<u64>,
+    /// Calls that they have forwarded.
+    pub(super) forwarded: Cell<u64>,
 }
 
 pub(super) struct Store {
@@ -113,6 +115,7 @@ impl<'a> Cluster<'a> {
             limits,
             join_list: Vec::new(),
             regions_split: Cell::default(),
+            forwarded: Cell::new(0),
             gone_quiet: Cell::default(),
         };
         for cores in cores {
@@ -196,6 +199,8 @@ impl<'a> Cluster<'a> {
             self.regions_split.update(|before| before + split);
             let quiet = life.shards().iter().map(testing::times_gone_quiet).sum::<u64>();
             self.gone_quiet.update(|before| before + quiet);
+            let forwarded = life.shards().iter().map(testing::calls_forwarded).sum::<u64>();
+            self.forwarded.update(|before| before + forwarded);
         }
     }
 
