@@ -101,6 +101,10 @@ pub(crate) struct BenchOptions {
     /// transactional keys.
     #[arg(long)]
     pub(crate) snapshot: bool,
+    /// Sends all calls to the first store of `--connect`, which forwards them and runs the
+    /// transactions, as for a client that knows no regions.
+    #[arg(long, conflicts_with = "snapshot")]
+    pub(crate) through_store: bool,
     /// Does not write the records first; they are there already.
     #[arg(long)]
     pub(crate) no_load: bool,

@@ -17,6 +17,7 @@ mod random;
 mod records;
 mod report;
 mod schedule;
+mod thin;
 mod ticks;
 mod transaction;
 mod worker;
@@ -141,6 +142,9 @@ fn wrong_usage(arguments: &BenchOptions, interface: Interface) -> Option<&'stati
     }
     if arguments.workload == Workload::Timestamp && interface == Interface::Raw {
         return Some("timestamps are for transactions: use `pinion bench txn`");
+    }
+    if arguments.workload == Workload::Timestamp && arguments.through_store {
+        return Some("--through-store is not for --workload timestamp");
     }
     let is_too_many = arguments.batch > pinion_capnp::txn::TIMESTAMPS_MAX as usize;
     if arguments.workload == Workload::Timestamp && is_too_many {

@@ -50,6 +50,6 @@ impl ConnectArguments {
 }
 
 /// All addresses of a name with a port. A store may listen on only one of them.
-fn resolve(name: &str) -> anyhow::Result<impl Iterator<Item = SocketAddr>> {
+pub(crate) fn resolve(name: &str) -> anyhow::Result<impl Iterator<Item = SocketAddr>> {
     name.to_socket_addrs().with_context(|| format!("`{name}` is no address (HOST:PORT)"))
 }

@@ -6,6 +6,7 @@ mod bounds;
 mod busy;
 mod cluster;
 mod etcd;
+mod gateway;
 mod idle_regions;
 mod join;
 mod load;
@@ -68,6 +69,8 @@ pub(crate) enum Bench {
     },
     /// The same keys in 1, 64 and 1,024 regions of three stores: processor time of an operation
     Regions(regions::RegionsArguments),
+    /// Calls through one store, from Rust and from C++, and the portable machine, in 64 regions
+    Gateway(gateway::GatewayArguments),
     /// Processor time of 10,000 idle regions, and how soon they take writes after a store is killed
     IdleRegions(idle_regions::IdleRegionsArguments),
     /// One store beside Valkey, Redis and Kvrocks, with pipelines and batches
@@ -150,6 +153,7 @@ fn measure(bench: &Bench) -> Result<()> {
             shell::run(&mut in_peers(&program, arguments))
         }
         Bench::Regions(arguments) => regions::run(arguments),
+        Bench::Gateway(arguments) => gateway::run(arguments),
         Bench::IdleRegions(arguments) => idle_regions::run(arguments),
         Bench::Valkey(arguments) => valkey::run(arguments),
         Bench::Redis(arguments) => redis::run(arguments),

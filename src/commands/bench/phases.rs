@@ -8,7 +8,7 @@ use super::report::{Outcome, Report};
 use super::schedule::Schedule;
 use super::worker::{Run, Window, work};
 use super::workload::Generator;
-use super::{CHOSEN_BATCH_BYTES_MAX, Interface, cleanup, records_in, say};
+use super::{CHOSEN_BATCH_BYTES_MAX, Interface, cleanup, records_in, say, thin};
 use crate::cli::bench::{BenchOptions, Workload};
 use crate::cli::exit;
 use crate::reports::{Folder, Log, Progress, Recorder, Step, describe_machine};
@@ -126,6 +126,7 @@ impl Bench {
             one_call: false,
             across: false,
             snapshot: false,
+            through_store: false,
             connections: LOAD_CONNECTIONS,
             depth: 1,
             batch: records_in(CHOSEN_BATCH_BYTES_MAX, value_size).min(LOAD_BATCH_MAX),
@@ -159,13 +160,15 @@ impl Bench {
         arguments: &BenchOptions,
         purpose: Purpose,
     ) -> anyhow::Result<Outcome> {
-        let clients: Vec<_> =
-            (0..arguments.connections).map(|_| self.cluster.with_own_connections()).collect();
+        let mut clients = Vec::new();
+        for _ in 0..arguments.connections {
+            clients.push((self.cluster.with_own_connections(), thin::connect(arguments).await?));
+        }
         let busy = self.cluster.busy_count();
         let run = Rc::new(self.prepare(arguments, purpose)?);
         let workers: Vec<_> = (0..arguments.depth)
             .flat_map(|_| &clients)
-            .map(|client| spawn(work(client.clone(), run.clone())))
+            .map(|(client, thin)| spawn(work(client.clone(), thin.clone(), run.clone())))
             .collect();
         let ended = or_signal(async {
             for worker in workers {

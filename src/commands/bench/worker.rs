@@ -6,11 +6,12 @@ use super::report::{Kind, Outcome, error_kind};
 use super::schedule::{LATE_MAX, Schedule};
 use super::ticks::Ticks;
 use super::workload::{Action, Generator, key};
-use super::{Interface, transaction};
+use super::{Interface, thin, transaction};
 use crate::cli::bench::BenchOptions;
 use anyhow::Context as _;
 use pinion_client::{
     Atomicity, Changes, Cluster, Error, OperationResult, Operations, RawCall, RawReply, Scan,
+    ThinClient,
 };
 use pinion_runtime::{Instant, now, sleep};
 use pinion_types::ColumnFamily;
@@ -302,9 +303,17 @@ impl Run {
         self.not_found.set(self.not_found.get() + count);
     }
 
-    async fn make_calls(&self, client: &Cluster, calls: Vec<RawCall>) -> Result<(), Error> {
+    async fn make_calls(
+        &self,
+        client: &Cluster,
+        thin: Option<&ThinClient>,
+        calls: Vec<RawCall>,
+    ) -> Result<(), Error> {
         for call in calls {
-            self.note_reply(&client.call(call).await?)?;
+            self.note_reply(&match thin {
+                Some(thin) => thin.call(call).await?,
+                None => client.call(call).await?,
+            })?;
         }
         Ok(())
     }
@@ -334,8 +343,9 @@ impl Run {
     }
 }
 
-/// Makes calls until the run ends or the cluster cannot be reached.
-pub(super) async fn work(client: Cluster, run: Rc<Run>) {
+/// Makes calls until the run ends or the cluster cannot be reached. They go through `thin`, if
+/// there is one.
+pub(super) async fn work(client: Cluster, thin: Option<ThinClient>, run: Rc<Run>) {
     let mut snapshot = None;
     let (mut done, mut has_failed) = (now(), false);
     while let Some(planned) = run.next_time(done, has_failed).await {
@@ -344,12 +354,18 @@ pub(super) async fn work(client: Cluster, run: Rc<Run>) {
         run.calls_in_flight.update(|calls| calls + 1);
         let sent = if planned > done { now() } else { done };
         let outcome = match step.work {
-            Work::Calls(calls) => run.make_calls(&client, calls).await,
+            Work::Calls(calls) => run.make_calls(&client, thin.as_ref(), calls).await,
             Work::Transaction(steps) => {
-                let ran = transaction::run(&client, &steps, run.timeout).await;
+                let ran = match &thin {
+                    Some(thin) => thin::run(thin, &steps, run.timeout).await,
+                    None => transaction::run(&client, &steps, run.timeout).await,
+                };
                 ran.map(|absent| run.note_not_found(absent))
             }
-            Work::Changes(changes) => client.atomic_write(changes).await.map(drop),
+            Work::Changes(changes) => match &thin {
+                Some(thin) => thin.atomic_write(changes).await.map(drop),
+                None => client.atomic_write(changes).await.map(drop),
+            },
             Work::Timestamps(count) => client.timestamps(count).await.map(drop),
             Work::Gets(keys) => {
                 let got = transaction::get(&client, &mut snapshot, &keys, sent).await;

@@ -25,9 +25,20 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn start(pinion: &Path, directory: &Path, store_count: usize) -> Result<Self> {
+        Self::start_with(pinion, directory, store_count, &[])
+    }
+
+    /// The same with more flags for each store.
+    pub(super) fn start_with(
+        pinion: &Path,
+        directory: &Path,
+        store_count: usize,
+        flags: &[&str],
+    ) -> Result<Self> {
         fresh(directory)?;
         // Stores that are stopped or overloaded on purpose would bury the results in warnings.
-        let stores = stores::start_with(pinion, directory, store_count, &["--log-level", "error"])?;
+        let flags = [&["--log-level", "error"], flags].concat();
+        let stores = stores::start_with(pinion, directory, store_count, &flags)?;
         let (servers, addresses) = stores.into_iter().unzip();
         Ok(Self { pinion: pinion.to_owned(), servers, addresses })
     }

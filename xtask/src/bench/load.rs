@@ -40,7 +40,7 @@ pub(super) enum Operation {
 
 impl Operation {
     /// The workload of `pinion bench`.
-    fn name(self) -> &'static str {
+    pub(super) fn name(self) -> &'static str {
         match self {
             Self::Get => "get",
             Self::Put => "put",
@@ -126,8 +126,19 @@ impl Client {
         duration: Duration,
         servers: &[Server],
     ) -> Result<Cost> {
+        self.measure_with(&[], load, duration, servers)
+    }
+
+    /// The same with more flags for `pinion bench`.
+    pub(super) fn measure_with(
+        &self,
+        flags: &[&str],
+        load: Load,
+        duration: Duration,
+        servers: &[Server],
+    ) -> Result<Cost> {
         let mut command = self.command(load.interface());
-        command.args(load.arguments().split(' ')).args(["--no-load", "--keep"]);
+        command.args(load.arguments().split(' ')).args(["--no-load", "--keep"]).args(flags);
         // With one seed, each round would ask for the keys that the last one left in the caches.
         command.args(["--seed", &fastrand::u32(..).to_string()]);
         command.args(["--warmup", &format!("{}ms", WARMUP.as_millis())]);

@@ -84,7 +84,8 @@ pub(super) fn run(arguments: &RegionsArguments) -> Result<()> {
         let mut systems = Systems::default();
         for (index, (name, pinion, count)) in columns.iter().enumerate() {
             let data = directory.path().join(index.to_string());
-            systems.add(name, Filled::start(pinion, &data, interface, *count, arguments.keys)?)?;
+            let cluster = Cluster::start(pinion, &data, 3)?;
+            systems.add(name, Filled::new(pinion, cluster, interface, *count, arguments.keys)?)?;
         }
         systems.measure(loads, &arguments.rounds, &mut results)?;
     }
@@ -107,27 +108,28 @@ fn judge(rows: &[Row], results: &Results, has_earlier: bool) -> Result<()> {
 }
 
 /// A cluster that holds all keys.
-struct Filled {
-    cluster: Cluster,
+pub(super) struct Filled {
+    pub(super) cluster: Cluster,
+    /// Flags of `pinion bench` for the measurements.
+    pub(super) client_flags: &'static [&'static str],
     client: Client,
 }
 
 impl Filled {
-    fn start(
+    pub(super) fn new(
         pinion: &Path,
-        directory: &Path,
+        cluster: Cluster,
         interface: Interface,
         regions: NonZeroUsize,
         keys: u64,
     ) -> Result<Self> {
-        let cluster = Cluster::start(pinion, directory, 3)?;
         // The split comes before the keys, so that it does not change how they are stored.
         cluster.split(interface, regions)?;
         cluster.settle()?;
         let address = cluster.addresses.join(",");
         let client = Client { pinion: pinion.to_owned(), address, keys, cpu: None };
         client.fill(interface)?;
-        Ok(Self { cluster, client })
+        Ok(Self { cluster, client_flags: &[], client })
     }
 }
 
@@ -139,6 +141,6 @@ impl System for Filled {
     fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
         // The stores were stopped, which may have caused elections.
         self.cluster.settle()?;
-        self.client.measure(load, duration, self.servers())
+        self.client.measure_with(self.client_flags, load, duration, self.servers())
     }
 }
