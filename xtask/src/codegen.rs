@@ -1,13 +1,18 @@
 //! `cargo xtask codegen`: Rust from the Cap'n Proto schemas. The result is checked in, so that only
-//! who changes a schema needs the schema compiler.
+//! who changes a schema needs the schema compiler. It also refreshes the manual: see [`docs`].
 
-use crate::{setup, workspace};
+use crate::{docs, setup, workspace};
 use anyhow::{Context, Result, bail};
 use std::path::Path;
 
 const GENERATED: &str = "capnp/src/generated";
 
 pub(crate) fn run(check: bool) -> Result<()> {
+    schemas(check)?;
+    docs::refresh(workspace::root(), check)
+}
+
+fn schemas(check: bool) -> Result<()> {
     setup::debian(&["capnproto"])?;
     let checked_in = workspace::root().join(GENERATED);
     if !check {

@@ -5,9 +5,9 @@
 //! - Code and comments have at most [`COLUMNS_MAX`] columns; only a row of a table may be longer.
 //! - No test is ignored.
 //! - No trailing blanks, no tabs in Rust, every file ends with one newline.
-//! - Links in Markdown lead somewhere.
+//! - Links in Markdown lead to a file, and to a heading if they name one.
 
-use crate::shell;
+use crate::{docs, workspace};
 use anyhow::{Context, Result};
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -34,19 +34,12 @@ impl fmt::Display for Fault {
 
 /// Every fault in the files that git knows under `root`.
 pub(crate) fn check(root: &Path) -> Result<Vec<Fault>> {
-    let listed = shell::output(
-        shell::command("git", ["ls-files", "--cached", "--others", "--exclude-standard"])
-            .current_dir(root),
-    )?;
     let mut faults = Vec::new();
-    for path in listed.lines().map(Path::new) {
+    for path in &workspace::files(root)? {
         let Some(extension) = path.extension().and_then(|extension| extension.to_str()) else {
             continue;
         };
-        // Generated code, and files that are deleted but not yet committed so.
-        if path.components().any(|part| part.as_os_str() == "generated")
-            || !root.join(path).exists()
-        {
+        if path.components().any(|part| part.as_os_str() == "generated") {
             continue;
         }
         let is_minified = path.to_string_lossy().contains(".min.");
@@ -124,19 +117,8 @@ fn check_rust(path: &Path, text: &str, faults: &mut Vec<Fault>) {
 
 /// Relative links of a Markdown file must name something that exists.
 fn check_links(root: &Path, path: &Path, text: &str, faults: &mut Vec<Fault>) {
-    let folder = root.join(path.parent().unwrap_or(Path::new("")));
-    for (index, line) in text.lines().enumerate() {
-        for link in line.split("](").skip(1).filter_map(|rest| rest.split(')').next()) {
-            let target = link.split('#').next().unwrap_or(link);
-            if target.is_empty() || target.contains("://") || folder.join(target).exists() {
-                continue;
-            }
-            faults.push(Fault {
-                path: path.to_owned(),
-                line: index + 1,
-                what: format!("no such file: {target}"),
-            });
-        }
+    for (line, what) in docs::links::broken(&root.join(path), text) {
+        faults.push(Fault { path: path.to_owned(), line, what });
     }
 }
 
@@ -181,7 +163,7 @@ mod tests {
     #[test]
     fn links_must_lead_somewhere() {
         let root = tempfile::tempdir().unwrap();
-        std::fs::write(root.path().join("there.md"), "").unwrap();
+        std::fs::write(root.path().join("there.md"), "# Part\n").unwrap();
         let text = "[a](there.md) [b](there.md#part)\n[c](nowhere.md) [d](https://example.org/x)\n";
         let mut faults = Vec::new();
         check_links(root.path(), Path::new("README.md"), text, &mut faults);

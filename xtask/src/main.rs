@@ -9,6 +9,7 @@ mod campaign;
 mod check;
 mod codegen;
 mod dist;
+mod docs;
 mod fixture;
 mod fuzz;
 mod hygiene;
@@ -55,9 +56,9 @@ enum Task {
     Released(test::ReleasedArguments),
     /// Build the program for production, with profile-guided optimization: target/dist/pinion
     Dist,
-    /// Make the generated Rust of the Cap'n Proto schemas anew
+    /// Generate Rust from the Cap'n Proto schemas, and the examples and settings in the manual
     Codegen {
-        /// Only compare: fails when the checked-in code is not what the schemas give
+        /// Only compare: fails when a checked-in file is out of date
         #[arg(long)]
         check: bool,
     },

@@ -9,6 +9,15 @@ pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
+/// The files under `root` that exist and that git does not ignore, relative to `root`.
+pub(crate) fn files(root: &Path) -> Result<Vec<PathBuf>> {
+    let listed = shell::output(
+        shell::command("git", ["ls-files", "--cached", "--others", "--exclude-standard"])
+            .current_dir(root),
+    )?;
+    Ok(listed.lines().map(PathBuf::from).filter(|path| root.join(path).exists()).collect())
+}
+
 /// Cargo's target folder, wherever the environment puts it.
 pub(crate) fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
