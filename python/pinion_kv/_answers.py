@@ -51,6 +51,8 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     kind = next((name for name in cause if name not in ("message", "retryable")), "unknown")
     detail = cause.get(kind)
     message = error.get("message") or cause.get("message") or f"{kind}: {detail}"
+    if kind == "tooLarge" and str(detail["limit"]) not in message:
+        message += f": {detail['got']} is over the limit of {detail['limit']}"
     exception = _CLASSES.get(kind, errors.StoreError)(message)
     exception.retryable |= error.get("retryable", False)
     if _may_be_done(kind, effect):
