@@ -13,6 +13,7 @@ import subprocess
 
 import capnp
 import pytest
+from cluster import Cluster
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SCHEMAS = pathlib.Path(os.environ.get("PINION_SCHEMAS", ROOT / "capnp" / "schema"))
@@ -80,3 +81,25 @@ def run(address):
         asyncio.run(capnp.run(connected()))
 
     return runner
+
+
+@pytest.fixture(scope="session")
+def cluster(tmp_path_factory):
+    """Three stores that tests share, and must leave running."""
+    with Cluster(tmp_path_factory.mktemp("cluster")) as cluster:
+        yield cluster
+
+
+@pytest.fixture
+def keys(request):
+    """Four keys of this test alone, in order, each in another region of `cluster`."""
+    return [f"{letter}/{request.node.name}".encode() for letter in "aiqy"]
+
+
+@pytest.fixture(scope="session")
+def cpp(tmp_path_factory):
+    """The folder of the compiled C++ examples."""
+    out = tmp_path_factory.mktemp("cpp")
+    make = ["make", "-j2", f"OUT={out}", f"SCHEMAS={SCHEMAS}", "CXXFLAGS=-O0"]
+    subprocess.run(make, cwd=ROOT / "examples" / "cpp", check=True)
+    return out

@@ -1,13 +1,8 @@
 """Transactions from Python with pycapnp and nothing but the schemas."""
 
 import asyncio
-import importlib.util
-import pathlib
 
-EXAMPLE = pathlib.Path(__file__).resolve().parents[2] / "client" / "examples" / "transfer.py"
-SPEC = importlib.util.spec_from_file_location("transfer", EXAMPLE)
-TRANSFER = importlib.util.module_from_spec(SPEC)
-SPEC.loader.exec_module(TRANSFER)
+import conditional_transfer
 
 
 async def get(txn, key, **options):
@@ -21,7 +16,7 @@ def test_transfers_of_several_clients_lose_nothing(run):
     async def test(store):
         async def move():
             for _ in range(10):
-                await TRANSFER.transfer(store.txn, 1)
+                await conditional_transfer.transfer(store.txn, 1)
 
         await asyncio.gather(*(move() for _ in range(4)))
         assert await get(store.txn, b"account/alice") == b"60"

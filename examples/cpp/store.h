@@ -1,0 +1,26 @@
+// A connection to a store, and conversions between text and `Data`.
+#pragma once
+
+#include "pinion.capnp.h"
+
+#include <capnp/rpc-twoparty.h>
+#include <kj/async-io.h>
+#include <kj/debug.h>
+
+#include <iostream>
+#include <string>
+
+struct Store {
+  explicit Store(kj::StringPtr address)
+      : stream(network.parseAddress(address).wait(scope)->connect().wait(scope)) {}
+
+  kj::AsyncIoContext io = kj::setupAsyncIo();
+  kj::WaitScope& scope = io.waitScope;
+  kj::Network& network = io.provider->getNetwork();
+  kj::Own<kj::AsyncIoStream> stream;
+  capnp::TwoPartyClient rpc{*stream};
+  Pinion::Client pinion = rpc.bootstrap().castAs<Pinion>();
+};
+
+inline capnp::Data::Reader bytes(kj::StringPtr text) { return text.asBytes(); }
+inline std::string text(capnp::Data::Reader data) { return {data.begin(), data.end()}; }

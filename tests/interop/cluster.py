@@ -1,0 +1,73 @@
+"""Three real stores, whose raw and transactional keys are each in four regions."""
+
+import contextlib
+import json
+import os
+import subprocess
+import time
+
+PATIENCE_SECONDS = 60
+
+
+def output(*command, **options):
+    """Runs a program that must succeed, and returns what it has printed."""
+    words = [str(word) for word in command]
+    return subprocess.check_output(words, text=True, timeout=2 * PATIENCE_SECONDS, **options)
+
+
+def wait_until(holds):
+    end = time.monotonic() + PATIENCE_SECONDS
+    while not holds():
+        assert time.monotonic() < end, "the condition did not come true"
+        time.sleep(0.02)
+
+
+def read_address(server):
+    line = server.stdout.readline()
+    assert line.startswith("ready "), f"the store did not start: {line!r}"
+    return line.strip().split("listen=")[1]
+
+
+class Cluster(contextlib.ExitStack):
+    """Store n has `addresses[n - 1]` and `servers[n - 1]`, and logs to `directory`/n.log."""
+
+    def __init__(self, directory):
+        super().__init__()
+        self.program = os.environ["PINION_SERVER"]
+        self.addresses, self.servers = [], []
+        try:
+            output(self.program, "init", "--data-dir", directory / "1")
+            for number in "123":
+                self._start(directory / number)
+            self._spread_regions()
+        except BaseException:
+            self.close()
+            raise
+
+    def command(self, *words):
+        """Runs `pinion cluster`."""
+        options = ["--connect", ",".join(self.addresses), "--timeout", PATIENCE_SECONDS]
+        return output(self.program, "cluster", *options, "--output", "json", *words)
+
+    def regions(self):
+        return [json.loads(line) for line in self.command("regions").splitlines()]
+
+    def _start(self, data):
+        command = [self.program, "server", "--data-dir", data, "--listen", "127.0.0.1:0"]
+        command += ["--cores", "1", "--cpus", "none", "--memory", "1G"]
+        command += ["--join", self.addresses[0]] if self.addresses else []
+        with data.with_suffix(".log").open("w") as log:
+            server = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
+        self.enter_context(server)
+        self.callback(server.kill)
+        self.servers.append(server)
+        self.addresses.append(read_address(server))
+
+    def _spread_regions(self):
+        self.command("status", "--wait")
+        self.command("balance", "off")
+        self.command("split", "h", "p", "x")
+        self.command("split", "--txn", "account/b", "p", "x")
+        self.command("status", "--wait")
+        for index, region in enumerate(self.regions()):
+            self.command("transfer-leader", region["id"], index % 3 + 1)

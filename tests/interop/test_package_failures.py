@@ -1,0 +1,182 @@
+"""The package pinion_kv when stores are unreachable or answers are lost."""
+
+import asyncio
+import contextlib
+import gc
+import socket
+from concurrent.futures import ThreadPoolExecutor
+
+import pinion_kv as kv
+import pytest
+from cluster import wait_until
+from pinion_kv._answers import Effect, from_error
+from proxy import Proxy
+from test_package import PATIENT, committed
+
+
+@pytest.fixture
+def proxy(cluster):
+    with contextlib.closing(Proxy(cluster.addresses[0])) as proxy:
+        yield proxy
+
+
+@pytest.fixture
+def client(proxy):
+    """A client that is connected through the proxy."""
+    with kv.Client(proxy.address, **PATIENT) as client:
+        client.get("k")
+        yield client
+    # This would abort if a traceback had taken a pycapnp object from the I/O thread.
+    gc.collect()
+
+
+@pytest.fixture
+def witness(cluster):
+    with kv.Client(cluster.addresses, **PATIENT) as client:
+        yield client
+
+
+@pytest.fixture
+def start():
+    """Runs a function on another thread."""
+    with ThreadPoolExecutor() as pool:
+        yield pool.submit
+
+
+@pytest.fixture
+def refusing():
+    """An address at which nobody listens."""
+    with socket.socket() as reserved:
+        reserved.bind(("127.0.0.1", 0))
+        yield f"127.0.0.1:{reserved.getsockname()[1]}"
+
+
+def test_an_unreachable_store_is_named_or_skipped(cluster, refusing, keys):
+    with pytest.raises(kv.UnavailableError, match=refusing):
+        kv.Client(refusing, timeout=0.5).put(keys[0], "v")
+    by_name = cluster.addresses[0].replace("127.0.0.1", "localhost")
+    assert kv.Client([refusing, by_name], **PATIENT).compare_and_swap(keys[0], None, "v")
+
+
+def test_a_read_leaves_a_silent_store(cluster, proxy, witness, keys):
+    witness.put(keys[0], "v")
+    stores, options = [proxy.address, cluster.addresses[1]], {**PATIENT, "failover_after": 0.4}
+    with kv.Client(stores, **options) as old, kv.Client(stores, **options) as new:
+        old.get("k")
+        proxy.answering.clear()
+        assert old.get(keys[0]) == new.get(keys[0]) == b"v"
+
+
+def test_a_read_is_sent_again_after_a_lost_answer(proxy, client, start, keys):
+    proxy.answering.clear()
+    read = start(client.get, keys[0])
+    wait_until(lambda: keys[0] in proxy.requests)
+    proxy.cut()
+    assert read.result() is None
+    assert proxy.requests.count(keys[0]) == 2
+
+
+RAW_WRITES = {
+    "put": lambda client, key: client.put(key, "v"),
+    "swap": lambda client, key: client.compare_and_swap(key, None, "v"),
+    "batch_put": lambda client, key: client.batch_put({key: "v"}),
+    "batch": lambda client, key: client.batch([kv.Get("k"), kv.Put(key, "v")]),
+}
+COMMITS = {
+    "atomic_write": lambda client, key: client.atomic_write([kv.Put(key, "v")]),
+    "transact": lambda client, key: client.transact(lambda each: each.put(key, "v")),
+}
+
+
+@pytest.mark.parametrize("name", RAW_WRITES | COMMITS)
+def test_a_write_is_not_sent_again_after_a_lost_answer(proxy, client, witness, start, keys, name):
+    proxy.answering.clear()
+    write = start((RAW_WRITES | COMMITS)[name], client, keys[0])
+    wait_until(lambda: committed(witness, keys)[0] if name in COMMITS else witness.get(keys[0]))
+    proxy.cut()
+    assert isinstance(write.exception(), kv.UndeterminedError)
+    assert client.get("k") is None
+    assert proxy.requests.count(keys[0]) == 1
+
+
+def test_at_the_deadline_a_read_times_out_and_a_write_is_undetermined(proxy, client, keys):
+    proxy.answering.clear()
+    with pytest.raises(kv.TimedOutError):
+        client.get(keys[0], timeout=0.05)
+    with pytest.raises(kv.UndeterminedError):
+        client.put(keys[0], "v", timeout=0.5)
+    proxy.answering.set()
+    assert client.get("k") is None
+
+
+def test_closing_ends_a_call_in_flight(proxy, client, start, keys):
+    proxy.answering.clear()
+    read = start(client.get, keys[0])
+    wait_until(lambda: keys[0] in proxy.requests)
+    client.close()
+    assert isinstance(read.exception(), kv.ClosedError)
+
+
+def test_transact_runs_again_if_the_store_is_lost_before_the_commit(proxy, client, keys):
+    unused = list(keys)
+
+    def write(transaction):
+        transaction.put(unused.pop(0), "v")
+        transaction.get("k")
+        if len(unused) == 3:
+            proxy.cut()
+            transaction.get("k")
+
+    client.transact(write)
+    assert committed(client, keys) == [None, b"v", None, None]
+
+
+def test_a_transaction_takes_two_round_trips(proxy, client, witness, start, keys):
+    def write(transaction):
+        transaction.batch_get(keys)
+        proxy.answering.clear()
+        for key in keys:
+            transaction.put(key, "v")
+
+    proxy.answering.clear()
+    done = start(client.transact, write)
+    wait_until(lambda: keys[3] in proxy.requests)
+    proxy.answering.set()
+    wait_until(lambda: committed(witness, keys) == [b"v"] * 4)
+    proxy.answering.set()
+    done.result()
+
+
+def test_a_cancelled_read_loses_no_write_of_its_transaction(proxy, witness, keys):
+    async def test():
+        async with kv.AsyncClient(proxy.address, **PATIENT) as client, client.begin() as each:
+            # The first read is cancelled while it connects, the second after it was sent.
+            for key in keys[:2]:
+                each.put(key, "v")
+                proxy.answering.clear()
+                with pytest.raises(asyncio.TimeoutError):
+                    await asyncio.wait_for(each.get(key), 0.05)
+                proxy.answering.set()
+                await client.get("k")
+
+    asyncio.run(test())
+    assert committed(witness, keys) == [b"v", b"v", None, None]
+
+
+@pytest.mark.parametrize(
+    ("kind", "effect", "expected"),
+    [
+        ("timedOut", Effect.RAW_WRITE, kv.UndeterminedError),
+        ("timedOut", Effect.COMMIT, kv.TimedOutError),
+        ("undetermined", Effect.RAW_WRITE, kv.UndeterminedError),
+        ("undetermined", Effect.COMMIT, kv.UndeterminedError),
+        ("internal", Effect.RAW_WRITE, kv.UndeterminedError),
+        ("serverBusy", Effect.RAW_WRITE, kv.UnavailableError),
+        ("serverBusy", Effect.RANGE_WRITE, kv.UndeterminedError),
+        ("diskFull", Effect.RAW_WRITE, kv.StoreError),
+    ],
+)
+def test_only_a_refusal_that_changed_nothing_is_retryable(kind, effect, expected):
+    error = from_error({kind: None}, effect)
+    assert (type(error), error.kind) == (expected, kind)
+    assert error.retryable == (expected is kv.UnavailableError)
