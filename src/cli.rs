@@ -126,12 +126,14 @@ mod tests {
         let documents = [
             include_str!("../README.md"),
             include_str!("../docs/command-line.md"),
+            include_str!("../docs/getting-started.md"),
             include_str!("../docs/monitoring.md"),
             include_str!("../docs/operating/cluster.md"),
             include_str!("../docs/operating/failures.md"),
             include_str!("../docs/operating/running.md"),
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),
+            include_str!("../docs/settings.md"),
         ];
         let mut commands = 0;
         for line in documents.iter().flat_map(|document| document.lines()) {
