@@ -1,25 +1,16 @@
-//! Writes a key and reads it back, from a plain thread: `cargo run -p pinion-client --example
-//! greeting -- 127.0.0.1:20160`.
-//!
-//! From an async function of any executor it is the same without `blocking()`, and with `.await`.
+//! Writes a key and reads it back, without an executor.
 
-use pinion_client::{Client, ColumnFamily, Options, Scan};
-use std::error::Error;
-use std::net::SocketAddr;
+use pinion_client::{Client, ColumnFamily, Error};
 
-fn main() -> Result<(), Box<dyn Error>> {
-    let stores: Vec<SocketAddr> =
-        std::env::args().skip(1).map(|address| address.parse()).collect::<Result<_, _>>()?;
-    let client = Client::connect_blocking(&stores, Options::default())?;
-    match client.blocking().put(ColumnFamily::Default, b"greeting", b"hello", None) {
-        Err(error) if error.is_undetermined() => {
-            println!("whoever must know reads the key: {error}");
-        }
-        written => written?,
-    }
-    let value = client.blocking().get(ColumnFamily::Default, b"greeting")?;
-    println!("{:?}", value.as_deref().map(String::from_utf8_lossy));
-    let page = client.blocking().scan(Scan { limit: 10, ..Scan::default() })?;
-    println!("{:?}", page.pairs);
+fn main() -> Result<(), Error> {
+    let store = std::env::args().nth(1).unwrap_or("localhost:20160".into());
+    println!("{}", greet(&store)?);
     Ok(())
+}
+
+pub(crate) fn greet(store: &str) -> Result<String, Error> {
+    let client = Client::builder([store]).connect_blocking()?;
+    client.blocking().put(ColumnFamily::Default, b"greeting", b"hello", None)?;
+    let value = client.blocking().get(ColumnFamily::Default, b"greeting")?;
+    Ok(String::from_utf8_lossy(&value.unwrap_or_default()).into_owned())
 }

@@ -6,8 +6,8 @@ use pinion_types::{RegionId, StoreId, Timestamp, TxnRefusal};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A call's failure. All but [`Error::Undetermined`] and [`Error::TxnUndetermined`] say that
-/// nothing was done, except where a batch or a range over several regions was done in part.
+/// A call's failure. Unless it [is undetermined](Error::is_undetermined), nothing was done, except
+/// where a batch or a range over several regions was done in part.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
@@ -80,12 +80,27 @@ pub enum Error {
     /// The client's thread has ended.
     #[error("the client has ended")]
     Ended,
+    /// None of the stores' names has an address.
+    #[error("cannot resolve {name:?} as HOST:PORT: {reason}")]
+    Resolve {
+        /// The first of the names.
+        name: String,
+        /// The resolver's error.
+        reason: String,
+    },
+    /// The call panicked on the client's thread, with this message. The client still works. Writes
+    /// that the call had sent before may be done.
+    #[error(
+        "the call panicked on the client's thread (`transact_with` runs a closure on the caller's \
+         executor instead): {0}"
+    )]
+    Panicked(String),
 }
 
 impl Error {
     /// Whether a write may have been done.
     pub fn is_undetermined(&self) -> bool {
-        matches!(self, Self::Undetermined(_) | Self::TxnUndetermined { .. })
+        matches!(self, Self::Undetermined(_) | Self::TxnUndetermined { .. } | Self::Panicked(_))
     }
 
     /// Whether nothing was committed, and the same transaction may succeed if it is run again from

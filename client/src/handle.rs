@@ -1,6 +1,20 @@
 //! The client of whoever does not run on `pinion_runtime`: a thread of its own with a [`Cluster`]
 //! on it, and a bounded queue to it.
 
+mod blocking;
+mod builder;
+mod load;
+mod scan;
+mod snapshot;
+mod transaction;
+
+pub use blocking::{BlockingSnapshot, BlockingTransaction};
+pub use builder::ClientBuilder;
+pub use load::{LoadError, LoadOptions};
+pub use scan::{ScanIter, ScanStream};
+pub use snapshot::SendSnapshot;
+pub use transaction::SendTransaction;
+
 use crate::{Cluster, Error, Options};
 use futures_channel::{mpsc, oneshot};
 use futures_util::lock::Mutex;
@@ -9,8 +23,10 @@ use pinion_capnp::ClientError;
 use pinion_runtime::{machine, spawn};
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
+use std::panic::AssertUnwindSafe;
 use std::pin::{Pin, pin};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
 /// Calls that wait for the client's thread at most; who makes one more waits.
@@ -31,17 +47,22 @@ pub struct Client {
 
 impl Client {
     /// Connects to the cluster of the first of these stores that can be reached.
+    /// [`Self::builder`] also takes host names.
     ///
     /// # Errors
     /// When no store can be reached, or the client's thread cannot start.
     pub async fn connect(addresses: &[SocketAddr], options: Options) -> Result<Self, Error> {
+        let stores = addresses.iter().map(SocketAddr::to_string).collect();
+        Self::start(stores, options).await
+    }
+
+    async fn start(stores: Vec<String>, options: Options) -> Result<Self, Error> {
         let (queue, jobs) = mpsc::channel(QUEUE_MAX);
         let (ready, connected) = oneshot::channel();
-        let addresses = addresses.to_vec();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()
             .name(options.name.clone())
-            .spawn(move || run(addresses, options, jobs, ready))
+            .spawn(move || run(stores, options, jobs, ready))
             .map_err(failed)?;
         let id = connected.await.map_err(|_| Error::Ended)??;
         Ok(Self { queue: Arc::new(Mutex::new(queue)), id })
@@ -64,6 +85,9 @@ impl Client {
 
     /// Has the client's thread do something with its [`Cluster`]: whatever that can do, and several
     /// calls in one go.
+    ///
+    /// # Errors
+    /// [`Error::Panicked`] if `work` panics. tokio's timers and sockets do so on that thread.
     pub async fn run<T, F, W>(&self, work: W) -> Result<T, Error>
     where
         T: Send + 'static,
@@ -73,8 +97,9 @@ impl Client {
         let (answer, answered) = oneshot::channel();
         let job: Job = Box::new(move |cluster| {
             async move {
+                let result = catch_panic(async move { work(cluster).await }).await;
                 // Nobody may wait for it any more.
-                let _ = answer.send(work(cluster).await);
+                let _ = answer.send(result);
             }
             .boxed_local()
         });
@@ -84,6 +109,25 @@ impl Client {
         };
         answered.await.unwrap_or_else(|_| Err(Error::Undetermined(gone())))
     }
+}
+
+/// Turns a panic of one call into its error, so that the client's thread goes on.
+fn catch_panic<T>(
+    call: impl Future<Output = Result<T, Error>>,
+) -> impl Future<Output = Result<T, Error>> {
+    // For the cluster's state, a panic in a caller's closure is the same as a dropped future.
+    AssertUnwindSafe(call).catch_unwind().map(|caught| {
+        caught.unwrap_or_else(|panic| {
+            let formatted = panic.downcast_ref::<String>().map(String::as_str);
+            let message = formatted.or_else(|| panic.downcast_ref::<&str>().copied());
+            Err(Error::Panicked(message.unwrap_or("no message").to_owned()))
+        })
+    })
+}
+
+/// Copies keys for the client's thread.
+fn owned(keys: &[impl AsRef<[u8]>]) -> Vec<Vec<u8>> {
+    keys.iter().map(|key| key.as_ref().to_vec()).collect()
 }
 
 /// Gives both handles a call of [`Cluster`]. Each argument has its type, how it is owned on its way
@@ -118,7 +162,7 @@ pub struct Blocking<'a>(pub(crate) &'a Client);
 
 /// The client's thread: connects, then does what comes by the queue until nobody can send any more.
 fn run(
-    addresses: Vec<SocketAddr>,
+    stores: Vec<String>,
     options: Options,
     jobs: mpsc::Receiver<Job>,
     ready: oneshot::Sender<Result<u64, Error>>,
@@ -127,7 +171,10 @@ fn run(
     let ready = std::rc::Rc::new(std::cell::Cell::new(Some(ready)));
     let told = ready.clone();
     let ended = machine::block_on(async move {
-        let connected = Cluster::connect(&addresses, options).await;
+        let connected = match builder::addresses(&stores, options.call_timeout).await {
+            Ok(addresses) => Cluster::connect(&addresses, options).await,
+            Err(error) => Err(error),
+        };
         let Some(ready) = told.take() else { return };
         match connected {
             Ok(cluster) => {
@@ -167,23 +214,31 @@ async fn serve(cluster: &Cluster, mut jobs: mpsc::Receiver<Job>, calls_max: usiz
 }
 
 /// Wakes a thread that waits.
-struct Unpark(std::thread::Thread);
+struct Unpark {
+    thread: std::thread::Thread,
+    /// The thread's own token is not enough: a blocking call within the future may consume it.
+    is_woken: AtomicBool,
+}
 
 impl Wake for Unpark {
     fn wake(self: Arc<Self>) {
-        self.0.unpark();
+        self.is_woken.store(true, Ordering::Release);
+        self.thread.unpark();
     }
 }
 
 /// Waits on this thread for a future that needs no executor.
 pub(crate) fn block_on<T>(future: impl Future<Output = T>) -> T {
     let mut future = pin!(future);
-    let waker = Waker::from(Arc::new(Unpark(std::thread::current())));
+    let unpark = Arc::new(Unpark { thread: std::thread::current(), is_woken: false.into() });
+    let waker = Waker::from(unpark.clone());
     let mut context = Context::from_waker(&waker);
     loop {
-        match future.as_mut().poll(&mut context) {
-            Poll::Ready(value) => return value,
-            Poll::Pending => std::thread::park(),
+        if let Poll::Ready(value) = future.as_mut().poll(&mut context) {
+            return value;
+        }
+        while !unpark.is_woken.swap(false, Ordering::Acquire) {
+            std::thread::park();
         }
     }
 }

@@ -1,5 +1,15 @@
-//! The client of a cluster.
+//! The client of a Pinion cluster.
 //!
+//! ```no_run
+#![doc = include_str!("../examples/transfer.rs")]
+//! ```
+//!
+//! Start with [`Client::builder`]. [`Client::transact_with`], [`Client::begin`] and
+//! [`Client::snapshot`] are for transactional keys. [`Client::get`], [`Client::put`],
+//! [`Client::scan_stream`] and [`Client::bulk_load`] are for raw keys. [`Client::blocking`] has the
+//! same calls for programs without an executor.
+//!
+//! There are two clients:
 //! - [`Cluster`] runs on `pinion_runtime`: on a core, and in the simulator. It knows which region a
 //!   key is in, which store leads it and on which of that store's cores it is, and sends each call
 //!   straight there, over one connection for each core.
@@ -35,7 +45,10 @@ mod txn;
 
 pub use cluster::Cluster;
 pub use error::Error;
-pub use handle::{Blocking, Client};
+pub use handle::{
+    Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,
+    ScanIter, ScanStream, SendSnapshot, SendTransaction,
+};
 pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;

@@ -55,14 +55,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Bytes of keys and values that a transaction may write: 256 MiB.
-const BYTES_MAX: usize = 256 << 20;
+pub(crate) const BYTES_MAX: usize = 256 << 20;
 /// Keys that a transaction may write: the locks of short keys fit the 64 MiB that a core has for
 /// locks. A store with little memory allows fewer.
-const KEYS_MAX: usize = 200_000;
+pub(crate) const KEYS_MAX: usize = 200_000;
 /// Bytes of a caller's key at most. The stores' setting may allow less.
-const KEY_BYTES_MAX: usize = 16 << 10;
+pub(crate) const KEY_BYTES_MAX: usize = 16 << 10;
 /// Bytes of a transactional value at most, as long as the stores' setting is the default.
-const VALUE_BYTES_MAX: usize = 64 << 10;
+pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
 
 /// How transactions run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -321,21 +321,21 @@ pub struct Transaction {
     snapshot: Snapshot,
     options: TxnOptions,
     /// What it does to keys.
-    writes: RefCell<BTreeMap<Key, Change>>,
+    pub(crate) writes: RefCell<BTreeMap<Key, Change>>,
     /// What must hold of some of these keys when it commits.
     conditions: RefCell<BTreeMap<Key, Condition>>,
     /// The memory of the values in `writes`.
     values: RefCell<ValueBuffer>,
     /// Bytes of keys and values in `writes`.
-    bytes: Cell<usize>,
+    pub(crate) bytes: Cell<usize>,
     /// What it has read, to find out whether others have changed it.
-    seen: RefCell<Seen>,
+    pub(crate) seen: RefCell<Seen>,
 }
 
 /// Keys and ranges that a transaction has read.
 #[derive(Default)]
-struct Seen {
-    keys: BTreeSet<Key>,
+pub(crate) struct Seen {
+    pub(crate) keys: BTreeSet<Key>,
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -459,7 +459,7 @@ fn is_alive(fate: Fate) -> bool {
     matches!(fate, Fate::NotUntil(ts) if ts < Timestamp::MAX)
 }
 
-fn check_size(what: &str, limit: usize, got: usize) -> Result<(), Error> {
+pub(crate) fn check_size(what: &str, limit: usize, got: usize) -> Result<(), Error> {
     match got > limit {
         true => {
             Err(Refusal::TooLarge { what: what.to_owned(), limit: limit as u64, got: got as u64 }

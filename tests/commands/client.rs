@@ -1,13 +1,68 @@
 //! The client library as programs use it that know nothing of our runtime: from a plain thread, and
 //! from tokio.
 
+mod examples;
+mod ranges;
 #[path = "../released/mod.rs"]
 mod released;
+mod transactions;
 
 use super::process::{Server, scratch};
-use pinion_client::{Client, ColumnFamily, Error, Operations, Options};
+use pinion_client::{At, Client, ColumnFamily, Error, Operations, Options, TxnOptions, Zone};
+use std::time::Duration;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
+
+/// A store whose raw and transactional keys are split at `h` and `p`.
+struct Store {
+    server: Server,
+    _home: tempfile::TempDir,
+}
+
+impl Store {
+    fn start(options: Options) -> (Self, Client) {
+        let home = scratch();
+        let server = Server::start(&home.path().join("store"), &[]);
+        let client =
+            Client::builder([&server.address]).options(options).connect_blocking().unwrap();
+        for zone in [Zone::Raw, Zone::Transactional] {
+            client.blocking().split_in(zone, &[b"h".to_vec(), b"p".to_vec()]).unwrap();
+        }
+        (Self { server, _home: home }, client)
+    }
+}
+
+#[tokio::test]
+async fn one_host_name_with_an_address_is_enough() {
+    let (store, client) = Store::start(Options::default());
+    let name = store.server.address.replace("127.0.0.1", "localhost");
+    let named = tokio::spawn(Client::builder(["no port", &name]).connect()).await.unwrap();
+    assert_eq!(named.unwrap().id(), client.id());
+    let error = Client::builder(["localhost"]).connect().await.err().unwrap();
+    assert!(matches!(&error, Error::Resolve { name, .. } if name == "localhost"), "{error}");
+    let error = Client::builder([""; 0]).connect().await.err().unwrap();
+    assert!(error.to_string().contains("no address is given"), "{error}");
+}
+
+#[tokio::test]
+async fn a_panic_on_the_clients_thread_fails_only_its_call() {
+    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let open = client.begin(TxnOptions::default()).await.unwrap();
+    open.put(b"kept", b"v").unwrap();
+    let slept = client.transact(TxnOptions::default(), async |transaction| {
+        transaction.put(b"lost", b"v")?;
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        Ok(())
+    });
+    assert!(matches!(slept.await, Err(Error::Panicked(message)) if message.contains("Tokio")));
+    let read = client.read::<()>(At::Now, async |at| panic!("{:?}", at.get(b"lost").await?));
+    assert_eq!(read.await, Err(Error::Panicked("None".to_owned())));
+    let early = client.run::<(), std::future::Ready<_>, _>(|_| panic!("before the future"));
+    assert_eq!(early.await, Err(Error::Panicked("before the future".to_owned())));
+    open.commit().await.unwrap();
+    let snapshot = client.snapshot(At::Now).await.unwrap();
+    assert_eq!(snapshot.batch_get(&["kept", "lost"]).await, Ok(vec![Some("v".into()), None]));
+}
 
 #[test]
 fn a_plain_thread_and_tokio_share_a_client() {

@@ -4,13 +4,7 @@ mod wrong_clock;
 
 use super::cluster::{cluster, three};
 use super::process::{Server, assert_refused, run, scratch, text};
-use pinion_client::{Client, Options};
 use std::process::Output;
-
-/// The example of a transaction, as it stands in client/examples.
-#[expect(dead_code, reason = "its main function is for users")]
-#[path = "../../client/examples/transfer.rs"]
-mod transfer;
 
 impl Server {
     /// `pinion txn` with these arguments.
@@ -49,18 +43,6 @@ fn a_key_has_its_past_and_is_no_raw_key() {
     assert_eq!(text(&cut.stdout).lines().count(), 2);
     assert!(text(&cut.stderr).contains("more than 2 versions"));
     assert_eq!(server.told(&["locks"]), "");
-}
-
-#[test]
-fn the_example_moves_money_until_there_is_none() {
-    let home = scratch();
-    let server = Server::start(&home.path().join("store"), &[]);
-    let client =
-        Client::connect_blocking(&[server.address.parse().unwrap()], Options::default()).unwrap();
-    let balances = std::iter::from_fn(|| transfer::transfer(&client).unwrap());
-    let expected: Vec<_> = (1..=10).map(|round| (100 - 10 * round, 100 + 10 * round)).collect();
-    assert_eq!(balances.collect::<Vec<_>>(), expected);
-    assert_eq!(server.told(&["get", "account/alice"]), "0");
 }
 
 #[test]

@@ -82,7 +82,7 @@ impl Cluster {
 }
 
 impl Snapshot {
-    pub(super) fn new(cluster: Cluster, read_ts: Timestamp, options: &TxnOptions) -> Self {
+    pub(crate) fn new(cluster: Cluster, read_ts: Timestamp, options: &TxnOptions) -> Self {
         // Later writes of this client commit above the snapshot, even if it has not been read yet.
         cluster.known.clocks.observe(read_ts);
         let (timeout, lock_wait) = (options.timeout, options.lock_wait);

@@ -1,0 +1,106 @@
+//! Transactions and snapshots for programs without an executor.
+
+use super::transaction::Tries;
+use super::{Blocking, ScanIter, SendSnapshot, SendTransaction, block_on};
+use crate::{At, Error, Timestamp, TxnOptions, TxnRange};
+use bytes::Bytes;
+
+/// A [`SendTransaction`] whose reads and commit block the thread.
+#[must_use = "dropping a transaction rolls it back"]
+pub struct BlockingTransaction(SendTransaction);
+
+/// A [`SendSnapshot`] whose reads block the thread.
+#[derive(Clone)]
+pub struct BlockingSnapshot(SendSnapshot);
+
+impl Blocking<'_> {
+    /// Begins a transaction; see [`Client::begin`](crate::Client::begin).
+    pub fn begin(&self, options: TxnOptions) -> Result<BlockingTransaction, Error> {
+        block_on(self.0.begin(options)).map(BlockingTransaction)
+    }
+
+    /// Runs `work` on this thread in a transaction, until that commits; see
+    /// [`Client::transact_with`](crate::Client::transact_with).
+    pub fn transact_with<T, E: From<Error>>(
+        &self,
+        options: TxnOptions,
+        mut work: impl FnMut(&BlockingTransaction) -> Result<T, E>,
+    ) -> Result<T, E> {
+        let mut tries = Tries::new(self.0, options);
+        loop {
+            let transaction = BlockingTransaction(block_on(tries.begin())?);
+            let result = work(&transaction);
+            if let Some(result) = block_on(tries.finish(transaction.0, result)) {
+                return result;
+            }
+        }
+    }
+
+    /// Takes a snapshot of the present, or of the past.
+    pub fn snapshot(&self, at: At) -> Result<BlockingSnapshot, Error> {
+        block_on(self.0.snapshot(at)).map(BlockingSnapshot)
+    }
+}
+
+/// The reads that transactions and snapshots have in common.
+macro_rules! reads {
+    () => {
+        /// A key's value.
+        pub fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+            block_on(self.0.get(key))
+        }
+
+        /// The values of several keys, in their order.
+        pub fn batch_get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
+            block_on(self.0.batch_get(keys))
+        }
+
+        /// The pairs of a range.
+        pub fn scan(&self, range: impl Into<TxnRange>) -> ScanIter<'_> {
+            ScanIter(self.0.scan(range))
+        }
+    };
+}
+
+impl BlockingTransaction {
+    /// The timestamp that identifies the transaction.
+    pub fn start_ts(&self) -> Timestamp {
+        self.0.start_ts()
+    }
+
+    reads!();
+
+    /// Gives a key a value when the transaction commits; see [`SendTransaction::put`].
+    pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        self.0.put(key, value)
+    }
+
+    /// Deletes a key when the transaction commits.
+    pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
+        self.0.delete(key)
+    }
+
+    /// Makes the commit fail if another transaction changes the key.
+    pub fn check(&self, key: &[u8]) -> Result<(), Error> {
+        self.0.check(key)
+    }
+
+    /// Commits, and returns the timestamp; see [`SendTransaction::commit`].
+    pub fn commit(self) -> Result<Timestamp, Error> {
+        block_on(self.0.commit())
+    }
+
+    /// Discards the writes, as dropping the transaction does.
+    pub fn rollback(self) {
+        self.0.rollback();
+    }
+}
+
+impl BlockingSnapshot {
+    /// The snapshot's timestamp.
+    pub fn read_ts(&self) -> Timestamp {
+        self.0.read_ts()
+    }
+
+    reads!();
+}

@@ -1,0 +1,80 @@
+//! Connecting by host names.
+
+use super::{Client, block_on};
+use crate::{Error, Options};
+use futures_util::future::join_all;
+use pinion_runtime::{Watch, net, now, sleep};
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Retry delay while the process has too many lookups under way.
+const LOOKUP_PAUSE: Duration = Duration::from_millis(5);
+
+/// The settings of a [`Client`] that is not connected yet. [`Client::builder`] makes one.
+#[derive(Clone, Debug)]
+#[must_use]
+pub struct ClientBuilder {
+    stores: Vec<String>,
+    options: Options,
+}
+
+impl Client {
+    /// Prepares a connection to the cluster of these stores. Each is `HOST:PORT`, where the host is
+    /// a name or an IP address. One store that can be reached is enough.
+    pub fn builder(stores: impl IntoIterator<Item: AsRef<str>>) -> ClientBuilder {
+        let stores = stores.into_iter().map(|store| store.as_ref().to_owned()).collect();
+        ClientBuilder { stores, options: Options::default() }
+    }
+}
+
+impl ClientBuilder {
+    /// Replaces the default options.
+    pub fn options(self, options: Options) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Looks up the names, and tries all their addresses in order. It never blocks the caller's
+    /// thread. A lookup may take [`Options::call_timeout`].
+    ///
+    /// # Errors
+    /// [`Error::Resolve`] if no name has an address; otherwise as [`Client::connect`].
+    pub async fn connect(self) -> Result<Client, Error> {
+        Client::start(self.stores, self.options).await
+    }
+
+    /// Like [`Self::connect`], but blocks the thread.
+    pub fn connect_blocking(self) -> Result<Client, Error> {
+        block_on(self.connect())
+    }
+}
+
+/// All addresses of the stores. Skips a name that has none, because its host may only be down.
+pub(super) async fn addresses(
+    stores: &[String],
+    time_max: Duration,
+) -> Result<Vec<SocketAddr>, Error> {
+    let (watch, deadline) = (Watch::default(), now() + time_max);
+    let lookups = join_all(stores.iter().map(|name| watch.until(deadline, look_up(name)))).await;
+    let (mut addresses, mut failed) = (Vec::new(), None);
+    for (name, lookup) in stores.iter().zip(lookups) {
+        match lookup.unwrap_or_else(|| Err(io::ErrorKind::TimedOut.into())) {
+            Ok(found) => addresses.extend(found),
+            Err(error) => {
+                let error = Error::Resolve { name: name.clone(), reason: error.to_string() };
+                log::warn!("{error}");
+                failed.get_or_insert(error);
+            }
+        }
+    }
+    failed.filter(|_| addresses.is_empty()).map_or(Ok(addresses), Err)
+}
+
+async fn look_up(name: &str) -> io::Result<Vec<SocketAddr>> {
+    loop {
+        match net::resolve(name).await {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => sleep(LOOKUP_PAUSE).await,
+            found => return found,
+        }
+    }
+}

@@ -1,0 +1,104 @@
+//! Scans as streams and iterators. They hold one page, and read the next one when it is needed.
+
+use super::{Blocking, Client, block_on};
+use crate::{Error, Scan, TxnPage, TxnRange};
+use bytes::Bytes;
+use futures_util::stream::{self, BoxStream, FusedStream};
+use futures_util::{Stream, StreamExt as _, TryStreamExt as _};
+use std::pin::Pin;
+use std::task::{Context, Poll};
+
+type Pair = (Vec<u8>, Bytes);
+
+/// The keys and values of a range, as a [`Stream`]. It ends after its first error.
+#[must_use = "a scan reads nothing until it is polled"]
+pub struct ScanStream<'a>(stream::Fuse<BoxStream<'a, Result<Pair, Error>>>);
+
+/// A [`ScanStream`] that blocks the thread while it reads a page.
+#[must_use = "a scan reads nothing until it is iterated"]
+pub struct ScanIter<'a>(pub(super) ScanStream<'a>);
+
+impl Client {
+    /// The raw pairs of a range, over all regions. It is not a snapshot: a later page may show
+    /// later writes.
+    ///
+    /// `scan.limit` bounds the whole stream, so give `usize::MAX` for all pairs. `scan.bytes_max`
+    /// and the call timeout apply to each page.
+    pub fn scan_stream(&self, scan: Scan) -> ScanStream<'static> {
+        let client = self.clone();
+        ScanStream::new(scan, move |scan| raw_page(client.clone(), scan))
+    }
+}
+
+impl Blocking<'_> {
+    /// The raw pairs of a range; see [`Client::scan_stream`].
+    pub fn scan_iter(&self, scan: Scan) -> ScanIter<'static> {
+        ScanIter(self.0.scan_stream(scan))
+    }
+}
+
+impl<'a> ScanStream<'a> {
+    /// `read` returns the first pairs of a range, and the rest of the range.
+    fn new<R, F>(range: R, mut read: impl FnMut(R) -> F + Send + 'a) -> Self
+    where
+        R: Send + 'a,
+        F: Future<Output = Result<(Vec<Pair>, Option<R>), Error>> + Send + 'a,
+    {
+        let pages = stream::try_unfold(Some(range), move |rest| {
+            let page = rest.map(&mut read);
+            async move {
+                let Some(page) = page else { return Ok(None) };
+                page.await.map(Some)
+            }
+        });
+        Self(pages.map_ok(|pairs| stream::iter(pairs).map(Ok)).try_flatten().boxed().fuse())
+    }
+
+    /// `read` returns the first page of a transactional range.
+    pub(super) fn of_txn<F>(range: TxnRange, read: impl Fn(TxnRange) -> F + Send + 'a) -> Self
+    where
+        F: Future<Output = Result<TxnPage, Error>> + Send + 'a,
+    {
+        Self::new(range, move |range: TxnRange| {
+            let page = read(range.clone());
+            async move {
+                let page = page.await?;
+                let rest = range.after(&page);
+                Ok((page.pairs.into_iter().map(|pair| (pair.key, pair.value)).collect(), rest))
+            }
+        })
+    }
+}
+
+impl Stream for ScanStream<'_> {
+    type Item = Result<(Vec<u8>, Bytes), Error>;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        self.0.poll_next_unpin(context)
+    }
+}
+
+impl FusedStream for ScanStream<'_> {
+    fn is_terminated(&self) -> bool {
+        self.0.is_terminated()
+    }
+}
+
+impl Iterator for ScanIter<'_> {
+    type Item = Result<(Vec<u8>, Bytes), Error>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        block_on(self.0.next())
+    }
+}
+
+async fn raw_page(client: Client, mut scan: Scan) -> Result<(Vec<Pair>, Option<Scan>), Error> {
+    let page = client.scan(scan.clone()).await?;
+    scan.limit = scan.limit.saturating_sub(page.pairs.len());
+    let rest = page.resume.filter(|_| scan.limit > 0).map(|resume| match scan.reverse {
+        true => Scan { end: resume, ..scan },
+        false => Scan { start: resume, ..scan },
+    });
+    let pairs = page.pairs.iter().map(|(key, value)| (key.to_vec(), Bytes::copy_from_slice(value)));
+    Ok((pairs.collect(), rest))
+}

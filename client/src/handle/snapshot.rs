@@ -1,0 +1,62 @@
+//! A snapshot that any thread can read. It is only a timestamp: the client's thread keeps nothing
+//! for it between reads.
+
+use super::{Client, ScanStream};
+use crate::{At, Error, Snapshot, Timestamp, TxnOptions, TxnRange};
+use bytes::Bytes;
+
+/// The state of all transactional keys at one timestamp, for any thread and any executor. It can be
+/// read until it is older than the cluster's retention.
+#[derive(Clone)]
+pub struct SendSnapshot {
+    client: Client,
+    read_ts: Timestamp,
+}
+
+impl Client {
+    /// Takes a snapshot of the present, or of the past.
+    pub async fn snapshot(&self, at: At) -> Result<SendSnapshot, Error> {
+        let read_ts = self.read(at, async |snapshot| Ok(snapshot.read_ts())).await?;
+        Ok(SendSnapshot { client: self.clone(), read_ts })
+    }
+}
+
+impl SendSnapshot {
+    /// The snapshot's timestamp.
+    pub fn read_ts(&self) -> Timestamp {
+        self.read_ts
+    }
+
+    /// A key's value.
+    pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
+        let key = key.to_vec();
+        self.clone().read(async move |snapshot| snapshot.get(&key).await).await
+    }
+
+    /// The values of several keys, in their order.
+    pub async fn batch_get(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
+        let keys = super::owned(keys);
+        self.clone().read(async move |snapshot| snapshot.batch_get(&keys).await).await
+    }
+
+    /// The pairs of a range. The call timeout applies to each page.
+    pub fn scan(&self, range: impl Into<TxnRange>) -> ScanStream<'static> {
+        let this = self.clone();
+        ScanStream::of_txn(range.into(), move |range| {
+            this.clone().read(async move |snapshot| snapshot.scan_page(&range).await)
+        })
+    }
+
+    async fn read<T: Send + 'static>(
+        self,
+        read: impl AsyncFnOnce(Snapshot) -> Result<T, Error> + Send + 'static,
+    ) -> Result<T, Error> {
+        let Self { client, read_ts } = self;
+        let answer = client.run(move |cluster| async move {
+            let timeout = cluster.options.call_timeout;
+            let options = TxnOptions { timeout, ..TxnOptions::default() };
+            read(Snapshot::new(cluster, read_ts, &options)).await
+        });
+        answer.await
+    }
+}

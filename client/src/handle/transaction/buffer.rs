@@ -1,0 +1,85 @@
+//! Writes on their way from the caller's thread to a transaction on the client's thread.
+//!
+//! The limits are checked here, so that a write fails at once or not at all. The client's thread
+//! empties the buffer itself: writes that travelled with a call would be lost if it was dropped.
+
+#![expect(clippy::disallowed_types, reason = "neither of the two threads is a store's core")]
+
+use crate::txn::{BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, VALUE_BYTES_MAX, check_size};
+use crate::{Error, Refusal, Transaction};
+use bytes::Bytes;
+use pinion_txn::{Change, Key};
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// Clones share the writes.
+#[derive(Clone, Default)]
+pub(super) struct Buffer(Arc<Mutex<Writes>>);
+
+#[derive(Default)]
+struct Writes {
+    /// Changes that the transaction does not have yet.
+    changes: BTreeMap<Key, Change>,
+    /// Checked keys that the transaction does not count as read yet.
+    checked: BTreeSet<Key>,
+    /// Bytes of key and value for every key written so far, moved or not.
+    sizes: BTreeMap<Key, usize>,
+    /// The sum of `sizes`.
+    bytes: usize,
+}
+
+impl Buffer {
+    pub(super) fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
+        check_size("a transactional value's bytes", VALUE_BYTES_MAX, value.len())?;
+        let change = Change::Put(Bytes::copy_from_slice(value));
+        self.lock().insert(key, change)
+    }
+
+    pub(super) fn delete(&self, key: &[u8]) -> Result<(), Error> {
+        self.lock().insert(key, Change::Delete)
+    }
+
+    pub(super) fn check(&self, key: &[u8]) -> Result<(), Error> {
+        let (checked, mut writes) = (Key::new(key), self.lock());
+        if !writes.sizes.contains_key(&checked) {
+            writes.insert(key, Change::Check)?;
+        }
+        writes.checked.insert(checked);
+        Ok(())
+    }
+
+    /// Moves the waiting writes into the transaction, which must get writes in no other way.
+    pub(super) fn move_to(&self, transaction: &Transaction) {
+        let (changes, checked) = {
+            let mut writes = self.lock();
+            transaction.bytes.set(writes.bytes);
+            (take(&mut writes.changes), take(&mut writes.checked))
+        };
+        transaction.writes.borrow_mut().extend(changes);
+        transaction.seen.borrow_mut().keys.extend(checked);
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Writes> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Writes {
+    fn insert(&mut self, key: &[u8], change: Change) -> Result<(), Error> {
+        if key.is_empty() {
+            return Err(Refusal::invalid("the key is empty").into());
+        }
+        check_size("a key's bytes", KEY_BYTES_MAX, key.len())?;
+        let (size, key) = (key.len() + change.value().map_or(0, <[u8]>::len), Key::new(key));
+        let before = self.sizes.get(&key).copied();
+        let bytes = self.bytes - before.unwrap_or(0) + size;
+        check_size("a transaction's bytes", BYTES_MAX, bytes)?;
+        let count = self.sizes.len() + usize::from(before.is_none());
+        check_size("the number of a transaction's keys", KEYS_MAX, count)?;
+        self.bytes = bytes;
+        self.sizes.insert(key.clone(), size);
+        self.changes.insert(key, change);
+        Ok(())
+    }
+}

@@ -1,0 +1,35 @@
+//! The programs of client/examples, which the documentation shows.
+
+#![expect(dead_code, reason = "their main functions are for users")]
+
+#[path = "../../../client/examples/greeting.rs"]
+mod greeting;
+#[path = "../../../client/examples/load.rs"]
+mod load;
+#[path = "../../../client/examples/transfer.rs"]
+mod transfer;
+
+use super::Store;
+use pinion_client::Options;
+
+#[tokio::test]
+async fn the_example_moves_money_until_there_is_none() {
+    let (store, client) = Store::start(Options::default());
+    let transfer = || {
+        let client = client.clone();
+        tokio::spawn(async move { transfer::transfer(&client, b"alice", b"zoe").await })
+    };
+    for round in 1..=10 {
+        assert_eq!(transfer().await.unwrap().unwrap(), (100 - 10 * round, 100 + 10 * round));
+    }
+    assert_eq!(transfer().await.unwrap().unwrap_err().to_string(), "the balance is too low");
+    assert_eq!(store.server.txn(&["scan"]).stdout, b"alice\t0\nzoe\t200\n");
+}
+
+#[tokio::test]
+async fn the_raw_examples_read_what_they_wrote() {
+    let (store, client) = Store::start(Options::default());
+    assert_eq!(greeting::greet(&store.server.address).unwrap(), "hello");
+    let sum = tokio::spawn(async move { load::load_and_sum(&client).await });
+    assert_eq!(sum.await.unwrap().unwrap(), 20_000 * 20_001 / 2);
+}

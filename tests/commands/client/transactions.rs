@@ -1,0 +1,143 @@
+//! Transactions on the caller's executor, and on the caller's thread.
+
+use super::Store;
+use crate::process::{Server, scratch};
+use futures_util::FutureExt as _;
+use futures_util::future::try_join_all;
+use pinion_client::{Changes, Client, Error, Options, Refusal, SendTransaction, TxnOptions};
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A caller's error that keeps only the text of ours.
+#[derive(Debug, PartialEq)]
+struct Own(String);
+
+impl From<Error> for Own {
+    fn from(error: Error) -> Self {
+        Self(error.to_string())
+    }
+}
+
+fn patient() -> TxnOptions {
+    TxnOptions { tries_max: 1000, timeout: Duration::from_mins(1), ..TxnOptions::default() }
+}
+
+async fn begin(client: &Client) -> SendTransaction {
+    client.begin(TxnOptions::default()).await.unwrap()
+}
+
+/// Makes the value of each key one byte longer.
+async fn append(client: &Client, keys: &[&str]) -> Result<(), Own> {
+    let appended = client.transact_with(patient(), async |txn| {
+        let values = txn.batch_get(keys).await?;
+        sleep(Duration::from_millis(1)).await;
+        for (key, value) in keys.iter().zip(values) {
+            txn.put(key.as_bytes(), &[&value.unwrap_or_default()[..], b"x"].concat())?;
+        }
+        Ok(())
+    });
+    appended.await
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn spawned_transactions_with_borrowed_keys_lose_no_update() {
+    let (store, client) = Store::start(Options::default());
+    let tasks = std::iter::repeat_n(client, 8)
+        .map(|client| tokio::spawn(async move { append(&client, &["a", "z"]).await.unwrap() }));
+    try_join_all(tasks).await.unwrap();
+    assert_eq!(store.server.txn(&["scan"]).stdout, b"a\txxxxxxxx\nz\txxxxxxxx\n");
+}
+
+#[tokio::test]
+async fn open_transactions_take_no_call_and_dropped_ones_write_nothing() {
+    let (store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let mut open = try_join_all((0..50).map(|_| client.begin(patient()))).await.unwrap();
+    for (number, txn) in open.iter().enumerate() {
+        txn.put(number.to_string().as_bytes(), b"v").unwrap();
+        assert_eq!(txn.get(b"7").await.unwrap().is_some(), number == 7);
+    }
+    let last = open.pop().unwrap();
+    open.pop().unwrap().rollback();
+    drop((open, client));
+    tokio::spawn(last.commit()).await.unwrap().unwrap();
+    assert_eq!(store.server.txn(&["scan"]).stdout, b"49\tv\n");
+}
+
+#[tokio::test]
+async fn abandoned_reads_and_refused_writes_leave_the_transaction_intact() {
+    let (store, client) = Store::start(Options::default());
+    let txn = begin(&client).await;
+    let is_too_large = |result| matches!(result, Err(Error::Refused(Refusal::TooLarge { .. })));
+    txn.put(b"a", b"1").unwrap();
+    assert!(is_too_large(txn.put(b"a", &vec![0; (64 << 10) + 1])));
+    assert!(is_too_large(txn.delete(&vec![0; (16 << 10) + 1])));
+    assert!(txn.check(b"").unwrap_err().to_string().contains("the key is empty"));
+    assert_eq!(tokio::try_join!(txn.get(b"a"), txn.get(b"z")), Ok((Some("1".into()), None)));
+    txn.check(b"a").unwrap();
+    txn.put(b"z", b"2").unwrap();
+    drop(txn.get(b"i").now_or_never());
+    txn.commit().await.unwrap();
+    assert_eq!(store.server.txn(&["scan"]).stdout, b"a\t1\nz\t2\n");
+
+    let full = begin(&client).await;
+    (0..200_000_u32).try_for_each(|key| full.delete(&key.to_be_bytes())).unwrap();
+    assert_eq!(full.get(&[0; 4]).await, Ok(None));
+    assert!(is_too_large(full.delete(b"one more")));
+    let value = vec![0; 64 << 10];
+    // Together these are over the limit of bytes, but each replaces the one before it.
+    (0..5000).try_for_each(|_| full.put(&[0; 4], &value)).unwrap();
+}
+
+#[test]
+fn conflicts_are_retried_within_the_limits_and_the_callers_errors_are_not() {
+    let (store, client) = Store::start(Options::default());
+    let (client, mut tries) = (client.blocking(), 0);
+    let conflict = client.transact_with(TxnOptions { tries_max: 3, ..patient() }, |txn| {
+        tries += 1;
+        txn.check(b"a")?;
+        client.atomic_write(Changes::default().put(b"a", tries.to_string().as_bytes()))?;
+        txn.put(b"z", b"conflict")
+    });
+    assert!(conflict.unwrap_err().is_retryable());
+    let own = client.transact_with(patient(), |txn| {
+        tries += 1;
+        txn.put(b"z", b"own")?;
+        Err::<(), _>(Own("no".to_owned()))
+    });
+    assert_eq!((own, tries), (Err(Own("no".to_owned())), 4));
+    let timeout = Duration::from_millis(100);
+    let late = client.transact_with(TxnOptions { timeout, ..patient() }, |txn| {
+        std::thread::sleep(timeout);
+        txn.put(b"z", b"late")
+    });
+    assert!(matches!(late, Err(Error::TimedOut { .. })), "{late:?}");
+    let txn = client.begin(patient()).unwrap();
+    txn.put(b"b", &txn.get(b"a").unwrap().unwrap()).unwrap();
+    txn.delete(b"a").unwrap();
+    assert!(txn.start_ts() < txn.commit().unwrap());
+    assert_eq!(store.server.txn(&["scan"]).stdout, b"b\t3\n");
+}
+
+#[tokio::test]
+async fn a_failed_read_is_retried_though_the_callers_error_hides_it() {
+    let home = scratch();
+    let config = home.path().join("pinion.toml");
+    std::fs::write(&config, "log.segment_size = '32M'\ntxn.retention_seconds = 10\n").unwrap();
+    let server = Server::start(&home.path().join("store"), &["--config", config.to_str().unwrap()]);
+    let client = Client::builder([&server.address]).connect().await.unwrap();
+    let tries = AtomicU32::new(0);
+    let result = client.transact_with(patient(), async |txn| {
+        if tries.fetch_add(1, Ordering::Relaxed) > 0 {
+            return Ok::<_, Own>(txn.put(b"k", b"v")?);
+        }
+        // The first try reads until its snapshot is too old.
+        loop {
+            txn.get(b"k").await?;
+            sleep(Duration::from_millis(100)).await;
+        }
+    });
+    assert_eq!(result.await, Ok(()));
+    assert_eq!(tries.into_inner(), 2);
+    assert_eq!(server.txn(&["get", "k"]).stdout, b"v\n");
+}
