@@ -65,6 +65,9 @@ pub(crate) enum TxnCommand {
         /// Pairs at most.
         #[arg(long, default_value_t = 100, value_name = "N")]
         limit: usize,
+        /// From the last key backwards.
+        #[arg(long)]
+        reverse: bool,
         /// Which state is read; the present one without it.
         #[command(flatten)]
         at: AtArguments,

@@ -13,15 +13,12 @@ use crate::failure::warn;
 use anyhow::{bail, ensure};
 use pinion_client::{
     At, Cluster, Error, GcBarrier, SafePointsReport, Timestamp, Transaction, TxnOptions,
-    TxnOutcome, TxnRefusal, TxnScan, Version,
+    TxnOutcome, TxnRange, TxnRefusal, Version,
 };
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::ExitCode;
 use std::time::Duration;
-
-/// Pairs that a scan asks for at a time.
-const PAGE_PAIRS: usize = 4096;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
@@ -76,7 +73,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
 /// A command with its keys and values as bytes.
 enum Request {
     Get { key: Vec<u8>, at: At, exact: bool },
-    Scan(TxnScan, At),
+    Scan { range: TxnRange, limit: usize, at: At },
     Run(Vec<Step>),
     Locks { older: Duration, limit: usize },
     History { key: Vec<u8>, limit: usize },
@@ -116,10 +113,10 @@ impl Request {
                 value_argument(value, notation)?,
             )]),
             TxnCommand::Delete { key } => Self::Run(vec![Step::Delete(notation.argument(key)?)]),
-            TxnCommand::Scan { range, limit, at } => {
+            TxnCommand::Scan { range, limit, reverse, at } => {
                 let (start, end) = notation.range(range)?;
-                let scan = TxnScan { start, end, limit: *limit };
-                Self::Scan(scan, which(*at))
+                let range = TxnRange::new(&start, &end).reverse(*reverse);
+                Self::Scan { range, limit: *limit, at: which(*at) }
             }
             TxnCommand::Cas { key, value, expect, absent: _ } => {
                 let key = notation.argument(key)?;
@@ -208,7 +205,7 @@ impl Call {
                 let value = self.client.snapshot(at).await?.get(&key).await?;
                 self.printer.value(&key, value.as_deref(), exact)
             }
-            Request::Scan(scan, at) => self.scan(scan, at).await,
+            Request::Scan { range, limit, at } => self.scan(range, limit, at).await,
             Request::Run(steps) => {
                 let work = async |transaction: &Transaction| {
                     for step in &steps {
@@ -261,27 +258,21 @@ impl Call {
     }
 
     /// Prints page after page of one snapshot.
-    async fn scan(&self, mut scan: TxnScan, at: At) -> anyhow::Result<ExitCode> {
+    async fn scan(&self, range: TxnRange, limit: usize, at: At) -> anyhow::Result<ExitCode> {
         let snapshot = self.client.snapshot(at).await?;
-        let (limit, mut left) = (scan.limit, scan.limit);
-        loop {
-            // One pair more tells whether the limit has cut the scan short.
-            scan.limit = left.saturating_add(1).min(PAGE_PAIRS);
-            let pairs = snapshot.scan(scan.clone()).await?;
-            for (key, value) in pairs.iter().take(left) {
-                self.printer.pair(key, value, false)?;
+        // One pair more tells whether the limit has cut the scan short.
+        let (mut rest, mut left) = (Some(range.limit(limit.saturating_add(1))), limit);
+        while let Some(range) = rest {
+            let page = snapshot.scan_page(&range).await?;
+            for pair in page.pairs.iter().take(left) {
+                self.printer.pair(&pair.key, &pair.value, false)?;
             }
-            if pairs.len() > left {
+            if page.pairs.len() > left {
                 warn_of_limit(limit, "pairs");
                 break;
             }
-            left -= pairs.len();
-            match pairs.last() {
-                Some((key, _)) if pairs.len() == scan.limit => {
-                    scan.start = [key.as_slice(), &[0]].concat();
-                }
-                _ => break,
-            }
+            left -= page.pairs.len();
+            rest = range.after(&page);
         }
         Ok(ExitCode::SUCCESS)
     }

@@ -71,6 +71,13 @@ fn a_large_transaction_leaves_no_locks_and_is_scanned_page_by_page() {
     let warning = |limit: &str| text(&server.txn(&["scan", "--limit", limit]).stderr);
     assert!(warning("4096").contains("more than 4096 pairs"));
     assert_eq!(warning("5000"), "");
+
+    assert!(cluster(&server, "split --txn 0105").status.success());
+    let backwards = server.told(&["scan", "--reverse", "--limit", "5000"]);
+    assert!(backwards.lines().eq((0..5000).rev().map(|key| format!("{key:04}\tv"))));
+    let cut = server.txn(&["scan", "--reverse", "--end", "0106", "--limit", "2"]);
+    assert_eq!(text(&cut.stdout), "0105\tv\n0104\tv\n");
+    assert!(text(&cut.stderr).contains("more than 2 pairs"));
 }
 
 #[test]
