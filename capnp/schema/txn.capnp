@@ -110,8 +110,8 @@ struct Header {
 
   context @0 :Common.Context;
   # The region that the caller means. Without it, that of the call's first key, and of a reverse
-  # scan's last keys. While regions split or move, a call without a region may be refused with
-  # `epochNotMatch`, `keyNotInRegion` or `regionNotFound`: nothing was done, call again.
+  # scan's last keys. Then `keyNotInRegion` says that the call's keys are in several regions:
+  # nothing was done, divide them.
 
   observedTs @1 :UInt64;
   # The largest timestamp that the caller was told by any store. What the call changes is committed
@@ -124,7 +124,8 @@ struct Header {
   # clients do not see them for that long.
 
   timeoutMs @3 :UInt32;
-  # When the caller stops waiting; 0 is for ever.
+  # When the caller stops waiting; 0 is for ever. A store gives up a call that it forwards after a
+  # minute at most; for 0, after 10 s and `lockWaitMs`.
 
   lockWaitMs @4 :UInt32;
   # How long the store waits for another transaction's lock before it answers `locked`: 10 s at
@@ -664,9 +665,9 @@ interface Txn {
   # Transactions that the store runs. Any store answers, for keys of any regions: it finds the
   # leaders, tries again, and gets past the locks of other transactions.
   #
-  # Of a header only `timeoutMs` counts here, and 0 stands for 10 s.
+  # Of a header only `timeoutMs` counts here: 10 s if it is 0, and a minute at most.
   #
-  # After `undetermined`, or an exception of the type `disconnected`, a commit may have succeeded.
+  # After `undetermined`, or an exception that is not `overloaded`, a commit may have succeeded.
   # After every other error it has not and never will, `timedOut` included.
 
   begin @0 BeginRequest -> (transaction :Transaction);
@@ -689,7 +690,8 @@ interface Txn {
 
 interface Transaction {
   # A transaction with snapshot isolation. Its snapshot is taken during `begin`. If that fails,
-  # its calls get the error.
+  # its calls get the error. A transaction that reads nothing, by `get`, `scan` or `check`, has no
+  # conflicts: it writes over what others have committed meanwhile.
   #
   # Calls take effect in the order in which they are sent, so none has to wait for an answer.
   # Dropping the capability or the connection rolls the transaction back. A commit that has begun

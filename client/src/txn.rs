@@ -204,13 +204,14 @@ impl Cluster {
         options: TxnOptions,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        Ok(self.run_until_committed(options, work).await?.0)
+        Ok(self.run_until_committed(options, None, work).await?.0)
     }
 
-    /// The same, with the timestamp of the commit.
+    /// The same, with the timestamp of the commit. It waits for no lock after `waits_until`.
     async fn run_until_committed<T>(
         &self,
         options: TxnOptions,
+        waits_until: Option<pinion_runtime::Instant>,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<(T, Timestamp), Error> {
         let mut retry = Retry::new(options.timeout);
@@ -220,12 +221,14 @@ impl Cluster {
                 let (after, last) = (options.timeout, ClientError::TimedOut(options.timeout));
                 Err(Error::TimedOut { after, last })
             })?;
-            let transaction = transaction.with_deadline(retry.deadline);
+            let transaction =
+                Transaction { waits_until, ..transaction.with_deadline(retry.deadline) };
             let done = match work(&transaction).await {
                 Ok(value) => transaction.commit().await.map(|commit_ts| (value, commit_ts)),
                 Err(error) => Err(error),
             };
             let error = match done {
+                Err(Error::Txn(TxnRefusal::Locked(_))) if has_passed(waits_until) => return done,
                 Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,
                 done => return done,
             };
@@ -242,6 +245,7 @@ impl Cluster {
         Ok(Transaction {
             start_ts,
             begun: pinion_runtime::now(),
+            waits_until: None,
             snapshot: Snapshot::new(self.clone(), start_ts, &options),
             options,
             writes: RefCell::default(),
@@ -318,6 +322,8 @@ impl Cluster {
 pub struct Transaction {
     start_ts: Timestamp,
     begun: pinion_runtime::Instant,
+    /// From when on its commit does not wait for the locks of living transactions.
+    waits_until: Option<pinion_runtime::Instant>,
     snapshot: Snapshot,
     options: TxnOptions,
     /// What it does to keys.
@@ -452,6 +458,10 @@ impl Transaction {
     pub fn rollback(self) {
         drop(self);
     }
+}
+
+fn has_passed(time: Option<pinion_runtime::Instant>) -> bool {
+    time.is_some_and(|time| pinion_runtime::now() >= time)
 }
 
 /// Whether a transaction may still commit.

@@ -52,6 +52,7 @@ struct State {
     regions: RefCell<Vec<Region>>,
     store: Cell<u64>,
     address: RefCell<String>,
+    others: RefCell<Vec<StoreRecord>>,
 }
 
 impl Fake {
@@ -199,7 +200,7 @@ impl AdminService for Fake {
     }
 
     async fn stores(&self, _: Stores) -> Result<Vec<StoreRecord>, Refusal> {
-        Ok(Vec::new())
+        Ok(self.0.others.borrow().clone())
     }
 
     async fn region(&self, FindRegion { stored_key }: FindRegion) -> Result<RegionInfo, Refusal> {
@@ -225,12 +226,16 @@ impl Fake {
 
 /// A store on a host of its own.
 fn start(simulation: &Simulation) -> (Host, Fake) {
-    let host = simulation.add_host("store");
+    start_as(simulation, 1)
+}
+
+fn start_as(simulation: &Simulation, store: u64) -> (Host, Fake) {
+    let host = simulation.add_host(&format!("store {store}"));
     let address = host.address(PORT);
     let made: Rc<RefCell<Option<Fake>>> = Rc::default();
     let slot = made.clone();
     drop(host.spawn_core(CoreId(0), async move {
-        slot.replace(Some(Fake::listen(1, address)));
+        slot.replace(Some(Fake::listen(store, address)));
         std::future::pending::<()>().await;
     }));
     simulation.run_until(Duration::from_millis(1), || made.borrow().is_some());
@@ -428,5 +433,24 @@ fn the_prewrites_of_a_transaction_take_one_call_and_its_cleanups_another() {
         assert_eq!(transaction.commit().await, Ok(Timestamp(2)));
         cluster.finish_cleanups().await.unwrap();
         assert_eq!(store.0.commands.take(), [40, 40]);
+    });
+}
+
+#[test]
+fn a_write_ends_if_two_stores_each_take_the_other_for_the_leader() {
+    run(Config::new(3), |simulation| {
+        let ((host, first), (other, second)) = (start(simulation), start_as(simulation, 2));
+        let addresses = vec![other.address(PORT).to_string()];
+        let record = StoreRecord { id: StoreId(2), addresses, ..StoreRecord::default() };
+        first.0.others.replace(vec![record]);
+        for (store, leader) in [(&first, 2), (&second, 1)] {
+            let leader = region(1, "", "", 1).peer_on(StoreId(leader));
+            store.refuse(vec![Refusal::NotLeader { region: RegionId(1), leader }; 100]);
+        }
+        simulation.block_on(async {
+            let put = connect(&host).await.put(FAMILY, b"key", b"", None).await;
+            assert!(matches!(put, Err(Error::TimedOut { .. })), "{put:?}");
+            assert!(first.came() > 1 && second.came() > 1);
+        });
     });
 }

@@ -14,6 +14,8 @@ use std::time::Duration;
 
 /// How long a call may take whose caller sets no limit.
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a single transactional call may take. A write keeps its permit beyond its connection.
+pub(crate) const CALL_TIMEOUT_MAX: Duration = Duration::from_mins(1);
 /// The answer to a call that has found no way to its leader. Nothing was done.
 pub(crate) const NO_WAY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
 

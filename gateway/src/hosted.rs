@@ -9,7 +9,7 @@
 mod holding;
 mod transaction;
 
-use crate::client::TIMEOUT;
+use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT};
 use crate::{Gateway, refusal};
 use futures_util::future::{Either, select};
 use holding::Holdings;
@@ -26,7 +26,7 @@ use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a transaction or a call may take, whatever its caller asks for.
+/// How long a transaction may take, whatever its caller asks for.
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 
 /// What the calls of one connection share.
@@ -56,6 +56,7 @@ impl Host for Session {
     }
 
     fn call(&self, call: Single, timeout: Option<Duration>) -> Promise {
+        let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let (session, deadline) = (self.0.clone(), deadline_after(timeout));
         let (responder, promise) = Responder::new();
         match call {
@@ -97,7 +98,7 @@ impl Shared {
         self.holdings.check_size(bytes)?;
         let _permit = forwarding::admit(&self.shard, bytes)?;
         let cluster = self.cluster(deadline).await?;
-        let written = cluster.write_all(mutations, deadline.since(now())).await;
+        let written = cluster.write_all(mutations, deadline.since(now()), TIMEOUT).await;
         written.map(Reply::Committed).map_err(refusal::of_hosted)
     }
 

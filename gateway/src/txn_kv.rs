@@ -1,6 +1,6 @@
 //! Forwarding a call of `TxnKv`.
 
-use crate::client::TIMEOUT;
+use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT};
 use crate::{Gateway, refusal};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::{Answer, Call, Method};
@@ -22,12 +22,23 @@ const ENVELOPE_BYTES: usize = 512;
 
 type Outcome<'a, T> = LocalBoxFuture<'a, Result<T, Error>>;
 
+/// When a call ends, and when its waiting for locks does.
+#[derive(Clone, Copy)]
+pub(crate) struct Deadlines {
+    call: Instant,
+    locks: Instant,
+}
+
 /// How a command is forwarded.
 pub(crate) trait Command: TxnCommand {
     const KIND: Relayed;
 
     /// Does the command for keys of several regions, if it can be divided.
-    fn over_regions<'a>(&'a self, _: &'a Cluster, _: Instant) -> Option<Outcome<'a, Self::Answer>> {
+    fn over_regions<'a>(
+        &'a self,
+        _: &'a Cluster,
+        _: Deadlines,
+    ) -> Option<Outcome<'a, Self::Answer>> {
         None
     }
 }
@@ -50,11 +61,11 @@ impl Command for GetKeys {
     fn over_regions<'a>(
         &'a self,
         cluster: &'a Cluster,
-        deadline: Instant,
+        deadlines: Deadlines,
     ) -> Option<Outcome<'a, Self::Answer>> {
         Some(Box::pin(async move {
             let snapshot = cluster.snapshot(self.read_ts.map_or(At::Now, At::Timestamp)).await?;
-            snapshot.with_deadline(deadline).versions(&self.keys).await
+            snapshot.with_deadline(deadlines.call).versions(&self.keys).await
         }))
     }
 }
@@ -65,9 +76,10 @@ impl Command for AtomicWrite {
     fn over_regions<'a>(
         &'a self,
         cluster: &'a Cluster,
-        deadline: Instant,
+        deadlines: Deadlines,
     ) -> Option<Outcome<'a, Self::Answer>> {
-        Some(Box::pin(cluster.write_all(&self.mutations, deadline.since(now()))))
+        let [timeout, lock_wait] = [deadlines.call, deadlines.locks].map(|it| it.since(now()));
+        Some(Box::pin(cluster.write_all(&self.mutations, timeout, lock_wait)))
     }
 }
 
@@ -86,14 +98,16 @@ where
             let bytes = call.size_bytes() + ENVELOPE_BYTES;
             refusal::check_size(bytes, self.message_bytes_max)?;
             let has_timeout = call.header.timeout.is_some();
-            let deadline = now() + call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
+            let timeout = call.header.timeout.unwrap_or(TIMEOUT + call.header.lock_wait);
+            let deadline = now() + timeout.min(CALL_TIMEOUT_MAX);
+            let deadlines = Deadlines { call: deadline, locks: now() + call.header.lock_wait };
             let cluster = self.client.get(&shard, Some(deadline)).await?;
             let permit = forwarding::admit(&shard, bytes)?;
             // In a task: a commit must end even if its connection does, or is not polled.
             let task = spawn(async move {
                 let mut outcome = cluster.relay(&mut call, C::KIND, deadline).await;
                 if let Err(Error::Refused(Refusal::KeyNotInRegion { .. })) = outcome
-                    && let Some(divided) = call.command.over_regions(&cluster, deadline)
+                    && let Some(divided) = call.command.over_regions(&cluster, deadlines)
                 {
                     outcome = divided.await;
                 }

@@ -221,6 +221,8 @@ async def test_bad_reads_and_writes_are_refused(cluster, keys):
     assert kind(await begin(txn).get(keys[:1] * 257)) == "tooLarge"
     assert kind(await txn.get(keys=keys, readTs=2**63)) == "fromFuture"
     assert kind(await txn.atomicWrite(mutations=[])) == "invalidArgument"
+    for reader in txn, begin(txn):
+        assert kind(await reader.scan(start=b"b", end=b"a")) == "invalidArgument"
 
 
 @with_capnp

@@ -16,7 +16,7 @@ mod refresh;
 
 use super::mutations::condition_bytes;
 use super::region::Part;
-use super::{Transaction, is_alive};
+use super::{Transaction, has_passed, is_alive};
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -102,7 +102,11 @@ impl Transaction {
         }
         let cluster = self.snapshot.cluster();
         let observed_ts = match self.options.strict {
-            true => cluster.timestamp().await?,
+            true => {
+                let Retry { deadline, timeout: after, .. } = self.snapshot.retry();
+                let issued = cluster.known.watch.until(deadline, cluster.timestamp()).await;
+                issued.ok_or(Error::TimedOut { after, last: ClientError::TimedOut(after) })??
+            }
             false => cluster.known.clocks.observed(),
         };
         let mutations = self.take_mutations();
@@ -306,6 +310,8 @@ impl<'a> Committing<'a> {
         header.observed_ts = self.observed_ts;
         let call = InRegion { header, command };
         let ask = async |connection: &pinion_capnp::Client| match self.path {
+            // Finding the leader may have taken all the time.
+            _ if now() >= self.retry.deadline => Err(Refusal::TimedOut.into()),
             CommitPath::OnePhase => connection.ask_txn(&call).await,
             _ => boxed(|| connection.prewrite_shared(&call)).await,
         };
@@ -405,7 +411,7 @@ impl<'a> Committing<'a> {
         let gives_way = self.has_locks() && lock.start_ts < self.transaction.start_ts;
         match is_alive {
             Ok(false) => Ok(()),
-            Ok(true) if !gives_way => {
+            Ok(true) if !gives_way && !has_passed(self.transaction.waits_until) => {
                 let waited = self.cluster.wait_for(&lock, &mut self.retry).await;
                 waited.map_err(|_| TxnRefusal::Locked(lock))
             }
@@ -440,8 +446,9 @@ impl<'a> Committing<'a> {
     async fn give_up(&mut self, keys: &[Key], refusal: TxnRefusal) -> Result<Timestamp, Error> {
         let start_ts = self.transaction.start_ts;
         let mut retry = Retry::new(Duration::from_secs(1));
+        let refused = refused_key(&refusal).filter(|key| keys.contains(key));
         // One-phase and two-phase: the primary key decides. Async: any key that is not locked.
-        for key in std::iter::once(&self.primary).chain(keys) {
+        for key in std::iter::once(&self.primary).chain(&refused).chain(keys) {
             let rollback = BatchRollback { start_ts, keys: vec![key.clone()] };
             match Box::pin(self.cluster.txn_at(key.stored(), &mut retry, &rollback)).await {
                 Ok(Ok(())) => {
@@ -475,6 +482,16 @@ impl<'a> Committing<'a> {
             start_ts: self.transaction.start_ts,
             primary: self.primary.caller_key(),
         }
+    }
+}
+
+/// The key for which a prewrite was refused, and which is therefore not locked.
+fn refused_key(refusal: &TxnRefusal) -> Option<Key> {
+    match refusal {
+        TxnRefusal::ConditionFailed(key)
+        | TxnRefusal::Conflict { key, .. }
+        | TxnRefusal::Locked(LockInfo { key, .. }) => Some(Key::new(key)),
+        _ => None,
     }
 }
 

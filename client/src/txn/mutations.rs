@@ -88,11 +88,12 @@ pub(super) fn condition_bytes(condition: Option<&Condition>) -> usize {
 
 impl Cluster {
     /// Changes keys of any regions if all conditions hold, by a transaction that reads nothing.
-    /// Returns the timestamp of the commit.
+    /// Returns the timestamp of the commit. It waits `lock_wait` for living transactions' locks.
     pub async fn write_all(
         &self,
         mutations: &[Mutation],
         timeout: Duration,
+        lock_wait: Duration,
     ) -> Result<Timestamp, Error> {
         if mutations.is_empty() {
             return Err(Refusal::invalid("there is nothing to change").into());
@@ -101,6 +102,9 @@ impl Cluster {
         let write = async |transaction: &Transaction| {
             mutations.iter().try_for_each(|mutation| transaction.mutate_blindly(mutation.clone()))
         };
-        Ok(self.run_until_committed(options, write).await?.1)
+        Ok(self
+            .run_until_committed(options, Some(pinion_runtime::now() + lock_wait), write)
+            .await?
+            .1)
     }
 }

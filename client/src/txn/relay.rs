@@ -75,7 +75,7 @@ impl Cluster {
         }
     }
 
-    /// Removes a lock, or waits a little for it. Returns whether the call has time for another try.
+    /// Removes a dead lock, and pauses. Returns whether the call has time for another try.
     fn may_try_again<'a>(
         &'a self,
         lock: &'a LockInfo,
@@ -85,9 +85,11 @@ impl Cluster {
         Box::pin(async move {
             let fate = self.known.watch.until(retry.deadline, self.get_past(lock, None, retry));
             match fate.await {
-                Some(Ok(fate)) if !is_alive(fate) => now() < retry.deadline,
-                Some(Ok(_)) => now() < waits_until && self.wait_for(lock, retry).await.is_ok(),
-                Some(Err(_)) | None => false,
+                // A dead lock may still be there, so there is a pause after it too.
+                Some(Ok(fate)) if !is_alive(fate) || now() < waits_until => {
+                    self.wait_for(lock, retry).await.is_ok()
+                }
+                _ => false,
             }
         })
     }

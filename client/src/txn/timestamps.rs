@@ -70,6 +70,8 @@ impl Clocks {
         let mut unsent = self.unsent.borrow_mut();
         let is_open = |last: &Rc<Question>| last.count.get() + count <= TIMESTAMPS_MAX;
         if !unsent.back().is_some_and(is_open) {
+            // All callers of a question may have given up while the oracle was away.
+            unsent.retain(|question| Rc::strong_count(question) > 1);
             unsent.push_back(Rc::default());
         }
         let question = unsent.back().expect("there is one now").clone();
@@ -131,5 +133,18 @@ impl Cluster {
         let last = Timestamp(issued.first.0 + u64::from(count) - 1);
         self.known.clocks.issued.set(self.known.clocks.issued.get().max(last));
         Ok(issued)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn questions_without_callers_do_not_pile_up() {
+        let clocks = Clocks::default();
+        let _waiting = clocks.join_question(TIMESTAMPS_MAX);
+        (0..10).for_each(|_| drop(clocks.join_question(TIMESTAMPS_MAX)));
+        assert_eq!(clocks.unsent.borrow().len(), 2);
     }
 }

@@ -10,15 +10,21 @@ use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{GetKeys, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand};
 use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
+use pinion_runtime::time::timeout;
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, Heartbeat, Prewrite,
 };
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Room for an answer whose size is not known yet. Too small: more large answers arrive at once
 /// than the connection may hold, and it ends. Too large: few reads of a connection are under way.
 const ANSWER_BYTES_EXPECTED: usize = 16 << 10;
+
+/// How long a store that stops goes on serving its own forwarded calls, and how often it looks.
+const CLOSE_MAX: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 /// Does calls without a context wherever their regions are led. The core owns it, so it must not
 /// keep the [`Shard`] beyond a call.
@@ -62,12 +68,31 @@ pub struct Permit {
 
 /// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.
 pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
-    if shard.0.shutdown.is_draining() {
+    if shard.0.forwarding.is_closed.get() {
         return Err(Refusal::ShuttingDown);
     }
     let admitted = shard.0.forwarding.admission.admit(bytes.min(bytes_max(shard)));
     let admitted = admitted.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
     Ok(Permit { _admitted: admitted, _under_way: shard.0.calls_of_others.enter() })
+}
+
+/// Refuses further forwarded calls on all cores, and waits for those in progress. They may need
+/// regions that this core could not hand over, so it must still serve.
+pub(crate) async fn close(shard: &Shard) {
+    let close_core = async |shard: Shard| {
+        shard.0.forwarding.is_closed.set(true);
+        while shard.0.forwarding.admission.calls() > 0 {
+            pinion_runtime::sleep(LOOK_EVERY).await;
+        }
+    };
+    let close_all = async {
+        close_core(shard.clone()).await;
+        for core in shard.other_cores() {
+            // A core that does not answer has stopped.
+            let _ = shard.call_at_once(core, close_core).await;
+        }
+    };
+    timeout(CLOSE_MAX, close_all).await;
 }
 
 /// Bytes of a core's forwarded calls at most.
@@ -93,6 +118,7 @@ pub(crate) struct Forwarding {
     /// each other would refuse them all.
     admission: Rc<Admission>,
     bytes_max: usize,
+    is_closed: Cell<bool>,
 }
 
 impl Forwarding {
@@ -100,7 +126,7 @@ impl Forwarding {
     pub(crate) fn new(own: AdmissionLimits) -> Self {
         let bytes_max = own.bytes_max / 2;
         let admission = Admission::new(AdmissionLimits { bytes_max, ..own });
-        Self { forwarder: OnceCell::new(), admission, bytes_max }
+        Self { forwarder: OnceCell::new(), admission, bytes_max, is_closed: Cell::new(false) }
     }
 
     pub(crate) fn forwarder(&self) -> Option<&(dyn Forwarder + 'static)> {

@@ -5,8 +5,8 @@
 //! A write in progress needs messages from other stores. They may arrive at any core, and may need
 //! a new connection. So every core listens until no core has a call in progress.
 
-use crate::core::Shard;
 use crate::core::shutdown::Phase;
+use crate::core::{Shard, forwarding};
 use crate::error::ShardError;
 use futures_util::future::LocalBoxFuture;
 use pinion_runtime::time::timeout;
@@ -33,6 +33,7 @@ impl Shard {
         let begun = pinion_runtime::now();
         self.0.shutdown.enter(Phase::Ending);
         self.hand_over_all().await;
+        forwarding::close(self).await;
         self.0.shutdown.enter(Phase::Draining);
         timeout(DRAIN_MAX.saturating_sub(begun.elapsed()), self.until_all_cores_drained()).await;
         self.close_connections().await;

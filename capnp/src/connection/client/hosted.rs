@@ -7,6 +7,7 @@ use crate::calls::txn::hosted::{Answer, Begin, Single, Step};
 use crate::connection::methods::{PINION, PINION_HOST};
 use crate::interface::MESSAGE_WORDS;
 use capnp_rpc::rpc_capnp::payload;
+use std::cell::OnceCell;
 
 /// The interface `Txn` of a store. Clones share the connection.
 #[derive(Clone)]
@@ -19,6 +20,8 @@ pub struct RemoteHost {
 pub struct RemoteTransaction {
     /// The call `begin`. Nobody takes its answer: the steps are addressed to it.
     begun: Pending,
+    /// Why a step could not be sent. The store would commit without it, so no later one is sent.
+    unsent: OnceCell<ClientError>,
     client: Client,
 }
 
@@ -37,7 +40,7 @@ impl RemoteHost {
         let target = Target { interface: TXN, method: BEGIN, read: read_capability };
         let shared = &self.client.handle.0;
         let begun = shared.call(self.capability, target, MESSAGE_WORDS, |to| options.write(to))?;
-        Ok(RemoteTransaction { begun, client: self.client.clone() })
+        Ok(RemoteTransaction { begun, unsent: OnceCell::new(), client: self.client.clone() })
     }
 
     /// Makes a call without a transaction.
@@ -57,7 +60,11 @@ impl RemoteTransaction {
     pub fn call(&self, step: &Step) -> impl Future<Output = Result<Answer, ClientError>> + use<> {
         let (method, words) = step.method();
         let target = Target { interface: TRANSACTION, method, read: read_answer::<TRANSACTION> };
-        let pending = self.begun.call(target, MESSAGE_WORDS + words, |params| step.write(params));
+        let pending = match self.unsent.get() {
+            Some(error) => Err(error.clone()),
+            None => self.begun.call(target, MESSAGE_WORDS + words, |params| step.write(params)),
+        };
+        let pending = pending.map_err(|error| self.unsent.get_or_init(|| error).clone());
         let client = self.client.clone();
         async move { answer(client.wait(pending?).await?) }
     }

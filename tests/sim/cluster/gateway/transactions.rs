@@ -8,6 +8,7 @@ use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step, TRANSACTIONS_MAX};
 use pinion_capnp::txn::{GetKeys, Header, InRegion, RefreshKeys, ScanKeys};
 use pinion_client::{At, Condition, Refusal, Timestamp, TxnRefusal, Zone};
+use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
 use pinion_txn::command::{AtomicWrite, CommitPath, Prewrite};
 use pinion_txn::{Change, Key, Mutation};
@@ -222,6 +223,9 @@ fn pages_with_own_writes_agree_with_a_map() {
                 is_reverse: round % 2 == 0,
                 keys_only: false,
             };
+            if !scan.end.is_empty() && scan.start > scan.end {
+                std::mem::swap(&mut scan.start, &mut scan.end);
+            }
             let mut expected = Vec::from_iter(model.clone());
             expected
                 .retain(|(key, _)| *key >= scan.start && (scan.end.is_empty() || *key < scan.end));
@@ -265,6 +269,8 @@ fn every_store_answers_calls_of_txn_kv_and_removes_dead_locks() {
             store.ask_txn(&lock).await.unwrap().unwrap();
             let mut write = plain(AtomicWrite { observed_ts, mutations: vec![put("a", "")] });
             assert!(matches!(store.ask_txn(&write).await, Ok(Err(TxnRefusal::Locked(_)))));
+            let over_two = plain(AtomicWrite { observed_ts, mutations: mutations.clone() });
+            assert!(matches!(store.ask_txn(&over_two).await, Ok(Err(TxnRefusal::Locked(_)))));
             write.header.lock_wait = WITHIN;
             store.ask_txn(&write).await.unwrap().unwrap();
 
@@ -279,5 +285,56 @@ fn every_store_answers_calls_of_txn_kv_and_removes_dead_locks() {
             let refused = refusal(store.ask_txn(&plain(range)).await);
             assert!(matches!(refused, Refusal::KeyNotInRegion { .. }));
         }
+    });
+}
+
+#[test]
+fn a_failed_condition_behind_many_locked_keys_is_no_unknown_outcome() {
+    with_host(1, async |cluster, _, host| {
+        let (far, near) = (&cluster.stores[0].host, &cluster.stores[1].host);
+        let delay = Duration::from_millis(10);
+        cluster.simulation.set_network_delay(near, far, delay..delay * 2);
+        let mut mutations: Vec<_> = (0..200).map(|it| put(&format!("a{it}"), "")).collect();
+        mutations.push(Mutation { condition: Some(Condition::Exists), ..put("c", "") });
+        let answer = host.call(Single::AtomicWrite(mutations)).await.unwrap();
+        assert_eq!(answer, Err(TxnRefusal::ConditionFailed(b"c".into())));
+    });
+}
+
+#[test]
+fn no_commit_begins_after_its_deadline() {
+    with_host(1, async |cluster, client, host| {
+        let transaction = host.begin(Begin::within(Duration::from_millis(100))).unwrap();
+        let _ = pipeline(&transaction, [Step::Write(vec![put("a", "1")])]).await;
+        let (far, near) = (&cluster.stores[0].host, &cluster.stores[1].host);
+        let delay = Duration::from_millis(120);
+        cluster.simulation.set_network_delay(near, far, delay..delay * 101 / 100);
+        assert_eq!(pipeline(&transaction, [Step::Commit]).await, [Err(Refusal::TimedOut.into())]);
+        assert_eq!(stored(client).await, "--");
+    });
+}
+
+#[test]
+fn a_lone_store_that_stops_serves_its_own_commits() {
+    run(Config::new(1), |simulation| {
+        crate::store::WITH_GATEWAYS.set(true);
+        let cluster = Cluster::start(simulation, &[2]);
+        simulation.block_on(async {
+            let client = super::connect(&cluster).await;
+            client.split_in(Zone::Transactional, &[b"b".into()]).await.unwrap();
+            let host = cluster.client(0).await.host().await.unwrap();
+            let write = async |_| loop {
+                match host.call(Single::AtomicWrite(vec![put("a", ""), put("c", "")])).await {
+                    Ok(Ok(_)) => {}
+                    end => return end,
+                }
+            };
+            let stop = async {
+                sleep(Duration::from_secs(2)).await;
+                cluster.stop(0).await;
+            };
+            let (ends, ()) = join!(join_all((0..8).map(write)), stop);
+            assert_eq!(ends, vec![Ok(Err(Refusal::ShuttingDown.into())); 8]);
+        });
     });
 }

@@ -20,7 +20,7 @@ use crate::limits::BOUND_BYTES_MAX;
 use capnp::any_pointer::{Builder, Reader};
 use capnp::traits::HasTypeId;
 use pinion_txn::command::AtomicWrite;
-use pinion_types::Timestamp;
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
 
 pub(crate) const TXN: u64 = txn::Client::TYPE_ID;
@@ -36,6 +36,9 @@ const SCAN: u16 = 1;
 pub(crate) const WRITE: u16 = 2;
 const COMMIT: u16 = 3;
 const ROLLBACK: u16 = 4;
+
+/// The usual text of `timedOut` says that a write may still be done.
+const TIMED_OUT: &str = "the time is over, and nothing was committed";
 
 impl Begin {
     pub(crate) fn read(params: Reader<'_>) -> capnp::Result<Self> {
@@ -157,7 +160,11 @@ fn read_scan(
     limits: &RequestLimits,
 ) -> Result<InRegion<ScanKeys>, DecodeError> {
     let scan = ScanKeys::read_at_any_time(params.get_as()?, limits)?;
-    let bytes = scan.command.start.len().max(scan.command.end.len());
+    let ScanKeys { start, end, .. } = &scan.command;
+    if !end.is_empty() && start > end {
+        return Err(Refusal::invalid("the range's start is after its end").into());
+    }
+    let bytes = start.len().max(end.len());
     if bytes > BOUND_BYTES_MAX {
         return Err(too_large("the bytes of a range's bound", BOUND_BYTES_MAX, bytes).into());
     }
@@ -211,13 +218,15 @@ impl Results {
                     Self::Commit => results.init_as::<commit_answer::Builder<'_>>().init_error(),
                 };
                 error.set_retryable(is_retryable(refusal));
-                error.set_message(match refusal {
-                    pinion_types::TxnRefusal::Store(crate::Refusal::TimedOut) => {
-                        "the time is over, and nothing was committed".to_owned()
-                    }
-                    refusal => refusal.to_string(),
-                });
-                write_txn_error(error, refusal);
+                if *refusal == TxnRefusal::Store(Refusal::TimedOut) {
+                    error.set_message(TIMED_OUT);
+                    let mut error = error.init_store();
+                    error.set_message(TIMED_OUT);
+                    error.set_timed_out(());
+                } else {
+                    error.set_message(refusal.to_string());
+                    write_txn_error(error, refusal);
+                }
             }
         }
         message
