@@ -4,7 +4,7 @@
 //! between, except on the portable machine where the file system has no direct I/O. Metadata work
 //! (links, listings, removals) runs on a helper thread, never on the core's own.
 
-use crate::dispatch::{dispatch, per_machine};
+use crate::dispatch::{Machine, dispatch, per_machine};
 use crate::os;
 #[cfg(feature = "sim")]
 use crate::sim::fs as simulated;
@@ -37,6 +37,24 @@ impl Buffer {
         let mut buffer = Self::new(len);
         buffer.fill(0);
         buffer
+    }
+
+    /// The same bytes in memory of this thread's machine. A buffer that was made outside the core
+    /// may be another machine's, and is then copied.
+    fn on_this_machine(self) -> Self {
+        let maker = match self.0 {
+            #[cfg(feature = "glommio")]
+            Memory::Glommio(_) => Machine::Glommio,
+            Memory::Portable(_) => Machine::Portable,
+            #[cfg(feature = "sim")]
+            Memory::Simulated(_) => Machine::Simulated,
+        };
+        if maker == Machine::current() {
+            return self;
+        }
+        let mut copy = Self::new(self.len());
+        copy.copy_from_slice(&self);
+        copy
     }
 }
 
@@ -175,6 +193,7 @@ impl File {
             offset.is_multiple_of(ALIGNMENT as u64),
             "direct writes begin on a block, not at {offset}"
         );
+        let buffer = buffer.on_this_machine();
         dispatch! { Handle, &self.0;
             real(file) => Ok(Buffer(file.write_at(buffer.0.into(), offset).await?.into())),
             simulated(file) => {

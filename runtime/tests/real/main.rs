@@ -33,6 +33,7 @@ use std::time::Duration;
 
 on_both_machines! {
     a_file_gives_back_what_was_written,
+    a_buffer_that_was_made_outside_the_core_is_written,
     a_large_file_that_is_removed_keeps_its_other_names,
     cores_talk_by_mailbox,
     a_port_has_one_listener,
@@ -63,6 +64,21 @@ fn a_file_gives_back_what_was_written(io: Io) {
         let names: Vec<_> =
             fs::read_dir(&dir).await.unwrap().into_iter().map(|entry| entry.name).collect();
         assert_eq!(names, ["f", "g"]);
+    })
+    .unwrap();
+}
+
+fn a_buffer_that_was_made_outside_the_core_is_written(io: Io) {
+    let path = scratch(io, "outside").join("f");
+    let of_other_core = Io::Portable.block_on(async { Buffer::zeroed(ALIGNMENT) }).unwrap();
+    let buffers = [Buffer::zeroed(ALIGNMENT), of_other_core];
+    io.block_on(async move {
+        let file = OpenOptions::write().create_new().open(path).await.unwrap();
+        for (mut buffer, byte) in buffers.into_iter().zip([7, 8]) {
+            buffer[100] = byte;
+            assert_eq!(file.write_at(buffer, 0).await.unwrap()[100], byte);
+            assert_eq!(file.read_at(99, 3).await.unwrap()[..], [0, byte, 0]);
+        }
     })
     .unwrap();
 }
