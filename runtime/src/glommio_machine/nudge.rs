@@ -6,7 +6,6 @@
 //! ends the wait in the kernel. The signal does nothing else.
 
 use std::io;
-use std::mem::MaybeUninit;
 use std::ptr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -40,7 +39,6 @@ impl Started {
 impl Nudge {
     /// Nudges the thread that calls this.
     pub(super) fn this_thread() -> io::Result<Self> {
-        handle_signal()?;
         let started = Arc::new(AtomicBool::new(false));
         // SAFETY: it has no requirements.
         let target = unsafe { libc::pthread_self() };
@@ -51,6 +49,7 @@ impl Nudge {
                 if is_over.load(Ordering::Acquire) {
                     return;
                 }
+                handle_next_signal();
                 // SAFETY: the thread is there, because it waits for this one before it ends
                 // (`drop`).
                 unsafe { libc::pthread_kill(target, SIGNAL) };
@@ -76,16 +75,35 @@ impl Drop for Nudge {
     }
 }
 
-/// A handler that does nothing: a signal that is ignored ends no wait.
-fn handle_signal() -> io::Result<()> {
+/// Sets a handler that does nothing, because a signal that is ignored ends no wait. The process may
+/// be a user's: its own handler stays, and the kernel removes ours when it delivers the signal.
+fn handle_next_signal() {
     extern "C" fn nothing(_: libc::c_int) {}
-    let mut action = MaybeUninit::<libc::sigaction>::zeroed();
-    // SAFETY: zeros are a valid `sigaction`; without SA_RESTART, so that the wait ends. The handler
-    // touches nothing.
-    let set = unsafe {
-        (*action.as_mut_ptr()).sa_sigaction =
-            nothing as extern "C" fn(libc::c_int) as libc::sighandler_t;
-        libc::sigaction(SIGNAL, action.as_ptr(), ptr::null_mut())
-    };
-    if set == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+    // SAFETY: zeros are a valid `sigaction`, and the handler touches nothing. The calls fail only
+    // for an invalid signal or address.
+    unsafe {
+        let mut action: libc::sigaction = std::mem::zeroed();
+        libc::sigaction(SIGNAL, ptr::null(), &raw mut action);
+        if matches!(action.sa_sigaction, libc::SIG_DFL | libc::SIG_IGN) {
+            action.sa_sigaction = nothing as extern "C" fn(libc::c_int) as libc::sighandler_t;
+            // Without SA_RESTART, so that the wait ends.
+            action.sa_flags = libc::SA_RESETHAND;
+            libc::sigaction(SIGNAL, &raw const action, ptr::null_mut());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_wait_is_ended_until_the_executor_has_started() {
+        let _nudge = Nudge::this_thread().unwrap();
+        for _ in 0..3 {
+            // SAFETY: the call gets no descriptors, and only waits.
+            assert_eq!(unsafe { libc::poll(ptr::null_mut(), 0, 60_000) }, -1);
+            assert_eq!(io::Error::last_os_error().kind(), io::ErrorKind::Interrupted);
+        }
+    }
 }
