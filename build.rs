@@ -1,10 +1,7 @@
 //! Links the binaries so that each core has one ring.
 
-#[path = "runtime/link.rs"]
-mod link;
-
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");
-    println!("cargo:rerun-if-changed=runtime/link.rs");
-    link::with_one_ring("bins");
+    let one_ring = std::env::var("DEP_PINION_RUNTIME_ONE_RING").expect("pinion-runtime sets it");
+    println!("cargo:rustc-link-arg-bins={one_ring}");
 }

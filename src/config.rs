@@ -337,7 +337,8 @@ pub(crate) enum LogFormat {
 /// How the cores do their input and output.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Io {
+#[non_exhaustive]
+pub enum Io {
     /// io_uring, or `portable` where the kernel refuses it.
     #[default]
     Auto,

@@ -4,7 +4,8 @@
 //! - [`plan`]: settings made into what each core gets;
 //! - [`purger`]: returns freed memory to the operating system;
 //! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
-//! - [`mod@run`]: the cores' life: start, ready, stop.
+//! - [`mod@run`]: the cores' life: start, ready, stop;
+//! - [`temporary`]: a store on a thread, in a directory that goes with it.
 
 pub(crate) mod data_dir;
 mod metrics;
@@ -12,5 +13,7 @@ mod plan;
 mod purger;
 mod run;
 mod status;
+mod temporary;
 
-pub(crate) use run::{Announce, found, run};
+pub(crate) use run::{Process, found, run};
+pub(crate) use temporary::TemporaryStore;

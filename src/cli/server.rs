@@ -1,6 +1,7 @@
 //! Options of the modes that have to do with a store on this machine.
 
 use super::raw::{Output, family};
+use crate::config::size::Size;
 use crate::config::{Io, LogFormat};
 use clap::{Args, Subcommand};
 use pinion_types::ColumnFamily;
@@ -79,6 +80,14 @@ pub(crate) struct DemoArguments {
     /// How the cores do their input and output.
     #[arg(long, env = "PINION_IO", value_enum, value_name = "KIND")]
     pub(crate) io: Option<Io>,
+    /// The port of the first store's core 0; the other cores and stores take the ports after it.
+    /// 0 picks free ports. By default 20160, or free ports if that is taken.
+    #[arg(long, value_name = "PORT")]
+    pub(crate) port: Option<u16>,
+    /// How much memory each store may take: 512M, say. By default the stores share a quarter of
+    /// the machine's.
+    #[arg(long, value_name = "SIZE")]
+    pub(crate) memory: Option<Size>,
     /// Stops when the process that started it ends.
     #[arg(long, hide = true)]
     pub(crate) end_with_parent: bool,

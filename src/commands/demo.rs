@@ -4,20 +4,16 @@
 use crate::cli::exit;
 use crate::cli::server::DemoArguments;
 use crate::config::size::Size;
-use crate::config::{Config, Cpus, LogFormat, LogLevel, processors};
-use crate::{logging, server};
-use anyhow::Context as _;
+use crate::config::{Config, LogFormat, LogLevel, processors};
+use crate::logging;
+use crate::server::{Process, TemporaryStore};
+use anyhow::{Context as _, ensure};
 use futures_util::FutureExt as _;
-use futures_util::future::{Shared, select};
+use futures_util::future::select;
 use pinion_runtime::mailbox::oneshot;
-use std::future::Future;
 use std::io::Write as _;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
-use std::pin::Pin;
 use std::process::ExitCode;
-use std::sync::mpsc;
-use std::thread::JoinHandle;
 use std::time::Duration;
 
 /// Stores of a demo at most.
@@ -26,16 +22,13 @@ const STORES_MAX: u16 = 5;
 /// How often it is looked whether a store has ended by itself.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 
-/// What all stores of the process wait for.
-type Stop = Shared<Pin<Box<dyn Future<Output = &'static str> + Send>>>;
-
 /// Runs the mode.
 pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
     if !(1..=STORES_MAX).contains(&arguments.stores) {
         eprintln!("pinion: --stores {}: a demo has 1 to {STORES_MAX} stores", arguments.stores);
         return Ok(ExitCode::from(exit::USAGE));
     }
-    if let Err(error) = config(arguments, 0, Path::new("."), None).checked() {
+    if let Err(error) = check(arguments) {
         eprintln!("pinion: {error:#}");
         return Ok(ExitCode::from(exit::USAGE));
     }
@@ -58,51 +51,59 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
 
     let (mut stores, mut addresses) = (Vec::new(), Vec::new());
     for number in 0..arguments.stores {
-        let store = Store::start(arguments, number, addresses.first().copied(), stop.clone())?;
-        // A store that ends instead was stopped, or says at its end what is wrong.
-        let ready = store.ready.recv();
+        let config = config(arguments, number, addresses.first().copied());
+        let prefix = format!("pinion-demo-{}-", std::process::id());
+        let directory = tempfile::TempDir::with_prefix(prefix)?;
+        let stop = Box::pin(stop.clone());
+        let (store, ready) =
+            TemporaryStore::start(config, directory, Process::Own, stop, Duration::MAX)?;
         stores.push(store);
-        match ready {
-            Ok(address) => addresses.push(address),
-            Err(mpsc::RecvError) => break,
-        }
+        // A store that ends instead was stopped, or says at its end what is wrong.
+        let Some((line, address)) = ready else { break };
+        say(&line);
+        addresses.push(address);
     }
     if addresses.len() == stores.len() {
         announce(&addresses);
         // The first that ends for a reason of its own ends the others.
-        while !stores.iter().any(|store| store.thread.is_finished()) && stop.peek().is_none() {
+        while !stores.iter().any(TemporaryStore::has_ended) && stop.peek().is_none() {
             std::thread::park_timeout(LOOK_EVERY);
         }
     }
     drop(cancel);
-    let ended: Vec<_> = stores.into_iter().map(Store::end).collect();
-    ended.into_iter().collect::<anyhow::Result<()>>()?;
+    TemporaryStore::end_all(stores).context("a store of the demo")?;
     Ok(ExitCode::SUCCESS)
 }
 
+/// Checks the settings, and that the ports which `--port` asks for exist and are free.
+fn check(arguments: &DemoArguments) -> anyhow::Result<()> {
+    let config = config(arguments, 0, None).checked()?;
+    if let Some(port @ 1..) = arguments.port {
+        let count = config.core_count() * usize::from(arguments.stores);
+        let last = usize::from(port) + count - 1;
+        let needs = format!("--port {port}: the cores need the ports {port} to {last}");
+        ensure!(u16::try_from(last).is_ok(), "{needs}, but the highest port is 65535");
+        ensure!(
+            is_free(config.listen, count),
+            "{needs}, and one is taken or not allowed: choose another, or 0 for free ports"
+        );
+    }
+    Ok(())
+}
+
 /// The settings of a store: its part of the machine, and ports that no other store of the demo has.
-fn config(
-    arguments: &DemoArguments,
-    number: u16,
-    directory: &Path,
-    join: Option<SocketAddr>,
-) -> Config {
+fn config(arguments: &DemoArguments, number: u16, join: Option<SocketAddr>) -> Config {
     let stores = usize::from(arguments.stores);
-    let any_port = std::net::SocketAddr::from(([127, 0, 0, 1], 0));
-    let mut config = Config {
-        data_dir: directory.to_owned(),
-        cpus: Cpus::None,
-        io: arguments.io.unwrap_or_default(),
-        status: Some(any_port),
-        ..Config::default()
-    };
-    config.join.0.extend(join.map(|address| address.to_string()));
+    let mut config = TemporaryStore::config(join);
+    config.io = arguments.io.unwrap_or_default();
     config.cores = arguments.cores.map_or((processors() / stores).max(1), usize::from);
     let memory = Size(config.memory_bytes().0 / u64::from(arguments.stores));
-    config.memory = memory.max(config.memory_min());
-    let first = usize::from(number) * config.core_count() + usize::from(config.listen.port());
+    let asked = arguments.memory.filter(|&memory| memory != Size(0));
+    config.memory = asked.unwrap_or(memory.max(config.memory_min()));
+    let port = arguments.port.unwrap_or(Config::default().listen.port());
+    let first = usize::from(number) * config.core_count() + usize::from(port);
     config.listen.set_port(u16::try_from(first).unwrap_or(0));
-    if !is_free(config.listen, config.core_count()) {
+    if port == 0 || arguments.port.is_none() && !is_free(config.listen, config.core_count()) {
         config.listen.set_port(0);
     }
     config
@@ -111,48 +112,6 @@ fn config(
 /// Prints a line. The stores go on if nobody reads it.
 fn say(line: &dyn std::fmt::Display) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
-}
-
-/// A store of the demo, on a thread of its own.
-struct Store {
-    thread: JoinHandle<anyhow::Result<()>>,
-    /// Where it listens, once it is ready.
-    ready: mpsc::Receiver<SocketAddr>,
-    directory: Temporary,
-}
-
-impl Store {
-    fn start(
-        arguments: &DemoArguments,
-        number: u16,
-        join: Option<SocketAddr>,
-        stop: Stop,
-    ) -> anyhow::Result<Self> {
-        let directory = Temporary::make()?;
-        let config = config(arguments, number, &directory.0, join);
-        if join.is_none() {
-            server::found(&config)?;
-        }
-        let (tell, ready) = mpsc::channel();
-        let announce: server::Announce = Box::new(move |ready, addresses| {
-            say(&ready);
-            // Whoever started the demo waits for this.
-            let _ = addresses.first().map(|address| tell.send(*address));
-        });
-        let thread = std::thread::Builder::new()
-            .name(format!("store-{}", number + 1))
-            .spawn(move || server::run(&config, Box::pin(stop), announce))?;
-        Ok(Self { thread, ready, directory })
-    }
-
-    /// Waits for the store's end, and removes its directory.
-    fn end(self) -> anyhow::Result<()> {
-        let ended = self.thread.join();
-        drop(self.directory);
-        ended
-            .unwrap_or_else(|_| Err(anyhow::anyhow!("a store panicked")))
-            .context("a store of the demo")
-    }
 }
 
 fn announce(addresses: &[SocketAddr]) {
@@ -217,34 +176,23 @@ fn is_free(first: SocketAddr, cores: usize) -> bool {
     })
 }
 
-/// A directory that is removed when this is dropped.
-struct Temporary(PathBuf);
-
-impl Temporary {
-    #[expect(clippy::disallowed_methods, reason = "no core runs yet")]
-    fn make() -> std::io::Result<Self> {
-        let name = format!("pinion-demo-{}-{:x}", std::process::id(), pinion_runtime::random_u64());
-        let path = std::env::temp_dir().join(name);
-        std::fs::create_dir_all(&path)?;
-        Ok(Self(path))
-    }
-}
-
-impl Drop for Temporary {
-    #[expect(clippy::disallowed_methods, reason = "no core runs any more")]
-    fn drop(&mut self) {
-        let path: &Path = &self.0;
-        if let Err(error) = std::fs::remove_dir_all(path) {
-            eprintln!("pinion: {} could not be removed: {error}", path.display());
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::Cli;
+    use crate::cli::{Cli, Mode};
     use clap::Parser;
+
+    #[test]
+    fn flags_give_each_store_its_ports_and_its_memory() {
+        let third = |flags: &str| {
+            let line = format!("pinion demo --stores 3 --cores 2 {flags}");
+            let Mode::Demo(arguments) = Cli::parse_from(line.split(' ')).mode else { panic!() };
+            let config = config(&arguments, 2, None);
+            (config.listen.port(), config.memory)
+        };
+        assert_eq!(third("--port 7000 --memory 200M"), (7004, Size(200 << 20)));
+        assert_eq!(third("--port 0 --memory 1G"), (0, Size(1 << 30)));
+    }
 
     #[test]
     fn commands_to_paste_are_commands() {

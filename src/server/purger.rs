@@ -7,6 +7,7 @@
 //! While the store starts, freed pages are purged at once. Otherwise objects that stay would land
 //! in the pages of the start's buffers, and keep megabytes of them resident.
 
+use mimalloc as _;
 use std::convert::Infallible;
 use std::ffi::{c_int, c_long};
 use std::io;

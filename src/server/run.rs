@@ -40,6 +40,15 @@ pub(crate) type Announce = Box<dyn FnOnce(&str, &[SocketAddr]) + Send>;
 /// Resolves when the process is asked to stop.
 pub(crate) type StopSignal = Pin<Box<dyn Future<Output = &'static str> + Send>>;
 
+/// Whose process a store runs in.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Process {
+    /// That of the program `pinion`.
+    Own,
+    /// A user's. The store leaves its allocator alone, and never ends it.
+    Foreign,
+}
+
 /// What the cores tell each other about the process.
 enum Control {
     /// To core 0: this core listens, or why not.
@@ -62,7 +71,7 @@ struct CoreKit {
     control: (Sender<Control>, Receiver<Control>),
     access: Access,
     /// Core 0's: it says when the store is ready, and stops the others.
-    first: Option<(StopSignal, Announce)>,
+    first: Option<(Process, StopSignal, Announce)>,
 }
 
 /// The ways in which a core is reached once the store has started.
@@ -84,13 +93,19 @@ pub(crate) fn found(config: &Config) -> Result<u64> {
 }
 
 /// Runs the store until it is told to stop. Settings are checked already.
-pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Result<()> {
+pub(crate) fn run(
+    config: &Config,
+    process: Process,
+    stop: StopSignal,
+    announce: Announce,
+) -> Result<()> {
     machine::allow_ticker(config.ticker);
     let machine_config = plan::machine(config);
     let io = plan::io(config, &machine_config)?;
     plan::warn_of_memory(config);
     let lock = io.block_on(take_directory(config.clone()))??;
-    let _purger = Purger::start().context("cannot start a thread")?;
+    let purger = (process == Process::Own).then(Purger::start);
+    let _purger = purger.transpose().context("cannot start a thread")?;
     if !config.listen.ip().is_loopback() {
         log::warn!(
             "listening on {}: there is no authentication, so whoever reaches this address reads \
@@ -114,7 +129,7 @@ pub(crate) fn run(config: &Config, stop: StopSignal, announce: Announce) -> Resu
     let status = StatusPort::open(config.status_address(), cores, open_files_max);
     let access =
         || Access { places: places.clone(), reporter: status.as_ref().map(StatusPort::reporter) };
-    let mut first = Some((stop, announce));
+    let mut first = Some((process, stop, announce));
     let kits = ports(cores).into_iter().zip(mailbox::mesh(cores, 2 * cores + 2));
     let kit = |(port, control)| CoreKit { port, control, access: access(), first: first.take() };
     let kits: Vec<_> = kits.map(kit).map(Some).collect();
@@ -159,7 +174,9 @@ async fn take_directory(config: Config) -> Result<DirLock> {
 /// One core's life.
 async fn run_core(config: Config, core: CoreId, mut kit: CoreKit) -> Result<()> {
     match kit.first.take() {
-        Some((stop, announce)) => run_first_core(config, kit, stop, announce).await,
+        Some((process, stop, announce)) => {
+            run_first_core(config, kit, process, stop, announce).await
+        }
         None => run_other_core(config, core, kit).await,
     }
 }
@@ -168,6 +185,7 @@ async fn run_core(config: Config, core: CoreId, mut kit: CoreKit) -> Result<()> 
 async fn run_first_core(
     config: Config,
     kit: CoreKit,
+    process: Process,
     mut stop: StopSignal,
     announce: Announce,
 ) -> Result<()> {
@@ -183,7 +201,7 @@ async fn run_first_core(
         }
     };
     let ended = match started {
-        Ok(Some(shard)) => serve(&shard, stop, &sender, &mut receiver).await,
+        Ok(Some(shard)) => serve(&shard, process, stop, &sender, &mut receiver).await,
         Ok(None) => Ok(()),
         Err(error) => Err(error),
     };
@@ -194,6 +212,7 @@ async fn run_first_core(
 /// Lets the store serve until it is told to stop or has to, and stops it.
 async fn serve(
     shard: &Shard,
+    process: Process,
     stop: StopSignal,
     sender: &Sender<Control>,
     receiver: &mut Receiver<Control>,
@@ -201,6 +220,7 @@ async fn serve(
     let told = until_told(shard, stop, receiver).await;
     match &told {
         Ok(signal) => log::info!("stopping: {signal}"),
+        Err(error) if process == Process::Foreign => log::error!("{error:#}"),
         Err(error) => end_within(END_MAX, format!("{error:#}")),
     }
     // All at once: one that is still taking calls would send them to one that does not any more.

@@ -119,3 +119,13 @@ fn a_demo_of_three_stores_is_a_cluster() {
         assert_refused(&run(&["demo", "--stores", stores]), 2, &["1 to 5"]);
     }
 }
+
+#[test]
+fn a_demo_refuses_ports_and_memory_that_it_cannot_use() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let port = taken.local_addr().unwrap().port().to_string();
+    assert_refused(&run(&["demo", "--cores", "1", "--port", &port]), 2, &[&port, "is taken"]);
+    assert_refused(&run(&["demo", "--stores", "2", "--port", "65535"]), 2, &["highest port"]);
+    assert_refused(&run(&["demo", "--cores", "2", "--memory", "100M"]), 2, &["at least 128M"]);
+    assert_refused(&run(&["demo", "--memory", "much"]), 2, &["is not a size"]);
+}

@@ -17,6 +17,7 @@ mod copies;
 mod damage;
 mod damaged_log;
 mod demo;
+mod embedded;
 mod events;
 mod fixtures;
 mod founding;

@@ -1,9 +1,9 @@
 //! Starts: those that must be refused, each with a message that says what to do, and one that must
 //! not end by itself.
 
-mod disks;
+pub(crate) mod disks;
 mod limits;
-mod portable;
+pub(crate) mod portable;
 
 use super::process::{Log, Server, assert_refused, found, run, scratch, server, text};
 use std::io::{BufRead as _, BufReader};

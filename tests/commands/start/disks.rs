@@ -15,7 +15,7 @@ fn tool(program: &str, arguments: &[&str]) -> String {
 }
 
 /// Whether this user may mount. If not, it says that the test is skipped.
-pub(super) fn may_mount() -> bool {
+pub(crate) fn may_mount() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
         eprintln!("skipped: mounting a file system takes root");
@@ -23,7 +23,7 @@ pub(super) fn may_mount() -> bool {
     is_root
 }
 
-fn mount(kind: &str, device: &str, directory: &Path) -> Mounted {
+pub(crate) fn mount(kind: &str, device: &str, directory: &Path) -> Mounted {
     fs::create_dir(directory).unwrap();
     tool("mount", &["-t", kind, device, directory.to_str().unwrap()]);
     Mounted(directory.to_owned())

@@ -9,7 +9,7 @@ use std::process::{Command, Stdio};
 
 const FALLBACK: &str = "falling back to portable I/O";
 
-fn without_io_uring(mut command: Command) -> Command {
+pub(crate) fn without_io_uring(mut command: Command) -> Command {
     for call in [libc::SYS_io_uring_setup, libc::SYS_io_uring_enter, libc::SYS_io_uring_register] {
         refuse_system_call(&mut command, call);
     }

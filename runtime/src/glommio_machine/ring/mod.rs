@@ -3,7 +3,7 @@
 //! glommio opens two rings for operations that complete by themselves, and at each turn of its
 //! reactor it sets and cancels timers on both: a lone durable put took 15 calls of
 //! `io_uring_enter`. It has no setting for that. But its C library makes the three system calls
-//! through functions of its own, and a binary that is linked with `--wrap` for them (`link.rs`)
+//! through functions of its own, and a binary that is linked with `--wrap` for them (`build.rs`)
 //! calls the functions here instead. They give glommio rings that are only memory ([`guest`]), keep
 //! its timers themselves, and hand the rest to one ring of the kernel's ([`core_ring`]). A turn
 //! then takes one system call, and none while there is other work. Connected sockets

@@ -1,0 +1,31 @@
+//! The program `pinion`: one match over what it can be asked to do.
+
+use crate::cli::{self, Cli, Mode};
+use crate::{commands, failure};
+use clap::{CommandFactory as _, FromArgMatches as _};
+use std::process::ExitCode;
+
+/// Does what the process's arguments say. Only the binary calls this.
+pub fn run_program() -> ExitCode {
+    let matches = cli::spelling::lenient(Cli::command()).get_matches();
+    let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    run(cli.mode).unwrap_or_else(|error| failure::report(&error))
+}
+
+fn run(mode: Mode) -> anyhow::Result<ExitCode> {
+    match mode {
+        Mode::Init(arguments) => commands::init::run(&arguments),
+        Mode::Server(arguments) => commands::server::run(&arguments),
+        Mode::Demo(arguments) => commands::demo::run(&arguments),
+        Mode::Raw(arguments) => commands::raw::run(&arguments),
+        Mode::Txn(arguments) => commands::txn::run(&arguments),
+        Mode::Region(arguments) => commands::region::run(&arguments),
+        Mode::Cluster(arguments) => commands::cluster::run(&arguments),
+        Mode::Bench(arguments) => commands::bench::run(&arguments),
+        Mode::Report(arguments) => commands::report::run(&arguments),
+        Mode::Inspect(arguments) => commands::inspect::run(&arguments),
+        Mode::Config(arguments) => commands::config::run(&arguments),
+        Mode::Completions(arguments) => commands::manual::completions(&arguments),
+        Mode::Man(arguments) => commands::manual::run(&arguments),
+    }
+}
