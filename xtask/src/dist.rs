@@ -50,7 +50,8 @@ pub(crate) fn run() -> Result<()> {
     Ok(())
 }
 
-fn build() -> Result<PathBuf> {
+/// Builds the program, and returns its path.
+pub(crate) fn build() -> Result<PathBuf> {
     let compiler = Compiler::find()?;
     // Before the builds, so that a missing tool does not waste them.
     let profdata = compiler.profdata()?;

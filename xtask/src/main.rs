@@ -14,6 +14,7 @@ mod fixture;
 mod fuzz;
 mod hygiene;
 mod orphans;
+mod package;
 mod planted;
 mod python;
 mod server;
@@ -56,6 +57,8 @@ enum Task {
     Released(test::ReleasedArguments),
     /// Build the program for production, with profile-guided optimization: target/dist/pinion
     Dist,
+    /// Build the Debian package and the Python wheel, in target/packages
+    Package(package::PackageArguments),
     /// Generate Rust from the Cap'n Proto schemas, and the examples and settings in the manual
     Codegen {
         /// Only compare: fails when a checked-in file is out of date
@@ -136,6 +139,7 @@ fn run(task: Task) -> Result<()> {
         Task::Test { arguments } => test::workspace(&arguments),
         Task::Released(arguments) => test::released(&arguments),
         Task::Dist => dist::run(),
+        Task::Package(arguments) => package::run(&arguments),
         Task::Codegen { check } => codegen::run(check),
         Task::Fixture(arguments) => fixture::make(&arguments),
         Task::Sim(arguments) => test::sim(&arguments),

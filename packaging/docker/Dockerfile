@@ -1,0 +1,21 @@
+# From the root of the checkout: docker build --file packaging/docker/Dockerfile --tag pinion .
+
+FROM rust:1.95.0-bookworm AS build
+WORKDIR /src
+COPY . .
+RUN cargo build --release --locked --package pinion && strip --strip-debug target/release/pinion
+
+FROM debian:bookworm-slim
+RUN groupadd --gid 10001 pinion \
+    && useradd --uid 10001 --gid pinion --home-dir /var/lib/pinion --no-create-home pinion \
+    && install -d -o pinion -g pinion -m 0750 /var/lib/pinion
+COPY --from=build /src/target/release/pinion /usr/local/bin/
+COPY capnp/schema/*.capnp /usr/share/pinion/schema/
+COPY LICENSE /usr/share/doc/pinion/
+USER 10001:10001
+ENV PINION_DATA_DIR=/var/lib/pinion PINION_LISTEN=0.0.0.0:20160 PINION_STATUS=0.0.0.0:20180
+VOLUME /var/lib/pinion
+# Core 0, and the status pages. Core n listens n ports above core 0.
+EXPOSE 20160 20180
+ENTRYPOINT ["pinion"]
+CMD ["server"]
