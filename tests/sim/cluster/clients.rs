@@ -268,7 +268,7 @@ impl Caller {
             return;
         };
         let values = read_values(&results);
-        // Without a context the keys may be of two regions, each of which is read at its own moment.
+        // Without a context the keys may be of two regions, each read at its own moment.
         if !self.routes.had_context {
             for (key, value) in keys.into_iter().zip(values) {
                 self.record(begun, Operation::get(key), Outcome::Read(value));
