@@ -16,9 +16,8 @@ pub use snapshot::SendSnapshot;
 pub use transaction::SendTransaction;
 
 use crate::{Cluster, Error, Options};
-use futures_channel::{mpsc, oneshot};
-use futures_util::lock::Mutex;
-use futures_util::{FutureExt as _, SinkExt as _, StreamExt as _};
+use futures_channel::oneshot;
+use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_capnp::ClientError;
 use pinion_runtime::{machine, spawn};
 use std::future::{Future, poll_fn};
@@ -41,7 +40,8 @@ type Job = Box<dyn FnOnce(Cluster) -> Pin<Box<dyn Future<Output = ()>>> + Send>;
 /// A call goes on when its future is dropped: a write is not undone by that.
 #[derive(Clone)]
 pub struct Client {
-    queue: Arc<Mutex<mpsc::Sender<Job>>>,
+    /// A caller that waits for room and is not polled again holds up no other caller.
+    queue: flume::Sender<Job>,
     id: u64,
 }
 
@@ -57,15 +57,15 @@ impl Client {
     }
 
     async fn start(stores: Vec<String>, options: Options) -> Result<Self, Error> {
-        let (queue, jobs) = mpsc::channel(QUEUE_MAX);
+        let (queue, jobs) = flume::bounded(QUEUE_MAX);
         let (ready, connected) = oneshot::channel();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()
             .name(options.name.clone())
-            .spawn(move || run(stores, options, jobs, ready))
+            .spawn(move || run(stores, options, Jobs(jobs), ready))
             .map_err(failed)?;
         let id = connected.await.map_err(|_| Error::Ended)??;
-        Ok(Self { queue: Arc::new(Mutex::new(queue)), id })
+        Ok(Self { queue, id })
     }
 
     /// The same on a thread that may wait.
@@ -103,7 +103,7 @@ impl Client {
             }
             .boxed_local()
         });
-        self.queue.lock().await.send(job).await.map_err(|_| Error::Ended)?;
+        self.queue.send_async(job).await.map_err(|_| Error::Ended)?;
         let gone = || {
             ClientError::Closed("the client's thread ended while the call was under way".to_owned())
         };
@@ -160,11 +160,20 @@ pub(crate) use handles;
 #[derive(Clone, Copy)]
 pub struct Blocking<'a>(pub(crate) &'a Client);
 
+/// The thread's end of the queue. If the thread ends early, the queued calls fail.
+struct Jobs(flume::Receiver<Job>);
+
+impl Drop for Jobs {
+    fn drop(&mut self) {
+        self.0.try_iter().for_each(drop);
+    }
+}
+
 /// The client's thread: connects, then does what comes by the queue until nobody can send any more.
 fn run(
     stores: Vec<String>,
     options: Options,
-    jobs: mpsc::Receiver<Job>,
+    jobs: Jobs,
     ready: oneshot::Sender<Result<u64, Error>>,
 ) {
     let calls_max = options.calls_max.max(1);
@@ -190,7 +199,8 @@ fn run(
 }
 
 /// Does what comes by the queue, so many calls at the same time at most.
-async fn serve(cluster: &Cluster, mut jobs: mpsc::Receiver<Job>, calls_max: usize) {
+async fn serve(cluster: &Cluster, jobs: Jobs, calls_max: usize) {
+    let mut jobs = jobs.0.stream();
     let mut running = futures_util::stream::FuturesUnordered::new();
     let mut is_open = true;
     while is_open || !running.is_empty() {

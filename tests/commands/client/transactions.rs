@@ -141,3 +141,18 @@ async fn a_failed_read_is_retried_though_the_callers_error_hides_it() {
     assert_eq!(tries.into_inner(), 2);
     assert_eq!(server.txn(&["get", "k"]).stdout, b"v\n");
 }
+
+#[tokio::test]
+async fn calls_that_are_not_polled_again_hold_up_no_other_call() {
+    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let (open, gate) = pinion_runtime::mailbox::oneshot::channel::<()>();
+    let mut first = Box::pin(client.run(async |_| Ok(gate.await)));
+    assert!(futures_util::poll!(&mut first).is_pending());
+    let mut parked: Vec<_> = (0..1100).map(|_| Box::pin(client.run(async |_| Ok(())))).collect();
+    for call in &mut parked {
+        assert!(futures_util::poll!(call).is_pending());
+    }
+    drop(open);
+    let other = tokio::time::timeout(Duration::from_mins(1), client.timestamp());
+    assert!(other.await.unwrap().is_ok());
+}
