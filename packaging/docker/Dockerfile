@@ -10,7 +10,7 @@ RUN groupadd --gid 10001 pinion \
     && useradd --uid 10001 --gid pinion --home-dir /var/lib/pinion --no-create-home pinion \
     && install -d -o pinion -g pinion -m 0750 /var/lib/pinion
 COPY --from=build /src/target/release/pinion /usr/local/bin/
-COPY capnp/schema/*.capnp /usr/share/pinion/schema/
+COPY capnp/schema /usr/share/pinion/schema/
 COPY LICENSE /usr/share/doc/pinion/
 USER 10001:10001
 ENV PINION_DATA_DIR=/var/lib/pinion PINION_LISTEN=0.0.0.0:20160 PINION_STATUS=0.0.0.0:20180

@@ -29,7 +29,7 @@ pub(super) fn build(program: &Path, folder: &Path) -> Result<()> {
     tree.add_program(program)?;
     tree.add_documents(&version)?;
     tree.write("lib/systemd/system/pinion.service", &source("pinion.service")?)?;
-    for schema in git(&["ls-files", ":(glob)capnp/schema/*.capnp"])?.lines() {
+    for schema in git(&["ls-files", "capnp/schema"])?.lines() {
         let text = fs::read_to_string(workspace::root().join(schema))?;
         tree.write(&schema.replace("capnp/schema", "usr/share/pinion/schema"), &text)?;
     }
@@ -63,7 +63,8 @@ impl Tree {
     fn add_documents(&self, version: &str) -> Result<()> {
         self.write("usr/share/doc/pinion/README.Debian", &source("README.Debian")?)?;
         self.write("usr/share/doc/pinion/copyright", &copyright()?)?;
-        let entry = last_commit("  * Build of commit %h.%n%n -- %cn <%ce>  %cD")?;
+        let entry = last_commit("  * Build of commit %h.%n%n -- @MAINTAINER@  %cD")?;
+        let entry = entry.replace("@MAINTAINER@", &maintainer());
         let changes = format!("pinion ({version}) unstable; urgency=medium\n\n{entry}\n");
         self.write(CHANGELOG, &changes)?;
         self.tool("gzip", &["-9n", CHANGELOG]).map(drop)
@@ -81,7 +82,7 @@ impl Tree {
             self.write(&path, &source(script)?)?;
             fs::set_permissions(self.0.join(path), fs::Permissions::from_mode(0o755))?;
         }
-        let control = source("control")?.replace("@MAINTAINER@", &last_commit("%cn <%ce>")?);
+        let control = source("control")?.replace("@MAINTAINER@", &maintainer());
         self.write("../control", &control)?;
         let top = self.0.join("../..");
         let mut libraries = Command::new("dpkg-shlibdeps");
@@ -122,6 +123,12 @@ fn copyright() -> Result<String> {
 fn source(name: &str) -> Result<String> {
     let path = workspace::root().join("packaging/debian").join(name);
     fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+}
+
+/// The person who builds the package, from the variables that Debian's tools read.
+fn maintainer() -> String {
+    let read = |name, default: &str| std::env::var(name).unwrap_or_else(|_| default.to_owned());
+    format!("{} <{}>", read("DEBFULLNAME", "Local build"), read("DEBEMAIL", "root@localhost"))
 }
 
 fn last_commit(format: &str) -> Result<String> {
