@@ -16,10 +16,14 @@ class Effect(enum.Enum):
 
     READ = enum.auto()
     RAW_WRITE = enum.auto()
+    # A store can find a region missing after it has written the batch's other regions.
+    BATCH_WRITE = enum.auto()
     # A refusal can come after some regions were changed.
     RANGE_WRITE = enum.auto()
     COMMIT = enum.auto()
 
+
+_STOPPING = "the store is stopping; unanswered calls were not executed"
 
 _CLASSES: dict[str, type[errors.PinionError]] = {
     "batchSpansRegions": errors.BatchSpansRegionsError,
@@ -63,8 +67,10 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     return exception
 
 
-def from_exception(kind: str, message: str, effect: Effect) -> errors.PinionError:
-    """Converts an exception of Cap'n Proto, whose type is `kind`."""
+def from_exception(kind: str, reason: str, message: str, effect: Effect) -> errors.PinionError:
+    """Converts an exception of Cap'n Proto, whose type is `kind` and whose text is `reason`."""
+    if kind == "DISCONNECTED" and reason.endswith(_STOPPING):
+        return errors.UnavailableError(f"{message}: {_STOPPING}")
     if kind == "UNIMPLEMENTED":
         return errors.StoreError(f"the store is too old for this call: {message}")
     if kind == "OVERLOADED" and effect is Effect.COMMIT:
@@ -85,5 +91,7 @@ def _may_be_done(kind: str, effect: Effect) -> bool:
     if effect is Effect.RANGE_WRITE:
         return kind not in ("invalidArgument", "tooLarge")
     if kind == "timedOut":
-        return effect is Effect.RAW_WRITE
-    return kind in ("undetermined", "internal", "unknown")
+        return effect is not Effect.COMMIT
+    if kind == "regionNotFound":
+        return effect is Effect.BATCH_WRITE
+    return kind in ("undetermined", "corruption", "internal", "unknown")

@@ -153,7 +153,7 @@ class AsyncClient:
         items = pairs.items() if isinstance(pairs, Mapping) else pairs
         if per_region:
             puts = [Put(key, value) for key, value in items]
-            _values(await self.batch(puts, ttl=ttl, timeout=timeout))
+            _check_writes(await self.batch(puts, ttl=ttl, timeout=timeout))
         elif encoded := [{"key": to_bytes(key), "value": to_bytes(value)} for key, value in items]:
             request = {"pairs": encoded, "ttlMs": to_ttl_ms(ttl)}
             await self._raw("batchPut", request, Effect.RAW_WRITE, timeout)
@@ -163,7 +163,7 @@ class AsyncClient:
     ) -> None:
         """Removes raw keys of one region atomically. `per_region` is as in `batch_put`."""
         if per_region:
-            _values(await self.batch(map(Delete, to_keys(keys)), timeout=timeout))
+            _check_writes(await self.batch(map(Delete, to_keys(keys)), timeout=timeout))
         elif encoded := to_keys(keys):
             await self._raw("batchDelete", {"keys": encoded}, Effect.RAW_WRITE, timeout)
 
@@ -236,6 +236,15 @@ class AsyncClient:
     ) -> Struct:
         request, deadline = {**request, "family": self._family}, self._deadline(timeout)
         return await self._run(self._stores.call("raw", method, request, effect, deadline))
+
+
+def _check_writes(results: list[bytes | PinionError | None]) -> None:
+    """Raises one of the errors of a batch of writes. It is not retryable if a part was written."""
+    try:
+        _values(results)
+    except PinionError as error:
+        error.retryable &= None not in results
+        raise
 
 
 def _values(results: list[bytes | PinionError | None]) -> list[bytes | None]:

@@ -10,6 +10,7 @@ import asyncio
 import functools
 import itertools
 import os
+import time
 from pathlib import Path
 from typing import Any
 
@@ -23,6 +24,7 @@ from ._errors import (
     TimedOutError,
     TooLargeError,
     UnavailableError,
+    UndeterminedError,
 )
 from ._thread import spawn
 
@@ -35,8 +37,9 @@ _GRACE_SECONDS = 0.25
 _ENVELOPE_BYTES = 1024
 _ANSWER_WORDS_MAX = 2**28
 _SILENT_TICKS_MAX = 4
+_SILENT_TICKS_BEFORE_PROBE = 2
 # A store that answers so is stopping, or may be cut off from the others.
-_RETIRING_KINDS = ("shuttingDown", "notLeader", "timedOut")
+_RETIRING_KINDS = ("shuttingDown", "notLeader", "timedOut", "undetermined")
 
 
 @functools.cache
@@ -60,7 +63,9 @@ class Connection:
         self._numbers = itertools.count()
         self._message_bytes_max = 2 * _ENVELOPE_BYTES
         self._calls_in_flight = 0
+        self._callers = 0
         self._silent_ticks = 0
+        self._is_established = False
         self._is_retired = False
         self._end_reason = ""
 
@@ -77,6 +82,7 @@ class Connection:
             self.close()
             raise UnavailableError(str(limits))
         self._message_bytes_max = limits["messageBytesMax"]
+        self._is_established = True
 
     def is_usable(self) -> bool:
         """Returns whether new calls and transactions should use this connection."""
@@ -121,10 +127,18 @@ class Connection:
         if deadline.seconds_left() <= 0:
             raise TimedOutError("the deadline has passed")
         sent = self.send(target, method, request, effect)
-        await asyncio.wait([sent], timeout=deadline.seconds_left() + _GRACE_SECONDS)
+        sent_at = time.monotonic()
+        self._callers += 1
+        try:
+            await asyncio.wait([sent], timeout=deadline.seconds_left() + _GRACE_SECONDS)
+        finally:
+            self._callers -= 1
         if not sent.done():
+            self._is_retired = True
             raise unanswered(TimedOutError(f"{self._name} did not answer in time"), effect)
         answer = sent.result()
+        is_late = deadline.is_near() or time.monotonic() - sent_at > self._failover_after
+        self._is_retired |= any(_retires(error, is_late) for error in _errors_in(answer))
         if isinstance(answer, PinionError):
             raise answer
         return answer
@@ -165,7 +179,7 @@ class Connection:
             if error.type == "DISCONNECTED":
                 self.close("the connection was lost")
             message = f"{self._name}: {self._end_reason or error.description}"
-            return from_exception(error.type, message, effect)
+            return from_exception(error.type, error.description, message, effect)
         finally:
             promise.cancel()
             self._calls_in_flight -= 1
@@ -173,23 +187,59 @@ class Connection:
         if "error" not in answer:
             return answer
         refusal = from_error(answer["error"], effect)
-        self._is_retired |= refusal.kind in _RETIRING_KINDS
+        # The caller may have been cancelled.
+        self._is_retired |= _retires(refusal, is_late=False)
         return refusal
+
+    async def _probe(self) -> bool:
+        """Returns whether the store answers on a second connection."""
+        second = Connection(*self._address, self._failover_after)
+        try:
+            await second.open()
+        except UnavailableError:
+            return False
+        second.close()
+        return True
 
     async def _watch(self, rpc: Any) -> None:
         """Closes the connection when it is lost, silent, or retired and unused."""
         lost = rpc.on_disconnect()
+        probe: asyncio.Task[bool] | None = None
         while self._is_open():
             # Ticks are counted, so that a pause of this process is not blamed on the store.
             await asyncio.wait([lost], timeout=self._failover_after / _SILENT_TICKS_MAX)
             if lost.done() or not self._is_open():
                 self.close("the connection was lost")
+            elif self._is_retired and not self._callers and not self._transactions:
+                self.close()
             elif self._silent_ticks == _SILENT_TICKS_MAX:
-                self.close(f"no answer for {self._failover_after} s")
+                if probe and probe.done() and probe.result():
+                    # The calls in flight may still be answered, but new ones would not be read.
+                    self._is_retired = True
+                    self._silent_ticks = 0
+                else:
+                    self.close(f"no answer for {self._failover_after} s")
             elif self._calls_in_flight:
                 self._silent_ticks += 1
                 # A store answers this even while other calls wait for a lock or a leader.
                 self.send("pinion", "limits", {}, Effect.READ)
-            elif self._is_retired and not self._transactions:
-                self.close()
+                # A store does not read the ping if the connection has too much in flight.
+                if self._silent_ticks == _SILENT_TICKS_BEFORE_PROBE and self._is_established:
+                    probe = spawn(self._probe())
         await asyncio.wait([lost])
+
+
+def _errors_in(answer: Struct | PinionError) -> list[PinionError]:
+    """Returns a call's error, or the errors among a batch's results."""
+    if isinstance(answer, PinionError):
+        return [answer]
+    results = answer.get("results", [])
+    return [from_error(result["error"], Effect.READ) for result in results if "error" in result]
+
+
+def _retires(error: PinionError, is_late: bool) -> bool:
+    """Returns whether later calls should go to the next store after this error."""
+    if error.kind in _RETIRING_KINDS or isinstance(error, UndeterminedError):
+        return True
+    # A prompt `serverBusy` means load. A late one may mean that the store reaches no leader.
+    return is_late and isinstance(error, UnavailableError)

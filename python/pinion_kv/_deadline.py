@@ -37,6 +37,10 @@ class Deadline:
         """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""
         return min(max(math.ceil(self.seconds_left() * 1000), 1), _TIMEOUT_MS_MAX)
 
+    def is_near(self) -> bool:
+        """Returns whether the next `back_off` may find no time for another try."""
+        return self.seconds_left() < self._pause + 2 * _TRY_SECONDS_MIN
+
     async def back_off(self) -> bool:
         """Pauses before the next try. Returns False if there is no time for one."""
         pause = random.uniform(self._pause / 2, self._pause)

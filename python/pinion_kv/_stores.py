@@ -74,10 +74,10 @@ class Stores:
         pending = dict(enumerate(operations))
         while pending:
             request = {"operations": list(pending.values())}
+            only_reads = all("get" in operation for operation in pending.values())
+            effect = Effect.READ if only_reads else Effect.BATCH_WRITE
             try:
-                answer = await self.call(
-                    "raw", "batch", request, _effect(pending.values()), deadline
-                )
+                answer = await self.call("raw", "batch", request, effect, deadline)
             except PinionError as error:
                 if not results:
                     raise
@@ -85,7 +85,7 @@ class Stores:
                 break
             for index, result in zip(list(pending), answer["results"], strict=True):
                 if "error" in result:
-                    refusal = from_error(result["error"], _effect([pending[index]]))
+                    refusal = from_error(result["error"], _effect(pending[index]))
                     results[index] = refusal
                     if refusal.retryable:
                         continue
@@ -115,8 +115,8 @@ class Stores:
                 return
 
 
-def _effect(operations: Iterable[Struct]) -> Effect:
-    return Effect.READ if all("get" in operation for operation in operations) else Effect.RAW_WRITE
+def _effect(operation: Struct) -> Effect:
+    return Effect.READ if "get" in operation else Effect.RAW_WRITE
 
 
 def _parse(address: str) -> tuple[str, int]:

@@ -31,15 +31,16 @@ def read_address(server):
 class Cluster(contextlib.ExitStack):
     """Store n has `addresses[n - 1]` and `servers[n - 1]`, and logs to `directory`/n.log."""
 
-    def __init__(self, directory):
+    def __init__(self, directory, stores=3):
         super().__init__()
         self.program = os.environ["PINION_SERVER"]
         self.addresses, self.servers = [], []
         try:
             output(self.program, "init", "--data-dir", directory / "1")
-            for number in "123":
-                self._start(directory / number)
-            self._spread_regions()
+            for number in range(1, stores + 1):
+                self._start(directory / str(number))
+            if stores > 1:
+                self._spread_regions()
         except BaseException:
             self.close()
             raise
@@ -70,4 +71,4 @@ class Cluster(contextlib.ExitStack):
         self.command("split", "--txn", "account/b", "p", "x")
         self.command("status", "--wait")
         for index, region in enumerate(self.regions()):
-            self.command("transfer-leader", region["id"], index % 3 + 1)
+            self.command("transfer-leader", region["id"], index % len(self.servers) + 1)

@@ -1,4 +1,4 @@
-"""A TCP proxy before a store, which holds back its answers or cuts its connections."""
+"""A TCP proxy before a store, which holds back calls or answers, or cuts its connections."""
 
 import contextlib
 import socket
@@ -6,10 +6,15 @@ import threading
 
 
 class Proxy:
-    """`requests` has all bytes from clients. Answers pass while the event `answering` is set."""
+    """`requests` has all bytes from clients. They pass while `calling` is set.
+
+    Answers pass while `answering` is set.
+    """
 
     def __init__(self, store):
         self.requests = bytearray()
+        self.calling = threading.Event()
+        self.calling.set()
         self.answering = threading.Event()
         self.answering.set()
         self._store = store.rsplit(":", 1)
@@ -24,11 +29,16 @@ class Proxy:
         for end in sockets:
             with contextlib.suppress(OSError):
                 end.shutdown(socket.SHUT_RDWR)
+        self.calling.set()
         self.answering.set()
 
     def close(self):
         self._sockets.insert(0, self._listener)
         self.cut()
+
+    def _record(self, data):
+        self.requests.extend(data)
+        self.calling.wait()
 
     def _accept(self):
         with self._listener, contextlib.suppress(OSError):
@@ -37,7 +47,7 @@ class Proxy:
                 store = socket.create_connection(self._store)
                 self._sockets += [client, store]
                 answers = (store, client, lambda _: self.answering.wait())
-                for way in (client, store, self.requests.extend), answers:
+                for way in (client, store, self._record), answers:
                     threading.Thread(target=_copy, args=way, daemon=True).start()
 
 

@@ -9,7 +9,8 @@ from concurrent.futures import ThreadPoolExecutor
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
-from pinion_kv._answers import Effect, from_error
+from pinion_kv._answers import Effect, from_error, from_exception
+from pinion_kv._client import _check_writes
 from proxy import Proxy
 from test_package import PATIENT, committed
 
@@ -103,10 +104,25 @@ def test_at_the_deadline_a_read_times_out_and_a_write_is_undetermined(proxy, cli
     proxy.answering.clear()
     with pytest.raises(kv.TimedOutError):
         client.get(keys[0], timeout=0.05)
+    # The timeout has retired the connection, and the write needs a new one.
+    proxy.answering.set()
+    client.get("k")
+    proxy.answering.clear()
     with pytest.raises(kv.UndeterminedError):
         client.put(keys[0], "v", timeout=0.5)
     proxy.answering.set()
     assert client.get("k") is None
+
+
+def test_the_client_moves_on_after_its_own_timeout(cluster, proxy):
+    with kv.Client([proxy.address, cluster.addresses[1]], **PATIENT) as client:
+        client.get("k")
+        proxy.answering.clear()
+        with pytest.raises(kv.TimedOutError):
+            client.get("k", timeout=0.2)
+        proxy.answering.set()
+        assert client.get("the next call") is None
+        assert b"the next call" not in proxy.requests
 
 
 def test_closing_ends_a_call_in_flight(proxy, client, start, keys):
@@ -173,6 +189,13 @@ def test_a_cancelled_read_loses_no_write_of_its_transaction(proxy, witness, keys
         ("internal", Effect.RAW_WRITE, kv.UndeterminedError),
         ("serverBusy", Effect.RAW_WRITE, kv.UnavailableError),
         ("serverBusy", Effect.RANGE_WRITE, kv.UndeterminedError),
+        ("serverBusy", Effect.BATCH_WRITE, kv.UnavailableError),
+        ("timedOut", Effect.BATCH_WRITE, kv.UndeterminedError),
+        ("regionNotFound", Effect.BATCH_WRITE, kv.UndeterminedError),
+        ("regionNotFound", Effect.RAW_WRITE, kv.UnavailableError),
+        ("corruption", Effect.RAW_WRITE, kv.UndeterminedError),
+        ("corruption", Effect.COMMIT, kv.UndeterminedError),
+        ("corruption", Effect.READ, kv.StoreError),
         ("diskFull", Effect.RAW_WRITE, kv.StoreError),
     ],
 )
@@ -180,3 +203,16 @@ def test_only_a_refusal_that_changed_nothing_is_retryable(kind, effect, expected
     error = from_error({kind: None}, effect)
     assert (type(error), error.kind) == (expected, kind)
     assert error.retryable == (expected is kv.UnavailableError)
+
+
+@pytest.mark.parametrize("written", [0, 1])
+def test_a_partly_written_batch_is_not_retryable(written):
+    with pytest.raises(kv.UnavailableError) as raised:
+        _check_writes([None] * written + [kv.UnavailableError()])
+    assert raised.value.retryable == (not written)
+
+
+def test_a_write_that_a_stopping_store_gives_up_is_undetermined():
+    reason = "the store stopped during this call; it may have been executed"
+    error = from_exception("DISCONNECTED", reason, "lost", Effect.RAW_WRITE)
+    assert isinstance(error, kv.UndeterminedError)

@@ -1,0 +1,76 @@
+"""The package pinion_kv at a store that stops, or that is cut off from its cluster.
+
+A client's second address is a store of the shared cluster, so a call succeeds only there.
+"""
+
+import asyncio
+import contextlib
+from concurrent.futures import ThreadPoolExecutor
+
+import pinion_kv as kv
+import pytest
+from cluster import Cluster, wait_until
+from proxy import Proxy
+from test_package import PATIENT
+
+
+@pytest.fixture(scope="module")
+def cut_off(tmp_path_factory):
+    """The address of a store that leads no region, and whose peers are dead."""
+    with Cluster(tmp_path_factory.mktemp("cut-off")) as cluster:
+        for region in cluster.regions():
+            if region["leader_store"] == 3:
+                cluster.command("transfer-leader", region["id"], 1)
+        for server in cluster.servers[:2]:
+            server.kill()
+            server.wait()
+        yield cluster.addresses[2]
+
+
+CALLS = {
+    "get": lambda client, key, **time: client.get(key, **time),
+    "put": lambda client, key, **time: client.put(key, "v", **time),
+    "batch": lambda client, key, **time: client.batch_put({key: "v"}, per_region=True, **time),
+    "transact": lambda client, key, **time: client.transact(lambda each: each.get(key), **time),
+}
+
+
+@pytest.mark.parametrize("name", CALLS)
+def test_the_client_leaves_a_store_that_is_cut_off(cut_off, cluster, keys, name):
+    with (
+        contextlib.closing(Proxy(cut_off)) as proxy,
+        kv.Client([proxy.address, cluster.addresses[0]], **PATIENT) as client,
+    ):
+        while keys[0] not in proxy.requests:
+            with contextlib.suppress(kv.PinionError):
+                CALLS[name](client, keys[0], timeout=0.3)
+        CALLS[name](client, keys[1], timeout=10)
+        assert keys[1] not in proxy.requests
+
+
+def test_a_write_gets_its_answer_although_the_store_reads_no_pings(cut_off):
+    async def test():
+        async with kv.AsyncClient(cut_off, timeout=2, failover_after=1) as client:
+            # Each scan is charged 4 MiB, and the store stops reading at 32 MiB.
+            scans = [client.scan().__anext__() for _ in range(10)]
+            return await asyncio.gather(client.put("k", "v"), *scans, return_exceptions=True)
+
+    error = asyncio.run(test())[0]
+    # On a busy machine the store's refusal may miss the client's deadline.
+    assert isinstance(error, kv.UnavailableError) or "did not answer in time" in str(error)
+
+
+def test_a_write_that_a_stopping_store_has_not_read_is_sent_again(tmp_path, cluster, keys):
+    with (
+        ThreadPoolExecutor() as pool,
+        Cluster(tmp_path, stores=1) as lone,
+        contextlib.closing(Proxy(lone.addresses[0])) as proxy,
+        kv.Client([proxy.address, cluster.addresses[0]], **PATIENT) as client,
+    ):
+        client.get("k")
+        proxy.calling.clear()
+        seen = len(proxy.requests)
+        write = pool.submit(client.compare_and_swap, keys[0], None, "v")
+        wait_until(lambda: len(proxy.requests) > seen)
+        lone.servers[0].terminate()
+        assert write.result()
