@@ -9,7 +9,7 @@
 //! [`Client::scan_stream`] and [`Client::bulk_load`] are for raw keys. [`Client::blocking`] has the
 //! same calls for programs without an executor.
 //!
-//! There are two clients:
+//! [`ThinClient`] leaves routing and transactions to one store. Two clients do both themselves:
 //! - [`Cluster`] runs on `pinion_runtime`: on a core, and in the simulator. It knows which region a
 //!   key is in, which store leads it and on which of that store's cores it is, and sends each call
 //!   straight there, over one connection for each core.

@@ -58,7 +58,7 @@ pub enum Single {
     AtomicWrite(Vec<Mutation>),
 }
 
-/// What a call returns.
+/// The result of a call that has succeeded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Reply {
