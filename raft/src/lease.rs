@@ -116,6 +116,17 @@ pub(crate) struct Lease {
     until: Stamp,
 }
 
+/// The times of a [`Lease`], without its clock.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaseStamps {
+    silent_until: Stamp,
+    promised_until: Stamp,
+    answered: (Term, Stamp),
+    sent: Stamp,
+    given_up: Stamp,
+    until: Stamp,
+}
+
 impl Lease {
     /// A node starts. `decides_alone`: its log shows no other member that could vote.
     pub(crate) fn new(config: LeaseConfig, decides_alone: bool) -> Self {
@@ -135,6 +146,18 @@ impl Lease {
             History::Alone | History::Member => lease.after_promise(),
         };
         lease
+    }
+
+    pub(crate) fn stamps(&self) -> LeaseStamps {
+        let Self { config: _, silent_until, promised_until, answered, sent, given_up, until } =
+            *self;
+        LeaseStamps { silent_until, promised_until, answered, sent, given_up, until }
+    }
+
+    pub(crate) fn set_stamps(&mut self, stamps: LeaseStamps) {
+        let LeaseStamps { silent_until, promised_until, answered, sent, given_up, until } = stamps;
+        let config = self.config.clone();
+        *self = Self { config, silent_until, promised_until, answered, sent, given_up, until };
     }
 
     fn now(&self) -> Stamp {

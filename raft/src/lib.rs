@@ -66,6 +66,7 @@ pub use message::{
     APPEND_THREAD, APPLY_THREAD, ConfState, Entry, EntryKind, HardState, INDEX_MAX, Message,
     MessageKind, NO_PEER, Snapshot, SnapshotMetadata,
 };
+pub use raft::Handover;
 pub use raw_node::{RawNode, ReadState, Ready, Role, SoftState, Work, Write};
 pub use status::Status;
 pub use storage::Storage;

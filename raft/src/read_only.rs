@@ -16,14 +16,14 @@ use crate::quorum::{JointConfig, VoteResult};
 pub(crate) const READS_PENDING_MAX: usize = 4096;
 
 /// A read as it was requested.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub(crate) struct ReadRequest {
     /// The peer that waits for the answer: the node itself for a local read.
     pub(crate) from: PeerId,
     pub(crate) context: Bytes,
 }
 
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 struct PendingRead {
     round: u64,
     /// The commit index when the read was requested.
@@ -31,7 +31,7 @@ struct PendingRead {
     request: ReadRequest,
 }
 
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(crate) struct ReadOnly {
     last_round: u64,
     pending: VecDeque<PendingRead>,

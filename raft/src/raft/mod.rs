@@ -9,6 +9,7 @@
 
 mod election;
 mod follower;
+mod handover;
 mod leader;
 mod membership;
 mod reads;
@@ -18,6 +19,7 @@ mod step;
 use pinion_types::{LogIndex, PeerId, Term};
 
 pub(crate) use election::Campaign;
+pub use handover::Handover;
 
 use crate::lease::Lease;
 use crate::log::{EntryId, RaftLog};

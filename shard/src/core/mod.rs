@@ -22,6 +22,7 @@ pub mod admission;
 pub(crate) mod backlog;
 pub mod checks;
 mod deferred;
+mod departures;
 mod describe;
 pub(crate) mod disk_reads;
 pub(crate) mod event;

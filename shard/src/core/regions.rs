@@ -1,5 +1,6 @@
 //! The peers of a core, and the places of all regions of its store.
 
+use crate::core::departures::Departures;
 use crate::core::router::{Route, Router};
 use crate::records::structures::Tombstone;
 use crate::replica::Peer;
@@ -36,6 +37,7 @@ pub(crate) struct Regions {
     /// The last request for a vote in each region that this store does not have yet, because it has
     /// not applied the split.
     early_requests: RefCell<BTreeMap<RegionId, RegionMessage>>,
+    pub(crate) departures: Departures,
 }
 
 impl Regions {

@@ -30,7 +30,9 @@ impl Shard {
                 return;
             }
             // One that is silent is about to be opened anew, with other members perhaps.
-            let is_here = |peer: &Rc<Peer>| !peer.is_silent() && !peer.is_installing();
+            // While a split or a merge is applied, the log may have newer metadata than the peer.
+            let is_here =
+                |peer: &Rc<Peer>| !peer.is_silent() && !peer.is_installing() && !peer.is_applying();
             for peer in regions.into_iter().filter_map(|id| self.peer(id)).filter(is_here) {
                 let (log, bytes_max) =
                     (self.0.engine.log(), self.0.engine.options().replay_bytes_max);

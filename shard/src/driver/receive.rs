@@ -66,7 +66,7 @@ impl Shard {
             return self.answer_inquiry(&peer, &message);
         }
         if peer.is_silent() {
-            return;
+            return self.0.regions.departures.keep(message);
         }
         let (own, conf_ver) = (peer.peer().id, peer.region().epoch.conf_ver);
         // Nobody removes the only voter without its vote. A leader applies its removal itself, or

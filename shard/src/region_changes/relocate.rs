@@ -3,15 +3,16 @@
 //! Before that, while calls go on, the old core flushes the tree and waits until the region's old
 //! files are removed. Then:
 //!
-//! 1. The old core freezes the region: new calls wait, and the calls in progress are completed.
-//!    Then the peer accepts no more messages, so that it promises nothing that the new core would
-//!    not know of.
-//! 2. The old core flushes what was written since. It packs the region's metadata, its hard state,
-//!    and the entries of its log.
+//! 1. The old core freezes the region: new calls wait, and the calls in progress are completed. It
+//!    flushes what was written since. Then messages wait too, so that the peer promises nothing
+//!    that the new core would not know of.
+//! 2. The old core packs the region's metadata, its hard state, the entries that are still needed,
+//!    and the state of its Raft node.
 //! 3. The new core writes the packed region to its own log with the next generation, and syncs it.
 //!    This is the commit point. It opens the files of the tree again, because open files cannot
-//!    move between threads.
-//! 4. All cores learn the new route. The old core deletes the region's records from its log.
+//!    move between threads. Its peer continues in the same role and term.
+//! 4. All cores learn the new route. The old core passes the calls and messages on that have
+//!    waited, and deletes the region's records from its log.
 //!
 //! After a crash before the sync of step 3 the region is on the old core. After a later crash both
 //! logs have it, and the higher generation wins.
@@ -19,7 +20,7 @@
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
-use crate::replica::{Past, Peer};
+use crate::replica::{Handover, Past, Peer};
 use pinion_engine::PackedRegion;
 use pinion_types::{CoreId, PeerId, RegionId};
 use std::rc::Rc;
@@ -28,6 +29,20 @@ use std::time::Duration;
 /// The most checks whether a region that is to move has completed its work, [`QUIET_WAIT`] apart.
 const QUIET_ATTEMPTS_MAX: usize = 2000;
 const QUIET_WAIT: Duration = Duration::from_millis(1);
+/// Flushes before a move, while calls go on. Each writes what has come during the one before.
+const FLUSHES_MAX: usize = 3;
+/// Bytes of memtables that may be flushed while calls wait.
+const LAST_FLUSH_BYTES_MAX: usize = 1 << 20;
+/// Bytes of applied entries that a leader takes along for its followers.
+const ENTRIES_BYTES_MAX: usize = 4 << 20;
+
+/// A region on its way to another core.
+struct Departure {
+    packed: PackedRegion,
+    past: Past,
+    /// `None` if the peer starts again as a follower.
+    handover: Option<Handover>,
+}
 
 fn stays(peer: &Peer) -> ShardError {
     ShardError::Raft {
@@ -44,16 +59,24 @@ impl Shard {
             return Ok(());
         }
         self.0.engine.prepare_move(id).await?;
+        for _ in 1..FLUSHES_MAX {
+            if self.peer(id).is_some_and(|it| it.tree().memtable_bytes() > LAST_FLUSH_BYTES_MAX) {
+                self.0.engine.flush_region(id).await?;
+            }
+        }
         self.move_prepared(id, to).await
     }
 
     /// The same after [`prepare_move`](pinion_engine::Engine::prepare_move).
     pub(crate) async fn move_prepared(&self, id: RegionId, to: CoreId) -> Result<(), ShardError> {
         let Some(peer) = self.peer(id) else { return Ok(()) };
-        if peer.is_leaving() || (peer.is_doubted() && !peer.is_uninitialized()) {
+        let is_doubted = peer.is_doubted() && !peer.is_uninitialized();
+        if peer.is_leaving() || is_doubted || peer.sends_snapshot() {
             return Err(stays(&peer));
         }
         peer.freeze();
+        peer.end_deferral();
+        self.0.regions.departures.begin(id);
         // The leader of a quiet region must wake, so that the new peer hears from it.
         self.enqueue(&peer);
         let moved = self.hand_over(&peer, to).await;
@@ -75,11 +98,18 @@ impl Shard {
                 self.enqueue(&peer);
             }
         }
+        for message in self.0.regions.departures.end(id) {
+            self.0.turns.redeliver(message);
+        }
         moved
     }
 
     async fn hand_over(&self, peer: &Rc<Peer>, to: CoreId) -> Result<(), ShardError> {
         self.wait_for(peer, Peer::has_answered_all).await?;
+        if peer.is_leader() && peer.tree().flushed() < peer.applied() {
+            // Its heartbeats go on meanwhile.
+            self.0.engine.flush_region(peer.id()).await?;
+        }
         self.silence(peer).await?;
         self.hand_to(peer, to, None).await
     }
@@ -211,29 +241,40 @@ impl Shard {
         near: Option<&Self>,
     ) -> Result<(), ShardError> {
         let engine = &self.0.engine;
-        engine.flush_region(peer.id()).await?;
+        if peer.tree().flushed() < peer.applied() {
+            engine.flush_region(peer.id()).await?;
+        }
         peer.stamp_ms();
         let meta = peer.meta_of(&peer.region()).encode();
-        // Flushed entries need not move.
-        let (index, term) = peer.applied();
-        engine.compact_log(peer.id(), index, term, meta.clone());
+        // All that moves must fit into one append.
+        let bytes_max = ENTRIES_BYTES_MAX.min(engine.log().append_bytes_max() / 4);
+        let index = peer.left_behind_through(engine.log(), bytes_max as u64);
+        if let Some(term) = engine.log().term(peer.id(), index) {
+            engine.compact_log(peer.id(), index, term, meta.clone());
+        }
+        // From here on the peer takes no turns: nothing that it did would move with it.
+        let handover = peer.handover();
+        if handover.is_none() && peer.is_leader() {
+            return Err(stays(peer));
+        }
+        peer.pack();
         let packed = engine.pack(peer.id(), meta).await?;
-        let past = Past::Until(peer.promised_until());
+        let is_handed_over = handover.is_some();
+        let departure = Departure { packed, past: Past::Until(peer.promised_until()), handover };
         match near {
-            Some(near) if near.0.core == to => near.move_in(packed, past).await?,
-            _ => self.send_packed(peer.id(), packed, (to, past)).await?,
+            Some(near) if near.0.core == to => near.move_in(departure).await?,
+            _ => self.send_packed(departure, to).await?,
+        }
+        if is_handed_over {
+            peer.handed_over();
         }
         Ok(())
     }
 
-    async fn send_packed(
-        &self,
-        region: RegionId,
-        packed: PackedRegion,
-        (to, past): (CoreId, Past),
-    ) -> Result<(), ShardError> {
+    async fn send_packed(&self, departure: Departure, to: CoreId) -> Result<(), ShardError> {
+        let region = departure.packed.id();
         let moved = self.call_at_once(to, async move |shard| {
-            shard.move_in(packed, past).await.map_err(|error| match error {
+            shard.move_in(departure).await.map_err(|error| match error {
                 // This is no refusal: it is not known whether the region is here.
                 ShardError::CoreStopped(_) => None,
                 error => Some(error.to_string()),
@@ -252,10 +293,10 @@ impl Shard {
 
     /// Takes over a region that another core has packed. On an error the region stays there, and
     /// nothing of it is here.
-    async fn move_in(&self, packed: PackedRegion, past: Past) -> Result<(), ShardError> {
-        let region = packed.id();
+    async fn move_in(&self, departure: Departure) -> Result<(), ShardError> {
+        let region = departure.packed.id();
         log::debug!("core {}: region {region} moves in", self.0.core);
-        let moved = self.unpack(packed, past).await;
+        let moved = self.unpack(departure).await;
         if moved.is_err() {
             // The log may already say that the region is here, with a later generation than the
             // other core's. The next start would believe it.
@@ -268,9 +309,13 @@ impl Shard {
         moved
     }
 
-    async fn unpack(&self, packed: PackedRegion, past: Past) -> Result<(), ShardError> {
+    async fn unpack(&self, departure: Departure) -> Result<(), ShardError> {
+        let Departure { packed, past, handover } = departure;
         let recovered = self.0.engine.unpack(packed).await?;
         let peer = self.recover_peer(recovered, past).await?;
+        if let Some(handover) = handover.filter(|_| !peer.is_doubted()) {
+            peer.take_over(handover);
+        }
         self.begin_peer(&peer);
         Ok(())
     }

@@ -8,6 +8,7 @@
 //! - `quiet`: an idle region gets no ticks; `roster`: which peers of the core are awake;
 //! - `compaction`: how much of the log is kept for them;
 //! - `states`: the peer's life cycle, and what it is busy with;
+//! - `handover`: what the peer takes along to another core;
 //! - `leadership` and `locks`: what transactions need;
 //! - `log_loss`: whether the peer remembers all that it has promised.
 //!
@@ -21,6 +22,7 @@ mod batched_apply;
 mod compaction;
 mod endings;
 mod group;
+mod handover;
 mod leadership;
 pub(crate) mod locks;
 mod log_loss;
@@ -38,6 +40,7 @@ pub(crate) mod storage;
 pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
 pub(crate) use endings::Endings;
 pub(crate) use group::{Sender, is_initial};
+pub(crate) use handover::Handover;
 pub(crate) use leadership::Leadership;
 pub(crate) use locks::is_transactional;
 pub(crate) use members::Change;

@@ -44,7 +44,7 @@ pub(super) struct Quiet {
     unread_ticks: Cell<usize>,
     is_offering: Cell<bool>,
     /// The offers whose followers are not known to be awake again.
-    offers: RefCell<Vec<Offer>>,
+    pub(super) offers: RefCell<Vec<Offer>>,
     /// The latest heartbeat that this follower has received.
     heard: Cell<HeartbeatId>,
     /// The epoch of the offer that this follower has accepted.
@@ -52,7 +52,8 @@ pub(super) struct Quiet {
 }
 
 /// The offers to one follower.
-struct Offer {
+#[derive(Clone)]
+pub(super) struct Offer {
     to: pinion_types::Peer,
     epoch: u64,
     /// The first offer since the leader was last in use, and the latest one.

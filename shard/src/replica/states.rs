@@ -6,11 +6,11 @@ use super::Peer;
 /// The life cycle of a peer on its core.
 ///
 /// ```text
-///   ┌────────────── resume ──────────────┐
-///   ▼                                    │
-/// Active ── freeze ──► Frozen ── silence ──► Silent
-///   │                    │                    │
-///   └── remove ──────────┴────────────────────┴──► Removed, or Moved
+///   ┌──────────────────────── resume ────────────────────────────┐
+///   ▼                                                            │
+/// Active ── freeze ──► Frozen ── silence ──► Silent ── pack ──► Packed
+///   │                    │                    │                  │
+///   └── remove ──────────┴────────────────────┴──────────────────┴──► Removed, or Moved
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Life {
@@ -21,6 +21,8 @@ pub(super) enum Life {
     /// The peer also ignores messages. It must not promise anything that the peer on the other core
     /// would not know.
     Silent,
+    /// The peer's state is on its way to the other core. The peer takes no more turns.
+    Packed,
     /// Another core has taken the region over.
     Moved,
     /// The peer is deleted, or about to be.
@@ -32,7 +34,7 @@ impl Life {
     fn allows(self, next: Self) -> bool {
         match self {
             Self::Active => next != Self::Active,
-            Self::Frozen | Self::Silent => next != self,
+            Self::Frozen | Self::Silent | Self::Packed => next != self,
             Self::Moved | Self::Removed => false,
         }
     }
@@ -75,9 +77,16 @@ impl Peer {
         }
     }
 
+    /// Stops taking turns, unless the peer is deleted or has moved.
+    pub(crate) fn pack(&self) {
+        if !self.is_gone() {
+            self.live(Life::Packed);
+        }
+    }
+
     /// Accepts calls and messages again, unless the peer is deleted or has moved.
     pub(crate) fn resume(&self) {
-        if matches!(self.life.get(), Life::Frozen | Life::Silent) {
+        if matches!(self.life.get(), Life::Frozen | Life::Silent | Life::Packed) {
             self.live(Life::Active);
         }
     }
@@ -100,12 +109,12 @@ impl Peer {
 
     /// Whether calls for the region must go to another core, now or soon.
     pub(crate) fn is_leaving(&self) -> bool {
-        matches!(self.life.get(), Life::Frozen | Life::Silent | Life::Moved)
+        matches!(self.life.get(), Life::Frozen | Life::Silent | Life::Packed | Life::Moved)
     }
 
     /// Whether the peer ignores messages.
     pub(crate) fn is_silent(&self) -> bool {
-        matches!(self.life.get(), Life::Silent | Life::Moved | Life::Removed)
+        matches!(self.life.get(), Life::Silent | Life::Packed | Life::Moved | Life::Removed)
     }
 
     /// Whether the peer is deleted, or another core has it.
@@ -125,7 +134,9 @@ impl Peer {
 
     /// Whether the peer takes part in the turns of its core's loop.
     pub(crate) fn takes_turns(&self) -> bool {
-        !self.is_gone() && !self.is_installing() && !self.is_mute()
+        matches!(self.life.get(), Life::Active | Life::Frozen | Life::Silent)
+            && !self.is_installing()
+            && !self.is_mute()
     }
 
     /// Records that a task applies an entry. Until it has ended, no other entry is applied.
