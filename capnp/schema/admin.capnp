@@ -86,6 +86,13 @@ interface Admin {
   checkChange @22 CheckRequest -> CheckAnswer;
   # Refuses what another call would refuse, and changes nothing. The leader of the region answers to
   # a change of its peers, the leader of the system region to the others.
+
+  load @23 () -> StoreLoad;
+  # What the store's cores and replicas do. Each store answers for itself.
+
+  ruleOptions @24 RuleOptions -> RuleOptionsAnswer;
+  # Sets the options of a rule, if one is named. The leader of the system region answers with those
+  # of all rules. A rule keeps its options until it is removed.
 }
 
 struct ScatterRequest {
@@ -596,5 +603,66 @@ struct StandingsAnswer {
     standings @0 :List(Standing);
     # Of those regions that the store has a peer of.
     error @1 :Common.Error;
+  }
+}
+
+struct RuleOptions {
+  name @0 :Text;
+  noSplitByLoad @1 :Bool;
+  # Splits by load leave the rule's range alone.
+}
+
+struct RuleOptionsAnswer {
+  union {
+    options @0 :List(RuleOptions);
+    error @1 :Common.Error;
+  }
+}
+
+struct StoreLoad {
+  # Rates are for one second, and are averaged with a half-life of 2 s.
+
+  storeId @0 :UInt64;
+  uptimeNs @1 :UInt64;
+  bucketEndsNs @2 :List(UInt64);
+  # The longest time in each bucket but the last, which has no end.
+  cores @3 :List(CoreLoad);
+  replicas @4 :List(Replica);
+  # Those with load, the busiest first: 16,384 at most.
+
+  struct CoreLoad {
+    core @0 :UInt16;
+    isStalled @1 :Bool;
+    # It has not answered within a second, and `calls` is empty.
+    busyUs @2 :UInt64;
+    # It runs, or waits for a processor.
+    processorUs @3 :UInt64;
+    calls @4 :List(CallTimes);
+  }
+
+  struct CallTimes {
+    call @0 :Text;
+    buckets @1 :List(UInt64);
+    # The number of calls in each bucket since the store's start.
+    sumNs @2 :UInt64;
+  }
+
+  struct Replica {
+    regionId @0 :UInt64;
+    core @1 :UInt16;
+    isLeader @2 :Bool;
+    load @3 :Rates;
+    hotKey @4 :Data;
+    # A stored key. Null unless one gets a fifth of the calls.
+    hotKeyPercent @5 :UInt8;
+  }
+
+  struct Rates {
+    processorUs @0 :UInt64;
+    servingUs @1 :UInt64;
+    # The part of the processor time that answers calls.
+    reads @2 :UInt64;
+    writes @3 :UInt64;
+    # Keys.
   }
 }

@@ -86,6 +86,9 @@ interface Link {
   confirmTerms @12 (peers :List(PeerTerm)) -> (confirmed :List(Bool));
   # Says for each peer whether it is on this core, remembers its votes, and is still in that term.
   # The question wakes no region. At most 16,384 peers.
+
+  storeReport @13 StoreReport -> Directions;
+  # Does what `storeHeartbeat` does, and more. A store uses that call if the scheduler lacks this.
 }
 
 struct Frame {
@@ -106,6 +109,49 @@ struct PeerTerm {
   regionId @0 :UInt64;
   peerId @1 :UInt64;
   term @2 :UInt64;
+}
+
+struct StoreReport {
+  heartbeat @0 :StoreHeartbeat;
+  load @1 :Loads;
+  # Null unless it was measured since the last report.
+
+  struct Loads {
+    processorUs @0 :UInt64;
+    # Of all cores, in a second.
+    regions @1 :List(RegionLoad);
+    # The busiest replicas that have calls: 4,096 at most.
+  }
+
+  struct RegionLoad {
+    regionId @0 :UInt64;
+    load @1 :Admin.StoreLoad.Rates;
+  }
+}
+
+struct Directions {
+  answer @0 :HeartbeatAnswer;
+  isHurried @1 :Bool;
+  # Steps or their results are expected: the store should report again soon.
+  policy @2 :SplitPolicy;
+
+  struct SplitPolicy {
+    # Which regions the store may split by load.
+
+    splitsRaw @0 :Bool;
+    splitsTransactional @1 :Bool;
+    splitLoadUs @2 :UInt64;
+    unsplit @3 :List(Range);
+    # Their rules forbid it.
+    isOverloaded @4 :Bool;
+    # Other stores could take parts of the store's regions.
+  }
+
+  struct Range {
+    startKey @0 :Data;
+    endKey @1 :Data;
+    # Stored keys. An empty end means no end.
+  }
 }
 
 struct StoreHeartbeat {

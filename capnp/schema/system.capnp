@@ -40,6 +40,9 @@ struct PlacementRules {
   # The stored key `\0p`: rules for ranges of keys.
 
   rules @0 :List(PlacementRule);
+  unsplit @1 :List(Text);
+  # The names of the rules that forbid splits by load. An older store keeps this field when it
+  # writes `rules`, but would drop a new field of a rule.
 }
 
 struct PlacementRule {

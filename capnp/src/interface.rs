@@ -209,7 +209,7 @@ pub(crate) fn not_served(method: &str) -> Refusal {
 
 #[cfg(test)]
 mod tests {
-    use crate::calls::admin::Admin;
+    use crate::calls::admin::AdminCall;
     use crate::calls::link::LinkCall;
     use crate::calls::txn::TxnCall;
 
@@ -229,7 +229,7 @@ mod tests {
         let admin = methods(include_str!("../schema/admin.capnp"), "Admin");
         let link = methods(include_str!("../schema/link.capnp"), "Link");
         let txn = methods(include_str!("../schema/txn.capnp"), "TxnKv");
-        let all = [(admin, Admin::METHODS), (link, LinkCall::METHODS), (txn, TxnCall::METHODS)];
+        let all = [(admin, AdminCall::METHODS), (link, LinkCall::METHODS), (txn, TxnCall::METHODS)];
         for (schema, declared) in all {
             let schema: Vec<_> =
                 schema.into_iter().map(|(name, number)| (name.to_lowercase(), number)).collect();

@@ -13,7 +13,7 @@ use capnp::struct_list;
 use capnp::traits::Owned;
 use pinion_scheduler::Rule;
 use pinion_types::Timestamp;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 mod time;
 pub use time::{OracleRecord, TimedBarrier};
@@ -160,6 +160,25 @@ impl SystemRecord for PlacementRules {
         };
         let rules = reader.get_rules().ok();
         Self(rules.into_iter().flat_map(|rules| rules.iter().filter_map(rule)).collect())
+    }
+}
+
+/// The names of the rules that forbid splits by load: a part of the record of [`PlacementRules`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct UnsplitRules(pub BTreeSet<String>);
+
+impl SystemRecord for UnsplitRules {
+    type Schema = schema::placement_rules::Owned;
+
+    fn write(&self, builder: schema::placement_rules::Builder<'_>) {
+        let mut names = builder.init_unsplit(list_length(self.0.len()));
+        for (index, name) in (0..).zip(&self.0) {
+            names.set(index, name.as_str());
+        }
+    }
+
+    fn read(reader: schema::placement_rules::Reader<'_>) -> Self {
+        Self(reader.get_unsplit().into_iter().flatten().flatten().map(text).collect())
     }
 }
 

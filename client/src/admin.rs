@@ -11,15 +11,17 @@ use crate::{
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{
     self, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, Explained, LabelStore,
-    OracleState, Rule, RuleCheck, Scatter, SchedulerState, SettingState, Spread,
+    OracleState, Rule, RuleCheck, RuleOptions, Scatter, SchedulerState, SettingState, Spread,
+    StoreLoad,
 };
+use pinion_capnp::interface::Method;
 use pinion_runtime::now;
 use pinion_types::key::Zone;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a store may take to say who it is.
+/// How long a store may take to answer a question about itself.
 const INFO_MAX: Duration = Duration::from_secs(2);
 
 handles! {
@@ -27,6 +29,8 @@ handles! {
     stores() -> Vec<StoreRecord>;
     /// Asks a store for its id, version and uptime. Fails if the store cannot be reached.
     store(store: StoreId => store, store) -> StoreInfo;
+    /// Asks a store what its cores and replicas do. Fails if the store cannot be reached.
+    store_load(store: StoreId => store, store) -> StoreLoad;
     /// Every region of the cluster, in order of the keys.
     regions() -> Vec<RegionInfo>;
     /// The region that a raw key is in, as its leader has it.
@@ -54,6 +58,8 @@ handles! {
     settings(change: ChangeSetting => change, change) -> Vec<SettingState>;
     /// Changes the scheduler's rules for ranges of keys, if that is asked for. All of them.
     rules(change: ChangeRules => change, change) -> Vec<Rule>;
+    /// Sets the options of a rule, if one is named. Returns those of all rules.
+    rule_options(options: RuleOptions => options, options) -> Vec<RuleOptions>;
     /// The rules, and the stores that have to meet them: see [`RuleCheck::unmet`].
     rule_check() -> RuleCheck;
     /// Says where a store stands. Voters of a region are kept apart by it.
@@ -81,7 +87,20 @@ impl Cluster {
 
     /// Asks a store for its id, version and uptime. Fails if the store cannot be reached.
     pub async fn store(&self, store: StoreId) -> Result<StoreInfo, Error> {
-        let asked = async { self.store_connection(store).await?.ask(&admin::Info).await };
+        self.ask_store(store, &admin::Info).await
+    }
+
+    /// Asks a store what its cores and replicas do. Fails if the store cannot be reached.
+    pub async fn store_load(&self, store: StoreId) -> Result<StoreLoad, Error> {
+        self.ask_store(store, &admin::AskLoad).await
+    }
+
+    async fn ask_store<C: Method<admin::Admin>>(
+        &self,
+        store: StoreId,
+        call: &C,
+    ) -> Result<C::Answer, Error> {
+        let asked = async { self.store_connection(store).await?.ask(call).await };
         let info = self.known.watch.until(now() + INFO_MAX, asked).await;
         info.unwrap_or(Err(ClientError::TimedOut(INFO_MAX))).map_err(Error::Failed)
     }
@@ -312,6 +331,12 @@ impl Cluster {
     /// have to be split where a rule begins or ends: see [`Self::split_in`].
     pub async fn rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Error> {
         self.at_system_region(async |connection| connection.ask(&change).await).await
+    }
+
+    /// Sets the options of a rule, if one is named. Returns those of all rules. A rule keeps its
+    /// options until it is removed.
+    pub async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Error> {
+        self.at_system_region(async |connection| connection.ask(&options).await).await
     }
 
     /// The rules, and the stores that have to meet them: see [`RuleCheck::unmet`].

@@ -53,9 +53,10 @@ pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;
 pub use pinion_capnp::admin::{
-    BALANCE_OFF_FOR, ChangePeers, ChangeRules, ChangeSetting, CheckChange, DefectInfo, Drain,
-    DrainStore, Explained, LabelStore, OperatorInfo, OracleState, Placement, Rule, RuleCheck,
-    Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock, StorePlacement,
+    BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
+    DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, OperatorInfo, OracleState,
+    Placement, ReplicaLoad, Rule, RuleCheck, RuleOptions, SPLIT_BY_LOAD, Scatter, SchedulerState,
+    SettingState, SettingUnit, Share, Spread, StoreClock, StoreLoad, StorePlacement,
     TransferLeader, UnmetRule,
 };
 pub use pinion_capnp::txn::{

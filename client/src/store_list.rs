@@ -28,8 +28,30 @@ struct Known {
     /// Where it was reached, whatever it says of itself.
     reached: Option<SocketAddr>,
     cores: HashMap<RegionId, CoreId>,
+    /// Whether the store has ever listed all its regions.
+    has_listed: bool,
     /// When the cores were asked for last.
     cores_asked: Option<Instant>,
+    /// When a region was last seen to be new or on another core.
+    cores_changed: Option<Instant>,
+}
+
+impl Known {
+    /// How long the cores are believed. Moves follow splits and other moves, so the time is short
+    /// after a change, and then doubles. A long list is asked for less often.
+    fn cores_fresh(&self) -> Duration {
+        let (Some(asked), Some(changed)) = (self.cores_asked, self.cores_changed) else {
+            return CORES_FRESH;
+        };
+        let least = CORES_FRESH / 20 + Duration::from_millis(self.cores.len() as u64);
+        asked.since(changed).max(least).min(CORES_FRESH)
+    }
+
+    fn note_change(&mut self, region: RegionId, core: CoreId) {
+        if self.has_listed && self.cores.get(&region) != Some(&core) {
+            self.cores_changed = Some(now());
+        }
+    }
 }
 
 impl StoreList {
@@ -119,7 +141,7 @@ impl StoreList {
             return false;
         }
         let patience =
-            if known.cores.contains_key(&region) { CORES_FRESH } else { CORES_FRESH / 20 };
+            if known.cores.contains_key(&region) { known.cores_fresh() } else { CORES_FRESH / 20 };
         let is_due = known.cores_asked.is_none_or(|asked| asked.elapsed() >= patience);
         if is_due {
             known.cores_asked = Some(now());
@@ -130,6 +152,10 @@ impl StoreList {
     /// Notes the cores of all of a store's regions.
     pub(crate) fn note_cores(&mut self, store: StoreId, regions: &[RegionInfo]) {
         if let Some(known) = self.0.get_mut(&store) {
+            for info in regions {
+                known.note_change(info.region.id, info.core);
+            }
+            known.has_listed = true;
             known.cores = regions.iter().map(|info| (info.region.id, info.core)).collect();
         }
     }
@@ -137,6 +163,7 @@ impl StoreList {
     /// Notes the core of one region.
     pub(crate) fn note_core(&mut self, store: StoreId, region: RegionId, core: CoreId) {
         if let Some(known) = self.0.get_mut(&store) {
+            known.note_change(region, core);
             known.cores.insert(region, core);
         }
     }

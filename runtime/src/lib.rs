@@ -35,6 +35,7 @@ pub mod signal;
 pub mod sim;
 pub mod task;
 pub mod time;
+pub mod usage;
 mod watch;
 
 pub use allocator::CoreCached;

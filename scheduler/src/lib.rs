@@ -17,11 +17,13 @@
 //! Placement:
 //! - [`view`]: what is known of stores and regions;
 //! - [`plan`]: what has to change, and why;
+//! - [`load`]: the load of regions, splits by load, and the core of each region;
 //! - [`operator`]: changes that are under way;
 //! - [`placement`]: the steps from one placement to another;
 //! - [`settings`]: what an administrator can set; [`rules`]: the same for ranges of keys.
 
 pub mod clean_ranges;
+pub mod load;
 pub mod operator;
 pub mod placement;
 pub mod plan;
@@ -47,4 +49,4 @@ pub use safe_points::SafePoints;
 pub use settings::Settings;
 pub use steady_clock::WallClocks;
 pub use tso::TimestampOracle;
-pub use view::{ClusterView, Heartbeat, HeartbeatReply};
+pub use view::{ClusterView, Directions, Heartbeat, HeartbeatReply, StoreReport};

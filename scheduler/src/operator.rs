@@ -106,6 +106,8 @@ pub(crate) struct Operators {
     /// The regions with an operator by the stores that lead them.
     by_leader: BTreeSet<(StoreId, RegionId)>,
     ended: VecDeque<EndedOperator>,
+    /// The operators that move load, running or ended, by their regions and beginnings.
+    for_load: BTreeSet<(RegionId, Duration)>,
     /// How many have begun, and how many have ended.
     begun: u64,
     ended_count: u64,
@@ -138,6 +140,11 @@ impl Operators {
         self.by_leader.range(of_store).map(|(_, region)| *region)
     }
 
+    /// Notes that the operator which has just begun moves load.
+    pub(crate) fn set_for_load(&mut self, region: RegionId, begun: Duration) {
+        self.for_load.insert((region, begun));
+    }
+
     /// A region has another leader now.
     pub(crate) fn leader_changes(
         &mut self,
@@ -160,6 +167,14 @@ impl ClusterView {
     /// The operators that run, in the order of their regions.
     pub fn operators(&self) -> impl Iterator<Item = &Operator> {
         self.operators.iter()
+    }
+
+    /// Why an operator was planned, for people: its component, or `load`.
+    pub fn reason_of(&self, operator: &Operator) -> String {
+        match self.operators.for_load.contains(&(operator.region, operator.begun)) {
+            true => "load".to_owned(),
+            false => operator.reason.to_string(),
+        }
     }
 
     /// How many operators have begun since the scheduler began.
@@ -220,6 +235,10 @@ impl ClusterView {
         if !newcomers.is_empty() {
             operator.deadline += REPLICA_MAX + Duration::from_secs(bytes / SLOWEST_BYTES_PER_S);
         }
+        self.book_load(region, &operator.from, &operator.goal);
+        for store in leader.into_iter().chain(operator.goal.leader()) {
+            self.hurry(store, now);
+        }
         for newcomer in &newcomers {
             self.count_snapshot(leader, *newcomer, true);
         }
@@ -240,6 +259,9 @@ impl ClusterView {
         for newcomer in newcomers {
             self.count_snapshot(operator.from.leader(), newcomer, false);
         }
+        for store in operator.from.stores().chain(operator.newcomers()) {
+            self.settle_load(region, store, ending == Ending::Done);
+        }
         let report = self.reported.get(region);
         if let Some(leader) = report.and_then(|report| report.leader) {
             self.operators.by_leader.remove(&(leader, region));
@@ -255,8 +277,10 @@ impl ClusterView {
         }
         self.examine(region);
         self.operators.ended_count += 1;
-        if self.operators.ended.len() == ENDED_MAX {
-            self.operators.ended.pop_front();
+        if self.operators.ended.len() == ENDED_MAX
+            && let Some(oldest) = self.operators.ended.pop_front()
+        {
+            self.operators.for_load.remove(&(oldest.operator.region, oldest.operator.begun));
         }
         self.operators.ended.push_back(EndedOperator { operator, ending, ended: now });
     }

@@ -12,6 +12,7 @@
 //! | isolation | voters of a region that one failure would stop | a move |
 //! | extra | replicas that nobody needs | removing one |
 //! | scatter | how unevenly regions are spread that an administrator scatters | a move, a transfer |
+//! | load | what stores have above the acceptable load | a transfer, a move |
 //! | space | how unevenly the stores are filled | a move |
 //! | leaders | how unevenly the stores lead regions | a transfer |
 //!
@@ -23,6 +24,7 @@ mod balance;
 mod cost;
 mod explain;
 mod foresee;
+mod load;
 mod repair;
 mod scatter;
 mod targets;
@@ -53,6 +55,9 @@ const EXAMINE_WORK: usize = 3;
 const VOTERS_MAX: usize = 8;
 
 /// The part of the cost that an operator lowers. The most important comes first.
+///
+/// Load ranks between `Scatter` and `Space`. Its operators have the reason `Leaders`, or `Space` if
+/// they move data: [`ClusterView::reason_of`] tells them apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Component {
     /// A region lacks copies or voters.
@@ -249,6 +254,7 @@ impl ClusterView {
         let work = if self.search.has_new_places { self.stores.len() * VOTERS_MAX } else { 0 };
         let work = work.min(budget / 2);
         self.find_best_places();
+        self.level_loads();
         let mut by_fullness: Vec<_> = self
             .stores
             .iter()
@@ -258,11 +264,12 @@ impl ClusterView {
         by_fullness.sort_unstable();
         let by_fullness = by_fullness.into_iter().map(|(_, id)| id).collect();
         let mut planner = Planner { view: self, now, by_fullness, work, limit: 0, planned: 0 };
-        let parts: [Part<'_>; 6] = [
+        let parts: [Part<'_>; 7] = [
             Planner::examine,
             Planner::repair_regions,
             Planner::relieve_full_stores,
             Planner::scatter,
+            Planner::balance_load,
             Planner::balance_space,
             Planner::balance_leaders,
         ];

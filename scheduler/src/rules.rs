@@ -171,6 +171,11 @@ impl ClusterView {
         &self.rules
     }
 
+    /// The rule that a region follows.
+    pub fn rule_of(&self, region: RegionId) -> Option<&Rule> {
+        self.rules.get(self.wanted(region).rule?)
+    }
+
     /// Says whether rules can be used.
     ///
     /// # Errors

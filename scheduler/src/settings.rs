@@ -3,6 +3,10 @@
 
 use std::time::Duration;
 
+mod more;
+
+pub use more::{MORE_SETTINGS, MoreSettings, SPLIT_BY_LOAD};
+
 /// How a setting's value is meant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unit {
@@ -171,12 +175,7 @@ impl Settings {
     /// # Errors
     /// If there is no such setting, or if the value is out of its range. Nothing has changed then.
     pub fn set(&mut self, name: &str, value: u64) -> Result<(), SettingError> {
-        let info = SETTINGS.iter().find(|info| info.name == name);
-        let info = info.ok_or_else(|| SettingError::Unknown(name.to_owned()))?;
-        let (min, max) = info.range;
-        if !(min..=max).contains(&value) {
-            return Err(SettingError::OutOfRange { name: info.name, min, max, value });
-        }
+        check(&SETTINGS, name, value)?;
         match name {
             "store_down_after" => self.store_down_after = Duration::from_secs(value),
             "domain_down_after" => self.domain_down_after = Duration::from_secs(value),
@@ -189,6 +188,17 @@ impl Settings {
         }
         Ok(())
     }
+}
+
+/// Refuses a name that is not among `known`, and a value outside of its range.
+fn check(known: &[SettingInfo], name: &str, value: u64) -> Result<(), SettingError> {
+    let info = known.iter().find(|info| info.name == name);
+    let info = info.ok_or_else(|| SettingError::Unknown(name.to_owned()))?;
+    let (min, max) = info.range;
+    if !(min..=max).contains(&value) {
+        return Err(SettingError::OutOfRange { name: info.name, min, max, value });
+    }
+    Ok(())
 }
 
 #[cfg(test)]

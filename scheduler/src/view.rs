@@ -9,12 +9,15 @@
 //! nothing.
 
 mod conditions;
+mod exchange;
+mod loads;
 mod region_set;
 mod report;
 mod store;
 mod store_map;
 
 pub use conditions::SLOW_WRITE;
+pub use exchange::{Directions, StoreReport};
 pub use report::{
     Digest, Heard, Heartbeat, HeartbeatError, HeartbeatReply, RegionReport, StaleRegion,
 };
@@ -25,10 +28,10 @@ use crate::operator::{Ending, Operators};
 use crate::placement::Placement;
 use crate::plan::{Defect, Groups, Search};
 use crate::rules::Rule;
-use crate::settings::Settings;
+use crate::settings::{MoreSettings, Settings};
 use pinion_types::map::HashMap;
 use pinion_types::{Region, RegionId, RegionMap, StoreId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use store_map::StoreMap;
 
@@ -44,7 +47,12 @@ const REGION_TABLES: usize = 1024;
 #[derive(Clone, Debug, Default)]
 pub struct ClusterView {
     pub(crate) settings: Settings,
+    pub(crate) more_settings: MoreSettings,
     pub(crate) rules: Vec<Rule>,
+    /// The names of the rules that forbid splits by load.
+    unsplit_rules: BTreeSet<String>,
+    /// As of the last plan.
+    pub(crate) levels: loads::LoadLevels,
     pub(crate) stores: StoreMap,
     /// The regions as their leaders have reported them. This map and the next one have their values
     /// in boxes, because each insertion into a tree moves the values beside it.

@@ -68,6 +68,13 @@ pub(crate) enum ClusterCommand {
     Stores,
     /// Prints the regions: id, range, epoch, leader, peers, size, keys.
     Regions,
+    /// Prints the busiest regions: their load as a share of one core, keys read and written in a
+    /// second, and a key that gets a fifth of their calls or more.
+    Hot {
+        /// How many to print at most.
+        #[arg(long, default_value = "20", value_name = "N")]
+        limit: std::num::NonZeroUsize,
+    },
     /// Shows the timestamp oracle: which store issues timestamps, up to when it may, how many it
     /// issues a second, and how far the stores' clocks are from its time.
     Tso,
@@ -265,6 +272,9 @@ pub(crate) enum RuleChange {
         /// Leaders are on stores with this label, where possible.
         #[arg(long, value_name = "NAME=VALUE", value_parser = label)]
         leaders_on: Vec<(String, String)>,
+        /// Never split these keys because of their load, so that atomic batches keep working.
+        #[arg(long)]
+        no_split_by_load: bool,
     },
     /// Removes a rule. Its regions go where the others go.
     Remove {

@@ -25,6 +25,7 @@ use std::time::Duration;
 
 mod checks;
 mod drain;
+mod hot;
 mod labels;
 mod preview;
 mod recover;
@@ -183,6 +184,7 @@ impl Call {
             ClusterCommand::Status { wait } => return self.status(wait).await,
             ClusterCommand::Stores => self.stores().await?,
             ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
+            ClusterCommand::Hot { limit } => self.hot(limit.get()).await?,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
             ClusterCommand::Region { .. } => {
                 for key in keys {

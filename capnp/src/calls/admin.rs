@@ -8,24 +8,29 @@ use crate::limits::RequestLimits;
 use pinion_types::StoreId;
 use std::time::Duration;
 
+pub use pinion_scheduler::load::{HotKey, Load};
 pub use pinion_scheduler::plan::{Share, Spread};
 pub use pinion_scheduler::rules::{RuleCheck, UnmetRule};
-pub use pinion_scheduler::settings::{BALANCE_OFF_FOR, Unit as SettingUnit};
+pub use pinion_scheduler::settings::{BALANCE_OFF_FOR, SPLIT_BY_LOAD, Unit as SettingUnit};
 pub use pinion_scheduler::{Placement, Rule};
 pub use pinion_types::{PeerChange, PeerChangeKind, StoreRecord};
 
 mod check;
 mod client;
+mod load;
 mod lost_logs;
 mod oracle;
 mod recover;
 mod regions;
+mod rule_options;
 mod rules;
 mod scatter;
 mod scheduler;
 mod settings;
 mod stores;
 pub use check::CheckChange;
+pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
+pub(crate) use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
 pub use oracle::{AskOracle, OracleState, StoreClock};
 pub use recover::{Recover, RecoverStep};
@@ -33,6 +38,7 @@ pub use regions::{
     ChangePeers, FindRegion, RegionInfo, RegionPage, Regions, Split, TransferLeader,
 };
 pub(crate) use regions::{read_changes, write_changes};
+pub use rule_options::RuleOptions;
 pub use rules::ChangeRules;
 pub use scatter::Scatter;
 pub use scheduler::{
@@ -45,7 +51,7 @@ pub use stores::{Announce, JoinRequest, Joined, Stores};
 interface! {
     /// What a store answers to an administrator. A service refuses the calls that it does not
     /// implement. Dropping a future never undoes what it began.
-    pub trait AdminService serves Admin(schema::admin::Client) by pub enum Admin {
+    pub trait AdminService serves Admin(schema::admin::Client) by pub(crate) enum AdminCall {
         /// The store's regions, in the order of their keys.
         @0 regions(Regions);
         /// Splits the regions that own the keys, at the keys. The regions made and changed.
@@ -95,7 +101,39 @@ interface! {
         /// Refuses what the change itself would be refused for, and changes nothing. About how many
         /// regions would move because of it.
         @22 check_change(CheckChange);
+        /// What the store's cores and replicas do. Each store answers for itself.
+        @23 load(AskLoad);
+        /// Sets the options of a rule, if one is named. Those of all rules.
+        @24 rule_options(RuleOptions);
     }
+}
+
+/// Names the interface `Admin`. The variants are its first 23 calls, and get no more.
+#[expect(missing_docs, reason = "each variant is documented at its type")]
+pub enum Admin {
+    Regions(Regions),
+    Split(Split),
+    Info(Info),
+    Statistics(Statistics),
+    Stores(Stores),
+    JoinRequest(JoinRequest),
+    Announce(Announce),
+    ChangePeers(ChangePeers),
+    TransferLeader(TransferLeader),
+    FindRegion(FindRegion),
+    Introduce(Introduce),
+    AskStandings(AskStandings),
+    AskOracle(AskOracle),
+    AskScheduler(AskScheduler),
+    ExplainRegion(ExplainRegion),
+    DrainStore(DrainStore),
+    CancelOperator(CancelOperator),
+    ChangeSetting(ChangeSetting),
+    LabelStore(LabelStore),
+    Recover(Recover),
+    ChangeRules(ChangeRules),
+    Scatter(Scatter),
+    CheckChange(CheckChange),
 }
 
 /// Asks who the store is.

@@ -15,11 +15,12 @@ use crate::generated::link_capnp as schema;
 use crate::interface::{Answer, Call, interface};
 use crate::limits::RequestLimits;
 use pinion_raft::{Message, MessageKind};
-use pinion_scheduler::Heartbeat;
+use pinion_scheduler::{Heartbeat, StoreReport};
 use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
 
 mod frame;
 mod heartbeat;
+mod report;
 mod snapshot;
 mod terms;
 pub use frame::{Frame, Liveness};
@@ -62,6 +63,8 @@ interface! {
         @11 frame(Frame);
         /// Says which peers are still in their terms.
         @12 confirm_terms(ConfirmTerms);
+        /// Does what `store_heartbeat` does, with what later versions have added.
+        @13 store_report(StoreReport);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

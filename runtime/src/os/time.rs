@@ -28,3 +28,10 @@ pub(crate) fn cpu_time() -> Duration {
     // It is never negative, and a clock's nanoseconds are less than a second.
     Duration::new(u64::try_from(time.tv_sec).unwrap_or(0), u32::try_from(time.tv_nsec).unwrap_or(0))
 }
+
+/// How long this thread has been ready to run while other threads had the processor. `None` if the
+/// kernel does not tell. The file is made in memory, so reading it does not block.
+pub(crate) fn run_delay() -> Option<Duration> {
+    let statistics = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
+    statistics.split(' ').nth(1)?.parse().ok().map(Duration::from_nanos)
+}

@@ -59,6 +59,7 @@ pub use disk::{DiskCopy, DiskError, Failing, IoCounts};
 pub use host::{CoreHandle, Host};
 pub(crate) use world::{current, is_simulated};
 
+use std::cell::Cell;
 use std::future::Future;
 use std::rc::Rc;
 use std::time::Duration;
@@ -66,6 +67,21 @@ use world::{Entered, Place, World};
 
 /// Stack of a simulation's thread: what is not used costs nothing.
 const STACK_BYTES: usize = 16 << 20;
+
+thread_local! {
+    /// Each world has a thread of its own.
+    static WORK_COST: Cell<Duration> = const { Cell::new(Duration::ZERO) };
+}
+
+/// Sets the processor time that the cores of this world [report](crate::usage) for each unit of
+/// work. It is zero at first, so that no core seems busy. No virtual time passes for it.
+pub fn set_work_cost(cost: Duration) {
+    WORK_COST.set(cost);
+}
+
+pub(crate) fn work_cost() -> Duration {
+    WORK_COST.get()
+}
 
 /// Makes a world from `config` and hands it to `body`, on a thread of its own: std's hash maps take
 /// their order from the thread, and this one's from the seed. A panic in `body` or in any task

@@ -308,7 +308,9 @@ impl Planner<'_> {
                 {
                     let mut goal = now.clone();
                     goal.set_leader(Some(target));
-                    best = Some((to.leader_share(), region, goal));
+                    if self.view.load_cost_change(region, &now, &goal) <= 0 {
+                        best = Some((to.leader_share(), region, goal));
+                    }
                 }
             }
         }

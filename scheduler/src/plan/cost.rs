@@ -13,11 +13,13 @@ pub(super) const FULL_PERCENT: u64 = 85;
 const OVERFULL_UNIT_BYTES: u64 = 64 << 20;
 /// A misplaced replica is as bad as so many misplaced leaders.
 const MISPLACED_REPLICA: i128 = 4;
+/// The place of load among the components.
+const LOAD: usize = Component::Scatter as usize + 1;
 
 /// By how much a change makes the cost larger or smaller. Differences are compared component by
 /// component: the first that is not equal decides.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct CostChange([i128; Component::COUNT]);
+pub(crate) struct CostChange([i128; Component::COUNT + 1]);
 
 impl CostChange {
     /// Whether the cost becomes lower.
@@ -26,7 +28,7 @@ impl CostChange {
     }
 
     fn add(&mut self, component: Component, change: i128) {
-        self.0[component as usize] += change;
+        self.0[component as usize + usize::from(component >= Component::Space)] += change;
     }
 }
 
@@ -65,6 +67,7 @@ impl ClusterView {
         change.add(Component::Isolation, after.isolation - before.isolation);
         change.add(Component::Extra, after.extra - before.extra);
         change.add(Component::Scatter, self.groups.cost_change(region, now, goal));
+        change.0[LOAD] = self.load_cost_change(region, now, goal);
         let mut touched: Vec<StoreId> = now.stores().chain(goal.stores()).collect();
         touched.sort_unstable();
         touched.dedup();

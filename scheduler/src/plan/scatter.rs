@@ -245,6 +245,9 @@ impl ClusterView {
             group.regions.insert(region);
             self.groups.of_regions.insert(region, number);
         }
+        for store in group.stores.keys() {
+            self.hurry(*store, now);
+        }
         self.groups.by_number.insert(number, group);
         self.search.note_news();
         Ok(())

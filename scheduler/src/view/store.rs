@@ -1,6 +1,7 @@
 //! What the scheduler knows of a store.
 
 use super::Digest;
+use super::loads::StoreLoad;
 use super::region_set::RegionSet;
 use pinion_types::{RegionId, StoreId};
 use std::collections::{BTreeMap, BTreeSet};
@@ -118,6 +119,9 @@ pub(crate) struct Store {
     /// Snapshots that running operators send here, and from here.
     pub(crate) receiving: u32,
     pub(crate) sending: u32,
+    pub(crate) load: StoreLoad,
+    /// Until when it should report often.
+    pub(crate) hurries_until: Duration,
 
     /// The last heartbeat that was taken in.
     pub(crate) sequence: u64,

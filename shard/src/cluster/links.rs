@@ -10,6 +10,7 @@ use pinion_capnp::link::{
 use pinion_capnp::{ClientError, LinkLimits, LinkSender, StoreRecord};
 use pinion_runtime::net::resolve_all;
 use pinion_runtime::time::timeout;
+use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::{CoreId, PeerId, Refusal, RegionId, StoreId};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
@@ -169,8 +170,8 @@ impl Shard {
             ClusterCall::SetBarrier(barrier) => {
                 link.ask(barrier).await.map(ClusterReply::SafePoints)
             }
-            ClusterCall::Heartbeat(heartbeat) => {
-                let reply = timeout(ASK_TIMEOUT, link.ask(heartbeat)).await;
+            ClusterCall::Heartbeat(report) => {
+                let reply = timeout(ASK_TIMEOUT, Box::pin(send_report(&link, report))).await;
                 let late = || Err(ClientError::TimedOut(ASK_TIMEOUT));
                 reply.unwrap_or_else(late).map(ClusterReply::Heartbeat)
             }
@@ -180,6 +181,14 @@ impl Shard {
             _ => return Err(Refusal::Internal("a call that links do not have".to_owned())),
         };
         reply.map_err(|error| asked(store, error))
+    }
+}
+
+/// Sends a store's report, or only its heartbeat to a scheduler of an earlier version.
+async fn send_report(link: &LinkSender, report: &StoreReport) -> Result<Directions, ClientError> {
+    match link.ask(report).await {
+        Err(ClientError::Unimplemented(_)) => link.ask(&report.heartbeat).await.map(Into::into),
+        answer => answer,
     }
 }
 

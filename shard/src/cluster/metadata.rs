@@ -8,6 +8,7 @@
 //! | `\0s`, store id (8, big-endian) | the store's entry |
 //! | `\0d`, store id (8, big-endian) | what an administrator has set of it: `system.capnp` |
 //! | `\0c` | settings of the scheduler: `system.capnp` |
+//! | `\0f` | 1, if the cluster has known splits by load from its first start on: 1 |
 //! | `\0p` | the scheduler's rules for ranges of keys: `system.capnp` |
 //! | `\0t` | the upper bound of the issued timestamps: `system.capnp` |
 //! | `\0g` | the safe points: `system.capnp` |
@@ -110,6 +111,11 @@ fn id_after(prefix: &[u8], key: &[u8]) -> Option<StoreId> {
 /// The key of the scheduler's settings.
 pub(crate) fn settings_key() -> Bytes {
     Zone::System.stored(b"c").into()
+}
+
+/// The key that a cluster lacks if it is older than splits by load.
+pub(crate) fn founding_key() -> Bytes {
+    Zone::System.stored(b"f").into()
 }
 
 /// The key of the scheduler's rules.

@@ -14,7 +14,7 @@ use bytes::Bytes;
 use pinion_capnp::RawReply;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
-use pinion_scheduler::{Heartbeat, HeartbeatReply};
+use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Issued, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
@@ -47,7 +47,7 @@ pub(crate) enum ClusterCall {
     /// Sets or removes a GC barrier.
     SetBarrier(GcBarrier),
     /// Says how a store stands, and asks what it is to do.
-    Heartbeat(Heartbeat),
+    Heartbeat(Box<StoreReport>),
     /// An administrator is about to change a region.
     HoldRegion(RegionId),
 }
@@ -68,7 +68,7 @@ pub(crate) enum ClusterReply {
     /// The safe points, after what the call has changed.
     SafePoints(SafePointsReport),
     /// What a store is to do.
-    Heartbeat(HeartbeatReply),
+    Heartbeat(Directions),
     /// The scheduler leaves the region alone.
     Held,
 }
@@ -98,7 +98,7 @@ impl ClusterReply {
         }
     }
 
-    pub(crate) fn heartbeat(self) -> Result<HeartbeatReply, Refusal> {
+    pub(crate) fn heartbeat(self) -> Result<Directions, Refusal> {
         match self {
             Self::Heartbeat(reply) => Ok(reply),
             _ => Err(other_than("steps")),

@@ -73,6 +73,7 @@ pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
     }
     let admitted = shard.0.forwarding.admission.admit(bytes.min(bytes_max(shard)));
     let admitted = admitted.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
+    shard.0.regions.roster().work().count_passed_on();
     Ok(Permit { _admitted: admitted, _under_way: shard.0.calls_of_others.enter() })
 }
 

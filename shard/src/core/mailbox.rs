@@ -227,6 +227,7 @@ impl Shard {
             task(self);
             return answer.await;
         }
+        self.0.regions.roster().work().count_passed_on();
         let mut message = Message::Recovered(task);
         for _ in 0..ROOM_TRIES_MAX {
             message = match self.0.mailbox.sender.try_send(core, message) {

@@ -13,6 +13,7 @@ use crate::core::health::{CoreHealth, Probed, system_leader};
 use crate::core::waits::{self, Waits, Watching};
 use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
+use pinion_capnp::admin::CallTimes;
 use pinion_capnp::server::Pool;
 use pinion_runtime::{Instant, now};
 use pinion_txn::LockTable;
@@ -157,6 +158,17 @@ impl Metrics {
     /// The core's connections, once it accepts any.
     pub fn connections(&self) -> Option<&Rc<Pool>> {
         self.connections.get()
+    }
+
+    /// How long the calls of each kind have taken.
+    pub(crate) fn call_times(&self) -> Vec<CallTimes> {
+        let of_kind = |(kind, name): (CallKind, &str)| {
+            let (counted, mut times) = (&self.calls[kind as usize], CallTimes::default());
+            (times.call, times.sum) = (name.to_owned(), Duration::from_nanos(counted.sum_ns.get()));
+            times.buckets.extend(counted.counts.iter().map(Cell::get));
+            times
+        };
+        CallKind::ALL.map(of_kind).into()
     }
 
     /// When the call came that begins to run now.

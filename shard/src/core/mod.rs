@@ -13,7 +13,7 @@
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `shutdown`, `failure`: the end of a core or a peer;
-//! - [`metrics`]: what the core counts of its work;
+//! - [`metrics`]: what the core counts of its work; `load`: the load of cores and regions;
 //! - [`health`]: the health of the cluster as this store sees it;
 //! - [`waits`]: what each call waits for, and the log's lines about slow ones;
 //! - [`mailbox`]: calls from one core to another.
@@ -34,6 +34,7 @@ mod group_commit;
 pub mod health;
 pub(crate) mod links;
 pub(crate) mod liveness;
+pub(crate) mod load;
 pub(crate) mod log_loss;
 pub mod mailbox;
 pub mod metrics;

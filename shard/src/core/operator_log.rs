@@ -31,7 +31,7 @@ impl OperatorLog {
         }
         (self.ended, self.last) = (view.operators_ended(), now);
         let new = usize::try_from(new).unwrap_or(usize::MAX);
-        for (is_trouble, line) in lines(view.ended_operators().take(new)) {
+        for (is_trouble, line) in lines(view, view.ended_operators().take(new)) {
             match is_trouble {
                 true => log::warn!("{line}"),
                 false => log::info!("{line}"),
@@ -58,11 +58,14 @@ impl OperatorLog {
 }
 
 /// The lines for some operators, each with whether it is trouble.
-fn lines<'a>(ended: impl Iterator<Item = &'a EndedOperator>) -> Vec<(bool, String)> {
+fn lines<'a>(
+    view: &ClusterView,
+    ended: impl Iterator<Item = &'a EndedOperator>,
+) -> Vec<(bool, String)> {
     let mut alike: BTreeMap<(bool, String), Vec<RegionId>> = BTreeMap::new();
     for EndedOperator { operator, ending, .. } in ended {
         let is_trouble = matches!(ending, Ending::TimedOut | Ending::StoreLost(_));
-        let what = format!("{} ({}): {ending}", change(operator), operator.reason);
+        let what = format!("{} ({}): {ending}", change(operator), view.reason_of(operator));
         alike.entry((is_trouble, what)).or_default().push(operator.region);
     }
     let line = |((is_trouble, what), mut regions): ((bool, String), Vec<RegionId>)| {
@@ -122,7 +125,8 @@ mod tests {
             ended(7, [1, 2, 3], [2, 1, 3], Ending::Done),
             ended(3, [1, 2, 3], [1, 2, 4], Ending::TimedOut),
         ];
-        let said: Vec<_> = lines(all.iter()).into_iter().map(|(_, line)| line).collect();
+        let said: Vec<_> =
+            lines(&ClusterView::default(), all.iter()).into_iter().map(|(_, line)| line).collect();
         assert_eq!(
             said,
             [

@@ -2,6 +2,7 @@
 //! scheduler, and as the scheduler.
 
 use crate::core::event::Event;
+use crate::core::load::LoadState;
 use crate::core::operator_log::OperatorLog;
 use crate::core::survey::Survey;
 use pinion_runtime::Instant;
@@ -26,6 +27,9 @@ pub(crate) struct PlacementState {
     /// The scheduler should hear from this store before the next heartbeat is due. Used on core 0
     /// only.
     pub(crate) news: Event,
+    /// The scheduler expects the next heartbeat soon. Used on core 0 only.
+    pub(crate) is_hurried: Cell<bool>,
+    pub(crate) load: LoadState,
     /// When a region was last moved from one core to another. Used on core 0 only.
     pub(crate) moved: Cell<Instant>,
     /// Since when a core could take a leader from another core. Used on core 0 only.

@@ -3,9 +3,9 @@
 //! A task is an endless loop. It is not polled again once the core has reached the task's last
 //! phase. Tasks that may be in the middle of the engine's work run until the engine is closed.
 
-use crate::core::Shard;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
+use crate::core::{Shard, load};
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_types::CoreId;
 use std::future::poll_fn;
@@ -50,6 +50,7 @@ impl Tasks<'_> {
         if self.0.core() == CoreId(0) {
             self.start("log positions", Phase::Stopped, shard().tell_positions());
             self.start("heartbeats", Phase::Stopping, shard().report_to_scheduler());
+            self.start("load", Phase::Ending, load::measure(shard()));
             self.start("events", Phase::Ending, shard().log_events());
         }
     }

@@ -100,6 +100,7 @@ impl Peer {
                 return Ok(Some(slow));
             }
         }
+        self.count_applied(bytes);
         Ok(None)
     }
 

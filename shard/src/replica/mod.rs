@@ -10,6 +10,7 @@
 //! - `states`: the peer's life cycle, and what it is busy with;
 //! - `handover`: what the peer takes along to another core;
 //! - `leadership` and `locks`: what transactions need;
+//! - `work`: what the core does for each region, for its load;
 //! - `log_loss`: whether the peer remembers all that it has promised.
 //!
 //! Invariants: no caller gets an answer before its entry is applied. No entry is applied before a
@@ -36,6 +37,7 @@ pub(crate) mod roster;
 pub(crate) mod stamp;
 mod states;
 pub(crate) mod storage;
+mod work;
 
 pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
 pub(crate) use endings::Endings;

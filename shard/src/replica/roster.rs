@@ -1,8 +1,9 @@
 //! The state that the peers of a core share: which of them are awake, how much memory their locks
 //! take, and which stores are live. It spares the core from visiting every peer.
 
+use super::work::WorkCounter;
 use pinion_types::{RegionId, StoreId};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The liveness of another store. A store that has never sent a sign of life has none: it may be
@@ -30,9 +31,14 @@ pub(crate) struct Roster {
     /// Own epochs that must end, because a quiet follower on that store may have lost its leader.
     revoked: RefCell<BTreeSet<(StoreId, u64)>>,
     locks_bytes: Cell<usize>,
+    work: RefCell<WorkCounter>,
 }
 
 impl Roster {
+    pub(crate) fn work(&self) -> RefMut<'_, WorkCounter> {
+        self.work.borrow_mut()
+    }
+
     pub(crate) fn awake(&self) -> Vec<RegionId> {
         self.awake.borrow().iter().copied().collect()
     }

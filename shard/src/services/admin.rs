@@ -2,17 +2,19 @@
 
 use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
-use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
+use crate::core::{Shard, load};
+use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
-    AdminService, Announce, AskOracle, AskScheduler, AskStandings, CancelOperator, ChangePeers,
-    ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion, Explained,
-    FindRegion, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore, OracleState, Recover,
-    RegionInfo, RegionPage, Regions, Rule, Scatter, SchedulerState, SettingState, Split, Spread,
-    Standing, Statistics, StoreInfo, Stores, TransferLeader,
+    AdminService, Announce, AskLoad, AskOracle, AskScheduler, AskStandings, CancelOperator,
+    ChangePeers, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion,
+    Explained, FindRegion, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore,
+    OracleState, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions, Scatter,
+    SchedulerState, SettingState, Split, Spread, Standing, Statistics, StoreInfo, StoreLoad,
+    Stores, TransferLeader,
 };
 use pinion_runtime::Instant;
-use pinion_types::{PeerChange, Refusal, RegionId, StoreRecord};
+use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreRecord};
 use std::rc::Rc;
 
 /// Serves an administrator's calls on one core.
@@ -153,6 +155,19 @@ impl AdminService for StoreAdmin {
 
     async fn rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Refusal> {
         self.shard.change_rules(change).await
+    }
+
+    async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Refusal> {
+        let change = async |shard, peer| change_rule_options(&shard, &peer, options).await;
+        self.shard.at_system_leader(change).await
+    }
+
+    async fn load(&self, _: AskLoad) -> Result<StoreLoad, Refusal> {
+        let uptime = self.started.elapsed();
+        let described = self.shard.call(CoreId(0), load::describe).await;
+        let mut load = described.map_err(NoAnswer::for_read)?;
+        load.uptime = uptime;
+        Ok(load)
     }
 
     async fn recover(&self, call: Recover) -> Result<(), Refusal> {

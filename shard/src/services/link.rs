@@ -10,7 +10,7 @@ use pinion_capnp::link::{
     SnapshotOffer, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
-use pinion_scheduler::{Heartbeat, HeartbeatReply};
+use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
 use pinion_types::{Issued, Refusal};
 
 impl LinkService for Shard {
@@ -79,7 +79,11 @@ impl LinkService for Shard {
     }
 
     async fn store_heartbeat(&self, heartbeat: Heartbeat) -> Result<HeartbeatReply, Refusal> {
-        self.cluster_call(ClusterCall::Heartbeat(heartbeat)).await?.heartbeat()
+        Ok(self.store_report(heartbeat.into()).await?.reply)
+    }
+
+    async fn store_report(&self, report: StoreReport) -> Result<Directions, Refusal> {
+        self.cluster_call(ClusterCall::Heartbeat(Box::new(report))).await?.heartbeat()
     }
 
     async fn hold_region(&self, HoldRegion(region): HoldRegion) -> Result<(), Refusal> {

@@ -11,7 +11,7 @@ use crate::records::command;
 use crate::records::value;
 use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
 use crate::services::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
-use crate::services::{checks, forward, raw_each, raw_lookup};
+use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup};
 use bytes::Bytes;
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, ReadyGets};
@@ -200,7 +200,7 @@ impl Shard {
                 self.read(peer, request, has_context, execution).await
             }
             RawCall::Put { family, key, value, ttl } => {
-                let key = key_of(peer, key)?;
+                let key = written_key(peer, key)?;
                 let mut batch = WriteBatch::with_capacity(
                     key.len()
                         + value.len()
@@ -212,22 +212,24 @@ impl Shard {
             }
             RawCall::Delete { family, key } => {
                 let mut batch = WriteBatch::default();
-                batch.delete(*family, &key_of(peer, key)?);
+                batch.delete(*family, &written_key(peer, key)?);
                 self.propose_deletion(peer, basis, batch).await
             }
             RawCall::DeleteRange { family, start, end } => {
                 let (start, end) = whole_range_of(peer, start, end)?;
                 let mut batch = WriteBatch::default();
                 batch.delete_range(*family, &start, &end);
+                peer.count_write(&start);
                 self.propose_deletion(peer, basis, batch).await
             }
-            RawCall::Batch { operations, .. } => {
+            RawCall::Batch { operations, atomicity } => {
+                raw_batch::note_if_atomic(peer, operations, *atomicity);
                 Box::pin(self.batch_in_region(peer, basis, operations, execution)).await
             }
             RawCall::CompareAndSwap { family, key, expected, value, ttl } => {
                 let command = command::CompareAndSwap {
                     family: *family,
-                    key: key_of(peer, key)?.into(),
+                    key: written_key(peer, key)?.into(),
                     expected: expected.as_deref().map(Bytes::copy_from_slice),
                     new: Some([&envelope(peer, *ttl)[..], value].concat().into()),
                 };
@@ -279,6 +281,7 @@ impl Shard {
         key: &[u8],
         execution: &Execution,
     ) -> Result<Option<ReadValue>, Refusal> {
+        peer.count_read(key);
         let value = match peer.get_cached(family, key) {
             Some(found) => found,
             None => {
@@ -333,6 +336,7 @@ impl Shard {
         let scanning = peer.scan(scan.family, &start, &end, limits);
         let scanned = self.0.metrics.wait(Stage::Read, scanning).await;
         let scanned = scanned.map_err(|error| error.refusal())?;
+        peer.count_scan(&start, &scanned.pairs, |(key, _)| key.clone());
         for (key, value) in &scanned.pairs {
             page.pairs.push(caller_key(key), value);
         }
@@ -484,6 +488,11 @@ fn whole_range_of(peer: &Peer, start: &[u8], end: &[u8]) -> Result<(Vec<u8>, Vec
     checks::key_in_region(&region, &start)?;
     checks::key_in_region_inclusive(&region, &end)?;
     Ok((start, end))
+}
+
+/// [`key_of`] for a key that is written, which counts for the region's load.
+fn written_key(peer: &Peer, key: &[u8]) -> Result<Vec<u8>, Refusal> {
+    key_of(peer, key).inspect(|stored| peer.count_write(stored))
 }
 
 /// The stored form of a range, limited to the peer's region. In a call with a context the range

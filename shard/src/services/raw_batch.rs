@@ -144,6 +144,9 @@ impl Shard {
                     operations.size_bytes() + operations.len() * operation,
                 );
             }
+            if kind != OperationKind::Get {
+                peer.count_write(key);
+            }
             match kind {
                 OperationKind::Get => on_disk.push((index, family, key.to_vec())),
                 OperationKind::Put { value, ttl } => {
@@ -158,6 +161,7 @@ impl Shard {
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
             let _turn = self.0.budgets.turn_to_read(execution, bytes).await?;
             for (index, family, key) in on_disk {
+                peer.count_read(&key);
                 set_found(&mut results, index, peer.get_in(&snapshot, family, &key).await);
             }
             // If a split was applied in the meantime, the tree has lost keys: the reads may have
@@ -176,6 +180,18 @@ impl Shard {
             self.propose_deletion(peer, basis, batch).await?;
         }
         Ok(RawReply::Results(results))
+    }
+}
+
+/// Keeps splits by load from dividing a batch that needs its keys in one region.
+pub(super) fn note_if_atomic(peer: &Peer, operations: &Operations, atomicity: Atomicity) {
+    let keys = || operations.iter().map(|operation| operation.key);
+    if atomicity == Atomicity::Whole
+        && operations.iter().any(|operation| operation.kind != OperationKind::Get)
+        && let (Some(first), Some(last)) = (keys().min(), keys().max())
+        && first < last
+    {
+        peer.note_atomic_batch(Zone::Raw.stored(first), Zone::Raw.stored(last));
     }
 }
 

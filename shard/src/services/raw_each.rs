@@ -192,6 +192,9 @@ impl SharedCall<'_> {
             batch.clear();
             let mut add = |Operation { family, key, kind }| {
                 let key = Zone::Raw.stored_in(key, &mut buffer);
+                if kind != OperationKind::Get {
+                    peer.count_write(key);
+                }
                 match kind {
                     OperationKind::Get => {}
                     OperationKind::Put { value, ttl } => {

@@ -69,6 +69,7 @@ impl Lookup {
             if let Ok(value) =
                 stored.map_or(Ok(None), |stored| self.regions[region].0.live_value(stored))
             {
+                self.regions[region].0.count_read(&self.keys[self.gets[position].key.clone()]);
                 found(index, value);
             }
         });

@@ -55,8 +55,8 @@ impl Shard {
             ClusterCall::SetBarrier(barrier) => {
                 self.set_barrier(&peer, barrier).await.map(ClusterReply::SafePoints)
             }
-            ClusterCall::Heartbeat(heartbeat) => {
-                self.take_heartbeat(&peer, heartbeat).await.map(ClusterReply::Heartbeat)
+            ClusterCall::Heartbeat(report) => {
+                self.take_heartbeat(&peer, *report).await.map(ClusterReply::Heartbeat)
             }
             ClusterCall::HoldRegion(region) => {
                 self.hold_region_here(&peer, region).await.map(|()| ClusterReply::Held)

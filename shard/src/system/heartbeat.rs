@@ -2,7 +2,8 @@
 //!
 //! Core 0 sends a heartbeat once a second, and when a step has ended. It has what has changed in
 //! the regions that the store leads. The answer has the next steps. If a heartbeat or its answer is
-//! lost, the next one tells everything again.
+//! lost, the next one tells everything again. While the scheduler expects steps or their results,
+//! it asks for heartbeats many times a second.
 
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
@@ -18,7 +19,7 @@ use pinion_capnp::link::HEARTBEAT_REGIONS_MAX;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::view::{Digest, Heard, RegionReport, SLOW_WRITE, StoreStatus};
-use pinion_scheduler::{Heartbeat, HeartbeatReply, Step, StepKind};
+use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, Step, StepKind, StoreReport};
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -32,6 +33,8 @@ const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 /// The least time between two heartbeats.
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(20);
+/// How much longer a store waits that the scheduler has asked to hurry.
+const HURRIED_WAIT: Duration = Duration::from_millis(30);
 /// A follower counts as pending if it lacks more entries than this.
 const PENDING_LAG: u64 = 1000;
 /// A change of a region's size is reported if it is at least so many bytes, and a twentieth.
@@ -106,6 +109,10 @@ impl Shard {
 
     /// Waits until the next heartbeat is due, or the scheduler should hear something at once.
     async fn wait_for_news(&self) {
+        if self.0.placement.is_hurried.get() {
+            timeout(HURRIED_WAIT, self.0.placement.news.wait()).await;
+            return;
+        }
         let (begun, was_fit) = (pinion_runtime::now(), self.is_fit_to_lead());
         // A pause may end a little early.
         let is_due = || begun.elapsed() + LOOK_EVERY / 2 >= HEARTBEAT_EVERY;
@@ -169,8 +176,14 @@ impl Shard {
                 digest: news.digest,
             };
             let (sequence, has_more) = (heartbeat.sequence, heartbeat.has_more);
-            let reply = self.ask_system_region(ClusterCall::Heartbeat(heartbeat)).await?;
-            let HeartbeatReply { heard, steps, slow_call_after } = reply.heartbeat()?;
+            let mut report = Box::new(StoreReport::from(heartbeat));
+            report.load = self.0.placement.load.take_report();
+            let reply = self.ask_system_region(ClusterCall::Heartbeat(report)).await?;
+            let Directions { reply, is_hurried, policy, .. } = reply.heartbeat()?;
+            // One long write must not fill so many heartbeats that the disk counts as slow.
+            self.0.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
+            self.0.placement.load.policy.replace(policy);
+            let HeartbeatReply { heard, steps, slow_call_after } = reply;
             if self.0.metrics.set_slow_after(slow_call_after) {
                 self.tell_others(move |shard| {
                     shard.0.metrics.set_slow_after(slow_call_after);

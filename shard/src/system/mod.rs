@@ -5,7 +5,8 @@
 //! - `oracle`: issues timestamps; `timestamps`: asks for them;
 //! - `safe_points`: decides which versions may be removed; `garbage`: removes them;
 //! - `scheduler`, `scheduler_admin`: decide which stores keep and lead regions; `heartbeat`:
-//!   reports to the scheduler, and executes its steps; `dry_run`: checks a change.
+//!   reports to the scheduler, and executes its steps; `dry_run`: checks a change;
+//! - `settings`: the settings of the cluster, and the options of rules.
 
 mod addresses;
 mod calls;
@@ -16,5 +17,6 @@ pub(crate) mod oracle;
 mod safe_points;
 mod scheduler;
 mod scheduler_admin;
+pub(crate) mod settings;
 mod stores;
 mod timestamps;

@@ -12,11 +12,12 @@ use crate::core::operator_log::OperatorLog;
 use crate::core::placement::PresentScheduler;
 use crate::replica::{Peer, ScanLimits};
 use crate::system::oracle::{damaged, monotonic, wall_ms};
+use crate::system::settings::{AllSettings, unsplit_rules};
 use bytes::Bytes;
 use pinion_capnp::system_records::{ClusterSettings, PlacementRules, StoreSettings, SystemRecord};
 use pinion_runtime::time::timeout;
 use pinion_scheduler::view::{StoreConfig, StoreState};
-use pinion_scheduler::{ClusterView, Heartbeat, HeartbeatReply, Rule, Settings};
+use pinion_scheduler::{ClusterView, Directions, Rule, Settings, StoreReport};
 use pinion_types::{ColumnFamily, Refusal, RegionId, StoreId, Term};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -50,8 +51,8 @@ impl Shard {
     pub(super) async fn take_heartbeat(
         &self,
         peer: &Rc<Peer>,
-        mut heartbeat: Heartbeat,
-    ) -> Result<HeartbeatReply, Refusal> {
+        StoreReport { mut heartbeat, load, .. }: StoreReport,
+    ) -> Result<Directions, Refusal> {
         self.load_scheduler(peer, heartbeat.store).await?;
         // Calls for timestamps must not wait until a long heartbeat is taken in.
         while self.with_scheduler(peer, |it| it.view.hear_part(&mut heartbeat, monotonic()))? {
@@ -65,18 +66,22 @@ impl Shard {
                 present.counted = now;
                 present.view.pass_time(silent_for, now);
             }
+            let ended = present.view.operators_ended();
             let heard = present.view.hear(heartbeat, now);
             let heard = heard.map_err(|error| Refusal::invalid(error.to_string()))?;
-            if now >= present.next_plan {
+            if let Some(load) = load {
+                present.view.hear_load(store, load);
+            }
+            // An operator that has ended leaves its snapshot slots to the next one.
+            let has_room = present.view.operators_ended() > ended;
+            let early =
+                if has_room { PLAN_EVERY.saturating_sub(PLAN_AGAIN) } else { Duration::ZERO };
+            if now + early >= present.next_plan {
                 let has_more = present.view.plan(now, PLAN_BUDGET);
                 present.next_plan = now + if has_more { PLAN_AGAIN } else { PLAN_EVERY };
             }
             present.log.follow(&present.view, now);
-            Ok(HeartbeatReply {
-                heard,
-                steps: present.view.steps_for(store),
-                slow_call_after: present.view.settings().slow_call_after,
-            })
+            Ok(present.view.directions_for(store, heard, now))
         })?
     }
 
@@ -120,14 +125,14 @@ impl Shard {
     pub(super) async fn read_settings(
         &self,
         peer: &Rc<Peer>,
-    ) -> Result<((Option<Bytes>, ClusterSettings), Settings), Refusal> {
+    ) -> Result<((Option<Bytes>, ClusterSettings), AllSettings), Refusal> {
         let there = self.read_metadata(peer, &metadata::settings_key()).await?;
         let kept = ClusterSettings::decode(there.as_deref()).map_err(|error| damaged(&error))?;
-        let mut settings = self.own_settings();
+        let mut settings = AllSettings::defaults(self, peer).await?;
         for (name, value) in &kept.0 {
             if name == BALANCE_OFF_UNTIL {
                 let left = value.saturating_sub(self.scheduler_seconds());
-                settings.balance_off_for = Duration::from_secs(left);
+                settings.first.balance_off_for = Duration::from_secs(left);
             } else if let Err(error) = settings.set(name, *value) {
                 // Another version of the program may know it.
                 log::debug!("a setting of the cluster is not used: {error}");
@@ -186,12 +191,17 @@ impl Shard {
         let entries = self.entries(peer).await?;
         let of_stores = self.store_settings(peer).await?;
         let settings = self.read_settings(peer).await?.1;
-        let rules = self.read_rules(peer).await?.1;
+        let (record, rules) = self.read_rules(peer).await?;
+        let unsplit = unsplit_rules(record.as_deref())?;
         if peer.term() != term {
             return Err(peer.not_leader());
         }
-        let emptied = self.take_stores(term, settings, entries, &of_stores);
-        self.with_scheduler(peer, |present| present.view.set_rules(rules))?;
+        let emptied = self.take_stores(term, settings.first, entries, &of_stores);
+        self.with_scheduler(peer, |present| {
+            present.view.set_rules(rules);
+            present.view.set_unsplit_rules(unsplit.0);
+            present.view.set_more_settings(settings.more);
+        })?;
         for store in emptied {
             // If it comes back, it is told so, and touches nothing: its disk may hold the last copy
             // of something.

@@ -1,6 +1,7 @@
 //! An administrator's calls to the scheduler: settings, rules, labels, drains and explanations.
 
 use super::scheduler::{BALANCE_OFF_UNTIL, RETRY_AFTER};
+use super::settings::{AllSettings, unsplit_rules};
 use crate::cluster::metadata;
 use crate::core::Shard;
 use crate::core::placement::PresentScheduler;
@@ -13,7 +14,7 @@ use pinion_capnp::admin::{
 };
 use pinion_capnp::system_records::{PlacementRules, StoreSettings, SystemRecord};
 use pinion_scheduler::plan::ScatterError;
-use pinion_scheduler::settings::{BALANCE_OFF_FOR, SETTINGS, SettingInfo};
+use pinion_scheduler::settings::{BALANCE_OFF_FOR, MORE_SETTINGS, SETTINGS, SettingInfo};
 use pinion_scheduler::view::{StoreOverview, StoreState};
 use pinion_scheduler::{ClusterView, Operator, Rule};
 use pinion_types::{Refusal, RegionId, StoreId};
@@ -40,7 +41,7 @@ impl Shard {
         ChangeSetting { name, value }: ChangeSetting,
     ) -> Result<Vec<SettingState>, Refusal> {
         let ((there, mut kept), mut settings) = self.read_settings(peer).await?;
-        let default = self.own_settings();
+        let default = AllSettings::defaults(self, peer).await?;
         if !name.is_empty() {
             let changed = match value {
                 Some(value) => settings.set(&name, value),
@@ -72,7 +73,7 @@ impl Shard {
             unit: info.unit,
             about: info.about.to_owned(),
         };
-        Ok(SETTINGS.iter().map(state).collect())
+        Ok(SETTINGS.iter().chain(MORE_SETTINGS).map(state).collect())
     }
 
     /// Changes a rule for a range of keys, if that is asked for. Returns all.
@@ -91,7 +92,10 @@ impl Shard {
         if !is_change {
             return Ok(rules);
         }
+        let mut unsplit = unsplit_rules(there.as_deref())?;
+        unsplit.0.retain(|name| rules.iter().any(|rule| rule.name == *name));
         let new = PlacementRules(rules.clone()).encode_over(there.as_deref());
+        let new = new.and_then(|new| unsplit.encode_over(Some(&new)));
         let new = new.map_err(|error| damaged(&error))?;
         if !self.swap(peer, metadata::rules_key(), there, new).await? {
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
@@ -193,7 +197,7 @@ impl Shard {
                 Some(Explained {
                     placement: explanation.placement,
                     defect: explanation.defect.map(|there| there.to_string()).unwrap_or_default(),
-                    operator: explanation.operator.as_ref().map(operator_info),
+                    operator: explanation.operator.map(|it| operator_info(&present.view, &it)),
                     stores: explanation
                         .stores
                         .into_iter()
@@ -288,7 +292,7 @@ fn state_of(view: &mut ClusterView, store: StoreId) -> SchedulerState {
     });
     let ended = view.ended_operators().map(|ended| OperatorInfo {
         ending: ended.ending.to_string(),
-        ..operator_info(&ended.operator)
+        ..operator_info(view, &ended.operator)
     });
     let mut defects: Vec<_> = view.defects().collect();
     defects.sort_unstable();
@@ -298,7 +302,7 @@ fn state_of(view: &mut ClusterView, store: StoreId) -> SchedulerState {
     SchedulerState {
         store,
         stores: stores.collect(),
-        operators: view.operators().map(operator_info).collect(),
+        operators: view.operators().map(|operator| operator_info(view, operator)).collect(),
         ended: ended.collect(),
         defects: listed.collect(),
         defects_count: defects.len() as u64,
@@ -306,10 +310,10 @@ fn state_of(view: &mut ClusterView, store: StoreId) -> SchedulerState {
     }
 }
 
-fn operator_info(operator: &Operator) -> OperatorInfo {
+fn operator_info(view: &ClusterView, operator: &Operator) -> OperatorInfo {
     OperatorInfo {
         region: operator.region,
-        reason: operator.reason.to_string(),
+        reason: view.reason_of(operator),
         from: operator.from.clone(),
         to: operator.goal.clone(),
         age: monotonic().saturating_sub(operator.begun),

@@ -132,6 +132,9 @@ impl Shard {
                     "store {store} was removed from the cluster, and its replicas were replaced"
                 )));
             }
+            if there.is_none() && self.0.ids_from.get() == 0 {
+                super::settings::note_founding(self, peer).await?;
+            }
             entry.version += 1;
             entry.addresses.clone_from(&addresses);
             if self.swap(peer, metadata::store_key(store), there, entry.encode()).await? {

@@ -8,7 +8,7 @@ use crate::commands::region::{bound, bound_for};
 use crate::commands::table::Table;
 use crate::commands::text::{self, Notation, after};
 use anyhow::Context as _;
-use pinion_client::{ChangeRules, Rule, UnmetRule};
+use pinion_client::{ChangeRules, ClientError, Error, Rule, RuleOptions, UnmetRule};
 use pinion_types::key::Zone;
 use serde_json::{Value, json};
 
@@ -17,7 +17,9 @@ impl Call {
     pub(super) async fn rules(&self, change: Option<&RuleChange>) -> anyhow::Result<()> {
         let wished = change.map_or(Ok(ChangeRules::None), wished_rules)?;
         let rules = self.cluster.rules(wished).await?;
-        if let Some(RuleChange::Set { prefix, txn, hex, .. }) = change {
+        if let Some(RuleChange::Set { name, prefix, txn, hex, no_split_by_load, .. }) = change {
+            let options = RuleOptions::new(name).split_by_load(!no_split_by_load);
+            self.rule_options(options).await.context("the rule is set, but not its options")?;
             let zone = if *txn { Zone::Transactional } else { Zone::Raw };
             let prefix = Notation::new(*hex).argument(prefix)?;
             self.split_at(zone, [Some(prefix.clone()), after(&prefix)]).await.context(
@@ -39,7 +41,19 @@ impl Call {
         Ok(())
     }
 
+    /// With a scheduler of an earlier version, all rules have the default options.
+    async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Error> {
+        let is_default = options == RuleOptions::new(&options.name);
+        match self.cluster.rule_options(options).await {
+            Err(Error::Failed(ClientError::Unimplemented(_))) if is_default => Ok(Vec::new()),
+            answer => answer,
+        }
+    }
+
     async fn show_rules(&self, rules: &[Rule]) -> anyhow::Result<()> {
+        let options = self.rule_options(RuleOptions::default()).await?;
+        let is_unsplit =
+            |rule: &Rule| options.iter().any(|it| it.name == rule.name && it.no_split_by_load);
         if self.output == ClusterOutput::Json {
             let unmet = self.cluster.rule_check().await?.unmet();
             return rules.iter().try_for_each(|rule| {
@@ -53,13 +67,24 @@ impl Call {
                     "apart_by": rule.apart_by,
                     "on": rule.on,
                     "leaders_on": rule.leaders_on,
+                    "no_split_by_load": is_unsplit(rule),
                     "unmet": unmet.map(|unmet| &unmet.why),
                 }))
             });
         }
         let number =
             |wanted: Option<usize>| wanted.map_or("-".to_owned(), |wanted| wanted.to_string());
-        let head = ["rule", "start", "end", "replicas", "voters", "apart by", "on", "leaders on"];
+        let head = [
+            "rule",
+            "start",
+            "end",
+            "replicas",
+            "voters",
+            "apart by",
+            "on",
+            "leaders on",
+            "options",
+        ];
         let mut table = Table::new(&head);
         for rule in rules {
             table.row(vec![
@@ -71,6 +96,7 @@ impl Call {
                 text::name(rule.apart_by.as_deref().unwrap_or("-")),
                 written(&rule.on),
                 written(&rule.leaders_on),
+                if is_unsplit(rule) { "no-split-by-load" } else { "" }.to_owned(),
             ]);
         }
         say(&table.text().trim_end())
@@ -81,7 +107,18 @@ impl Call {
 pub(super) fn wished_rules(change: &RuleChange) -> anyhow::Result<ChangeRules> {
     Ok(match change {
         RuleChange::Remove { name } => ChangeRules::Remove(name.clone()),
-        RuleChange::Set { name, prefix, txn, hex, replicas, voters, apart_by, on, leaders_on } => {
+        RuleChange::Set {
+            name,
+            prefix,
+            txn,
+            hex,
+            replicas,
+            voters,
+            apart_by,
+            on,
+            leaders_on,
+            ..
+        } => {
             let zone = if *txn { Zone::Transactional } else { Zone::Raw };
             let (start, end) = range(zone, &Notation::new(*hex).argument(prefix)?);
             ChangeRules::Set(Rule {

@@ -21,6 +21,7 @@
 //! - `clients`: who reads and writes, and remembers what came back; `route`: how a client finds a
 //!   region's leader;
 //! - `quiet`: idle regions, and the messages that busy ones share;
+//! - `load`: the load of regions, and the splits and moves that follow from it;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
 //!   trouble has ended;
@@ -47,6 +48,7 @@ mod hot_keys;
 mod isolation;
 mod lies;
 mod links;
+mod load;
 mod lost_majority;
 mod members;
 mod observer;

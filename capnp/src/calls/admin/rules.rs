@@ -10,7 +10,7 @@ use crate::limits::RequestLimits;
 use pinion_scheduler::Rule;
 
 /// Rules in one answer at most.
-const RULES_MAX: u32 = 1000;
+pub(super) const RULES_MAX: u32 = 1000;
 
 /// Changes the scheduler's rules, or only asks for all of them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

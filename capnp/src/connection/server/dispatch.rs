@@ -4,7 +4,7 @@ use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
 use super::work::{Loader, Task};
 use super::{ConnectionError, Ticket, hosted};
-use crate::calls::admin::Admin;
+use crate::calls::admin::{Admin, AdminCall};
 use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
@@ -217,7 +217,7 @@ where
                 begin_load(loader, id, method, params, limits)?
             }
             (Target::Admin, (Admin::ID, method)) => {
-                Task::Admin(Box::new(Admin::read(id, method, params, limits)?))
+                Task::Admin(Box::new(AdminCall::read(id, method, params, limits)?))
             }
             (Target::Link, (Link::ID, method)) => {
                 Task::Link(Box::new(LinkCall::read(id, method, params, limits)?))

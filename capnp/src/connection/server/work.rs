@@ -2,7 +2,7 @@
 
 use super::room::AnswerRoom;
 use super::{Services, Ticket};
-use crate::calls::admin::Admin;
+use crate::calls::admin::AdminCall;
 use crate::calls::link::LinkCall;
 use crate::calls::raw::Each;
 use crate::calls::raw::answer::raw_answer;
@@ -35,7 +35,7 @@ pub(super) enum Task {
     Outcome(Ticket),
     Chunk { loader: Rc<Loader>, turn: Turn, operations: Operations },
     LoadDone { loader: Rc<Loader>, turn: Turn },
-    Admin(Box<Admin>),
+    Admin(Box<AdminCall>),
     Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
     Hosted(LocalBoxFuture<'static, Message>),

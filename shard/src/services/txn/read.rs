@@ -111,7 +111,9 @@ impl Shard {
         if !may_read {
             return None;
         }
-        let Some(record) = peer.tree().get_cached(ColumnFamily::Write, key.stored())? else {
+        let record = peer.tree().get_cached(ColumnFamily::Write, key.stored())?;
+        peer.count_read(key.stored());
+        let Some(record) = record else {
             return Some(answer(None));
         };
         let version = record::Version::newest(record).ok()?;
@@ -123,6 +125,7 @@ impl Shard {
         let peer = self.txn_peer(header)?;
         for key in &get.keys {
             checks::key_in_region(&peer.region(), key.stored())?;
+            peer.count_read(key.stored());
         }
         let leadership = peer.leadership();
         leadership.clock.borrow_mut().learn_issued(header.issued_ts);
@@ -290,6 +293,7 @@ impl Shard {
         let scanned = scan::scan(&reader, range, scan.read_ts, &header.known, take).await;
         let scanned = scanned.map_err(|error| error.refusal())?;
         finish_read(&peer, &leadership, scan.read_ts)?;
+        peer.count_scan(start, &page.pairs, |pair| stored_start(&pair.key));
         page.resume = match scanned {
             ScanEnd::Complete => border,
             ScanEnd::Blocked(lock) if page.pairs.is_empty() => {
@@ -319,6 +323,7 @@ impl Shard {
         leadership.clock.borrow_mut().learn_issued(header.issued_ts);
         for key in &refresh.keys {
             checks::key_in_region(&peer.region(), key.stored())?;
+            peer.count_read(key.stored());
         }
         let has_epoch = header.context.as_ref().is_some_and(|context| context.epoch.is_some());
         for (start, end) in &refresh.ranges {

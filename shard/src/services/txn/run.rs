@@ -100,6 +100,7 @@ impl Shard {
             let peer = self.txn_peer(header)?;
             for key in command.keys() {
                 checks::key_in_region(&peer.region(), key.stored())?;
+                peer.count_write(key.stored());
             }
             let leadership = peer.leadership();
             leadership.clock.borrow_mut().learn_issued(header.issued_ts);

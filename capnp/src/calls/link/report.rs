@@ -1,0 +1,101 @@
+//! A heartbeat and its answer, each with what later versions have added.
+
+use super::schema;
+use crate::Refusal;
+use crate::calls::admin::{read_load, write_load};
+use crate::convert::{DecodeError, check_length, list_length};
+use crate::interface::{Answer, Call};
+use crate::limits::RequestLimits;
+use pinion_scheduler::load::LoadReport;
+use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
+use pinion_types::RegionId;
+
+/// Ranges that are not split by load, at most.
+const RANGES_MAX: u32 = 1000;
+
+impl Call for StoreReport {
+    type Params = schema::store_report::Owned;
+    type Answer = Directions;
+
+    fn write(&self, mut params: schema::store_report::Builder<'_>) {
+        self.heartbeat.write(params.reborrow().init_heartbeat());
+        if let Some(report) = &self.load {
+            let mut there = params.init_load();
+            there.set_processor_us(report.processor_us);
+            let mut regions = there.init_regions(list_length(report.regions.len()));
+            for (index, (region, load)) in (0..).zip(&report.regions) {
+                let mut entry = regions.reborrow().get(index);
+                entry.set_region_id(region.0);
+                write_load(entry.init_load(), *load);
+            }
+        }
+    }
+
+    fn read(
+        params: schema::store_report::Reader<'_>,
+        limits: &RequestLimits,
+    ) -> Result<Self, DecodeError> {
+        let mut report = Self::from(Heartbeat::read(params.get_heartbeat()?, limits)?);
+        if params.has_load() {
+            let (there, load) = (params.get_load()?, report.load.insert(LoadReport::default()));
+            let (regions, max) = (there.get_regions()?, list_length(LoadReport::REGIONS_MAX));
+            check_length("the number of loads", regions.len(), max)?;
+            load.processor_us = there.get_processor_us();
+            for entry in regions {
+                load.regions.push((RegionId(entry.get_region_id()), read_load(entry.get_load()?)));
+            }
+        }
+        Ok(report)
+    }
+
+    fn words(&self) -> usize {
+        self.heartbeat.words() + self.load.as_ref().map_or(0, |load| 6 * load.regions.len())
+    }
+}
+
+impl Answer for Directions {
+    type Results = schema::directions::Owned;
+
+    fn write(&self, mut results: schema::directions::Builder<'_>) {
+        self.reply.write(results.reborrow().init_answer());
+        results.set_is_hurried(self.is_hurried);
+        let mut policy = results.init_policy();
+        policy.set_splits_raw(self.policy.splits_raw);
+        policy.set_splits_transactional(self.policy.splits_transactional);
+        policy.set_split_load_us(self.policy.split_load_us);
+        policy.set_is_overloaded(self.policy.is_overloaded);
+        let mut ranges = policy.init_unsplit(list_length(self.policy.unsplit.len()));
+        for (index, (start, end)) in (0..).zip(&self.policy.unsplit) {
+            let mut range = ranges.reborrow().get(index);
+            range.set_start_key(start);
+            range.set_end_key(end);
+        }
+    }
+
+    fn write_refusal(refusal: &Refusal, results: schema::directions::Builder<'_>) -> bool {
+        HeartbeatReply::write_refusal(refusal, results.init_answer())
+    }
+
+    fn read(results: schema::directions::Reader<'_>) -> Result<Result<Self, Refusal>, DecodeError> {
+        let mut directions = match HeartbeatReply::read(results.get_answer()?)? {
+            Ok(reply) => Self::from(reply),
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        directions.is_hurried = results.get_is_hurried();
+        let (there, policy) = (results.get_policy()?, &mut directions.policy);
+        policy.splits_raw = there.get_splits_raw();
+        policy.splits_transactional = there.get_splits_transactional();
+        policy.split_load_us = there.get_split_load_us();
+        policy.is_overloaded = there.get_is_overloaded();
+        let ranges = there.get_unsplit()?;
+        check_length("the number of ranges", ranges.len(), RANGES_MAX)?;
+        for range in ranges {
+            policy.unsplit.push((range.get_start_key()?.to_vec(), range.get_end_key()?.to_vec()));
+        }
+        Ok(Ok(directions))
+    }
+
+    fn words(&self) -> usize {
+        self.reply.words() + 8 * self.policy.unsplit.len()
+    }
+}
