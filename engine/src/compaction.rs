@@ -7,7 +7,7 @@
 //! manifest exchanges them, so that a pass can be given up at any time.
 //!
 //! - [`levels`]: how large levels should be;
-//! - [`pick`]: what to compact next;
+//! - [`pick`]: what to compact next; [`reclaim`]: what to compact only for its room;
 //! - [`merge`]: the pass, for flushes too;
 //! - [`survivors`]: what is dropped on the way;
 //! - [`output`]: the tables that come out.
@@ -16,7 +16,10 @@ mod levels;
 mod merge;
 mod output;
 mod pick;
+mod reclaim;
 mod survivors;
+
+pub(crate) use self::reclaim::Reclaim;
 
 use self::merge::Merge;
 use self::output::Output;
@@ -109,13 +112,22 @@ impl Tree {
     /// # Errors
     /// As [`compact_once`](Self::compact_once).
     pub async fn compact_step(&self, budget: u64) -> Result<CompactionStep, Error> {
+        self.step_by(budget, |version| pick::pick(version, &self.conditions())).await
+    }
+
+    /// The same with another choice of the next compaction.
+    async fn step_by(
+        &self,
+        budget: u64,
+        pick: impl FnOnce(&Version) -> Option<Plan>,
+    ) -> Result<CompactionStep, Error> {
         let turn = self.0.compactor.turn.take().await;
         self.check_not_retired()?;
         let job = self.0.compactor.job.take();
         let version = self.version();
         let step = match job {
             Some(job) => self.go_on(job, budget).await,
-            None => match pick::pick(&version, &self.conditions()) {
+            None => match pick(&version) {
                 Some(plan) => self.begin(plan, &version, budget).await,
                 None => Ok(CompactionStep::Idle),
             },
@@ -236,26 +248,17 @@ impl Tree {
         for table in plan.inputs() {
             table.tombstones.collect(&table.first, &table.end, &moments, &mut tombstones);
         }
-        let lower: Vec<_> = plan
-            .lower
-            .iter()
-            .filter(|table| !is_deleted_whole(table, &tombstones, &snapshots))
-            .cloned()
-            .collect();
-        let mut sources = Vec::new();
-        if plan.level == 0 {
-            for table in &plan.upper {
-                sources.push(source(vec![table.clone()]));
-            }
-        } else {
-            sources.push(source(plan.upper.clone()));
-        }
-        if !lower.is_empty() {
-            sources.push(source(lower));
-        }
+        let is_read = |table: &&Rc<TableHandle>| !is_deleted_whole(table, &tombstones, &snapshots);
+        let read: Vec<_> = plan.inputs().filter(is_read).cloned().collect();
+        let runs = read.chunk_by(|a, b| a.level() == b.level() && a.level() > 0);
+        let sources = runs.map(|tables| source(tables.to_vec())).collect();
         let smallest = plan.inputs().map(|table| &table.first).min().cloned().unwrap_or_default();
         let largest = plan.inputs().map(|table| &table.end).max().cloned().unwrap_or_default();
         let mut older = Older::default();
+        if plan.output_level == 0 {
+            let tables = levels.level(0);
+            (0..tables.len()).for_each(|index| older.add(tables.clone(), index..index + 1));
+        }
         for level in plan.output_level + 1..=LAST_LEVEL {
             let tables = levels.level(level);
             older.add(tables.clone(), 0..tables.len());
@@ -267,7 +270,7 @@ impl Tree {
         };
         let survivors = Survivors::new(plan.family, self.filter(), snapshots, tombstones, older);
         let is_last = plan.output_level == LAST_LEVEL;
-        let limit = self.0.env.options.table_bytes;
+        let limit = if plan.output_level == 0 { u64::MAX } else { self.0.env.options.table_bytes };
         let output = Output::new(
             self.clone(),
             plan.family,
@@ -368,6 +371,6 @@ fn is_deleted_whole(table: &TableHandle, tombstones: &TombstoneSet, snapshots: &
     let meta = &table.reference.meta;
     sequence > meta.largest_sequence
         && start.is_some()
-        && end.is_some_and(|end| meta.largest.as_slice() < end)
+        && end.is_some_and(|end| table.end.as_slice() <= end)
         && !snapshots.iter().any(|snapshot| (meta.smallest_sequence..sequence).contains(snapshot))
 }

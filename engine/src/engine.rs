@@ -4,6 +4,7 @@
 //! - [`edits`]: manifest edits as records of the log, and manifest files as their checkpoints;
 //! - [`maintenance`]: which tree to flush or compact next; [`needs`]: the figures for that;
 //! - [`log_bound`]: the regions that keep the log from shrinking;
+//! - [`reclaimer`]: frees the room of deleted keys where no writes do;
 //! - [`examine()`]: a stopped store as a start would find it;
 //! - [`region`]: a region that is open, and who has it;
 //! - [`removal`]: removing regions, and what nobody owns;
@@ -30,6 +31,7 @@ mod manifest_file;
 mod needs;
 mod open;
 mod options;
+mod reclaimer;
 mod region;
 mod removal;
 mod snapshot;

@@ -56,6 +56,7 @@ struct Content {
     families: [Family; ColumnFamily::ALL.len()],
     /// Whether something was deleted.
     has_deletions: bool,
+    last_range_deletion: u64,
     /// The tree key of the operation at hand.
     key: Vec<u8>,
     end: Vec<u8>,
@@ -126,6 +127,22 @@ impl Memtable {
     /// Whether something was deleted.
     pub(crate) fn has_deletions(&self) -> bool {
         self.content.borrow().has_deletions
+    }
+
+    /// The sequence of the last range deletion; 0 for none.
+    pub(crate) fn last_range_deletion(&self) -> u64 {
+        self.content.borrow().last_range_deletion
+    }
+
+    /// Bytes of all point entries.
+    pub(crate) fn entry_bytes(&self) -> u64 {
+        self.content.borrow().arena.used_bytes() as u64
+    }
+
+    /// The tree key of the entry that has this byte of the [`entry_bytes`](Self::entry_bytes).
+    pub(crate) fn key_at(&self, offset: u64) -> Option<Vec<u8>> {
+        let content = self.content.borrow();
+        content.arena.entry_at(usize::try_from(offset).ok()?).map(|entry| entry.key.to_vec())
     }
 
     /// Bytes taken from the allocator.
@@ -224,6 +241,7 @@ impl Content {
                 self.insert(family, key, sequence, EntryKind::Delete, &[]);
             }
             Operation::DeleteRange { family, start, end } => {
+                self.last_range_deletion = sequence;
                 set_tree_key(&mut self.key, family, start);
                 if end.is_empty() {
                     self.end.clear();

@@ -33,6 +33,7 @@ mod source;
 mod space;
 mod turn;
 mod version;
+mod waste;
 mod watch;
 
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
@@ -49,6 +50,7 @@ use self::row_owners::RowOwners;
 pub(crate) use self::source::{Source, TablesSource};
 pub(crate) use self::turn::Turn;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
+pub(crate) use self::waste::Waste;
 pub(crate) use self::watch::Changed;
 
 use crate::Error;
@@ -117,6 +119,7 @@ pub(crate) struct Inner {
     committing: Rc<Turn>,
     flushing: Rc<Turn>,
     pub(crate) compactor: Compactor,
+    pub(crate) estimated: waste::Estimated,
     /// The owner's mark now, and when what is flushed was applied.
     mark: Cell<u64>,
     pub(crate) flushed_mark: Cell<u64>,
@@ -202,6 +205,7 @@ impl Tree {
             committing: Rc::default(),
             flushing: Rc::default(),
             compactor: Compactor::default(),
+            estimated: waste::Estimated::default(),
             mark: Cell::new(0),
             flushed_mark: Cell::new(0),
             is_damaged: Cell::new(is_damaged),
@@ -217,6 +221,9 @@ impl Tree {
     pub fn write<'a>(&self, batch: impl Into<BatchView<'a>>, applied: (LogIndex, Term)) {
         let batch = batch.into();
         self.0.row_owners.invalidate(batch, &self.0.env.cache);
+        if !batch.is_empty() {
+            self.outdate_waste();
+        }
         let full = {
             let view = self.0.view.borrow();
             let before = view.active.allocated_bytes();
@@ -412,6 +419,7 @@ impl Tree {
         let active = Rc::new(Memtable::new(state.applied(), sequence));
         self.set_view(View { active, rotated: Vec::new(), version });
         *self.0.state.borrow_mut() = state;
+        self.0.estimated.is_far_off.set(true);
         for family in ColumnFamily::ALL {
             self.0.row_owners.invalidate_family(family);
         }
@@ -469,6 +477,7 @@ impl Tree {
 
     fn set_view(&self, view: View) {
         *self.0.view.borrow_mut() = Rc::new(view);
+        self.outdate_waste();
         self.0.files.watch.notify();
     }
 

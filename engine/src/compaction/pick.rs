@@ -11,17 +11,15 @@ use std::rc::Rc;
 const WIDEN_TABLES_MAX: u64 = 16;
 /// A tombstone-laden table is compacted when that frees at least one byte for so many that it
 /// costs.
-const COST_OF_FREEING_MAX: u64 = 4;
+pub(super) const COST_OF_FREEING_MAX: u64 = 4;
 
 /// A compaction that is to be done.
 pub(super) struct Plan {
     pub(super) family: ColumnFamily,
-    /// The tables of the upper level. Of level 0 the newest come first.
+    /// The tables of the upper levels, from the top. Of level 0 the newest come first.
     pub(super) upper: Vec<Rc<TableHandle>>,
     /// The tables of the output's level that they overlap.
     pub(super) lower: Vec<Rc<TableHandle>>,
-    /// The level of `upper`.
-    pub(super) level: usize,
     pub(super) output_level: usize,
     /// Whether the tables only change levels.
     pub(super) is_move: bool,
@@ -124,7 +122,7 @@ fn most_urgent(
     plan.or_else(|| plan_for_room(family, levels, conditions)).map(|plan| (1.0, plan))
 }
 
-fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> Plan {
+pub(super) fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> Plan {
     let upper: Vec<_> = levels.level(0).to_vec();
     // Newer entries must stay above older ones, so no level with tables is skipped.
     let output_level = (1..base).find(|level| !levels.level(*level).is_empty()).unwrap_or(base);
@@ -135,14 +133,7 @@ fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> Plan {
     by_key.sort_by(|a, b| a.first.cmp(&b.first));
     let is_move = upper.iter().all(|table| may_move(table, levels, output_level))
         && by_key.windows(2).all(|pair| pair[0].end <= pair[1].first);
-    Plan {
-        family,
-        lower: if is_move { Vec::new() } else { lower },
-        upper,
-        level: 0,
-        output_level,
-        is_move,
-    }
+    Plan { family, lower: if is_move { Vec::new() } else { lower }, upper, output_level, is_move }
 }
 
 /// The table of a level whose way down costs least for its size.
@@ -163,7 +154,7 @@ fn plan_level(
     Some(plan_table(family, levels, cheapest, options))
 }
 
-fn plan_table(
+pub(super) fn plan_table(
     family: ColumnFamily,
     levels: &Levels,
     table: &Rc<TableHandle>,
@@ -176,14 +167,13 @@ fn plan_table(
             family,
             upper: vec![table.clone()],
             lower: Vec::new(),
-            level,
             output_level,
             is_move: true,
         };
     }
     let lower = overlapping(levels, output_level, &table.first, &table.end);
     let upper = widened(levels, table, &lower, options);
-    Plan { family, upper, lower, level, output_level, is_move: false }
+    Plan { family, upper, lower, output_level, is_move: false }
 }
 
 /// The neighbours of `table` that lie within the range of `lower` come along at no cost but their
@@ -268,12 +258,11 @@ fn plan_for_room(
 }
 
 /// Writes a table anew in its level.
-fn plan_anew(family: ColumnFamily, table: &Rc<TableHandle>) -> Plan {
+pub(super) fn plan_anew(family: ColumnFamily, table: &Rc<TableHandle>) -> Plan {
     Plan {
         family,
         upper: vec![table.clone()],
         lower: Vec::new(),
-        level: table.level(),
         output_level: table.level(),
         is_move: false,
     }

@@ -14,6 +14,7 @@
 //! is committed already waits for room in the memtables.
 
 use super::Engine;
+use super::reclaimer::Reclaimer;
 use super::region::OpenRegion;
 use super::statistics::count;
 use crate::Error;
@@ -46,7 +47,7 @@ const TIDY_EVERY: Duration = Duration::from_secs(1);
 const STOP_LOOK_EVERY: Duration = Duration::from_millis(1);
 /// Bytes that a compaction reads before it looks whether the engine closes, or a split or a move
 /// waits for the region: about 10 ms. Calls to the region wait as long.
-const COMPACTION_STEP_BYTES: u64 = 1 << 20;
+pub(super) const COMPACTION_STEP_BYTES: u64 = 1 << 20;
 /// Tables that may wait for their removal before compaction waits for it: a gigabyte, of full ones.
 const OBSOLETE_FILES_MAX: usize = 16;
 /// The delay of a writer at twice the memtables' budget, and at the debt's bound.
@@ -107,6 +108,7 @@ pub(crate) struct Maintenance {
     pub(super) log_holders: RefCell<Vec<(RegionId, LogIndex)>>,
     /// The flushing task is at work, and looks for more by itself.
     is_flushing: Cell<bool>,
+    pub(super) reclaimer: Reclaimer,
 }
 
 impl Maintenance {
@@ -189,6 +191,17 @@ impl Engine {
     /// What is free on the disk, in bytes, as of a moment ago.
     pub fn available_bytes(&self) -> u64 {
         self.0.maintenance.available.get()
+    }
+
+    /// The bytes of the disk that are kept for flushes. With fewer, writes are refused.
+    pub(super) fn reserve_bytes(&self) -> u64 {
+        self.memtable_bytes() as u64 + self.0.options.log.segment_bytes
+    }
+
+    /// Whether work that can wait may write so many bytes. It must not be why writes are refused.
+    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+        let available = self.available_bytes();
+        bytes <= available.checked_sub(self.reserve_bytes()).unwrap_or(available / 2)
     }
 
     /// To be called after marks have risen ([`Tree::set_mark`](crate::tree::Tree::set_mark)):
@@ -336,6 +349,7 @@ impl Engine {
                 continue;
             };
             self.0.maintenance.is_flushing.set(true);
+            self.0.maintenance.reclaimer.note_flush();
             let flushed = self.flush(&region).await;
             self.note(&flushed, "flush", &region).await;
             self.0.maintenance.is_flushing.set(false);
@@ -397,7 +411,7 @@ impl Engine {
     }
 
     /// Whether so many files wait for their removal that compaction should not make more.
-    fn is_removal_behind(&self) -> bool {
+    pub(super) fn is_removal_behind(&self) -> bool {
         let waiting = self.needs().obsolete_files.total();
         waiting > OBSOLETE_FILES_MAX && !self.0.maintenance.removal_fails.get()
     }
@@ -436,7 +450,7 @@ impl Engine {
             }
             // Where the file system does not tell, a failed flush does.
             if let Ok(available) = fs::available_bytes(&self.0.options.data_dir).await {
-                let reserve = self.memtable_bytes() as u64 + self.0.options.log.segment_bytes;
+                let reserve = self.reserve_bytes();
                 let is_short = available < reserve;
                 self.0.maintenance.available.set(available);
                 // A snapshot may have replaced the memtable whose flush found no room. Then no
@@ -452,6 +466,7 @@ impl Engine {
                     );
                 }
             }
+            self.0.maintenance.reclaimer.poll(&self);
             self.wait_for_space_look().await;
         }
     }

@@ -23,6 +23,8 @@ pub(crate) struct Needs {
     pressure: Ranking,
     pub(super) full: BTreeSet<RegionId>,
     pub(super) damaged: BTreeSet<RegionId>,
+    /// The trees that have changed since their waste was estimated.
+    pub(super) unexamined: BTreeSet<RegionId>,
 }
 
 impl Needs {
@@ -39,7 +41,12 @@ impl Needs {
         self.pressure.set(id, tree.map_or(0.0, Tree::write_pressure).to_bits());
         let (is_full, is_damaged) =
             (tree.is_some_and(Tree::wants_flush), tree.is_some_and(Tree::is_damaged));
-        for (set, belongs) in [(&mut self.full, is_full), (&mut self.damaged, is_damaged)] {
+        let has_changed = tree.is_some_and(|tree| !tree.0.estimated.is_current.get());
+        for (set, belongs) in [
+            (&mut self.full, is_full),
+            (&mut self.damaged, is_damaged),
+            (&mut self.unexamined, has_changed),
+        ] {
             match belongs {
                 true => set.insert(id),
                 false => set.remove(&id),

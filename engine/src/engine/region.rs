@@ -7,10 +7,11 @@
 
 use super::Engine;
 use super::edits::ManifestLog;
+use super::reclaimer::Schedule;
 use crate::Error;
 use crate::tree::Tree;
 use pinion_types::{LogIndex, RegionId, Term};
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -25,6 +26,7 @@ pub(crate) struct OpenRegion {
     pub(crate) manifest: Rc<ManifestLog>,
     /// The log is logically compacted through this position.
     pub(crate) compacted: Cell<(LogIndex, Term)>,
+    pub(super) schedule: RefCell<Schedule>,
     /// How many occupy it.
     busy: Cell<u32>,
     /// A structural step has it: nothing else flushes or compacts it.
@@ -48,6 +50,7 @@ impl OpenRegion {
             tree,
             manifest,
             compacted,
+            schedule: RefCell::default(),
             busy: Cell::new(0),
             held: Cell::new(false),
             removing: Cell::new(false),

@@ -4,6 +4,7 @@
 mod course;
 mod incoming;
 mod needs;
+mod reclaim;
 mod regions;
 mod snapshots;
 

@@ -49,6 +49,26 @@ impl Arena {
         self.allocated + self.chunks.capacity() * size_of::<Vec<u8>>()
     }
 
+    /// Bytes that the entries take.
+    pub(super) fn used_bytes(&self) -> usize {
+        self.chunks.iter().map(Vec::len).sum()
+    }
+
+    /// The entry that has this byte of the [`used_bytes`](Self::used_bytes).
+    pub(super) fn entry_at(&self, mut offset: usize) -> Option<EntryRef<'_>> {
+        let (mut chunk, mut next) = (0, 0);
+        while let Some(behind) = offset.checked_sub(self.chunks.get(chunk)?.len()) {
+            (chunk, offset) = (chunk + 1, behind);
+        }
+        loop {
+            let entry = self.entry(position(chunk, next));
+            next += Self::entry_len(entry.key, entry.value);
+            if offset < next {
+                return Some(entry);
+            }
+        }
+    }
+
     /// Bytes that an entry takes.
     pub(super) fn entry_len(key: &[u8], value: &[u8]) -> usize {
         (HEADER_LEN + key.len() + value.len()).next_multiple_of(UNIT)

@@ -3,6 +3,7 @@
 
 mod around;
 mod open;
+mod sample;
 mod search;
 mod verify;
 

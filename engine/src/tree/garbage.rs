@@ -39,6 +39,13 @@ pub trait CompactionFilter {
         None
     }
 
+    /// Whether a put around this stored key may stand for a deletion, which
+    /// [`garbage_from`](Self::garbage_from) knows. Then a tree without tombstones has room to free.
+    fn deletes_by_put(&self, key: &[u8]) -> bool {
+        let _ = key;
+        false
+    }
+
     /// The mark that a value of [`garbage_from`](Self::garbage_from) is compared with. `key` is a
     /// stored key of the table in question.
     fn mark(&self, key: &[u8], marks: Marks) -> u64 {
@@ -56,6 +63,11 @@ impl Tree {
             return;
         }
         self.0.mark.set(mark);
+        if self.0.estimated.until_mark.get().is_some_and(|until| until <= mark) {
+            self.0.estimated.until_mark.set(None);
+            self.0.estimated.is_far_off.set(true);
+            self.outdate_waste();
+        }
         self.judge_garbage_at(mark);
     }
 

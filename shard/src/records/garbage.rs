@@ -38,6 +38,10 @@ impl CompactionFilter for GarbageFilter {
         opened.and_then(|opened| opened.expiry_ms)
     }
 
+    fn deletes_by_put(&self, key: &[u8]) -> bool {
+        is_of(Zone::Transactional, key)
+    }
+
     fn mark(&self, key: &[u8], marks: Marks) -> u64 {
         if is_of(Zone::Transactional, key) { marks.applied } else { marks.flushed }
     }

@@ -1,0 +1,119 @@
+//! Compactions that only free room: of deleted keys, of the parts of shared files that lie outside
+//! a tree's bounds, and of many tiny files.
+//!
+//! Each is chosen only if it frees one byte for every [`COST_OF_FREEING_MAX`] that it reads.
+
+use super::CompactionStep;
+use super::pick::{COST_OF_FREEING_MAX, Plan, plan_anew, plan_level0, plan_table};
+use crate::Error;
+use crate::tree::{LAST_LEVEL, Levels, TableHandle, Tree, TreeOptions, Version, Waste};
+use pinion_runtime::fs::ALIGNMENT;
+use pinion_types::ColumnFamily;
+use std::collections::BTreeSet;
+
+/// Each table of a small family beyond so many counts as waste, of one part in so many of a full
+/// table. It takes a descriptor and memory. Merged regions have many.
+const FEW_TABLES: u64 = 8;
+const FILE_COST_SHARE: u64 = 1024;
+
+/// What is worth doing to free room in a tree.
+#[derive(Default)]
+pub(crate) struct Reclaim {
+    /// The memtables have to be flushed first.
+    pub(crate) needs_flush: bool,
+    /// The families whose tables all go to the last level.
+    families: Vec<ColumnFamily>,
+    /// The tables that are rewritten even if nothing is merged into them.
+    files: BTreeSet<u64>,
+    /// About how many bytes are written.
+    pub(crate) output_bytes: u64,
+    /// A shared table was left for a time without writes, because the tree uses much of it.
+    pub(crate) has_postponed: bool,
+}
+
+fn pays(freed: u64, read: u64) -> bool {
+    freed >= ALIGNMENT as u64 && freed * COST_OF_FREEING_MAX >= read
+}
+
+/// Whether the tables make one table at most, and so are merged in one pass.
+fn is_small(levels: &Levels, options: &TreeOptions) -> bool {
+    levels.tables().map(|table| table.bytes).sum::<u64>() <= options.table_bytes
+}
+
+impl Reclaim {
+    /// Decides by the keys that are gone at `mark`. `is_calm`: the core has few writes.
+    pub(crate) fn of(tree: &Tree, waste: &Waste, mark: u64, is_calm: bool) -> Self {
+        let (version, options) = (tree.version(), &tree.0.env.options);
+        let gone = waste.memtables.gone_bytes(mark);
+        let flushed = waste.memtables.bytes - gone;
+        // Memtables take no room on the disk, so most of them must be gone.
+        let is_spent = gone >= (ALIGNMENT as u64).max(flushed * COST_OF_FREEING_MAX);
+        let needs_flush = is_spent || pays(waste.covered_bytes, flushed);
+        let mut reclaim = Self { needs_flush, ..Self::default() };
+        for (family, sample) in &waste.families {
+            let (levels, gone) = (version.family(*family), sample.gone_bytes(mark));
+            let trimmed: u64 = levels.tables().map(|table| reclaim.trim(table, is_calm)).sum();
+            let surplus = (levels.tables().count() as u64).saturating_sub(FEW_TABLES);
+            let surplus = surplus * (options.table_bytes / FILE_COST_SHARE);
+            if pays(gone, sample.bytes + flushed) {
+                reclaim.needs_flush = true;
+                reclaim.files.extend(sample.gone(mark).flatten());
+            } else if is_small(levels, options) && pays(trimmed + surplus, sample.bytes) {
+                reclaim.files.extend(levels.tables().map(|table| table.file()));
+            } else {
+                reclaim.output_bytes += trimmed;
+                continue;
+            }
+            reclaim.families.push(*family);
+            reclaim.output_bytes += sample.bytes - gone;
+        }
+        reclaim
+    }
+
+    /// Chooses a table whose file is much larger than its bounds. Returns the bytes to copy.
+    fn trim(&mut self, table: &TableHandle, is_calm: bool) -> u64 {
+        let file_len = table.reference.meta.file_len;
+        if !pays(file_len.saturating_sub(table.bytes), file_len) {
+            return 0;
+        }
+        if !is_calm && table.bytes * COST_OF_FREEING_MAX > file_len {
+            self.has_postponed = true;
+            return 0;
+        }
+        self.files.insert(table.file());
+        table.bytes
+    }
+
+    /// Whether tables are to be rewritten.
+    pub(crate) fn has_compactions(&self) -> bool {
+        !self.files.is_empty()
+    }
+
+    /// The next compaction. Levels are emptied from the top, so the last is rewritten once.
+    fn plan(&self, version: &Version, options: &TreeOptions) -> Option<Plan> {
+        ColumnFamily::ALL.into_iter().find_map(|family| {
+            let levels = version.family(family);
+            let chosen = levels.tables().find(|table| self.files.contains(&table.file()));
+            if !self.families.contains(&family) {
+                return chosen.map(|table| plan_anew(family, table));
+            }
+            let table = levels.tables().find(|table| table.level() < LAST_LEVEL).or(chosen)?;
+            Some(match table.level() {
+                _ if is_small(levels, options) => plan_whole(family, levels),
+                0 => plan_level0(family, levels, LAST_LEVEL),
+                LAST_LEVEL => plan_anew(family, table),
+                _ => plan_table(family, levels, table, options),
+            })
+        })
+    }
+
+    /// As [`Tree::compact_step`], for these compactions. One that is under way ends first.
+    pub(crate) async fn step(&self, tree: &Tree, budget: u64) -> Result<CompactionStep, Error> {
+        tree.step_by(budget, |version| self.plan(version, &tree.0.env.options)).await
+    }
+}
+
+fn plan_whole(family: ColumnFamily, levels: &Levels) -> Plan {
+    let (upper, lower) = levels.tables().cloned().partition(|table| table.level() < LAST_LEVEL);
+    Plan { family, upper, lower, output_level: LAST_LEVEL, is_move: false }
+}
