@@ -477,6 +477,13 @@ impl<S: Storage> RawNode<S> {
         self.raft.report_snapshot(id, succeeded);
     }
 
+    /// Sends heartbeats now, if the node leads.
+    pub fn ping(&mut self) {
+        if self.raft.role == Role::Leader {
+            self.raft.broadcast_heartbeat();
+        }
+    }
+
     /// Reports that entries or terms can be read now for which the storage returned
     /// [`StorageError::TemporarilyUnavailable`].
     pub fn entries_available(&mut self) {

@@ -117,6 +117,10 @@ impl Peer {
             |id| change.seats.iter().find(|(peer, _)| *peer == id).map(|(_, store)| *store);
         let known = |id| region.peers.iter().find(|peer| peer.id == id).map(|peer| peer.store);
         let peers = peers_of(&state, |id| known(id).or_else(|| seat_of(id)));
+        if peers.len() > region.peers.len() {
+            // A heartbeat creates the new peer, and its answer starts the snapshot.
+            self.node.borrow_mut().ping();
+        }
         let mut changed = Region { peers, ..region };
         changed.epoch.conf_ver += 1;
         log::debug!("region {}: its peers are {:?} from entry {index} on", self.id, changed.peers);

@@ -39,7 +39,7 @@ fn tell_of_short_log(story: impl AsyncFn(Story<'_>) + Send + Sync) {
 }
 
 /// Bytes that can't be compressed.
-fn noise(len: usize) -> Vec<u8> {
+pub(super) fn noise(len: usize) -> Vec<u8> {
     let words = (0..len.div_ceil(8)).flat_map(|_| pinion_runtime::random_u64().to_le_bytes());
     words.take(len).collect()
 }
@@ -186,5 +186,21 @@ fn a_log_stays_within_four_times_its_bytes_for_a_slow_peer() {
         }
         assert!(most > 3 * SHORT_LOG_BYTES, "the peer was to be slow: {most} bytes of log");
         story.cluster.stores[slow].host.set_io_latency(USUAL_DISK);
+    });
+}
+
+#[test]
+fn a_new_peer_does_not_wait_for_the_next_heartbeat() {
+    tell(async |story| {
+        story.lead_from(0).await;
+        for new in 2..5 {
+            story.remove(new).await;
+            story.demand_nothing_on(new).await;
+            story.change(new, PeerChangeKind::AddLearner).await;
+            // This is less than a tick of virtual time.
+            pinion_runtime::sleep(LOOK_EVERY).await;
+            let peers = testing::peers(&story.cluster.stores[new].shards()[0]);
+            assert!(peers.iter().any(|peer| peer.region.id == story.region));
+        }
     });
 }
