@@ -15,14 +15,17 @@ use pinion_runtime::fs::{self, ALIGNMENT, Buffer, File, OpenOptions};
 use pinion_runtime::{Instant, JoinHandle, Lane, spawn_in};
 use pinion_types::RegionId;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// The name of the file that says what is received.
 const DESCRIPTION: &str = "DESCRIPTION";
 /// Bytes that are gathered before they are written.
 const WRITE_BYTES: usize = 64 << 10;
-/// The longest time over which the check of a file is spread, and its lowest rate. The sender waits
-/// for the last one.
+/// A write of more bytes goes on while the next chunk comes. A sender that spares callers sends
+/// smaller chunks, and sets its pace by the time that their writes take.
+const AWAITED_BYTES_MAX: usize = 256 << 10;
+/// The longest time over which the check of a file is spread, and its lowest rate.
 const VERIFY_TIME_MAX: Duration = Duration::from_secs(3);
 const VERIFY_BYTES_PER_MS_MIN: u64 = 20_000;
 /// A part is synced at every multiple of so many bytes, before anything behind that is written.
@@ -36,7 +39,9 @@ pub struct IncomingSnapshot {
     /// A write failed: what is on the disk behind the last sync is not known.
     is_broken: bool,
     is_verified: bool,
-    receives: Receives,
+    /// The sender spares no callers, and so the checks do not pause either.
+    is_hurried: bool,
+    receives: Rc<Receives>,
 }
 
 /// One file on its way in.
@@ -47,6 +52,8 @@ struct Receiving {
     /// Bytes behind those that were written.
     tail: Vec<u8>,
     open: Option<File>,
+    /// The last write, until its end was seen.
+    writing: Option<JoinHandle<Result<(), Error>>>,
     is_whole: bool,
     /// When its first chunk came, until it is checked.
     begun: Option<Instant>,
@@ -104,7 +111,7 @@ impl Engine {
         if !self.0.receiving.borrow_mut().insert(region) {
             return Err(Error::SnapshotRefused { region, what: "one is being received already" });
         }
-        let receives = Receives { engine: self.clone(), region };
+        let receives = Rc::new(Receives { engine: self.clone(), region });
         let directory = self.incoming_directory_of(region);
         if !matches!(read_description(&directory).await?, Some(there) if there == description) {
             removal::remove_directory(&directory).await?;
@@ -112,8 +119,14 @@ impl Engine {
             let base = &self.0.options.data_dir;
             let within =
                 directory.strip_prefix(base).expect("what comes in is within the data directory");
-            fs::create_dir_durably(base, within).await.map_err(failed)?;
-            fs::write_atomically(directory.join(DESCRIPTION), description).await.map_err(failed)?;
+            // Without files there is nothing that another try could go on with.
+            if decoded.state.tables.is_empty() {
+                fs::create_dir_all(&directory).await.map_err(failed)?;
+            } else {
+                fs::create_dir_durably(base, within).await.map_err(failed)?;
+                let path = directory.join(DESCRIPTION);
+                fs::write_atomically(path, description).await.map_err(failed)?;
+            }
         }
         let files = find_files(&directory, &decoded).await?;
         Ok(IncomingSnapshot {
@@ -122,8 +135,31 @@ impl Engine {
             files,
             is_broken: false,
             is_verified: false,
+            is_hurried: false,
             receives,
         })
+    }
+
+    /// Whether the disk has no room for a snapshot, but would have without the tables that its
+    /// region has now.
+    ///
+    /// # Errors
+    /// When the description cannot be decoded, or the disk does not tell its room.
+    pub async fn snapshot_fits_only_alone(&self, description: &[u8]) -> Result<bool, Error> {
+        let decoded = SnapshotDescription::decode(description)?;
+        let old = self.tree(decoded.region).map_or(0, |tree| tree.size().table_bytes);
+        if old == 0 {
+            return Ok(false);
+        }
+        let blocks = |bytes: u64| bytes.next_multiple_of(ALIGNMENT as u64);
+        let files: u64 = decoded.files().iter().map(|file| blocks(file.bytes)).sum();
+        // The files of an earlier try are either used or removed.
+        let earlier = fs::read_dir(self.incoming_directory_of(decoded.region)).await;
+        let earlier: u64 = earlier.iter().flatten().map(|entry| blocks(entry.len)).sum();
+        let base = &self.0.options.data_dir;
+        let free = fs::available_bytes(base).await.map_err(|source| Error::io(base, source))?;
+        let needed = files + blocks(description.len() as u64);
+        Ok((1..=old).contains(&needed.saturating_sub(free.saturating_add(earlier))))
     }
 
     pub(super) fn incoming_directory_of(&self, region: RegionId) -> PathBuf {
@@ -192,6 +228,7 @@ async fn find_files(
             written,
             tail: Vec::new(),
             open: None,
+            writing: None,
             is_whole,
             begun: None,
             verifying: None,
@@ -215,8 +252,8 @@ impl IncomingSnapshot {
     ///
     /// # Errors
     /// When the checksum does not match, the bytes are not the next ones, are too many, or reach
-    /// beyond the file's end: nothing was taken then. When they cannot be written: the snapshot is
-    /// to be received anew, which goes on with what is there.
+    /// beyond the file's end: nothing was taken then. When they or the bytes before cannot be
+    /// written: the snapshot is to be received anew, which goes on with what is there.
     pub async fn write(
         &mut self,
         file: u64,
@@ -250,10 +287,15 @@ impl IncomingSnapshot {
         // Until it is known that the write went well.
         self.is_broken = true;
         if receiving.received() == receiving.file.bytes {
-            receiving.end(&self.directory).await?;
+            receiving.end(&self.directory, &self.receives).await?;
             self.start_verifying(file);
         } else if receiving.tail.len() >= WRITE_BYTES {
-            receiving.write_blocks(&self.directory).await?;
+            let blocks = receiving.tail.len() / ALIGNMENT * ALIGNMENT;
+            receiving.start_write(&self.directory, blocks, &self.receives).await?;
+            self.is_hurried = data.len() > AWAITED_BYTES_MAX;
+            if !self.is_hurried {
+                receiving.await_write().await?;
+            }
         }
         self.is_broken = false;
         Ok(())
@@ -316,7 +358,8 @@ impl IncomingSnapshot {
             tables.iter().filter(|table| table.file == file).cloned().collect();
         let path = self.directory.join(table_file_name(file));
         let cache = self.receives.engine.cache().clone();
-        let time = receiving.begun.take().map_or(Duration::ZERO, |begun| begun.elapsed() / 2);
+        let begun = receiving.begun.take().filter(|_| !self.is_hurried);
+        let time = begun.map_or(Duration::ZERO, |begun| begun.elapsed() / 2);
         let slowest = Duration::from_millis(receiving.file.bytes / VERIFY_BYTES_PER_MS_MIN);
         let mut time = time.min(slowest).min(VERIFY_TIME_MAX);
         let verify = async move {
@@ -356,20 +399,22 @@ async fn sync_names(directory: &Path) -> Result<(), Error> {
 }
 
 impl Receiving {
-    /// Writes what is there up to the last whole block.
-    async fn write_blocks(&mut self, directory: &Path) -> Result<(), Error> {
-        let len = self.tail.len() / ALIGNMENT * ALIGNMENT;
-        self.write_out(directory, len).await
+    async fn await_write(&mut self) -> Result<(), Error> {
+        match self.writing.take() {
+            Some(writing) => writing.await,
+            None => Ok(()),
+        }
     }
 
     /// Writes the rest of the file, makes it durable, and gives it a table's name, durably too.
-    async fn end(&mut self, directory: &Path) -> Result<(), Error> {
+    async fn end(&mut self, directory: &Path, receives: &Rc<Receives>) -> Result<(), Error> {
         let (path, whole) = (
             directory.join(part_name(self.file.number)),
             directory.join(table_file_name(self.file.number)),
         );
         let failed = |source| Error::io(&path, source);
-        self.write_out(directory, self.tail.len()).await?;
+        self.start_write(directory, self.tail.len(), receives).await?;
+        self.await_write().await?;
         let file = self.opened(&path).await?;
         file.set_len(self.file.bytes).await.map_err(failed)?;
         file.sync_data().await.map_err(failed)?;
@@ -379,29 +424,45 @@ impl Receiving {
         sync_names(directory).await
     }
 
-    /// Writes the first `len` bytes of the tail: whole blocks, or all of it at the file's end.
-    async fn write_out(&mut self, directory: &Path, len: usize) -> Result<(), Error> {
+    /// Starts to write the first `len` bytes of the tail, when the write before has ended: whole
+    /// blocks, or all of it at the file's end.
+    async fn start_write(
+        &mut self,
+        directory: &Path,
+        len: usize,
+        receives: &Rc<Receives>,
+    ) -> Result<(), Error> {
         let path = directory.join(part_name(self.file.number));
-        let failed = |source| Error::io(&path, source);
         let file = self.opened(&path).await?;
-        let mut rest = len;
-        while rest > 0 {
+        let (mut pieces, mut rest) = (Vec::new(), &self.tail[..len]);
+        while !rest.is_empty() {
             let until_sync = SYNC_BYTES - self.written % SYNC_BYTES;
-            let len = rest.min(usize::try_from(until_sync).unwrap_or(usize::MAX));
+            let len = rest.len().min(usize::try_from(until_sync).unwrap_or(usize::MAX));
             let mut buffer = Buffer::new(len.next_multiple_of(ALIGNMENT));
-            buffer[..len].copy_from_slice(&self.tail[..len]);
+            buffer[..len].copy_from_slice(&rest[..len]);
             buffer[len..].fill(0);
-            file.write_at(buffer, self.written).await.map_err(failed)?;
-            self.tail.drain(..len);
+            pieces.push((buffer, self.written..self.written + len as u64));
             self.written += len as u64;
-            rest -= len;
-            if self.written.is_multiple_of(SYNC_BYTES) {
-                file.sync_data().await.map_err(failed)?;
-            }
-            if self.written == SYNC_BYTES {
-                sync_names(directory).await?;
-            }
+            rest = &rest[len..];
         }
+        self.tail.drain(..len);
+        self.await_write().await?;
+        let (directory, receives) = (directory.to_owned(), receives.clone());
+        self.writing = Some(pinion_runtime::spawn(async move {
+            // No other try begins while this write is under way.
+            let _receives = receives;
+            let failed = |source| Error::io(&path, source);
+            for (buffer, place) in pieces {
+                file.write_at(buffer, place.start).await.map_err(failed)?;
+                if place.end.is_multiple_of(SYNC_BYTES) {
+                    file.sync_data().await.map_err(failed)?;
+                }
+                if place.end == SYNC_BYTES {
+                    sync_names(&directory).await?;
+                }
+            }
+            Ok(())
+        }));
         Ok(())
     }
 

@@ -10,6 +10,9 @@ use std::time::Duration;
 /// cores and both disks are busy with a chunk while callers wait.
 const CHUNK_BYTES: usize = 256 << 10;
 pub(super) const SMALL_CHUNK_BYTES: usize = 64 << 10;
+/// Bytes of a chunk without a bound on the rate. A busy disk takes requests in turn, so a stream's
+/// share of it grows with its chunks.
+const LARGE_CHUNK_BYTES: usize = 1 << 20;
 /// If every chunk takes longer than this, the receiver is far away or its disk is slow to answer.
 /// Small chunks would then take as long as large ones.
 const NEAR: Duration = Duration::from_millis(2);
@@ -47,6 +50,7 @@ impl Pace {
     pub(super) fn chunk_bytes(&self, now: Instant) -> usize {
         match now < self.callers_until && self.fastest < NEAR {
             true => SMALL_CHUNK_BYTES,
+            false if self.bytes_per_second == 0 => LARGE_CHUNK_BYTES,
             false => CHUNK_BYTES,
         }
     }
@@ -91,6 +95,6 @@ mod tests {
         assert_eq!(after(100_000, true, 1, 1), (9, SMALL_CHUNK_BYTES));
         assert_eq!(after(1 << 30, true, 1, 2), (5, SMALL_CHUNK_BYTES));
         assert_eq!(after(1 << 30, true, 10, 1), (20, CHUNK_BYTES), "a receiver far away");
-        assert_eq!(after(0, true, 1, 1), (0, CHUNK_BYTES), "no bound");
+        assert_eq!(after(0, true, 1, 1), (0, LARGE_CHUNK_BYTES), "no bound");
     }
 }

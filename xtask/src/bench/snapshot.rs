@@ -42,6 +42,9 @@ pub(crate) struct SnapshotArguments {
     /// Calls a second, half gets and half puts, whose latency is measured
     #[arg(long, default_value_t = 10_000)]
     rate: u64,
+    /// Seconds between the load and the snapshot without a bound, for compactions to end
+    #[arg(long, default_value_t = 0)]
+    rest: u64,
     /// Folder on a real disk for the data
     #[arg(long)]
     directory: Option<PathBuf>,
@@ -159,6 +162,7 @@ impl Run<'_> {
     fn unbounded(&self) -> Result<f64> {
         let mut cluster =
             self.start("[region]\nsplit_size = \"0\"\n[raft]\nsnapshot_rate = \"0\"\n")?;
+        std::thread::sleep(Duration::from_secs(self.arguments.rest));
         let bytes = self.largest(&cluster)?["approximate_size_bytes"]
             .as_f64()
             .context("a region has a size")?;
