@@ -7,6 +7,7 @@ use pinion_engine::{IncomingSnapshot, RegionSnapshot};
 use pinion_runtime::{Instant, now};
 use pinion_types::{LogIndex, Refusal, RegionId};
 use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -16,12 +17,17 @@ pub(crate) const RECEIVING_MAX: usize = 4;
 pub(crate) const SENDING_MAX: usize = 2;
 /// A snapshot that has made no progress for this long may be replaced by another one.
 const STILL_MAX: Duration = Duration::from_secs(30);
+/// How long a snapshot must lack room before the old replica gives way. Files that are being
+/// removed may free enough.
+const CRAMPED_MIN: Duration = Duration::from_secs(5);
 
 /// The snapshots that a core receives, has made, and sends.
 #[derive(Default)]
 pub(crate) struct SnapshotTransfers {
     incoming: RefCell<Vec<Incoming>>,
     sending: UnderWay,
+    /// Snapshots that fit only without the old replica, with the first and the last refusal.
+    cramped: RefCell<BTreeMap<RegionId, (SnapshotKey, Instant, Instant)>>,
     /// All snapshots whose files exist on this core's disk. A peer that is gone, or has made a
     /// newer snapshot, leaves the older one here.
     made: RefCell<Vec<(RegionId, Rc<RegionSnapshot>)>>,
@@ -62,12 +68,28 @@ impl SnapshotTransfers {
         there.len() < RECEIVING_MAX && there.iter().all(|incoming| incoming.key.region != region)
     }
 
+    /// Notes that a snapshot was refused because it fits only without the old replica.
+    pub(crate) fn note_cramped(&self, key: SnapshotKey) {
+        let mut cramped = self.cramped.borrow_mut();
+        let first = cramped.get(&key.region).map_or_else(now, |(_, first, _)| *first);
+        cramped.insert(key.region, (key, first, now()));
+    }
+
+    /// Removes and returns the snapshots that were refused so for [`CRAMPED_MIN`].
+    pub(crate) fn take_cramped(&self) -> Vec<SnapshotKey> {
+        let mut cramped = self.cramped.borrow_mut();
+        cramped.retain(|_, (_, _, last)| last.elapsed() < STILL_MAX);
+        let due = cramped.extract_if(.., |_, (_, first, last)| last.since(*first) >= CRAMPED_MIN);
+        due.map(|(_, (key, ..))| key).collect()
+    }
+
     pub(crate) fn begin_receiving(
         &self,
         key: SnapshotKey,
         message: RegionMessage,
         files: IncomingSnapshot,
     ) {
+        self.cramped.borrow_mut().remove(&key.region);
         let incoming =
             Incoming { key, message, files: Some(files), is_whole: false, touched: now() };
         self.incoming.borrow_mut().push(incoming);

@@ -84,6 +84,11 @@ impl Shard {
         if peer.is_installing() || !self.0.snapshots.make_room(region, &self.0.regions) {
             return Err(busy);
         }
+        // The next step reports a bad description or a failing disk.
+        if self.0.engine.snapshot_fits_only_alone(&description).await.unwrap_or(false) {
+            self.0.snapshots.note_cramped(key);
+            return Err(Refusal::DiskFull);
+        }
         let files = self
             .0
             .engine

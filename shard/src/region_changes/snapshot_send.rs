@@ -125,6 +125,7 @@ impl Shard {
                     "region {}: the snapshot for peer {to} did not arrive: {error}",
                     peer.id()
                 );
+                forget_oversized(&peer);
             }
             peer.report_snapshot(to, sent.is_ok());
             shard.enqueue(&peer);
@@ -206,6 +207,15 @@ impl Shard {
                 log::warn!("a snapshot's files stay until the next start: {error}");
             }
         }
+    }
+}
+
+/// Forgets the peer's snapshot if the region has shrunk by a quarter since. Tries without end would
+/// keep the room of deleted keys, and a new snapshot may fit where this one does not.
+fn forget_oversized(peer: &Peer) {
+    let present: u64 = peer.tree().state().tables.iter().map(|table| table.meta.file_len).sum();
+    if peer.snapshots().latest().is_some_and(|(_, bytes, _)| present < bytes / 4 * 3) {
+        peer.snapshots().forget_unused(Duration::ZERO);
     }
 }
 

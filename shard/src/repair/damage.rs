@@ -17,11 +17,13 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 impl Shard {
-    /// Lets replicas be replaced whose tables are damaged. Runs until the core stops.
+    /// Lets replicas be replaced whose tables are damaged, or leave no room for a snapshot. Runs
+    /// until the core stops.
     pub(crate) async fn watch_for_damage(self) {
         let mut told: HashSet<(RegionId, PeerId)> = HashSet::default();
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
+            super::no_room::replace_outdated(&self).await;
             let damaged = self.0.engine.damaged_regions().into_iter();
             for peer in damaged.filter_map(|region| self.peer(region)) {
                 if peer.is_doubted() || peer.is_silent() || peer.is_uninitialized() {
@@ -58,7 +60,8 @@ impl Shard {
             return false;
         }
         let own = peer.peer().id;
-        let trusted = self.trusted_peers(peer).await;
+        let trusted = self.standings_of(peer).await.into_iter().filter(|there| !there.is_doubted);
+        let trusted: Vec<_> = trusted.map(|there| there.peer).collect();
         peer.region().has_quorum(|member| member.id != own && trusted.contains(&member.id))
     }
 }

@@ -2,9 +2,11 @@
 //!
 //! - `log_positions`, `recovery`: a store has lost part of its log;
 //! - `damage`: tables of a region are damaged;
+//! - `no_room`: a snapshot does not fit beside the outdated replica;
 //! - `lost_majority`: most voters of regions are lost for good.
 
 mod damage;
 pub(crate) mod log_positions;
 mod lost_majority;
+mod no_room;
 pub(crate) mod recovery;

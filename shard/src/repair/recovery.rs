@@ -131,12 +131,10 @@ impl Shard {
         found
     }
 
-    /// The peers of a region that have answered and are trusted.
-    pub(crate) async fn trusted_peers(&self, peer: &Rc<Peer>) -> Vec<PeerId> {
+    /// The state of the peers of a region that have answered.
+    pub(crate) async fn standings_of(&self, peer: &Rc<Peer>) -> Vec<Standing> {
         let mut answers = self.ask_for_standings(std::slice::from_ref(peer)).await;
-        let standings = answers.standings.remove(&peer.id()).unwrap_or_default();
-        let trusted = standings.into_iter().filter(|there| !there.is_doubted);
-        trusted.map(|there| there.peer).collect()
+        answers.standings.remove(&peer.id()).unwrap_or_default()
     }
 
     /// The state of this store's peers of some regions. Uninitialized peers are left out: they know

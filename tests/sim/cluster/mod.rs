@@ -22,6 +22,7 @@
 //!   region's leader;
 //! - `quiet`: idle regions, and the messages that busy ones share;
 //! - `load`: the load of regions, and the splits and moves that follow from it;
+//! - `room`: the room of deleted keys, and room for a snapshot;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
 //!   trouble has ended;
@@ -55,6 +56,7 @@ mod observer;
 mod quiet;
 mod reads;
 mod rolling;
+mod room;
 mod route;
 mod scheduler_refusals;
 mod scheduler_rows;

@@ -1,0 +1,133 @@
+//! Room on the disks: that of deleted keys comes back, and a snapshot gets that of an old copy.
+
+use super::snapshots::noise;
+use super::stores::Store;
+use super::stories::{FAMILY, Story, tell_with};
+use super::transactions::{begin, read, with_client_of};
+use crate::store::limits;
+use pinion_runtime::{now, sleep};
+use pinion_shard::ShardLimits;
+use pinion_shard::testing::{self, PeerState};
+use std::time::Duration;
+
+const KEYS: u64 = 150;
+const VALUE_BYTES: usize = 8 << 10;
+const DATA_BYTES: u64 = KEYS * VALUE_BYTES as u64;
+const WITHIN: Duration = Duration::from_mins(1);
+
+async fn wait_until(what: &str, is_so: impl Fn() -> bool) {
+    let deadline = now() + WITHIN;
+    while !is_so() {
+        assert!(now() < deadline, "{what} in time");
+        sleep(Duration::from_millis(100)).await;
+    }
+}
+
+fn table_bytes(store: &Store) -> u64 {
+    let files = store.host.files();
+    files.iter().filter(|(path, _)| path.contains(".sst")).map(|(_, bytes)| bytes).sum()
+}
+
+fn peer_on(story: &Story<'_>, place: usize) -> Option<PeerState> {
+    let shards = story.cluster.stores[place].shards();
+    shards.iter().flat_map(testing::peers).find(|peer| peer.region.id == story.region)
+}
+
+#[test]
+fn deleted_transactional_keys_free_their_room_on_all_stores() {
+    let limits = ShardLimits { retention: Duration::from_secs(15), ..limits() };
+    with_client_of(limits, async |cluster, client| {
+        for (first, is_put) in [(0, true), (1, false)] {
+            for number in first..KEYS {
+                let (transaction, key) = (begin(client).await, number.to_be_bytes());
+                match is_put {
+                    true => transaction.put(&key[..], &noise(VALUE_BYTES)[..]).unwrap(),
+                    false => transaction.delete(&key[..]).unwrap(),
+                }
+                transaction.commit().await.unwrap();
+            }
+        }
+        let full = cluster.stores.iter().filter(|store| table_bytes(store) > DATA_BYTES / 2);
+        assert!(full.count() >= 3, "the past is kept");
+        let is_small = |store| table_bytes(store) < DATA_BYTES / 50;
+        wait_until("room", || cluster.stores.iter().all(is_small)).await;
+        assert_eq!(read(client, &[0; 8]).await.map(|value| value.len()), Some(VALUE_BYTES));
+    });
+}
+
+async fn write_all(story: &Story<'_>, keys: u64) {
+    for number in 0..keys {
+        story.put(&number.to_be_bytes(), &noise(VALUE_BYTES)).await;
+    }
+}
+
+/// Tells of three voters with data. The one at place 2 has so many bytes of room.
+fn tell(room: u64, story: impl AsyncFn(Story<'_>) + Send + Sync) {
+    tell_with(1..2, ShardLimits { replicas: 0, ..limits() }, async |told| {
+        told.lead_from(0).await;
+        told.remove(3).await;
+        told.remove(4).await;
+        write_all(&told, KEYS).await;
+        sleep(Duration::from_secs(1)).await;
+        let host = &told.cluster.stores[2].host;
+        host.set_disk_size(Some(host.disk_used() + room));
+        story(told).await;
+    });
+}
+
+/// That voter is cut off, and needs a snapshot of which two thirds fit.
+fn tell_of_outdated_follower(story: impl AsyncFn(Story<'_>) + Send + Sync) {
+    tell(DATA_BYTES * 2 / 3, async |told| {
+        told.part(|place| place == 2);
+        // Until its links have ended, entries would only be late.
+        sleep(Duration::from_secs(4)).await;
+        write_all(&told, KEYS).await;
+        story(told).await;
+    });
+}
+
+async fn demand_caught_up(story: &Story<'_>) {
+    let applied = peer_on(story, 0).unwrap().applied;
+    let has_all = |peer: PeerState| peer.applied >= applied && !peer.is_doubted;
+    wait_until("a follower with all data", || peer_on(story, 2).is_some_and(has_all)).await;
+}
+
+#[test]
+fn a_follower_without_room_for_two_copies_is_filled_again() {
+    tell_of_outdated_follower(async |story| {
+        let (old, value) = (peer_on(&story, 2).unwrap().own, story.get(&[0; 8]).await);
+        story.cluster.simulation.heal_all();
+        demand_caught_up(&story).await;
+        assert_ne!(peer_on(&story, 2).unwrap().own, old);
+        story.lead_from(2).await;
+        assert_eq!(story.get(&[0; 8]).await, value);
+    });
+}
+
+#[test]
+fn a_follower_without_any_room_is_filled_again_when_keys_are_deleted() {
+    tell(0, async |story| {
+        write_all(&story, 4 * KEYS).await;
+        sleep(Duration::from_secs(2)).await;
+        let from = 10_u64.to_be_bytes();
+        story.ask("a deletion", async |it| it.delete_range(FAMILY, &from, b"z").await).await;
+        demand_caught_up(&story).await;
+        let is_small = |store| table_bytes(store) < DATA_BYTES / 4;
+        wait_until("room", || story.cluster.stores.iter().all(is_small)).await;
+    });
+}
+
+#[test]
+fn an_outdated_follower_that_the_quorum_needs_keeps_its_copy() {
+    tell_of_outdated_follower(async |story| {
+        let old = peer_on(&story, 2).unwrap();
+        story.cluster.cut_power(1);
+        story.cluster.simulation.heal_all();
+        sleep(WITHIN / 3).await;
+        let kept = peer_on(&story, 2).unwrap();
+        assert_eq!((kept.own, kept.applied, kept.is_doubted), (old.own, old.applied, false));
+        story.cluster.stores[2].host.set_disk_size(None);
+        demand_caught_up(&story).await;
+        story.put(b"k1", b"two voters serve").await;
+    });
+}
