@@ -14,7 +14,7 @@ pub(crate) use units::{cluster_id, duration, size};
 use bench::{BenchArguments, ReportArguments};
 use clap::{Parser, Subcommand};
 use cluster::ClusterArguments;
-use raw::{RawArguments, RegionArguments};
+use raw::{ConnectArguments, RawArguments, RegionArguments};
 use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, ServerArguments};
 use std::path::PathBuf;
 use txn::TxnArguments;
@@ -71,6 +71,11 @@ pub(crate) enum Mode {
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
     Cluster(ClusterArguments),
+    /// Shows a cluster live: stores, cores, regions by load, calls and a heat map of the keys.
+    ///
+    /// Keys: 1 to 6 or Tab choose a tab, the arrows scroll, p pauses, q quits. Without a terminal,
+    /// or with `--output json`, it prints one view and ends.
+    Top(TopArguments),
     /// Measures a store or cluster, and writes a report of its latencies.
     Bench(BenchArguments),
     /// Compares reports of `pinion bench`, and merges their histograms.
@@ -83,6 +88,17 @@ pub(crate) enum Mode {
     Completions(CompletionsArguments),
     /// Prints the manual page, or writes all of them to a directory.
     Man(ManArguments),
+}
+
+/// Options of `pinion top`.
+#[derive(Debug, clap::Args)]
+pub(crate) struct TopArguments {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) connection: ConnectArguments,
+    /// Measures for a second, prints tables, and ends.
+    #[arg(long)]
+    pub(crate) once: bool,
 }
 
 /// Options of `pinion completions`.

@@ -16,4 +16,5 @@ mod rows;
 pub(crate) mod server;
 mod table;
 pub(crate) mod text;
+pub(crate) mod top;
 pub(crate) mod txn;

@@ -44,11 +44,14 @@ pub(crate) struct Config {
     /// that others do not reach. Counterpart: TiKV's `advertise-addr`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) advertise: Option<String>,
-    /// Address of the status pages: `/metrics` for Prometheus, `/healthz` and `/readyz`. Default:
-    /// 127.0.0.1:20180, or any free port if `listen` has port 0. They tell nothing of the data, but
-    /// how many calls there are and how long they take. Counterpart: TiKV's `status-addr`.
+    /// Address of the status pages: the live view at `/`, `/metrics` for Prometheus, `/healthz` and
+    /// `/readyz`. Default: 127.0.0.1:20180, or any free port if `listen` has port 0. They show the
+    /// cluster's layout and load, and never a value. Counterpart: TiKV's `status-addr`.
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "spelling::address")]
     pub(crate) status: Option<SocketAddr>,
+    /// Whether the live view shows keys: the bounds of regions, and hot keys. Default false,
+    /// because the status port has no authentication.
+    pub(crate) status_keys: bool,
     /// Stores of the cluster, `HOST:PORT` with commas in between. A new store joins their cluster;
     /// one that belongs to it looks for the others there if they have moved. The same list is right
     /// on every store and at every start. Default: none. Counterpart: etcd's `initial-cluster`.
@@ -224,6 +227,7 @@ impl Default for Config {
             listen: SocketAddr::from(([127, 0, 0, 1], 20160)),
             advertise: None,
             status: None,
+            status_keys: false,
             join: StoreList::default(),
             cores: 0,
             cpus: Cpus::Auto,

@@ -15,6 +15,7 @@ mod logging;
 mod program;
 mod reports;
 mod server;
+mod view;
 
 pub use config::Io;
 pub use embedded::{Builder, Embedded, Error};

@@ -21,6 +21,7 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Txn(arguments) => commands::txn::run(&arguments),
         Mode::Region(arguments) => commands::region::run(&arguments),
         Mode::Cluster(arguments) => commands::cluster::run(&arguments),
+        Mode::Top(arguments) => commands::top::run(&arguments),
         Mode::Bench(arguments) => commands::bench::run(&arguments),
         Mode::Report(arguments) => commands::report::run(&arguments),
         Mode::Inspect(arguments) => commands::inspect::run(&arguments),

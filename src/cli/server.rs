@@ -3,6 +3,7 @@
 use super::raw::{Output, family};
 use crate::config::size::Size;
 use crate::config::{Io, LogFormat};
+use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
 use pinion_types::ColumnFamily;
 use std::ffi::OsString;
@@ -26,6 +27,16 @@ pub(crate) struct ServerArguments {
     /// alone.
     #[arg(long, env = "PINION_STATUS", value_name = "ADDRESS")]
     pub(crate) status: Option<String>,
+    /// Shows keys on the page of the status port, which has no authentication.
+    #[arg(
+        long,
+        env = "PINION_STATUS_KEYS",
+        num_args = 0..=1,
+        default_missing_value = "true",
+        value_parser = BoolishValueParser::new(),
+        value_name = "true|false"
+    )]
+    pub(crate) status_keys: Option<bool>,
     /// Stores of the cluster. A new store joins their cluster; a store that belongs to it looks for
     /// the others there if they have moved. The same list, with the store's own address in it, is
     /// right on every store and at every start.
@@ -88,6 +99,13 @@ pub(crate) struct DemoArguments {
     /// the machine's.
     #[arg(long, value_name = "SIZE")]
     pub(crate) memory: Option<Size>,
+    /// Runs a light load with a moving hot range, so that the page and `pinion top` have something
+    /// to show. It writes the raw keys `user/NNNNN` and the transactional keys `account/NNNNN`.
+    #[arg(long)]
+    pub(crate) load: bool,
+    /// Shows keys on the page of the status port.
+    #[arg(long, env = "PINION_STATUS_KEYS")]
+    pub(crate) status_keys: bool,
     /// Stops when the process that started it ends.
     #[arg(long, hide = true)]
     pub(crate) end_with_parent: bool,

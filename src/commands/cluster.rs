@@ -35,6 +35,8 @@ mod scheduler;
 mod status;
 mod warnings;
 
+pub(crate) use {scheduler::placement, status::summary::Summary};
+
 /// How long `status --wait` waits if nothing else is said.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long after `--timeout` a command is ended. A single call that has timed out reports first,

@@ -1,6 +1,8 @@
 //! `pinion demo`: a store in a temporary directory, or a cluster of several in one process, to try
 //! things on.
 
+mod load;
+
 use crate::cli::exit;
 use crate::cli::server::DemoArguments;
 use crate::config::size::Size;
@@ -9,7 +11,8 @@ use crate::logging;
 use crate::server::{Process, TemporaryStore};
 use anyhow::{Context as _, ensure};
 use futures_util::FutureExt as _;
-use futures_util::future::select;
+use futures_util::future::{Either, select};
+use pinion_runtime::machine::Io;
 use pinion_runtime::mailbox::oneshot;
 use std::io::Write as _;
 use std::net::SocketAddr;
@@ -49,7 +52,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
     let stop = select(Box::pin(signal), Box::pin(cancelled)).map(|first| first.factor_first().0);
     let stop = stop.boxed().shared();
 
-    let (mut stores, mut addresses) = (Vec::new(), Vec::new());
+    let (mut stores, mut addresses, mut page) = (Vec::new(), Vec::new(), None);
     for number in 0..arguments.stores {
         let config = config(arguments, number, addresses.first().copied());
         let prefix = format!("pinion-demo-{}-", std::process::id());
@@ -59,12 +62,16 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
             TemporaryStore::start(config, directory, Process::Own, stop, Duration::MAX)?;
         stores.push(store);
         // A store that ends instead was stopped, or says at its end what is wrong.
-        let Some((line, address)) = ready else { break };
-        say(&line);
-        addresses.push(address);
+        let Some(ready) = ready else { break };
+        say(&ready.line);
+        addresses.push(ready.address);
+        page = page.or(ready.status);
     }
     if addresses.len() == stores.len() {
-        announce(&addresses);
+        announce(&addresses, page);
+        if arguments.load {
+            start_load(addresses, stop.clone());
+        }
         // The first that ends for a reason of its own ends the others.
         while !stores.iter().any(TemporaryStore::has_ended) && stop.peek().is_none() {
             std::thread::park_timeout(LOOK_EVERY);
@@ -73,6 +80,24 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
     drop(cancel);
     TemporaryStore::end_all(stores).context("a store of the demo")?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Runs the load on a thread of its own until `stop`. The stores go on if it fails.
+fn start_load(addresses: Vec<SocketAddr>, stop: impl Future + Unpin + Send + 'static) {
+    let started = std::thread::Builder::new().name("load".to_owned()).spawn(move || {
+        let loaded = Io::Portable.block_on(async move {
+            match select(stop, Box::pin(load::run(&addresses))).await {
+                Either::Left(_) => Ok(()),
+                Either::Right((loaded, _)) => loaded.map_err(std::io::Error::other),
+            }
+        });
+        if let Err(error) = loaded.flatten() {
+            log::error!("the demo's load has ended: {error}");
+        }
+    });
+    if let Err(error) = started {
+        log::error!("cannot start the demo's load: {error}");
+    }
 }
 
 /// Checks the settings, and that the ports which `--port` asks for exist and are free.
@@ -106,6 +131,11 @@ fn config(arguments: &DemoArguments, number: u16, join: Option<SocketAddr>) -> C
     if port == 0 || arguments.port.is_none() && !is_free(config.listen, config.core_count()) {
         config.listen.set_port(0);
     }
+    config.status_keys = arguments.status_keys;
+    let usual = Config::default();
+    if config.listen == usual.listen && is_free(usual.status_address(), 1) {
+        config.status = Some(usual.status_address());
+    }
     config
 }
 
@@ -114,11 +144,15 @@ fn say(line: &dyn std::fmt::Display) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
 }
 
-fn announce(addresses: &[SocketAddr]) {
+fn announce(addresses: &[SocketAddr], page: Option<SocketAddr>) {
     say(&"try, in another terminal:");
     for command in commands(&program(), addresses) {
         say(&format_args!("  {command}"));
     }
+    if let Some(page) = page {
+        say(&format_args!("watch it in a browser:  http://{page}/"));
+    }
+    say(&format_args!("watch it in a terminal: {} top --connect {}", program(), addresses[0]));
     match addresses {
         [_] => say(&"Ctrl-C stops the store and removes its data"),
         _ => say(&"Ctrl-C stops the stores and removes their data"),

@@ -26,7 +26,7 @@ pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
     let stop = Box::pin(pinion_runtime::signal::stop_requested());
     logging::start(config.log_level, config.log_format);
     end_with_a_panic();
-    server::run(&config, server::Process::Own, stop, Box::new(|ready, _| println!("{ready}")))?;
+    server::run(&config, server::Process::Own, stop, Box::new(|ready, _, _| println!("{ready}")))?;
     Ok(ExitCode::SUCCESS)
 }
 

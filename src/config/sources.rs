@@ -28,6 +28,7 @@ impl Config {
         if let Some(status) = &arguments.status {
             config.status = Some(spelling::resolve(status)?);
         }
+        config.status_keys = arguments.status_keys.unwrap_or(config.status_keys);
         if let Some(join) = &arguments.join {
             config.join = join.parse().map_err(anyhow::Error::msg).context("--join")?;
         }

@@ -36,7 +36,7 @@ impl Stores {
         self.running.push(store);
         self.stops.push(stop);
         match ready {
-            Some((_, address)) => Ok(address),
+            Some(ready) => Ok(ready.address),
             None => self.stop().and(Err(Error::NotReady(timeout))),
         }
     }

@@ -1,10 +1,11 @@
 //! A store's life: every core starts, core 0 says that the store is ready, a signal stops them.
 
 use super::purger::Purger;
-use super::status::{Reporter, StatusPort};
+use super::status::{Reporter, Source, StatusPort};
 use super::{data_dir, plan};
 use crate::cli::exit;
 use crate::config::Config;
+use crate::view::Keys;
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select};
 use pinion_gateway::Gateway;
@@ -34,8 +35,11 @@ const END_MAX: Duration = Duration::from_secs(10);
 /// The number of files that may be open where the system does not tell it.
 const OPEN_FILES_MAX: u64 = 1024;
 
-/// What is printed when the store serves: a function of the ready line and the addresses.
-pub(crate) type Announce = Box<dyn FnOnce(&str, &[SocketAddr]) + Send>;
+/// What is printed when the store serves: a function of the ready line, the addresses of the
+/// cores, and that of the status port.
+pub(crate) type Announce = Box<dyn FnOnce(&str, &[SocketAddr], Option<SocketAddr>) + Send>;
+/// What core 0 calls then.
+type OnReady = Box<dyn FnOnce(&str, &[SocketAddr]) + Send>;
 
 /// Resolves when the process is asked to stop.
 pub(crate) type StopSignal = Pin<Box<dyn Future<Output = &'static str> + Send>>;
@@ -71,7 +75,7 @@ struct CoreKit {
     control: (Sender<Control>, Receiver<Control>),
     access: Access,
     /// Core 0's: it says when the store is ready, and stops the others.
-    first: Option<(Process, StopSignal, Announce)>,
+    first: Option<(Process, StopSignal, OnReady)>,
 }
 
 /// The ways in which a core is reached once the store has started.
@@ -126,7 +130,14 @@ pub(crate) fn run(
     });
     let places = Places::new(open_files_max);
     let cores = config.core_count();
-    let status = StatusPort::open(config.status_address(), cores, open_files_max);
+    let keys = if config.status_keys { Keys::Shown } else { Keys::Hidden };
+    let source = Source { addresses: Arc::default(), keys };
+    let status = StatusPort::open(config.status_address(), cores, open_files_max, source.clone());
+    let status_address = status.as_ref().map(|status| status.address);
+    let announce: OnReady = Box::new(move |line, addresses| {
+        source.addresses.get_or_init(|| addresses.to_vec());
+        announce(line, addresses, status_address);
+    });
     let access =
         || Access { places: places.clone(), reporter: status.as_ref().map(StatusPort::reporter) };
     let mut first = Some((process, stop, announce));
@@ -187,7 +198,7 @@ async fn run_first_core(
     kit: CoreKit,
     process: Process,
     mut stop: StopSignal,
-    announce: Announce,
+    announce: OnReady,
 ) -> Result<()> {
     let CoreKit { port, control: (sender, mut receiver), access, .. } = kit;
     let started = {
@@ -278,7 +289,7 @@ async fn start_store(
     sender: &Sender<Control>,
     receiver: &mut Receiver<Control>,
     access: Access,
-    announce: Announce,
+    announce: OnReady,
 ) -> Result<Shard> {
     let listener = listen(config.listen, CoreId(0)).await?;
     let mut addresses = vec![listener.local_addr(); sender.cores()];

@@ -1,19 +1,23 @@
 //! The status port of a store: `/metrics` for Prometheus, `/healthz` for a supervisor that restarts
-//! a store that hangs, and `/readyz` for a load balancer.
+//! a store that hangs, `/readyz` for a load balancer, and the live view at `/` for people.
 //!
 //! A thread of its own serves the port, so the pages answer whichever core stalls. It uses epoll:
 //! an executor would take locked memory from the cores.
 //!
 //! - [`cores`]: how the thread gets reports from the cores;
 //! - [`pages`]: what the pages make of the reports;
+//! - [`assets`], [`views`]: the files and the data of the live view;
 //! - [`connection`], [`http`]: one request and its response.
 
+mod assets;
 mod connection;
 mod cores;
 mod http;
 mod pages;
+mod views;
 
 pub(super) use cores::Reporter;
+pub(super) use views::Source;
 
 use connection::Connection;
 use cores::Cores;
@@ -27,6 +31,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use views::Views;
 
 /// Connections at a time. A new one beyond that replaces the oldest that waits for its client.
 const CONNECTIONS_MAX: usize = 256;
@@ -44,6 +49,7 @@ const WAKER: Token = Token(1);
 
 /// The thread that serves the status port. Dropping this closes the port.
 pub(super) struct StatusPort {
+    pub(super) address: SocketAddr,
     reporter: Reporter,
     waker: Arc<Waker>,
     stops: Arc<AtomicBool>,
@@ -53,9 +59,15 @@ pub(super) struct StatusPort {
 impl StatusPort {
     /// Begins to serve the pages. A store that can't have the address does without them, and says
     /// so: its data is worth more than its figures.
-    pub(super) fn open(address: SocketAddr, cores: usize, open_files_max: u64) -> Option<Self> {
+    pub(super) fn open(
+        address: SocketAddr,
+        cores: usize,
+        open_files_max: u64,
+        source: Source,
+    ) -> Option<Self> {
         let share = usize::try_from(open_files_max / DESCRIPTORS_SHARE).unwrap_or(usize::MAX);
-        let opened = Self::try_open(address, cores, share.clamp(CONNECTIONS_MIN, CONNECTIONS_MAX));
+        let connections_max = share.clamp(CONNECTIONS_MIN, CONNECTIONS_MAX);
+        let opened = Self::try_open(address, cores, connections_max, source);
         if let Err(error) = &opened {
             log::warn!(
                 "there are no status pages: cannot listen on {address}: {error}. Choose another \
@@ -65,7 +77,12 @@ impl StatusPort {
         opened.ok()
     }
 
-    fn try_open(address: SocketAddr, cores: usize, connections_max: usize) -> io::Result<Self> {
+    fn try_open(
+        address: SocketAddr,
+        cores: usize,
+        connections_max: usize,
+        source: Source,
+    ) -> io::Result<Self> {
         let (poll, mut listener) = (Poll::new()?, TcpListener::bind(address)?);
         socket2::SockRef::from(&listener).listen(BACKLOG)?;
         let address = listener.local_addr()?;
@@ -81,6 +98,7 @@ impl StatusPort {
             connections_max,
             last_token: WAKER,
             cores,
+            views: Views::new(source, waker.clone()),
             stops: stops.clone(),
         };
         let thread = std::thread::Builder::new().name("status".to_owned()).spawn(move || {
@@ -89,7 +107,8 @@ impl StatusPort {
             }
         })?;
         log::info!("metrics are at http://{address}/metrics");
-        Ok(Self { reporter, waker, stops, thread: Some(thread) })
+        log::info!("the live view is at http://{address}/");
+        Ok(Self { address, reporter, waker, stops, thread: Some(thread) })
     }
 
     /// The means for one core to report to the pages.
@@ -118,6 +137,7 @@ struct Server {
     connections_max: usize,
     last_token: Token,
     cores: Cores,
+    views: Views,
     stops: Arc<AtomicBool>,
 }
 
@@ -138,8 +158,9 @@ impl Server {
                 }
             }
             self.cores.receive();
+            self.views.receive();
             for connection in self.connections.values_mut() {
-                connection.answer(&mut self.cores);
+                connection.answer(&mut self.cores, &mut self.views);
             }
             self.connections.retain(|_, connection| !connection.is_over());
             if self.accept_at.is_some_and(|at| at <= now()) {
@@ -157,7 +178,7 @@ impl Server {
     fn accept(&mut self) -> io::Result<()> {
         let mut replaced = None;
         if self.connections.len() >= self.connections_max {
-            let oldest = self.connections.iter().find(|(_, open)| open.waits_for_client());
+            let oldest = self.connections.iter().find(|(_, open)| open.may_be_replaced());
             // If all wait for the cores, they are answered within a second.
             replaced = Some(*oldest.ok_or(io::ErrorKind::ResourceBusy)?.0);
         }

@@ -12,8 +12,13 @@ use tempfile::TempDir;
 /// A store of the demo, or an embedded one.
 pub(crate) struct TemporaryStore(JoinHandle<Result<()>>);
 
-/// The ready line of a store, and the address of its core 0.
-type Ready = (String, SocketAddr);
+/// A store that serves.
+pub(crate) struct Ready {
+    pub(crate) line: String,
+    /// Where core 0 listens.
+    pub(crate) address: SocketAddr,
+    pub(crate) status: Option<SocketAddr>,
+}
 
 impl TemporaryStore {
     /// Settings for a store that shares its machine: free ports, and no pinned cores. Without
@@ -37,9 +42,9 @@ impl TemporaryStore {
     ) -> Result<(Self, Option<Ready>)> {
         directory.path().clone_into(&mut config.data_dir);
         let (tell, ready) = mpsc::channel();
-        let announce: Announce = Box::new(move |line, addresses| {
+        let announce: Announce = Box::new(move |line, addresses, status| {
             // The caller may have stopped waiting; ignore the error.
-            let _ = tell.send((line.to_owned(), addresses[0]));
+            let _ = tell.send(Ready { line: line.to_owned(), address: addresses[0], status });
         });
         let thread = std::thread::Builder::new().name("store".to_owned()).spawn(move || {
             if config.join.is_empty() {

@@ -102,7 +102,7 @@ def open_page(page, profile):
         # It does not start as root otherwise.
         command.append("--no-sandbox")
     done = subprocess.run(
-        [*command, page.as_uri()],
+        [*command, page if isinstance(page, str) else page.as_uri()],
         check=True,
         capture_output=True,
         text=True,

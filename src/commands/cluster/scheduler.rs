@@ -151,7 +151,7 @@ pub(super) fn whole_seconds(time: Duration) -> u64 {
 }
 
 /// A placement such as `1* 2 3(learner)`: the star marks the leader.
-fn placement(placement: &Placement) -> String {
+pub(crate) fn placement(placement: &Placement) -> String {
     let voters = placement.voters().map(|store| match placement.leader() == Some(store) {
         true => format!("{store}*"),
         false => store.to_string(),

@@ -1,6 +1,7 @@
 //! What is well and what is not.
 
 mod clocks;
+pub(super) mod summary;
 
 use super::{Call, Seen, named, say};
 use crate::cli::cluster::ClusterOutput;
@@ -100,7 +101,7 @@ impl Call {
             pinion_runtime::sleep(LOOK_EVERY).await;
             health = self.health(self.timeout.saturating_sub(begun.elapsed())).await?;
         }
-        self.show(&health)?;
+        self.show(&health, &say)?;
         let code = if health.is_well() { 0 } else { exit::NOT_FOUND };
         Ok(ExitCode::from(code))
     }
@@ -157,7 +158,7 @@ impl Call {
         })
     }
 
-    fn show(&self, health: &Health) -> anyhow::Result<()> {
+    fn show(&self, health: &Health, say: summary::Say) -> anyhow::Result<()> {
         let Health { regions, down, leaderless, waiting, damaged, few, .. } = health;
         let losable = stores_that_may_be_lost(regions, &health.absent());
         let largest = regions.iter().max_by_key(|info| info.approximate_size_bytes);
@@ -216,12 +217,12 @@ impl Call {
             say(&format_args!("store {store}: {shortage}"))?;
         }
         clocks::lines(&health.clocks).try_for_each(|line| say(&line))?;
-        advise(health)
+        advise(health, say)
     }
 }
 
 /// Says what is being done about what is wrong, and what else could be.
-fn advise(health: &Health) -> anyhow::Result<()> {
+fn advise(health: &Health, say: summary::Say) -> anyhow::Result<()> {
     for unmet in &health.unmet_rules {
         say(&text::name(&unmet.to_string()))?;
     }

@@ -1,17 +1,22 @@
 //! A connection to the status port: it carries one request, and never blocks the thread.
 
+use super::assets;
 use super::cores::{ANSWER_MAX, Cores};
 use super::http::{self, Request, Response};
 use super::pages::Page;
+use super::views::{self, Views};
+use bytes::buf::Chain;
 use bytes::{Buf as _, Bytes};
 use mio::net::TcpStream;
 use pinion_runtime::{Instant, now};
-use std::io::{self, Read as _, Write as _};
+use std::io::{self, IoSlice, Read as _, Write as _};
 use std::net::Shutdown;
 use std::time::Duration;
 
 /// How long a client may take to send its request, and again to read the response.
 const CLIENT_MAX: Duration = Duration::from_secs(10);
+/// How long a request waits for the first view.
+const VIEW_MAX: Duration = Duration::from_secs(8);
 /// Bytes that are read and discarded after the head of a request.
 const DISCARDED_BYTES_MAX: usize = 1 << 20;
 
@@ -30,8 +35,14 @@ enum State {
         has_body: bool,
         since: Instant,
     },
-    /// The rest of the response.
-    Writing(Bytes),
+    /// The request is for the view of the cluster.
+    Viewing {
+        has_body: bool,
+        accepts_gzip: bool,
+        since: Instant,
+    },
+    /// The rest of the response's head and body.
+    Writing(Chain<Bytes, Bytes>),
     /// The client has yet to close. Closing a socket with unread bytes would reset the connection,
     /// and the client might lose the response.
     Closing {
@@ -49,11 +60,17 @@ impl Connection {
     pub(super) fn due(&self) -> Instant {
         match self.state {
             State::Waiting { since, .. } => since + ANSWER_MAX,
+            State::Viewing { since, .. } => since + VIEW_MAX,
             _ => self.deadline,
         }
     }
 
-    pub(super) fn waits_for_client(&self) -> bool {
+    fn waits_for_client(&self) -> bool {
+        !matches!(self.state, State::Waiting { .. } | State::Viewing { .. })
+    }
+
+    /// Viewers may wait for seconds, and must not keep probes out.
+    pub(super) fn may_be_replaced(&self) -> bool {
         !matches!(self.state, State::Waiting { .. })
     }
 
@@ -62,13 +79,20 @@ impl Connection {
     }
 
     /// Sends the page, if one was requested and the cores have reported or had their time.
-    pub(super) fn answer(&mut self, cores: &mut Cores) {
-        if let State::Waiting { page, has_body, since } = self.state
-            && cores.refresh(since)
-        {
-            self.respond(&page.render(cores), has_body);
-            self.advance();
-        }
+    pub(super) fn answer(&mut self, cores: &mut Cores, views: &mut Views) {
+        let (response, has_body) = match self.state {
+            State::Waiting { page, has_body, since } if cores.refresh(since) => {
+                (page.render(cores), has_body)
+            }
+            State::Viewing { has_body, accepts_gzip, since } => match views.request(accepts_gzip) {
+                Some(response) => (response, has_body),
+                None if since.elapsed() < VIEW_MAX => return,
+                None => (views::unavailable("the stores have not answered yet"), has_body),
+            },
+            _ => return,
+        };
+        self.respond(&response, has_body);
+        self.advance();
     }
 
     /// Reads and writes as much as the socket allows.
@@ -95,12 +119,13 @@ impl Connection {
                     Err(status) => self.respond(&Response::refusal(status), true),
                 }
             }
-            State::Writing(rest) if rest.is_empty() => {
+            State::Writing(rest) if !rest.has_remaining() => {
                 self.stream.shutdown(Shutdown::Write)?;
                 self.state = State::Closing { discarded: 0 };
             }
             State::Writing(rest) => {
-                let written = self.stream.write(rest)?;
+                let parts = [IoSlice::new(rest.first_ref()), IoSlice::new(rest.last_ref())];
+                let written = self.stream.write_vectored(&parts)?;
                 rest.advance(written);
             }
             State::Closing { discarded } => {
@@ -110,21 +135,30 @@ impl Connection {
                     self.state = State::Closed;
                 }
             }
-            State::Waiting { .. } | State::Closed => return Err(io::ErrorKind::WouldBlock.into()),
+            State::Waiting { .. } | State::Viewing { .. } | State::Closed => {
+                return Err(io::ErrorKind::WouldBlock.into());
+            }
         }
         Ok(())
     }
 
     fn begin(&mut self, request: &Request) {
-        let has_body = !request.is_head;
+        let (has_body, accepts_gzip) = (!request.is_head, request.accepts_gzip);
+        let path = request.target.split('?').next().unwrap_or_default();
         match Page::at(&request.target) {
             Some(page) => self.state = State::Waiting { page, has_body, since: now() },
-            None => self.respond(&Response::refusal(http::NOT_FOUND), has_body),
+            None if path == "/view.json" => {
+                self.state = State::Viewing { has_body, accepts_gzip, since: now() };
+            }
+            None => {
+                let file = assets::at(path).unwrap_or_else(|| Response::refusal(http::NOT_FOUND));
+                self.respond(&file, has_body);
+            }
         }
     }
 
     fn respond(&mut self, response: &Response, has_body: bool) {
-        self.state = State::Writing(response.encode(has_body).into());
+        self.state = State::Writing(response.encode(has_body));
         self.deadline = now() + CLIENT_MAX;
     }
 }

@@ -1,5 +1,11 @@
 //! As much HTTP/1.1 as probes and Prometheus need: GET and HEAD, one request for each connection.
 
+use bytes::buf::Chain;
+use bytes::{Buf as _, Bytes};
+
+/// A browser loads nothing from elsewhere, runs no inline script, and makes no markup of a string.
+const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; \
+                      frame-ancestors 'none'; require-trusted-types-for 'script'";
 /// Bytes of a request's head.
 const HEAD_BYTES_MAX: usize = 8 << 10;
 /// Headers of a request.
@@ -19,6 +25,7 @@ pub(super) struct Request {
     /// The path with its query.
     pub(super) target: String,
     pub(super) is_head: bool,
+    pub(super) accepts_gzip: bool,
 }
 
 /// Returns the request once its head is complete, or the status that refuses it.
@@ -36,29 +43,50 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<Request>, Status> {
     let target = head.path.unwrap_or_default();
     // A proxy may send the whole URL (RFC 9112, section 3.2.2).
     let of_url = target.strip_prefix("http://").and_then(|rest| rest.get(rest.find('/')?..));
-    Ok(Some(Request { target: of_url.unwrap_or(target).to_owned(), is_head }))
+    let accepts_gzip = head.headers.iter().any(|header| {
+        header.name.eq_ignore_ascii_case("accept-encoding") && names_gzip(header.value)
+    });
+    Ok(Some(Request { target: of_url.unwrap_or(target).to_owned(), is_head, accepts_gzip }))
 }
 
+/// Whether a value of `Accept-Encoding` names gzip with a weight above zero.
+fn names_gzip(codings: &[u8]) -> bool {
+    String::from_utf8_lossy(codings).split(',').any(|coding| {
+        let (name, weight) = coding.split_once(';').unwrap_or((coding, "q=1"));
+        name.trim() == "gzip" && weight.contains(|digit| ('1'..='9').contains(&digit))
+    })
+}
+
+#[derive(Clone)]
 pub(super) struct Response {
     pub(super) status: Status,
-    pub(super) text: String,
+    pub(super) content_type: &'static str,
+    pub(super) is_gzip: bool,
+    pub(super) body: Bytes,
 }
 
 impl Response {
+    pub(super) fn text(status: Status, text: String) -> Self {
+        let content_type = "text/plain; version=0.0.4; charset=utf-8";
+        Self { status, content_type, is_gzip: false, body: text.into() }
+    }
+
     pub(super) fn refusal(status: Status) -> Self {
-        Self { status, text: format!("{status}\n") }
+        Self::text(status, format!("{status}\n"))
     }
 
     /// The response to HEAD has the same headers as that to GET, and no body.
-    pub(super) fn encode(&self, has_body: bool) -> String {
-        let (status, length) = (self.status, self.text.len());
+    pub(super) fn encode(&self, has_body: bool) -> Chain<Bytes, Bytes> {
+        let (status, content_type, length) = (self.status, self.content_type, self.body.len());
         let allow = if status == NOT_ALLOWED { "Allow: GET, HEAD\r\n" } else { "" };
-        let body = if has_body { self.text.as_str() } else { "" };
-        format!(
-            "HTTP/1.1 {status}\r\nContent-Type: text/plain; version=0.0.4; charset=utf-8\r\n\
-             Content-Length: {length}\r\nCache-Control: no-store\r\n{allow}\
-             Connection: close\r\n\r\n{body}"
-        )
+        let encoding = if self.is_gzip { "Content-Encoding: gzip\r\n" } else { "" };
+        let head = format!(
+            "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\n\
+             Content-Length: {length}\r\nCache-Control: no-store\r\n{allow}{encoding}\
+             Content-Security-Policy: {POLICY}\r\nX-Content-Type-Options: nosniff\r\n\
+             Connection: close\r\n\r\n"
+        );
+        Bytes::from(head).chain(if has_body { self.body.clone() } else { Bytes::new() })
     }
 }
 
@@ -73,8 +101,15 @@ mod tests {
         for length in 1..REQUEST.len() {
             assert_eq!(parse(&REQUEST[..length]), Ok(None), "{length}");
         }
-        let whole = Request { target: "/metrics?x=1".to_owned(), is_head: false };
+        let whole =
+            Request { target: "/metrics?x=1".to_owned(), is_head: false, accepts_gzip: false };
         assert_eq!(parse(REQUEST), Ok(Some(whole)));
+    }
+
+    #[test]
+    fn gzip_is_sent_only_to_those_who_accept_it() {
+        assert!(names_gzip(b"gzip") && names_gzip(b"br, gzip;q=0.5"));
+        assert!(!names_gzip(b"identity") && !names_gzip(b"gzip; q=0.0, br"));
     }
 
     #[test]

@@ -37,10 +37,10 @@ impl Page {
     pub(super) fn render(self, cores: &Cores) -> Response {
         let Some(first) = cores.first() else {
             let status = if self == Self::Health { OK } else { UNAVAILABLE };
-            return Response { status, text: "starting\n".to_owned() };
+            return Response::text(status, "starting\n".to_owned());
         };
         if self == Self::Metrics {
-            return Response { status: OK, text: metrics_text(first.store, cores) };
+            return Response::text(OK, metrics_text(first.store, cores));
         }
         let mut troubles = core_troubles(cores);
         if self != Self::Health && !first.takes_calls {
@@ -50,8 +50,8 @@ impl Page {
             troubles.extend(health(cores).outages());
         }
         match troubles.is_empty() {
-            true => Response { status: OK, text: "ok\n".to_owned() },
-            false => Response { status: UNAVAILABLE, text: troubles.join("\n") + "\n" },
+            true => Response::text(OK, "ok\n".to_owned()),
+            false => Response::text(UNAVAILABLE, troubles.join("\n") + "\n"),
         }
     }
 }

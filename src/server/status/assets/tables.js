@@ -1,0 +1,72 @@
+// The headline figures, and the tables of regions, calls and operators.
+
+import { byId, element, swatch, table } from "./elements.js";
+import * as format from "./format.js";
+
+const REGIONS_MAX = 8;
+
+const sum = (values) => values.reduce((total, value) => total + value, 0);
+
+export function drawHeadline({ rate, latency_us: latency, stores, regions, kinds }) {
+  const cores = stores.flatMap((store) => store.cores);
+  const busy = cores.map((core) => core.busy).filter((share) => share != null);
+  const [most, mean] = busy.length ? [Math.max(...busy), sum(busy) / busy.length] : [];
+  const up = stores.filter((store) => store.state !== "down").length;
+  const total = (rows, field) => sum(rows.map((row) => row[field]));
+  const figures = [
+    ["Calls a second", format.count(rate), `${format.brief(total(kinds, "total"))} in total`],
+    ["Median latency", format.micros(latency?.p50), "within the stores"],
+    ["99th percentile", format.micros(latency?.p99), `p99.9 ${format.micros(latency?.p999)}`],
+    ["Busiest core", format.percent(most), `mean ${format.percent(mean)}`],
+    ["Regions", format.count(regions.length), format.bytes(total(regions, "bytes"))],
+    ["Stores up", `${up} of ${stores.length}`, format.counted(cores.length, "core")],
+  ];
+  byId("headline").replaceChildren(...figures.map(([name, value, note]) => {
+    const figure = element("dd", "", element("b", "", value), element("small", "", note));
+    return element("div", "", element("dt", "", name), figure);
+  }));
+}
+
+export function drawRegions(regions, showsKeys, shade) {
+  const busy = (region) => region.load?.busy ?? 0;
+  const busiest = [...regions].sort((a, b) => busy(b) - busy(a)).slice(0, REGIONS_MAX);
+  const hasHotKey = busiest.some((it) => it.load?.hot_key != null);
+  const columns = [
+    ["region", (it) => element("span", "", swatch(shade(busy(it))), it.id), "text"],
+    [showsKeys ? "from" : "zone", (it) => it.start ?? it.zone, "text"],
+    ["load", (it) => format.percent(it.load?.busy)],
+    ["reads/s", (it) => format.count(it.load?.reads)],
+    ["writes/s", (it) => format.count(it.load?.writes)],
+    ["size", (it) => format.bytes(it.bytes)],
+    ["store", (it) => it.store ?? "–"],
+    ["core", (it) => (it.store == null ? "–" : it.core)],
+    ...(hasHotKey ? [["hot key", (it) => it.load?.hot_key, "text"]] : []),
+  ];
+  byId("regions").replaceChildren(table(columns, busiest, "No region matches."));
+}
+
+export function drawKinds({ kinds }) {
+  const columns = [
+    ["call", (it) => it.name, "text"],
+    ["calls/s", (it) => format.count(it.rate)],
+    ["p50", (it) => format.micros(it.latency_us?.p50)],
+    ["p99", (it) => format.micros(it.latency_us?.p99)],
+    ["total", (it) => format.count(it.total)],
+  ];
+  byId("kinds").replaceChildren(table(columns, kinds, "No store reports its calls."));
+}
+
+export function drawOperators({ operators, scheduler }) {
+  const tone = ({ ending }) => ({ "": "warning", done: "good" })[ending] ?? "";
+  const columns = [
+    ["region", (it) => it.region, "text"],
+    ["reason", (it) => it.reason, "text"],
+    ["stores (* leads)", (it) => `${it.from} → ${it.to}`, "text"],
+    ["began", (it) => `${format.age(it.age_seconds)} ago`],
+    ["state", (it) => element("span", `pill ${tone(it)}`, it.ending || "runs")],
+  ];
+  const running = operators.filter((it) => !it.ending).length;
+  const none = scheduler == null ? "Not known: the scheduler does not answer." : "Nothing moves.";
+  byId("operators-count").textContent = scheduler == null ? "" : `${running} under way`;
+  byId("operators").replaceChildren(table(columns, operators, none));
+}

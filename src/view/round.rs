@@ -1,0 +1,65 @@
+//! One question to every store for its load, and the answers.
+
+use crate::commands::cluster::Summary;
+use futures_util::future::join_all;
+use pinion_client::{ClientError, Cluster, Error, RegionId, ReplicaLoad, StoreId, StoreLoad};
+use pinion_runtime::{Instant, now};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct Round {
+    pub(super) asked: Instant,
+    pub(super) loads: BTreeMap<StoreId, StoreLoad>,
+    /// Stores of a version that does not know the question.
+    pub(super) older: BTreeSet<StoreId>,
+    pub(super) silent: BTreeSet<StoreId>,
+}
+
+impl Round {
+    pub(super) async fn ask(cluster: &Cluster, summary: &Summary) -> Self {
+        let mut round = Self { asked: now(), ..Self::default() };
+        let stores = summary.stores.iter().map(|(record, _)| record.id);
+        let answers = join_all(stores.clone().map(|store| cluster.store_load(store))).await;
+        for (store, answer) in stores.zip(answers) {
+            match answer {
+                Ok(load) => _ = round.loads.insert(store, load),
+                Err(Error::Failed(ClientError::Unimplemented(_))) => _ = round.older.insert(store),
+                Err(_) => _ = round.silent.insert(store),
+            }
+        }
+        round
+    }
+
+    /// The replicas that have load, each with its store.
+    pub(super) fn replicas(&self) -> BTreeMap<RegionId, Vec<(StoreId, &ReplicaLoad)>> {
+        let mut regions: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        for (store, load) in &self.loads {
+            for replica in &load.replicas {
+                regions.entry(replica.region).or_default().push((*store, replica));
+            }
+        }
+        regions
+    }
+
+    /// Whether a store has come or gone since the summary, or a region that it lacks has load.
+    pub(super) fn contradicts(&self, summary: &Summary) -> bool {
+        let mut unknown = self.replicas();
+        for info in &summary.regions {
+            unknown.remove(&info.region.id);
+        }
+        let mut stores = summary.stores.iter();
+        !unknown.is_empty()
+            || stores.any(|(record, info)| info.is_none() != self.silent.contains(&record.id))
+    }
+
+    /// The busy share of a core that has answered.
+    pub(super) fn busy(&self, store: StoreId, core: usize) -> Option<f64> {
+        let core = self.loads.get(&store)?.cores.get(core)?;
+        (!core.is_stalled).then(|| share(core.busy_us))
+    }
+}
+
+/// Microseconds a second, as a share from 0 to 1.
+pub(super) fn share(micros: u64) -> f64 {
+    (super::model::float(micros) / 1e6).min(1.0)
+}
