@@ -4,9 +4,15 @@
 //! and once a second divides its processor time among them in that proportion.
 //!
 //! - [`tracker`]: the averages and the sampled keys of a store;
+//! - [`cores`]: which core has each region;
+//! - [`splits`]: which regions are split, and where;
+//! - `tolerance`: the thresholds of both;
 //! - [`batches`]: where a split would break atomic batches.
 
 pub mod batches;
+pub mod cores;
+pub mod splits;
+mod tolerance;
 pub mod tracker;
 
 use pinion_types::RegionId;
@@ -86,3 +92,6 @@ pub struct SplitPolicy {
 pub(crate) fn faded(value: u64) -> u64 {
     value.saturating_mul(7) / 10
 }
+
+#[cfg(test)]
+mod tests;

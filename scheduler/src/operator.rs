@@ -23,6 +23,9 @@ const SLOWEST_BYTES_PER_S: u64 = 25 << 20;
 const COOLDOWN: Duration = Duration::from_secs(30);
 const COOLDOWN_MAX: Duration = Duration::from_hours(1);
 const COOLDOWN_MEMORY: Duration = Duration::from_mins(10);
+/// A scattered region up to this size takes no snapshot slot: its snapshot lasts for a small part
+/// of its operator, which mostly waits for round trips.
+pub(crate) const SMALL_REGION_BYTES: u64 = 1 << 20;
 /// How many ended operators are remembered.
 const ENDED_MAX: usize = 1000;
 
@@ -117,6 +120,11 @@ impl Operator {
     /// The stores that get a replica.
     pub(crate) fn newcomers(&self) -> impl Iterator<Item = StoreId> + '_ {
         self.goal.stores().filter(|store| !self.from.has(*store))
+    }
+
+    /// Whether the operator counts against the snapshot slots of its stores.
+    fn takes_slots(&self) -> bool {
+        self.reason != Component::Scatter || self.bytes > SMALL_REGION_BYTES
     }
 
     /// Whether the operator replaces what was lost, or is to go.
@@ -239,7 +247,7 @@ impl ClusterView {
         for store in leader.into_iter().chain(operator.goal.leader()) {
             self.hurry(store, now);
         }
-        for newcomer in &newcomers {
+        for newcomer in newcomers.iter().filter(|_| operator.takes_slots()) {
             self.count_snapshot(leader, *newcomer, true);
         }
         if let Some(leader) = leader {
@@ -256,7 +264,7 @@ impl ClusterView {
     pub(crate) fn end_operator(&mut self, region: RegionId, ending: Ending, now: Duration) {
         let Some(operator) = self.operators.running.remove(&region) else { return };
         let newcomers: Vec<StoreId> = operator.newcomers().collect();
-        for newcomer in newcomers {
+        for newcomer in newcomers.into_iter().filter(|_| operator.takes_slots()) {
             self.count_snapshot(operator.from.leader(), newcomer, false);
         }
         for store in operator.from.stores().chain(operator.newcomers()) {
@@ -276,6 +284,8 @@ impl ClusterView {
             self.cool_down(region, now);
         }
         self.examine(region);
+        // Its snapshot slots are free for the next operator.
+        self.search.note_news();
         self.operators.ended_count += 1;
         if self.operators.ended.len() == ENDED_MAX
             && let Some(oldest) = self.operators.ended.pop_front()

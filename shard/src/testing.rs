@@ -291,3 +291,8 @@ async fn read_content(shard: &Shard, region: RegionId) -> Result<Content, ShardE
     }
     Ok(Some(contents))
 }
+
+/// How many regions this core has split because of their load.
+pub fn regions_split_by_load(shard: &Shard) -> u64 {
+    shard.0.placement.load.splits.get()
+}

@@ -147,6 +147,7 @@ fn open(fixture: &Path) {
                 state::check_versions(&servers, listed);
             }
         }
+        assert!(!super::load::splits_raw_keys(&servers[0]), "the cluster is older than that");
         // It is not only read.
         assert!(servers[1].raw(&["put", "fresh", "new"]).status.success());
         assert_eq!(text(&servers[0].raw(&["get", "fresh"]).stdout), "new\n");

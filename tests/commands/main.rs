@@ -25,6 +25,7 @@ mod full_disk;
 mod gateway;
 mod inspect;
 mod large_calls;
+mod load;
 mod process;
 mod report;
 mod rolling;

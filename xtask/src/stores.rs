@@ -41,7 +41,8 @@ pub(crate) fn wait_until_whole(pinion: &Path, address: &str, count: usize) -> Re
     wait("the stores are a whole cluster", || is_whole(pinion, address, count))
 }
 
-/// Starts a store. A new one joins the cluster of the store at `join`, or founds one.
+/// Starts a store. A new one joins the cluster of the store at `join`, or founds one, which
+/// splits no region by load.
 pub(crate) fn start_one(
     pinion: &Path,
     directory: &Path,
@@ -59,7 +60,8 @@ pub(crate) fn start_with_cores(
     join: Option<&str>,
     more: &[&str],
 ) -> Result<Store> {
-    if join.is_none() && !directory.exists() {
+    let is_new_cluster = join.is_none() && !directory.exists();
+    if is_new_cluster {
         found(pinion, directory)?;
     }
     let mut command = Command::new(pinion);
@@ -69,7 +71,11 @@ pub(crate) fn start_with_cores(
     if let Some(address) = join {
         command.args(["--join", address]);
     }
-    Server::start(&mut command)
+    let (server, address) = Server::start(&mut command)?;
+    if is_new_cluster {
+        keep_regions(pinion, &address)?;
+    }
+    Ok((server, address))
 }
 
 /// Starts a new store of one core, with all of its threads on one processor.
@@ -93,6 +99,16 @@ pub(crate) fn regions(pinion: &Path, address: &str) -> Result<Vec<Value>> {
         "regions",
     ]))?;
     Ok(printed.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
+}
+
+/// Switches splits by load off, for a benchmark of a given number of regions. A program of an
+/// earlier commit makes none.
+fn keep_regions(pinion: &Path, address: &str) -> Result<()> {
+    if !shell::succeeds(Command::new(pinion).args(["cluster", "hot", "--help"])) {
+        return Ok(());
+    }
+    let set = ["cluster", "--connect", address, "config", "set", "split_by_load", "off"];
+    shell::output(Command::new(pinion).args(set)).map(drop)
 }
 
 /// Splits the transactional keys of `pinion bench txn` at these first digits.

@@ -5,9 +5,10 @@
 
 use super::batches::AtomicBatches;
 use super::{CORE_US, HotKey, Load, LoadReport, faded};
-use pinion_types::{CoreId, RegionId};
+use pinion_types::{CoreId, Region, RegionId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::time::Duration;
 
 /// Rounds for which sampled keys are kept.
@@ -160,6 +161,10 @@ pub(super) struct Core {
 #[derive(Clone, Debug, Default)]
 pub struct LoadTracker {
     pub(super) round: u64,
+    /// The last round in which a region had work.
+    pub(super) worked: u64,
+    /// The round until which the last split or move for load may be followed by finer ones.
+    pub(super) settles_until: u64,
     pub(super) cores: Vec<Core>,
     pub(super) replicas: BTreeMap<RegionId, Replica>,
     /// Those of the present period, and those of the one before.
@@ -167,6 +172,11 @@ pub struct LoadTracker {
 }
 
 impl LoadTracker {
+    /// A store with so many cores, and no load yet.
+    pub fn new(cores: usize) -> Self {
+        Self { cores: vec![Core::default(); cores], ..Self::default() }
+    }
+
     /// Takes in a round: the work of all cores, in their order.
     pub fn add_round(&mut self, cores: Vec<CoreWork>) {
         self.round += 1;
@@ -178,7 +188,7 @@ impl LoadTracker {
             replica.samples.retain(|(round, _)| round + SAMPLED_ROUNDS > self.round);
             !replica.samples.is_empty() || replica.load() != Load::default()
         });
-        self.cores.resize(cores.len(), Core::default());
+        self.cores.resize(cores.len().max(self.cores.len()), Core::default());
         for (core, work) in (0..).map(CoreId).zip(cores) {
             self.add_core(core, work);
         }
@@ -193,6 +203,7 @@ impl LoadTracker {
         let units = u128::from(all.units().max(1));
         let time_of = |part: u64| all.working.as_micros() * u128::from(part) / units;
         for (region, work) in &all.regions {
+            self.worked = self.round;
             let replica = self.replicas.entry(*region).or_default();
             (replica.core, replica.is_leader) = (id, work.is_leader);
             let whole = time_of(work.serving + work.applying);
@@ -207,6 +218,39 @@ impl LoadTracker {
         for (region, batches) in all.batches {
             self.batches[0].entry(region).and_modify(|all| all.add(&batches)).or_insert(batches);
         }
+    }
+
+    /// Shares the load of split regions among their parts, as the sampled keys fall. `parts` has
+    /// both the old regions and the new ones.
+    pub fn divide(&mut self, parts: &[Region]) {
+        let sampled = |part: &Region| match self.replicas.entry(part.id) {
+            Entry::Occupied(there) if !there.get().samples.is_empty() => Some(there.remove()),
+            _ => None,
+        };
+        for whole in parts.iter().filter_map(sampled).collect::<Vec<_>>() {
+            self.begin_settling();
+            let count = whole.samples.len() as u64;
+            for sample in whole.samples {
+                let Some(part) = parts.iter().find(|it| it.contains(&sample.1.key)) else {
+                    continue;
+                };
+                let part = self.replicas.entry(part.id).or_default();
+                (part.core, part.is_leader) = (whole.core, whole.is_leader);
+                part.samples.push(sample);
+                for (average, of_whole) in part.averages.iter_mut().zip(whole.averages) {
+                    average.0 += of_whole.0 / count;
+                }
+            }
+        }
+    }
+
+    /// The load of the regions on each core.
+    pub(super) fn loads_of_cores(&self) -> Vec<u64> {
+        let mut sums = vec![0; self.cores.len()];
+        for replica in self.replicas.values() {
+            sums[usize::from(replica.core.0)] += replica.load().processor_us;
+        }
+        sums
     }
 
     /// For how many microseconds a second a core is not idle.

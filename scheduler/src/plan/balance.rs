@@ -308,7 +308,7 @@ impl Planner<'_> {
                 {
                     let mut goal = now.clone();
                     goal.set_leader(Some(target));
-                    if self.view.load_cost_change(region, &now, &goal) <= 0 {
+                    if self.view.suits_load(region, &now, &goal) {
                         best = Some((to.leader_share(), region, goal));
                     }
                 }

@@ -114,6 +114,15 @@ impl ClusterView {
         self.load_shifts(region, now, goal).into_iter().filter_map(change).sum()
     }
 
+    /// Whether a transfer may even out the numbers of leaders. One with load would upset the cores
+    /// of both stores, so its target must be clearly less busy.
+    pub(super) fn suits_load(&self, region: RegionId, now: &Placement, goal: &Placement) -> bool {
+        let load = |placement: &Placement| self.stores.get(&placement.leader()?)?.core_load_us();
+        let has_room = || load(now).zip(load(goal)).is_none_or(|(from, to)| to * 3 < from * 2);
+        (self.region_load(region).serving_us < MOVED_FROM_US || has_room())
+            && self.load_cost_change(region, now, goal) <= 0
+    }
+
     /// Whether a region's leader should give its load to the leader of `goal`.
     fn relieves(&self, region: RegionId, now: &Placement, goal: &Placement) -> bool {
         let shifts = self.load_shifts(region, now, goal);
@@ -129,5 +138,57 @@ impl ClusterView {
         target[0] < self.levels.mean_us
             && target[1] <= giver[1].max(self.comfortable_us())
             && self.cost_change(region, goal).is_gain()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::load::{Load, LoadReport};
+    use crate::model::Model;
+    use crate::settings::Settings;
+    use pinion_types::StoreId;
+
+    /// Plays five minutes of three stores with regions of these loads, in percent. Returns the load
+    /// of each store, and the number of operators for load.
+    fn balanced(replicas: usize, regions: &[(u64, &str)]) -> ([u64; 3], usize) {
+        let mut model = Model::new(Settings { replicas, ..Settings::default() });
+        (1..=3).for_each(|store| model.store(store, ""));
+        (1..).zip(regions).for_each(|(id, (_, replicas))| model.region(id, 0, replicas));
+        let (mut averages, mut percents) = ([0; 3], [0; 3]);
+        for _ in 0..300 {
+            model.pass(1);
+            for (place, store) in (1..=3).map(StoreId).enumerate() {
+                let all = model.regions.values().zip(regions);
+                let led =
+                    all.filter(|(it, _)| it.leader == Some(store)).map(|(it, (percent, _))| {
+                        let us = percent * 10_000;
+                        (it.region.id, Load { processor_us: us, serving_us: us, ..Load::default() })
+                    });
+                let regions: Vec<_> = led.collect();
+                percents[place] = regions.iter().map(|(_, it)| it.serving_us / 10_000).sum();
+                averages[place] = averages[place] * 7 / 10 + percents[place] * 3000;
+                model.view.hear_load(store, LoadReport { processor_us: averages[place], regions });
+            }
+            model.plan();
+            model.execute();
+        }
+        let reasons = model.view.ended_operators().map(|it| model.view.reason_of(&it.operator));
+        (percents, reasons.filter(|reason| reason == "load").count())
+    }
+
+    #[test]
+    fn a_busy_store_gives_leaders_away_once() {
+        let regions = [[(0, "1 2* 3"); 3], [(0, "1 2 3*"); 3], [(30, "1* 2 3"); 3]].concat();
+        assert_eq!(balanced(3, &regions), ([30; 3], 2));
+    }
+
+    #[test]
+    fn a_replica_moves_if_no_follower_can_take_the_load() {
+        assert_eq!(balanced(1, &[(0, "2*"), (30, "1*"), (30, "1*"), (30, "1*")]), ([30; 3], 2));
+    }
+
+    #[test]
+    fn a_region_that_is_too_busy_for_any_store_stays() {
+        assert_eq!(balanced(3, &[(0, "1 2* 3"), (95, "1* 2 3")]), ([95, 0, 0], 0));
     }
 }

@@ -10,7 +10,7 @@
 
 use super::targets::{NoTarget, Rejection};
 use super::{Component, Planner};
-use crate::operator::Ending;
+use crate::operator::{Ending, SMALL_REGION_BYTES};
 use crate::placement::Placement;
 use crate::rules::Wanted;
 use crate::view::{Backoff, ClusterView, Store, StoreState};
@@ -24,6 +24,8 @@ use std::time::Duration;
 pub const SCATTER_REGIONS_MAX: usize = 10_000;
 /// Groups at the same time at most.
 const GROUPS_MAX: usize = 16;
+/// Small regions that a store moves at the same time, for each snapshot that it can send.
+const SMALL_FOR_SLOT: usize = 4;
 /// How long a group lasts at least: until all stores have reported splits before it began.
 const LASTS_MIN: Duration = Duration::from_secs(2);
 /// When a group is given up of which some regions can't be moved.
@@ -343,6 +345,13 @@ impl Planner<'_> {
         let Some((now, bytes)) = self.movable(region, Component::Scatter) else {
             return Outcome::Later;
         };
+        let is_occupied = |leader| {
+            let slots = self.view.stores[&leader].status.sends_max as usize;
+            self.view.operators.of_leader(leader).count() >= slots * SMALL_FOR_SLOT
+        };
+        if bytes <= SMALL_REGION_BYTES && now.leader().is_some_and(is_occupied) {
+            return Outcome::Later;
+        }
         let wanted = self.view.wanted(region);
         let (mut goal, mut is_busy) = (now.clone(), false);
         for giver in self.givers(&now, number) {

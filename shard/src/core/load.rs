@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use pinion_capnp::admin::{CoreLoad, ReplicaLoad, StoreLoad};
 use pinion_runtime::now;
 use pinion_runtime::usage::UsageMeter;
+use pinion_scheduler::load::cores::CoreBalancer;
 use pinion_scheduler::load::tracker::{CoreWork, LoadTracker};
 use pinion_scheduler::load::{LoadReport, SplitPolicy};
 use pinion_types::CoreId;
@@ -12,13 +13,18 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 /// The length of a round, and how long a core may take to answer.
-const ROUND: Duration = Duration::from_secs(1);
+pub(crate) const ROUND: Duration = Duration::from_secs(1);
 
-/// What a core keeps about load. All but the meter is used on core 0 only.
+/// What a core keeps about load. All but the first two fields are used on core 0 only.
 #[derive(Default)]
 pub(crate) struct LoadState {
     meter: RefCell<Option<UsageMeter>>,
+    /// How many regions this core has split because of their load.
+    pub(crate) splits: Cell<u64>,
     pub(crate) tracker: RefCell<LoadTracker>,
+    pub(crate) balancer: RefCell<CoreBalancer>,
+    /// Splits whose parts are on their way to their cores.
+    pub(crate) placing: Cell<usize>,
     /// Whether the scheduler has yet to hear of the last round.
     has_news: Cell<bool>,
     /// As the scheduler has last told it.
@@ -61,7 +67,9 @@ fn end_round(shard: &Shard) -> CoreWork {
     let Some(meter) = &mut *meter else {
         // The work of the start is no load.
         *meter = Some(UsageMeter::begin());
-        return CoreWork::default();
+        let mut first = CoreWork::default();
+        first.batches = work.batches;
+        return first;
     };
     let usage = meter.read(work.units());
     (work.elapsed, work.busy) = (usage.elapsed, usage.busy);

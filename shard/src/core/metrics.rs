@@ -460,6 +460,8 @@ impl Shard {
         samples.count("flushes_total", "Memtables written out as tables", done.flushes);
         samples.count("compactions_total", "Compactions that were finished", done.compactions);
         samples.count("splits_total", "Regions split", done.splits);
+        let by_load = self.0.placement.load.splits.get();
+        samples.count("load_splits_total", "Splits that the core has led for load", by_load);
         let (made, installed) = (done.snapshots_made, done.snapshots_installed);
         samples.count("snapshots_made_total", "Snapshots made of regions", made);
         samples.count("snapshots_installed_total", "Snapshots installed", installed);

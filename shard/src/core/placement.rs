@@ -5,7 +5,6 @@ use crate::core::event::Event;
 use crate::core::load::LoadState;
 use crate::core::operator_log::OperatorLog;
 use crate::core::survey::Survey;
-use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::view::RegionReport;
 use pinion_scheduler::{ClusterView, StepKind};
@@ -30,10 +29,6 @@ pub(crate) struct PlacementState {
     /// The scheduler expects the next heartbeat soon. Used on core 0 only.
     pub(crate) is_hurried: Cell<bool>,
     pub(crate) load: LoadState,
-    /// When a region was last moved from one core to another. Used on core 0 only.
-    pub(crate) moved: Cell<Instant>,
-    /// Since when a core could take a leader from another core. Used on core 0 only.
-    pub(crate) leaders_uneven_since: Cell<Option<Instant>>,
     /// The scheduler, if this core leads the system region.
     pub(crate) scheduler: RefCell<Option<PresentScheduler>>,
 }
@@ -43,9 +38,6 @@ pub(crate) struct PeerSummary {
     pub(crate) bytes: u64,
     /// The region's epoch, if the peer serves as its leader.
     pub(crate) led_in: Option<Epoch>,
-    /// Whether the peer may change cores: it is initialized, and not of the system region.
-    pub(crate) may_move: bool,
-    pub(crate) moves_without_election: bool,
 }
 
 /// A step that the core executes.

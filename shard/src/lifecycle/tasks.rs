@@ -6,7 +6,9 @@
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
+use crate::region_changes::{core_moves, load_splits};
 use pinion_runtime::{mailbox, pause, spawn};
+use pinion_scheduler::load::tracker::LoadTracker;
 use pinion_types::CoreId;
 use std::future::poll_fn;
 use std::task::{Poll, ready};
@@ -27,6 +29,7 @@ impl Tasks<'_> {
     /// Starts the work on the core's regions, which are open now.
     pub(super) fn start_regions(&self) {
         let (shard, limits) = (|| self.0.clone(), &self.0.0.limits);
+        self.0.0.placement.load.tracker.replace(LoadTracker::new(self.0.0.mailbox.cores()));
         self.start("turns", Phase::Stopping, shard().run());
         self.start("writes", Phase::Stopping, shard().await_writes());
         self.start("ticks", Phase::Stopping, shard().tick());
@@ -51,6 +54,10 @@ impl Tasks<'_> {
             self.start("log positions", Phase::Stopped, shard().tell_positions());
             self.start("heartbeats", Phase::Stopping, shard().report_to_scheduler());
             self.start("load", Phase::Ending, load::measure(shard()));
+            self.start("load splits", Phase::Ending, load_splits::split_busy_regions(shard()));
+            if self.0.0.mailbox.cores() > 1 {
+                self.start("core balance", Phase::Ending, core_moves::balance(shard()));
+            }
             self.start("events", Phase::Ending, shard().log_events());
         }
     }

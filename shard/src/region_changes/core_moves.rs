@@ -1,24 +1,17 @@
-//! Executes the moves between cores that [`balance`](super::balance) asks for.
+//! Executes the moves between cores that [`pinion_scheduler::load::cores`] decides. Core 0 plans.
 
-use super::balance::{CoreLoad, Move, next_move};
 use crate::core::Shard;
-use crate::core::mailbox::NoAnswer;
-use crate::error::ShardError;
-use crate::replica::Peer;
+use crate::core::load::{ROUND, ask_cores};
+use futures_util::stream::{self, StreamExt as _};
 use pinion_capnp::RegionInfo;
-use pinion_types::key::Zone;
-use pinion_types::{CoreId, Refusal, Region, RegionId};
-use std::rc::Rc;
+use pinion_scheduler::load::cores::{Move, Resident};
+use pinion_types::{CoreId, Region, RegionId};
 use std::time::Duration;
 
-/// The least time between two moves of a region from one core of the store to another.
-const MOVE_EVERY: Duration = Duration::from_secs(1);
-/// How long a core leads no region before it gets one from another core. The scheduler's transfers
-/// may give it one meanwhile.
-const LEADERLESS_FOR: Duration = Duration::from_secs(10);
-/// How long a peer that has changed cores waits to hear of its leader, and how often it looks.
-const LEAD_AGAIN_WITHIN: Duration = Duration::from_secs(1);
-const LEAD_AGAIN_EVERY: Duration = Duration::from_millis(20);
+/// Moves of one plan that are under way at the same time. They share the syncs of the logs.
+const MOVING_MAX: usize = 4;
+/// How long a region stays whose move has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 impl Shard {
     /// Whether this core should lead regions: it has room for writes, and does not stop.
@@ -26,130 +19,77 @@ impl Shard {
         self.0.engine.accepts_writes() && !self.0.shutdown.is_ending()
     }
 
-    /// Moves a small region from one core to another, if one has many more regions. Those that are
-    /// new to the store come to any core.
-    pub(crate) fn spread_over_cores(&self, cores: &[CoreLoad]) {
-        if self.0.placement.moved.get().elapsed() < MOVE_EVERY || self.0.shutdown.is_ending() {
-            return;
-        }
-        let next = next_move(cores);
-        let Some(Move { from, to, region, is_led: false }) = next else {
-            return self.spread_leaders(next);
-        };
-        self.0.placement.moved.set(pinion_runtime::now());
-        self.tell(from, move |shard| {
-            let shard = shard.clone();
-            pinion_runtime::spawn(async move {
-                if let Err(error) = shard.move_quietly(region, to).await {
-                    log::debug!("region {region} stays on core {from}: {error}");
-                }
-            });
-        });
-    }
-
-    /// Gives a core that leads no region one from a core that leads several. The scheduler counts
-    /// leaders only for whole stores.
-    fn spread_leaders(&self, next: Option<Move>) {
-        let since = &self.0.placement.leaders_uneven_since;
-        let next = next.filter(|_| self.0.limits.replicas > 0);
-        let Some(Move { from, to, region, .. }) = next else { return since.set(None) };
-        let begun = since.take().unwrap_or_else(pinion_runtime::now);
-        if begun.elapsed() < LEADERLESS_FOR {
-            return since.set(Some(begun));
-        }
-        self.tell(from, move |shard| {
-            let shard = shard.clone();
-            pinion_runtime::spawn(async move {
-                if let Err(error) = shard.move_leader(region, to).await {
-                    log::debug!("the leader of region {region} stays on core {from}: {error}");
-                }
-            });
-        });
-    }
-
-    /// Moves a region that this core leads. Another store leads it during the move.
-    async fn move_leader(&self, region: RegionId, to: CoreId) -> Result<(), ShardError> {
-        self.0.engine.prepare_move(region).await?;
-        if self.leading(region).is_err() || self.0.placement.steps.borrow().contains_key(&region) {
-            return Ok(());
-        }
-        self.give_up_leading(region).await;
-        if self.peer(region).is_some_and(|peer| moves_without_election(&peer)) {
-            self.move_prepared(region, to).await?;
-            self.tell(to, move |shard| {
-                drop(pinion_runtime::spawn(shard.clone().lead_again(region)));
-            });
-        }
-        Ok(())
-    }
-
-    /// Asks a region's leader to transfer the leadership to this core's peer.
-    async fn lead_again(self, region: RegionId) {
-        let begun = pinion_runtime::now();
-        while begun.elapsed() < LEAD_AGAIN_WITHIN && self.is_fit_to_lead() {
-            let may_ask =
-                |peer: &Rc<Peer>| !peer.is_leader() && !peer.is_leaving() && !peer.is_doubted();
-            let Some(peer) = self.peer(region).filter(may_ask) else { return };
-            if peer.leader().is_some() {
-                peer.transfer_to(peer.peer().id);
-                return self.enqueue(&peer);
-            }
-            pinion_runtime::sleep(LEAD_AGAIN_EVERY).await;
-        }
-    }
-
-    async fn move_quietly(&self, region: RegionId, to: CoreId) -> Result<(), ShardError> {
-        self.0.engine.prepare_move(region).await?;
-        // The peer may have come to lead its region meanwhile.
-        match self.peer(region) {
-            Some(peer) if moves_without_election(&peer) => self.move_prepared(region, to).await,
-            _ => Ok(()),
-        }
-    }
-
-    /// Moves new regions to the cores with the fewest regions, so that the store uses all cores.
+    /// Gives the regions that a split has made and changed their loads and their cores.
     pub(crate) async fn spread(&self, made: &[RegionInfo]) {
-        let mut cores = vec![CoreLoad::default(); self.0.mailbox.cores()];
-        for route in self.router().iter().filter(|route| is_raw(&route.region)) {
-            if let Some(core) = cores.get_mut(usize::from(route.core.0)) {
-                core.peers += 1;
-            }
+        let parts: Vec<Region> = made.iter().map(|info| info.region.clone()).collect();
+        // If core 0 does not answer, its next plan finds the regions.
+        let _ = self.call(CoreId(0), async move |shard| place(&shard, &parts).await).await;
+    }
+}
+
+/// Keeps the balance between cores from moving a region for some time.
+pub(crate) fn hold_on_core(shard: &Shard, region: RegionId, time: Duration) {
+    shard.tell(CoreId(0), move |shard| {
+        let state = &shard.0.placement.load;
+        state.balancer.borrow_mut().hold(&state.tracker.borrow(), region, time.as_secs());
+    });
+}
+
+/// Evens out the cores, until the store stops.
+pub(crate) async fn balance(shard: Shard) {
+    let state = &shard.0.placement.load;
+    loop {
+        pinion_runtime::pause(ROUND).await;
+        let counts = ask_cores(&shard, |shard| shard.0.regions.count()).await;
+        let count = counts.into_iter().flatten().sum();
+        if !state.balancer.borrow().is_due(&state.tracker.borrow(), count) {
+            continue;
         }
-        for info in made {
-            let home = usize::from(info.core.0);
-            cores[home].new = Some(info.region.id);
-            let next = next_move(&cores);
-            cores[home].new = None;
-            let Some(Move { from, to, region, .. }) = next else { continue };
-            match self.relocate(from, region, to).await {
-                Ok(()) if is_raw(&info.region) => {
-                    cores[home].peers -= 1;
-                    cores[usize::from(to.0)].peers += 1;
-                }
-                Ok(()) => {}
-                Err(error) => log::warn!("region {region} stays on core {from}: {error}"),
-            }
+        if let Some(residents) = residents(&shard).await.filter(|_| state.placing.get() == 0) {
+            let moves =
+                state.balancer.borrow_mut().plan(&mut state.tracker.borrow_mut(), &residents);
+            execute(&shard, moves).await;
         }
     }
+}
 
-    async fn relocate(&self, from: CoreId, region: RegionId, to: CoreId) -> Result<(), Refusal> {
-        let move_out = async move |shard: Self| {
-            shard.give_up_leading(region).await;
-            shard.move_region(region, to).await.map_err(|error| error.refusal())
+async fn place(shard: &Shard, parts: &[Region]) {
+    let state = &shard.0.placement.load;
+    state.tracker.borrow_mut().divide(parts);
+    state.placing.update(|splits| splits + 1);
+    if shard.0.mailbox.cores() > 1
+        && let Some(residents) = residents(shard).await
+    {
+        let moves = state.balancer.borrow().place(&state.tracker.borrow(), &residents, parts);
+        execute(shard, moves).await;
+    }
+    state.placing.update(|splits| splits - 1);
+}
+
+/// All replicas of the store. `None` if a core does not answer.
+async fn residents(shard: &Shard) -> Option<Vec<Resident>> {
+    let of_core = |shard: &Shard| {
+        let residents = shard.peers().into_iter().map(|peer| {
+            Resident::new(&peer.region(), shard.core(), peer.tree().size().bytes(), peer.serves())
+        });
+        residents.collect::<Vec<_>>()
+    };
+    let cores: Option<Vec<_>> = ask_cores(shard, of_core).await.into_iter().collect();
+    cores.map(|cores| cores.concat())
+}
+
+async fn execute(shard: &Shard, moves: Vec<Move>) {
+    let one = async |Move { region, from, to, .. }| {
+        let move_out = async move |shard: Shard| {
+            if !shard.0.shutdown.is_ending()
+                && let Err(error) = shard.move_region(region, to).await
+            {
+                log::debug!("region {region} stays on core {from}: {error}");
+                hold_on_core(&shard, region, RETRY_AFTER);
+            }
         };
-        self.call(from, move_out).await.map_err(NoAnswer::for_read)?
-    }
-}
-
-/// Whether another core can take a peer over while its region goes on: another store leads the
-/// region, or this peer is its only voter, which leads again at once.
-///
-/// That this peer does not serve is not enough. It may be about to, as after a split, and then
-/// nobody would lead until the others notice.
-pub(crate) fn moves_without_election(peer: &Peer) -> bool {
-    peer.is_only_voter() || peer.leader().is_some_and(|leader| leader.store != peer.peer().store)
-}
-
-fn is_raw(region: &Region) -> bool {
-    region.start.first() == Some(&Zone::Raw.prefix())
+        // The next plan repeats a move that a core was too busy to begin.
+        let _ = shard.call(from, move_out).await;
+    };
+    stream::iter(moves).for_each_concurrent(MOVING_MAX, one).await;
 }

@@ -1,8 +1,8 @@
 //! Changes of a region's range or place: opening and deleting peers, splits, moves between cores,
 //! and snapshots for other stores.
 
-pub(crate) mod balance;
 pub(crate) mod core_moves;
+pub(crate) mod load_splits;
 mod peers;
 mod recover;
 pub mod relocate;

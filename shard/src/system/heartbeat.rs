@@ -11,8 +11,6 @@ use crate::core::mailbox::NoAnswer;
 use crate::core::placement::{PeerSummary, StepUnderWay};
 use crate::core::survey::Survey;
 use crate::core::transfers::{RECEIVING_MAX, SENDING_MAX};
-use crate::region_changes::balance::CoreLoad;
-use crate::region_changes::core_moves::moves_without_election;
 use crate::replica::Peer;
 use futures_util::future::{Either, join_all, select};
 use pinion_capnp::link::HEARTBEAT_REGIONS_MAX;
@@ -49,7 +47,6 @@ struct News {
     digest: Digest,
     /// Bytes of this core's regions.
     bytes: u64,
-    load: CoreLoad,
     /// The core has no room for writes, or stops.
     refuses_writes: bool,
     /// How long the disk takes for a write of the log.
@@ -60,19 +57,9 @@ struct News {
 
 impl News {
     fn count(&mut self, region: RegionId, peer: &PeerSummary) {
-        let this = (peer.bytes, region);
-        let least = |other: Option<(u64, RegionId)>| Some(other.map_or(this, |it| it.min(this)));
         self.bytes += peer.bytes;
-        self.load.peers += 1;
-        if peer.may_move && peer.moves_without_election {
-            self.load.smallest = least(self.load.smallest);
-        }
         if let Some(epoch) = peer.led_in {
             self.digest.add(region, epoch);
-            if peer.may_move {
-                self.load.led += 1;
-                self.load.smallest_led = least(self.load.smallest_led);
-            }
         }
     }
 }
@@ -137,8 +124,6 @@ impl Shard {
             .map(|core| self.call(core, async move |shard: Self| shard.news_of_regions(is_first)));
         let of_cores: Result<Vec<News>, NoAnswer> = join_all(cores).await.into_iter().collect();
         let of_cores = of_cores.map_err(NoAnswer::for_read)?;
-        let loads: Vec<_> = of_cores.iter().map(|news| news.load.clone()).collect();
-        self.spread_over_cores(&loads);
         let mut news = News::default();
         for of_core in of_cores {
             news.changed.extend(of_core.changed);
@@ -226,8 +211,6 @@ impl Shard {
             Some(PeerSummary {
                 bytes: peer.tree().size().bytes(),
                 led_in: peer.serves().then(|| peer.region().epoch),
-                may_move: !peer.region().start.is_empty(),
-                moves_without_election: moves_without_election(peer),
             })
         });
         if has_seen_all {
@@ -238,7 +221,6 @@ impl Shard {
         for (id, summary) in summaries.facts() {
             news.count(*id, summary);
         }
-        news.load.wants_leader = news.digest.regions == 0 && !news.refuses_writes;
         news
     }
 
@@ -278,7 +260,14 @@ impl Shard {
         }
         match &step.kind {
             StepKind::ChangePeers(changes) => self.change_members(step.region, changes).await,
-            StepKind::TransferLeader(to) => self.transfer_leader(step.region, *to).await,
+            StepKind::TransferLeader(to) => {
+                // A new voter ignores a transfer that overtakes the commit of its promotion. Raft
+                // waits until it has this entry, which carries the commit index.
+                if self.is_fit_to_lead() && !self.has_slow_disk() {
+                    timeout(LOOK_EVERY, self.wait_for_entries(&peer)).await;
+                }
+                self.transfer_leader(step.region, *to).await
+            }
         }
     }
 }

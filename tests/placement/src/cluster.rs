@@ -159,6 +159,31 @@ impl Cluster {
         self.lead(region, voters[0]);
     }
 
+    /// Splits a region at these keys. Returns all parts, which have its leader and its stores.
+    pub(crate) fn split(&mut self, region: RegionId, borders: Vec<Vec<u8>>) -> Vec<Region> {
+        self.steps.remove(&region);
+        let mut part = self.region(region).clone();
+        let store = &mut self.stores[place_of(part.leader.expect("a leader splits"))];
+        store.digest.remove(region, part.region.epoch);
+        part.region.epoch.version += 1;
+        part.bytes /= borders.len() as u64 + 1;
+        let mut parts = Vec::new();
+        for end in borders.into_iter().chain([part.region.end.clone()]) {
+            let id = part.region.id;
+            part.region.end.clone_from(&end);
+            store.led.insert(id);
+            store.news.insert(id);
+            store.digest.add(id, part.region.epoch);
+            match self.regions.get_mut(index_of(id)) {
+                Some(there) => there.clone_from(&part),
+                None => self.regions.push(part.clone()),
+            }
+            parts.push(part.region.clone());
+            (part.region.id, part.region.start) = (RegionId(self.regions.len() as u64 + 1), end);
+        }
+        parts
+    }
+
     pub(crate) fn set_state(&mut self, place: usize, state: StoreState) {
         self.stores[place].is_draining = state == StoreState::Draining;
         let there = self.view.stores().find(|there| there.store == id(place));
@@ -478,14 +503,14 @@ pub(crate) fn id(place: usize) -> StoreId {
     StoreId(place as u64 + 1)
 }
 
-fn place_of(store: StoreId) -> usize {
+pub(crate) fn place_of(store: StoreId) -> usize {
     usize::try_from(store.0 - 1).expect("stores fit in memory")
 }
 
-fn index_of(region: RegionId) -> usize {
+pub(crate) fn index_of(region: RegionId) -> usize {
     usize::try_from(region.0 - 1).expect("regions fit in memory")
 }
 
-fn key(number: u64) -> Vec<u8> {
+pub(crate) fn key(number: u64) -> Vec<u8> {
     [b"r".as_slice(), &number.to_be_bytes()].concat()
 }

@@ -2,8 +2,10 @@
 //!
 //! - [`scenarios`]: what happens to a cluster, and what must hold then;
 //! - `cluster`: the stores, and the steps that they execute;
+//! - `cores`: their cores under load;
 //! - `stopwatch`: the processor time of the scheduler.
 
 mod cluster;
+mod cores;
 pub mod scenarios;
 mod stopwatch;

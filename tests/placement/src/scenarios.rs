@@ -1,6 +1,7 @@
 //! What happens to a cluster, and what must hold then.
 
 use crate::cluster::{Cluster, RATE_BYTES_PER_S, id};
+use crate::cores::Cores;
 use crate::stopwatch::{end_of, longest, processor_time};
 use clap::ValueEnum;
 use pinion_scheduler::Settings;
@@ -40,6 +41,8 @@ pub enum Scenario {
     Flap,
     /// Stores with disks of three sizes join
     Sizes,
+    /// A zipfian load on one region needs all cores of all stores
+    Zipfian,
 }
 
 impl Scenario {
@@ -49,6 +52,7 @@ impl Scenario {
             Self::Takeover | Self::Quiet => (1000, 1_000_000),
             // With many stores few regions lose two voters, so others can easily overtake them.
             Self::TwoRacksLost => (300, 15_000),
+            Self::Zipfian => (3, 3),
             _ => (100, 30_000),
         }
     }
@@ -57,7 +61,7 @@ impl Scenario {
 /// How large the cluster is.
 #[derive(Clone, Copy, Debug)]
 pub struct Size {
-    /// Stores; at least 9.
+    /// Stores; at least 9, or 3 for the zipfian load.
     pub stores: usize,
     /// Regions.
     pub regions: usize,
@@ -114,6 +118,7 @@ pub fn play(scenario: Scenario, size: Size) -> Outcome {
         Scenario::TwoRacksLost => two_racks(&mut cluster, &mut outcome),
         Scenario::Drain => drain(&mut cluster, 1, &mut outcome),
         Scenario::DrainMany => drain(&mut cluster, (size.stores / 20).max(2), &mut outcome),
+        Scenario::Zipfian => zipfian(&mut cluster, size, &mut outcome),
         Scenario::Flap => flap(&mut cluster, size, &mut outcome),
     }
     let moved = cluster.done.bytes_moved >> 30;
@@ -429,6 +434,24 @@ fn flap(cluster: &mut Cluster, size: Size, outcome: &mut Outcome) {
     outcome.demand(moved == 0, &format!("no data moves ({moved} MiB)"));
 }
 
+fn zipfian(cluster: &mut Cluster, size: Size, outcome: &mut Outcome) {
+    let mut cores = Cores::new(cluster, size.seed);
+    (0..60).for_each(|_| cores.run(cluster));
+    let (highest, hot_keys) = cores.highest_load(cluster);
+    let (splits, moves, regions) = (cores.splits, cores.moves, cluster.regions.len());
+    outcome.say(&format!("{splits} splits into {regions} regions, {moves} moves between cores"));
+    let what = format!("after 60 s no core has over twice the mean load ({highest:.2} times)");
+    outcome.demand(highest <= 2.0, &format!("{what}, {hot_keys} hot keys aside"));
+    let operators = cluster.view.operators_begun();
+    (0..size.day().as_secs() / 24).for_each(|_| cores.run(cluster));
+    outcome.say(&format!("the last split or move was after {} s", cores.last_change));
+    let (splits, moves) = (cores.splits - splits, cores.moves - moves);
+    let operators = cluster.view.operators_begun() - operators;
+    let what = format!("{splits} splits, {moves} moves, {operators} operators");
+    outcome
+        .demand(splits + moves + operators == 0, &format!("then an hour moves nothing ({what})"));
+}
+
 /// Memory that this process has, in bytes.
 fn resident_bytes() -> u64 {
     #[expect(clippy::disallowed_methods, reason = "a tool reads what the kernel says of it")]
@@ -444,8 +467,8 @@ mod tests {
     #[test]
     fn every_scenario_holds_with_few_stores() {
         for scenario in Scenario::value_variants() {
-            let outcome =
-                play(*scenario, Size { stores: 18, regions: 900, seed: 1, is_short: true });
+            let (stores, regions) = scenario.stores_and_regions().min((18, 900));
+            let outcome = play(*scenario, Size { stores, regions, seed: 1, is_short: true });
             assert!(outcome.faults.is_empty(), "{scenario:?}\n{}", outcome.text);
         }
     }

@@ -3,7 +3,10 @@
 use super::stores::{Cluster, Store};
 use super::transactions::connect;
 use crate::seeds;
-use pinion_client::{Cluster as Client, Operations};
+use pinion_client::{
+    ChangeRules, ChangeSetting, Cluster as Client, Operations, Rule, RuleOptions, SPLIT_BY_LOAD,
+    Scatter, TxnOptions,
+};
 use pinion_runtime::sim::{Config, run, set_work_cost};
 use pinion_runtime::{now, sleep};
 use pinion_types::ColumnFamily;
@@ -68,5 +71,84 @@ fn a_store_tells_the_load_and_the_hot_key_of_each_region() {
         sleep(Duration::from_mins(1)).await;
         let later = client.store_load(Store::id(0)).await.unwrap();
         assert!(later.replicas.iter().all(|it| it.region != read.region), "{later:?}");
+    });
+}
+
+#[test]
+fn the_steps_of_a_scatter_do_not_wait_for_regular_heartbeats() {
+    play(&[1; 4], async |_, client| {
+        client.split(&(1..30).map(key).collect::<Vec<_>>()).await.unwrap();
+        let call = |dry_run| Scatter { start: b"r".to_vec(), end: b"s".to_vec(), dry_run };
+        client.scatter(call(false)).await.unwrap();
+        sleep(Duration::from_millis(3500)).await;
+        let spread = client.scatter(call(true)).await.unwrap();
+        let is_even = spread.stores.values().all(|it| it.replicas >= 22 && it.leaders >= 7);
+        assert!(is_even && spread.scattering == 0, "{spread:?}");
+    });
+}
+
+/// The share of the busiest of all cores in their processor time, in percent.
+async fn busiest_percent(cluster: &Cluster<'_>, client: &Client) -> u64 {
+    let mut times = Vec::new();
+    for place in 0..cluster.stores.len() {
+        let load = client.store_load(Store::id(place)).await.unwrap();
+        times.extend(load.cores.iter().map(|core| core.processor_us));
+    }
+    100 * times.iter().max().unwrap() / times.iter().sum::<u64>()
+}
+
+async fn keep_reading(seconds: u32, client: &Client) {
+    keep_calling(seconds, async |number| drop(client.get(FAMILY, &key(number)).await.unwrap()))
+        .await;
+}
+
+#[test]
+fn a_busy_transactional_region_is_split_over_both_cores() {
+    play(&[2], async |cluster, client| {
+        let reader = client.begin(TxnOptions::default()).await.unwrap();
+        keep_calling(15, async |number| drop(reader.get(&key(number)).await.unwrap())).await;
+        assert!(busiest_percent(cluster, &client).await < 65);
+    });
+}
+
+#[test]
+fn a_busy_region_is_split_and_led_by_all_stores() {
+    play(&[1; 3], async |cluster, client| {
+        keep_reading(25, &client).await;
+        assert!(busiest_percent(cluster, &client).await < 50);
+    });
+}
+
+#[test]
+fn the_setting_and_a_rule_each_forbid_splits_by_load() {
+    play(&[2], async |_, client| {
+        let set = |value| client.settings(ChangeSetting { name: SPLIT_BY_LOAD.into(), value });
+        let regions_after_load = async || {
+            keep_reading(9, &client).await;
+            client.regions().await.unwrap().len()
+        };
+        set(Some(0)).await.unwrap();
+        assert_eq!(regions_after_load().await, 3);
+        let rule = Rule { name: "all".into(), start: b"r".to_vec(), ..Rule::default() };
+        let options = RuleOptions::new("all").split_by_load(false);
+        client.rule_options(options.clone()).await.expect_err("there is no such rule yet");
+        client.rules(ChangeRules::Set(rule.clone())).await.unwrap();
+        client.rule_options(options).await.unwrap();
+        set(None).await.unwrap();
+        assert_eq!(regions_after_load().await, 3);
+        client.rules(ChangeRules::Remove("all".into())).await.unwrap();
+        client.rules(ChangeRules::Set(rule)).await.unwrap();
+        assert!(regions_after_load().await > 3);
+    });
+}
+
+#[test]
+fn a_rare_atomic_batch_is_not_divided() {
+    play(&[2], async |_, client| {
+        for _ in 0..2 {
+            client.batch_delete(FAMILY, &[b"key30".to_vec(), b"key70".to_vec()]).await.unwrap();
+            keep_reading(9, &client).await;
+            assert!(client.regions().await.unwrap().len() > 3);
+        }
     });
 }
