@@ -93,6 +93,28 @@ interface Admin {
   ruleOptions @24 RuleOptions -> RuleOptionsAnswer;
   # Sets the options of a rule, if one is named. The leader of the system region answers with those
   # of all rules. A rule keeps its options until it is removed.
+
+  merge @25 MergeRequest -> Raw.DoneAnswer;
+  # Merges two neighbouring regions; the left one keeps its id. The leader of the system region
+  # answers. Ask again after `serverBusy`: replicas may have to move first. `regionNotFound` names a
+  # region that is new to the scheduler, or that is merged by now.
+
+  moveToCore @26 MoveToCoreRequest -> RegionAnswer;
+  # Moves this store's replica of a region to another core, and leaves it there for an hour.
+}
+
+struct MergeRequest {
+  regionId @0 :UInt64;
+  otherRegionId @1 :UInt64;
+  dryRun @2 :Bool;
+  # Only check the merge.
+}
+
+struct MoveToCoreRequest {
+  regionId @0 :UInt64;
+  core @1 :UInt16;
+  dryRun @2 :Bool;
+  # Only check the move.
 }
 
 struct ScatterRequest {

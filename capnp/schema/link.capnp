@@ -89,6 +89,65 @@ interface Link {
 
   storeReport @13 StoreReport -> Directions;
   # Does what `storeHeartbeat` does, and more. A store uses that call if the scheduler lacks this.
+
+  mergeStep @14 MergeStep -> MergeFate;
+  # Does a step of a merge. Each step may be asked for again.
+
+  markBorders @15 BorderMarks -> Raw.DoneAnswer;
+  # Tells the scheduler whether it may merge regions into their left neighbours by itself.
+}
+
+struct MergeStep {
+  kind @0 :Kind;
+  source @1 :Common.Region;
+  # The region on the right. From `stage` on, it has the epoch in which it is frozen.
+  targetId @2 :UInt64;
+  # The region on the left.
+  targetEpoch @3 :Common.Epoch;
+  # The only epoch in which the target may merge.
+  endSince @4 :UInt64;
+  # The version from which the source's end is a border.
+  stampMs @5 :UInt64;
+  # The time by which the source's keys have expired, since the Unix epoch.
+
+  enum Kind {
+    probe @0;
+    # Nothing. An answer shows that the store knows merges.
+    begin @1;
+    # Coordinate the merge, as the source's leader.
+    check @2;
+    # Confirm that both replicas are here, in these epochs.
+    stage @3;
+    # Keep the tables of the frozen source ready for the target.
+    commit @4;
+    # Merge, if the store leads the target.
+    abort @5;
+    # End the target's epoch without the merge, if the store leads the target.
+  }
+}
+
+struct MergeFate {
+  union {
+    open @0 :Void;
+    # The store does not know the outcome.
+    merged @1 :Void;
+    refused @2 :Void;
+    # The target has left its epoch without the merge.
+    error @3 :Common.Error;
+  }
+}
+
+struct BorderMarks {
+  regionIds @0 :List(UInt64);
+  # The regions that begin at the borders. At most 256.
+  cause @1 :Cause;
+
+  enum Cause {
+    administrator @0;
+    # The borders stay. Refused if one of them does so already.
+    size @1;
+    load @2;
+  }
 }
 
 struct Frame {

@@ -150,6 +150,7 @@ impl Cluster {
             info.is_damaged = damaged.contains(&info.region.id);
         }
         regions.sort_by(|a, b| a.region.start.cmp(&b.region.start));
+        crate::merge::remove_merged(&mut regions);
         Ok(regions)
     }
 
@@ -218,7 +219,11 @@ impl Cluster {
     ) -> Result<(usize, Vec<RegionInfo>), Failure> {
         let stored: Vec<_> = keys.iter().map(|key| zone.stored_start(key)).collect();
         let entry = self.locate(&stored[0]).await?;
-        let count = stored.iter().take_while(|key| entry.region.contains(key)).count();
+        // A key that is a border already goes alone: the store then keeps that border for good.
+        let count = match stored[0] == entry.region.start {
+            true => 1,
+            false => stored.iter().take_while(|key| entry.region.contains(key)).count(),
+        };
         let call = async |connection: &Connection| {
             connection.ask(&admin::Split { keys: keys[..count].to_vec(), zone }).await
         };

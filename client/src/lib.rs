@@ -35,6 +35,7 @@ mod error;
 mod gathering;
 mod handle;
 mod lookup;
+mod merge;
 mod options;
 mod pool;
 mod raw;
@@ -54,10 +55,10 @@ pub use options::Options;
 pub use pinion_capnp::WireError;
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
-    DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, OperatorInfo, OracleState,
-    Placement, ReplicaLoad, Rule, RuleCheck, RuleOptions, SPLIT_BY_LOAD, Scatter, SchedulerState,
-    SettingState, SettingUnit, Share, Spread, StoreClock, StoreLoad, StorePlacement,
-    TransferLeader, UnmetRule,
+    DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, MergeRegions, MoveToCore,
+    OperatorInfo, OracleState, Placement, ReplicaLoad, Rule, RuleCheck, RuleOptions, SPLIT_BY_LOAD,
+    Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock, StoreLoad,
+    StorePlacement, TransferLeader, UnmetRule,
 };
 pub use pinion_capnp::txn::{
     ClockJump, ClockReport, GcBarrier, SafePointsReport, TxnPage, TxnPair,

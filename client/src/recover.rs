@@ -50,6 +50,8 @@ pub struct Remains {
     elsewhere: Vec<(StoreId, u64)>,
     /// Stores that have left the cluster.
     left: Vec<StoreId>,
+    /// Where regions end at most whose logs may have a merge that is not applied yet.
+    merged_ends: BTreeMap<RegionId, Vec<u8>>,
 }
 
 /// How a cluster goes on.
@@ -123,6 +125,17 @@ impl Remains {
         });
         found.sort_by(|a, b| a.keys.0.cmp(&b.keys.0));
         remains.lost_ranges = gaps(found.iter().map(|there| &there.keys));
+        for [left, right] in found.array_windows() {
+            // The merge would take the replica on the same store, which must not be outdated.
+            let is_beside = |there: &Standing| {
+                (there.store, there.region.epoch.version)
+                    == (left.newest.0, right.region.epoch.version)
+            };
+            if left.region.end == right.keys.0 && by_region[&right.region.id].iter().any(is_beside)
+            {
+                remains.merged_ends.insert(left.region.id, right.keys.1.clone());
+            }
+        }
         remains.regions = found;
         remains
     }
@@ -378,7 +391,7 @@ impl Cluster {
                 }
                 // Other regions may appear while one applies its log: they come next.
                 let due = remains.stopped().filter(|there| stopped[&there.region.id] >= SEEN_MIN);
-                let steps = due.map(|there| self.continue_alone(there, remains.version_max + 1));
+                let steps = due.map(|there| self.continue_alone(there, &remains));
                 let mut steps = stream::iter(steps).buffer_unordered(STEPS_MAX);
                 while let Some(outcome) = steps.next().await {
                     match outcome {
@@ -398,8 +411,10 @@ impl Cluster {
         }
     }
 
-    async fn continue_alone(&self, there: &RegionRemains, version: u64) -> Result<(), Error> {
-        let ((store, peer), region, keys) = (there.newest, there.region.id, there.keys.clone());
+    async fn continue_alone(&self, there: &RegionRemains, of: &Remains) -> Result<(), Error> {
+        let ((store, peer), region, version) = (there.newest, there.region.id, of.version_max + 1);
+        let end = of.merged_ends.get(&region).unwrap_or(&there.keys.1);
+        let keys = (there.keys.0.clone(), end.clone());
         self.recover_step(store, RecoverStep::ContinueAlone { region, peer, keys, version }).await
     }
 

@@ -12,7 +12,7 @@
 //!   in place of a region's tree;
 //! - [`Statistics`], counters of all that;
 //! - [`structure`]: steps that touch several trees or streams: making regions, splitting, moving
-//!   between cores.
+//!   between cores; [`merge`]: merging.
 //!
 //! Directories: `cores/<n>/log/` is the log of core n; `regions/<id>/` holds a region's tables and
 //! its manifest file.
@@ -28,6 +28,7 @@ mod install;
 mod log_bound;
 mod maintenance;
 mod manifest_file;
+mod merge;
 mod needs;
 mod open;
 mod options;
@@ -40,6 +41,7 @@ mod structure;
 
 pub use examine::{ExaminedRegion, ExaminedStore, examine};
 pub use incoming::IncomingSnapshot;
+pub use merge::StagedMerge;
 pub use open::{Opening, RecoveredRegion};
 pub use options::{EngineOptions, core_directory, cores_directory, regions_directory};
 pub use removal::remove_strays;

@@ -16,8 +16,8 @@ pub use compaction::CompactionStep;
 pub use engine::{
     Engine, EngineOptions, ExaminedRegion, ExaminedStore, IncomingSnapshot, NewTree, Opening,
     PackedRegion, RecoveredRegion, RegionSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotDescription,
-    SnapshotFile, Statistics, core_directory, cores_directory, examine, regions_directory,
-    remove_strays,
+    SnapshotFile, StagedMerge, Statistics, core_directory, cores_directory, examine,
+    regions_directory, remove_strays,
 };
 pub use error::{Error, Result};
 pub use patience::{Patience, WaitingStep};

@@ -25,6 +25,7 @@ mod flush;
 mod garbage;
 mod iterator;
 mod many;
+mod merge;
 mod merging;
 mod options;
 mod row_owners;

@@ -18,12 +18,14 @@
 //! - [`view`]: what is known of stores and regions;
 //! - [`plan`]: what has to change, and why;
 //! - [`load`]: the load of regions, splits by load, and the core of each region;
+//! - [`merge`]: which regions become one;
 //! - [`operator`]: changes that are under way;
 //! - [`placement`]: the steps from one placement to another;
 //! - [`settings`]: what an administrator can set; [`rules`]: the same for ranges of keys.
 
 pub mod clean_ranges;
 pub mod load;
+pub mod merge;
 pub mod operator;
 pub mod placement;
 pub mod plan;

@@ -109,8 +109,8 @@ pub(crate) struct Operators {
     /// The regions with an operator by the stores that lead them.
     by_leader: BTreeSet<(StoreId, RegionId)>,
     ended: VecDeque<EndedOperator>,
-    /// The operators that move load, running or ended, by their regions and beginnings.
-    for_load: BTreeSet<(RegionId, Duration)>,
+    /// The purposes that [`Component`] has no name for, by the operators' regions and beginnings.
+    purposes: BTreeMap<(RegionId, Duration), &'static str>,
     /// How many have begun, and how many have ended.
     begun: u64,
     ended_count: u64,
@@ -150,7 +150,11 @@ impl Operators {
 
     /// Notes that the operator which has just begun moves load.
     pub(crate) fn set_for_load(&mut self, region: RegionId, begun: Duration) {
-        self.for_load.insert((region, begun));
+        self.set_purpose(region, begun, "load");
+    }
+
+    pub(crate) fn set_purpose(&mut self, region: RegionId, begun: Duration, purpose: &'static str) {
+        self.purposes.insert((region, begun), purpose);
     }
 
     /// A region has another leader now.
@@ -177,12 +181,10 @@ impl ClusterView {
         self.operators.iter()
     }
 
-    /// Why an operator was planned, for people: its component, or `load`.
+    /// Why an operator was planned, for people: its component, `load` or `merge`.
     pub fn reason_of(&self, operator: &Operator) -> String {
-        match self.operators.for_load.contains(&(operator.region, operator.begun)) {
-            true => "load".to_owned(),
-            false => operator.reason.to_string(),
-        }
+        let purpose = self.operators.purposes.get(&(operator.region, operator.begun));
+        purpose.map_or_else(|| operator.reason.to_string(), ToString::to_string)
     }
 
     /// How many operators have begun since the scheduler began.
@@ -290,7 +292,7 @@ impl ClusterView {
         if self.operators.ended.len() == ENDED_MAX
             && let Some(oldest) = self.operators.ended.pop_front()
         {
-            self.operators.for_load.remove(&(oldest.operator.region, oldest.operator.begun));
+            self.operators.purposes.remove(&(oldest.operator.region, oldest.operator.begun));
         }
         self.operators.ended.push_back(EndedOperator { operator, ending, ended: now });
     }

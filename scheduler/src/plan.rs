@@ -25,6 +25,7 @@ mod cost;
 mod explain;
 mod foresee;
 mod load;
+mod merge;
 mod repair;
 mod scatter;
 mod targets;

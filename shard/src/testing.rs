@@ -215,6 +215,21 @@ pub fn regions_split(shard: &Shard) -> u64 {
     shard.0.metrics.regions_split.get()
 }
 
+/// The merges that leaders on a core have applied, and those that they have rolled back.
+pub fn merges(shard: &Shard) -> [u64; 2] {
+    [shard.0.regions.merges.merged.get(), shard.0.regions.merges.rolled_back.get()]
+}
+
+/// The leaders that have left a core for another one.
+pub fn leaders_moved(shard: &Shard) -> u64 {
+    shard.0.regions.departures.leaders.get()
+}
+
+/// Whether the core's peer of a region is frozen for a merge.
+pub fn is_merging(shard: &Shard, region: RegionId) -> bool {
+    shard.peer(region).is_some_and(|peer| peer.is_merging())
+}
+
 /// Proposes writes to a region that this core leads, as they are. Fails if it does not.
 ///
 /// # Errors

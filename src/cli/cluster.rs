@@ -18,8 +18,8 @@ pub(crate) struct ClusterArguments {
     )]
     pub(crate) connect: String,
     /// How long to wait until the command is done. The default is 10s for each call to a store, and
-    /// 10m for a change of peers. Without this option `drain`, `scatter` and `recover` wait until
-    /// they are done. A timeout undoes nothing.
+    /// 10m for a change of peers or a merge. Without this option `drain`, `scatter` and `recover`
+    /// wait until they are done. A timeout undoes nothing.
     #[arg(
         long,
         global = true,
@@ -116,6 +116,24 @@ pub(crate) enum ClusterCommand {
         from: u64,
         /// The store that it is to be on.
         to: u64,
+    },
+    /// Moves a store's replica of a region to another of its cores, while the region serves. The
+    /// store leaves it there for an hour.
+    MoveCore {
+        /// The region's id.
+        region: u64,
+        /// The store's id.
+        store: u64,
+        /// The core, from 0.
+        core: u16,
+    },
+    /// Merges two neighbouring regions, and prints the result, which has the id of the left one. If
+    /// their replicas are on different stores, those of the smaller one move first.
+    Merge {
+        /// The id of one region.
+        region: u64,
+        /// The id of its neighbour.
+        neighbour: u64,
     },
     /// Takes a store out of the cluster, whether it still runs or is lost: its peers move to other
     /// stores. It can be stopped when `pinion cluster regions` shows none on it.

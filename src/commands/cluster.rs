@@ -27,6 +27,7 @@ mod checks;
 mod drain;
 mod hot;
 mod labels;
+mod merge;
 mod preview;
 mod recover;
 mod rules;
@@ -198,6 +199,10 @@ impl Call {
                 elected.with_context(|| format!("cannot make store {store} the leader"))?;
                 self.done()?;
             }
+            ClusterCommand::MoveCore { region, store, core } => {
+                self.move_core(region, store, core).await?;
+            }
+            ClusterCommand::Merge { region, neighbour } => self.merge([region, neighbour]).await?,
             ClusterCommand::RemoveStore { store } => self.remove(StoreId(store), true).await?,
             ClusterCommand::Drain { store, allow_partial, no_wait } => {
                 let (store, dry_run) = (StoreId(store), self.dry_run);

@@ -14,6 +14,7 @@ use pinion_engine::log::{ReadBody, inspect};
 use pinion_engine::{ExaminedRegion, ExaminedStore, core_directory, examine};
 use pinion_shard::records::command::{self, Body, Command};
 use pinion_shard::records::identity::Identity;
+use pinion_shard::records::merge::MergeEntry;
 use pinion_shard::records::meta::Meta;
 use pinion_shard::records::structures::{Structures, Tombstone};
 use pinion_types::{CoreId, Region};
@@ -223,6 +224,7 @@ fn log_group(core: CoreId, group: &pinion_engine::log::GroupSummary, printer: &m
 fn said(kind: u8, payload: &Bytes) -> String {
     match kind {
         _ if payload.is_empty() => "empty".to_owned(),
+        0 if let Ok(Some((_, step))) = MergeEntry::decode(payload) => step.name().to_owned(),
         0 => match command::decode(payload) {
             Ok((_, Body::Commands(commands))) => {
                 let conditional =

@@ -86,7 +86,7 @@ fn shares_tables(directory: &Path) -> bool {
 }
 
 /// Sees that there is in a fixture what it is for.
-fn demand_variety(home: &Path) {
+fn demand_variety(home: &Path, has_merges: bool) {
     let stores = ["1", "2"].map(|number| home.join(number));
     let mut logs = String::new();
     for directory in &stores {
@@ -120,7 +120,9 @@ fn demand_variety(home: &Path) {
     ];
     let of_records =
         ["compacted through", "edit, ", "structure, ", "adopted as", "removed", ", vote "];
-    for kind in of_entries.iter().chain(&of_records) {
+    let of_merges = [", freeze, ", ", thaw, ", ", merge, ", ", fence, "];
+    for kind in of_entries.iter().chain(&of_records).chain(of_merges.iter().filter(|_| has_merges))
+    {
         assert!(logs.contains(kind), "no record of {kind:?}");
     }
 }
@@ -129,7 +131,8 @@ fn open(fixture: &Path) {
     let home = scratch();
     let mut packed = BufReader::new(File::open(fixture).unwrap());
     unpack::unpack(&mut packed, home.path()).unwrap();
-    demand_variety(home.path());
+    let has_merges = fixture.ends_with("merges.fixture");
+    demand_variety(home.path(), has_merges);
     let expected = listed(&fixture.with_extension("txt"));
     assert!(expected.len() > 300, "{} keys", expected.len());
     // The fixtures from before the first release with transactions have no such file.
@@ -147,7 +150,8 @@ fn open(fixture: &Path) {
                 state::check_versions(&servers, listed);
             }
         }
-        assert!(!super::load::splits_raw_keys(&servers[0]), "the cluster is older than that");
+        // Splits by load came with merges, and are off in older clusters.
+        assert_eq!(super::load::splits_raw_keys(&servers[0]), has_merges);
         // It is not only read.
         assert!(servers[1].raw(&["put", "fresh", "new"]).status.success());
         assert_eq!(text(&servers[0].raw(&["get", "fresh"]).stdout), "new\n");

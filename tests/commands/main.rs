@@ -26,6 +26,7 @@ mod gateway;
 mod inspect;
 mod large_calls;
 mod load;
+mod merge;
 mod process;
 mod report;
 mod rolling;

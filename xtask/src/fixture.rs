@@ -123,6 +123,7 @@ impl Maker {
             self.put_zeros(&format!("zeros-{number:02}"))?;
         }
         self.delete_range("default", "zeros-40", "zeros-44")?;
+        self.merge_at("b-20")?;
         // Both sides keep the same tables.
         self.split("a-20")?;
         self.transfer("a-10", 2)?;
@@ -259,6 +260,28 @@ impl Maker {
     fn split(&self, key: &str) -> Result<()> {
         self.run(&["cluster", "split", key], 1, None)?;
         self.wait_for_voters()
+    }
+
+    /// Splits at a key and merges the halves, after a merge that is rolled back. Does nothing with
+    /// a program that has no merges.
+    fn merge_at(&self, key: &str) -> Result<()> {
+        if self.run(&["cluster", "merge", "--help"], 1, None).is_err() {
+            return Ok(());
+        }
+        let left = self.region_of(key)?;
+        self.split(key)?;
+        let merge = ["cluster", "--timeout", "3s", "merge", &left, &self.region_of(key)?];
+        // The third store cannot stage its tables while a file has the name of their folder.
+        let obstacle = self.home.join("3/merges");
+        fs::write(&obstacle, "")?;
+        if self.run(&merge, 1, None).is_ok() {
+            bail!("the regions have merged without the third store");
+        }
+        fs::remove_file(obstacle)?;
+        self.until("the merge", || {
+            drop(self.run(&merge, 1, None));
+            self.region_of(key).is_ok_and(|region| region == left)
+        })
     }
 
     fn region_of(&self, key: &str) -> Result<String> {

@@ -19,6 +19,7 @@ mod check;
 mod client;
 mod load;
 mod lost_logs;
+mod merge;
 mod oracle;
 mod recover;
 mod regions;
@@ -32,6 +33,7 @@ pub use check::CheckChange;
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub(crate) use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
+pub use merge::{MergeRegions, MoveToCore};
 pub use oracle::{AskOracle, OracleState, StoreClock};
 pub use recover::{Recover, RecoverStep};
 pub use regions::{
@@ -105,6 +107,10 @@ interface! {
         @23 load(AskLoad);
         /// Sets the options of a rule, if one is named. Those of all rules.
         @24 rule_options(RuleOptions);
+        /// Merges two neighbouring regions.
+        @25 merge(MergeRegions);
+        /// Moves the store's replica of a region to another core.
+        @26 move_to_core(MoveToCore);
     }
 }
 

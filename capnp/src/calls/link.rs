@@ -20,11 +20,13 @@ use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
 
 mod frame;
 mod heartbeat;
+mod merge;
 mod report;
 mod snapshot;
 mod terms;
 pub use frame::{Frame, Liveness};
 pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
+pub use merge::{MarkBorders, Merge, MergeFate, MergeStep, MergeStepKind};
 pub use snapshot::{
     SNAPSHOT_CHUNK_BYTES_MAX, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotKey,
     SnapshotOffer,
@@ -65,6 +67,10 @@ interface! {
         @12 confirm_terms(ConfirmTerms);
         /// Does what `store_heartbeat` does, with what later versions have added.
         @13 store_report(StoreReport);
+        /// Does a step of a merge.
+        @14 merge_step(MergeStep);
+        /// Notes whether borders between regions may go.
+        @15 mark_borders(MarkBorders);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

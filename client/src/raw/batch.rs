@@ -92,6 +92,7 @@ impl Cluster {
         let writes = operations.iter().any(|operation| operation.kind != OperationKind::Get);
         let mut request = RawRequest::new(RawCall::Batch { operations, atomicity });
         let mut retry = self.retry();
+        let mut is_looked_up = false;
         loop {
             let RawCall::Batch { operations, .. } = &request.call else {
                 unreachable!("it was made just now")
@@ -100,7 +101,15 @@ impl Cluster {
                 Ok(parts) => match parts.as_slice() {
                     [(entry, _)] => self.try_raw(entry, &mut request, &retry).await,
                     _ if writes && atomicity == Atomicity::Whole => {
-                        return Err(Refusal::BatchSpansRegions.into());
+                        if std::mem::replace(&mut is_looked_up, true) {
+                            return Err(Refusal::BatchSpansRegions.into());
+                        }
+                        // The regions may have merged since they were cached.
+                        let mut cache = self.known.cache.borrow_mut();
+                        for (entry, _) in &parts {
+                            cache.remove(entry);
+                        }
+                        continue;
                     }
                     _ => return Ok(self.run_parts(operations, atomicity, parts, retry).await),
                 },

@@ -218,7 +218,9 @@ impl Engine {
         region.tree.install(kept).await?;
         narrowed();
         region.manifest.installed(sequence);
-        count(&self.0.counters.splits);
+        if !made.is_empty() {
+            count(&self.0.counters.splits);
+        }
         for child in awaited {
             // It has no tables.
             child.region().tree.retire().await;

@@ -1,6 +1,7 @@
 //! The settings that were added after [`Settings`](super::Settings), which gets no new fields.
 
 use super::{SettingError, SettingInfo, Unit, check};
+use std::time::Duration;
 
 /// The name of the setting that switches splits by load.
 pub const SPLIT_BY_LOAD: &str = "split_by_load";
@@ -25,6 +26,18 @@ pub const MORE_SETTINGS: &[SettingInfo] = &[
         range: (1, 100),
         about: "by how many points a store's cores may be busier than the cluster's mean",
     },
+    SettingInfo {
+        name: "merge",
+        unit: Unit::Switch,
+        range: (0, 1),
+        about: "whether small, cold regions merge again that were split by size or by load",
+    },
+    SettingInfo {
+        name: "merge_after",
+        unit: Unit::Seconds,
+        range: (1, 7 * 86_400),
+        about: "how long regions that were split by load must be cold before they merge",
+    },
 ];
 
 /// More of what is set for the whole cluster.
@@ -43,6 +56,12 @@ pub struct MoreSettings {
     /// By how much a store's cores may be busier than the mean, in percent of a core. Default 15.
     /// Too low: leaders move to and fro. Too high: one store limits the cluster.
     pub load_tolerance_percent: u64,
+    /// Whether regions merge by themselves. Default yes.
+    pub merges: bool,
+    /// How long regions that were split by load must be cold before they merge. Default 10 min. Too
+    /// short: a load that pauses has to be split again. Too long: more regions than are needed. PD:
+    /// `split-merge-interval`.
+    pub merge_after: Duration,
 }
 
 impl Default for MoreSettings {
@@ -52,6 +71,8 @@ impl Default for MoreSettings {
             splits_transactional: true,
             split_load_percent: 25,
             load_tolerance_percent: 15,
+            merges: true,
+            merge_after: Duration::from_mins(10),
         }
     }
 }
@@ -63,6 +84,8 @@ impl MoreSettings {
             SPLIT_BY_LOAD => u64::from(self.splits_raw),
             "split_load" => self.split_load_percent,
             "load_tolerance" => self.load_tolerance_percent,
+            "merge" => u64::from(self.merges),
+            "merge_after" => self.merge_after.as_secs(),
             _ => return None,
         })
     }
@@ -77,6 +100,8 @@ impl MoreSettings {
             SPLIT_BY_LOAD => [self.splits_raw, self.splits_transactional] = [value == 1; 2],
             "split_load" => self.split_load_percent = value,
             "load_tolerance" => self.load_tolerance_percent = value,
+            "merge" => self.merges = value == 1,
+            "merge_after" => self.merge_after = Duration::from_secs(value),
             _ => return Err(SettingError::Unknown(name.to_owned())),
         }
         Ok(())

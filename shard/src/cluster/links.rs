@@ -1,5 +1,6 @@
 //! Sending messages to other stores, and keeping their addresses up to date.
 
+use crate::cluster::metadata;
 use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::{Inner, Shard};
@@ -178,6 +179,14 @@ impl Shard {
             ClusterCall::HoldRegion(region) => {
                 link.ask(&HoldRegion(*region)).await.map(|()| ClusterReply::Held)
             }
+            ClusterCall::MarkBorders(marks) => match link.ask(marks).await {
+                // A scheduler of an earlier version keeps all borders.
+                Err(ClientError::Unimplemented(_)) => match (marks.cause, marks.regions.first()) {
+                    (None, Some(region)) => return Err(metadata::begins_there_already(*region)),
+                    _ => Ok(ClusterReply::Marked),
+                },
+                answer => answer.map(|()| ClusterReply::Marked),
+            },
             _ => return Err(Refusal::Internal("a call that links do not have".to_owned())),
         };
         reply.map_err(|error| asked(store, error))

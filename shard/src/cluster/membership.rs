@@ -59,7 +59,7 @@ impl Shard {
     ) -> Result<(), ShardError> {
         let before = peer.region().peers.clone();
         if peer.change_members(&applying, change)? {
-            self.0.engine.set_meta(peer.id(), peer.meta_of(&peer.region()).encode());
+            self.0.engine.set_meta(peer.id(), peer.encoded_meta());
             peer.wrote(applying.position);
             Peer::answer(applying, || Outcome::Done);
             self.announce(peer);

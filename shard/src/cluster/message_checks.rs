@@ -13,6 +13,7 @@
 
 use crate::core::Shard;
 use crate::records::command::{self, Body, Command};
+use crate::records::merge::MergeEntry;
 use crate::replica::Peer;
 use pinion_capnp::link::RegionMessage;
 use pinion_engine::batch::{Operation, WriteBatch};
@@ -93,6 +94,15 @@ fn can_be_applied(entry: &Entry) -> bool {
         return batches.all(|batch| {
             WriteBatch::decode(batch).is_ok_and(|batch| batch.iter().all(is_readable))
         });
+    }
+    if let Ok(Some((_, step))) = MergeEntry::decode(&entry.data) {
+        return match step {
+            MergeEntry::Freeze(merge) => merge.epoch.version < COUNTER_MAX,
+            MergeEntry::Merge { version, end, .. } => {
+                version < COUNTER_MAX && end.len() <= KEY_LEN_MAX
+            }
+            MergeEntry::Thaw | MergeEntry::Fence => true,
+        };
     }
     match command::decode(&entry.data) {
         Ok((_, Body::Commands(commands))) => matches!(commands[..], [Command::CompareAndSwap(_)]),

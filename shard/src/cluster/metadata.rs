@@ -9,6 +9,7 @@
 //! | `\0d`, store id (8, big-endian) | what an administrator has set of it: `system.capnp` |
 //! | `\0c` | settings of the scheduler: `system.capnp` |
 //! | `\0f` | 1, if the cluster has known splits by load from its first start on: 1 |
+//! | `\0m`, region id (8, big-endian) | a store has split it off by size (1) or by load (2): 1 |
 //! | `\0p` | the scheduler's rules for ranges of keys: `system.capnp` |
 //! | `\0t` | the upper bound of the issued timestamps: `system.capnp` |
 //! | `\0g` | the safe points: `system.capnp` |
@@ -19,8 +20,9 @@
 //! an address has left the cluster; its number is not used again.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
+use pinion_scheduler::merge::SplitCause;
 use pinion_types::key::Zone;
-use pinion_types::{StoreId, StoreRecord};
+use pinion_types::{Refusal, RegionId, StoreId, StoreRecord};
 
 const FORMAT: u8 = 1;
 /// The most stores that a cluster may have, and the most addresses that a store may have.
@@ -81,6 +83,31 @@ pub(crate) fn barriers_range() -> (Vec<u8>, Vec<u8>) {
 /// The owner whose GC barrier has this key.
 pub(crate) fn owner_of_barrier(key: &[u8]) -> Option<String> {
     String::from_utf8(Zone::System.caller_key(key)?.strip_prefix(b"h")?.to_vec()).ok()
+}
+
+/// The key of the border at which a region begins. Only borders that may go have a record.
+pub(crate) fn border_key(region: RegionId) -> Vec<u8> {
+    Zone::System.stored(&[b"m".as_slice(), &region.0.to_be_bytes()].concat())
+}
+
+/// The range of all borders.
+pub(crate) fn borders_range() -> (Vec<u8>, Vec<u8>) {
+    (Zone::System.stored(b"m"), Zone::System.stored(b"n"))
+}
+
+pub(crate) fn encode_cause(cause: SplitCause) -> [u8; 1] {
+    [if cause == SplitCause::Load { 2 } else { 1 }]
+}
+
+/// The border of a record. `None` for a cause of a later version: that border stays.
+pub(crate) fn border(key: &[u8], value: &[u8]) -> Option<(RegionId, SplitCause)> {
+    let mut causes = [SplitCause::Size, SplitCause::Load].into_iter();
+    Some((RegionId(id_after(b"m", key)?.0), causes.find(|cause| encode_cause(*cause) == value)?))
+}
+
+/// The answer to a split at a border that has no record.
+pub(crate) fn begins_there_already(region: RegionId) -> Refusal {
+    Refusal::invalid(format!("region {region} begins at this key already"))
 }
 
 /// The key of a store's entry.

@@ -7,6 +7,7 @@
 //! - [`own_client`]: the store as a client of its cluster;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores.
 
+pub(crate) mod borders;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;
 pub(crate) mod leader_transfer;

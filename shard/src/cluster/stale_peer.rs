@@ -8,12 +8,14 @@
 //! message, and no peer is created for it. A peer that knows a later configuration without the
 //! sender answers that the sender was removed; this is final, because peer ids are never reused. An
 //! uninitialized peer asks with the epoch in which another peer knew it as a member.
+//!
+//! A region that was merged has no peer left to answer. Any store does that knows of the merge.
 
 use crate::core::Shard;
 use crate::replica::Peer;
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
-use pinion_types::{CoreId, PeerId};
+use pinion_types::{CoreId, Epoch, PeerId};
 
 /// The receiver of a question: no peer.
 const NOBODY: PeerId = PeerId(0);
@@ -21,6 +23,23 @@ const NOBODY: PeerId = PeerId(0);
 /// Whether a message asks if its sender is still a member.
 pub(crate) fn is_inquiry(message: &RegionMessage) -> bool {
     message.to.id == NOBODY && !message.gone
+}
+
+/// Answers a question about a region that this store does not have, if the region was merged.
+pub(crate) fn answer_for_merged(shard: &Shard, question: &RegionMessage) {
+    let RegionMessage { region, epoch, from, .. } = *question;
+    if shard.0.regions.was_merged(region, &question.start, epoch.version) {
+        let gone = RegionMessage {
+            region,
+            epoch: Epoch { conf_ver: epoch.conf_ver + 1, ..epoch },
+            from: pinion_types::Peer { store: shard.store(), ..from },
+            to: from,
+            from_core: shard.core(),
+            gone: true,
+            ..RegionMessage::default()
+        };
+        shard.send_message(question.from_core, gone);
+    }
 }
 
 impl Shard {
@@ -38,6 +57,7 @@ impl Shard {
                 epoch: peer.region().epoch,
                 from: peer.peer(),
                 to: pinion_types::Peer { id: NOBODY, store, ..Default::default() },
+                start: peer.region().start.clone(),
                 from_core: self.0.core,
                 message: Message {
                     kind: MessageKind::PreVote,

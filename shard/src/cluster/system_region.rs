@@ -12,7 +12,7 @@ use crate::records::value;
 use crate::replica::{Peer, Proposal, ScanLimits};
 use bytes::Bytes;
 use pinion_capnp::RawReply;
-use pinion_capnp::link::CleanReport;
+use pinion_capnp::link::{CleanReport, MarkBorders};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
 use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::key::Zone;
@@ -50,6 +50,8 @@ pub(crate) enum ClusterCall {
     Heartbeat(Box<StoreReport>),
     /// An administrator is about to change a region.
     HoldRegion(RegionId),
+    /// Says whether borders between regions may go.
+    MarkBorders(MarkBorders),
 }
 
 /// The answer to a [`ClusterCall`].
@@ -71,6 +73,8 @@ pub(crate) enum ClusterReply {
     Heartbeat(Directions),
     /// The scheduler leaves the region alone.
     Held,
+    /// The borders are recorded.
+    Marked,
 }
 
 pub(crate) type ClusterAnswer = Result<ClusterReply, Refusal>;

@@ -3,7 +3,7 @@
 
 use pinion_capnp::link::RegionMessage;
 use pinion_types::RegionId;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 /// Messages that wait for one region; later ones are dropped. The sender's window bounds their
@@ -12,17 +12,21 @@ const MESSAGES_MAX: usize = 256;
 
 /// The regions that are leaving this core, each with the messages that wait for it.
 #[derive(Default)]
-pub(crate) struct Departures(RefCell<BTreeMap<RegionId, Vec<RegionMessage>>>);
+pub(crate) struct Departures {
+    waiting: RefCell<BTreeMap<RegionId, Vec<RegionMessage>>>,
+    /// How many leaders have left.
+    pub(crate) leaders: Cell<u64>,
+}
 
 impl Departures {
     pub(crate) fn begin(&self, region: RegionId) {
-        self.0.borrow_mut().insert(region, Vec::new());
+        self.waiting.borrow_mut().insert(region, Vec::new());
     }
 
     /// Keeps a message if its region is leaving. The files of a snapshot belong to this core, so
     /// its message is not kept.
     pub(crate) fn keep(&self, message: RegionMessage) {
-        if let Some(waiting) = self.0.borrow_mut().get_mut(&message.region)
+        if let Some(waiting) = self.waiting.borrow_mut().get_mut(&message.region)
             && waiting.len() < MESSAGES_MAX
             && message.message.snapshot.is_none()
         {
@@ -31,6 +35,6 @@ impl Departures {
     }
 
     pub(crate) fn end(&self, region: RegionId) -> Vec<RegionMessage> {
-        self.0.borrow_mut().remove(&region).unwrap_or_default()
+        self.waiting.borrow_mut().remove(&region).unwrap_or_default()
     }
 }

@@ -12,12 +12,22 @@ const PENDING_LAG: u64 = 1000;
 impl Shard {
     /// All regions of the store, in the order of their keys.
     pub(crate) async fn all_regions(&self) -> Result<Vec<RegionInfo>, Refusal> {
+        let mut regions = self.regions_by_core().await?;
+        // The cores are asked in turn. A region that moves meanwhile is in no answer, or in two.
+        if regions.len() < self.router().iter().count() {
+            regions = self.regions_by_core().await?;
+        }
+        Ok(regions)
+    }
+
+    async fn regions_by_core(&self) -> Result<Vec<RegionInfo>, Refusal> {
         let mut regions = self.describe();
         for core in self.other_cores() {
             let described = self.call(core, async |shard| shard.describe()).await;
             regions.extend(described.map_err(NoAnswer::for_read)?);
         }
         regions.sort_by(|a, b| a.region.start.cmp(&b.region.start));
+        regions.dedup_by_key(|info| info.region.id);
         Ok(regions)
     }
 

@@ -462,6 +462,10 @@ impl Shard {
         samples.count("splits_total", "Regions split", done.splits);
         let by_load = self.0.placement.load.splits.get();
         samples.count("load_splits_total", "Splits that the core has led for load", by_load);
+        let merges = &self.0.regions.merges;
+        samples.count("merges_total", "Merges that the core has led", merges.merged.get());
+        let rolled_back = merges.rolled_back.get();
+        samples.count("merges_rolled_back_total", "Merges that it has rolled back", rolled_back);
         let (made, installed) = (done.snapshots_made, done.snapshots_installed);
         samples.count("snapshots_made_total", "Snapshots made of regions", made);
         samples.count("snapshots_installed_total", "Snapshots installed", installed);

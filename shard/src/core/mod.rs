@@ -37,6 +37,7 @@ pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod log_loss;
 pub mod mailbox;
+pub(crate) mod merges;
 pub mod metrics;
 pub(crate) mod operator_log;
 pub(crate) mod placement;

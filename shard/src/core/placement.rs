@@ -3,6 +3,7 @@
 
 use crate::core::event::Event;
 use crate::core::load::LoadState;
+use crate::core::merges::ScheduledMerges;
 use crate::core::operator_log::OperatorLog;
 use crate::core::survey::Survey;
 use pinion_runtime::mailbox::oneshot;
@@ -58,4 +59,5 @@ pub(crate) struct PresentScheduler {
     /// When the next plan is due.
     pub(crate) next_plan: Duration,
     pub(crate) log: OperatorLog,
+    pub(crate) merges: ScheduledMerges,
 }

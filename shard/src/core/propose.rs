@@ -88,6 +88,9 @@ impl Shard {
         if peer.is_leaving() || peer.region().epoch.version != basis.epoch.version {
             return Err(peer.epoch_not_match());
         }
+        if peer.is_merging() && !matches!(proposal, Proposal::Merge(_)) {
+            return Err(peer.epoch_not_match());
+        }
         // A peer that was removed in the meantime takes no more turns: it would never answer.
         if peer.is_gone() {
             return Err(peer.not_leader());

@@ -1,8 +1,9 @@
 //! The peers of a core, and the places of all regions of its store.
 
 use crate::core::departures::Departures;
+use crate::core::merges::MergesUnderWay;
 use crate::core::router::{Route, Router};
-use crate::records::structures::Tombstone;
+use crate::records::structures::{ALL_PEERS, Tombstone};
 use crate::replica::Peer;
 use crate::replica::roster::Roster;
 use pinion_capnp::link::RegionMessage;
@@ -38,6 +39,7 @@ pub(crate) struct Regions {
     /// not applied the split.
     early_requests: RefCell<BTreeMap<RegionId, RegionMessage>>,
     pub(crate) departures: Departures,
+    pub(crate) merges: MergesUnderWay,
 }
 
 impl Regions {
@@ -118,6 +120,19 @@ impl Regions {
         self.router().overlapping(&range).any(|route| route.region.id != id)
     }
 
+    /// Whether the snapshot of a message has keys of another region of this store. The right
+    /// neighbour of an existing replica does not count if the snapshot is later: it was merged.
+    pub(crate) fn is_in_way_of(&self, snapshot: &RegionMessage) -> bool {
+        let (start, end) = (snapshot.start.clone(), snapshot.end.clone());
+        let (range, router) = (Region { start, end, ..Region::default() }, self.router());
+        let own_end = router.get(snapshot.region).map(|own| &own.region.end);
+        router.overlapping(&range).map(|route| &route.region).any(|other| {
+            let was_merged =
+                Some(&other.start) == own_end && other.epoch.version < snapshot.epoch.version;
+            other.id != snapshot.region && !was_merged
+        })
+    }
+
     pub(crate) fn home(&self, region: RegionId) -> Option<CoreId> {
         self.homes.borrow().get(&region).copied()
     }
@@ -137,6 +152,14 @@ impl Regions {
     /// Whether the store has removed this peer of a region, or a later one.
     pub(crate) fn is_buried(&self, region: RegionId, peer: PeerId) -> bool {
         peer <= self.tombstones.borrow().get(&region).copied().unwrap_or_default().peer
+    }
+
+    /// Whether a region is known to be merged into another one. `start` is its first key, which a
+    /// region never gives away otherwise, and `version` one that it has had.
+    pub(crate) fn was_merged(&self, region: RegionId, start: &[u8], version: u64) -> bool {
+        let is_later = |it: &Route| it.region.id != region && it.region.epoch.version > version;
+        self.is_buried(region, ALL_PEERS)
+            || (!start.is_empty() && self.router().find(start).is_some_and(is_later))
     }
 
     /// The generation for a new peer of a region on this store.

@@ -87,8 +87,9 @@ impl Shard {
         match applied {
             Ok(None) => self.after_applying(peer),
             Ok(Some(slow)) => {
-                if matches!(slow, Slow::Split(..)) {
-                    // The new regions need the votes of the followers, which must split first.
+                if matches!(slow, Slow::Split(..) | Slow::Merge(..)) {
+                    // The new regions need the votes of the followers, which must split first. A
+                    // merge waits for all followers.
                     peer.announce_commit();
                     self.0.turns.enqueue_if_busy(peer);
                 }

@@ -9,7 +9,7 @@
 //! has keys of its range. That region has not applied a split yet.
 
 use crate::cluster::message_checks::may_be_member;
-use crate::cluster::stale_peer::is_inquiry;
+use crate::cluster::stale_peer::{answer_for_merged, is_inquiry};
 use crate::core::Shard;
 use crate::replica::{Peer, Sender, is_initial};
 use pinion_capnp::link::RegionMessage;
@@ -131,6 +131,9 @@ impl Shard {
     /// Handles a message for a region that is not on this store. It may create the peer.
     fn receive_for_nobody(&self, message: RegionMessage) {
         let (region, to) = (message.region, message.to.id);
+        if is_inquiry(&message) {
+            return answer_for_merged(self, &message);
+        }
         if message.gone || self.0.regions.is_buried(region, to) {
             return;
         }

@@ -25,7 +25,7 @@ use crate::services::admin::StoreAdmin;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::StoreRecord;
 use pinion_capnp::server::Services;
-use pinion_engine::{EngineOptions, Opening};
+use pinion_engine::{EngineOptions, Opening, StagedMerge};
 use pinion_runtime::mailbox;
 use pinion_runtime::net::TcpListener;
 use pinion_types::map::HashMap;
@@ -72,12 +72,14 @@ impl Shard {
         let structures = Structures::decode(opening.structures())?;
         let (owners, tombstones) =
             early.agree_on_owners(&sender, &opening, &structures.tombstones, &orphans).await?;
+        let mut staged = Vec::new();
         if core == CoreId(0) {
             if structures.identity.is_none() {
                 found::refuse_remains(&data_dir, owners.len()).await?;
             }
             // The other cores wait for the identity, so nothing is created meanwhile.
             pinion_engine::remove_strays(&data_dir, |region| owners.contains_key(&region)).await?;
+            staged = StagedMerge::list(&data_dir).await?;
             early.stores = known_addresses::read(&data_dir).await?;
         }
         let identity = early
@@ -96,6 +98,7 @@ impl Shard {
             regions: Regions::new(owners.clone(), tombstones),
             log_loss: LogLoss::new(early.doubts, early.positions),
         });
+        shard.0.regions.merges.staged.replace(staged);
         for message in early.set_aside {
             shard.take(message);
         }
@@ -127,7 +130,7 @@ impl Shard {
             let peers = self.peers();
             // Regions with other peers need other stores, and so do doubted peers. The start does
             // not wait for them.
-            let waits = |peer: &&Rc<Peer>| peer.is_alone() && !peer.is_doubted() && !peer.serves();
+            let waits = |peer: &&Rc<Peer>| peer.is_alone() && !peer.is_doubted() && !peer.leads();
             let Some(waiting) = peers.iter().find(waits) else { return Ok(()) };
             if told.elapsed() >= SERVED_TELL {
                 told = pinion_runtime::now();

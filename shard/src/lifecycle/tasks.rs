@@ -6,7 +6,9 @@
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
+use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
+use crate::system::merges::MergeScheduler;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;
 use pinion_types::CoreId;
@@ -49,6 +51,8 @@ impl Tasks<'_> {
         self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
         self.repeat("doubted peers", Shard::remove_doubted_peers);
+        self.start("merge plans", Phase::Stopping, MergeScheduler::run(shard()));
+        self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);
         self.repeat("old snapshots", Shard::release_snapshots);
         if self.0.core() == CoreId(0) {
             self.start("log positions", Phase::Stopped, shard().tell_positions());

@@ -23,6 +23,8 @@
 //! - change of members: `count: u32`, then for each peer of the change `id: u64, store: u64`. The
 //!   entry itself is Raft's, and this is its context.
 //!
+//! [`merge`](super::merge) has the kinds 5 to 8.
+//!
 //! Effects that depend on the present state or on time (compare-and-swap, expiry) are decided when
 //! the entry is applied, with the stamp, so that all replicas agree. An entry whose epoch does not
 //! match the region's by then changes nothing: see [`Body::epoch_check`].
@@ -193,7 +195,7 @@ impl CommandsBuilder {
 const HEADER_BYTES: usize = 26;
 const COMMAND_HEADER_BYTES: usize = 5;
 
-fn put_header(to: &mut impl BufMut, kind: u8, header: Header) {
+pub(super) fn put_header(to: &mut impl BufMut, kind: u8, header: Header) {
     to.put_u8(FORMAT);
     to.put_u8(kind);
     to.put_u64_le(header.stamp_ms);
@@ -201,7 +203,7 @@ fn put_header(to: &mut impl BufMut, kind: u8, header: Header) {
     to.put_u64_le(header.epoch.conf_ver);
 }
 
-fn put_bytes(to: &mut BytesMut, bytes: &[u8]) {
+pub(super) fn put_bytes(to: &mut BytesMut, bytes: &[u8]) {
     to.put_u32_le(
         u32::try_from(bytes.len()).expect("keys and values are within the limits of admission"),
     );
@@ -343,18 +345,18 @@ fn decode_split(reader: &mut Reader) -> Result<Vec<NewRegion>, MalformedEntry> {
 }
 
 /// Decodes an entry step by step. Checks every length before it reads.
-struct Reader {
-    rest: Bytes,
-    len: usize,
+pub(super) struct Reader {
+    pub(super) rest: Bytes,
+    pub(super) len: usize,
 }
 
 impl Reader {
-    fn malformed(&self, what: &'static str) -> MalformedEntry {
+    pub(super) fn malformed(&self, what: &'static str) -> MalformedEntry {
         MalformedEntry { len: self.len, what }
     }
 
     /// The kind of the entry, and its header.
-    fn header(&mut self) -> Result<(u8, Header), MalformedEntry> {
+    pub(super) fn header(&mut self) -> Result<(u8, Header), MalformedEntry> {
         if self.u8()? != FORMAT {
             return Err(self.malformed("unknown format"));
         }
@@ -365,7 +367,7 @@ impl Reader {
     }
 
     /// Checks that the entry has no more bytes.
-    fn end(&self) -> Result<(), MalformedEntry> {
+    pub(super) fn end(&self) -> Result<(), MalformedEntry> {
         if self.rest.has_remaining() { Err(self.malformed("bytes after the end")) } else { Ok(()) }
     }
 
@@ -377,11 +379,11 @@ impl Reader {
         self.rest.try_get_u32_le().map_err(|_| self.malformed("too short"))
     }
 
-    fn u64(&mut self) -> Result<u64, MalformedEntry> {
+    pub(super) fn u64(&mut self) -> Result<u64, MalformedEntry> {
         self.rest.try_get_u64_le().map_err(|_| self.malformed("too short"))
     }
 
-    fn bytes(&mut self) -> Result<Bytes, MalformedEntry> {
+    pub(super) fn bytes(&mut self) -> Result<Bytes, MalformedEntry> {
         let len =
             usize::try_from(self.u32()?).map_err(|_| self.malformed("a length past memory"))?;
         if len > self.rest.remaining() {

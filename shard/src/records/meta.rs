@@ -2,7 +2,7 @@
 //!
 //! | offset | bytes | what |
 //! | --- | --- | --- |
-//! | 0 | 4 | format, 2 |
+//! | 0 | 4 | format: 2, or 3 if the state of [merges](super::merge) follows the peers |
 //! | 4 | 8 | region id |
 //! | 12 | 8 + 8 | epoch: conf_ver, version |
 //! | 28 | 8 | stamp in milliseconds since the Unix epoch |
@@ -15,11 +15,13 @@
 //! Roles: 0 voter, 1 learner, 2 incoming voter, 3 demoting voter, 4 leaving voter. Integers are
 //! little-endian.
 
+use super::merge::MergeState;
 use bytes::{Buf, BufMut, Bytes, BytesMut, TryGetError};
 use pinion_types::{Epoch, LogIndex, Peer, PeerId, PeerRole, Region, RegionId, StoreId};
 use thiserror::Error;
 
 const FORMAT: u32 = 2;
+const FORMAT_WITH_MERGES: u32 = 3;
 
 /// The metadata of a region.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,8 +52,13 @@ impl From<TryGetError> for MalformedMeta {
 impl Meta {
     /// Encodes the metadata.
     pub fn encode(&self) -> Bytes {
+        self.encode_with(MergeState::default())
+    }
+
+    pub(crate) fn encode_with(&self, merges: MergeState) -> Bytes {
+        let has_merges = merges != MergeState::default();
         let mut bytes = BytesMut::new();
-        bytes.put_u32_le(FORMAT);
+        bytes.put_u32_le(if has_merges { FORMAT_WITH_MERGES } else { FORMAT });
         bytes.put_u64_le(self.region.id.0);
         bytes.put_u64_le(self.region.epoch.conf_ver);
         bytes.put_u64_le(self.region.epoch.version);
@@ -68,12 +75,20 @@ impl Meta {
             bytes.put_u64_le(peer.store.0);
             bytes.put_u8(role_byte(peer.role));
         }
+        if has_merges {
+            merges.put(&mut bytes);
+        }
         bytes.freeze()
     }
 
     /// Decodes the metadata.
-    pub fn decode(mut bytes: Bytes) -> Result<Self, MalformedMeta> {
-        if bytes.try_get_u32_le()? != FORMAT {
+    pub fn decode(bytes: Bytes) -> Result<Self, MalformedMeta> {
+        Self::decode_with(bytes).map(|(meta, _)| meta)
+    }
+
+    pub(crate) fn decode_with(mut bytes: Bytes) -> Result<(Self, MergeState), MalformedMeta> {
+        let format = bytes.try_get_u32_le()?;
+        if format != FORMAT && format != FORMAT_WITH_MERGES {
             return Err(MalformedMeta("unknown format"));
         }
         let id = RegionId(bytes.try_get_u64_le()?);
@@ -88,14 +103,12 @@ impl Meta {
             let role = role_of(bytes.try_get_u8()?).ok_or(MalformedMeta("unknown role"))?;
             peers.push(Peer { id, store, role });
         }
+        let merges =
+            if format == FORMAT { MergeState::default() } else { MergeState::get(&mut bytes)? };
+        let region = Region { id, start, end, epoch, peers };
         match bytes.has_remaining() {
             true => Err(MalformedMeta("bytes after the end")),
-            false => Ok(Self {
-                region: Region { id, start, end, epoch, peers },
-                stamp_ms,
-                changed_at,
-                own,
-            }),
+            false => Ok((Self { region, stamp_ms, changed_at, own }, merges)),
         }
     }
 }

@@ -5,6 +5,7 @@ pub mod command;
 pub mod garbage;
 pub mod identity;
 pub mod log_positions;
+pub mod merge;
 pub mod meta;
 pub mod structures;
 pub mod value;

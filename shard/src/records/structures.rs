@@ -16,6 +16,8 @@ use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pinion_types::{PeerId, RegionId};
 
 const TOMBSTONE: u32 = 2;
+/// The peer in the tombstone of a region that was merged: none may ever come back.
+pub(crate) const ALL_PEERS: PeerId = PeerId(u64::MAX);
 
 /// A removed peer of this store.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -1,8 +1,9 @@
-//! Changes of a region's range or place: opening and deleting peers, splits, moves between cores,
-//! and snapshots for other stores.
+//! Changes of a region's range or place: opening and deleting peers, splits, merges, moves between
+//! cores, and snapshots for other stores.
 
 pub(crate) mod core_moves;
 pub(crate) mod load_splits;
+pub(crate) mod merge;
 mod peers;
 mod recover;
 pub mod relocate;

@@ -53,7 +53,18 @@ impl Shard {
     /// Deletes a peer that is no longer a member, with its data and its log. A tombstone remains,
     /// so that the peer never comes back.
     pub(crate) fn destroy(&self, peer: &Rc<Peer>) {
-        if !peer.set_removed() {
+        self.destroy_through(peer, peer.peer().id);
+    }
+
+    /// The same with a tombstone for all peers of the region up to `last`.
+    ///
+    /// A frozen source stays while this store's replica of its target has not applied the decision.
+    /// Its route keeps other regions out of the range, and it may be the last copy of its keys.
+    pub(super) fn destroy_through(&self, peer: &Rc<Peer>, last: PeerId) {
+        let is_awaited = peer.merge_state().frozen.is_some_and(|merge| {
+            self.router().get(merge.target).is_some_and(|it| !merge.epoch.is_stale(it.region.epoch))
+        });
+        if is_awaited || !peer.set_removed() {
             return;
         }
         let (region, own) = (peer.id(), peer.peer().id);
@@ -61,7 +72,7 @@ impl Shard {
         self.0.regions.begin_transition(region);
         self.0.regions.remove(region);
         self.forget_doubts(peer);
-        let tombstone = Tombstone { region, peer: own, generation: peer.generation() };
+        let tombstone = Tombstone { region, peer: last, generation: peer.generation() };
         peer.abandon(true);
         let (shard, peer) = (self.clone(), peer.clone());
         pinion_runtime::spawn(async move {

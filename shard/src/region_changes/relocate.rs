@@ -17,12 +17,14 @@
 //! After a crash before the sync of step 3 the region is on the old core. After a later crash both
 //! logs have it, and the higher generation wins.
 
+use super::core_moves::hold_on_core;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::replica::{Handover, Past, Peer};
+use pinion_capnp::admin::{MoveToCore, RegionInfo};
 use pinion_engine::PackedRegion;
-use pinion_types::{CoreId, PeerId, RegionId};
+use pinion_types::{CoreId, PeerId, Refusal, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -35,6 +37,10 @@ const FLUSHES_MAX: usize = 3;
 const LAST_FLUSH_BYTES_MAX: usize = 1 << 20;
 /// Bytes of applied entries that a leader takes along for its followers.
 const ENTRIES_BYTES_MAX: usize = 4 << 20;
+/// How long a region stays on the core that an administrator has chosen.
+const HELD_FOR: Duration = Duration::from_hours(1);
+/// The answer to an administrator while a region cannot move.
+const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
 
 /// A region on its way to another core.
 struct Departure {
@@ -49,6 +55,40 @@ fn stays(peer: &Peer) -> ShardError {
         region: peer.id(),
         what: "the region did not fall quiet, and stays on its core".to_owned(),
     }
+}
+
+/// Moves the store's replica of a region for an administrator.
+pub(crate) async fn by_hand(shard: &Shard, call: MoveToCore) -> Result<RegionInfo, Refusal> {
+    let (MoveToCore { region, core, dry_run }, store) = (call, shard.store());
+    let last = shard.0.mailbox.cores() - 1;
+    let wrong = match shard.router().get(region) {
+        _ if usize::from(core.0) > last => {
+            Some(format!("store {store} has no core {core}: its last one is {last}"))
+        }
+        None => Some(format!("store {store} has no replica of region {region}")),
+        Some(route) if route.region.start.is_empty() => {
+            Some(format!("region {region} is the system region, which stays on its core"))
+        }
+        Some(_) => None,
+    };
+    if let Some(text) = wrong {
+        return Err(Refusal::invalid(text));
+    }
+    let move_out = async move |shard: Shard| {
+        let info = shard.describe_peer(&*shard.peer(region).ok_or(BUSY)?);
+        if !dry_run {
+            hold_on_core(&shard, region, HELD_FOR);
+            shard.move_region(region, core).await.map_err(|error| match error {
+                ShardError::Engine(pinion_engine::Error::NoSuchRegion { .. })
+                | ShardError::Raft { .. } => BUSY,
+                error => error.refusal(),
+            })?;
+        }
+        (dry_run || shard.core_of(region) == core)
+            .then_some(RegionInfo { core, ..info })
+            .ok_or(BUSY)
+    };
+    shard.on_core_of(region, move_out).await
 }
 
 impl Shard {
@@ -71,7 +111,7 @@ impl Shard {
     pub(crate) async fn move_prepared(&self, id: RegionId, to: CoreId) -> Result<(), ShardError> {
         let Some(peer) = self.peer(id) else { return Ok(()) };
         let is_doubted = peer.is_doubted() && !peer.is_uninitialized();
-        if peer.is_leaving() || is_doubted || peer.sends_snapshot() {
+        if peer.is_leaving() || is_doubted || peer.sends_snapshot() || peer.is_merging() {
             return Err(stays(&peer));
         }
         peer.freeze();
@@ -83,6 +123,7 @@ impl Shard {
         match moved {
             Ok(()) => {
                 self.0.regions.set_home(id, to);
+                self.0.regions.departures.leaders.update(|it| it + u64::from(peer.is_leader()));
                 // Tasks that still use the peer must not treat the region's absence as an error.
                 peer.set_moved();
                 peer.abandon(true);
@@ -93,7 +134,6 @@ impl Shard {
             // next start finds out.
             Err(ref error @ ShardError::CoreStopped(_)) => self.fail(error),
             Err(_) => {
-                self.0.engine.unpack_refused(id);
                 peer.resume();
                 self.enqueue(&peer);
             }
@@ -245,7 +285,7 @@ impl Shard {
             engine.flush_region(peer.id()).await?;
         }
         peer.stamp_ms();
-        let meta = peer.meta_of(&peer.region()).encode();
+        let meta = peer.encoded_meta();
         // All that moves must fit into one append.
         let bytes_max = ENTRIES_BYTES_MAX.min(engine.log().append_bytes_max() / 4);
         let index = peer.left_behind_through(engine.log(), bytes_max as u64);
@@ -261,10 +301,15 @@ impl Shard {
         let packed = engine.pack(peer.id(), meta).await?;
         let is_handed_over = handover.is_some();
         let departure = Departure { packed, past: Past::Until(peer.promised_until()), handover };
-        match near {
-            Some(near) if near.0.core == to => near.move_in(departure).await?,
-            _ => self.send_packed(departure, to).await?,
+        let taken = match near {
+            Some(near) if near.0.core == to => near.move_in(departure).await,
+            _ => self.send_packed(departure, to).await,
+        };
+        // Before the packing, a split or a merge may be the one that holds the region.
+        if taken.as_ref().is_err_and(|error| !matches!(error, ShardError::CoreStopped(_))) {
+            engine.unpack_refused(peer.id());
         }
+        taken?;
         if is_handed_over {
             peer.handed_over();
         }

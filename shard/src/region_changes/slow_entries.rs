@@ -1,6 +1,7 @@
 //! Applying the entries that need more than the memtable: splits, changes of members, compactions
 //! of the log, and conditions whose key is on disk.
 
+use super::merge::Merger;
 use crate::core::Shard;
 use crate::error::ShardError;
 use crate::replica::{Applying, Peer, Slow};
@@ -14,6 +15,9 @@ impl Shard {
                 peer.apply_condition_slowly(applying, command, self.0.engine.patience()).await
             }
             Slow::Split(applying, new) => self.apply_split(peer, applying, new).await,
+            Slow::Merge(applying, entry) => {
+                Box::pin(Merger(self.clone()).apply(peer, applying, entry)).await
+            }
             Slow::Change(applying, change) => self.apply_change(peer, applying, &change),
             Slow::Compact(applying, index, term) => {
                 self.apply_compaction(peer, applying, index, term);
@@ -24,7 +28,7 @@ impl Shard {
 
     /// Compacts the log of this store's peer.
     pub(crate) fn compact_here(&self, peer: &Peer, index: LogIndex, term: Term) {
-        let meta = peer.meta_of(&peer.region()).encode();
+        let meta = peer.encoded_meta();
         self.0.engine.compact_log(peer.id(), index, term, meta);
         peer.compacted();
     }

@@ -69,7 +69,7 @@ impl Shard {
             });
         }
         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
-        if self.0.regions.has_keys_of(region, &message.start, &message.end) {
+        if self.0.regions.is_in_way_of(&message) {
             // The store has not applied a split yet, or the snapshot is older than a split that the
             // store has applied.
             return Err(busy);
@@ -128,14 +128,14 @@ impl Shard {
         let id = peer.id();
         let snapshot = persist.snapshot().expect("the caller has seen it");
         let malformed = |source| ShardError::MalformedMeta { region: id, source };
-        let meta = Meta::decode(snapshot.data.clone()).map_err(malformed)?;
+        let (meta, merges) = Meta::decode_with(snapshot.data.clone()).map_err(malformed)?;
         let meta = Meta { own: peer.peer().id, ..meta };
         let found = self.0.snapshots.take_whole(id, snapshot.metadata.index);
         let files = found.ok_or_else(|| ShardError::Raft {
             region: id,
             what: "a snapshot was taken whose files are not here".to_owned(),
         })?;
-        let new = NewTree::of_split(&meta.region, meta.encode());
+        let new = NewTree::of_split(&meta.region, meta.encode_with(merges));
         let new = NewTree { generation: peer.generation(), ..new };
         let state = peer.hard_state();
         let hard_state = (state.term, state.vote.0, state.commit.max(snapshot.metadata.index));
@@ -155,6 +155,7 @@ impl Shard {
         );
         let position = (snapshot.metadata.index, snapshot.metadata.term);
         let locks = read_locks(&installed.tree, &meta.region).await?;
+        peer.set_merge_state(merges);
         peer.restored(installed.tree, locks, meta, position);
         self.announce(peer);
         Ok(())

@@ -92,7 +92,7 @@ impl Shard {
             if peer.changed_at() == before && before <= index {
                 let meta = Meta { own: PeerId(0), ..peer.meta_of(&peer.region()) };
                 let metadata = SnapshotMetadata { conf_state: peer.conf_state(), index, term };
-                let snapshot = Snapshot { metadata, data: meta.encode() };
+                let snapshot = Snapshot { metadata, data: meta.encode_with(peer.merge_state()) };
                 log::debug!(
                     "region {}: a snapshot of {} bytes through {index}",
                     peer.id(),

@@ -1,6 +1,7 @@
 //! Splits of regions: requested by an administrator or because of a region's size, proposed to the
 //! region's peers, and applied on each of them.
 
+use crate::cluster::{borders, metadata};
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, checks};
 use crate::error::ShardError;
@@ -8,7 +9,9 @@ use crate::records::command::NewRegion;
 use crate::records::meta::Meta;
 use crate::replica::{Applying, Past, Peer, Proposal};
 use pinion_capnp::RegionInfo;
+use pinion_capnp::link::MarkBorders;
 use pinion_engine::NewTree;
+use pinion_scheduler::merge::SplitCause;
 use pinion_types::key::Zone;
 use pinion_types::map::HashSet;
 use pinion_types::{CoreId, LogIndex, Outcome, PeerId, Refusal, Region, RegionId};
@@ -36,6 +39,7 @@ impl Shard {
             )));
         }
         let mut by_region: BTreeMap<(CoreId, RegionId), Vec<Vec<u8>>> = BTreeMap::new();
+        let mut kept = Vec::new();
         for key in keys {
             let stored = zone.stored_start(&key);
             let router = self.router();
@@ -43,13 +47,18 @@ impl Shard {
                 .find(&stored)
                 .ok_or_else(|| Refusal::Internal("no region has this key".to_owned()))?;
             if route.region.start == stored {
-                return Err(Refusal::invalid(format!(
-                    "region {} begins at this key already",
-                    route.region.id
-                )));
+                kept.push(route.region.id);
+                continue;
             }
             checks::key_in_region_exclusive(&route.region, &stored)?;
             by_region.entry((route.core, route.region.id)).or_default().push(stored);
+        }
+        if let Some(first) = kept.first() {
+            if !by_region.is_empty() {
+                return Err(metadata::begins_there_already(*first));
+            }
+            // A border that a store has made by itself stays from now on. Any other is refused.
+            borders::mark(self, MarkBorders { regions: kept.clone(), cause: None }).await?;
         }
         let mut made = Vec::new();
         for ((core, region), mut keys) in by_region {
@@ -58,7 +67,7 @@ impl Shard {
             made.extend(self.split_on(core, region, keys).await?);
         }
         self.spread(&made).await;
-        let ids: Vec<RegionId> = made.iter().map(|info| info.region.id).collect();
+        let ids: Vec<RegionId> = made.iter().map(|info| info.region.id).chain(kept).collect();
         Ok(self
             .all_regions()
             .await?
@@ -77,7 +86,7 @@ impl Shard {
             // Each replica flushes when it applies the split, and calls wait meanwhile. After this
             // flush the leader has little left to write then.
             match shard.0.engine.flush_region(region).await {
-                Ok(()) => shard.split_here(region, keys).await,
+                Ok(()) => shard.split_here(region, keys, None).await,
                 // It has moved to another core, or was removed.
                 Err(pinion_engine::Error::NoSuchRegion { .. }) => {
                     Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
@@ -88,11 +97,12 @@ impl Shard {
         self.call(core, split).await.map_err(NoAnswer::for_write)?
     }
 
-    /// Splits a region of this core at stored keys.
+    /// Splits a region of this core at stored keys. A split without a cause is an administrator's.
     pub(crate) async fn split_here(
         &self,
         region: RegionId,
         keys: Vec<Vec<u8>>,
+        cause: Option<SplitCause>,
     ) -> Result<Vec<RegionInfo>, Refusal> {
         let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
         let peer = self.peer(region).filter(|peer| !peer.is_leaving()).ok_or(busy)?;
@@ -112,6 +122,9 @@ impl Shard {
             })
             .collect();
         let ids: Vec<RegionId> = new.iter().map(|region| region.id).chain([region]).collect();
+        if cause.is_some() {
+            borders::mark(self, MarkBorders { regions: ids[..new.len()].to_vec(), cause }).await?;
+        }
         self.propose(&peer, basis, Proposal::Split(new)).await?;
         Ok(ids
             .into_iter()
@@ -135,6 +148,7 @@ impl Shard {
         }
         let position = applying.position;
         let (parent, children) = divide(&peer.region(), &new);
+        let with_new_end = peer.merge_state().split_in(parent.epoch.version);
         let (mut trees, mut had_peers) = (Vec::new(), HashSet::default());
         for region in &children {
             let own = region
@@ -155,13 +169,18 @@ impl Shard {
             self.settle(region.id);
             let stamp_ms = peer.meta_of(region).stamp_ms;
             let meta = Meta { region: region.clone(), stamp_ms, changed_at: LogIndex(0), own };
-            trees.push(NewTree::of_split(region, meta.encode()));
+            let is_last = region.end == peer.region().end;
+            let merges = if is_last { peer.merge_state() } else { with_new_end };
+            trees.push(NewTree::of_split(region, meta.encode_with(merges)));
         }
         let kept = Meta { changed_at: position.0, ..peer.meta_of(&parent) };
-        let kept = NewTree::of_split(&parent, kept.encode());
+        let kept = NewTree::of_split(&parent, kept.encode_with(with_new_end));
         log::debug!("core {}: region {} is split at entry {}", self.0.core, peer.id(), position.0);
         let split = async || {
-            let narrowed = || peer.set_region(parent.clone(), position);
+            let narrowed = || {
+                peer.set_merge_state(with_new_end);
+                peer.set_region(parent.clone(), position);
+            };
             let (kept, trees) = (kept.clone(), trees.clone());
             self.0.engine.split(peer.id(), position, kept, trees, narrowed).await
         };

@@ -14,6 +14,7 @@ use crate::error::ShardError;
 use crate::replica::Peer;
 use pinion_engine::tree::{Tree, TreeSize};
 use pinion_runtime::Instant;
+use pinion_scheduler::merge::SplitCause;
 use pinion_types::key::{Escaped, Zone, inseparable};
 use pinion_types::map::HashMap;
 use pinion_types::{Refusal, Region, RegionId};
@@ -83,7 +84,7 @@ impl Shard {
         let found = split_key(&peer.tree(), &region).await.map_err(|error| error.refusal())?;
         let Some(key) = found else { return Ok(false) };
         log::info!("region {} is too large and is split at {}", peer.id(), Escaped(&key));
-        let made = self.split_here(peer.id(), vec![key]).await?;
+        let made = self.split_here(peer.id(), vec![key], Some(SplitCause::Size)).await?;
         self.0.metrics.regions_split.update(|count| count + 1);
         self.spread(&made).await;
         Ok(true)

@@ -117,7 +117,7 @@ impl Shard {
             peer = alone;
         }
         let begun = pinion_runtime::now();
-        while !peer.serves() {
+        while !peer.leads() {
             if begun.elapsed() > SERVES_WITHIN {
                 return Err(Refusal::ServerBusy { retry_after: LOOK_EVERY });
             }
@@ -146,7 +146,7 @@ impl Shard {
                 id: peer.id(),
                 generation: peer.generation(),
                 tree: peer.tree(),
-                meta: meta.encode(),
+                meta: meta.encode_with(peer.merge_state()),
                 hard_state: (term, vote, log.last_index(peer.id())),
                 damaged: Vec::new(),
             };
@@ -160,7 +160,7 @@ impl Shard {
         narrow(&mut region, keys, version);
         let changed_at = log.last_index(peer.id());
         let meta = Meta { changed_at, ..whole.meta_of(&region) };
-        self.0.engine.set_meta(peer.id(), meta.encode());
+        self.0.engine.set_meta(peer.id(), meta.encode_with(whole.merge_state()));
         open(&whole, meta).await
     }
 

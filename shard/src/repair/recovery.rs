@@ -25,6 +25,8 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// After this many checks a doubted peer also asks whether it is still a member.
 const INQUIRE_ROUNDS: u64 = 10;
+/// For so many checks a region that some store lacks asks whether it was merged.
+const MERGED_ROUNDS: u32 = 4;
 /// How long a region whose only voter is on this store waits for the answers of all stores. They
 /// may know of other voters, which this store has forgotten.
 const ALONE_MAX: Duration = Duration::from_secs(30);
@@ -57,9 +59,9 @@ impl Shard {
     /// Lets regions of this core continue whose peers may have forgotten promises. Runs until the
     /// core stops.
     pub(crate) async fn recover_regions(self) {
-        // For each region, since when it has been looked at, and for how many checks its peer has
-        // followed another one in vain.
-        let (mut rounds, mut waited) = (0_u64, HashMap::<RegionId, (Instant, u32)>::default());
+        // For each region, since when it has been looked at, for how many checks its peer has
+        // followed another one in vain, and how often it has asked whether the region was merged.
+        let (mut rounds, mut waited) = (0_u64, HashMap::<RegionId, (Instant, u32, u32)>::default());
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
             let doubted = self.0.regions.awake().into_iter().filter(|peer| peer.is_doubted());
@@ -86,13 +88,21 @@ impl Shard {
                     continue;
                 }
                 let standings = answers.standings.get(&peer.id()).map_or(&[][..], Vec::as_slice);
-                let (since, followed) =
-                    waited.entry(peer.id()).or_insert_with(|| (pinion_runtime::now(), 0));
+                let (since, followed, inquired) =
+                    waited.entry(peer.id()).or_insert_with(|| (pinion_runtime::now(), 0, 0));
                 match course(standings, &answers.stores) {
                     Course::ContinuesFrom(newest)
                         if has_only_voter(&newest.region)
                             && !answers.is_complete
                             && since.elapsed() < ALONE_MAX => {}
+                    // A store without the region may have a later copy, in which it is merged.
+                    Course::ContinuesFrom(newest)
+                        if standings.len() < newest.region.peers.len()
+                            && *inquired < MERGED_ROUNDS =>
+                    {
+                        *inquired += 1;
+                        self.inquire(&peer);
+                    }
                     Course::ContinuesFrom(newest) => {
                         peer.follow_newest(newest.peer, newest.last_term);
                         self.enqueue(&peer);

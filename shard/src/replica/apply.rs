@@ -11,6 +11,7 @@ use super::propose::Waiter;
 use super::{Change, Peer, ReadValue};
 use crate::error::ShardError;
 use crate::records::command::{self, Body, Command, CompareAndSwap, Header, NewRegion};
+use crate::records::merge::MergeEntry;
 use bytes::Bytes;
 use pinion_engine::Patience;
 use pinion_engine::batch::WriteBatch;
@@ -44,6 +45,8 @@ pub(crate) enum Slow {
     CompareAndSwap(Applying, CompareAndSwap),
     /// The region is to be split.
     Split(Applying, Vec<NewRegion>),
+    /// The region takes a step of a merge.
+    Merge(Applying, MergeEntry),
     /// The log is to be compacted through a position.
     Compact(Applying, LogIndex, Term),
     /// The region's members are to change.
@@ -131,9 +134,13 @@ impl Peer {
             }
             return Ok(None);
         }
-        let (header, body) = command::decode(&entry.data).map_err(|source| {
-            ShardError::MalformedEntry { region: self.id, index: entry.index, source }
-        })?;
+        let malformed =
+            |source| ShardError::MalformedEntry { region: self.id, index: entry.index, source };
+        if let Some((header, step)) = MergeEntry::decode(&entry.data).map_err(malformed)? {
+            let applying = self.admit(Applying { position, header, waiters }, EpochCheck::Both);
+            return Ok(applying.map(|applying| Slow::Merge(applying, step)));
+        }
+        let (header, body) = command::decode(&entry.data).map_err(malformed)?;
         let applying = Applying { position, header, waiters };
         let Some(applying) = self.admit(applying, body.epoch_check()) else { return Ok(None) };
         match body {

@@ -51,6 +51,11 @@ impl Peer {
         bytes_max: u64,
     ) -> Option<(LogIndex, Term)> {
         let (first, applied) = (log.first_index(self.id), self.applied.get().0);
+        // A replica from an older backup has no tables for the merge. It needs a snapshot.
+        let merged_at = self.merged_at.get();
+        if merged_at >= first && self.slowest_match() >= merged_at {
+            return self.compaction_through(first, merged_at);
+        }
         let entries = applied.0.saturating_sub(first.0);
         let bytes = log.entry_bytes(self.id, first, applied.next());
         let is_over = |factor: u64| {

@@ -94,6 +94,7 @@ impl Peer {
         let region = self.region.borrow().clone();
         let proposed_in = applying.header().epoch;
         if index <= self.changed_at.get()
+            || self.is_merging()
             || !proposed_in.matches(region.epoch, command::MEMBERS_EPOCH_CHECK)
         {
             return Ok(false);

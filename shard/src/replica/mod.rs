@@ -51,6 +51,7 @@ pub(crate) use read::{ReadValue, ScanLimits};
 pub(crate) use ready::Persist;
 pub(crate) use recover::Past;
 
+use crate::records::merge::MergeState;
 use crate::records::meta::Meta;
 use crate::replica::stamp::Stamp;
 use crate::replica::storage::{PeerStorage, Snapshots, Wanted};
@@ -87,6 +88,9 @@ pub(crate) struct Peer {
     stamp: Stamp,
     /// The last entry whose change of members or range is contained in `region`.
     changed_at: Cell<LogIndex>,
+    merge_state: Cell<MergeState>,
+    /// The last merge that this peer has applied.
+    pub(crate) merged_at: Cell<LogIndex>,
     seats: RefCell<Seats>,
     /// How long a member may be silent and still count as reachable.
     silence_max: Duration,
@@ -177,7 +181,7 @@ impl Peer {
         let hard_state = node.hard_state();
         format!(
             "{:?}, {:?}, {:?}, term {}, last index {}, commit {}, applied {} of term {}, {} to \
-             apply{}{}{}",
+             apply{}{}{}{}",
             node.soft_state().role,
             self.life.get(),
             self.busy.get(),
@@ -190,6 +194,7 @@ impl Peer {
             if self.writing.get() > 0 { ", writing" } else { "" },
             if self.queued.get() { ", queued" } else { "" },
             if self.is_asleep() { ", quiet" } else { "" },
+            if self.is_merging() { ", frozen for a merge" } else { "" },
         )
     }
 
@@ -282,10 +287,27 @@ impl Peer {
         self.pending.borrow().is_empty() && self.proposed.borrow().is_empty()
     }
 
-    /// Whether the peer may execute calls: it leads, has applied an entry of its own term, and
-    /// stays on this core. Before that entry is applied, the tree may lack writes that an earlier
-    /// leader has acknowledged.
+    pub(crate) fn merge_state(&self) -> MergeState {
+        self.merge_state.get()
+    }
+
+    pub(crate) fn set_merge_state(&self, state: MergeState) {
+        self.merge_state.set(state);
+    }
+
+    /// Whether the region is frozen for a merge. Its neighbour may have its keys already.
+    pub(crate) fn is_merging(&self) -> bool {
+        self.merge_state.get().frozen.is_some()
+    }
+
+    /// Whether the peer may execute calls.
     pub(crate) fn serves(&self) -> bool {
+        self.leads() && !self.is_merging()
+    }
+
+    /// Whether the peer leads, has applied an entry of its own term, and stays on this core. Before
+    /// that entry is applied, the tree may lack writes that an earlier leader has acknowledged.
+    pub(crate) fn leads(&self) -> bool {
         !self.is_leaving()
             && !self.is_gone()
             && !self.is_doubted()

@@ -4,6 +4,7 @@ use super::Peer;
 use super::compaction::Compaction;
 use super::endings::{EndingSender, Endings};
 use crate::records::command::{self, CommandsBuilder, CompareAndSwap, Header, NewRegion};
+use crate::records::merge::MergeEntry;
 use crate::replica::storage::PeerStorage;
 use bytes::Bytes;
 use pinion_engine::log::Log;
@@ -38,6 +39,8 @@ pub(crate) enum Proposal {
     CompareAndSwap(CompareAndSwap),
     /// A split at the starts of these regions.
     Split(Vec<NewRegion>),
+    /// A step of a merge.
+    Merge(MergeEntry),
     /// Compaction of the log through a position.
     Compact(LogIndex, Term),
     /// A change of members, and where the peers sit that it names.
@@ -56,7 +59,7 @@ impl Proposal {
             Self::Split(new) => {
                 new.iter().map(|region| region.start.len() + 8 * (region.peers.len() + 4)).sum()
             }
-            Self::Compact(..) | Self::Change(..) => 0,
+            Self::Merge(_) | Self::Compact(..) | Self::Change(..) => 0,
         }
     }
 }
@@ -145,6 +148,7 @@ struct Dated {
 enum Making {
     Commands { builder: CommandsBuilder, waiters: Vec<Waiter> },
     Split { new: Vec<NewRegion>, waiter: Waiter },
+    Merge { entry: MergeEntry, waiter: Waiter },
     Compact { index: LogIndex, term: Term },
     Change { change: ConfChange, seats: Vec<(PeerId, StoreId)>, waiter: Waiter },
 }
@@ -239,7 +243,9 @@ impl Making {
     fn into_waiters(self) -> Vec<Waiter> {
         match self {
             Self::Commands { waiters, .. } => waiters,
-            Self::Split { waiter, .. } | Self::Change { waiter, .. } => vec![waiter],
+            Self::Split { waiter, .. }
+            | Self::Merge { waiter, .. }
+            | Self::Change { waiter, .. } => vec![waiter],
             Self::Compact { .. } => Vec::new(),
         }
     }
@@ -271,6 +277,7 @@ impl Pending {
                 self.make(basis, Making::empty());
             }
             Proposal::Split(new) => self.make(basis, Making::Split { new, waiter }),
+            Proposal::Merge(entry) => self.make(basis, Making::Merge { entry, waiter }),
             Proposal::Change(change, seats) => {
                 self.make(basis, Making::Change { change, seats, waiter });
             }
@@ -408,6 +415,7 @@ impl Peer {
                 Making::Split { new, waiter } => {
                     (command::encode_split(header, &new), vec![waiter])
                 }
+                Making::Merge { entry, waiter } => (entry.encode(header), vec![waiter]),
                 Making::Compact { index, term } => {
                     let data = command::encode_compact(header, index, term);
                     if !self.propose_by(&times, Vec::new(), |node| node.propose(data)) {

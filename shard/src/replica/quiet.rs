@@ -186,6 +186,7 @@ impl Peer {
             && self.is_quiet()
             && !self.is_doubted()
             && !self.is_joint()
+            && !self.is_merging()
             && self.has_member(self.replica.id)
             && self.compaction.get() != Compaction::Refused
             && self.reads.borrow().is_empty()

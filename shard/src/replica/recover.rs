@@ -21,7 +21,7 @@ use pinion_engine::log::Log;
 use pinion_raft::{
     ApplyAhead, Config, DropReason, HardState, History, LeaseConfig, RaftError, RawNode,
 };
-use pinion_types::{Epoch, PeerId, Refusal, Region, StoreId};
+use pinion_types::{Epoch, LogIndex, PeerId, Refusal, Region, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -60,7 +60,7 @@ impl Peer {
         roster: Rc<Roster>,
     ) -> Result<Rc<Self>, ShardError> {
         let id = found.id;
-        let meta = Meta::decode(found.meta)
+        let (meta, merge_state) = Meta::decode_with(found.meta)
             .map_err(|source| ShardError::MalformedMeta { region: id, source })?;
         let own = pinion_types::Peer { id: meta.own, store, ..Default::default() };
         let (term, vote, commit) = found.hard_state;
@@ -85,12 +85,7 @@ impl Peer {
             log.last_index(id),
         );
         log.applied(id, found.tree.applied().0);
-        // Raft searches the entries that may be uncommitted for changes of members, so they have to
-        // be in memory.
-        let (mut next, last) = (commit.next(), log.last_index(id));
-        while next <= last {
-            next = log.load(id, next, last.next(), REPLAY_BYTES_MAX).await?.next();
-        }
+        load_uncommitted(log, id, commit).await?;
         let mut node = RawNode::new(config, storage).map_err(|error| raft_error(id, &error))?;
         node.hold_back_commits();
         Ok(Rc::new(Self {
@@ -104,6 +99,8 @@ impl Peer {
             applied: Cell::new(found.tree.applied()),
             tree: RefCell::new(found.tree),
             changed_at: Cell::new(meta.changed_at),
+            merge_state: Cell::new(merge_state),
+            merged_at: Cell::default(),
             seats: RefCell::default(),
             silence_max: timing.promise(),
             silent_ticks: Cell::new(0),
@@ -182,6 +179,15 @@ impl Peer {
         self.stamp.tick()
     }
 
+    pub(crate) fn raise_stamp(&self, stamp_ms: u64) {
+        self.stamp.raise(stamp_ms);
+    }
+
+    /// The present metadata of the peer, as they are stored.
+    pub(crate) fn encoded_meta(&self) -> bytes::Bytes {
+        self.meta_of(&self.region()).encode_with(self.merge_state())
+    }
+
     /// The metadata of a region, with this peer's stamp.
     pub(crate) fn meta_of(&self, region: &Region) -> Meta {
         Meta {
@@ -207,6 +213,16 @@ impl Peer {
             other => Refusal::Internal(other.to_string()),
         }
     }
+}
+
+/// Raft searches the entries that may be uncommitted for changes of members, so they have to be in
+/// memory.
+async fn load_uncommitted(log: &Log, id: RegionId, commit: LogIndex) -> Result<(), ShardError> {
+    let (mut next, last) = (commit.next(), log.last_index(id));
+    while next <= last {
+        next = log.load(id, next, last.next(), REPLAY_BYTES_MAX).await?.next();
+    }
+    Ok(())
 }
 
 fn raft_error(region: pinion_types::RegionId, error: &RaftError) -> ShardError {

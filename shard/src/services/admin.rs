@@ -4,14 +4,16 @@ use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, load};
+use crate::region_changes::relocate;
+use crate::system::merges::MergeScheduler;
 use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
     AdminService, Announce, AskLoad, AskOracle, AskScheduler, AskStandings, CancelOperator,
     ChangePeers, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion,
     Explained, FindRegion, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore,
-    OracleState, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions, Scatter,
-    SchedulerState, SettingState, Split, Spread, Standing, Statistics, StoreInfo, StoreLoad,
-    Stores, TransferLeader,
+    MergeRegions, MoveToCore, OracleState, Recover, RegionInfo, RegionPage, Regions, Rule,
+    RuleOptions, Scatter, SchedulerState, SettingState, Split, Spread, Standing, Statistics,
+    StoreInfo, StoreLoad, Stores, TransferLeader,
 };
 use pinion_runtime::Instant;
 use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreRecord};
@@ -178,6 +180,15 @@ impl AdminService for StoreAdmin {
         self.shard.scatter(call).await
     }
 
+    async fn merge(&self, call: MergeRegions) -> Result<(), Refusal> {
+        let merge = async move |shard, system| MergeScheduler::new(shard, system).merge(call).await;
+        self.shard.at_system_leader(merge).await
+    }
+
+    async fn move_to_core(&self, call: MoveToCore) -> Result<RegionInfo, Refusal> {
+        relocate::by_hand(&self.shard, call).await
+    }
+
     async fn check_change(&self, change: CheckChange) -> Result<u64, Refusal> {
         self.shard.check_change(change).await
     }
@@ -202,6 +213,8 @@ impl Shard {
             format!("memtable_bytes {}", engine.memtable_bytes()),
             format!("pressure {:.3}", engine.pressure()),
             format!("regions {}", self.peers().len()),
+            format!("regions_merged {}", self.0.regions.merges.merged.get()),
+            format!("merges_rolled_back {}", self.0.regions.merges.rolled_back.get()),
             format!("regions_split {}", self.0.metrics.regions_split.get()),
         ];
         lines.sort();

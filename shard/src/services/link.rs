@@ -4,10 +4,11 @@ use crate::cluster::quiet_leaders;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
 use crate::core::liveness::FailureDetector;
+use crate::region_changes::merge::Merger;
 use pinion_capnp::link::{
     AllocateIds, CleanReport, ConfirmTerms, Confirmed, FirstId, Frame, HoldRegion, LinkHello,
-    LinkService, LinkTimestamps, Messages, SnapshotAbort, SnapshotChunk, SnapshotDone,
-    SnapshotOffer, Taken,
+    LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, Messages, SnapshotAbort,
+    SnapshotChunk, SnapshotDone, SnapshotOffer, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
@@ -84,6 +85,14 @@ impl LinkService for Shard {
 
     async fn store_report(&self, report: StoreReport) -> Result<Directions, Refusal> {
         self.cluster_call(ClusterCall::Heartbeat(Box::new(report))).await?.heartbeat()
+    }
+
+    async fn merge_step(&self, step: MergeStep) -> Result<MergeFate, Refusal> {
+        Merger(self.clone()).take(step).await
+    }
+
+    async fn mark_borders(&self, marks: MarkBorders) -> Result<(), Refusal> {
+        self.cluster_call(ClusterCall::MarkBorders(marks)).await.map(drop)
     }
 
     async fn hold_region(&self, HoldRegion(region): HoldRegion) -> Result<(), Refusal> {

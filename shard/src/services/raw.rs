@@ -10,7 +10,9 @@ use crate::core::waits::Stage;
 use crate::records::command;
 use crate::records::value;
 use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
-use crate::services::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
+use crate::services::route::{
+    RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_met_change, is_unsettled,
+};
 use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup};
 use bytes::Bytes;
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
@@ -146,16 +148,18 @@ impl Shard {
         execution: &Execution,
     ) -> Result<RawAnswer, Moved> {
         self.0.metrics.is_for(region);
-        let peer = self.peer(region).filter(|peer| !peer.is_leaving()).ok_or(Moved)?;
-        if let Some(age_max) = replica_read(request) {
-            return Ok(Box::pin(self.execute_on_replica(&peer, request, age_max, execution)).await);
-        }
-        if !peer.is_leader() && !peer.is_alone() {
-            return Ok(Err(peer.not_leader()));
-        }
-        match peer.serves() {
-            true => Ok(self.execute(&peer, request, execution).await),
-            false => Err(Moved),
+        let peer = self.peer(region).filter(|peer| !is_unsettled(peer)).ok_or(Moved)?;
+        let answer = match replica_read(request) {
+            Some(age_max) => {
+                Box::pin(self.execute_on_replica(&peer, request, age_max, execution)).await
+            }
+            None if !peer.is_leader() && !peer.is_alone() => Err(peer.not_leader()),
+            None if peer.serves() => self.execute(&peer, request, execution).await,
+            None => return Err(Moved),
+        };
+        match answer {
+            Err(refusal) if has_met_change(self, region, &refusal) => Err(Moved),
+            answer => Ok(answer),
         }
     }
 
@@ -168,7 +172,7 @@ impl Shard {
         execution: &Execution,
     ) -> RawAnswer {
         self.check_failure()?;
-        if peer.is_uninitialized() || peer.is_gone() {
+        if peer.is_uninitialized() || peer.is_gone() || peer.is_merging() {
             return Err(peer.not_leader());
         }
         if !peer.is_fresh(age_max) {

@@ -6,7 +6,7 @@ use crate::core::checks;
 use crate::replica::Peer;
 use pinion_capnp::Context;
 use pinion_capnp::server::AnswerRoom;
-use pinion_types::Refusal;
+use pinion_types::{Refusal, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -27,6 +27,19 @@ impl Shard {
         }
         self.0.admission.admit(bytes).ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })
     }
+}
+
+/// Whether the peer is changing cores or merging. Calls wait, and then look for their region again.
+pub(super) fn is_unsettled(peer: &Peer) -> bool {
+    peer.is_leaving() || (peer.is_merging() && peer.is_leader())
+}
+
+/// Whether a call has done nothing, because its region has left this core or is unsettled.
+pub(super) fn has_met_change(shard: &Shard, region: RegionId, refusal: &Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::RegionNotFound(_) | Refusal::EpochNotMatch { .. } | Refusal::NotLeader { .. }
+    ) && shard.peer(region).is_none_or(|peer| is_unsettled(&peer))
 }
 
 /// This core's peer of a region, if it may execute a call with this context now.

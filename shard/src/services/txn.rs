@@ -27,6 +27,7 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::replica::Peer;
 use crate::services::checks;
+use crate::services::route::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_met_change, is_unsettled};
 use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::{AnswerRoom, Ticket};
@@ -44,6 +45,7 @@ use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
+use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -121,7 +123,7 @@ impl TxnService for Shard {
 
     async fn resolve_lock(&self, call: ResolveLock) -> TxnAnswer<Resolved> {
         self.at_region(call, 0, Effect::Writes, async |shard, header, resolve| {
-            let peer = shard.txn_peer(&header)?;
+            let peer = shard.txn_peer(header)?;
             let first = Key::new(b"");
             let (start_ts, commit_ts) = (resolve.start_ts, resolve.commit_ts);
             let mut keys: Vec<Key> = peer.with_locks(|locks| {
@@ -132,7 +134,7 @@ impl TxnService for Shard {
             keys.truncate(LOCKS_RESOLVED_MAX);
             loop {
                 let command = command::ResolveLock { start_ts, commit_ts, keys: keys.clone() };
-                let started = shard.start_command(&header, &command).await;
+                let started = shard.start_command(header, &command).await;
                 match shard.finish(started).await {
                     // An entry of the log does not take the values of so many keys.
                     Err(TxnRefusal::Store(Refusal::TooLarge { .. })) if keys.len() > 1 => {
@@ -161,7 +163,7 @@ impl TxnService for Shard {
     async fn refresh(&self, call: Refresh) -> TxnAnswer<()> {
         let here = |call| {
             self.at_region(call, 0, Effect::Reads, async |shard, header, refresh| {
-                shard.txn_refresh(&header, &refresh).await.map(Started::Done)
+                shard.txn_refresh(header, refresh).await.map(Started::Done)
             })
         };
         anywhere(self, call, None, here).await
@@ -220,7 +222,7 @@ impl Shard {
         C: TxnCommand + Command<Answer: Send + 'static> + Send,
     {
         self.at_region(call, bytes, Effect::Writes, async |shard, header, command| {
-            shard.start_command(&header, &command).await
+            shard.start_command(header, command).await
         })
     }
 
@@ -234,7 +236,10 @@ impl Shard {
         call: InRegion<C>,
         bytes: usize,
         effect: Effect,
-        start: impl AsyncFnOnce(Self, Header, C) -> Result<Started<T>, TxnRefusal> + Send + 'static,
+        start: impl AsyncFnOnce(&Self, &Header, &C) -> Result<Started<T>, TxnRefusal>
+        + Copy
+        + Send
+        + 'static,
     ) -> impl Future<Output = TxnAnswer<T>> {
         let begun = self.0.metrics.arrived();
         let deadline = call.header.timeout.map(|timeout| begun + timeout);
@@ -259,32 +264,56 @@ impl Shard {
         }
     }
 
-    /// Starts a call on the core of its region. If that is another core, it also ends there.
+    /// Starts a call on the core of its region. If that is another core, it also ends there. A
+    /// call that meets a move or a merge begins again.
     async fn start_at_region<C: TxnCommand + Send, T: Send + 'static>(
         &self,
         mut call: InRegion<C>,
         effect: Effect,
-        start: impl AsyncFnOnce(Self, Header, C) -> Result<Started<T>, TxnRefusal> + Send + 'static,
+        start: impl AsyncFnOnce(&Self, &Header, &C) -> Result<Started<T>, TxnRefusal>
+        + Copy
+        + Send
+        + 'static,
     ) -> Result<Started<T>, TxnRefusal> {
         // Calls that wait for locks leave room for the others, above all for those that end locks.
         let wait_max = if self.0.admission.is_half_full() { Duration::ZERO } else { LOCK_WAIT_MAX };
         call.header.lock_wait = call.header.lock_wait.min(wait_max);
-        let (region, core) = self.region_of(&call)?;
-        call.header.context.get_or_insert_default().region = region;
-        let InRegion { header, command } = call;
-        if core == self.0.core {
-            return start(self.clone(), header, command).await;
+        let has_context = call.header.context.is_some();
+        for _ in 0..ROUTE_ATTEMPTS_MAX {
+            let (region, core) = self.region_of(&call)?;
+            call.header.context.get_or_insert_default().region = region;
+            let is_changed = move |shard: &Self, refused: Option<&TxnRefusal>| match refused {
+                Some(TxnRefusal::Store(refusal)) => has_met_change(shard, region, refusal),
+                _ => false,
+            };
+            if core == self.0.core {
+                let started = start(self, &call.header, &call.command).await;
+                if !is_changed(self, started.as_ref().err()) {
+                    return started;
+                }
+            } else {
+                let answer = self.call(core, async move |shard| {
+                    let _under_way = shard.0.calls_of_others.enter();
+                    let started = start(&shard, &call.header, &call.command).await;
+                    if is_changed(&shard, started.as_ref().err()) {
+                        return ControlFlow::Continue(call);
+                    }
+                    drop(call);
+                    ControlFlow::Break(shard.finish(started).await)
+                });
+                let refusal = match effect {
+                    Effect::Reads => NoAnswer::for_read,
+                    Effect::Writes => NoAnswer::for_write,
+                };
+                call = match Box::pin(answer).await.map_err(refusal)? {
+                    ControlFlow::Break(answer) => return answer.map(Started::Done),
+                    ControlFlow::Continue(again) => again,
+                };
+            }
+            call.header.context.take_if(|_| !has_context);
+            pinion_runtime::sleep(ROUTE_WAIT).await;
         }
-        let answer = self.call(core, async move |shard| {
-            let _under_way = shard.0.calls_of_others.enter();
-            let started = start(shard.clone(), header, command).await;
-            shard.finish(started).await
-        });
-        let refusal = match effect {
-            Effect::Reads => NoAnswer::for_read,
-            Effect::Writes => NoAnswer::for_write,
-        };
-        Box::pin(answer).await.map_err(refusal)?.map(Started::Done)
+        Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into())
     }
 
     /// The region that a call is for, and its core.
@@ -319,7 +348,7 @@ impl Shard {
     fn txn_peer(&self, header: &Header) -> Result<Rc<Peer>, Refusal> {
         let context = header.context.as_deref().expect("the call was routed");
         self.0.metrics.is_for(context.region);
-        let peer = self.peer(context.region).filter(|peer| !peer.is_leaving());
+        let peer = self.peer(context.region).filter(|peer| !is_unsettled(peer));
         let peer = peer.ok_or(Refusal::RegionNotFound(context.region))?;
         self.check_failure()?;
         checks::context(&peer, self.0.store, Some(context))?;

@@ -94,6 +94,7 @@ impl Shard {
             | ClusterCall::ReportClean(_)
             | ClusterCall::SetBarrier(_)
             | ClusterCall::Heartbeat(_)
+            | ClusterCall::MarkBorders(_)
             | ClusterCall::HoldRegion(_) => self.ask_by_link(store, call).await,
             ClusterCall::Join { token, addresses } => {
                 let request = JoinRequest { token: *token, addresses: addresses.clone() };

@@ -1,5 +1,6 @@
 //! Passes each call for the leader of the system region to the part that decides it.
 
+use crate::cluster::borders::Borders;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
@@ -57,6 +58,9 @@ impl Shard {
             }
             ClusterCall::Heartbeat(report) => {
                 self.take_heartbeat(&peer, *report).await.map(ClusterReply::Heartbeat)
+            }
+            ClusterCall::MarkBorders(marks) => {
+                Borders { shard: self, system: &peer }.mark(marks).await
             }
             ClusterCall::HoldRegion(region) => {
                 self.hold_region_here(&peer, region).await.map(|()| ClusterReply::Held)

@@ -11,6 +11,7 @@ use crate::core::mailbox::NoAnswer;
 use crate::core::placement::{PeerSummary, StepUnderWay};
 use crate::core::survey::Survey;
 use crate::core::transfers::{RECEIVING_MAX, SENDING_MAX};
+use crate::options::ShardLimits;
 use crate::replica::Peer;
 use futures_util::future::{Either, join_all, select};
 use pinion_capnp::link::HEARTBEAT_REGIONS_MAX;
@@ -38,6 +39,8 @@ const PENDING_LAG: u64 = 1000;
 /// A change of a region's size is reported if it is at least so many bytes, and a twentieth.
 const SIZE_CHANGE_BYTES: u64 = 8 << 20;
 const SIZE_CHANGE_SHARE: u64 = 20;
+/// It is also reported if it is over a sixteenth of the size at which regions are split.
+const SPLIT_CHANGE_SHARE: u64 = 16;
 
 /// What has changed in the regions that a core leads.
 #[derive(Debug, Default)]
@@ -203,7 +206,8 @@ impl Shard {
         let has_seen_all = summaries.update(&self.0.regions, |peer| {
             if !peer.serves() {
                 news.no_longer_led.extend(told.remove(&peer.id()).map(|_| peer.id()));
-            } else if told.get(&peer.id()).is_none_or(|there| is_news(there, peer)) {
+            } else if told.get(&peer.id()).is_none_or(|there| is_news(there, peer, &self.0.limits))
+            {
                 let report = report_of(peer);
                 news.changed.push(report.clone());
                 told.insert(peer.id(), report);
@@ -286,10 +290,16 @@ fn report_of(peer: &Peer) -> RegionReport {
 
 /// Whether a region has changed so much since it was told that the scheduler should hear of it.
 /// Each region is asked once a second, so nothing is copied.
-fn is_news(told: &RegionReport, now: &Peer) -> bool {
-    let change = told.bytes.abs_diff(now.tree().size().bytes());
+fn is_news(told: &RegionReport, now: &Peer, limits: &ShardLimits) -> bool {
+    let size = now.tree().size();
+    let change = told.bytes.abs_diff(size.bytes());
+    let matters_for_merges = |told: u64, now: u64, split: u64| {
+        (told == 0) != (now == 0) || (split > 0 && told.abs_diff(now) > split / SPLIT_CHANGE_SHARE)
+    };
     told.region.epoch != now.region().epoch
         || told.term != now.term()
         || told.pending != now.lagging(PENDING_LAG)
         || change >= SIZE_CHANGE_BYTES.max(told.bytes / SIZE_CHANGE_SHARE)
+        || matters_for_merges(told.bytes, size.bytes(), limits.region_split_bytes)
+        || matters_for_merges(told.keys, size.keys, limits.region_split_keys)
 }

@@ -8,6 +8,7 @@
 use crate::cluster::metadata::{self, StoreEntry};
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
+use crate::core::merges::ScheduledMerges;
 use crate::core::operator_log::OperatorLog;
 use crate::core::placement::PresentScheduler;
 use crate::replica::{Peer, ScanLimits};
@@ -230,6 +231,7 @@ impl Shard {
                 counted: now,
                 next_plan: now,
                 log: OperatorLog::default(),
+                merges: ScheduledMerges::default(),
             });
         }
         let present = there.as_mut().expect("it was just made");

@@ -8,7 +8,7 @@ use crate::commands::region::{bound, bound_for};
 use crate::commands::table::Table;
 use crate::commands::text::{self, Notation, after};
 use anyhow::Context as _;
-use pinion_client::{ChangeRules, ClientError, Error, Rule, RuleOptions, UnmetRule};
+use pinion_client::{ChangeRules, ClientError, Error, Refusal, Rule, RuleOptions, UnmetRule};
 use pinion_types::key::Zone;
 use serde_json::{Value, json};
 
@@ -34,8 +34,11 @@ impl Call {
         for border in borders.into_iter().flatten().filter(|border| !border.is_empty()) {
             let regions = self.cluster.regions().await?;
             let stored = zone.stored_start(&border);
-            if regions.iter().all(|info| info.region.start != stored) {
-                self.cluster.split_in(zone, &[border]).await?;
+            let is_there = regions.iter().any(|info| info.region.start == stored);
+            // A border that a store has made by itself is to stay now. Any other refuses the split.
+            match self.cluster.split_in(zone, &[border]).await {
+                Err(Error::Refused(Refusal::InvalidArgument(_))) if is_there => {}
+                split => drop(split?),
             }
         }
         Ok(())

@@ -9,6 +9,7 @@ use pinion_engine::cache::BlockCache;
 use pinion_engine::table::{EntryKind, ReadOptions, SEQUENCE_MAX, Table, TableId};
 use pinion_engine::{ExaminedRegion, ExaminedStore};
 use pinion_shard::records::command::{self, Body, Command};
+use pinion_shard::records::merge::MergeEntry;
 use pinion_shard::records::value;
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, LogIndex, RegionId};
@@ -91,7 +92,10 @@ fn in_log(
     let Some(entries) = log.entries.get(&id) else { return Ok(()) };
     for (index, entry) in entries.range(LogIndex(region.state.applied_index + 1)..) {
         // Other kinds change the region's members.
-        if entry.payload.is_empty() || entry.kind != 0 {
+        if entry.payload.is_empty()
+            || entry.kind != 0
+            || MergeEntry::decode(&entry.payload)?.is_some()
+        {
             continue;
         }
         let (_, body) = command::decode(&entry.payload)?;

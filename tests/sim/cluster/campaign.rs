@@ -3,9 +3,10 @@
 //! possible.
 
 use super::administrator::{Administrator, Done, Wishes};
-use super::clients::{Caller, Session, keys};
+use super::clients::{Caller, Session, border, keys};
 use super::coverage::{Coverage, SIMULATED, SNAPSHOTS};
 use super::observer::Seen;
+use super::reshaper::reshape;
 use super::route::Routes;
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
@@ -16,6 +17,7 @@ use pinion_linearizability::{Limits, Verdict, check};
 use pinion_runtime::sim::{Config, Host, Simulation, run};
 use pinion_shard::{ShardLimits, testing};
 use pinion_types::CoreId;
+use pinion_types::key::Zone;
 use pinion_workload::Random;
 use std::cell::Cell;
 use std::rc::Rc;
@@ -45,6 +47,8 @@ pub(super) struct Setting {
     pub(super) each_wish: bool,
     /// Whether a store may join while all this goes on.
     pub(super) joins: bool,
+    /// Whether regions merge, change cores, and are split by load.
+    pub(super) reshapes: bool,
 }
 
 /// Everything at once.
@@ -64,6 +68,7 @@ const ALL: Setting = Setting {
     snapshots_min: 0,
     each_wish: false,
     joins: true,
+    reshapes: true,
 };
 /// Stores of a cluster at most.
 const STORES_MAX: u64 = 5;
@@ -119,6 +124,13 @@ impl Play<'_> {
             self.setting.wishes,
         );
         callers.push(self.clients.spawn_core(core(self.setting.callers), administrator.run()));
+        if self.setting.reshapes {
+            let stores = self.cluster.stores[..self.cluster.present()].iter().map(Store::address);
+            let session = self.session.clone();
+            let ends = move || session.stopped.get();
+            let reshaper = reshape(stores.collect(), Zone::Raw, self.random.fork(), border, ends);
+            callers.push(self.clients.spawn_core(core(self.setting.callers + 3), reshaper));
+        }
         let ends = Cell::new(false);
         let trouble = |random: &mut Random, faults| Trouble {
             cluster: self.cluster,
@@ -241,6 +253,9 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     reached.add_clients(&play.session);
     reached.add_administrator(&play.done);
     reached.add_seen(&play.seen);
+    if setting.reshapes {
+        reached.add_reshapings(&cluster);
+    }
     if setting.region_split_bytes > 0 {
         reached.add("regions split because of their size", cluster.regions_split.get());
     }

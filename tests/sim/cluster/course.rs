@@ -56,6 +56,7 @@ fn play(name: &str, row: &Row) -> Coverage {
         snapshots_min: u64::from(row.snapshots),
         each_wish: true,
         joins: false,
+        reshapes: false,
     };
     seeds::play(name, FEW, MANY, |seed| play_as(&setting, seed).0)
 }

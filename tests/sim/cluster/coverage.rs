@@ -4,6 +4,8 @@
 use super::administrator::Done;
 use super::clients::Session;
 use super::observer::Seen;
+use super::reshaper::RESHAPINGS;
+use super::stores::Cluster;
 use super::trouble::{Counts, Fault};
 use pinion_engine::Statistics;
 use std::collections::BTreeMap;
@@ -57,6 +59,12 @@ impl Coverage {
         self.add("asked: peers removed", done.removed.get());
         self.add("asked: peers moved", done.moved.get());
         self.add("asked: several peers replaced at once", done.replaced.get());
+    }
+
+    pub(super) fn add_reshapings(&mut self, cluster: &Cluster<'_>) {
+        for ((what, _), count) in RESHAPINGS.iter().zip(&cluster.reshaped) {
+            self.add(*what, count.get());
+        }
     }
 
     pub(super) fn add_seen(&mut self, seen: &Seen) {

@@ -1,6 +1,8 @@
 //! Whether transactions are isolated from each other while everything goes wrong. Code that is not
 //! ours judges that, from what clients saw; but for phantoms, of which there is a test of ours.
 
+use super::coverage::Coverage;
+use super::reshaper::reshape;
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
 use crate::seeds;
@@ -42,6 +44,7 @@ struct Reached {
     hosted: u64,
     with_write_skew: u64,
     undecided: u64,
+    reshaped: Coverage,
 }
 
 impl AddAssign for Reached {
@@ -51,6 +54,7 @@ impl AddAssign for Reached {
         self.hosted += other.hosted;
         self.with_write_skew += other.with_write_skew;
         self.undecided += other.undecided;
+        self.reshaped += other.reshaped;
     }
 }
 
@@ -131,6 +135,10 @@ async fn let_loose(
             clients.spawn_core(CoreId(number), caller)
         })
         .collect();
+    let (keys, told) = (history.clone(), signals.clone());
+    let (border, ends) = (move |_: &mut Random| keys.middle(), move || told.ends.get());
+    let reshaper = reshape(stores.clone(), Zone::Transactional, random.fork(), border, ends);
+    tasks.push(clients.spawn_core(CoreId(CALLERS + 1), reshaper));
     let splits = split(stores, history.clone(), signals.clone());
     tasks.push(clients.spawn_core(CoreId(CALLERS), splits));
     let counts = Counts::default();
@@ -182,7 +190,11 @@ fn play(seed: u64) -> Reached {
             Ok(judged) => judged,
             Err(violation) => panic!("{violation}\nof this history:\n{}", transcript.lines),
         };
+        (0..STORES).for_each(|place| cluster.end_life(place));
+        let mut reshaped = Coverage::default();
+        reshaped.add_reshapings(&cluster);
         Reached {
+            reshaped,
             seeds: 1,
             committed: history.committed(),
             hosted,
@@ -203,6 +215,8 @@ fn transactions_are_isolated_in_all_kinds_of_trouble() {
         reached.with_write_skew,
         reached.undecided
     );
+    print!("{}", reached.reshaped);
+    assert!(reached.seeds < MANY || reached.reshaped.get("merges") > 0, "nothing was merged");
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     // One seed that is played again need not have it.
     assert!(reached.seeds < MANY || reached.with_write_skew > 0, "the load is too tame");

@@ -11,6 +11,7 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `merges`, `core_moves`: those two step by step; `reshaper`: asks for them in campaigns;
 //! - `shared_calls`: one call for many regions of a core;
 //! - `batching`: followers that apply many entries at once, and cleanups that share entries;
 //! - `founding`, `growth` and `split_check`: clusters that get stores, and data; `healing`: what
@@ -35,6 +36,7 @@ mod catch_up;
 mod clients;
 mod convergence;
 mod copies;
+mod core_moves;
 mod course;
 mod coverage;
 mod disks;
@@ -52,9 +54,11 @@ mod links;
 mod load;
 mod lost_majority;
 mod members;
+mod merges;
 mod observer;
 mod quiet;
 mod reads;
+mod reshaper;
 mod rolling;
 mod room;
 mod route;

@@ -216,6 +216,10 @@ impl Routes {
         if region.peers.is_empty() {
             return;
         }
+        // A region that has lost its first key to a later one was merged.
+        self.regions.retain(|_, there| {
+            !region.contains(&there.start) || there.epoch.version >= region.epoch.version
+        });
         if self.regions.get(&region.id).is_none_or(|there| there.epoch.is_stale(region.epoch)) {
             self.regions.insert(region.id, region.clone());
         }

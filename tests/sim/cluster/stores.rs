@@ -1,5 +1,6 @@
 //! The stores of a cluster and the hosts that they run on.
 
+use super::reshaper::RESHAPINGS;
 use crate::store::{Life, PORT, addresses_from, join, limits};
 use pinion_capnp::admin;
 use pinion_capnp::client::Client;
@@ -41,6 +42,8 @@ pub(super) struct Cluster<'a> {
     pub(super) gone_quiet: Cell<u64>,
     /// Calls that they have forwarded.
     pub(super) forwarded: Cell<u64>,
+    /// How often they have done each of [`RESHAPINGS`].
+    pub(super) reshaped: [Cell<u64>; RESHAPINGS.len()],
 }
 
 pub(super) struct Store {
@@ -116,6 +119,7 @@ impl<'a> Cluster<'a> {
             join_list: Vec::new(),
             regions_split: Cell::default(),
             forwarded: Cell::new(0),
+            reshaped: Default::default(),
             gone_quiet: Cell::default(),
         };
         for cores in cores {
@@ -201,6 +205,9 @@ impl<'a> Cluster<'a> {
             self.gone_quiet.update(|before| before + quiet);
             let forwarded = life.shards().iter().map(testing::calls_forwarded).sum::<u64>();
             self.forwarded.update(|before| before + forwarded);
+            for (sum, (_, count)) in self.reshaped.iter().zip(RESHAPINGS) {
+                sum.update(|before| before + life.shards().iter().map(count).sum::<u64>());
+            }
         }
     }
 

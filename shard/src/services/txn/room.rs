@@ -23,7 +23,7 @@ const SCAN_ROOM_FACTOR: usize = 8;
 const PAIR_BYTES_MAX: usize = 80 << 10;
 
 /// A read that does not know the size of its answer in advance.
-pub(super) trait Read: TxnCommand<Answer: Send> + Send {
+pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
     /// Whether the read stops as soon as its answer is too large. Then it may run in its connection
     /// although it waits for the disk.
     const STOPS_EARLY: bool = false;
@@ -71,15 +71,18 @@ impl Shard {
             let sent =
                 self.at_region(call, 0, Effect::Reads, async move |shard, header, command| {
                     let is_in_task = shard.0.core != home;
-                    let call = InRegion { header, command };
-                    if is_in_task || !call.command.needs_task() {
+                    if is_in_task || !command.needs_task() {
                         let bytes_max =
                             if is_in_task || C::STOPS_EARLY { bytes_max } else { usize::MAX };
-                        return shard.read_at_most(call, bytes_max).await.map(Started::Done);
+                        return shard
+                            .read_at_most(header, command, bytes_max)
+                            .await
+                            .map(Started::Done);
                     }
+                    let (header, command) = (header.clone(), command.clone());
                     let sent = shard.call(home, async move |shard| {
                         let _under_way = shard.0.calls_of_others.enter();
-                        shard.read_at_most(call, bytes_max).await
+                        shard.read_at_most(&header, &command, bytes_max).await
                     });
                     sent.await.map_err(NoAnswer::for_read)?.map(Started::Done)
                 });
@@ -102,13 +105,15 @@ impl Shard {
 
     async fn read_at_most<C: Read>(
         &self,
-        call: InRegion<C>,
+        header: &Header,
+        command: &C,
         bytes_max: usize,
     ) -> Result<Sent<C>, TxnRefusal> {
-        let answer = call.command.run(self, &call.header, bytes_max).await?;
+        let answer = command.run(self, header, bytes_max).await?;
         Ok(match C::answer_bytes(&answer) {
             bytes if bytes > bytes_max => {
-                Sent::TooLarge(call.command.room_after(bytes), Box::new(call))
+                let call = InRegion { header: header.clone(), command: command.clone() };
+                Sent::TooLarge(command.room_after(bytes), Box::new(call))
             }
             _ => Sent::Answer(answer),
         })

@@ -1,0 +1,151 @@
+//! Regions that change cores while they serve.
+
+use super::convergence;
+use super::observer::Seen;
+use super::stores::Cluster;
+use super::stories::FAMILY;
+use super::transactions::{Client, connect, with_client_of};
+use super::txn_steps::put;
+use crate::seeds;
+use crate::store::limits;
+use futures_util::future::{join_all, select};
+use pinion_capnp::txn::{Header, InRegion};
+use pinion_capnp::{Context, RawCall, RawReply, RawRequest};
+use pinion_client::{MoveToCore, RegionInfo, Timestamp};
+use pinion_runtime::sim::{Config, run};
+use pinion_runtime::sleep;
+use pinion_txn::Condition;
+use pinion_txn::command::AtomicWrite;
+use pinion_types::{CoreId, RegionId, StoreId};
+use std::cell::Cell;
+use std::pin::pin;
+use std::time::Duration;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+fn to_core(region: RegionId, core: u16) -> MoveToCore {
+    MoveToCore { region, core: CoreId(core), dry_run: false }
+}
+
+/// A write that succeeds only if the one before it was done, and it is not done itself.
+async fn write_next(to: &pinion_capnp::Client, of: &RegionInfo, caller: u8, number: u32) {
+    let context =
+        Context { region: of.region.id, epoch: Some(of.region.epoch), ..Context::default() };
+    let (context, value) = (Some(Box::new(context)), number.to_be_bytes().to_vec());
+    if of.region.contains(b"r") {
+        let expected = number.checked_sub(1).map(|before| before.to_be_bytes().to_vec());
+        let call = RawCall::CompareAndSwap {
+            family: FAMILY,
+            key: vec![caller],
+            expected,
+            value,
+            ttl: None,
+        };
+        let reply = to.call(&RawRequest { context, ..RawRequest::new(call) }).await.unwrap();
+        assert!(matches!(reply, RawReply::Swap { swapped: true, .. }), "{reply:?}");
+    } else {
+        let mutations = vec![put(&[vec![caller], value].concat(), Some(Condition::Absent))];
+        let command = AtomicWrite { observed_ts: Timestamp::ZERO, mutations };
+        let call = InRegion { header: Header { context, ..Header::default() }, command };
+        to.ask_txn(&call).await.unwrap().unwrap();
+    }
+}
+
+#[test]
+fn callers_without_retries_notice_no_move_and_the_leader_stays() {
+    with_client_of(limits(), async |cluster, client| {
+        for place in 1..3 {
+            let region = client.regions().await.unwrap()[place].region.id;
+            client.transfer_leader(region, StoreId(1)).await.unwrap();
+            let before = client.regions().await.unwrap().remove(place);
+            let (snapshots, ends) = (cluster.snapshots_installed(), Cell::new(false));
+            let call = async |caller| {
+                let (connection, mut number) = (cluster.client(0).await, 0);
+                while !ends.get() {
+                    write_next(&connection, &before, caller, number).await;
+                    number += 1;
+                }
+                assert!(number > 20, "{number} writes");
+            };
+            let moves = async {
+                for (store, core) in (0..20).flat_map(|round| [(1, round % 2), (2, round % 2)]) {
+                    let moved = client.move_to_core(StoreId(store), to_core(region, core)).await;
+                    assert_eq!(moved.unwrap().core, CoreId(core));
+                    sleep(SECOND / 100).await;
+                }
+                ends.set(true);
+            };
+            futures_util::join!(join_all((0..4).map(call)), moves);
+            let after = client.regions().await.unwrap().remove(place);
+            assert_eq!((after.term, after.leader), (before.term, before.leader));
+            assert_eq!(cluster.snapshots_installed(), snapshots);
+        }
+        convergence::demand(cluster, &mut Seen::default()).await;
+    });
+}
+
+#[test]
+fn a_power_cut_at_any_step_of_a_move_loses_nothing() {
+    cut_power_at_each_operation(async |client, [left, right]| {
+        client.move_to_core(StoreId(1), to_core(left, 1)).await.is_ok()
+            && client.move_to_core(StoreId(1), to_core(right, 0)).await.is_ok()
+    });
+}
+
+/// Makes a change of two regions, on cores 0 and 1 of a store, while both are written. Cuts the
+/// power at each operation of the disk in turn, until the change was done before that.
+pub(super) fn cut_power_at_each_operation(
+    change: impl AsyncFn(&Client, [RegionId; 2]) -> bool + Sync,
+) {
+    seeds::log_if_asked();
+    let play = |at: u64| {
+        run(Config::new(at), |simulation| {
+            let cluster = Cluster::start(simulation, &[2]);
+            simulation.block_on(cut_power_at(&cluster, at, &change))
+        })
+    };
+    let done_at = (0..1000).filter(|at| play(*at)).nth(10);
+    assert!(done_at.is_some_and(|at| at > 20), "the change took {done_at:?} operations");
+}
+
+async fn cut_power_at(
+    cluster: &Cluster<'_>,
+    at: u64,
+    change: &impl AsyncFn(&Client, [RegionId; 2]) -> bool,
+) -> bool {
+    let (client, host) = (connect(cluster).await, &cluster.stores[0].host);
+    let made = client.split(&[b"m".into()]).await.unwrap();
+    let both = [made[0].region.id, made[1].region.id];
+    for (core, region) in (0..).zip(both) {
+        client.move_to_core(StoreId(1), to_core(region, core)).await.unwrap();
+    }
+    sleep(2 * SECOND).await;
+    host.crash_at_io(host.io_count() + at);
+    let (written, is_done) = ([Cell::new(0), Cell::new(0)], Cell::new(false));
+    let key = |side: usize, number: u32| format!("{}{number}", ["a", "z"][side]).into_bytes();
+    let write = async |side: usize| {
+        while client.put(FAMILY, &key(side, written[side].get()), b"", None).await.is_ok() {
+            written[side].update(|count| count + 1);
+            sleep(SECOND / 500).await;
+        }
+    };
+    let changing = async { is_done.set(change(&client, both).await) };
+    let cut = async {
+        while host.is_up() {
+            sleep(SECOND / 1000).await;
+        }
+    };
+    select(pin!(async { futures_util::join!(write(0), write(1), changing) }), pin!(cut)).await;
+    cluster.end_life(0);
+    host.clear_disk_faults();
+    cluster.restart(0, u16::try_from(1 + at % 3).unwrap()).await;
+    convergence::demand(cluster, &mut Seen::default()).await;
+    let client = connect(cluster).await;
+    for (side, count) in written.iter().enumerate() {
+        for number in 0..count.get() {
+            let found = client.get(FAMILY, &key(side, number)).await.unwrap();
+            assert!(found.is_some(), "a cut at operation {at} has lost a write");
+        }
+    }
+    is_done.get()
+}
