@@ -27,6 +27,8 @@ pub(crate) struct Reclaim {
     files: BTreeSet<u64>,
     /// About how many bytes are written.
     pub(crate) output_bytes: u64,
+    /// Deleted keys are dropped. A trim alone frees nothing while another tree has the file.
+    pub(crate) drops_keys: bool,
     /// A shared table was left for a time without writes, because the tree uses much of it.
     pub(crate) has_postponed: bool,
 }
@@ -56,7 +58,7 @@ impl Reclaim {
             let surplus = (levels.tables().count() as u64).saturating_sub(FEW_TABLES);
             let surplus = surplus * (options.table_bytes / FILE_COST_SHARE);
             if pays(gone, sample.bytes + flushed) {
-                reclaim.needs_flush = true;
+                (reclaim.needs_flush, reclaim.drops_keys) = (true, true);
                 reclaim.files.extend(sample.gone(mark).flatten());
             } else if is_small(levels, options) && pays(trimmed + surplus, sample.bytes) {
                 reclaim.files.extend(levels.tables().map(|table| table.file()));

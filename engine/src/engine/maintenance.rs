@@ -199,9 +199,11 @@ impl Engine {
     }
 
     /// Whether work that can wait may write so many bytes. It must not be why writes are refused.
-    pub(super) fn can_spare(&self, bytes: u64) -> bool {
+    /// Where they are refused already, work that `drops_keys` may use half of what is left.
+    pub(super) fn can_spare(&self, bytes: u64, drops_keys: bool) -> bool {
         let available = self.available_bytes();
-        bytes <= available.checked_sub(self.reserve_bytes()).unwrap_or(available / 2)
+        let of_reserve = if drops_keys { available / 2 } else { 0 };
+        bytes <= available.checked_sub(self.reserve_bytes()).unwrap_or(of_reserve)
     }
 
     /// To be called after marks have risen ([`Tree::set_mark`](crate::tree::Tree::set_mark)):

@@ -190,8 +190,9 @@ impl Round {
     /// Returns `false` if the compactions had to give way.
     async fn compact(&self, region: &OpenRegion, reclaim: &Reclaim) -> Result<bool, Error> {
         let (engine, tree) = (&self.engine, &region.tree);
+        let has_room = engine.can_spare(reclaim.output_bytes, reclaim.drops_keys);
         // A reader's snapshot would keep what is to be dropped.
-        if !tree.snapshot_sequences().is_empty() || !engine.can_spare(reclaim.output_bytes) {
+        if !tree.snapshot_sequences().is_empty() || !has_room {
             return Ok(false);
         }
         let flushed = tree.flushed();
