@@ -38,14 +38,14 @@ impl Observer {
         let round = Round::ask(&self.cluster, &self.survey.summary).await;
         let previous = std::mem::replace(&mut self.round, round);
         let is_outdated = self.round.contradicts(&self.survey.summary);
-        let surveyed = self.survey.refresh(&self.cluster, self.keys, is_outdated).await;
+        self.survey.refresh(&self.cluster, self.keys, is_outdated).await;
         let (round, summary) = (&self.round, &self.survey.summary);
         ensure!(!round.loads.is_empty() || !round.older.is_empty(), "no store answers");
 
         let mut view = layout::view(summary, round, self.keys);
         view.cluster = format!("{:016x}", self.cluster.id());
         view.status_age_seconds = self.survey.made.elapsed().as_secs();
-        if let Err(error) = surveyed {
+        if let Some(error) = &self.survey.failure {
             view.is_well = false;
             view.notices.push(text::name(&format!("The regions are outdated: {error}.")));
         }

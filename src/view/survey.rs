@@ -21,6 +21,8 @@ const REPLICAS_PER_SECOND: u64 = 1000;
 pub(super) struct Survey {
     pub(super) summary: Summary,
     pub(super) made: Instant,
+    /// Why the last survey has failed.
+    pub(super) failure: Option<anyhow::Error>,
     /// When the last survey has ended, even if it has failed.
     tried: Instant,
     pending: Option<oneshot::Receiver<Result<Summary>>>,
@@ -28,16 +30,12 @@ pub(super) struct Survey {
 
 impl Survey {
     pub(super) async fn new(cluster: &Cluster, keys: Keys) -> Result<Self> {
-        Ok(Self { summary: ask(cluster, keys).await?, made: now(), tried: now(), pending: None })
+        let summary = ask(cluster, keys).await?;
+        Ok(Self { summary, made: now(), failure: None, tried: now(), pending: None })
     }
 
     /// Repeats the survey if it is due, or if the caller has seen that it is outdated.
-    pub(super) async fn refresh(
-        &mut self,
-        cluster: &Cluster,
-        keys: Keys,
-        is_outdated: bool,
-    ) -> Result<()> {
+    pub(super) async fn refresh(&mut self, cluster: &Cluster, keys: Keys, is_outdated: bool) {
         let replicas: usize = self.summary.regions.iter().map(|info| info.region.peers.len()).sum();
         let is_due = self.tried.elapsed().as_secs() >= replicas as u64 / REPLICAS_PER_SECOND;
         if self.pending.is_none() && (is_due || is_outdated) {
@@ -49,9 +47,11 @@ impl Survey {
             && let Some(answer) = time::timeout(WAIT_MAX, pending).await
         {
             (self.pending, self.tried) = (None, now());
-            (self.summary, self.made) = (answer??, now());
+            match answer.unwrap_or_else(|error| Err(error.into())) {
+                Ok(summary) => (self.summary, self.made, self.failure) = (summary, now(), None),
+                Err(error) => self.failure = Some(error),
+            }
         }
-        Ok(())
     }
 }
 
