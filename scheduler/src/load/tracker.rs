@@ -92,7 +92,8 @@ impl CoreWork {
     }
 
     fn each_second(&self, amount: u128) -> u64 {
-        let rate = amount * u128::from(CORE_US) / self.elapsed.as_micros().max(1);
+        let elapsed_us = self.elapsed.as_micros().max(1);
+        let rate = (amount * u128::from(CORE_US) + elapsed_us / 2) / elapsed_us;
         u64::try_from(rate).unwrap_or(u64::MAX)
     }
 }

@@ -87,7 +87,9 @@ impl ClusterView {
     /// the same while the leadership moves. A region that no store reports has little or none.
     pub fn region_load(&self, region: RegionId) -> Load {
         let peers = self.region(region).into_iter().flat_map(|report| &report.region.peers);
-        let loads = peers.filter_map(|it| self.stores.get(&it.store)?.load.regions.get(&region));
+        let stores = peers.filter_map(|peer| self.stores.get(&peer.store));
+        let loads =
+            stores.filter(|it| it.is_connected()).filter_map(|it| it.load.regions.get(&region));
         loads.fold(Load::default(), |sum, load| {
             let serving_us = sum.serving_us + load.serving_us.min(CORE_US);
             Load {
