@@ -1,7 +1,7 @@
 //! `cargo xtask bench snapshot`: how fast a new peer gets a region's data, and what callers notice
 //! of it.
 
-use super::reports;
+use super::{reports, rounds};
 use crate::server::{figure, fresh, median};
 use crate::stores::{self, Store};
 use crate::{shell, workspace};
@@ -48,6 +48,9 @@ pub(crate) struct SnapshotArguments {
     /// Folder on a real disk for the data
     #[arg(long)]
     directory: Option<PathBuf>,
+    /// Measure this `pinion` program. By default a release is built
+    #[arg(long)]
+    program: Option<PathBuf>,
 }
 
 fn peers(region: &serde_json::Value) -> usize {
@@ -68,7 +71,10 @@ struct Run<'a> {
 
 /// Two stores with the region; a third joins them.
 pub(crate) fn run(arguments: &SnapshotArguments) -> Result<()> {
-    let pinion = workspace::build_release("pinion", "pinion", &[])?;
+    let pinion = match &arguments.program {
+        Some(program) => rounds::existing(program)?,
+        None => workspace::build_release("pinion", "pinion", &[])?,
+    };
     let directory =
         arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-snapshot"));
     let run = Run { arguments, pinion: &pinion, directory: &directory };
