@@ -1,3 +1,5 @@
+//! Tests of the measurement of load, and of the splits and moves that follow from it.
+
 use super::SplitPolicy;
 use super::batches::AtomicBatches;
 use super::cores::{CoreBalancer, Move, Resident};

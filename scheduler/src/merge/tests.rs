@@ -1,3 +1,5 @@
+//! Tests of which neighbours merge, and when.
+
 use super::*;
 use crate::model::Model;
 use crate::settings::{MoreSettings, Settings};

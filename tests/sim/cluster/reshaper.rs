@@ -1,6 +1,6 @@
 //! An administrator who merges regions, splits them again, and moves replicas between cores, while
-//! a campaign's callers and faults go on. Their light load counts as heavy, so that the stores split
-//! and move regions too.
+//! a campaign's callers and faults go on. Their light load counts as heavy, so that the stores
+//! split and move regions too.
 
 use super::trouble::CORES_MAX;
 use pinion_client::{ChangeSetting, Cluster, Error, MergeRegions, MoveToCore, Options, Zone};
