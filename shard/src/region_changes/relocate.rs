@@ -158,6 +158,8 @@ impl Shard {
     /// what the peer has said stays true: it neither votes nor acknowledges entries.
     pub(crate) async fn silence(&self, peer: &Rc<Peer>) -> Result<(), ShardError> {
         peer.silence();
+        // No message or tick queues it any more, and one that has just moved in has work.
+        self.0.turns.enqueue_if_busy(peer);
         self.wait_for(peer, Peer::is_still).await
     }
 

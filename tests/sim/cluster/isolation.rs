@@ -223,6 +223,13 @@ fn transactions_are_isolated_in_all_kinds_of_trouble() {
     assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
 }
 
+/// In this seed an empty peer that knows its leader moves to the core that applies its split.
+#[test]
+fn a_split_takes_over_an_empty_peer_that_has_just_moved_in() {
+    seeds::log_if_asked();
+    assert!(play(137).committed > 0);
+}
+
 /// Keys that are there at any moment.
 const TENANTS: usize = 10;
 
