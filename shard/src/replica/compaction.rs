@@ -108,15 +108,19 @@ impl Peer {
     }
 
     /// The lowest index that all receivers of the latest snapshot have, or will have when it has
-    /// arrived. No bound if the log does not follow the snapshot, or if `may_wait` refuses a
-    /// snapshot of this size.
+    /// arrived. A receiver that the log no longer reaches does not count. No bound if `may_wait`
+    /// refuses a snapshot of this size.
     fn filled_through(&self, first_index: LogIndex, may_wait: impl Fn(u64) -> bool) -> LogIndex {
         let everything = LogIndex(u64::MAX);
         match self.snapshots.latest() {
-            Some((index, bytes, receivers)) if index.next() >= first_index && may_wait(bytes) => {
+            Some((index, bytes, receivers)) if may_wait(bytes) => {
                 let filled = |peer| self.matched(peer).max(index);
                 match receivers {
-                    Some(receivers) => receivers.iter().map(|receiver| filled(receiver.peer)).min(),
+                    Some(receivers) => {
+                        let filled = receivers.iter().map(|receiver| filled(receiver.peer));
+                        filled.filter(|through| through.next() >= first_index).min()
+                    }
+                    None if index.next() < first_index => None,
                     // The snapshot was not sent yet. It is meant for one of the members that are
                     // behind it.
                     None => self.region.borrow().peers.iter().map(|member| filled(member.id)).min(),

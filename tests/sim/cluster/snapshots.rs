@@ -167,6 +167,40 @@ fn a_new_peer_is_filled_while_more_is_written_than_the_log_may_keep_for_it() {
 }
 
 #[test]
+fn a_peer_that_catches_up_in_steps_needs_one_snapshot() {
+    let limits = ShardLimits {
+        replicas: 0,
+        snapshot_bytes_per_second: 4 * SLOW_BYTES_PER_SECOND,
+        log_bytes_max: SHORT_LOG_BYTES,
+        log_entries_max: 10_000,
+        ..limits()
+    };
+    tell_with(1..2, limits, async |story| {
+        let new = 4;
+        story.lead_from(0).await;
+        story.remove(new).await;
+        story.fill(1200).await;
+        let shards = story.cluster.stores[new].shards();
+        let installed = || -> u64 {
+            shards.iter().map(|shard| shard.engine().statistics().snapshots_installed).sum()
+        };
+        let before = installed();
+        story.change(new, PeerChangeKind::AddLearner).await;
+        story.wait_for("a snapshot", || (story.snapshots_on(0) > 0).then_some(())).await;
+        for _ in 0..140 {
+            story.put(b"k0", &noise(15 << 10)).await;
+        }
+        assert_eq!(installed(), before, "the log was to grow during the transfer");
+        story.wait_for("its end", || (installed() > before).then_some(())).await;
+        for _ in 0..200 {
+            story.put(b"k0", b"").await;
+        }
+        story.demand_no_snapshots_on(0).await;
+        assert_eq!(installed(), before + 1);
+    });
+}
+
+#[test]
 fn a_log_stays_within_four_times_its_bytes_for_a_slow_peer() {
     tell_of_short_log(async |story| {
         let slow = 4;
