@@ -125,6 +125,7 @@ impl Bench {
             Self::Etcd(etcd) => etcd.program.found(),
             Self::Postgres(postgres) => postgres.program.found(),
             Self::Txn(txn) => txn.program.found(),
+            Self::Snapshot(snapshot) => snapshot.program.as_deref(),
             _ => None,
         }
     }

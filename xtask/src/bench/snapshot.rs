@@ -50,7 +50,7 @@ pub(crate) struct SnapshotArguments {
     directory: Option<PathBuf>,
     /// Measure this `pinion` program. By default a release is built
     #[arg(long)]
-    program: Option<PathBuf>,
+    pub(super) program: Option<PathBuf>,
 }
 
 fn peers(region: &serde_json::Value) -> usize {
