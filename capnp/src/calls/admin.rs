@@ -103,7 +103,7 @@ interface! {
         /// Refuses what the change itself would be refused for, and changes nothing. About how many
         /// regions would move because of it.
         @22 check_change(CheckChange);
-        /// What the store's cores and replicas do. Each store answers for itself.
+        /// A store reports the load of its own cores and replicas.
         @23 load(AskLoad);
         /// Sets the options of a rule, if one is named. Those of all rules.
         @24 rule_options(RuleOptions);

@@ -16,7 +16,7 @@ use std::collections::BTreeSet;
 const FEW_TABLES: u64 = 8;
 const FILE_COST_SHARE: u64 = 1024;
 
-/// What is worth doing to free room in a tree.
+/// The flush and the compactions that free enough room in a tree to pay.
 #[derive(Default)]
 pub(crate) struct Reclaim {
     /// The memtables have to be flushed first.

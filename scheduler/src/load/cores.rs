@@ -283,7 +283,7 @@ impl Layout<'_> {
                 && !Measure::ALL[..own.min(2)].iter().any(|earlier| upsets(item, *earlier))
                 && !(measure == Measure::Regions && item.resident.is_leader && has_one_leader)
         };
-        // Where regions count alike, each should carry its share of the difference in data.
+        // Regions that count alike should each carry their share of the difference in data.
         let bytes = gaps[Measure::Bytes as usize] / gap;
         let misfit = |(_, item): &(usize, &Item)| {
             let Resident { region, bytes: size, is_leader, .. } = item.resident;

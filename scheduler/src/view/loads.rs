@@ -21,9 +21,9 @@ pub(crate) struct StoreLoad {
     /// `None` if the store is of a version that reports no load.
     reported_us: Option<u64>,
     pub(crate) regions: BTreeMap<RegionId, Load>,
-    /// What running operators will bring or take away.
+    /// The load that running operators will bring or take away.
     booked: BTreeMap<RegionId, i64>,
-    /// What ended operators have brought or taken away, and the reports do not show yet.
+    /// Ended operators have moved this load, but the reports do not show it yet.
     fading_us: i64,
     reports_over: u32,
 }

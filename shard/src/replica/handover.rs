@@ -1,4 +1,4 @@
-//! What a peer keeps only in memory and takes along to another core, so that the other members
+//! A peer takes the state in its memory along to another core, so that the other members
 //! notice no more than a pause.
 //!
 //! The leader's clock and latches for transactions stay behind. The new peer begins them as a new
