@@ -12,7 +12,7 @@ use pinion_runtime::{Instant, boxed};
 use pinion_txn::Key;
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 /// Calls of one read under way at most.
@@ -46,7 +46,8 @@ pub struct TxnScan {
 /// The state of all transactional keys at one timestamp.
 pub struct Snapshot {
     cluster: Cluster,
-    read_ts: Timestamp,
+    /// A transaction moves it forward when it locks a key that has changed.
+    pub(super) read_ts: Cell<Timestamp>,
     /// How long a read may take, where there is no `deadline`.
     timeout: Duration,
     /// When all reads must have ended.
@@ -86,6 +87,7 @@ impl Snapshot {
         // Later writes of this client commit above the snapshot, even if it has not been read yet.
         cluster.known.clocks.observe(read_ts);
         let (timeout, lock_wait) = (options.timeout, options.lock_wait);
+        let read_ts = Cell::new(read_ts);
         Self { cluster, read_ts, timeout, deadline: None, lock_wait, known: RefCell::default() }
     }
 
@@ -109,7 +111,7 @@ impl Snapshot {
 
     /// The snapshot's timestamp.
     pub fn read_ts(&self) -> Timestamp {
-        self.read_ts
+        self.read_ts.get()
     }
 
     /// A key's value.
@@ -123,7 +125,7 @@ impl Snapshot {
         let cached = self.cluster.known.cache.borrow().find(key.stored());
         let shared = match &cached {
             Some(entry) => {
-                self.cluster.get_shared(entry, (key.clone(), self.read_ts), &retry).await
+                self.cluster.get_shared(entry, (key.clone(), self.read_ts()), &retry).await
             }
             None => Ok(None),
         };
@@ -146,7 +148,7 @@ impl Snapshot {
         loop {
             let answer = match self.cluster.locate(key.stored()).await {
                 Ok(entry) => {
-                    let get = GetKeys { keys: vec![key.clone()], read_ts: Some(self.read_ts) };
+                    let get = GetKeys { keys: vec![key.clone()], read_ts: Some(self.read_ts()) };
                     let header = self.header(&entry, &retry);
                     self.cluster.try_txn(&entry, &retry, header, get).await
                 }
@@ -183,7 +185,7 @@ impl Snapshot {
             keys.iter().enumerate().map(|(place, key)| (place, Key::new(key))).collect();
         if keys.len() <= CALLS_MAX * KEYS_AT_ONCE {
             let mut shared =
-                self.cluster.get_by_core(&left, self.read_ts, &retry).await.into_iter();
+                self.cluster.get_by_core(&left, self.read_ts(), &retry).await.into_iter();
             left.retain(|(place, _)| {
                 let Some(version) = shared.next().flatten() else { return true };
                 found[*place] = version;
@@ -207,7 +209,7 @@ impl Snapshot {
             });
             let calls = parts.map(|(entry, part)| {
                 let keys = part.iter().map(|(_, key)| key.clone()).collect();
-                let get = GetKeys { keys, read_ts: Some(self.read_ts) };
+                let get = GetKeys { keys, read_ts: Some(self.read_ts()) };
                 let header = self.header(&entry, &retry);
                 // Each call judges by itself how long its answer takes.
                 let retry = retry.clone();
@@ -251,11 +253,11 @@ impl Snapshot {
         retry: &mut Retry,
     ) -> Result<(), Error> {
         let TxnRefusal::Locked(lock) = refusal else { return Err(Error::from_txn(refusal)) };
-        let fate = self.cluster.get_past(&lock, Some(self.read_ts), retry).await?;
+        let fate = self.cluster.get_past(&lock, Some(self.read_ts()), retry).await?;
         self.known.borrow_mut().add(lock.start_ts, fate);
         match fate {
             // Its commit is above the snapshot, or known.
-            Fate::NotUntil(ts) if ts < self.read_ts => self.cluster.wait_for(&lock, retry).await,
+            Fate::NotUntil(ts) if ts < self.read_ts() => self.cluster.wait_for(&lock, retry).await,
             _ => Ok(()),
         }
     }
