@@ -21,6 +21,7 @@ mod many;
 mod node;
 mod tombstones;
 
+pub(crate) use self::arena::WritePosition;
 pub(crate) use self::iterator::MemtableIterator;
 pub(crate) use self::many::{GROUP, Newest};
 pub(crate) use self::node::Access;
@@ -143,6 +144,18 @@ impl Memtable {
     pub(crate) fn key_at(&self, offset: u64) -> Option<Vec<u8>> {
         let content = self.content.borrow();
         content.arena.entry_at(usize::try_from(offset).ok()?).map(|entry| entry.key.to_vec())
+    }
+
+    /// Where the next entry goes.
+    pub(crate) fn write_position(&self) -> WritePosition {
+        self.content.borrow().arena.write_position()
+    }
+
+    /// Gives `take` the tree key of each put that was written from `position` on.
+    pub(crate) fn puts_since(&self, position: WritePosition, take: impl FnMut(&[u8])) {
+        let content = self.content.borrow();
+        let entries = content.arena.entries_since(position);
+        entries.filter(|entry| entry.kind == EntryKind::Put).map(|entry| entry.key).for_each(take);
     }
 
     /// Bytes taken from the allocator.

@@ -22,6 +22,7 @@
 
 mod files;
 mod flush;
+mod gaps;
 mod garbage;
 mod iterator;
 mod many;
@@ -46,6 +47,7 @@ pub use self::space::TreeSize;
 
 pub(crate) use self::files::Files;
 use self::flush::Flushed;
+use self::gaps::{Finder, Gaps};
 pub(crate) use self::merging::Merging;
 use self::row_owners::RowOwners;
 pub(crate) use self::source::{Source, TablesSource};
@@ -113,6 +115,7 @@ pub(crate) struct Inner {
     pub(crate) files: Rc<Files>,
     view: RefCell<Rc<View>>,
     pub(crate) row_owners: RowOwners,
+    gaps: Gaps,
     /// What the manifest says.
     state: RefCell<TreeState>,
     /// How many snapshots there are at each sequence.
@@ -201,6 +204,7 @@ impl Tree {
             files,
             view: RefCell::new(Rc::new(view)),
             row_owners: RowOwners::default(),
+            gaps: Gaps::default(),
             state: RefCell::new(state),
             snapshots: RefCell::default(),
             committing: Rc::default(),
@@ -222,6 +226,7 @@ impl Tree {
     pub fn write<'a>(&self, batch: impl Into<BatchView<'a>>, applied: (LogIndex, Term)) {
         let batch = batch.into();
         self.0.row_owners.invalidate(batch, &self.0.env.cache);
+        self.0.gaps.note_batch(batch);
         if !batch.is_empty() {
             self.outdate_waste();
         }
@@ -309,7 +314,8 @@ impl Tree {
     }
 
     /// An iterator over the keys of a family in `[start, end)`, stored keys, as they are now. An
-    /// empty `end` is the family's end.
+    /// empty `end` is the family's end. It may leave out values that are
+    /// [absent](CompactionFilter::absent_from) at the present mark.
     #[expect(clippy::iter_not_returning_iterator, reason = "its steps may wait")]
     pub fn iter(
         &self,
@@ -318,7 +324,8 @@ impl Tree {
         end: &[u8],
         options: IterOptions,
     ) -> TreeIterator {
-        TreeIterator::new(self.view(), family, start, end, self.last_sequence(), options)
+        let (at, finder) = (self.last_sequence(), Finder::new(self, family));
+        TreeIterator::new(self.view(), family, start..end, at, options, finder)
     }
 
     /// The tree as it is now, for as long as the snapshot is kept. It keeps old versions from being
@@ -421,6 +428,7 @@ impl Tree {
         self.set_view(View { active, rotated: Vec::new(), version });
         *self.0.state.borrow_mut() = state;
         self.0.estimated.is_far_off.set(true);
+        self.0.gaps.clear();
         for family in ColumnFamily::ALL {
             self.0.row_owners.invalidate_family(family);
         }

@@ -33,6 +33,13 @@ const CHUNKS_MAX: usize = 1 << (u32::BITS - UNITS_BITS);
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Position(pub(super) u32);
 
+/// The end of an arena's entries at some moment.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WritePosition {
+    chunk: usize,
+    offset: usize,
+}
+
 /// Bytes that an arena takes at most: what positions can name.
 pub(super) const ARENA_BYTES_MAX: usize = CHUNKS_MAX * CHUNK_BYTES;
 
@@ -67,6 +74,24 @@ impl Arena {
                 return Some(entry);
             }
         }
+    }
+
+    pub(super) fn write_position(&self) -> WritePosition {
+        let offset = self.chunks.last().map_or(0, Vec::len);
+        WritePosition { chunk: self.chunks.len().saturating_sub(1), offset }
+    }
+
+    /// The entries that were pushed from `from` on, in that order.
+    pub(super) fn entries_since(&self, from: WritePosition) -> impl Iterator<Item = EntryRef<'_>> {
+        let WritePosition { mut chunk, mut offset } = from;
+        std::iter::from_fn(move || {
+            while offset == self.chunks.get(chunk)?.len() {
+                (chunk, offset) = (chunk + 1, 0);
+            }
+            let entry = self.entry(position(chunk, offset));
+            offset += Self::entry_len(entry.key, entry.value);
+            Some(entry)
+        })
     }
 
     /// Bytes that an entry takes.

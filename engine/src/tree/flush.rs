@@ -62,6 +62,7 @@ impl Tree {
     }
 
     async fn flush_memtables(&self, flushed: &Flushed) -> Result<(), Error> {
+        self.0.gaps.forget_unused();
         let mut added = Vec::new();
         let mut files = Vec::new();
         for family in ColumnFamily::ALL {

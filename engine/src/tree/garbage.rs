@@ -39,6 +39,13 @@ pub trait CompactionFilter {
         None
     }
 
+    /// The mark from which on every scan treats this value of a stored key as no value; `None` if
+    /// that never comes. From that [applied mark](Marks::applied) on, iterators may leave it out.
+    fn absent_from(&self, family: ColumnFamily, key: &[u8], value: &[u8]) -> Option<u64> {
+        let _ = (family, key, value);
+        None
+    }
+
     /// Whether a put around this stored key may stand for a deletion, which
     /// [`garbage_from`](Self::garbage_from) knows. Then a tree without tombstones has room to free.
     fn deletes_by_put(&self, key: &[u8]) -> bool {

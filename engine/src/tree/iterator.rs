@@ -8,10 +8,11 @@
 //! source. Backward, a key's versions come oldest first, so that the newest visible one is kept in
 //! a buffer until the key changes; the merge then stands at the key before.
 //!
-//! Cost: a step is one step of the merge; nothing is allocated. Many hidden versions of one key, or
-//! many entries in a deleted range, are passed by a search instead of step by step.
+//! Cost: a step is one step of the merge; nothing is allocated for it. Many hidden versions of one
+//! key, many entries in a deleted range, and [gaps](super::gaps) are passed by a search.
 
 use super::View;
+use super::gaps::{Finder, Gap};
 use super::merging::Merging;
 use super::source::{Direction, MemtableSource, Source, TablesSource};
 use crate::Error;
@@ -19,6 +20,7 @@ use crate::memtable::TombstoneSet;
 use crate::table::{EntryKind, ReadOptions};
 use pinion_runtime::{should_yield, yield_now};
 use pinion_types::ColumnFamily;
+use std::ops::Range;
 use std::rc::Rc;
 
 /// Hidden entries in a row after which a search is cheaper than going on by steps.
@@ -48,6 +50,9 @@ pub struct TreeIterator {
     lower: Vec<u8>,
     upper: Vec<u8>,
     tombstones: Option<Cover>,
+    finder: Finder,
+    /// The gap that [`Todo::PassGap`] passes.
+    gap: Option<Rc<Gap>>,
     state: State,
     /// Forward: the last key that was looked at, whose other versions are passed. Backward: the key
     /// that is given.
@@ -60,6 +65,8 @@ pub struct TreeIterator {
     newest: Option<(EntryKind, u64)>,
     /// Hidden entries since the last that was given, or since the last search.
     hidden: u32,
+    /// Backward: the versions of `key` that were stepped over.
+    versions: u32,
     /// Entries that may still be looked at.
     entries_left: u64,
     /// The tree key that was next when none were left.
@@ -88,6 +95,10 @@ enum Todo {
     /// All entries of sources with nothing newer than this, up to the end of the deleted range at
     /// hand, are done with.
     PassDeleted(u64),
+    /// All entries of the gap at hand are done with.
+    PassGap,
+    /// Backward: of the remaining versions of `key`, only the newest visible one counts.
+    TakeNewest,
 }
 
 /// Range tombstones, and what they say around the last key that was asked for.
@@ -100,6 +111,11 @@ struct Cover {
 }
 
 impl Cover {
+    /// `None` if there are no tombstones.
+    fn of(set: TombstoneSet) -> Option<Self> {
+        (!set.is_empty()).then_some(Self { set, sequence: 0, start: None, end: None, known: false })
+    }
+
     /// The newest visible tombstone over `key`; 0 for none.
     fn newest_over(&mut self, key: &[u8]) -> u64 {
         let holds = self.known
@@ -117,14 +133,14 @@ impl Cover {
 }
 
 impl TreeIterator {
-    /// `start` and `end` are stored keys; an empty `end` is the family's end.
+    /// The range has stored keys; an empty `end` is the family's end.
     pub(super) fn new(
         view: Rc<View>,
         family: ColumnFamily,
-        start: &[u8],
-        end: &[u8],
+        Range { start, end }: Range<&[u8]>,
         at: u64,
         options: IterOptions,
+        finder: Finder,
     ) -> Self {
         let byte = family.as_byte();
         let lower = [&[byte], start].concat();
@@ -170,26 +186,22 @@ impl TreeIterator {
                 parts.add(Source::Tables(Box::new(source)), first, last);
             }
         }
-        let tombstones = (!collected.is_empty()).then_some(Cover {
-            set: collected,
-            sequence: 0,
-            start: None,
-            end: None,
-            known: false,
-        });
         Self {
             merging: Merging::new(parts.sources, &parts.smallest, &parts.largest),
             view,
             at,
             lower,
             upper,
-            tombstones,
+            tombstones: Cover::of(collected),
+            finder,
+            gap: None,
             state: State::Nowhere,
             key: Vec::new(),
             value: Vec::new(),
             key_is_known: false,
             newest: None,
             hidden: 0,
+            versions: 0,
             entries_left: options.entries_max.unwrap_or(u64::MAX),
             stopped_at: None,
             todo: Todo::Nothing,
@@ -346,6 +358,7 @@ impl TreeIterator {
         self.key_is_known = false;
         self.newest = None;
         self.hidden = 0;
+        self.finder.end_run();
     }
 
     /// Leaves the key that the iterator stands at.
@@ -378,6 +391,8 @@ impl TreeIterator {
                 Todo::Step => self.merging.step().await,
                 Todo::PassVersions(sequence) => self.merging.seek(&self.key, sequence).await,
                 Todo::PassDeleted(sequence) => self.pass_deleted(sequence).await,
+                Todo::PassGap => self.pass_gap().await,
+                Todo::TakeNewest => self.take_newest().await,
             };
             done.inspect_err(|_| self.state = State::Nowhere)?;
             self.todo = Todo::Nothing;
@@ -392,6 +407,23 @@ impl TreeIterator {
         };
         let border = border.as_deref().expect("a deleted range has ends");
         self.merging.skip_deleted(border, sequence).await
+    }
+
+    async fn pass_gap(&mut self) -> Result<(), Error> {
+        let gap = self.gap.as_ref().expect("a gap was found");
+        match self.merging.direction() {
+            Direction::Forward => self.merging.seek(&gap.end, u64::MAX).await,
+            Direction::Backward => self.merging.seek_before(&gap.start).await,
+        }
+    }
+
+    async fn take_newest(&mut self) -> Result<(), Error> {
+        self.merging.seek(&self.key, self.at).await?;
+        if let Some(entry) = self.merging.entry().filter(|entry| entry.key == self.key) {
+            self.newest = Some((entry.kind, entry.sequence));
+            entry.value.clone_into(&mut self.value);
+        }
+        self.merging.seek_before(&self.key).await
     }
 
     #[inline]
@@ -439,12 +471,21 @@ impl TreeIterator {
                 Some(cover) => cover.newest_over(entry.key),
                 None => 0,
             };
-            if entry.sequence <= self.at && entry.kind == EntryKind::Put && entry.sequence > deleted
-            {
+            let (is_newer, is_deleted) = (entry.sequence > self.at, entry.sequence < deleted);
+            let has_value = !is_newer && entry.kind == EntryKind::Put && entry.sequence > deleted;
+            let gap = match (has_value, is_newer) {
+                (true, _) => self.finder.meet_value(entry.key, entry.value, Direction::Forward),
+                (false, false) => self.finder.meet_deleted(entry.key, Direction::Forward),
+                (false, true) => None,
+            };
+            if gap.is_some() {
+                (self.gap, self.todo) = (gap, Todo::PassGap);
+                return None;
+            }
+            if has_value {
                 self.state = State::At(Direction::Forward);
                 return Some(true);
             }
-            let (is_newer, is_deleted) = (entry.sequence > self.at, entry.sequence < deleted);
             self.key.clear();
             self.key.extend_from_slice(entry.key);
             self.key_is_known = !is_newer;
@@ -471,8 +512,18 @@ impl TreeIterator {
                     Some(cover) => cover.newest_over(&self.key),
                     None => 0,
                 };
+                let has_value =
+                    matches!(newest, Some((EntryKind::Put, newest)) if newest > deleted);
+                let gap = match has_value {
+                    true => self.finder.meet_value(&self.key, &self.value, Direction::Backward),
+                    false => self.finder.meet_deleted(&self.key, Direction::Backward),
+                };
+                if gap.is_some() {
+                    (self.gap, self.todo) = (gap, Todo::PassGap);
+                    return None;
+                }
                 match newest {
-                    Some((EntryKind::Put, sequence)) if sequence > deleted => {
+                    _ if has_value => {
                         self.state = State::At(Direction::Backward);
                         return Some(true);
                     }
@@ -497,7 +548,7 @@ impl TreeIterator {
                     self.state = State::Nowhere;
                     return Some(false);
                 }
-                self.key_is_known = true;
+                (self.key_is_known, self.versions) = (true, 0);
                 self.key.clear();
                 self.key.extend_from_slice(entry.key);
             }
@@ -508,7 +559,7 @@ impl TreeIterator {
                 self.value.clear();
                 self.value.extend_from_slice(entry.value);
             }
-            self.todo = Todo::Step;
+            self.todo = hide(&mut self.versions, Todo::TakeNewest);
         }
         None
     }

@@ -16,6 +16,7 @@ impl Tree {
         let view = self.view();
         let version = Rc::new(view.version.with(&[], added));
         self.set_view(View { active: view.active.clone(), rotated: view.rotated.clone(), version });
+        self.0.gaps.clear();
         self.install(state).await?;
         self.look_for_damage();
         Ok(())

@@ -1,6 +1,6 @@
 //! A tree as it was at one moment.
 
-use super::{IterOptions, Tree, TreeIterator};
+use super::{Finder, IterOptions, Tree, TreeIterator};
 use crate::Error;
 use crate::table::Value;
 use pinion_types::ColumnFamily;
@@ -43,7 +43,8 @@ impl TreeSnapshot {
         end: &[u8],
         options: IterOptions,
     ) -> TreeIterator {
-        TreeIterator::new(self.tree.view(), family, start, end, self.at, options)
+        let finder = Finder::disabled(family);
+        TreeIterator::new(self.tree.view(), family, start..end, self.at, options, finder)
     }
 }
 

@@ -1,6 +1,7 @@
 //! Trees against a model in memory, and what a tree promises one by one.
 
 mod faults;
+mod gaps;
 mod many;
 mod model;
 mod promises;

@@ -4,7 +4,8 @@
 //! The mark of a region's tree says up to when. In a raw region it is the region's stamp: entries
 //! with conditions are applied again after a crash and must find the same values, so only the mark
 //! of what is flushed counts. In a transactional region it is the GC safe point. Its entries have
-//! no conditions, so the present mark counts.
+//! no conditions, so the present mark counts. Scans are never applied again, so in both kinds of
+//! region they may pass what is gone at the present mark.
 
 use super::value;
 use pinion_engine::tree::{CompactionFilter, Marks, Verdict};
@@ -36,6 +37,14 @@ impl CompactionFilter for GarbageFilter {
         }
         let opened = is_of(Zone::Raw, key).then(|| value::open(value)).flatten();
         opened.and_then(|opened| opened.expiry_ms)
+    }
+
+    fn absent_from(&self, family: ColumnFamily, key: &[u8], value: &[u8]) -> Option<u64> {
+        if is_of(Zone::Transactional, key) {
+            let (from, how) = garbage::end_of_life(family, key, value)?;
+            return (how == garbage::Verdict::Delete).then_some(from.0);
+        }
+        self.garbage_from(family, key, value)
     }
 
     fn deletes_by_put(&self, key: &[u8]) -> bool {

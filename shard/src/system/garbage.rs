@@ -72,22 +72,23 @@ impl Shard {
 
     /// Removes expired values from regions that nobody writes to. Compaction judges them by the
     /// stamp of the last entry that is in tables. So the leader proposes an entry that changes
-    /// nothing, and each replica flushes.
+    /// nothing, and each replica flushes. Scans pass expired values as soon as it is applied.
     async fn collect_expired(&self) {
         for peer in self.peers() {
             let tree = peer.tree();
-            let Some(due) = tree.next_garbage() else { continue };
-            if is_transactional(&peer.region()) || tree.marks().flushed >= due {
+            if is_transactional(&peer.region()) {
                 continue;
             }
-            if tree.mark() < due
+            let due = tree.next_garbage().filter(|due| tree.marks().flushed < *due);
+            let awaited = due.filter(|due| tree.mark() < *due).into_iter();
+            if let Some(awaited) = awaited.chain(tree.take_awaited_mark()).min()
                 && peer.serves()
-                && peer.stamp_ms() >= due
+                && peer.stamp_ms() >= awaited
                 && let Err(refusal) = self.wait_for_entries(&peer).await
             {
                 log::debug!("region {}: expired values stay for now: {refusal}", peer.id());
             }
-            if tree.mark() >= due
+            if due.is_some_and(|due| tree.mark() >= due)
                 && let Err(error) = self.0.engine.flush_region(peer.id()).await
             {
                 log::debug!("region {}: expired values stay for now: {error}", peer.id());

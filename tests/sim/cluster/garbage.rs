@@ -2,6 +2,7 @@
 //! read them.
 
 mod clocks;
+mod queues;
 
 use super::stores::{Cluster, Store};
 use super::transactions::{Client, begin, read, with_client_of};

@@ -41,6 +41,7 @@ struct Seen {
     reopens: u64,
     range_deletes: u64,
     levels_max: usize,
+    steps_with_gaps: u64,
 }
 
 struct Run {
@@ -355,6 +356,7 @@ impl Run {
             _ => {}
         }
         self.check_many_gets();
+        self.seen.steps_with_gaps += u64::from(self.fixture.tree.0.gaps.count() > 0);
         let shape = self.fixture.shape();
         self.seen.levels_max =
             self.seen.levels_max.max(shape.iter().filter(|tables| **tables > 0).count());
@@ -403,6 +405,7 @@ fn a_tree_is_what_a_map_is() {
         seen.steps += one.steps;
         seen.reopens += one.reopens;
         seen.range_deletes += one.range_deletes;
+        seen.steps_with_gaps += one.steps_with_gaps;
         seen.levels_max = seen.levels_max.max(one.levels_max);
     }
     assert!(seen.flushes > 100 && seen.compactions > 20 && seen.steps > 20, "there was work to do");
@@ -410,4 +413,5 @@ fn a_tree_is_what_a_map_is() {
         seen.reopens > 10 && seen.range_deletes > 100 && seen.levels_max > 3,
         "everything happened"
     );
+    assert!(seen.steps_with_gaps > 100, "{} steps had gaps", seen.steps_with_gaps);
 }

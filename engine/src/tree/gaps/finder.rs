@@ -1,0 +1,187 @@
+//! An iterator's part in the gaps: it passes the known ones, and reports new ones when it ends.
+
+use super::{Gap, List};
+use crate::memtable::{Memtable, WritePosition};
+use crate::tree::source::Direction;
+use crate::tree::{CompactionFilter, Inner, Tree};
+use pinion_types::ColumnFamily;
+use std::rc::{Rc, Weak};
+
+/// Steps over deleted keys in a row from which on they are a gap. Fewer cost less than a search.
+const RUN_STEPS_MIN: u64 = 32;
+/// Passing a gap counts as so many steps, so that two gaps in a row become one.
+const GAP_STEPS: u64 = RUN_STEPS_MIN / 2;
+/// Outside of a run, the filter is asked about one value in so many.
+const ASK_EVERY: u32 = 16;
+/// Gaps that one iterator reports.
+const FOUND_MAX: usize = 256;
+/// A report has to look at the writes since the iterator began. It looks at so many for each step
+/// that it saves, or is left out.
+const WRITES_PER_STEP_MAX: u64 = 4;
+
+/// Follows the keys that an iterator meets.
+pub(in crate::tree) struct Finder {
+    /// Leads nowhere for the iterator of a snapshot, which neither uses gaps nor reports any.
+    tree: Weak<Inner>,
+    family: ColumnFamily,
+    filter: Option<Rc<dyn CompactionFilter>>,
+    /// The gaps, the mark, the last sequence and the active memtable when the iterator began.
+    known: Option<Rc<List>>,
+    mark: u64,
+    sequence: u64,
+    memtable: Option<(Rc<Memtable>, WritePosition)>,
+    run: Run,
+    /// Values that pass before the filter is asked again.
+    unasked: u32,
+    /// Whether the filter was asked before.
+    has_asked: bool,
+    awaited_mark: Option<u64>,
+    found: Vec<(Vec<u8>, Vec<u8>)>,
+    found_steps: u64,
+}
+
+/// Deleted keys in a row: the tree keys `[start, end)`, if there are steps.
+#[derive(Default)]
+struct Run {
+    steps: u64,
+    start: Vec<u8>,
+    end: Vec<u8>,
+}
+
+impl Finder {
+    /// For an iterator over the tree as it is now.
+    pub(in crate::tree) fn new(tree: &Tree, family: ColumnFamily) -> Self {
+        let active = tree.0.view.borrow().active.clone();
+        let position = active.write_position();
+        let mut finder = Self::disabled(family);
+        finder.tree = Rc::downgrade(&tree.0);
+        finder.filter.clone_from(&tree.0.env.filter);
+        finder.known = Some(tree.0.gaps.list.borrow().clone());
+        (finder.mark, finder.sequence) = (tree.mark(), active.last_sequence());
+        finder.memtable = Some((active, position));
+        finder
+    }
+
+    /// For an iterator over an earlier state, in which a gap may have values.
+    pub(in crate::tree) fn disabled(family: ColumnFamily) -> Self {
+        Self {
+            tree: Weak::new(),
+            family,
+            filter: None,
+            known: None,
+            mark: 0,
+            sequence: 0,
+            memtable: None,
+            run: Run::default(),
+            unasked: 0,
+            has_asked: false,
+            awaited_mark: None,
+            found: Vec::new(),
+            found_steps: 0,
+        }
+    }
+
+    /// Notes that the next key has a value. Returns the gap to pass instead of giving that value.
+    #[inline]
+    pub(in crate::tree) fn meet_value(
+        &mut self,
+        key: &[u8],
+        value: &[u8],
+        direction: Direction,
+    ) -> Option<Rc<Gap>> {
+        if self.run.steps == 0 && self.unasked > 0 {
+            self.unasked -= 1;
+            return None;
+        }
+        if self.is_absent(key, value) {
+            return self.meet_deleted(key, direction);
+        }
+        self.end_run();
+        self.unasked = ASK_EVERY - 1;
+        None
+    }
+
+    /// Notes that the next key has no value. Returns the gap to pass, if the key lies in one.
+    pub(in crate::tree) fn meet_deleted(
+        &mut self,
+        key: &[u8],
+        direction: Direction,
+    ) -> Option<Rc<Gap>> {
+        let known = self.known.as_ref()?;
+        let gap = known.find(key[0], &key[1..]).map(|index| known.gaps[index].clone());
+        match &gap {
+            Some(gap) => {
+                gap.is_used.set(true);
+                self.run.extend(&gap.start, [&gap.end, &[]], direction, GAP_STEPS);
+            }
+            None => self.run.extend(key, [key, &[0]], direction, 1),
+        }
+        gap
+    }
+
+    /// Notes that the next key does not follow the last one, or has a value.
+    pub(in crate::tree) fn end_run(&mut self) {
+        let steps = std::mem::take(&mut self.run.steps);
+        if steps >= RUN_STEPS_MIN && self.found.len() < FOUND_MAX {
+            self.found.push((self.run.start.clone(), self.run.end.clone()));
+            self.found_steps += steps;
+        }
+    }
+
+    /// Whether scans ignore this value of a tree key.
+    fn is_absent(&mut self, key: &[u8], value: &[u8]) -> bool {
+        let is_long = std::mem::replace(&mut self.has_asked, true);
+        let Some(filter) = &self.filter else { return false };
+        let Some(from) = filter.absent_from(self.family, &key[1..], value) else { return false };
+        if is_long && from > self.mark {
+            self.awaited_mark = Some(from.min(self.awaited_mark.unwrap_or(u64::MAX)));
+        }
+        from <= self.mark
+    }
+
+    /// Gives the tree the gaps that were found, less the keys that were put since.
+    fn report(&mut self, tree: &Inner) {
+        let gaps = &tree.gaps;
+        gaps.awaited_mark.update(|mark| mark.into_iter().chain(self.awaited_mark).min());
+        let Some((memtable, position)) = &self.memtable else { return };
+        let writes = memtable.last_sequence() - self.sequence;
+        // Another memtable may have further writes, or come with other tables.
+        if !Rc::ptr_eq(memtable, &tree.view.borrow().active)
+            || self.found.is_empty()
+            || writes > self.found_steps * WRITES_PER_STEP_MAX
+        {
+            return;
+        }
+        // The list is copied if anybody else still has it.
+        self.known = None;
+        for (start, end) in self.found.drain(..) {
+            gaps.add(start, end);
+        }
+        memtable.puts_since(*position, |key| gaps.cut(key[0], &key[1..]));
+    }
+}
+
+impl Drop for Finder {
+    fn drop(&mut self) {
+        self.end_run();
+        if (!self.found.is_empty() || self.awaited_mark.is_some())
+            && let Some(tree) = self.tree.upgrade()
+        {
+            self.report(&tree);
+        }
+    }
+}
+
+impl Run {
+    /// Adds the next range of keys in a direction. Its end is given in two parts.
+    fn extend(&mut self, start: &[u8], end: [&[u8]; 2], direction: Direction, steps: u64) {
+        if self.steps == 0 || direction == Direction::Backward {
+            start.clone_into(&mut self.start);
+        }
+        if self.steps == 0 || direction == Direction::Forward {
+            end[0].clone_into(&mut self.end);
+            self.end.extend_from_slice(end[1]);
+        }
+        self.steps += steps;
+    }
+}
