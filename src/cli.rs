@@ -5,6 +5,7 @@ pub(crate) mod cluster;
 pub(crate) mod file;
 pub(crate) mod raw;
 pub(crate) mod server;
+pub(crate) mod shell;
 pub(crate) mod spelling;
 pub(crate) mod txn;
 mod units;
@@ -16,6 +17,7 @@ use clap::{Parser, Subcommand};
 use cluster::ClusterArguments;
 use raw::{ConnectArguments, RawArguments, RegionArguments};
 use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, ServerArguments};
+use shell::ShellArguments;
 use std::path::PathBuf;
 use txn::TxnArguments;
 
@@ -64,6 +66,12 @@ pub(crate) enum Mode {
     /// from the cluster, 4 another transaction was in the way: run it again, 5 it is not known
     /// whether the transaction is committed: ask with `pinion txn outcome`.
     Txn(TxnArguments),
+    /// Runs raw calls and transactions that are typed at a prompt, or read from a script.
+    ///
+    /// `help` at the prompt lists the commands. A script is checked as a whole before it runs, and
+    /// stops at the first command that fails. Its exit status is that of `pinion txn`; a key that
+    /// is not there is no failure.
+    Shell(ShellArguments),
     /// Shows and splits the regions, as `pinion cluster regions` and `split` do.
     #[command(hide = true)]
     Region(RegionArguments),

@@ -14,6 +14,7 @@ pub(crate) mod region;
 pub(crate) mod report;
 mod rows;
 pub(crate) mod server;
+pub(crate) mod shell;
 mod table;
 pub(crate) mod text;
 pub(crate) mod top;

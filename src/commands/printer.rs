@@ -11,6 +11,7 @@ use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Prints answers to standard output and says what the process exits with.
+#[derive(Clone)]
 pub(super) struct Printer {
     pub(super) notation: Notation,
     pub(super) output: Output,

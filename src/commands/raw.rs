@@ -36,7 +36,7 @@ pub(crate) fn run(arguments: &RawArguments) -> anyhow::Result<ExitCode> {
 }
 
 /// A command with its keys and values as bytes.
-enum Request {
+pub(super) enum Request {
     Get { key: Vec<u8>, exact: bool },
     Put(Vec<u8>, Vec<u8>, Option<Duration>),
     Delete(Vec<u8>),
@@ -48,7 +48,15 @@ enum Request {
 }
 
 impl Request {
-    fn new(command: &RawCommand, family: ColumnFamily, notation: Notation) -> anyhow::Result<Self> {
+    pub(super) fn is_write(&self) -> bool {
+        !matches!(self, Self::Get { .. } | Self::Scan { .. } | Self::Ttl(_))
+    }
+
+    pub(super) fn new(
+        command: &RawCommand,
+        family: ColumnFamily,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
         if let RawCommand::Put { ttl, .. }
         | RawCommand::Cas { ttl, .. }
         | RawCommand::BatchPut(BatchPutArguments { ttl, .. }) = command
@@ -113,14 +121,14 @@ pub(super) fn value_argument(value: &OsStr, notation: Notation) -> anyhow::Resul
 }
 
 /// A connection, and how its answers are printed.
-struct Call {
-    client: Cluster,
-    printer: Printer,
-    family: ColumnFamily,
+pub(super) struct Call {
+    pub(super) client: Cluster,
+    pub(super) printer: Printer,
+    pub(super) family: ColumnFamily,
 }
 
 impl Call {
-    async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
+    pub(super) async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
         let (client, family) = (&self.client, self.family);
         match request {
             Request::Get { key, exact } => {

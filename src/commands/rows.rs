@@ -200,7 +200,7 @@ impl Rows {
             Err(_) => self.note("the text is not UTF-8; its bytes are kept as they are"),
         }
         match self.notation {
-            Notation::Hex => self.notation.field(cell),
+            Notation::Hex | Notation::Escaped => self.notation.field(cell),
             Notation::Plain if self.format.no_escapes => Ok(cell.to_vec()),
             Notation::Plain => self.notation.field(cell).map_err(|error| {
                 anyhow::anyhow!("{error}; write a backslash as `\\\\`, or pass --no-escapes")

@@ -13,6 +13,8 @@ use std::sync::LazyLock;
 pub(crate) enum Notation {
     /// As they are on the command line; escaped where they are printed, and in files.
     Plain,
+    /// Escaped everywhere, as in the shell.
+    Escaped,
     /// In hexadecimal, everywhere.
     Hex,
 }
@@ -26,7 +28,7 @@ impl Notation {
     pub(crate) fn argument(self, text: &OsStr) -> anyhow::Result<Vec<u8>> {
         match self {
             Self::Plain => Ok(text.as_bytes().to_vec()),
-            Self::Hex => from_hex(text.as_bytes()),
+            Self::Escaped | Self::Hex => self.field(text.as_bytes()),
         }
     }
 
@@ -45,13 +47,13 @@ impl Notation {
     /// Like `show`, but a terminal gets printable characters beyond ASCII as they are. JSON must
     /// use `show`.
     pub(crate) fn display(self, bytes: &[u8]) -> String {
-        if self == Self::Plain && is_terminal() { readable(bytes) } else { self.show(bytes) }
+        if self != Self::Hex && is_terminal() { readable(bytes) } else { self.show(bytes) }
     }
 
     /// The bytes of a field of a file.
     pub(crate) fn field(self, text: &[u8]) -> anyhow::Result<Vec<u8>> {
         match self {
-            Self::Plain => unescape(text),
+            Self::Plain | Self::Escaped => unescape(text),
             Self::Hex => from_hex(text),
         }
     }
@@ -59,7 +61,7 @@ impl Notation {
     /// The bytes as text that `field` reads back.
     pub(crate) fn show(self, bytes: &[u8]) -> String {
         match self {
-            Self::Plain => Escaped(bytes).to_string(),
+            Self::Plain | Self::Escaped => Escaped(bytes).to_string(),
             Self::Hex => {
                 bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
             }
@@ -82,8 +84,13 @@ pub(crate) fn is_terminal() -> bool {
 /// The beginning of a user's input, for a message. Backslashes appear as they were typed.
 pub(crate) fn excerpt(text: &[u8]) -> String {
     const BYTES_MAX: usize = 60;
-    let shown = readable(&text[..text.len().min(BYTES_MAX)]).replace(r"\\", r"\");
+    let shown = printable(&text[..text.len().min(BYTES_MAX)]);
     format!("`{shown}{}`", if text.len() > BYTES_MAX { "..." } else { "" })
+}
+
+/// Text that is safe for a terminal. Backslashes stay as they are.
+pub(crate) fn printable(text: &[u8]) -> String {
+    text.split(|byte| *byte == b'\\').map(readable).collect::<Vec<_>>().join("\\")
 }
 
 /// A name that a user chose, made safe for a terminal. Backslashes, control characters and
@@ -93,7 +100,7 @@ pub(crate) fn name(name: &str) -> String {
 }
 
 /// Escapes like `Escaped`, but keeps printable characters beyond ASCII.
-fn readable(bytes: &[u8]) -> String {
+pub(crate) fn readable(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
         for character in chunk.valid().chars() {

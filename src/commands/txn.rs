@@ -1,19 +1,22 @@
 //! `pinion txn`: reads and writes transactional keys of a running cluster.
 
 mod file;
+mod step;
+
+pub(super) use step::Step;
 
 use super::connection::block_on;
 use super::printer::{Printer, json_line, line, warn_of_limit};
 use super::raw::value_argument;
 use super::text::{self, Notation};
 use crate::cli::exit;
-use crate::cli::raw::Output;
+use crate::cli::raw::{ConnectArguments, Output};
 use crate::cli::txn::{AtArguments, TxnArguments, TxnCommand};
-use crate::failure::warn;
-use anyhow::{bail, ensure};
+use crate::failure::{Failure, warn};
+use anyhow::ensure;
 use pinion_client::{
     At, Cluster, Error, GcBarrier, SafePointsReport, Timestamp, Transaction, TxnOptions,
-    TxnOutcome, TxnRange, TxnRefusal, Version,
+    TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
 };
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt as _;
@@ -32,46 +35,52 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
     };
     let arguments = arguments.clone();
     block_on(async move {
-        let client = arguments.connection.open().await?;
-        let printer = Printer { notation, output: arguments.connection.output };
-        let options = TxnOptions { timeout: arguments.connection.timeout, ..TxnOptions::default() };
-        match (Call { client, printer, options }).run(request).await {
-            Ok(code) => Ok(code),
-            Err(error) => match error.downcast_ref::<Error>() {
-                Some(Error::Txn(TxnRefusal::ConditionFailed(_))) => {
-                    warn(format_args!("{error:#}"));
-                    Ok(ExitCode::from(exit::NOT_FOUND))
-                }
-                Some(Error::TxnUndetermined { start_ts, primary }) => {
-                    let store = &arguments.connection.connect;
-                    let hex = if arguments.hex { " --hex" } else { "" };
-                    // For a shell.
-                    let primary = notation.show(primary).replace('\'', "\\x27");
-                    warn(format_args!(
-                        "{error:#}; ask with: pinion txn --connect {store}{hex} outcome \
-                         {start_ts} '{primary}'"
-                    ));
-                    Ok(ExitCode::from(exit::UNKNOWN))
-                }
-                // A read of the past, or a question about a transaction: another try is no use.
-                Some(Error::Txn(TxnRefusal::TooOld(_))) => bail!(
-                    "{error:#}; old versions are kept for the retention (the setting \
-                     txn.retention_seconds, {} by default); to keep a state for longer, run \
-                     `pinion txn safe-point --hold NAME --for TIME` before it is too old",
-                    crate::config::TxnSection::default().retention_seconds
-                ),
-                Some(refused) if refused.is_retryable() => {
-                    warn(format_args!("{error:#}; nothing was changed, run it again"));
-                    Ok(ExitCode::from(exit::AGAIN))
-                }
-                _ => Err(error),
-            },
+        let call = Call::open(&arguments.connection, notation).await?;
+        let is_write = matches!(request, Request::Run(_));
+        let ended = call.run(request).await;
+        if is_write {
+            call.finish_cleanups().await;
         }
+        ended.map_err(|error| explain(error, &arguments.connection, notation))
     })
 }
 
+/// Gives the error of a transaction its exit status, and says what to do next.
+pub(super) fn explain(
+    error: anyhow::Error,
+    connection: &ConnectArguments,
+    notation: Notation,
+) -> anyhow::Error {
+    let (status, advice) = match error.downcast_ref::<Error>() {
+        Some(Error::Txn(TxnRefusal::ConditionFailed(_))) => (exit::NOT_FOUND, String::new()),
+        Some(Error::TxnUndetermined { start_ts, primary }) => {
+            let store = &connection.connect;
+            let hex = if notation == Notation::Hex { " --hex" } else { "" };
+            // For a shell.
+            let primary = notation.show(primary).replace('\'', "\\x27");
+            let command = format!("pinion txn --connect {store}{hex} outcome {start_ts}");
+            (exit::UNKNOWN, format!("; ask with: {command} '{primary}'"))
+        }
+        // A read of the past, or a question about a transaction: another try is no use.
+        Some(Error::Txn(TxnRefusal::TooOld(_))) => {
+            let advice = format!(
+                "; old versions are kept for the retention (the setting txn.retention_seconds, {} \
+                 by default); to keep a state for longer, run `pinion txn safe-point --hold NAME \
+                 --for TIME` before it is too old",
+                crate::config::TxnSection::default().retention_seconds
+            );
+            (exit::ERROR, advice)
+        }
+        Some(refused) if refused.is_retryable() => {
+            (exit::AGAIN, "; nothing was changed, run it again".to_owned())
+        }
+        _ => return error,
+    };
+    Failure::new(status, format!("{error:#}{advice}")).into()
+}
+
 /// A command with its keys and values as bytes.
-enum Request {
+pub(super) enum Request {
     Get { key: Vec<u8>, at: At, exact: bool },
     Scan { range: TxnRange, limit: usize, at: At },
     Run(Vec<Step>),
@@ -84,7 +93,7 @@ enum Request {
 }
 
 /// A change of a GC barrier.
-struct Hold {
+pub(super) struct Hold {
     owner: String,
     /// `None` is the present.
     at: Option<Timestamp>,
@@ -92,18 +101,8 @@ struct Hold {
     lasts: Duration,
 }
 
-/// One line of a transaction.
-#[derive(Clone)]
-enum Step {
-    Put(Vec<u8>, Vec<u8>),
-    Delete(Vec<u8>),
-    Exists(Vec<u8>),
-    Absent(Vec<u8>),
-    Equals(Vec<u8>, Vec<u8>),
-}
-
 impl Request {
-    fn new(command: &TxnCommand, notation: Notation) -> anyhow::Result<Self> {
+    pub(super) fn new(command: &TxnCommand, notation: Notation) -> anyhow::Result<Self> {
         Ok(match command {
             TxnCommand::Get { key, at, exact } => {
                 Self::Get { key: notation.argument(key)?, at: which(*at), exact: *exact }
@@ -167,45 +166,42 @@ fn which(at: AtArguments) -> At {
     }
 }
 
-impl Step {
-    async fn play(&self, transaction: &Transaction) -> Result<(), Error> {
-        let demand = |holds: bool, key: &[u8]| match holds {
-            true => Ok(()),
-            false => Err(Error::Txn(TxnRefusal::ConditionFailed(key.to_vec()))),
-        };
-        match self {
-            Self::Put(key, value) => transaction.put(key, value),
-            Self::Delete(key) => transaction.delete(key),
-            Self::Exists(key) => demand(transaction.get(key).await?.is_some(), key),
-            Self::Absent(key) => demand(transaction.get(key).await?.is_none(), key),
-            Self::Equals(key, value) => {
-                let found = transaction.get(key).await?;
-                demand(found.as_deref() == Some(value.as_slice()), key)
-            }
-        }?;
-        // What a condition is about must stay as it is until the commit.
-        match self {
-            Self::Put(..) | Self::Delete(_) => Ok(()),
-            Self::Exists(key) | Self::Absent(key) | Self::Equals(key, _) => transaction.check(key),
-        }
-    }
-}
-
 /// A connection, and how its answers are printed.
-struct Call {
-    client: Cluster,
-    printer: Printer,
-    options: TxnOptions,
+pub(super) struct Call {
+    pub(super) client: Cluster,
+    pub(super) printer: Printer,
+    pub(super) options: TxnOptions,
 }
 
 impl Call {
-    async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
+    pub(super) async fn open(
+        connection: &ConnectArguments,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
+        Ok(Self {
+            client: connection.open().await?,
+            printer: Printer { notation, output: connection.output },
+            options: TxnOptions { timeout: connection.timeout, ..TxnOptions::default() },
+        })
+    }
+
+    /// Waits until the locks of ended transactions are removed.
+    pub(super) async fn finish_cleanups(&self) {
+        if self.client.finish_cleanups().await.is_err() {
+            warn("some locks are left; `pinion txn resolve` removes them");
+        }
+    }
+
+    pub(super) async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
         match request {
             Request::Get { key, at, exact } => {
                 let value = self.client.snapshot(at).await?.get(&key).await?;
                 self.printer.value(&key, value.as_deref(), exact)
             }
-            Request::Scan { range, limit, at } => self.scan(range, limit, at).await,
+            Request::Scan { range, limit, at } => {
+                let snapshot = self.client.snapshot(at).await?;
+                self.print_pages(range, limit, async |range| snapshot.scan_page(range).await).await
+            }
             Request::Run(steps) => {
                 let work = async |transaction: &Transaction| {
                     for step in &steps {
@@ -213,11 +209,7 @@ impl Call {
                     }
                     Ok(())
                 };
-                let committed = self.client.transact(self.options.clone(), work).await;
-                if self.client.finish_cleanups().await.is_err() {
-                    warn("some locks are left; `pinion txn resolve` removes them");
-                }
-                committed?;
+                self.client.transact(self.options.clone(), work).await?;
                 self.printer.done()
             }
             Request::Locks { older, limit } => self.locks(older, limit).await,
@@ -257,13 +249,17 @@ impl Call {
         }
     }
 
-    /// Prints page after page of one snapshot.
-    async fn scan(&self, range: TxnRange, limit: usize, at: At) -> anyhow::Result<ExitCode> {
-        let snapshot = self.client.snapshot(at).await?;
+    /// Prints page after page of a range.
+    pub(super) async fn print_pages(
+        &self,
+        range: TxnRange,
+        limit: usize,
+        read_page: impl AsyncFn(&TxnRange) -> Result<TxnPage, Error>,
+    ) -> anyhow::Result<ExitCode> {
         // One pair more tells whether the limit has cut the scan short.
         let (mut rest, mut left) = (Some(range.limit(limit.saturating_add(1))), limit);
         while let Some(range) = rest {
-            let page = snapshot.scan_page(&range).await?;
+            let page = read_page(&range).await?;
             for pair in page.pairs.iter().take(left) {
                 self.printer.pair(&pair.key, &pair.value, false)?;
             }

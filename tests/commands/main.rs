@@ -31,6 +31,7 @@ mod process;
 mod report;
 mod rolling;
 mod scheduler;
+mod shell;
 mod shortages;
 mod sockets;
 mod split_check;

@@ -22,7 +22,7 @@ const PAIR_OVERHEAD_BYTES: usize = 64;
 const PER_REGION: &str = "--per-region loads any file, in parts that are each all or nothing";
 
 /// A file on its way into a cluster.
-pub(super) struct Load {
+pub(crate) struct Load {
     arguments: BatchPutArguments,
     family: ColumnFamily,
     rows: Rows,

@@ -1,0 +1,39 @@
+//! `pinion shell`: raw calls and transactions, typed at a terminal or read from a script.
+//!
+//! A line is cut into [`words`], parsed into a [`statement`], and run by the [`session`].
+
+mod completion;
+mod script;
+mod session;
+mod statement;
+mod terminal;
+mod words;
+
+use super::connection::block_on;
+use super::text::Notation;
+use crate::cli::shell::ShellArguments;
+use session::Session;
+use statement::Parser;
+use std::io::IsTerminal as _;
+use std::path::Path;
+use std::process::ExitCode;
+
+/// Runs the mode.
+pub(crate) fn run(arguments: &ShellArguments) -> anyhow::Result<ExitCode> {
+    let notation = if arguments.hex { Notation::Hex } else { Notation::Escaped };
+    let mut parser = Parser::new(notation);
+    let script = match &arguments.script {
+        None if std::io::stdin().is_terminal() => None,
+        path => Some(script::read(path.as_deref().unwrap_or(Path::new("-")), &mut parser)?),
+    };
+    let arguments = arguments.clone();
+    block_on(async move {
+        let mut session = Session::open(arguments.connection, notation).await?;
+        let ended = match script {
+            Some(script) => script.run(&mut session).await,
+            None => terminal::run(&mut session, parser, arguments.history).await,
+        };
+        session.close().await;
+        ended.map(|()| ExitCode::SUCCESS)
+    })
+}

@@ -1,0 +1,185 @@
+//! Runs the statements of a shell, and keeps its open transaction.
+
+use super::statement::Statement;
+use crate::cli::exit;
+use crate::cli::raw::{ConnectArguments, Output};
+use crate::commands::printer::{Printer, json_line, line};
+use crate::commands::raw;
+use crate::commands::text::{Notation, after};
+use crate::commands::txn::{self, Request, Step};
+use crate::failure::Failure;
+use anyhow::{Context as _, bail};
+use pinion_client::{At, Error, Scan, Transaction, TxnRange};
+use pinion_types::ColumnFamily;
+use serde_json::json;
+use std::collections::BTreeMap;
+use std::process::ExitCode;
+
+/// A connection, and the transaction that is open on it.
+pub(super) struct Session {
+    connection: ConnectArguments,
+    call: txn::Call,
+    state: State,
+}
+
+enum State {
+    Idle,
+    Open(Box<Open>),
+    /// The transaction has ended with an error. The statements that were meant for it must not run
+    /// as transactions of their own.
+    Failed,
+}
+
+struct Open {
+    transaction: Transaction,
+    /// For each key that it changes, the bytes of the key and its change.
+    written: BTreeMap<Vec<u8>, usize>,
+}
+
+impl Session {
+    pub(super) async fn open(
+        connection: ConnectArguments,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
+        let call = txn::Call::open(&connection, notation).await?;
+        Ok(Self { connection, call, state: State::Idle })
+    }
+
+    /// Rolls the open transaction back, and waits until no locks are left.
+    pub(super) async fn close(mut self) {
+        self.state = State::Idle;
+        self.call.finish_cleanups().await;
+    }
+
+    pub(super) fn is_in_transaction(&self) -> bool {
+        !matches!(self.state, State::Idle)
+    }
+
+    pub(super) fn prompt(&self) -> String {
+        match &self.state {
+            State::Idle => "pinion> ".to_owned(),
+            State::Failed => "pinion (txn failed)> ".to_owned(),
+            State::Open(open) => match (open.written.len(), open.written.values().sum::<usize>()) {
+                (0, _) => "pinion (txn)> ".to_owned(),
+                (1, bytes) => format!("pinion (txn: 1 key, {bytes} B)> "),
+                (keys, bytes) => format!("pinion (txn: {keys} keys, {bytes} B)> "),
+            },
+        }
+    }
+
+    /// Runs a statement and prints its answer. A key that is not there is no error.
+    pub(super) async fn run(&mut self, statement: Statement) -> anyhow::Result<()> {
+        statement.check_place(self.is_in_transaction())?;
+        self.dispatch(statement).await.map_err(|error| {
+            if self.is_in_transaction() && error.downcast_ref().is_some_and(ends_transaction) {
+                self.state = State::Failed;
+            }
+            txn::explain(error, &self.connection, self.call.printer.notation)
+        })
+    }
+
+    async fn dispatch(&mut self, statement: Statement) -> anyhow::Result<()> {
+        match (statement, &mut self.state) {
+            (Statement::Exit, _) => {}
+            (Statement::Help(text), _) => line(text.trim_end().as_bytes())?,
+            (Statement::Begin, _) => {
+                let transaction = self.call.client.begin(self.call.options.clone()).await?;
+                self.state = State::Open(Box::new(Open { transaction, written: BTreeMap::new() }));
+            }
+            (Statement::Rollback, _) => self.state = State::Idle,
+            (Statement::Commit, _) => self.commit().await?,
+            (Statement::Raw(family, request), _) => self.run_raw(family, request).await?,
+            (Statement::Txn(request), State::Idle) => drop(self.call.run(request).await?),
+            (Statement::Txn(request), State::Open(open)) => open.run(request, &self.call).await?,
+            (Statement::Within(step), State::Open(open)) => open.play(step).await?,
+            (Statement::Txn(_) | Statement::Within(_), _) => {
+                bail!("the transaction has failed; `rollback` ends it")
+            }
+        }
+        Ok(())
+    }
+
+    async fn commit(&mut self) -> anyhow::Result<()> {
+        let State::Open(open) = std::mem::replace(&mut self.state, State::Idle) else {
+            bail!("the transaction had failed, and nothing was changed");
+        };
+        let commit_ts = open.transaction.commit().await.context("the commit failed")?;
+        match self.connection.output {
+            Output::Plain => line(format!("committed at {commit_ts}").as_bytes()),
+            Output::Json => json_line(&json!({
+                "committed": commit_ts.0,
+                "committed_string": commit_ts.0.to_string(),
+            })),
+        }
+    }
+
+    async fn run_raw(&self, family: ColumnFamily, request: raw::Request) -> anyhow::Result<()> {
+        let (client, printer) = (self.call.client.clone(), self.call.printer.clone());
+        let is_write = request.is_write();
+        let status = raw::Call { client, printer, family }.run(request).await?;
+        if is_write && status != ExitCode::SUCCESS {
+            bail!(Failure::new(exit::NOT_FOUND, "the key does not have the expected value"));
+        }
+        Ok(())
+    }
+
+    /// The first keys with a prefix: raw ones of a family, or else transactional ones. The open
+    /// transaction does not count them as read.
+    pub(super) async fn keys(
+        &self,
+        family: Option<ColumnFamily>,
+        prefix: &[u8],
+        limit: usize,
+    ) -> Result<Vec<Vec<u8>>, Error> {
+        let (client, end) = (&self.call.client, after(prefix).unwrap_or_default());
+        if let Some(family) = family {
+            let start = prefix.to_vec();
+            let scan = Scan { family, start, end, limit, keys_only: true, ..Scan::default() };
+            let page = client.scan(scan).await?;
+            return Ok(page.pairs.iter().map(|(key, _)| key.to_vec()).collect());
+        }
+        let range = TxnRange::new(prefix, &end).keys_only(true).limit(limit);
+        let page = client.snapshot(At::Now).await?.scan_page(&range).await?;
+        let mut keys: Vec<_> = page.pairs.into_iter().map(|pair| pair.key).collect();
+        if let State::Open(open) = &self.state {
+            keys.extend(open.written.keys().filter(|key| key.starts_with(prefix)).cloned());
+        }
+        Ok(keys)
+    }
+}
+
+/// Whether a transaction cannot commit after this error of one of its calls.
+fn ends_transaction(error: &Error) -> bool {
+    error.is_retryable()
+}
+
+impl Open {
+    async fn run(&mut self, request: Request, call: &txn::Call) -> anyhow::Result<()> {
+        let printer: &Printer = &call.printer;
+        match request {
+            Request::Get { key, at: At::Now, .. } => {
+                printer.value(&key, self.transaction.get(&key).await?.as_deref(), false)?;
+            }
+            Request::Scan { range, limit, at: At::Now } => {
+                let page = async |range: &TxnRange| self.transaction.scan_page(range).await;
+                call.print_pages(range, limit, page).await?;
+            }
+            Request::Run(steps) => {
+                for step in steps {
+                    self.play(step).await?;
+                }
+            }
+            // Its errors are not the transaction's.
+            other => drop(call.run(other).await.map_err(|error| anyhow::anyhow!("{error:#}"))?),
+        }
+        Ok(())
+    }
+
+    async fn play(&mut self, step: Step) -> anyhow::Result<()> {
+        step.play(&self.transaction).await?;
+        if let Some((key, bytes)) = step.change() {
+            self.written.insert(key.to_vec(), key.len() + bytes);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,44 @@
+//! The steps of which the command line and the shell make transactions.
+
+use pinion_client::{Error, Transaction, TxnRefusal};
+
+/// One line of a transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Step {
+    Put(Vec<u8>, Vec<u8>),
+    Delete(Vec<u8>),
+    Exists(Vec<u8>),
+    Absent(Vec<u8>),
+    Equals(Vec<u8>, Vec<u8>),
+    Check(Vec<u8>),
+}
+
+impl Step {
+    pub(crate) async fn play(&self, transaction: &Transaction) -> Result<(), Error> {
+        // What a condition is about must stay as it is until the commit.
+        let demand = |holds: bool, key: &[u8]| match holds {
+            true => transaction.check(key),
+            false => Err(Error::Txn(TxnRefusal::ConditionFailed(key.to_vec()))),
+        };
+        match self {
+            Self::Put(key, value) => transaction.put(key, value),
+            Self::Delete(key) => transaction.delete(key),
+            Self::Exists(key) => demand(transaction.get(key).await?.is_some(), key),
+            Self::Absent(key) => demand(transaction.get(key).await?.is_none(), key),
+            Self::Equals(key, value) => {
+                let found = transaction.get(key).await?;
+                demand(found.as_deref() == Some(value.as_slice()), key)
+            }
+            Self::Check(key) => transaction.check(key),
+        }
+    }
+
+    /// The key that the step changes, and the bytes of the change.
+    pub(crate) fn change(&self) -> Option<(&[u8], usize)> {
+        match self {
+            Self::Put(key, value) => Some((key, value.len())),
+            Self::Delete(key) => Some((key, 0)),
+            Self::Exists(_) | Self::Absent(_) | Self::Equals(..) | Self::Check(_) => None,
+        }
+    }
+}
