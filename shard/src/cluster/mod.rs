@@ -5,7 +5,8 @@
 //! - `quiet_leaders`: confirms them without waking their regions;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
 //! - [`own_client`]: the store as a client of its cluster;
-//! - `join_list`, `known_addresses`, `store_list`: where to find the other stores.
+//! - `join_list`, `known_addresses`, `store_list`: where to find the other stores;
+//! - `newcomers`: stores that are members of regions here before they are on this store's list.
 
 pub(crate) mod borders;
 pub(crate) mod join_list;
@@ -16,6 +17,7 @@ pub mod membership;
 pub(crate) mod message_checks;
 mod messages;
 pub(crate) mod metadata;
+pub(crate) mod newcomers;
 pub mod own_client;
 pub(crate) mod quiet_leaders;
 pub(crate) mod stale_peer;

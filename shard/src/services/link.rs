@@ -1,5 +1,6 @@
 //! The calls that other stores make over their links.
 
+use crate::cluster::newcomers;
 use crate::cluster::quiet_leaders;
 use crate::cluster::system_region::ClusterCall;
 use crate::core::Shard;
@@ -20,7 +21,7 @@ impl LinkService for Shard {
         if self.0.links.is_removed(hello.from) {
             return Err(Refusal::invalid(format!("store {} was removed", hello.from)));
         }
-        if !self.0.links.is_listed(hello.from) {
+        if !self.0.links.is_listed(hello.from) && !newcomers::admit(self, hello) {
             // One that has just joined is on the list, and this store hears of it in a moment.
             let text = format!("store {} is not known to be of this cluster yet", hello.from);
             return Err(Refusal::invalid(text));

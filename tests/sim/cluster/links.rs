@@ -1,10 +1,12 @@
 //! Stories about links that are whole in one direction only, or at one end only.
 
-use super::stores::Store;
-use super::stories::{FAMILY, STORES, Story, WITHIN, tell_of};
-use pinion_capnp::Refusal;
+use super::stores::{Cluster, Store};
+use super::stories::{FAMILY, STORES, Story, WITHIN, region_of, tell_of};
+use crate::store::limits;
 use pinion_capnp::client::ClientError;
-use pinion_shard::testing;
+use pinion_capnp::{PeerChange, PeerChangeKind, Refusal, admin};
+use pinion_runtime::sim::{Config, run};
+use pinion_shard::{ShardLimits, testing};
 use pinion_types::LogIndex;
 
 const SEEDS: std::ops::Range<u64> = 1..4;
@@ -61,6 +63,35 @@ fn a_leader_that_hears_nobody_leads_no_more() {
         story.transfer(Store::id(old)).await;
         assert_eq!(story.get(b"k1").await.as_deref(), Some(&b"v2"[..]));
     });
+}
+
+#[test]
+fn members_that_have_just_joined_elect_a_leader_without_the_system_region() {
+    for (seed, cores) in SEEDS.zip([1, 1, 2]) {
+        run(Config::new(seed), |simulation| {
+            let limits = ShardLimits { replicas: 0, ..limits() };
+            let cluster = Cluster::start_with(simulation, &[cores; STORES], limits);
+            cluster.wait_for_voters(1);
+            simulation.block_on(async {
+                let region = region_of(&cluster, b"k1").expect("a region has the key");
+                let story = Story { cluster: &cluster, region };
+                let voter =
+                    |place| PeerChange { store: Store::id(place), kind: PeerChangeKind::AddVoter };
+                let changes = (0..STORES).map(voter).collect();
+                let call = admin::ChangePeers { region, changes };
+                story.ask("five voters", async |client| client.ask(&call).await).await;
+                story.put(b"k1", b"v1").await;
+                let through = story.applied_on(0);
+                let have_it = || (0..STORES).all(|place| story.applied_on(place) >= through);
+                story.wait_for("all have it", || have_it().then_some(())).await;
+                // No store has read the list of stores again since the last one joined.
+                story.part(|place| place < 2);
+                let others = || story.leader_among(region, |place| place >= 2);
+                let new = story.wait_for("another leader", others).await;
+                cluster.client(new).await.put(FAMILY, b"k1", b"v2", None).await.unwrap();
+            });
+        });
+    }
 }
 
 #[test]

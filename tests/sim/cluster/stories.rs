@@ -61,7 +61,7 @@ pub(super) fn tell_with(
                 for place in 0..STORES {
                     told.change(place, PeerChangeKind::AddVoter).await;
                 }
-                // A store learns of later stores from the first one, which a story may take away.
+                // Stories about links need them from the start.
                 let shards = || cluster.stores.iter().flat_map(Store::shards);
                 let know_all = || shards().all(|it| testing::stores_reached(&it) == STORES - 1);
                 told.wait_for("links between all stores", || know_all().then_some(())).await;
