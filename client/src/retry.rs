@@ -1,7 +1,8 @@
 //! When a call is tried again, and when it is over.
 
 use crate::Error;
-use pinion_capnp::ClientError;
+use crate::txn::Sweeps;
+use pinion_capnp::{ClientError, Refusal};
 use pinion_runtime::{Instant, now, random_u64, sleep};
 use std::cell::Cell;
 use std::time::Duration;
@@ -13,6 +14,8 @@ const PAUSE_MAX: Duration = Duration::from_millis(200);
 const DOUBT_AFTER: Duration = Duration::from_secs(1);
 /// Tries in a row without a pause: each follows a refusal that said who to ask instead.
 const AT_ONCE_MAX: u32 = 3;
+/// How many times its timeout a call may spend on resolving the locks of dead transactions.
+const RECOVERY_TIMEOUTS_MAX: u32 = 5;
 
 /// Why a try brought nothing.
 #[derive(Clone, Debug)]
@@ -47,16 +50,56 @@ pub(crate) struct Retry {
     doubts: Cell<u32>,
     at_once: u32,
     pauses: u32,
+    /// By how much the deadline may still move.
+    extension: Duration,
+    pub(crate) sweeps: Sweeps,
+    /// Dead transactions whose locks the call has resolved.
+    recovered: usize,
+    /// What has held the call up last, and when.
+    cause: Option<Box<(ClientError, Instant)>>,
 }
 
 impl Retry {
     pub(crate) fn new(timeout: Duration) -> Self {
-        Self::until(timeout, now() + timeout)
+        let extension = timeout.saturating_mul(RECOVERY_TIMEOUTS_MAX);
+        Self { extension, ..Self::until(timeout, now() + timeout) }
     }
 
     /// Tries of a call that is part of something which may take `timeout`, and ends at `deadline`.
     pub(crate) fn until(timeout: Duration, deadline: Instant) -> Self {
-        Self { timeout, deadline, tries: 0, doubts: Cell::new(0), at_once: 0, pauses: 0 }
+        Self {
+            timeout,
+            deadline,
+            tries: 0,
+            doubts: Cell::new(0),
+            at_once: 0,
+            pauses: 0,
+            extension: Duration::ZERO,
+            sweeps: Sweeps::default(),
+            recovered: 0,
+            cause: None,
+        }
+    }
+
+    /// Until when the call may resolve the locks of dead transactions.
+    pub(crate) fn recovery_deadline(&self) -> Instant {
+        self.deadline + self.extension
+    }
+
+    /// The call has resolved the locks of dead transactions since `begun`. That is progress: the
+    /// time does not count, unless the caller has set the deadline, and pauses are short again.
+    pub(crate) fn has_recovered(&mut self, transactions: usize, begun: Instant) {
+        let spent = begun.elapsed().min(self.extension);
+        self.extension = self.extension.saturating_sub(spent);
+        self.deadline = self.deadline + spent;
+        self.pauses = 0;
+        self.recovered += transactions;
+        let text = format!(
+            "the locks of dead transactions are in the way; {} such transactions were resolved, \
+             and another call goes on from there",
+            self.recovered
+        );
+        self.cause = Some(Box::new((Refusal::invalid(text).into(), now())));
     }
 
     /// Until when an answer is waited for before others are asked who leads; longer each time, so
@@ -87,13 +130,26 @@ impl Retry {
             Pause::AtLeast(least) => self.pause().max(least),
         };
         if now() + wait >= self.deadline {
-            return Err(Error::TimedOut { after: self.timeout, last: why });
+            return Err(Error::TimedOut { after: self.timeout, last: self.cause_of(why) });
         }
+        self.cause = Some(Box::new((why, now() + wait)));
         if wait > Duration::ZERO {
             self.at_once = 0;
             sleep(wait).await;
         }
         Ok(())
+    }
+
+    /// Why the call has run out of time. A last try that had little time left says nothing by
+    /// timing out.
+    fn cause_of(&self, last: ClientError) -> ClientError {
+        let is_late =
+            matches!(last, ClientError::TimedOut(_) | ClientError::Refused(Refusal::TimedOut));
+        let little = DOUBT_AFTER.min(self.timeout / 2);
+        match self.cause.as_deref() {
+            Some((cause, at)) if is_late && self.deadline.since(*at) < little => cause.clone(),
+            _ => last,
+        }
     }
 
     /// The next pause: twice the one before, up to a bound, and then between half of that and all

@@ -160,7 +160,11 @@ impl Snapshot {
         let mut rest = Some(first).filter(|first| !first.is_empty());
         while let Some(part) = rest {
             let part = part.bytes_max(range.0.bytes_max - bytes);
-            let found = self.page_of_region(&part, retry).await?;
+            let found = match self.page_of_region(&part, retry).await {
+                // The caller gets the pairs that were read, and can go on behind them.
+                Err(Error::TimedOut { .. }) if !page.pairs.is_empty() => break,
+                found => found?,
+            };
             bytes += found.pairs.iter().map(pair_bytes).sum::<usize>();
             let goes_on = bytes < range.0.bytes_max && begun.elapsed() < PAGE_TIME;
             rest = part.after(&found).filter(|_| goes_on);

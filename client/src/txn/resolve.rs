@@ -59,7 +59,7 @@ impl Cluster {
     /// one that is over.
     ///
     /// For a reader at `read_ts` the transaction commits above that, if it is alive. For a writer
-    /// nothing of it is changed.
+    /// nothing of it is changed. A call that meets many expired locks resolves them in bulk.
     pub(super) fn get_past<'a>(
         &'a self,
         lock: &'a LockInfo,
@@ -67,8 +67,9 @@ impl Cluster {
         retry: &'a mut Retry,
     ) -> LocalBoxFuture<'a, Result<Fate, Error>> {
         Box::pin(async move {
+            let begun = pinion_runtime::now();
             // The present time decides whether the lock has expired. The calls carry it.
-            self.timestamp().await?;
+            let issued = self.timestamp().await?;
             let reader =
                 BlockedReader { read_ts: read_ts.unwrap_or_default(), ttl_ms: lock.ttl_ms };
             let fate = self.fate_of(lock, reader, retry).await?;
@@ -83,6 +84,10 @@ impl Cluster {
                 Some(_) => self.resolve_regions(lock.start_ts, commit_ts, vec![key]),
                 None => self.resolve_region(lock.start_ts, commit_ts, &key).await,
             }
+            if lock.is_expired(issued) {
+                let others = self.sweep(lock, retry).await;
+                retry.has_recovered(1 + others, begun);
+            }
             Ok(fate)
         })
     }
@@ -94,7 +99,7 @@ impl Cluster {
     }
 
     /// Asks what becomes of a lock's transaction.
-    async fn fate_of(
+    pub(super) async fn fate_of(
         &self,
         lock: &LockInfo,
         reader: BlockedReader,

@@ -11,6 +11,7 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `dead_locks`: calls that meet the locks of many dead transactions;
 //! - `merges`, `core_moves`: those two step by step; `reshaper`: asks for them in campaigns;
 //! - `shared_calls`: one call for many regions of a core;
 //! - `batching`: followers that apply many entries at once, and cleanups that share entries;
@@ -39,6 +40,7 @@ mod copies;
 mod core_moves;
 mod course;
 mod coverage;
+mod dead_locks;
 mod disks;
 mod founding;
 mod garbage;

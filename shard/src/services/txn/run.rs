@@ -259,6 +259,9 @@ pub(super) fn patience_ends(header: &Header) -> Instant {
 /// Waits until a lock is gone. Returns `false` if the caller's patience ends first.
 pub(super) async fn wait_for_lock(peer: &Peer, lock: &LockInfo, patience_ends: Instant) -> bool {
     let patience = patience_ends.since(pinion_runtime::now());
+    // The client of an expired lock is probably gone, so the caller has to resolve the lock.
+    let is_expired = lock.is_expired(peer.leadership().clock.borrow().issued_ts());
     !patience.is_zero()
+        && !is_expired
         && timeout(patience, peer.wait_for_lock(&Key::new(&lock.key))).await == Some(true)
 }
