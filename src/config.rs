@@ -197,7 +197,8 @@ pub(crate) struct LimitsSection {
     /// Bytes of a key. Default 4K, at most 16K. Longer keys can only be read and deleted.
     pub(crate) key_max: Size,
     /// Bytes of a value. Default 8M. Longer values are refused. At most a quarter of a log segment,
-    /// and at most 60M together with `scan_bytes_max`.
+    /// and at most 60M together with `scan_bytes_max`. For transactional values, less than 64K
+    /// counts as 64K, and more than 59M as 59M.
     pub(crate) value_max: Size,
     /// Bytes of one message of a connection. Default 32M. A longer one closes its connection. On
     /// several cores with less than 18 times as much memory each, the limit is lower.

@@ -95,6 +95,10 @@ interface Link {
 
   markBorders @15 BorderMarks -> Raw.DoneAnswer;
   # Tells the scheduler whether it may merge regions into their left neighbours by itself.
+
+  features @16 (agreed :UInt64) -> (known :UInt64, agreed :UInt64);
+  # Asks which features a store knows, one bit each. `agreed` has those that all stores were found
+  # to know, by the sender or by the receiver. Bit 0: transactional values of more than 64 KiB.
 }
 
 struct MergeStep {

@@ -57,6 +57,8 @@ pub use calls::{admin, link, raw, txn};
 pub use connection::client::{Client, ClientError, LinkClient};
 pub use connection::{client, frame, server};
 pub use error::WireError;
-pub use limits::{ENTRY_BYTES_MAX, Limits, RequestLimits};
+pub use limits::{
+    ENTRY_BYTES_MAX, Limits, RequestLimits, SMALL_TXN_VALUE_BYTES_MAX, TXN_VALUE_BYTES_MAX,
+};
 pub use link_sender::{LinkLimits, LinkSender, LinkStatistics};
 pub use pinion_types::{PeerChange, PeerChangeKind, Refusal, StoreRecord};

@@ -16,6 +16,12 @@ pub const BOUND_BYTES_MAX: usize = KEY_BYTES_MAX + 1;
 pub const ENTRY_BYTES_MAX: usize = 120 << 20;
 pub(crate) const LINK_MESSAGE_BYTES_MAX: usize = ENTRY_BYTES_MAX + (8 << 20);
 
+/// Bytes of a transactional value that any setting allows, at most. The entry that commits it also
+/// has the value that it replaces.
+pub const TXN_VALUE_BYTES_MAX: usize = ENTRY_BYTES_MAX / 2 - (1 << 20);
+/// Bytes of a transactional value that every release and every setting allows.
+pub const SMALL_TXN_VALUE_BYTES_MAX: usize = 64 << 10;
+
 /// How long the finished parts of a shared call wait for the others at most, in milliseconds.
 const PATIENCE_MS_MAX: u32 = 1000;
 
@@ -36,7 +42,7 @@ pub struct RequestLimits {
     /// large values cost memory and hold up the calls behind them. TiKV:
     /// `raftstore.raft-entry-max-size`; etcd: `--max-request-bytes`.
     pub value_bytes_max: usize,
-    /// Bytes of a transactional value at most. Default 64 KiB. Such a value is written three times
+    /// Bytes of a transactional value at most. Default 8 MiB. Such a value is written three times
     /// in its life: when its key is locked, when the transaction commits, and when it is replaced.
     pub txn_value_bytes_max: usize,
     /// Operations of a batch, or keys of a list, at most. Default 16,384. Longer lists hold the
@@ -54,7 +60,7 @@ impl Default for RequestLimits {
         Self {
             key_bytes_max: 4 << 10,
             value_bytes_max: 8 << 20,
-            txn_value_bytes_max: 64 << 10,
+            txn_value_bytes_max: 8 << 20,
             operations_max: 16_384,
             scan_pairs_max: 65_536,
             scan_bytes_max: 1 << 20,

@@ -11,6 +11,8 @@ const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(2
 pub(crate) struct Gathering {
     bytes: Cell<usize>,
     bytes_max: Cell<Option<usize>>,
+    /// Bytes of the values of one get of several transactional keys at most.
+    values_bytes_max: Cell<Option<usize>>,
 }
 
 /// The bytes of one read, until it is dropped.
@@ -25,6 +27,12 @@ impl Cluster {
     pub fn limit_gathered_bytes(&self, bytes_max: usize) {
         self.known.gathering.bytes_max.set(Some(bytes_max));
     }
+
+    /// Bounds the bytes of the values of one get of several transactional keys, for all clones. A
+    /// get that finds more fails with [`Refusal::TooLarge`].
+    pub fn limit_batch_get_bytes(&self, bytes_max: usize) {
+        self.known.gathering.values_bytes_max.set(Some(bytes_max));
+    }
 }
 
 impl Gathering {
@@ -34,6 +42,16 @@ impl Gathering {
 }
 
 impl Gathered<'_> {
+    /// Adds values of transactional keys.
+    pub(crate) fn add_values(&self, bytes: usize) -> Result<(), Refusal> {
+        let got = self.bytes.get() + bytes;
+        if let Some(limit) = self.all.values_bytes_max.get().filter(|limit| got > *limit) {
+            let what = "the bytes of the values of one get".to_owned();
+            return Err(Refusal::TooLarge { what, limit: limit as u64, got: got as u64 });
+        }
+        self.add(bytes)
+    }
+
     pub(crate) fn add(&self, bytes: usize) -> Result<(), Refusal> {
         let (own, all) = (self.bytes.get() + bytes, self.all.bytes.get() + bytes);
         if own < all && self.all.bytes_max.get().is_some_and(|max| all > max) {

@@ -63,8 +63,8 @@ pub(crate) const BYTES_MAX: usize = 256 << 20;
 pub(crate) const KEYS_MAX: usize = 200_000;
 /// Bytes of a caller's key at most. The stores' setting may allow less.
 pub(crate) const KEY_BYTES_MAX: usize = 16 << 10;
-/// Bytes of a transactional value at most, as long as the stores' setting is the default.
-pub(crate) const VALUE_BYTES_MAX: usize = 64 << 10;
+/// Bytes of a transactional value at most. The stores' setting may allow less.
+pub(crate) const VALUE_BYTES_MAX: usize = pinion_capnp::TXN_VALUE_BYTES_MAX;
 
 /// How transactions run.
 #[derive(Clone, Debug, PartialEq, Eq)]

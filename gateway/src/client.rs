@@ -52,6 +52,7 @@ impl LazyClient {
         match own_client::connect(&shard).await {
             Ok(cluster) => {
                 cluster.limit_gathered_bytes(forwarding::bytes_max(&shard));
+                cluster.limit_batch_get_bytes(pinion_capnp::raw::VALUES_BYTES_MAX);
                 *self.cluster.borrow_mut() = Some(cluster);
             }
             Err(error) => log::debug!("the gateway cannot connect: {error}"),

@@ -193,6 +193,10 @@ fn connection(config: &Config) -> Limits {
         request: RequestLimits {
             key_bytes_max: limits.key_max.bytes(),
             value_bytes_max: limits.value_max.bytes(),
+            txn_value_bytes_max: limits
+                .value_max
+                .bytes()
+                .clamp(pinion_capnp::SMALL_TXN_VALUE_BYTES_MAX, pinion_capnp::TXN_VALUE_BYTES_MAX),
             scan_bytes_max: limits.scan_bytes_max.bytes(),
             ..RequestLimits::default()
         },

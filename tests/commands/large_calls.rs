@@ -3,7 +3,7 @@
 use super::process::{Server, scratch, text};
 use super::scheduler::wait_for;
 use pinion_capnp::admin::FindRegion;
-use pinion_client::{Changes, Cluster, Options, Zone};
+use pinion_client::{At, Changes, Cluster, Error, Options, Refusal, Timestamp, TxnOptions, Zone};
 
 #[test]
 fn an_entry_of_any_allowed_size_reaches_the_followers() {
@@ -55,6 +55,54 @@ fn a_short_call_does_not_read_all_values_that_it_names() {
         assert!(refused.contains("present values"), "{refused}");
         // These wait for each other's room.
         futures_util::future::try_join_all(keys.chunks(100).map(delete)).await.unwrap();
+    })
+    .unwrap();
+}
+
+#[test]
+fn transactions_write_read_and_delete_values_of_the_largest_size() {
+    let home = scratch();
+    // An entry of this log takes less than a value of the largest size and the one before it.
+    let settings = home.path().join("settings.toml");
+    std::fs::write(&settings, "[log]\nsegment_size = \"32M\"\n").unwrap();
+    let server =
+        Server::start(&home.path().join("store"), &["--config", settings.to_str().unwrap()]);
+    let address = server.address.parse().unwrap();
+    pinion_runtime::machine::block_on(async move {
+        let timeout = std::time::Duration::from_mins(2);
+        let client = Cluster::connect(&[address], Options::default()).await.unwrap();
+        let client = client.with_timeout(timeout);
+        let keys = [b"a", b"b", b"c"].map(|key| key.to_vec());
+        let write = async |keys: &[Vec<u8>], value: Option<&[u8]>| {
+            let transaction = client.begin(TxnOptions { timeout, ..TxnOptions::default() }).await?;
+            for key in keys {
+                value.map_or_else(|| transaction.delete(key), |it| transaction.put(key, it))?;
+            }
+            transaction.commit().await
+        };
+        let (old, new) = (vec![1; 8 << 20], vec![2; 8 << 20]);
+        write(&keys, Some(&old)).await.unwrap();
+        let before = client.snapshot(At::Now).await.unwrap();
+        write(&keys[..1], Some(&new)).await.unwrap();
+        client.finish_cleanups().await.unwrap();
+        assert_eq!(client.locks(Timestamp::MAX, 1).await.unwrap(), []);
+        let found = client.snapshot(At::Now).await.unwrap().batch_get(&keys).await.unwrap();
+        assert!(found.iter().map(|it| it.as_deref().unwrap()).eq([&new, &old, &old]));
+
+        // The first is too large for a value, the second also for a message.
+        for bytes in [(8 << 20) + 1, 40 << 20] {
+            let error = write(&keys[..1], Some(&vec![3; bytes])).await.unwrap_err();
+            assert!(matches!(error, Error::Refused(Refusal::TooLarge { .. })), "{error}");
+        }
+        client.limit_batch_get_bytes(20 << 20);
+        let error = before.batch_get(&keys).await.map(drop).unwrap_err();
+        assert!(error.to_string().contains("the values of one get"), "{error}");
+
+        // The call is short, and the values that it replaces are more than one command reads.
+        write(&keys, None).await.unwrap();
+        let after = client.snapshot(At::Now).await.unwrap();
+        assert_eq!(after.batch_get(&keys).await.unwrap(), [None, None, None]);
+        assert!(before.get(b"a").await.unwrap().unwrap() == old);
     })
     .unwrap();
 }

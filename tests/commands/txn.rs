@@ -105,10 +105,13 @@ fn the_lines_of_a_file_are_one_transaction() {
 #[test]
 fn what_makes_no_sense_is_refused_and_changes_nothing() {
     let home = scratch();
-    let server = Server::start(&home.path().join("store"), &[]);
+    let settings = home.path().join("settings.toml");
+    std::fs::write(&settings, "[limits]\nvalue_max = \"80K\"\n").unwrap();
+    let server =
+        Server::start(&home.path().join("store"), &["--config", settings.to_str().unwrap()]);
     assert_refused(&server.txn(&["put", "", "v"]), 3, &["the key is empty"]);
-    let large = "v".repeat((64 << 10) + 1);
-    assert_refused(&server.txn(&["put", "k", &large]), 3, &["65537", "65536"]);
+    let large = "v".repeat((80 << 10) + 1);
+    assert_refused(&server.txn(&["put", "k", &large]), 3, &["81921", "81920"]);
     let tomorrow = (1_u64 << 62).to_string();
     assert_refused(&server.txn(&["get", "k", "--at", &tomorrow]), 3, &["in the future"]);
     assert_refused(&server.txn(&["get", "k", "--at", "5", "--age", "1s"]), 2, &["--at", "--age"]);

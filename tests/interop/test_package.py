@@ -197,7 +197,7 @@ def test_threads_share_a_client_for_transactions(client, keys):
     [
         (KeyError, lambda _: {}["mine"]),
         (kv.InvalidArgumentError, lambda transaction: transaction.put("", "v")),
-        (kv.TooLargeError, lambda transaction: transaction.put("k", bytes(65537))),
+        (kv.TooLargeError, lambda transaction: transaction.put("k", bytes((8 << 20) + 1))),
         (kv.TooLargeError, lambda transaction: transaction.put("k", bytes(32 << 20))),
         (kv.ConditionFailedError, lambda transaction: transaction.delete("k", kv.Exists())),
     ],

@@ -7,7 +7,7 @@ from plain import bootstrap, connect, kind, open_stream, puts, scan, values, wit
 
 import capnp
 
-LARGEST_VALUE = bytes(64 * 1024)
+LARGE_VALUE = bytes(64 * 1024)
 
 
 async def txn_of(cluster, store=0):
@@ -22,7 +22,7 @@ async def fill(transaction, stem, mebibytes):
     """Writes a mebibyte a call, and returns the kind of the last answer."""
     for call in range(mebibytes):
         keys = [stem + bytes([call, number]) for number in range(16)]
-        answer = await transaction.write(puts(keys, LARGEST_VALUE))
+        answer = await transaction.write(puts(keys, LARGE_VALUE))
     return kind(answer)
 
 
@@ -51,7 +51,7 @@ async def test_pipelined_calls_take_effect_in_order(cluster, keys, store):
     ("bad", "error"),
     [
         (puts([b""], b"v"), "invalidArgument"),
-        (puts([b"k"], LARGEST_VALUE + b"!"), "tooLarge"),
+        (puts([b"k"], bytes((8 << 20) + 1)), "tooLarge"),
         (puts([bytes(4097)], b"v"), "tooLarge"),
         ([{"key": b"k", "put": b"v", "condition": {"absent": None}}], "invalidArgument"),
     ],

@@ -103,7 +103,7 @@ def test_what_makes_no_sense_changes_nothing(run):
             await store.txn.atomicWrite(mutations=[]),
             await store.txn.atomicWrite(mutations=[{"key": b"", "put": b"value"}]),
             await store.txn.atomicWrite(mutations=[put, {**put, "condition": {"absent": None}}]),
-            await store.txn.atomicWrite(mutations=[{**put, "put": bytes(64 * 1024 + 1)}]),
+            await store.txn.atomicWrite(mutations=[{**put, "put": bytes((8 << 20) + 1)}]),
             await store.txn.get(keys=[b"refused"], readTs=tomorrow),
             await store.txn.commit(startTs=7, commitTs=5, keys=[b"refused"]),
             await store.txn.commit(startTs=5, commitTs=7, keys=[b"refused"]),

@@ -18,12 +18,14 @@ use pinion_raft::{Message, MessageKind};
 use pinion_scheduler::{Heartbeat, StoreReport};
 use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
 
+mod features;
 mod frame;
 mod heartbeat;
 mod merge;
 mod report;
 mod snapshot;
 mod terms;
+pub use features::{AskFeatures, Features};
 pub use frame::{Frame, Liveness};
 pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
 pub use merge::{MarkBorders, Merge, MergeFate, MergeStep, MergeStepKind};
@@ -71,6 +73,8 @@ interface! {
         @14 merge_step(MergeStep);
         /// Notes whether borders between regions may go.
         @15 mark_borders(MarkBorders);
+        /// Says which features the store knows.
+        @16 features(AskFeatures);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

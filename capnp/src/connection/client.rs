@@ -10,6 +10,7 @@ mod hosted;
 mod link;
 mod load;
 mod sharing;
+mod size;
 
 pub use backoff::SharingBackoff;
 pub(crate) use connection::Pending;
@@ -168,6 +169,9 @@ impl Client {
     /// Makes a call of the interface `TxnKv`.
     pub async fn ask_txn<C: Method<TxnKv>>(&self, call: &C) -> Result<C::Answer, ClientError> {
         let txn = self.txn().await?;
+        if call.words() > size::UNCHECKED_WORDS_MAX {
+            Box::pin(self.check_size(call)).await?;
+        }
         answer(self.wait(begin(&self.handle.0, txn, call)?).await?)
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 
 /// Calls of one read under way at most.
 const CALLS_MAX: usize = 16;
-/// Keys that one call reads at most: their values fit an answer, however large they are.
+/// Keys that one call reads at most. Calls read fewer if a store refuses the values' size.
 const KEYS_AT_ONCE: usize = 64;
 
 /// Which state is read.
@@ -193,7 +193,8 @@ impl Snapshot {
             });
         }
         let gathered = &self.cluster.known.gathering.begin();
-        gathered.add(value_bytes(&found))?;
+        gathered.add_values(value_bytes(&found))?;
+        let mut keys_at_once = KEYS_AT_ONCE;
         while !left.is_empty() {
             let parts = self.cluster.part_by_region(left.clone(), |(_, key)| key.stored()).await;
             let parts = match parts {
@@ -204,7 +205,7 @@ impl Snapshot {
                 }
             };
             let parts = parts.into_iter().flat_map(|(entry, part)| {
-                let pieces = part.chunks(KEYS_AT_ONCE).map(<[_]>::to_vec).collect::<Vec<_>>();
+                let pieces = part.chunks(keys_at_once).map(<[_]>::to_vec).collect::<Vec<_>>();
                 pieces.into_iter().map(move |piece| (entry.clone(), piece))
             });
             let calls = parts.map(|(entry, part)| {
@@ -216,7 +217,7 @@ impl Snapshot {
                 async move {
                     let answer = self.cluster.try_txn(&entry, &retry, header, get).await;
                     if let Ok(Ok(values)) = &answer {
-                        gathered.add(value_bytes(values))?;
+                        gathered.add_values(value_bytes(values))?;
                     }
                     Ok::<_, Refusal>((part, answer))
                 }
@@ -231,6 +232,11 @@ impl Snapshot {
                             found[*place] = value;
                         }
                         left.retain(|(place, _)| !part.iter().any(|(there, _)| there == place));
+                    }
+                    Err(Failure::Final(Error::Refused(Refusal::TooLarge { .. })))
+                        if part.len() > 1 =>
+                    {
+                        keys_at_once = keys_at_once.min(part.len().div_ceil(4));
                     }
                     Ok(Err(refusal)) => self.go_on_after(refusal, &mut retry).await?,
                     Err(failure) => retry.after(failure).await?,

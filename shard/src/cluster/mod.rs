@@ -3,12 +3,14 @@
 //! - `links`, `messages`, `message_checks`: how Raft messages leave, and which ones may arrive;
 //! - [`membership`]: changes of a region's members; `stale_peer`: how a removed peer finds out;
 //! - `quiet_leaders`: confirms them without waking their regions;
+//! - `features`: whether all stores know a feature;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
 //! - [`own_client`]: the store as a client of its cluster;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores;
 //! - `newcomers`: stores that are members of regions here before they are on this store's list.
 
 pub(crate) mod borders;
+pub(crate) mod features;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;
 pub(crate) mod leader_transfer;

@@ -27,7 +27,8 @@ pub(crate) const FACTS_BYTES_MAX: usize = 17 << 20;
 /// Bytes of large answers that a core's batches hold while they write. Too small: such batches wait
 /// for each other's writes. Too large: memory.
 pub(crate) const HELD_ANSWERS_BYTES_MAX: usize = VALUES_BYTES_MAX;
-/// What each key of a transactional read counts: its newest version, a past one, and a copy.
+/// What each key of a transactional read counts: its newest version, a past one, and a copy, if
+/// its values are small.
 const VERSIONS_BYTES: usize = 256 << 10;
 
 /// Raw scans of a core that are under way in their connections, and in tasks. Each may hold a value
@@ -149,8 +150,13 @@ impl ReadBudgets {
     pub(crate) async fn turn_to_read_versions(&self, keys: usize) -> Option<TakenRoom> {
         match keys {
             0 | 1 => None,
-            _ => Some(self.disk_reads.take(keys * VERSIONS_BYTES).await),
+            _ => Some(self.disk_reads.take(GET_BYTES.max(keys * VERSIONS_BYTES)).await),
         }
+    }
+
+    /// Waits until a task may read one record of a transactional key from disk.
+    pub(crate) async fn turn_to_read_record(&self) -> TakenRoom {
+        self.disk_reads.take(GET_BYTES).await
     }
 
     /// Waits until a call may read from disk. Fails if it has to be executed again in a task, or if

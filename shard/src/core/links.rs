@@ -34,6 +34,8 @@ pub(crate) struct Links {
     pub(crate) join_list: RefCell<Vec<String>>,
     /// Set by tests: the core neither sends nor takes frames, like a store of an earlier release.
     pub(crate) lacks_frames: Cell<bool>,
+    /// The features that all stores know, as far as this core has found out.
+    pub(crate) agreed_features: Cell<u64>,
     /// What is known of the other stores.
     pub(crate) known: Rc<RefCell<BTreeMap<StoreId, Listed>>>,
     pub(crate) senders: RefCell<BTreeMap<(StoreId, CoreId), LinkSender>>,

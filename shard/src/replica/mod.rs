@@ -1,6 +1,7 @@
 //! A region's replica on this store: its Raft node, its tree, and the callers that wait for it.
 //!
 //! - [`propose`]: commands wait for the core's next turn; many of them share a log entry;
+//! - `one_key`: entries that may be larger than others;
 //! - [`apply`]: committed entries change the tree in order, and then the callers get their answers;
 //! - `batched_apply`: a follower applies many small entries at once;
 //! - [`read`]: reads from the tree; `barrier`: when a read may be answered;
@@ -28,6 +29,7 @@ mod leadership;
 pub(crate) mod locks;
 mod log_loss;
 mod members;
+mod one_key;
 mod propose;
 mod quiet;
 mod read;

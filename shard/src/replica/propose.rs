@@ -361,7 +361,8 @@ impl Peer {
         let answer = Caller::Own(sender);
         let waiter = Waiter { answer, latches, times: None };
         let (got, limit) = (proposal.byte_len(), self.entry_bytes_max);
-        if got > limit {
+        let is_possible = got <= pinion_capnp::ENTRY_BYTES_MAX - ENTRY_OVERHEAD_BYTES;
+        if got > limit && !(is_possible && super::one_key::is_for_one_key(&proposal)) {
             let what = format!("the bytes of what is written at once to region {}", self.id);
             let refused = Refusal::TooLarge { what, limit: limit as u64, got: got as u64 };
             waiter.send(Outcome::Refused(refused));

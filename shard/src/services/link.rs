@@ -1,15 +1,14 @@
 //! The calls that other stores make over their links.
 
-use crate::cluster::newcomers;
-use crate::cluster::quiet_leaders;
 use crate::cluster::system_region::ClusterCall;
+use crate::cluster::{features, newcomers, quiet_leaders};
 use crate::core::Shard;
 use crate::core::liveness::FailureDetector;
 use crate::region_changes::merge::Merger;
 use pinion_capnp::link::{
-    AllocateIds, CleanReport, ConfirmTerms, Confirmed, FirstId, Frame, HoldRegion, LinkHello,
-    LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, Messages, SnapshotAbort,
-    SnapshotChunk, SnapshotDone, SnapshotOffer, Taken,
+    AllocateIds, AskFeatures, CleanReport, ConfirmTerms, Confirmed, Features, FirstId, Frame,
+    HoldRegion, LinkHello, LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep,
+    Messages, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
@@ -27,6 +26,7 @@ impl LinkService for Shard {
             return Err(Refusal::invalid(text));
         }
         self.hear_store(hello.from, &hello.addresses);
+        features::remind(self, hello.from);
         Ok(())
     }
 
@@ -94,6 +94,10 @@ impl LinkService for Shard {
 
     async fn mark_borders(&self, marks: MarkBorders) -> Result<(), Refusal> {
         self.cluster_call(ClusterCall::MarkBorders(marks)).await.map(drop)
+    }
+
+    async fn features(&self, question: AskFeatures) -> Result<Features, Refusal> {
+        Ok(features::answer(self, question))
     }
 
     async fn hold_region(&self, HoldRegion(region): HoldRegion) -> Result<(), Refusal> {

@@ -6,6 +6,7 @@
 //! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
 //! - `forward`: calls that name no region;
+//! - `pieces`: calls with large values;
 //! - `read`: reads at a timestamp, and of the newest versions;
 //! - `room`: reads whose answers need room in the connection;
 //! - `reader`: a region's tree as the rules see it.
@@ -13,6 +14,7 @@
 mod each;
 mod facts;
 mod forward;
+mod pieces;
 mod read;
 mod reader;
 mod room;
@@ -102,7 +104,9 @@ impl TxnService for Shard {
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
         let bytes = change_bytes(&call.command.mutations).max(primary_copies_bytes(&call.command)?);
-        anywhere(self, call, None, |call| self.command_at_region(call, bytes)).await
+        pieces::check_values(self, &call.command.mutations).await?;
+        let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_prewrite);
+        anywhere(self, call, None, here).await
     }
 
     async fn commit(&self, call: Commit) -> TxnAnswer<()> {
@@ -118,7 +122,8 @@ impl TxnService for Shard {
     }
 
     async fn check_secondary_locks(&self, call: CheckSecondaryLocks) -> TxnAnswer<SecondaryLocks> {
-        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
+        let here = |call| self.at_region(call, 0, Effect::Writes, pieces::start_check);
+        anywhere(self, call, None, here).await
     }
 
     async fn resolve_lock(&self, call: ResolveLock) -> TxnAnswer<Resolved> {
@@ -171,6 +176,7 @@ impl TxnService for Shard {
 
     async fn atomic_write(&self, call: AtomicWrite) -> TxnAnswer<Timestamp> {
         let bytes = change_bytes(&call.command.mutations);
+        pieces::check_values(self, &call.command.mutations).await?;
         anywhere(self, call, None, |call| self.command_at_region(call, bytes)).await
     }
 

@@ -70,7 +70,7 @@ async fn abandoned_reads_and_refused_writes_leave_the_transaction_intact() {
     let txn = begin(&client).await;
     let is_too_large = |result| matches!(result, Err(Error::Refused(Refusal::TooLarge { .. })));
     txn.put(b"a", b"1").unwrap();
-    assert!(is_too_large(txn.put(b"a", &vec![0; (64 << 10) + 1])));
+    assert!(is_too_large(txn.put(b"a", &vec![0; (59 << 20) + 1])));
     assert!(is_too_large(txn.delete(&vec![0; (16 << 10) + 1])));
     assert!(txn.check(b"").unwrap_err().to_string().contains("the key is empty"));
     assert_eq!(tokio::try_join!(txn.get(b"a"), txn.get(b"z")), Ok((Some("1".into()), None)));

@@ -11,6 +11,7 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `large_values`: transactional values of more than 64 KiB;
 //! - `dead_locks`: calls that meet the locks of many dead transactions;
 //! - `merges`, `core_moves`: those two step by step; `reshaper`: asks for them in campaigns;
 //! - `shared_calls`: one call for many regions of a core;
@@ -51,6 +52,7 @@ mod healing;
 mod health;
 mod hot_keys;
 mod isolation;
+mod large_values;
 mod lies;
 mod links;
 mod load;

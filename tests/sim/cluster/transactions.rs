@@ -262,7 +262,7 @@ fn what_makes_no_sense_is_refused_at_once() {
         let is_too_large = |result: Result<(), Error>| {
             matches!(result, Err(Error::Refused(Refusal::TooLarge { .. })))
         };
-        assert!(is_too_large(transaction.put(b"a", &vec![0; (64 << 10) + 1])));
+        assert!(is_too_large(transaction.put(b"a", &vec![0; (59 << 20) + 1])));
         assert!(is_too_large(transaction.put(&vec![0; (16 << 10) + 1], b"")));
         assert!(transaction.put(b"", b"").is_err());
         let tomorrow = Timestamp::from_ms(u64::MAX >> 19);

@@ -218,7 +218,7 @@ fn what_makes_no_sense_is_refused() {
     assert!(refused(&call(early)).contains("before the transaction began"));
     let no_start = command::Prewrite { start_ts: Timestamp(0), ..command.clone() };
     assert!(refused(&call(no_start)).contains("no transaction"));
-    let large = Mutation::new(key("a"), Change::Put(Bytes::from(vec![0; (64 << 10) + 1])));
+    let large = Mutation::new(key("a"), Change::Put(Bytes::from(vec![0; (8 << 20) + 1])));
     let too_large = command::Prewrite { mutations: vec![large], ..command.clone() };
     assert!(refused(&call(too_large)).contains("over the limit"));
     let check = Mutation::new(key("a"), Change::Check);

@@ -1,8 +1,9 @@
 //! The memory of what a command reads.
 //!
 //! A command holds the present value of each of its keys until it is applied. A short call may name
-//! thousands of keys with large values. So a command that has read more than a little waits for
-//! room before it reads on, and one that would read too much is refused.
+//! thousands of keys with large values. So a command that has read more than a little drops it,
+//! waits for room, and reads again. One that would read too much is refused, unless it has only one
+//! key: a lock can always be resolved.
 //!
 //! A commit that shares a latch also copies the values that the commits before it write. Those
 //! take no room here: they were admitted with their own calls.
@@ -12,7 +13,7 @@ use crate::core::Shard;
 use crate::core::disk_reads::FACTS_BYTES_MAX;
 use crate::error::ShardError;
 use crate::replica::Peer;
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::server::TakenRoom;
 use pinion_engine::table::Value;
 use pinion_txn::command::{Command, Facts};
 use pinion_txn::reader::Entry;
@@ -25,7 +26,7 @@ use std::ops::Range;
 /// values never wait behind those with large ones.
 const FREE_BYTES: usize = 16 << 10;
 const FREE_KEY_BYTES: usize = 256;
-/// Room that is taken for each key until its size is known: the largest version.
+/// Room that is taken for each key until its size is known. Larger values are read several times.
 const KEY_BYTES: usize = 65 << 10;
 
 impl Shard {
@@ -35,34 +36,94 @@ impl Shard {
         peer: &Peer,
         command: &impl Command,
     ) -> Result<(Vec<Facts<Value>>, Option<TakenRoom>), Refusal> {
-        let reader = CountingReader {
-            region: PeerReader(peer),
-            room: self.0.budgets.facts(),
-            keys: command.keys().count(),
-            bytes: Cell::new(0),
-            taken: Cell::new(None),
-        };
+        let keys = command.keys().count();
+        let (mut bytes_max, mut taken) = (FREE_BYTES + keys * FREE_KEY_BYTES, None::<TakenRoom>);
         self.prefetch_expected();
-        reader.region.prefetch(command.keys());
-        let facts = command.read(&reader).await.map_err(|error| error.refusal())?;
-        let mut taken = reader.taken.take();
-        if let Some(taken) = &mut taken {
-            taken.resize(reader.bytes.get());
+        PeerReader(peer).prefetch(command.keys());
+        loop {
+            let reader = BoundedReader::new(peer, Some(self), bytes_max);
+            match command.read(&reader).await {
+                Ok(facts) => {
+                    if let Some(taken) = &mut taken {
+                        taken.resize(reader.bytes.get());
+                    }
+                    return Ok((facts, taken));
+                }
+                Err(ShardError::FactsTooLarge { .. }) => drop(taken.take()),
+                Err(error) => return Err(error.refusal()),
+            }
+            let (got, limit) = (reader.bytes.get(), read_bytes_max(keys));
+            check_read_bytes(got, limit).map_err(|error| error.refusal())?;
+            bytes_max = (2 * got + keys * KEY_BYTES).min(limit);
+            let room = bytes_max.min(FACTS_BYTES_MAX / 2).max(bytes_max / 2);
+            taken = Some(self.0.budgets.facts().take(room).await);
         }
-        Ok((facts, taken))
     }
 }
 
-/// Reads a region, and counts the bytes of the values.
-struct CountingReader<'a> {
-    region: PeerReader<'a>,
-    room: &'a AnswerRoom,
-    keys: usize,
-    bytes: Cell<usize>,
-    taken: Cell<Option<TakenRoom>>,
+/// Bytes that a call with so many keys may read.
+pub(super) fn read_bytes_max(keys: usize) -> usize {
+    if keys > 1 { FACTS_BYTES_MAX } else { usize::MAX }
 }
 
-impl Reader for CountingReader<'_> {
+pub(super) fn check_read_bytes(got: usize, limit: usize) -> Result<(), ShardError> {
+    match got > limit {
+        true => Err(ShardError::FactsTooLarge { limit: limit as u64, got: got as u64 }),
+        false => Ok(()),
+    }
+}
+
+/// Whether a call was refused because its keys have too large values together.
+pub(super) fn has_read_too_much(refusal: &Refusal) -> bool {
+    let &Refusal::TooLarge { limit, got, .. } = refusal else { return false };
+    *refusal == ShardError::FactsTooLarge { limit, got }.refusal()
+}
+
+/// Bytes of records that a get may read if its answer has room for `answer_bytes`. Values of up to
+/// 64 KiB always fit.
+pub(super) fn get_bytes_max(keys: usize, answer_bytes: usize) -> usize {
+    answer_bytes.saturating_add(keys * KEY_BYTES).min(read_bytes_max(keys))
+}
+
+/// Reads a region, and fails when the values have too many bytes.
+pub(super) struct BoundedReader<'a> {
+    region: PeerReader<'a>,
+    /// The core whose turns it takes to read from disk. `None` if the caller has a turn.
+    turns: Option<&'a Shard>,
+    bytes: Cell<usize>,
+    bytes_max: usize,
+}
+
+impl<'a> BoundedReader<'a> {
+    pub(super) fn new(peer: &'a Peer, turns: Option<&'a Shard>, bytes_max: usize) -> Self {
+        Self { region: PeerReader(peer), turns, bytes: Cell::new(0), bytes_max }
+    }
+
+    /// Reads a value and its length from disk, in a task: a command's connection might not give the
+    /// turn back. The task drops a value that is too large.
+    async fn get_in_turn(
+        &self,
+        shard: &Shard,
+        family: ColumnFamily,
+        key: &[u8],
+    ) -> Result<(Option<Value>, usize), ShardError> {
+        let (shard, tree, key) = (shard.clone(), self.region.0.tree(), key.to_vec());
+        let left = self.bytes_max.saturating_sub(self.bytes.get());
+        let read = pinion_runtime::spawn(async move {
+            let _turn = shard.0.budgets.turn_to_read_record().await;
+            let (value, bytes) = with_length(tree.get(family, &key).await?);
+            Ok((value.filter(|_| bytes <= left), bytes))
+        });
+        read.await
+    }
+}
+
+fn with_length(value: Option<Value>) -> (Option<Value>, usize) {
+    let bytes = value.as_deref().map_or(0, <[u8]>::len);
+    (value, bytes)
+}
+
+impl Reader for BoundedReader<'_> {
     type Error = ShardError;
     type Value = Value;
     type Cursor = TreeCursor;
@@ -72,25 +133,15 @@ impl Reader for CountingReader<'_> {
     }
 
     async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, ShardError> {
-        let value = self.region.get(family, key).await?;
-        let before = self.bytes.get();
-        let bytes = before + value.as_ref().map_or(0, |value| value.len());
-        self.bytes.set(bytes);
-        if bytes > FACTS_BYTES_MAX {
-            return Err(ShardError::FactsTooLarge {
-                limit: FACTS_BYTES_MAX as u64,
-                got: bytes as u64,
-            });
-        }
-        let free = FREE_BYTES + self.keys * FREE_KEY_BYTES;
-        if before > free || bytes <= free {
-            return Ok(value);
-        }
-        // Thousands of commands may wait here, so the value is read again afterwards.
-        drop(value);
-        self.taken
-            .set(Some(self.room.take((self.keys * KEY_BYTES).min(FACTS_BYTES_MAX / 2)).await));
-        self.region.get(family, key).await
+        let (value, bytes) = match self.turns {
+            None => with_length(self.region.get(family, key).await?),
+            Some(shard) => match self.region.0.tree().get_cached(family, key) {
+                Some(value) => with_length(value),
+                None => Box::pin(self.get_in_turn(shard, family, key)).await?,
+            },
+        };
+        self.bytes.update(|before| before + bytes);
+        check_read_bytes(self.bytes.get(), self.bytes_max).map(|()| value)
     }
 
     async fn first(

@@ -7,6 +7,7 @@
 //! 4. It looks at a key's lock and takes its view of the tree, without waiting between the two.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
+use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
 use super::reader::PeerReader;
 use super::room::{lock_bytes, value_bytes};
@@ -33,12 +34,15 @@ use std::rc::Rc;
 const NEWEST_TRIES_MAX: usize = 5;
 
 impl Shard {
+    /// Reads keys. Gives up with `TooLarge` if their values have much more than `answer_bytes`.
     pub(super) async fn txn_get(
         &self,
         header: &Header,
         get: &GetKeys,
+        answer_bytes: usize,
     ) -> Result<Vec<Found>, TxnRefusal> {
-        self.past_locks(header, async || self.try_get(header, get).await).await
+        let bytes_max = get_bytes_max(get.keys.len(), answer_bytes);
+        self.past_locks(header, async || self.try_get(header, get, bytes_max).await).await
     }
 
     /// Answers a get of one key at a timestamp, if that [needs no waiting](Self::read_at_once).
@@ -120,7 +124,12 @@ impl Shard {
         (version.commit_ts <= at).then(|| answer(Some(&read::Found::Version(version))))
     }
 
-    async fn try_get(&self, header: &Header, get: &GetKeys) -> Result<Vec<Found>, TxnRefusal> {
+    async fn try_get(
+        &self,
+        header: &Header,
+        get: &GetKeys,
+        bytes_max: usize,
+    ) -> Result<Vec<Found>, TxnRefusal> {
         self.check_header(header, get.read_ts.unwrap_or_default()).await?;
         let peer = self.txn_peer(header)?;
         for key in &get.keys {
@@ -130,21 +139,43 @@ impl Shard {
         let leadership = peer.leadership();
         leadership.clock.borrow_mut().learn_issued(header.issued_ts);
         match get.read_ts {
-            None => Box::pin(self.get_newest(&peer, &leadership, header, &get.keys)).await,
+            None => {
+                Box::pin(self.get_newest(&peer, &leadership, header, &get.keys, bytes_max)).await
+            }
             Some(at) => {
                 self.admit_read(&peer, &leadership, at, &get.keys, &[]).await?;
-                PeerReader(&peer).prefetch(get.keys.iter());
-                let mut found = Vec::with_capacity(get.keys.len());
-                let _turn = self.0.budgets.turn_to_read_versions(get.keys.len()).await;
-                for key in &get.keys {
-                    let there = read::get(&PeerReader(&peer), key, at, &header.known).await;
-                    let there = there.map_err(|error| error.refusal())?;
-                    found.push(answer(there.map_err(TxnRefusal::Locked)?.as_ref()));
-                }
+                let found = self.read_keys(&peer, header, &get.keys, at, bytes_max).await?;
                 finish_read(&peer, &leadership, at)?;
                 Ok(found)
             }
         }
+    }
+
+    /// Step 4 of a read of keys.
+    async fn read_keys(
+        &self,
+        peer: &Peer,
+        header: &Header,
+        keys: &[Key],
+        at: Timestamp,
+        bytes_max: usize,
+    ) -> Result<Vec<Found>, TxnRefusal> {
+        PeerReader(peer).prefetch(keys.iter());
+        let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
+        let turn = self.0.budgets.turn_to_read_versions(keys.len()).await;
+        for key in keys {
+            // The newest version may be large and not visible, so the answer is counted apart.
+            let reader = match turn {
+                Some(_) => BoundedReader::new(peer, None, usize::MAX),
+                None => BoundedReader::new(peer, Some(self), bytes_max),
+            };
+            let there = read::get(&reader, key, at, &header.known).await;
+            let there = there.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
+            bytes += there.as_ref().and_then(read::Found::value).map_or(0, <[u8]>::len);
+            check_read_bytes(bytes, bytes_max).map_err(|error| error.refusal())?;
+            found.push(answer(there.as_ref()));
+        }
+        Ok(found)
     }
 
     /// Reads, and again when the lock is gone that was in the way, for as long as the call waits.
@@ -211,6 +242,7 @@ impl Shard {
         leadership: &Leadership,
         header: &Header,
         keys: &[Key],
+        bytes_max: usize,
     ) -> Result<Vec<Found>, TxnRefusal> {
         for _ in 0..NEWEST_TRIES_MAX {
             self.wait_until_readable(peer).await?;
@@ -218,7 +250,8 @@ impl Shard {
             check_led(peer, leadership)?;
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());
-            let found = read::get_newest(&PeerReader(peer), keys, floor, &header.known).await;
+            let reader = BoundedReader::new(peer, turn.is_none().then_some(self), bytes_max);
+            let found = read::get_newest(&reader, keys, floor, &header.known).await;
             drop(turn);
             let (at, found) =
                 found.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
@@ -250,7 +283,7 @@ impl Shard {
         let issued = self.timestamp().await?;
         leadership.hear(issued);
         let get = GetKeys { keys: keys.to_vec(), read_ts: Some(issued.first) };
-        Box::pin(self.try_get(header, &get)).await
+        Box::pin(self.try_get(header, &get, bytes_max)).await
     }
 
     pub(super) async fn txn_scan(

@@ -4,22 +4,26 @@
 //! has read stays in memory. As for raw calls, a read that can be large runs in a task. If its
 //! answer is large, it is read again when the connection has room for it.
 
+use super::facts::{has_read_too_much, read_bytes_max};
 use super::{Effect, Started};
 use crate::core::Shard;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::mailbox::NoAnswer;
 use crate::services::tasks::ROOM_AT_FIRST;
-use pinion_capnp::TxnAnswer;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{
     Found, GetKeys, Header, InRegion, KeysAt, LockPage, ScanKeys, ScanLocks, TxnCommand, TxnPage,
 };
+use pinion_capnp::{SMALL_TXN_VALUE_BYTES_MAX, TxnAnswer};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 
 /// By how much the room of a scan grows with each attempt. Too small: more is read twice. Too
 /// large: connections are charged for memory that they do not use.
 const SCAN_ROOM_FACTOR: usize = 8;
-/// Bytes of the largest key and value. A page ends with the pair that passes its limit.
+/// The same for a get of several keys.
+const GET_ROOM_FACTOR: usize = 4;
+/// Bytes of the largest key and a small value. A page ends with the pair that passes its limit, and
+/// is read once more if that pair is larger.
 const PAIR_BYTES_MAX: usize = 80 << 10;
 
 /// A read that does not know the size of its answer in advance.
@@ -27,6 +31,10 @@ pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
     /// Whether the read stops as soon as its answer is too large. Then it may run in its connection
     /// although it waits for the disk.
     const STOPS_EARLY: bool = false;
+
+    /// Bytes of an answer that need no room if the read runs in its connection, and does not stop
+    /// early.
+    const FREE_BYTES: usize = usize::MAX;
 
     /// Reads, on the core of the region. An answer of more than `bytes_max` bytes is not used.
     async fn run(
@@ -41,6 +49,11 @@ pub(super) trait Read: Clone + TxnCommand<Answer: Send> + Send {
 
     /// Bytes of an answer, roughly.
     fn answer_bytes(answer: &Self::Answer) -> usize;
+
+    /// If the read has given up for lack of room, the room for the next attempt.
+    fn room_wanted(&self, _: &TxnRefusal) -> Option<usize> {
+        None
+    }
 
     /// The room for the next attempt, after an answer of `bytes` bytes had none.
     fn room_after(&self, bytes: usize) -> usize {
@@ -72,8 +85,11 @@ impl Shard {
                 self.at_region(call, 0, Effect::Reads, async move |shard, header, command| {
                     let is_in_task = shard.0.core != home;
                     if is_in_task || !command.needs_task() {
-                        let bytes_max =
-                            if is_in_task || C::STOPS_EARLY { bytes_max } else { usize::MAX };
+                        let bytes_max = if is_in_task || C::STOPS_EARLY {
+                            bytes_max
+                        } else {
+                            bytes_max.max(C::FREE_BYTES)
+                        };
                         return shard
                             .read_at_most(header, command, bytes_max)
                             .await
@@ -109,25 +125,38 @@ impl Shard {
         command: &C,
         bytes_max: usize,
     ) -> Result<Sent<C>, TxnRefusal> {
-        let answer = command.run(self, header, bytes_max).await?;
-        Ok(match C::answer_bytes(&answer) {
-            bytes if bytes > bytes_max => {
-                let call = InRegion { header: header.clone(), command: command.clone() };
-                Sent::TooLarge(command.room_after(bytes), Box::new(call))
-            }
-            _ => Sent::Answer(answer),
-        })
+        let room = match command.run(self, header, bytes_max).await {
+            Ok(answer) => match C::answer_bytes(&answer) {
+                bytes if bytes > bytes_max => command.room_after(bytes),
+                _ => return Ok(Sent::Answer(answer)),
+            },
+            Err(refusal) => command.room_wanted(&refusal).ok_or(refusal)?,
+        };
+        let call = InRegion { header: header.clone(), command: command.clone() };
+        Ok(Sent::TooLarge(room, Box::new(call)))
     }
 }
 
 impl Read for GetKeys {
+    const FREE_BYTES: usize = SMALL_TXN_VALUE_BYTES_MAX;
+
     async fn run(
         &self,
         shard: &Shard,
         header: &Header,
-        _: usize,
+        bytes_max: usize,
     ) -> Result<Vec<Found>, TxnRefusal> {
-        shard.txn_get(header, self).await
+        shard.txn_get(header, self, bytes_max).await
+    }
+
+    fn room_wanted(&self, refusal: &TxnRefusal) -> Option<usize> {
+        let TxnRefusal::Store(refusal @ Refusal::TooLarge { got, .. }) = refusal else {
+            return None;
+        };
+        let (got, limit) = (usize::try_from(*got).ok()?, read_bytes_max(self.keys.len()));
+        // The keys that were not read yet may have large values too.
+        let room = (got * self.keys.len().min(GET_ROOM_FACTOR)).min(limit);
+        (has_read_too_much(refusal) && got <= limit).then_some(room)
     }
 
     fn needs_task(&self) -> bool {

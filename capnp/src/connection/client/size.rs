@@ -1,0 +1,44 @@
+//! Refuses a call that is larger than the store's messages. The store would close the connection,
+//! and the caller would try again without learning why.
+
+use super::connection::{Reply, Target};
+use super::{Client, ClientError, answer};
+use crate::connection::methods::{PINION, PINION_LIMITS};
+use crate::connection::rpc;
+use crate::convert::too_large;
+use crate::generated::pinion_capnp::pinion::limits_results;
+use crate::interface::{Call, MESSAGE_WORDS};
+use capnp_rpc::rpc_capnp::payload;
+
+/// Words of a call that is sent without a question for the limit: 2 MiB.
+pub(super) const UNCHECKED_WORDS_MAX: usize = (2 << 20) / 8;
+
+const LIMIT: Target = Target { interface: PINION, method: PINION_LIMITS, read: read_limit };
+
+impl Client {
+    /// Asks for the store's limit, and compares the call with it.
+    pub(super) async fn check_size(&self, call: &impl Call) -> Result<(), ClientError> {
+        let pending = self.handle.0.call(self.pinion, LIMIT, MESSAGE_WORDS, |_| {})?;
+        let limit: usize = match self.wait(pending).await {
+            // A store of an earlier release does not tell its limit.
+            Err(ClientError::Unimplemented(_)) => return Ok(()),
+            reply => answer(reply?)?,
+        };
+        // The estimate is mostly too high, and the exact size costs a copy.
+        if call.words() * 8 <= limit {
+            return Ok(());
+        }
+        let mut message = rpc::message(MESSAGE_WORDS + call.words());
+        call.write(message.init_root());
+        match message.size_in_words() * 8 {
+            bytes if bytes > limit => Err(too_large("the bytes of a call", limit, bytes).into()),
+            _ => Ok(()),
+        }
+    }
+}
+
+fn read_limit(_: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
+    let limits: limits_results::Reader<'_> = payload.get_content().get_as()?;
+    let bytes = usize::try_from(limits.get_message_bytes_max()).unwrap_or(usize::MAX);
+    Ok(Reply::Answer(Box::new(bytes)))
+}

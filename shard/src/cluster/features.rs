@@ -1,0 +1,93 @@
+//! Finds out whether all stores know a feature, before a store writes something that needs it.
+//!
+//! The first store that needs the feature asks all others, and then tells them the result. So a
+//! store that is down later holds nobody up. The result is kept in memory: a store that has
+//! restarted is told again when it opens its links.
+
+use crate::core::Shard;
+use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use pinion_capnp::link::{AskFeatures, Features};
+use pinion_runtime::time::timeout;
+use pinion_types::{CoreId, StoreId};
+use std::time::Duration;
+
+/// The features of this release.
+const KNOWN: u64 = Features::LARGE_TXN_VALUES;
+/// How long a store may take to answer. A client waits a second before it asks another store.
+const ANSWER_MAX: Duration = Duration::from_millis(400);
+/// Tries to reach a store that has just opened a link.
+const REMINDERS_MAX: usize = 10;
+
+/// Makes sure that all stores know `feature`. The error is a store that lacks it or is silent.
+pub(crate) async fn require(shard: &Shard, feature: u64) -> Result<(), StoreId> {
+    if shard.0.links.agreed_features.get() & feature != 0 {
+        return Ok(());
+    }
+    let (mut answers, mut lacking) = (ask_all(shard), None);
+    // A store that is alone may get company of any release.
+    if answers.is_empty() {
+        return Ok(());
+    }
+    while let Some((store, Features { known, agreed })) = answers.next().await {
+        if agreed & feature != 0 {
+            agree(shard, agreed);
+            return Ok(());
+        }
+        if known & feature == 0 {
+            lacking = Some(store);
+        }
+    }
+    lacking.map_or(Ok(()), Err)?;
+    agree(shard, feature);
+    ask_all(shard).count().await;
+    Ok(())
+}
+
+/// Answers the question of another store.
+pub(crate) fn answer(shard: &Shard, AskFeatures { agreed }: AskFeatures) -> Features {
+    if shard.0.links.lacks_frames.get() {
+        return Features::default();
+    }
+    agree(shard, agreed);
+    Features { known: KNOWN, agreed: shard.0.links.agreed_features.get() }
+}
+
+/// Tells a store that has opened a link what all stores know. It may have restarted.
+pub(crate) fn remind(shard: &Shard, store: StoreId) {
+    if shard.0.links.agreed_features.get() == 0 {
+        return;
+    }
+    let shard = shard.clone();
+    pinion_runtime::spawn(async move {
+        for _ in 0..REMINDERS_MAX {
+            if ask(&shard, store).await.agreed != 0 {
+                return;
+            }
+            pinion_runtime::sleep(ANSWER_MAX).await;
+        }
+    });
+}
+
+fn ask_all(shard: &Shard) -> FuturesUnordered<impl Future<Output = (StoreId, Features)>> {
+    let links = &shard.0.links;
+    let stores = links.stores().into_iter().filter(|store| !links.has_left(*store));
+    stores.map(|store| async move { (store, ask(shard, store).await) }).collect()
+}
+
+/// A store that does not answer counts as one without features.
+async fn ask(shard: &Shard, store: StoreId) -> Features {
+    let Some(link) = shard.link(store, CoreId(0)) else { return Features::default() };
+    let question = AskFeatures { agreed: shard.0.links.agreed_features.get() };
+    timeout(ANSWER_MAX, link.ask(&question)).await.and_then(Result::ok).unwrap_or_default()
+}
+
+/// Notes on every core that all stores know these features.
+fn agree(shard: &Shard, features: u64) {
+    if features & KNOWN & !shard.0.links.agreed_features.get() != 0 {
+        let note = move |shard: &Shard| {
+            shard.0.links.agreed_features.update(|agreed| agreed | (features & KNOWN));
+        };
+        note(shard);
+        shard.tell_others(note);
+    }
+}

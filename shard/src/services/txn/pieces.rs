@@ -1,0 +1,94 @@
+//! Calls with large values: whether they may be written, and commands that would read too much.
+//!
+//! A client cannot know how large the values are that it replaces or deletes. So the store locks
+//! such keys in several commands, as if the client had sent several prewrites. If one of them is
+//! refused, the locks of the earlier ones stay until the transaction ends.
+
+use super::facts::has_read_too_much;
+use super::run::Started;
+use crate::cluster::features;
+use crate::core::Shard;
+use pinion_capnp::SMALL_TXN_VALUE_BYTES_MAX;
+use pinion_capnp::link::Features;
+use pinion_capnp::txn::Header;
+use pinion_txn::Mutation;
+use pinion_txn::command::{CheckSecondaryLocks, CommitPath, Prewrite, Prewritten, SecondaryLocks};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
+
+/// Refuses values of more than 64 KiB until all stores know them. A store of an earlier release
+/// would not bound the memory of the calls that read them.
+pub(super) async fn check_values(shard: &Shard, mutations: &[Mutation]) -> Result<(), Refusal> {
+    let values = mutations.iter().filter_map(|mutation| mutation.change.value());
+    let Some(got) = values.map(<[u8]>::len).find(|bytes| *bytes > SMALL_TXN_VALUE_BYTES_MAX) else {
+        return Ok(());
+    };
+    Box::pin(features::require(shard, Features::LARGE_TXN_VALUES)).await.map_err(|store| {
+        let what = format!(
+            "the bytes of a transactional value (while store {store} is of an earlier release, or \
+             does not answer)"
+        );
+        Refusal::TooLarge { what, limit: SMALL_TXN_VALUE_BYTES_MAX as u64, got: got as u64 }
+    })
+}
+
+/// Starts a prewrite, or runs it in pieces if it needs that.
+pub(super) async fn start_prewrite(
+    shard: &Shard,
+    header: &Header,
+    prewrite: &Prewrite,
+) -> Result<Started<Prewritten>, TxnRefusal> {
+    match shard.start_command(header, prewrite).await {
+        Err(TxnRefusal::Store(refusal))
+            if prewrite.path != CommitPath::OnePhase && has_read_too_much(&refusal) =>
+        {
+            Box::pin(in_pieces(shard, header, prewrite)).await.map(Started::Done)
+        }
+        started => started,
+    }
+}
+
+async fn in_pieces(
+    shard: &Shard,
+    header: &Header,
+    prewrite: &Prewrite,
+) -> Result<Prewritten, TxnRefusal> {
+    let (mut rest, mut piece) = (prewrite.mutations.as_slice(), prewrite.clone());
+    let (mut count, mut min_commit_ts) = (rest.len().div_ceil(2), Timestamp::ZERO);
+    while !rest.is_empty() {
+        count = count.min(rest.len());
+        piece.mutations = rest[..count].to_vec();
+        match shard.finish(shard.start_command(header, &piece).await).await {
+            Ok(Prewritten::Locked(ts)) => {
+                min_commit_ts = min_commit_ts.max(ts);
+                rest = &rest[count..];
+            }
+            Err(TxnRefusal::Store(refusal)) if count > 1 && has_read_too_much(&refusal) => {
+                count /= 2;
+            }
+            ended => return ended,
+        }
+    }
+    Ok(Prewritten::Locked(min_commit_ts))
+}
+
+/// Starts a check of secondary locks. If they have too large values, it asks at one key after the
+/// other, as a client does for keys of several regions.
+pub(super) async fn start_check(
+    shard: &Shard,
+    header: &Header,
+    check: &CheckSecondaryLocks,
+) -> Result<Started<SecondaryLocks>, TxnRefusal> {
+    match shard.start_command(header, check).await {
+        Err(TxnRefusal::Store(refusal)) if has_read_too_much(&refusal) => {}
+        started => return started,
+    }
+    let mut min_commit_ts = Timestamp::ZERO;
+    for key in &check.keys {
+        let piece = CheckSecondaryLocks { keys: vec![key.clone()], ..*check };
+        match shard.finish(Box::pin(shard.start_command(header, &piece)).await).await? {
+            SecondaryLocks::AllLocked(ts) => min_commit_ts = min_commit_ts.max(ts),
+            other => return Ok(Started::Done(other)),
+        }
+    }
+    Ok(Started::Done(SecondaryLocks::AllLocked(min_commit_ts)))
+}
