@@ -99,6 +99,28 @@ interface Link {
   features @16 (agreed :UInt64) -> (known :UInt64, agreed :UInt64);
   # Asks which features a store knows, one bit each. `agreed` has those that all stores were found
   # to know, by the sender or by the receiver. Bit 0: transactional values of more than 64 KiB.
+
+  readIndexAt @17 ReadIndexAt -> ReadIndexAnswer;
+  # Asks a region's leader on this core what a replica must apply before it answers reads of
+  # transactional keys at a timestamp. The leader lets later writes commit above the timestamp.
+}
+
+struct ReadIndexAt {
+  regionId @0 :UInt64;
+  version @1 :UInt64;
+  # The version of the replica's epoch. Another one than the leader's is `epochNotMatch`.
+  readTs @2 :UInt64;
+  issuedTs @3 :UInt64;
+  # The largest timestamp that the readers know to be issued.
+}
+
+struct ReadIndexAnswer {
+  union {
+    index @0 :UInt64;
+    # The log has, through this index, every lock and version that is visible at `readTs`, or may
+    # become so.
+    error @1 :Common.Error;
+  }
 }
 
 struct MergeStep {

@@ -6,7 +6,7 @@ use crate::gathering::Gathering;
 use crate::pool::{self, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
-use crate::txn::{Clocks, SharedGets};
+use crate::txn::{Clocks, Replicas, SharedGets};
 use crate::{Error, Options};
 use futures_util::StreamExt as _;
 use futures_util::future::LocalBoxFuture;
@@ -59,6 +59,7 @@ pub(crate) struct Known {
     /// Tasks that remove the locks of transactions which are over.
     pub(crate) cleanups: Cell<usize>,
     pub(crate) gathering: Gathering,
+    pub(crate) replicas: Replicas,
 }
 
 impl Known {
@@ -117,6 +118,7 @@ impl Cluster {
                 clocks: Clocks::default(),
                 cleanups: Cell::default(),
                 gathering: Gathering::default(),
+                replicas: Replicas::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());

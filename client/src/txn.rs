@@ -23,6 +23,7 @@ mod mutations;
 mod range;
 mod region;
 mod relay;
+mod replicas;
 mod resolve;
 mod shared_gets;
 mod snapshot;
@@ -33,6 +34,7 @@ mod versions;
 
 pub use range::TxnRange;
 pub use relay::Relayed;
+pub(crate) use replicas::Replicas;
 pub use resolve::TxnOutcome;
 pub(crate) use shared_gets::SharedGets;
 pub use snapshot::{At, Snapshot, TxnScan};

@@ -22,6 +22,7 @@ mod features;
 mod frame;
 mod heartbeat;
 mod merge;
+mod read_index;
 mod report;
 mod snapshot;
 mod terms;
@@ -29,6 +30,7 @@ pub use features::{AskFeatures, Features};
 pub use frame::{Frame, Liveness};
 pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
 pub use merge::{MarkBorders, Merge, MergeFate, MergeStep, MergeStepKind};
+pub use read_index::{ReadIndex, ReadIndexAt};
 pub use snapshot::{
     SNAPSHOT_CHUNK_BYTES_MAX, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotKey,
     SnapshotOffer,
@@ -75,6 +77,8 @@ interface! {
         @15 mark_borders(MarkBorders);
         /// Says which features the store knows.
         @16 features(AskFeatures);
+        /// Says what a replica must apply before it reads at a timestamp.
+        @17 read_index_at(ReadIndexAt);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

@@ -4,6 +4,7 @@ use super::transaction::Tries;
 use super::{Blocking, ScanIter, SendSnapshot, SendTransaction, block_on};
 use crate::{At, Error, Timestamp, TxnOptions, TxnRange};
 use bytes::Bytes;
+use std::time::Duration;
 
 /// A [`SendTransaction`] whose reads and commit block the thread.
 #[must_use = "dropping a transaction rolls it back"]
@@ -39,6 +40,12 @@ impl Blocking<'_> {
     /// Takes a snapshot of the present, or of the past.
     pub fn snapshot(&self, at: At) -> Result<BlockingSnapshot, Error> {
         block_on(self.0.snapshot(at)).map(BlockingSnapshot)
+    }
+
+    /// Takes a snapshot that is at most `age` old; see
+    /// [`Cluster::snapshot_within`](crate::Cluster::snapshot_within).
+    pub fn snapshot_within(&self, age: Duration) -> Result<BlockingSnapshot, Error> {
+        block_on(self.0.snapshot_within(age)).map(BlockingSnapshot)
     }
 }
 
@@ -100,6 +107,11 @@ impl BlockingSnapshot {
     /// The snapshot's timestamp.
     pub fn read_ts(&self) -> Timestamp {
         self.0.read_ts()
+    }
+
+    /// Whether followers answer the reads; see [`SendSnapshot::set_from_replicas`].
+    pub fn set_from_replicas(&mut self, from_replicas: bool) {
+        self.0.set_from_replicas(from_replicas);
     }
 
     reads!();

@@ -4,6 +4,7 @@
 use super::{Client, ScanStream};
 use crate::{At, Error, Snapshot, Timestamp, TxnOptions, TxnRange};
 use bytes::Bytes;
+use std::time::Duration;
 
 /// The state of all transactional keys at one timestamp, for any thread and any executor. It can be
 /// read until it is older than the cluster's retention.
@@ -11,13 +12,22 @@ use bytes::Bytes;
 pub struct SendSnapshot {
     client: Client,
     read_ts: Timestamp,
+    from_replicas: bool,
 }
 
 impl Client {
     /// Takes a snapshot of the present, or of the past.
     pub async fn snapshot(&self, at: At) -> Result<SendSnapshot, Error> {
         let read_ts = self.read(at, async |snapshot| Ok(snapshot.read_ts())).await?;
-        Ok(SendSnapshot { client: self.clone(), read_ts })
+        Ok(SendSnapshot { client: self.clone(), read_ts, from_replicas: false })
+    }
+
+    /// Takes a snapshot that is at most `age` old; see
+    /// [`Cluster::snapshot_within`](crate::Cluster::snapshot_within).
+    pub async fn snapshot_within(&self, age: Duration) -> Result<SendSnapshot, Error> {
+        let taken = self
+            .run(move |cluster| async move { Ok(cluster.snapshot_within(age).await?.read_ts()) });
+        Ok(SendSnapshot { client: self.clone(), read_ts: taken.await?, from_replicas: false })
     }
 }
 
@@ -25,6 +35,11 @@ impl SendSnapshot {
     /// The snapshot's timestamp.
     pub fn read_ts(&self) -> Timestamp {
         self.read_ts
+    }
+
+    /// Whether followers answer the reads; see [`Snapshot::set_from_replicas`].
+    pub fn set_from_replicas(&mut self, from_replicas: bool) {
+        self.from_replicas = from_replicas;
     }
 
     /// A key's value.
@@ -51,11 +66,13 @@ impl SendSnapshot {
         self,
         read: impl AsyncFnOnce(Snapshot) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let Self { client, read_ts } = self;
+        let Self { client, read_ts, from_replicas } = self;
         let answer = client.run(move |cluster| async move {
             let timeout = cluster.options.call_timeout;
             let options = TxnOptions { timeout, ..TxnOptions::default() };
-            read(Snapshot::new(cluster, read_ts, &options)).await
+            let snapshot = Snapshot::new(cluster, read_ts, &options);
+            snapshot.set_from_replicas(from_replicas);
+            read(snapshot).await
         });
         answer.await
     }

@@ -180,7 +180,7 @@ impl Snapshot {
             let answer = match self.cluster().locate_place(&place).await {
                 Ok(entry) => {
                     let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
-                    self.cluster().try_txn(&entry, retry, self.header(&entry, retry), scan).await
+                    self.try_read(&entry, retry, scan).await
                 }
                 Err(failure) => Err(failure),
             };

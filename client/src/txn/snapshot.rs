@@ -7,12 +7,14 @@ use crate::cluster::Cluster;
 use crate::retry::{Failure, Retry};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_capnp::txn::{Found, GetKeys, Header};
+use pinion_capnp::interface::{Call, Method};
+use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, TxnKv};
 use pinion_runtime::{Instant, boxed};
 use pinion_txn::Key;
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::{Cell, RefCell};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Calls of one read under way at most.
@@ -53,6 +55,7 @@ pub struct Snapshot {
     /// When all reads must have ended.
     deadline: Option<Instant>,
     lock_wait: Duration,
+    from_replicas: Cell<bool>,
     /// What was learned about transactions whose locks were in the way.
     known: RefCell<KnownTransactions>,
 }
@@ -88,7 +91,40 @@ impl Snapshot {
         cluster.known.clocks.observe(read_ts);
         let (timeout, lock_wait) = (options.timeout, options.lock_wait);
         let read_ts = Cell::new(read_ts);
-        Self { cluster, read_ts, timeout, deadline: None, lock_wait, known: RefCell::default() }
+        Self {
+            cluster,
+            read_ts,
+            timeout,
+            deadline: None,
+            lock_wait,
+            from_replicas: Cell::new(false),
+            known: RefCell::default(),
+        }
+    }
+
+    /// Whether followers answer the reads; by default leaders do. The results are the same. A read
+    /// goes to the leader if the follower does not answer it, or meets a lock.
+    pub fn set_from_replicas(&self, from_replicas: bool) {
+        self.from_replicas.set(from_replicas);
+    }
+
+    /// Tries a read of a region once.
+    pub(super) async fn try_read<C: Clone, A>(
+        &self,
+        entry: &Rc<Entry>,
+        retry: &Retry,
+        command: C,
+    ) -> Result<Result<A, TxnRefusal>, Failure>
+    where
+        InRegion<C>: Method<TxnKv> + Call<Answer = Result<A, TxnRefusal>>,
+    {
+        if self.from_replicas.get() {
+            let call = InRegion { header: self.header(entry, retry), command: command.clone() };
+            if let Some(answer) = Box::pin(self.cluster.try_follower(entry, retry, call)).await {
+                return Ok(Ok(answer));
+            }
+        }
+        self.cluster.try_txn(entry, retry, self.header(entry, retry), command).await
     }
 
     /// The same, all of whose reads together end at a deadline.
@@ -124,10 +160,10 @@ impl Snapshot {
         let retry = self.retry();
         let cached = self.cluster.known.cache.borrow().find(key.stored());
         let shared = match &cached {
-            Some(entry) => {
+            Some(entry) if !self.from_replicas.get() => {
                 self.cluster.get_shared(entry, (key.clone(), self.read_ts()), &retry).await
             }
-            None => Ok(None),
+            _ => Ok(None),
         };
         match shared {
             Ok(Some(found)) => Ok(found),
@@ -149,8 +185,7 @@ impl Snapshot {
             let answer = match self.cluster.locate(key.stored()).await {
                 Ok(entry) => {
                     let get = GetKeys { keys: vec![key.clone()], read_ts: Some(self.read_ts()) };
-                    let header = self.header(&entry, &retry);
-                    self.cluster.try_txn(&entry, &retry, header, get).await
+                    self.try_read(&entry, &retry, get).await
                 }
                 Err(failure) => Err(failure),
             };
@@ -183,7 +218,7 @@ impl Snapshot {
         let mut found = vec![Found::default(); keys.len()];
         let mut left: Vec<(usize, Key)> =
             keys.iter().enumerate().map(|(place, key)| (place, Key::new(key))).collect();
-        if keys.len() <= CALLS_MAX * KEYS_AT_ONCE {
+        if keys.len() <= CALLS_MAX * KEYS_AT_ONCE && !self.from_replicas.get() {
             let mut shared =
                 self.cluster.get_by_core(&left, self.read_ts(), &retry).await.into_iter();
             left.retain(|(place, _)| {
@@ -211,11 +246,10 @@ impl Snapshot {
             let calls = parts.map(|(entry, part)| {
                 let keys = part.iter().map(|(_, key)| key.clone()).collect();
                 let get = GetKeys { keys, read_ts: Some(self.read_ts()) };
-                let header = self.header(&entry, &retry);
                 // Each call judges by itself how long its answer takes.
                 let retry = retry.clone();
                 async move {
-                    let answer = self.cluster.try_txn(&entry, &retry, header, get).await;
+                    let answer = self.try_read(&entry, &retry, get).await;
                     if let Ok(Ok(values)) = &answer {
                         gathered.add_values(value_bytes(values))?;
                     }

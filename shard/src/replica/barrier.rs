@@ -6,12 +6,13 @@
 //! through its leader. If the caller accepts a state of a certain age, the follower uses the time
 //! at which it last asked.
 
-use super::Peer;
+use super::{Closed, Peer};
 use bytes::Bytes;
 use pinion_raft::ReadState;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_types::LogIndex;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// After this many ticks without an answer a question is dropped, and its readers ask again.
@@ -30,6 +31,7 @@ pub(super) struct Reads {
     waiting: Vec<(LogIndex, Instant, Vec<Reader>)>,
     /// The tree contains everything that was acknowledged before this time.
     fresh: Option<Instant>,
+    pub(super) closed: Option<Rc<Closed>>,
 }
 
 struct Question {
@@ -50,6 +52,7 @@ impl Reads {
             asked: Vec::new(),
             waiting: Vec::new(),
             fresh: None,
+            closed: None,
         }
     }
 

@@ -5,6 +5,7 @@
 //! - [`apply`]: committed entries change the tree in order, and then the callers get their answers;
 //! - `batched_apply`: a follower applies many small entries at once;
 //! - [`read`]: reads from the tree; `barrier`: when a read may be answered;
+//! - `closed`: up to which timestamp a follower reads transactional keys by itself;
 //! - `group` and `members`: the other peers of the region;
 //! - `quiet`: an idle region gets no ticks; `roster`: which peers of the core are awake;
 //! - `compaction`: how much of the log is kept for them;
@@ -21,6 +22,7 @@
 mod apply;
 mod barrier;
 mod batched_apply;
+mod closed;
 mod compaction;
 mod endings;
 mod group;
@@ -42,6 +44,7 @@ pub(crate) mod storage;
 mod work;
 
 pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
+pub(crate) use closed::{Closed, WaitingRead};
 pub(crate) use endings::Endings;
 pub(crate) use group::{Sender, is_initial};
 pub(crate) use handover::Handover;
@@ -247,6 +250,7 @@ impl Peer {
         position: (LogIndex, Term),
     ) {
         *self.tree.borrow_mut() = tree;
+        self.reads.borrow_mut().closed = None;
         self.set_locks(locks);
         self.change_region(meta.region, meta.changed_at);
         self.forget_strangers();

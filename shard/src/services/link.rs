@@ -8,7 +8,8 @@ use crate::region_changes::merge::Merger;
 use pinion_capnp::link::{
     AllocateIds, AskFeatures, CleanReport, ConfirmTerms, Confirmed, Features, FirstId, Frame,
     HoldRegion, LinkHello, LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep,
-    Messages, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer, Taken,
+    Messages, ReadIndex, ReadIndexAt, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer,
+    Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
@@ -98,6 +99,10 @@ impl LinkService for Shard {
 
     async fn features(&self, question: AskFeatures) -> Result<Features, Refusal> {
         Ok(features::answer(self, question))
+    }
+
+    async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {
+        super::txn::read_index_at(self, question).await
     }
 
     async fn hold_region(&self, HoldRegion(region): HoldRegion) -> Result<(), Refusal> {

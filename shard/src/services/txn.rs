@@ -20,6 +20,8 @@ mod reader;
 mod room;
 mod run;
 
+pub(super) use self::read::replica::read_index_at;
+
 use self::forward::anywhere;
 use self::run::Started;
 use crate::cluster::system_region::ClusterCall;

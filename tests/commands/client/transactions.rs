@@ -156,3 +156,15 @@ async fn calls_that_are_not_polled_again_hold_up_no_other_call() {
     let other = tokio::time::timeout(Duration::from_mins(1), client.timestamp());
     assert!(other.await.unwrap().is_ok());
 }
+
+#[test]
+fn snapshots_of_bounded_age_need_no_follower() {
+    let (store, client) = Store::start(Options::default());
+    let client = client.blocking();
+    assert!(store.server.txn(&["put", "a", "1"]).status.success());
+    let mut first = client.snapshot_within(std::time::Duration::MAX).unwrap();
+    first.set_from_replicas(true);
+    assert_eq!(first.get(b"a"), Ok(Some("1".into())));
+    let newer = client.snapshot_within(std::time::Duration::ZERO).unwrap();
+    assert!(newer.read_ts() > first.read_ts());
+}

@@ -12,6 +12,7 @@
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
 //! - `large_values`: transactional values of more than 64 KiB;
+//! - `follower_reads`: snapshots that followers answer, and those of bounded age;
 //! - `dead_locks`: calls that meet the locks of many dead transactions;
 //! - `merges`, `core_moves`: those two step by step; `reshaper`: asks for them in campaigns;
 //! - `shared_calls`: one call for many regions of a core;
@@ -43,6 +44,7 @@ mod course;
 mod coverage;
 mod dead_locks;
 mod disks;
+mod follower_reads;
 mod founding;
 mod garbage;
 mod gateway;

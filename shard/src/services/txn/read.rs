@@ -7,6 +7,9 @@
 //! 4. It looks at a key's lock and takes its view of the tree, without waiting between the two.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
+pub(super) mod replica;
+
+use self::replica::Follower;
 use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
 use super::reader::PeerReader;
@@ -130,6 +133,9 @@ impl Shard {
         get: &GetKeys,
         bytes_max: usize,
     ) -> Result<Vec<Found>, TxnRefusal> {
+        if let (Some(follower), Some(at)) = (Follower::of(self, header), get.read_ts) {
+            return Box::pin(follower.get(&get.keys, at, bytes_max)).await;
+        }
         self.check_header(header, get.read_ts.unwrap_or_default()).await?;
         let peer = self.txn_peer(header)?;
         for key in &get.keys {
@@ -295,6 +301,9 @@ impl Shard {
     }
 
     async fn try_scan(&self, header: &Header, scan: &ScanKeys) -> Result<TxnPage, TxnRefusal> {
+        if let Some(follower) = Follower::of(self, header) {
+            return Box::pin(follower.scan(scan)).await;
+        }
         self.check_header(header, scan.read_ts).await?;
         let peer = self.txn_peer(header)?;
         let leadership = peer.leadership();
@@ -302,42 +311,16 @@ impl Shard {
         check_start(&peer.region(), scan)?;
         let border = border_within(&peer.region(), &scan.start, &scan.end, scan.is_reverse);
         let (start, end) = range_within(&peer.region(), &scan.start, &scan.end);
-        let mut page = TxnPage::default();
         if start >= end || scan.limit == 0 {
-            page.resume = border;
-            return Ok(page);
+            return Ok(TxnPage { pairs: Vec::new(), resume: border });
         }
         let ranges = [(start, end)];
         self.admit_read(&peer, &leadership, scan.read_ts, &[], &ranges).await?;
         let [(start, end)] = &ranges;
-        let range = ScanRange { start, end, is_reverse: scan.is_reverse };
-        let mut bytes = 0;
-        let take = |key: &Key, value: &[u8], commit_ts| {
-            let value = if scan.keys_only { &[] } else { value };
-            let key = key.caller_key();
-            bytes += key.len() + value.len();
-            page.pairs.push(TxnPair { key, value: Bytes::copy_from_slice(value), commit_ts });
-            match page.pairs.len() >= scan.limit || bytes >= scan.bytes_max {
-                true => ControlFlow::Break(()),
-                false => ControlFlow::Continue(()),
-            }
-        };
-        let reader = PeerReader(&peer);
-        let scanned = scan::scan(&reader, range, scan.read_ts, &header.known, take).await;
-        let scanned = scanned.map_err(|error| error.refusal())?;
+        let page = read_page(&peer, header, scan, (start, end), border).await?;
         finish_read(&peer, &leadership, scan.read_ts)?;
+        let page = page.map_err(TxnRefusal::Locked)?;
         peer.count_scan(start, &page.pairs, |pair| stored_start(&pair.key));
-        page.resume = match scanned {
-            ScanEnd::Complete => border,
-            ScanEnd::Blocked(lock) if page.pairs.is_empty() => {
-                return Err(TxnRefusal::Locked(lock));
-            }
-            ScanEnd::Paused(key) => Some(resume_after(&key.caller_key(), scan.is_reverse)),
-            // The caller meets the lock with its next call.
-            ScanEnd::Full | ScanEnd::Blocked(_) => {
-                page.pairs.last().map(|pair| resume_after(&pair.key, scan.is_reverse))
-            }
-        };
         Ok(page)
     }
 
@@ -411,6 +394,43 @@ impl Shard {
         });
         Ok(page)
     }
+}
+
+/// Step 4 of a scan of a range of stored keys. `border` is where the next region goes on.
+async fn read_page(
+    peer: &Peer,
+    header: &Header,
+    scan: &ScanKeys,
+    (start, end): (&[u8], &[u8]),
+    border: Option<Vec<u8>>,
+) -> Result<read::Answer<TxnPage>, Refusal> {
+    let range = ScanRange { start, end, is_reverse: scan.is_reverse };
+    let (mut page, mut bytes) = (TxnPage::default(), 0);
+    let take = |key: &Key, value: &[u8], commit_ts| {
+        let value = if scan.keys_only { &[] } else { value };
+        let key = key.caller_key();
+        bytes += key.len() + value.len();
+        page.pairs.push(TxnPair { key, value: Bytes::copy_from_slice(value), commit_ts });
+        match page.pairs.len() >= scan.limit || bytes >= scan.bytes_max {
+            true => ControlFlow::Break(()),
+            false => ControlFlow::Continue(()),
+        }
+    };
+    let reader = PeerReader(peer);
+    let scanned = scan::scan(&reader, range, scan.read_ts, &header.known, take).await;
+    let scanned = scanned.map_err(|error| error.refusal())?;
+    page.resume = match scanned {
+        ScanEnd::Complete => border,
+        ScanEnd::Blocked(lock) if page.pairs.is_empty() => {
+            return Ok(Err(lock));
+        }
+        ScanEnd::Paused(key) => Some(resume_after(&key.caller_key(), scan.is_reverse)),
+        // The caller meets the lock with its next call.
+        ScanEnd::Full | ScanEnd::Blocked(_) => {
+            page.pairs.last().map(|pair| resume_after(&pair.key, scan.is_reverse))
+        }
+    };
+    Ok(Ok(page))
 }
 
 /// Step 5 of a read: it may have waited for the disk.
