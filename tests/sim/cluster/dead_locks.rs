@@ -77,7 +77,9 @@ fn a_commit_gets_past_many_dead_locks_and_leaves_living_ones() {
         let living = there.lock(&[b"k0100 lives"]).await.unwrap();
         leave_locks(&there).await;
         let transaction = begin(&there.client).await.with_deadline(now() + ENOUGH);
-        keys().iter().for_each(|key| transaction.put(key, b"new").unwrap());
+        for key in &keys() {
+            transaction.put(key, b"new").unwrap();
+        }
         transaction.commit().await.unwrap();
         assert_eq!(read(&there.client, b"k0249").await.unwrap(), b"new");
         let locks = there.client.locks(Timestamp::MAX, KEYS).await.unwrap();

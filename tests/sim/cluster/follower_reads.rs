@@ -153,7 +153,9 @@ fn followers_show_whole_transactions_over_splits_and_power_cuts() {
         let writer = async {
             for number in (1_u32..).take_while(|_| !is_over.get()) {
                 let transaction = begin(client).await;
-                keys.iter().for_each(|key| transaction.put(key, &number.to_be_bytes()).unwrap());
+                for key in &keys {
+                    transaction.put(key, &number.to_be_bytes()).unwrap();
+                }
                 if transaction.commit().await.is_ok() {
                     committed.set(number);
                 }

@@ -29,7 +29,9 @@ fn large_values_are_replaced_and_scanned_while_any_store_is_down() {
             cluster.cut_power(place);
             let value = vec![u8::try_from(place).unwrap(); LARGE];
             let transaction = begin(client).await;
-            [b"a", b"b"].iter().for_each(|key| transaction.put(*key, &value).unwrap());
+            for key in [b"a", b"b"] {
+                transaction.put(key, &value).unwrap();
+            }
             transaction.commit().await.unwrap();
             assert!(read(client, b"b").await == Some(value), "without store {place}");
             cluster.restart(place, 2).await;
