@@ -1,10 +1,10 @@
-# Transactions: snapshot isolation over all regions.
+# Transactions over all regions, with snapshot isolation or serializable.
 #
 # This schema is public API. It evolves by appending alone.
 #
 # Keys here are the caller's keys, without zone byte: 1 byte to 4 KiB, or what the server's setting
-# `limits.key_max` says. A value has up to 64 KiB. Raw and transactional keys are different keys,
-# even if their bytes are the same.
+# `limits.key_max` says. A value has up to `limits.value_max` bytes. Raw and transactional keys are
+# different keys, even if their bytes are the same.
 #
 # Most programs want `Txn`: the store runs their transactions, over any regions. `TxnKv` has the
 # steps of the protocol, for clients that run transactions themselves.
@@ -103,6 +103,25 @@ interface TxnKv {
   outcome @19 (ticket :UInt64) -> CommandResult;
   # Waits for a command that `each` has answered with `pending`. A ticket is valid once, on the same
   # connection, for at least a minute; otherwise the answer is `undetermined`.
+
+  lockKeys @20 LockRequest -> LockAnswer;
+  # Takes pessimistic locks, in the order of the keys, and reads the newest versions. Transactions
+  # get a key in the order in which they ask for it. The locks are only in the leader's memory: they
+  # end with the transaction's prewrite of the key, with `unlockKeys`, with the leadership, and 3 s
+  # after the last `lockKeys` or `renewLocks`. So they prevent conflicts, and prove nothing.
+
+  renewLocks @21 HeldLocksRequest -> DoneAnswer;
+  # Prolongs a transaction's pessimistic locks in a region.
+
+  unlockKeys @22 HeldLocksRequest -> DoneAnswer;
+  # Ends a transaction's pessimistic locks in a region, and its place in a queue.
+
+  reportWait @23 WaitReport -> WaitAnswer;
+  # Tells the deadlock detector whom a transaction waits for. A report counts for a second. The
+  # store that leads the system region answers.
+
+  prewriteComputed @24 PrewriteRequest -> PrewriteAnswer;
+  # Like `prewrite`, and takes changes that the store computes. Their keys cause no conflict.
 }
 
 struct Header {
@@ -155,7 +174,8 @@ struct LockInfo {
 
   startTs @2 :UInt64;
   ttlMs @3 :UInt64;
-  # For how long the transaction lives after its start without a sign of its client.
+  # For how long the transaction lives after its start without a sign of its client. The largest
+  # possible value marks a pessimistic lock, which only its leader ends.
 
   minCommitTs @4 :UInt64;
   # It commits at this timestamp or later.
@@ -211,6 +231,23 @@ struct Error {
       limit @14 :UInt64;
       got @15 :UInt64;
     }
+
+    notANumber @18 :Data;
+    # A computed change needs a number, and this key has another value.
+
+    outOfBounds :group {
+      # An addition would take the key's number out of its bounds.
+      key @19 :Data;
+      value @20 :Int64;
+      amount @21 :Int64;
+    }
+
+    deadlock :group {
+      # The transaction waited for this key in a cycle, and was its youngest member. It has ended.
+      key @22 :Data;
+      cycle @23 :List(UInt64);
+      # The transactions of the cycle. Each waits for the next one.
+    }
   }
 
   retryable @16 :Bool;
@@ -228,6 +265,12 @@ struct GetRequest {
 
   readTs @2 :UInt64;
   # 0 reads the newest versions: without a question for a timestamp, all of one moment.
+
+  fromReplica @3 :Bool;
+  # Only for `Txn.get`: any replica may answer. The result is the same as the leader's.
+
+  ageMaxMs @4 :UInt32;
+  # Only for `Txn.get` with a `readTs` of 0: the snapshot may be so old.
 }
 
 struct GetAnswer {
@@ -297,6 +340,10 @@ struct ScanRequest {
 
   reverse @6 :Bool;
   keysOnly @7 :Bool;
+
+  fromReplica @8 :Bool;
+  ageMaxMs @9 :UInt32;
+  # Only for `Txn.scan`; as in `GetRequest`.
 }
 
 struct ScanAnswer {
@@ -330,8 +377,27 @@ struct Mutation {
     delete @2 :Void;
     check @3 :Void;
     # The key stays as it is until the transaction commits.
+
+    # The store computes the following changes from the key's newest value, in their order. `Txn`,
+    # `Transaction` and `TxnKv.prewriteComputed` take them. Numbers are stored as decimal text.
+
+    add @5 :Addition;
+    append @6 :Data;
+    max @7 :Int64;
+    min @8 :Int64;
+    # The key keeps the larger, or the smaller, of its number and this one. A key without a value
+    # gets this one.
   }
   condition @4 :Condition;
+}
+
+struct Addition {
+  # Adds to a key's number. A key without a value counts as 0.
+
+  amount @0 :Int64;
+  min @1 :Int64 = -9223372036854775808;
+  max @2 :Int64 = 9223372036854775807;
+  # A sum outside of these bounds is refused with `outOfBounds`.
 }
 
 struct Condition {
@@ -661,6 +727,70 @@ struct CommandResult {
   }
 }
 
+struct LockRequest {
+  header @0 :Header;
+  # `lockWaitMs` is how long the call waits in queues.
+
+  startTs @1 :UInt64;
+  readTs @2 :UInt64;
+  # The timestamp of the transaction's snapshot.
+
+  keys @3 :List(Data);
+  # At most 256.
+
+  keysOnly @4 :Bool;
+  # The answer has no versions.
+}
+
+struct LockAnswer {
+  union {
+    locked :group {
+      readTs @0 :UInt64;
+      # The versions are those of this timestamp, which is not below the request's. To use them, the
+      # transaction moves its snapshot to exactly here, with `refresh` of what it has read.
+
+      results @1 :List(Found);
+      # For the keys in the order of their bytes, each key once. The list ends early when its values
+      # have 64 KiB: read the other keys at `readTs`.
+    }
+
+    waiting :group {
+      # The time to wait is over. The transaction keeps its locks, and for half a second its place
+      # in the queue. Call again, after `reportWait` if it has locks.
+      key @2 :Data;
+      ownerTs @3 :UInt64;
+      # The transaction that has the key; 0 if it is between two owners.
+    }
+
+    error @4 :Error;
+    # `committed` or `rolledBack` if the transaction has ended. `locked` names a prewritten lock.
+  }
+}
+
+struct HeldLocksRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  key @2 :Data;
+  # Any key of the region.
+}
+
+struct WaitReport {
+  startTs @0 :UInt64;
+  ownerTs @1 :UInt64;
+  firstTs @2 :UInt64;
+  # The `startTs` of the transaction's first try. It decides which one is the youngest.
+}
+
+struct WaitAnswer {
+  union {
+    cycle @0 :List(UInt64);
+    # Empty if the transaction may wait on. Otherwise it is the youngest of these transactions, each
+    # of which waits for the next one, and must give up its locks.
+
+    error @1 :Common.Error;
+  }
+}
+
 interface Txn {
   # Transactions that the store runs. Any store answers, for keys of any regions: it finds the
   # leaders, tries again, and gets past the locks of other transactions.
@@ -686,12 +816,34 @@ interface Txn {
 
   regions @4 () -> (kv :TxnKv);
   # The same as `Pinion.txnKv`.
+
+  deleteRange @5 DeleteRangeRequest -> DeleteRangeAnswer;
+  # Deletes the first page of a range, in one transaction. Call again for the rest: the whole is not
+  # atomic.
+}
+
+struct DeleteRangeRequest {
+  header @0 :Header;
+  start @1 :Data;
+  end @2 :Data;
+  # `[start, end)`; an empty end is that of all keys.
+}
+
+struct DeleteRangeAnswer {
+  union {
+    page :group {
+      deleted @0 :UInt64;
+      resumeKey @1 :Data;
+      # The start of the next call. Null when the range is done.
+    }
+    error @2 :Error;
+  }
 }
 
 interface Transaction {
-  # A transaction with snapshot isolation. Its snapshot is taken during `begin`. If that fails,
-  # its calls get the error. A transaction that reads nothing, by `get`, `scan` or `check`, has no
-  # conflicts: it writes over what others have committed meanwhile.
+  # A transaction. Its snapshot is taken during `begin`. If that fails, its calls get the error. A
+  # transaction that reads nothing, by `get`, `scan` or `check`, has no conflicts: it writes over
+  # what others have committed meanwhile.
   #
   # Calls take effect in the order in which they are sent, so none has to wait for an answer.
   # Dropping the capability or the connection rolls the transaction back. A commit that has begun
@@ -720,6 +872,16 @@ interface Transaction {
 
   rollback @4 () -> DoneAnswer;
   # Gives the transaction up. Refused if it is committed, or may be.
+
+  lock @5 (keys :List(Data)) -> GetAnswer;
+  # Waits in line for up to 256 keys, and reads their newest values. Nobody else changes them before
+  # the commit. The snapshot moves forward if it must; the answer is `refreshFailed` if what was
+  # read before has changed by then. An error ends the transaction.
+
+  restart @6 () -> DoneAnswer;
+  # Begins the next try of a transaction that has ended with a `retryable` error. It first waits in
+  # line for every key that earlier tries have read or written, so it does not lose to others again.
+  # All tries share one `timeoutMs`.
 }
 
 struct BeginRequest {
@@ -730,4 +892,14 @@ struct BeginRequest {
   strict @1 :Bool;
   # The commit comes after everything that was committed before it began, by whomever. This costs
   # the store another question for a timestamp.
+
+  serializable @2 :Bool;
+  # The commit fails if others have changed a key or a range that the transaction has read. The
+  # default is snapshot isolation, where only changes of the keys that it writes make it fail.
+
+  pessimistic @3 :Bool;
+  # Each `get` is a `lock`, and the commit waits in line for the keys that it writes.
+
+  fromReplica @4 :Bool;
+  # Any replica may answer its reads. The results are the same as the leader's.
 }

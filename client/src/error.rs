@@ -1,6 +1,9 @@
 //! Why a call was not done, or may not have been.
 
+use pinion_capnp::txn::Failure;
 use pinion_capnp::{ClientError, Refusal};
+use pinion_txn::compute::ComputeError;
+use pinion_txn::deadlock::Deadlock;
 use pinion_types::key::Escaped;
 use pinion_types::{RegionId, StoreId, Timestamp, TxnRefusal};
 use std::net::SocketAddr;
@@ -95,6 +98,12 @@ pub enum Error {
          executor instead): {0}"
     )]
     Panicked(String),
+    /// A computed change has no result, so nothing was changed.
+    #[error(transparent)]
+    Compute(#[from] ComputeError),
+    /// The transaction waited for a lock in a cycle, and has ended so that the others can go on.
+    #[error(transparent)]
+    Deadlock(Deadlock),
 }
 
 impl Error {
@@ -107,7 +116,7 @@ impl Error {
     /// its beginning. This is for errors of a transaction under way; what a snapshot or a question
     /// for an outcome is refused says nothing about a transaction.
     pub fn is_retryable(&self) -> bool {
-        let Self::Txn(refusal) = self else { return false };
+        let Self::Txn(refusal) = self else { return matches!(self, Self::Deadlock(_)) };
         matches!(
             refusal,
             TxnRefusal::Locked(_)
@@ -123,6 +132,16 @@ impl Error {
         match refusal {
             TxnRefusal::Store(refusal) => Self::Refused(refusal),
             refusal => Self::Txn(refusal),
+        }
+    }
+
+    /// The failure of a transaction that a store runs.
+    pub(crate) fn from_hosted(failure: Failure) -> Self {
+        match failure {
+            Failure::Refused(refusal) => Self::from_txn(refusal),
+            Failure::Compute(error) => Self::Compute(error),
+            Failure::Deadlock(deadlock) => Self::Deadlock(deadlock),
+            other => Self::Refused(Refusal::Internal(other.to_string())),
         }
     }
 }

@@ -69,10 +69,12 @@ pub use pinion_capnp::{
     StoreRecord,
 };
 pub use pinion_txn::Condition;
+pub use pinion_txn::compute::{ComputeError, Operation};
+pub use pinion_txn::deadlock::Deadlock;
 pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
 pub use txn::{
-    At, Changes, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction, TxnOptions,
-    TxnOutcome, TxnRange, TxnScan, Version,
+    At, Changes, Footprint, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction,
+    TxnOptions, TxnOutcome, TxnRange, TxnScan, Version,
 };

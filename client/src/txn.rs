@@ -1,4 +1,4 @@
-//! Transactions with snapshot isolation, over all regions.
+//! Transactions over all regions, with snapshot isolation or serializable.
 //!
 //! A [`Transaction`] reads one snapshot and its own writes, and keeps the writes until it commits.
 //! [`Cluster::transact`] runs one until it commits. [`Cluster::snapshot`] reads without writing.
@@ -14,13 +14,23 @@
 //! - `thin`: transactions that a store runs;
 //! - `shared_gets`: one call for the gets of many transactions;
 //! - `versions`: which versions are kept, and what they are;
+//! - `pessimistic`: waiting in line for keys; `held`: keeping those locks, and giving them up;
+//! - `tries`: running a transaction until it commits;
+//! - `computed`: changes that the store computes;
+//! - `refresh`: whether what was read is still the same later;
+//! - `delete_range`: deleting a range, a page at a time;
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
 mod clocks;
 mod commit;
+mod computed;
+mod delete_range;
+mod held;
 mod locks;
 mod mutations;
+mod pessimistic;
 mod range;
+mod refresh;
 mod region;
 mod relay;
 mod replicas;
@@ -30,6 +40,7 @@ mod snapshot;
 mod sweep;
 mod thin;
 mod timestamps;
+mod tries;
 mod versions;
 
 pub use range::TxnRange;
@@ -41,15 +52,17 @@ pub use snapshot::{At, Snapshot, TxnScan};
 pub(crate) use sweep::Sweeps;
 pub use thin::{ThinClient, ThinTransaction};
 pub(crate) use timestamps::Clocks;
+pub use tries::Footprint;
 pub use versions::Version;
 
+use crate::Error;
 use crate::cluster::Cluster;
 use crate::handle::handles;
-use crate::retry::{Failure, Pause, Retry};
-use crate::{ClientError, Error};
 use bytes::Bytes;
 use pinion_capnp::txn::{AtomicWrite, InRegion};
 use pinion_txn::command;
+use pinion_txn::compute::{Edit, Operation};
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_txn::read::Fate;
 use pinion_txn::{Change, Condition, Key, Mutation, ValueBuffer};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
@@ -60,8 +73,7 @@ use std::time::Duration;
 
 /// Bytes of keys and values that a transaction may write: 256 MiB.
 pub(crate) const BYTES_MAX: usize = 256 << 20;
-/// Keys that a transaction may write: the locks of short keys fit the 64 MiB that a core has for
-/// locks. A store with little memory allows fewer.
+/// Keys that a transaction may write. The room for locks on a store's core may allow fewer.
 pub(crate) const KEYS_MAX: usize = 200_000;
 /// Bytes of a caller's key at most. The stores' setting may allow less.
 pub(crate) const KEY_BYTES_MAX: usize = 16 << 10;
@@ -78,8 +90,8 @@ pub struct TxnOptions {
     /// How long all tries together may take. Default 10 s. Too short: transactions fail while a
     /// region elects a leader. Too long: a caller waits long for a cluster that is gone.
     pub timeout: Duration,
-    /// How often [`Cluster::transact`] runs a transaction at most. Default 16. Fewer: callers see
-    /// conflicts on busy keys. More: they wait longer until they do.
+    /// How often [`Cluster::transact`] runs a transaction at most. By default only the timeout
+    /// ends the tries.
     pub tries_max: u32,
     /// How long a store lets a call wait for the lock of another transaction before the client asks
     /// what became of that one. Default 10 ms. Shorter: more questions. Longer: a reader waits
@@ -92,7 +104,7 @@ impl Default for TxnOptions {
         Self {
             strict: false,
             timeout: Duration::from_secs(10),
-            tries_max: 16,
+            tries_max: u32::MAX,
             lock_wait: Duration::from_millis(10),
         }
     }
@@ -102,6 +114,12 @@ handles! {
     /// Changes keys of one region without a transaction, if all conditions hold; see
     /// [`Cluster::atomic_write`].
     atomic_write(changes: Changes => changes, changes) -> Timestamp;
+    /// Deletes the transactional keys of a range, not atomically; see
+    /// [`Cluster::delete_txn_range`].
+    delete_txn_range(
+        start: &[u8] => start.to_vec(), &start,
+        end: &[u8] => end.to_vec(), &end
+    ) -> u64;
     /// A timestamp that is issued after this call.
     timestamp() -> Timestamp;
     /// What became of a transaction whose outcome was unknown; see [`Cluster::txn_outcome`].
@@ -157,7 +175,7 @@ impl crate::Blocking<'_> {
 
 /// Changes of keys, and conditions on them, all or nothing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes(Vec<Mutation>);
+pub struct Changes(Vec<Edit>);
 
 impl Changes {
     /// Gives a key a value.
@@ -191,58 +209,28 @@ impl Changes {
     }
 
     fn with(mut self, key: &[u8], change: Change, condition: Option<Condition>) -> Self {
-        self.0.push(Mutation { key: Key::new(key), change, condition });
+        self.0.push(Edit::Given(Mutation { key: Key::new(key), change, condition }));
         self
+    }
+
+    /// Lets the store compute a key's value from its newest one.
+    #[must_use]
+    pub fn compute(mut self, key: &[u8], operation: Operation) -> Self {
+        self.0.push(Edit::Computed(Key::new(key), operation, None));
+        self
+    }
+
+    /// The changes if all are given; otherwise they are the error.
+    fn given(self) -> Result<Vec<Mutation>, Vec<Edit>> {
+        if self.0.iter().any(|edit| matches!(edit, Edit::Computed(..))) {
+            return Err(self.0);
+        }
+        let given = |edit| if let Edit::Given(mutation) = edit { Some(mutation) } else { None };
+        Ok(self.0.into_iter().filter_map(given).collect())
     }
 }
 
 impl Cluster {
-    /// Runs `work` in a transaction, and again while others are in its way, until it commits.
-    /// `work` may run several times and must have no effect but that on the transaction.
-    ///
-    /// # Errors
-    /// What `work` returns, unless another try may help ([`Error::is_retryable`]). An outcome that
-    /// nobody knows is [`Error::TxnUndetermined`], and is not tried again.
-    pub async fn transact<T>(
-        &self,
-        options: TxnOptions,
-        work: impl AsyncFn(&Transaction) -> Result<T, Error>,
-    ) -> Result<T, Error> {
-        Ok(self.run_until_committed(options, None, work).await?.0)
-    }
-
-    /// The same, with the timestamp of the commit. It waits for no lock after `waits_until`.
-    async fn run_until_committed<T>(
-        &self,
-        options: TxnOptions,
-        waits_until: Option<pinion_runtime::Instant>,
-        work: impl AsyncFn(&Transaction) -> Result<T, Error>,
-    ) -> Result<(T, Timestamp), Error> {
-        let mut retry = Retry::new(options.timeout);
-        loop {
-            let begun = self.known.watch.until(retry.deadline, self.begin(options.clone())).await;
-            let transaction = begun.unwrap_or_else(|| {
-                let (after, last) = (options.timeout, ClientError::TimedOut(options.timeout));
-                Err(Error::TimedOut { after, last })
-            })?;
-            let transaction =
-                Transaction { waits_until, ..transaction.with_deadline(retry.deadline) };
-            let done = match work(&transaction).await {
-                Ok(value) => transaction.commit().await.map(|commit_ts| (value, commit_ts)),
-                Err(error) => Err(error),
-            };
-            let error = match done {
-                Err(Error::Txn(TxnRefusal::Locked(_))) if has_passed(waits_until) => return done,
-                Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,
-                done => return done,
-            };
-            let why = ClientError::Refused(Refusal::invalid(error.to_string()));
-            if retry.after(Failure::Again(why, Pause::Growing)).await.is_err() {
-                return Err(error);
-            }
-        }
-    }
-
     /// Begins a transaction. Dropping it leaves nothing behind.
     pub async fn begin(&self, options: TxnOptions) -> Result<Transaction, Error> {
         let start_ts = self.timestamp().await?;
@@ -257,6 +245,10 @@ impl Cluster {
             values: RefCell::default(),
             bytes: Cell::default(),
             seen: RefCell::default(),
+            computed: RefCell::default(),
+            is_serializable: Cell::new(false),
+            locking: pessimistic::Locking::default(),
+            footprint: RefCell::default(),
         })
     }
 
@@ -264,9 +256,14 @@ impl Cluster {
     /// timestamp of the commit.
     ///
     /// # Errors
-    /// [`Error::SeveralRegions`] if the keys are not in one region.
+    /// [`Error::SeveralRegions`] if the keys are not in one region. Changes of which one is
+    /// computed run as a transaction, and may be in any regions.
     pub async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
-        let mutations = Mutation::normalized(changes.0).map_err(Error::from_txn)?;
+        let timeout = self.options.call_timeout;
+        let mutations = match changes.given() {
+            Ok(mutations) => Mutation::normalized(mutations).map_err(Error::from_txn)?,
+            Err(edits) => return Box::pin(self.edit_all(&edits, timeout, timeout)).await,
+        };
         let Some(first) = mutations.first() else {
             return Err(Refusal::invalid("there is nothing to change").into());
         };
@@ -301,6 +298,11 @@ impl Cluster {
                     self.known.clocks.observe(commit_ts);
                     return Ok(commit_ts);
                 }
+                // A transaction keeps its place in the line for the key.
+                Ok(Err(TxnRefusal::Locked(lock))) if lock.ttl_ms == PESSIMISTIC_TTL_MS => {
+                    let left = retry.deadline.since(pinion_runtime::now());
+                    return Box::pin(self.write_all(&mutations, left, timeout)).await;
+                }
                 Ok(Err(TxnRefusal::Locked(lock))) => {
                     let fate = self.get_past(&lock, None, &mut retry).await?;
                     if is_alive(fate) {
@@ -331,19 +333,25 @@ pub struct Transaction {
     snapshot: Snapshot,
     options: TxnOptions,
     /// What it does to keys.
-    pub(crate) writes: RefCell<BTreeMap<Key, Change>>,
+    writes: RefCell<BTreeMap<Key, Change>>,
     /// What must hold of some of these keys when it commits.
     conditions: RefCell<BTreeMap<Key, Condition>>,
     /// The memory of the values in `writes`.
     values: RefCell<ValueBuffer>,
     /// Bytes of keys and values in `writes`.
-    pub(crate) bytes: Cell<usize>,
+    bytes: Cell<usize>,
     /// What it has read, to find out whether others have changed it.
     pub(crate) seen: RefCell<Seen>,
+    /// What the store is to compute. Each of these keys has a check in `writes`.
+    computed: RefCell<BTreeMap<Key, Vec<Operation>>>,
+    is_serializable: Cell<bool>,
+    locking: pessimistic::Locking,
+    /// What earlier tries have used, and a commit that has failed.
+    footprint: RefCell<Footprint>,
 }
 
 /// Keys and ranges that a transaction has read.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Seen {
     pub(crate) keys: BTreeSet<Key>,
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
@@ -352,7 +360,12 @@ pub(crate) struct Seen {
 impl Seen {
     /// Whether the transaction has read anything.
     fn has_any(&self) -> bool {
-        !self.keys.is_empty() || !self.ranges.is_empty()
+        self.count() > 0
+    }
+
+    /// How many keys and ranges there are. It only grows.
+    fn count(&self) -> usize {
+        self.keys.len() + self.ranges.len()
     }
 }
 
@@ -368,28 +381,49 @@ impl Transaction {
         Self { snapshot: self.snapshot.with_deadline(deadline), ..self }
     }
 
+    /// The timestamp of its snapshot. That moves forward when it locks a key that has changed.
+    pub fn read_ts(&self) -> Timestamp {
+        self.snapshot.read_ts()
+    }
+
+    /// Whether the commit fails if others have changed a key or a range that the transaction has
+    /// read. By default only changes of the keys that it writes make it fail.
+    pub fn set_serializable(&self, is_serializable: bool) {
+        self.is_serializable.set(is_serializable);
+    }
+
+    /// Whether followers answer its reads; see [`Snapshot::set_from_replicas`].
+    pub fn set_from_replicas(&self, from_replicas: bool) {
+        self.snapshot.set_from_replicas(from_replicas);
+    }
+
     /// A key's value.
     pub async fn get(&self, key: &[u8]) -> Result<Option<Bytes>, Error> {
         let key = Key::new(key);
+        if self.reads_slowly() {
+            return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
+        }
         match self.writes.borrow().get(&key) {
             Some(Change::Put(value)) => return Ok(Some(value.clone())),
             Some(Change::Delete) => return Ok(None),
             Some(Change::Check) | None => {}
         }
+        let read_ts = self.read_ts();
         let value = self.snapshot.find_one(&key).await?.value;
+        if self.read_ts() != read_ts {
+            return Ok(Box::pin(self.versions(vec![key])).await?.remove(0).value);
+        }
         self.seen.borrow_mut().keys.insert(key);
         Ok(value)
     }
 
     /// The values of several keys, in their order. Those of one region take one call.
     pub async fn batch_get(&self, keys: &[Vec<u8>]) -> Result<Vec<Option<Bytes>>, Error> {
-        let own = |key: &Vec<u8>| Some(self.own_version(&Key::new(key))?.value);
-        let own: Vec<_> = keys.iter().map(own).collect();
-        let asked = keys.iter().zip(&own).filter(|(_, own)| own.is_none());
-        let asked: Vec<Vec<u8>> = asked.map(|(key, _)| key.clone()).collect();
-        let mut found = self.snapshot.batch_get(&asked).await?.into_iter();
-        self.seen.borrow_mut().keys.extend(asked.iter().map(|key| Key::new(key)));
-        Ok(own.into_iter().map(|own| own.unwrap_or_else(|| found.next().flatten())).collect())
+        let keys = keys.iter().map(|key| Key::new(key)).collect();
+        let read = async |keys: &[Key]| {
+            self.snapshot.find(&keys.iter().map(Key::caller_key).collect::<Vec<_>>()).await
+        };
+        Ok(self.versions_by(keys, read).await?.into_iter().map(|found| found.value).collect())
     }
 
     /// The pairs of a range, in ascending order, up to `scan.limit`.
@@ -454,11 +488,28 @@ impl Transaction {
         check_size("a transaction's bytes", BYTES_MAX, bytes)?;
         check_size("the number of a transaction's keys", KEYS_MAX, count)?;
         self.bytes.set(bytes);
+        self.computed.borrow_mut().remove(entry.key());
         entry.insert_entry(change);
         Ok(())
     }
 
-    /// Gives the transaction up. Nothing of it was sent, so there is nothing to undo.
+    /// Takes changes whose keys and sizes are checked already. A check replaces nothing.
+    pub(crate) fn take_over(&self, changes: BTreeMap<Key, Change>) {
+        let mut writes = self.writes.borrow_mut();
+        for (key, change) in changes {
+            let value_len = |change: &Change| change.value().map_or(0, <[u8]>::len);
+            let (added, removed) = match writes.get(&key) {
+                Some(_) if change == Change::Check => continue,
+                Some(before) => (value_len(&change), value_len(before)),
+                None => (key.caller_key_inline().len() + value_len(&change), 0),
+            };
+            self.bytes.update(|bytes| bytes + added - removed);
+            self.computed.borrow_mut().remove(&key);
+            writes.insert(key, change);
+        }
+    }
+
+    /// Gives the transaction up. Its pessimistic locks end in the background.
     pub fn rollback(self) {
         drop(self);
     }

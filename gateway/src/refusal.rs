@@ -1,7 +1,8 @@
 //! The client's errors in the words of the wire.
 
 use crate::client::NO_WAY;
-use pinion_client::{ClientError, Error, Refusal, TxnRefusal};
+use pinion_capnp::txn::Failure;
+use pinion_client::{ClientError, Error, Refusal};
 
 /// The refusal of a forwarded call. `timedOut` would say that it may still be done.
 pub(crate) fn of_forwarded(error: Error) -> Refusal {
@@ -20,9 +21,11 @@ pub(crate) fn of_forwarded(error: Error) -> Refusal {
 }
 
 /// The refusal of a hosted transaction's call.
-pub(crate) fn of_hosted(error: Error) -> TxnRefusal {
+pub(crate) fn of_hosted(error: Error) -> Failure {
     match error {
-        Error::Txn(refusal) => refusal,
+        Error::Txn(refusal) => refusal.into(),
+        Error::Compute(error) => Failure::Compute(error),
+        Error::Deadlock(deadlock) => Failure::Deadlock(deadlock),
         Error::TimedOut { .. } => Refusal::TimedOut.into(),
         other => of_forwarded(other).into(),
     }

@@ -6,7 +6,8 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::{Answer, Call, Method};
 use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::{
-    GetKeys, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand, TxnKv, answer_of,
+    GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand, TxnKv,
+    answer_of,
 };
 use pinion_capnp::{Refusal, TxnAnswer};
 use pinion_client::{At, Cluster, Error, Relayed, TxnRefusal};
@@ -14,7 +15,8 @@ use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding::{self, Forward};
 use pinion_txn::command::{
-    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, Heartbeat, Prewrite,
+    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
+    Heartbeat, LockKeys, Prewrite,
 };
 
 /// Bytes that the context and the frame add to a call's parameters, at most.
@@ -53,6 +55,7 @@ macro_rules! for_one_region {
 
 for_one_region!(Read: KeysAt, ScanKeys, ScanLocks, RefreshKeys);
 for_one_region!(Write: Prewrite, Commit, CheckTxnStatus, CheckSecondaryLocks, Heartbeat);
+for_one_region!(Write: ComputedPrewrite, LockKeys, HeldLocks<false>, HeldLocks<true>);
 for_one_region!(Rollback: BatchRollback);
 
 impl Command for GetKeys {

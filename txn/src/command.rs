@@ -18,8 +18,10 @@ mod atomic_write;
 mod check_secondary_locks;
 mod check_txn_status;
 mod commit;
+mod computed_prewrite;
 mod facts;
 mod heartbeat;
+mod lock_keys;
 mod prewrite;
 mod resolve_lock;
 mod rollback;
@@ -28,8 +30,10 @@ pub use atomic_write::AtomicWrite;
 pub use check_secondary_locks::{CheckSecondaryLocks, SecondaryLocks};
 pub use check_txn_status::{BlockedReader, CheckTxnStatus, TxnStatus};
 pub use commit::Commit;
+pub use computed_prewrite::ComputedPrewrite;
 pub use facts::Facts;
 pub use heartbeat::Heartbeat;
+pub use lock_keys::{LockKeys, Newest};
 pub use prewrite::{CommitPath, Prewrite, Prewritten};
 pub use resolve_lock::ResolveLock;
 pub use rollback::BatchRollback;
@@ -77,6 +81,18 @@ pub trait Command {
         None
     }
 
+    /// Who changes the keys, if the command has to respect [pessimistic locks](crate::lock_queue).
+    fn writer(&self) -> Option<Writer> {
+        None
+    }
+
+    /// The values that the command computes from these facts, each with the index of its key. They
+    /// replace those of [`Self::one_phase`].
+    fn computed_values<V: Deref<Target = [u8]>>(&self, facts: &[Facts<V>]) -> Vec<(usize, Bytes)> {
+        let _ = facts;
+        Vec::new()
+    }
+
     /// Collects what is known about the command's keys, in their order.
     ///
     /// # Errors
@@ -97,6 +113,17 @@ pub trait Command {
         clock: &mut Clock,
         to: &mut impl WriteSink,
     ) -> Result<Decided<Self::Answer>, Undecided>;
+}
+
+/// A command that locks or changes keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Writer {
+    /// Its transaction; 0 for none.
+    pub start_ts: Timestamp,
+    /// Whether it may wait for a pessimistic lock. A prewrite that rests on reads would most likely
+    /// end in a conflict, and its locks in other regions would hold up others until then.
+    pub may_wait: bool,
 }
 
 /// A commit that gives each of its keys a new version, and neither writes nor removes a lock.

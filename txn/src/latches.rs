@@ -21,6 +21,7 @@ use self::claim::{Claim, Progress};
 use crate::Key;
 use crate::command::{Command, Facts};
 use crate::key::head;
+use bytes::Bytes;
 use foldhash::fast::RandomState;
 use pinion_types::Timestamp;
 use pinion_types::map::{Entry, HashMap};
@@ -286,6 +287,11 @@ impl LatchGuard {
     pub fn is_wanted(&self) -> bool {
         let table = self.latches.0.borrow();
         self.claim.keys.iter().any(|key| table.queues.contains_key(&table.latch_of(key)))
+    }
+
+    /// Tells successors of the command's [computed values](Command::computed_values).
+    pub fn set_computed(&self, values: Vec<(usize, Bytes)>) {
+        self.claim.computed.get_or_init(|| values);
     }
 
     /// Marks the command's writes as in flight: they may commit at `commit_ts` or later. The mark

@@ -1,5 +1,5 @@
-//! Transactions with snapshot isolation, after Percolator: the records in a region's tree, what a
-//! reader sees of them, and the commands that change them.
+//! Transactions after Percolator: the records in a region's tree, what a reader sees of them, and
+//! the commands that change them.
 //!
 //! The crate does no input or output and reads no clock. A [`Command`](command::Command) has two
 //! phases: `read` collects facts from a [`Reader`], and may wait for the disk; `decide` chooses the
@@ -13,6 +13,8 @@
 //! - [`lock_table`]: the locks of a region in memory;
 //! - [`latches`]: which keys are being decided about, and which writes are not applied yet;
 //! - [`command`]: prewrite, commit, rollback, and what others do about a transaction's locks;
+//! - [`compute`]: changes that follow from a key's newest value;
+//! - [`lock_queue`]: pessimistic locks, and [`deadlock`], who waits for whom;
 //! - [`garbage`]: what compaction may remove.
 //!
 //! Invariants:
@@ -27,9 +29,12 @@
 pub mod change;
 pub mod clock;
 pub mod command;
+pub mod compute;
+pub mod deadlock;
 pub mod garbage;
 pub mod key;
 pub mod latches;
+pub mod lock_queue;
 pub mod lock_table;
 pub mod read;
 pub mod reader;

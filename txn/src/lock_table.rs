@@ -79,6 +79,15 @@ impl LockTable {
         self.bytes
     }
 
+    /// What the locks of one transaction take in memory, in bytes. It walks over all of them.
+    pub fn byte_len_of(&self, start_ts: Timestamp) -> usize {
+        let first = Key::new(b"");
+        let mut keys = self.of_transaction(start_ts, &first).peekable();
+        // They all name the same primary key.
+        let Some(lock) = keys.peek().and_then(|key| self.by_key.get(*key)) else { return 0 };
+        keys.map(|key| bytes_of(key, lock)).sum()
+    }
+
     /// Whether a transaction may have an outcome record on any key. Most transactions that ask are
     /// later than all that have one, and need no lookup.
     pub fn may_have_outcome(&self, start_ts: Timestamp) -> bool {

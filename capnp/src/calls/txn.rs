@@ -6,12 +6,15 @@
 //! - `answer`: what they return;
 //! - `get_each`: the gets of many transactions in one call;
 //! - `each`: the commands of many regions in one call;
+//! - `pessimistic`: locks in the leader's memory, and deadlocks;
+//! - `computed`: changes that the store computes;
 //! - [`hosted`]: transactions that the store runs;
 //! - `clocks`: timestamps of the past, and trouble with clocks;
 //! - `error`: why a call was refused, and locks.
 
 mod answer;
 mod clocks;
+mod computed;
 mod each;
 mod error;
 mod garbage;
@@ -19,6 +22,7 @@ mod get_each;
 pub mod hosted;
 mod in_region;
 mod parts;
+mod pessimistic;
 mod request;
 mod scan;
 #[cfg(test)]
@@ -27,9 +31,11 @@ mod tests;
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
 pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
 pub use each::{CommandResult, Commands, SharedCommand};
+pub use error::Failure;
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
+pub use pessimistic::{Cycle, HeldLocks, LockOutcome};
 pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, TIMESTAMPS_MAX};
 pub use scan::ScanKeys;
 
@@ -38,6 +44,7 @@ use crate::generated::txn_capnp as schema;
 use crate::interface::DecodeError;
 use crate::interface::interface;
 use crate::server::{AnswerRoom, Ticket};
+use pinion_txn::deadlock::Wait;
 use pinion_txn::{Key, Mutation, command};
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
@@ -69,6 +76,14 @@ pub type Refresh = InRegion<RefreshKeys>;
 pub type AtomicWrite = InRegion<command::AtomicWrite>;
 /// Lists locks.
 pub type Locks = InRegion<ScanLocks>;
+/// Takes pessimistic locks.
+pub type LockKeys = InRegion<command::LockKeys>;
+/// Prolongs a transaction's pessimistic locks in a region.
+pub type RenewLocks = InRegion<HeldLocks<false>>;
+/// Ends a transaction's pessimistic locks in a region.
+pub type UnlockKeys = InRegion<HeldLocks<true>>;
+/// A prewrite with changes that the store computes.
+pub type PrewriteComputed = InRegion<command::ComputedPrewrite>;
 
 interface! {
     /// The calls of transactions, as a store serves them. The inner error says that a rule of
@@ -114,6 +129,16 @@ interface! {
         @18 each(Commands, room);
         /// Waits for a command that `each` has left pending.
         @19 outcome(Ticket, room);
+        /// Takes pessimistic locks, and reads the newest versions.
+        @20 lock_keys(LockKeys);
+        /// Prolongs a transaction's pessimistic locks in a region.
+        @21 renew_locks(RenewLocks);
+        /// Ends a transaction's pessimistic locks in a region.
+        @22 unlock_keys(UnlockKeys);
+        /// Looks for a deadlock, if the store leads the system region.
+        @23 report_wait(Wait);
+        /// A prewrite with changes that the store computes.
+        @24 prewrite_computed(PrewriteComputed);
     }
     and {
         /// Serves the interface `Txn` to the connection that has this room, if the store can.

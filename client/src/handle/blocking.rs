@@ -2,7 +2,7 @@
 
 use super::transaction::Tries;
 use super::{Blocking, ScanIter, SendSnapshot, SendTransaction, block_on};
-use crate::{At, Error, Timestamp, TxnOptions, TxnRange};
+use crate::{At, Error, Operation, Timestamp, TxnOptions, TxnRange};
 use bytes::Bytes;
 use std::time::Duration;
 
@@ -90,6 +90,31 @@ impl BlockingTransaction {
     /// Makes the commit fail if another transaction changes the key.
     pub fn check(&self, key: &[u8]) -> Result<(), Error> {
         self.0.check(key)
+    }
+
+    /// Lets the store compute a key's value; see [`SendTransaction::compute`].
+    pub fn compute(&self, key: &[u8], operation: Operation) -> Result<(), Error> {
+        block_on(self.0.compute(key, operation))
+    }
+
+    /// Waits in line for keys, and returns their newest values; see [`SendTransaction::lock`].
+    pub fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
+        block_on(self.0.lock(keys))
+    }
+
+    /// Whether the transaction is serializable; see [`SendTransaction::set_serializable`].
+    pub fn set_serializable(&self, is_serializable: bool) {
+        self.0.set_serializable(is_serializable);
+    }
+
+    /// Whether each get locks its keys; see [`SendTransaction::set_pessimistic`].
+    pub fn set_pessimistic(&self, is_pessimistic: bool) {
+        self.0.set_pessimistic(is_pessimistic);
+    }
+
+    /// Whether followers answer its reads; see [`SendTransaction::set_from_replicas`].
+    pub fn set_from_replicas(&self, from_replicas: bool) {
+        self.0.set_from_replicas(from_replicas);
     }
 
     /// Commits, and returns the timestamp; see [`SendTransaction::commit`].

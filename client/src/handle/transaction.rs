@@ -9,7 +9,10 @@ mod owner;
 
 use super::{Client, ScanStream};
 use crate::retry::{Failure, Pause, Retry};
-use crate::{ClientError, Error, Refusal, Timestamp, Transaction, TxnOptions, TxnPage, TxnRange};
+use crate::{
+    ClientError, Error, Footprint, Operation, Refusal, Timestamp, Transaction, TxnOptions, TxnPage,
+    TxnRange,
+};
 use bytes::Bytes;
 use owner::Owner;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -113,6 +116,37 @@ impl SendTransaction {
     /// Commits, and returns the timestamp; see [`Transaction::commit`]. If the future is dropped
     /// after its first poll, the transaction may still commit.
     pub async fn commit(self) -> Result<Timestamp, Error> {
+        self.commit_or_footprint().await?.map_err(|(error, _)| error)
+    }
+
+    /// Lets the store compute a key's value; see [`Transaction::compute`].
+    pub async fn compute(&self, key: &[u8], operation: Operation) -> Result<(), Error> {
+        let key = key.to_vec();
+        self.read(async move |transaction| transaction.compute(&key, operation)).await
+    }
+
+    /// Waits in line for keys, and returns their newest values; see [`Transaction::lock`].
+    pub async fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
+        let keys = super::owned(keys);
+        self.read(async move |transaction| transaction.lock(&keys).await).await
+    }
+
+    /// Whether the transaction is serializable; see [`Transaction::set_serializable`].
+    pub fn set_serializable(&self, is_serializable: bool) {
+        self.owner.buffer.set(move |transaction| transaction.set_serializable(is_serializable));
+    }
+
+    /// Whether each get locks its keys; see [`Transaction::set_pessimistic`].
+    pub fn set_pessimistic(&self, is_pessimistic: bool) {
+        self.owner.buffer.set(move |transaction| transaction.set_pessimistic(is_pessimistic));
+    }
+
+    /// Whether followers answer its reads; see [`Transaction::set_from_replicas`].
+    pub fn set_from_replicas(&self, from_replicas: bool) {
+        self.owner.buffer.set(move |transaction| transaction.set_from_replicas(from_replicas));
+    }
+
+    async fn commit_or_footprint(self) -> Result<Result<Timestamp, (Error, Footprint)>, Error> {
         let Self { owner, client, .. } = self;
         client.run(move |_| owner.commit()).await
     }
@@ -146,15 +180,28 @@ pub(super) struct Tries<'a> {
     options: TxnOptions,
     /// `None` before the first try.
     retry: Option<Retry>,
+    footprint: Option<Footprint>,
 }
 
 impl<'a> Tries<'a> {
     pub(super) fn new(client: &'a Client, options: TxnOptions) -> Self {
-        Self { client, options, retry: None }
+        Self { client, options, retry: None, footprint: None }
     }
 
     /// Begins the transaction of the next try.
     pub(super) async fn begin(&mut self) -> Result<SendTransaction, Error> {
+        loop {
+            let transaction = self.begin_without_locks().await?;
+            let Some(footprint) = self.footprint.take() else { return Ok(transaction) };
+            let follow = async move |transaction: &Transaction| transaction.follow(footprint).await;
+            let Err(error) = transaction.read(follow).await else { return Ok(transaction) };
+            if let Some(Err(error)) = self.finish::<(), Error>(transaction, Err(error)).await {
+                return Err(error);
+            }
+        }
+    }
+
+    async fn begin_without_locks(&mut self) -> Result<SendTransaction, Error> {
         let (options, retry) = (self.options.clone(), self.retry.take());
         let begun = self.client.run(move |cluster| async move {
             let retry = retry.unwrap_or_else(|| Retry::new(options.timeout));
@@ -172,14 +219,20 @@ impl<'a> Tries<'a> {
         transaction: SendTransaction,
         result: Result<T, E>,
     ) -> Option<Result<T, E>> {
-        let (is_retryable, error) = match result {
-            Ok(value) => match transaction.commit().await {
-                Ok(_) => return Some(Ok(value)),
-                Err(error) => (error.is_retryable(), error.into()),
+        let (footprint, error) = match result {
+            Ok(value) => match transaction.commit_or_footprint().await {
+                Ok(Ok(_)) => return Some(Ok(value)),
+                Ok(Err((error, used))) => (error.is_retryable().then_some(used), error.into()),
+                Err(error) => (None, error.into()),
             },
-            Err(error) => (transaction.is_retryable.into_inner(), error),
+            Err(error) if transaction.is_retryable.into_inner() => {
+                let owner = transaction.owner;
+                (self.client.run(move |_| owner.give_up()).await.ok(), error)
+            }
+            Err(error) => (None, error),
         };
-        if is_retryable && self.back_off().await { None } else { Some(Err(error)) }
+        self.footprint = footprint;
+        if self.footprint.is_some() && self.back_off().await { None } else { Some(Err(error)) }
     }
 
     /// Waits until the next try is due. Returns false if no try or no time is left.
@@ -188,7 +241,7 @@ impl<'a> Tries<'a> {
         let Some(mut retry) = retry else { return false };
         let waited = self.client.run(move |_| async move {
             let why = ClientError::Refused(Refusal::TimedOut);
-            retry.after(Failure::Again(why, Pause::Growing)).await?;
+            retry.after(Failure::Again(why, Pause::None)).await?;
             Ok(retry)
         });
         self.retry = waited.await.ok();

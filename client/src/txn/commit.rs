@@ -5,18 +5,19 @@
 //! | one-phase commit | all keys are in one region, and few | 1 |
 //! | async commit | up to 256 keys, whose bytes fit a lock | 1 |
 //! | two-phase commit | more | 2 |
+//! | the same, with validation | serializable, and it has read what it does not write | 3 |
 //!
 //! The path is chosen before the first prewrite, and stays, with one exception: a one-phase commit
 //! whose region was split has written nothing, and goes on by another path.
 //!
 //! The client says that a transaction is aborted only if it can never commit: a rollback record
-//! stands on one of its keys.
+//! stands on one of its keys, or one of them has a version that is later than its snapshot.
 
 mod refresh;
 
 use super::mutations::condition_bytes;
 use super::region::Part;
-use super::{Transaction, has_passed, is_alive};
+use super::{Seen, Transaction, has_passed, is_alive};
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -27,7 +28,11 @@ use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::InRegion;
 use pinion_runtime::{Instant, boxed, now};
-use pinion_txn::command::{self, BatchRollback, CheckTxnStatus, CommitPath, Prewritten, TxnStatus};
+use pinion_txn::command::{
+    self, BatchRollback, CheckTxnStatus, CommitPath, ComputedPrewrite, Prewritten, TxnStatus,
+};
+use pinion_txn::compute::ComputeError;
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_txn::read::Fate;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
@@ -70,6 +75,7 @@ struct Committing<'a> {
     is_doubtful: bool,
     /// Whether a prewrite that locks keys was sent.
     may_have_locks: &'a Cell<bool>,
+    reads_to_validate: Option<Box<Seen>>,
 }
 
 /// The answer to a prewrite.
@@ -97,6 +103,15 @@ impl Transaction {
     /// [`Error::is_retryable`] says whether another transaction may succeed. After
     /// [`Error::TxnUndetermined`] nobody knows yet whether this one has.
     pub async fn commit(self) -> Result<Timestamp, Error> {
+        self.try_commit().await
+    }
+
+    /// Commits. Afterwards the transaction is only good for its footprint.
+    pub(super) async fn try_commit(&self) -> Result<Timestamp, Error> {
+        let locked = match self.reads_slowly() {
+            true => Box::pin(self.prepare_commit()).await?,
+            false => Vec::new(),
+        };
         if self.writes.borrow().is_empty() {
             return Ok(self.snapshot.read_ts());
         }
@@ -109,9 +124,11 @@ impl Transaction {
             }
             false => cluster.known.clocks.observed(),
         };
+        let reads_to_validate = self.reads_to_validate();
         let mutations = self.take_mutations();
         let may_have_locks = Cell::new(false);
-        let mut commit = Committing::new(&self, &mutations, observed_ts, &may_have_locks);
+        let mut commit = Committing::new(self, &mutations, observed_ts, &may_have_locks);
+        commit.reads_to_validate = reads_to_validate;
         // Most commits end with their first call. They need none of the large future of `go_on`.
         let commit_ts = match commit.only_region(&mutations) {
             None => commit.go_on(mutations, None).await?,
@@ -120,8 +137,23 @@ impl Transaction {
                 (mutations, answer) => commit.go_on(mutations, Some(answer)).await?,
             },
         };
+        self.locking.forget(&locked);
         cluster.known.clocks.observe(commit_ts);
         Ok(commit_ts)
+    }
+
+    /// Computes the values of keys that were read. A transaction that has pessimistic locks gets
+    /// those of all keys that it writes, and they are returned.
+    async fn prepare_commit(&self) -> Result<Vec<Key>, Error> {
+        self.locking.check()?;
+        self.compute_here(self.computed_and_seen()).await?;
+        if !self.locking.is_in_use() || self.writes.borrow().is_empty() {
+            return Ok(Vec::new());
+        }
+        self.check_locked_keys()?;
+        let keys: Vec<Key> = self.writes.borrow().keys().cloned().collect();
+        self.lock_for_writing(keys.clone()).await?;
+        Ok(keys)
     }
 }
 
@@ -146,6 +178,7 @@ impl<'a> Committing<'a> {
             min_commit_ts: Timestamp::ZERO,
             is_doubtful: false,
             may_have_locks,
+            reads_to_validate: None,
         }
     }
 
@@ -157,7 +190,9 @@ impl<'a> Committing<'a> {
     }
 
     fn fits_one_phase(&self, keys: usize) -> bool {
-        keys <= KEYS_AT_ONCE_MAX && self.transaction.bytes.get() <= ONE_PHASE_BYTES_MAX
+        keys <= KEYS_AT_ONCE_MAX
+            && self.transaction.bytes.get() <= ONE_PHASE_BYTES_MAX
+            && self.reads_to_validate.is_none()
     }
 
     /// Commits all changes of the transaction. `first` is the answer to a one-phase commit of them,
@@ -258,7 +293,7 @@ impl<'a> Committing<'a> {
         if regions == 1 && self.fits_one_phase(keys.len()) {
             return CommitPath::OnePhase;
         }
-        let is_few = keys.len() <= KEYS_AT_ONCE_MAX;
+        let is_few = keys.len() <= KEYS_AT_ONCE_MAX && self.reads_to_validate.is_none();
         let others = keys.iter().filter(|key| **key != self.primary);
         let secondaries: Vec<Bytes> = others.map(|key| key.caller_key().into()).collect();
         match is_few && secondaries.iter().map(Bytes::len).sum::<usize>() <= ASYNC_KEY_BYTES_MAX {
@@ -309,15 +344,41 @@ impl<'a> Committing<'a> {
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;
         let call = InRegion { header, command };
+        let no_result = Cell::new(None);
         let ask = async |connection: &pinion_capnp::Client| match self.path {
             // Finding the leader may have taken all the time.
             _ if now() >= self.retry.deadline => Err(Refusal::TimedOut.into()),
+            _ if self.has_computed(&call.command) => {
+                match boxed(|| self.send_computed(connection, &call)).await? {
+                    Ok(Ok(prewritten)) => Ok(Ok(prewritten)),
+                    Ok(Err(error)) => {
+                        no_result.set(Some(error));
+                        Ok(Err(TxnRefusal::RolledBack))
+                    }
+                    Err(refusal) => Ok(Err(refusal)),
+                }
+            }
             CommitPath::OnePhase => connection.ask_txn(&call).await,
             _ => boxed(|| connection.prewrite_shared(&call)).await,
         };
         // Each call judges by itself how long its answer takes.
         let answer = self.cluster.at_leader(&entry, false, &self.retry.clone(), ask).await;
-        (call.command.mutations, answer)
+        let no_result = no_result.take().map(|error| Failure::Final(Error::Compute(error)));
+        (call.command.mutations, no_result.map_or(answer, Err))
+    }
+
+    fn has_computed(&self, prewrite: &command::Prewrite) -> bool {
+        let computed = self.transaction.computed.borrow();
+        !computed.is_empty() && prewrite.mutations.iter().any(|it| computed.contains_key(&it.key))
+    }
+
+    async fn send_computed(
+        &self,
+        connection: &pinion_capnp::Client,
+        InRegion { header, command }: &InRegion<command::Prewrite>,
+    ) -> Result<Result<Result<Prewritten, ComputeError>, TxnRefusal>, ClientError> {
+        let command = ComputedPrewrite::new(command.clone(), &self.transaction.computed.borrow());
+        connection.ask_txn(&InRegion { header: header.clone(), command }).await
     }
 
     /// The changes of a region in calls of bounded size.
@@ -333,7 +394,8 @@ impl<'a> Committing<'a> {
         for mutation in mutations {
             let size = mutation.key.stored().len()
                 + mutation.change.value().map_or(0, <[u8]>::len)
-                + condition_bytes(mutation.condition.as_ref());
+                + condition_bytes(mutation.condition.as_ref())
+                + self.transaction.operation_bytes(&mutation.key);
             let last = chunks.last_mut().expect("there is one");
             if !last.is_empty()
                 && (bytes + size > CHUNK_BYTES_MAX || last.len() >= KEYS_AT_ONCE_MAX)
@@ -405,6 +467,9 @@ impl<'a> Committing<'a> {
 
     /// Finds a way past another transaction's lock, or says that there is none.
     async fn get_past(&mut self, lock: LockInfo) -> Result<(), TxnRefusal> {
+        if lock.ttl_ms == PESSIMISTIC_TTL_MS {
+            return self.get_in_line(lock).await;
+        }
         let fate = self.cluster.get_past(&lock, None, &mut self.retry).await;
         let is_alive = fate.map(is_alive);
         // Of two that wait for each other's locks, the younger gives way.
@@ -419,10 +484,27 @@ impl<'a> Committing<'a> {
         }
     }
 
+    /// Waits in line behind a pessimistic lock. It gives way if its own locks may be in the owner's
+    /// way, or if it has read the key, which the owner is about to change.
+    async fn get_in_line(&self, lock: LockInfo) -> Result<(), TxnRefusal> {
+        let key = Key::new(&lock.key);
+        let gives_way = self.has_locks()
+            || self.transaction.locking.is_in_use()
+            || self.transaction.seen.borrow().keys.contains(&key)
+            || has_passed(self.transaction.waits_until);
+        match gives_way || self.transaction.lock_for_writing(vec![key]).await.is_err() {
+            true => Err(TxnRefusal::Locked(lock)),
+            false => Ok(()),
+        }
+    }
+
     /// Commits the primary key, which decides about a two-phase commit.
     async fn commit_primary(&mut self) -> Result<Result<(), TxnRefusal>, Error> {
-        self.is_doubtful = true;
         loop {
+            if let Err(refusal) = self.validate().await {
+                return Ok(Err(refusal));
+            }
+            self.is_doubtful = true;
             let commit = command::Commit {
                 start_ts: self.transaction.start_ts,
                 commit_ts: self.min_commit_ts,
@@ -447,6 +529,14 @@ impl<'a> Committing<'a> {
         let start_ts = self.transaction.start_ts;
         let mut retry = Retry::new(Duration::from_secs(1));
         let refused = refused_key(&refusal).filter(|key| keys.contains(key));
+        self.transaction.footprint.borrow_mut().keys.extend(keys.iter().cloned());
+        // Every copy of the prewrite would have the same conflict.
+        if !self.is_doubtful && matches!(refusal, TxnRefusal::Conflict { .. }) {
+            if self.may_have_locks.get() {
+                self.cluster.resolve_regions(start_ts, None, keys.to_vec());
+            }
+            return Err(Error::from_txn(refusal));
+        }
         // One-phase and two-phase: the primary key decides. Async: any key that is not locked.
         for key in std::iter::once(&self.primary).chain(&refused).chain(keys) {
             let rollback = BatchRollback { start_ts, keys: vec![key.clone()] };

@@ -4,6 +4,7 @@ use super::{BYTES_MAX, Snapshot, Transaction, TxnOptions, VALUE_BYTES_MAX, check
 use crate::{Cluster, Error};
 use futures_util::future::try_join_all;
 use pinion_capnp::txn::Found;
+use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Refusal, Timestamp};
 use std::time::Duration;
@@ -23,13 +24,64 @@ impl Snapshot {
 
 impl Transaction {
     /// Like [`Snapshot::versions`], with the transaction's own writes. Their `commit_ts` is 0.
-    pub async fn versions(&self, mut keys: Vec<Key>) -> Result<Vec<Found>, Error> {
+    pub async fn versions(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
+        self.versions_by(keys, async |keys| self.snapshot.versions(keys).await).await
+    }
+
+    /// The same, where `read` gets those from the snapshot that the transaction does not have.
+    pub(super) async fn versions_by(
+        &self,
+        keys: Vec<Key>,
+        read: impl AsyncFn(&[Key]) -> Result<Vec<Found>, Error>,
+    ) -> Result<Vec<Found>, Error> {
+        if self.reads_slowly() {
+            Box::pin(self.prepare_read(&keys)).await?;
+        }
+        self.own_or_read(keys, read).await
+    }
+
+    /// Like [`Self::versions_by`], but it takes no locks and computes nothing.
+    pub(super) async fn own_or_read(
+        &self,
+        keys: Vec<Key>,
+        read: impl AsyncFn(&[Key]) -> Result<Vec<Found>, Error>,
+    ) -> Result<Vec<Found>, Error> {
         let own: Vec<_> = keys.iter().map(|key| self.own_version(key)).collect();
-        let mut is_asked = own.iter().map(Option::is_none);
-        keys.retain(|_| is_asked.next() == Some(true));
-        let mut found = self.snapshot.versions(&keys).await?.into_iter();
+        let mut is_own = own.iter().map(Option::is_some);
+        let mut keys = keys;
+        keys.retain(|_| is_own.next() == Some(false));
+        // A lock may move the snapshot meanwhile.
+        let found = loop {
+            let read_ts = self.read_ts();
+            let found = match self.locking.versions(&keys, read_ts) {
+                None => read(&keys).await?,
+                Some(had) => {
+                    let lacking = keys.iter().zip(&had).filter(|(_, had)| had.is_none());
+                    let lacking: Vec<Key> = lacking.map(|(key, _)| key.clone()).collect();
+                    filled(had, Box::pin(read(&lacking)).await?)
+                }
+            };
+            if self.read_ts() == read_ts {
+                break found;
+            }
+        };
         self.seen.borrow_mut().keys.extend(keys);
-        Ok(own.into_iter().filter_map(|own| own.or_else(|| found.next())).collect())
+        Ok(filled(own, found))
+    }
+
+    /// Whether a read needs more than the snapshot and the own writes.
+    pub(super) fn reads_slowly(&self) -> bool {
+        self.locking.is_in_use() || !self.computed.borrow().is_empty()
+    }
+
+    async fn prepare_read(&self, keys: &[Key]) -> Result<(), Error> {
+        self.locking.check()?;
+        if self.locking.is_pessimistic() {
+            self.lock_and_keep(keys.to_vec()).await?;
+        }
+        let mut computed = keys.to_vec();
+        computed.retain(|key| self.computed.borrow().contains_key(key));
+        self.compute_here(computed).await
     }
 
     pub(super) fn own_version(&self, key: &Key) -> Option<Found> {
@@ -54,7 +106,10 @@ impl Transaction {
     }
 
     /// The same, but a check does not depend on the snapshot.
-    fn mutate_blindly(&self, Mutation { key, change, condition }: Mutation) -> Result<(), Error> {
+    pub(super) fn mutate_blindly(
+        &self,
+        Mutation { key, change, condition }: Mutation,
+    ) -> Result<(), Error> {
         let is_written = self.writes.borrow().contains_key(&key);
         if is_written && condition.is_some() {
             let text = format!("the condition on key {key:?} must come with its first change");
@@ -81,6 +136,12 @@ impl Transaction {
     }
 }
 
+/// Fills the gaps of `some` with `rest`, in order.
+fn filled(some: Vec<Option<Found>>, rest: Vec<Found>) -> Vec<Found> {
+    let mut rest = rest.into_iter();
+    some.into_iter().map(|found| found.or_else(|| rest.next()).unwrap_or_default()).collect()
+}
+
 /// Bytes of the value with which a condition compares.
 pub(super) fn condition_bytes(condition: Option<&Condition>) -> usize {
     if let Some(Condition::Equals(value)) = condition { value.len() } else { 0 }
@@ -95,12 +156,26 @@ impl Cluster {
         timeout: Duration,
         lock_wait: Duration,
     ) -> Result<Timestamp, Error> {
-        if mutations.is_empty() {
+        let edits: Vec<Edit> = mutations.iter().cloned().map(Edit::Given).collect();
+        self.edit_all(&edits, timeout, lock_wait).await
+    }
+
+    /// Like [`Self::write_all`], with changes that the store computes.
+    pub async fn edit_all(
+        &self,
+        edits: &[Edit],
+        timeout: Duration,
+        lock_wait: Duration,
+    ) -> Result<Timestamp, Error> {
+        if edits.is_empty() {
             return Err(Refusal::invalid("there is nothing to change").into());
         }
-        let options = TxnOptions { timeout, tries_max: u32::MAX, ..TxnOptions::default() };
+        let options = TxnOptions { timeout, ..TxnOptions::default() };
         let write = async |transaction: &Transaction| {
-            mutations.iter().try_for_each(|mutation| transaction.mutate_blindly(mutation.clone()))
+            edits.iter().try_for_each(|edit| match edit.clone() {
+                Edit::Given(mutation) => transaction.mutate_blindly(mutation),
+                computed @ Edit::Computed(..) => transaction.edit(computed),
+            })
         };
         Ok(self
             .run_until_committed(options, Some(pinion_runtime::now() + lock_wait), write)

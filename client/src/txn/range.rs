@@ -1,5 +1,6 @@
 //! Scans of transactional keys, a page at a time, in both directions.
 
+use super::computed::within;
 use super::{Snapshot, Transaction, TxnScan};
 use crate::Error;
 use crate::retry::Retry;
@@ -203,10 +204,22 @@ impl Transaction {
         if range.is_empty() {
             return Ok(TxnPage::default());
         }
+        if self.reads_slowly() {
+            self.locking.check()?;
+            let computed = within(&self.computed.borrow(), &range.0.start, &range.0.end);
+            Box::pin(self.compute_here(computed)).await?;
+        }
         // Each own change may hide a pair.
         let hidden = range.changes(&self.writes.borrow()).take(PAGE_PAIRS_MAX).count();
         let wider = range.clone().limit(range.0.limit.saturating_add(hidden));
-        let mut page = self.snapshot.page(&wider, retry).await?;
+        // A lock may move the snapshot meanwhile.
+        let mut page = loop {
+            let read_ts = self.read_ts();
+            let page = self.snapshot.page(&wider, retry).await?;
+            if self.read_ts() == read_ts {
+                break page;
+            }
+        };
         if hidden > 0 {
             page = range.merge(page, &self.writes.borrow());
         }

@@ -53,7 +53,7 @@ pub struct Snapshot {
     /// How long a read may take, where there is no `deadline`.
     timeout: Duration,
     /// When all reads must have ended.
-    deadline: Option<Instant>,
+    pub(super) deadline: Option<Instant>,
     lock_wait: Duration,
     from_replicas: Cell<bool>,
     /// What was learned about transactions whose locks were in the way.

@@ -51,12 +51,23 @@ impl ThinClient {
 
     /// Changes keys of any regions if all conditions hold. Returns the timestamp of the commit.
     pub async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
-        self.committed(self.host.call(Single::AtomicWrite(changes.0))).await
+        let call = changes.given().map_or_else(Single::AtomicEdit, Single::AtomicWrite);
+        self.committed(self.host.call(call)).await
     }
 
     /// Begins a transaction, without a round trip of its own.
     pub fn begin(&self) -> Result<ThinTransaction<'_>, Error> {
-        let remote = self.host.begin(Begin::within(self.timeout)).map_err(Error::Failed)?;
+        self.begin_with(|_| {})
+    }
+
+    /// The same, with options that `choose` sets.
+    pub fn begin_with(
+        &self,
+        choose: impl FnOnce(&mut Begin),
+    ) -> Result<ThinTransaction<'_>, Error> {
+        let mut options = Begin::within(self.timeout);
+        choose(&mut options);
+        let remote = self.host.begin(options).map_err(Error::Failed)?;
         Ok(ThinTransaction { client: self, remote, unsent: RefCell::default() })
     }
 
@@ -64,7 +75,7 @@ impl ThinClient {
         &self,
         commit: impl Future<Output = Result<Answer, ClientError>>,
     ) -> Result<Timestamp, Error> {
-        match self.wait(true, commit).await?.map_err(Error::from_txn) {
+        match self.wait(true, commit).await?.map_err(Error::from_hosted) {
             Ok(Reply::Committed(commit_ts)) => Ok(commit_ts),
             Ok(_) => unreachable!("an answer is read by its method"),
             Err(Error::Refused(why @ Refusal::Undetermined)) => {
@@ -128,11 +139,24 @@ impl ThinTransaction<'_> {
 
     /// Commits, and returns the timestamp of the commit.
     pub async fn commit(self) -> Result<Timestamp, Error> {
+        self.try_commit().await
+    }
+
+    /// Commits. After an error that [is retryable](Error::is_retryable), [`Self::restart`] begins
+    /// the next try.
+    pub async fn try_commit(&self) -> Result<Timestamp, Error> {
         self.client.committed(self.after_writes(Step::Commit)).await
     }
 
+    /// Begins the next try, without a round trip of its own. The store first locks the keys of the
+    /// earlier tries. If that fails, the next read or the commit does.
+    pub fn restart(&self) {
+        self.unsent.take();
+        drop(self.remote.call(&Step::Restart));
+    }
+
     async fn read(&self, step: Step) -> Result<Reply, Error> {
-        self.client.wait(false, self.after_writes(step)).await?.map_err(Error::from_txn)
+        self.client.wait(false, self.after_writes(step)).await?.map_err(Error::from_hosted)
     }
 
     async fn after_writes(&self, step: Step) -> Result<Answer, ClientError> {

@@ -3,6 +3,7 @@
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::ScanKeys;
 use pinion_client::{Condition, Refusal, TxnRefusal};
+use pinion_txn::compute::Edit;
 use pinion_txn::{Key, Mutation};
 use std::cell::Cell;
 use std::time::Duration;
@@ -83,10 +84,16 @@ pub(super) fn of_range(scan: &ScanKeys) -> usize {
     scan.start.len() + scan.end.len() + ENTRY_BYTES
 }
 
-pub(super) fn of_mutations(mutations: &[Mutation]) -> usize {
-    let bytes = |Mutation { key, change, condition }: &Mutation| {
+pub(super) fn of_edits(edits: &[Edit]) -> usize {
+    let bytes = |edit: &Edit| {
+        let (key, operand, condition) = match edit {
+            Edit::Given(Mutation { key, change, condition }) => {
+                (key, change.value().map_or(0, <[u8]>::len), condition)
+            }
+            Edit::Computed(key, operation, condition) => (key, operation.byte_len(), condition),
+        };
         let compared = if let Some(Condition::Equals(value)) = condition { value.len() } else { 0 };
-        key.stored().len() + change.value().map_or(0, <[u8]>::len) + compared + ENTRY_BYTES
+        key.stored().len() + operand + compared + ENTRY_BYTES
     };
-    mutations.iter().map(bytes).sum()
+    edits.iter().map(bytes).sum()
 }

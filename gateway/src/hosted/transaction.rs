@@ -4,19 +4,22 @@
 //! its writes, and so that the commit knows what was read. Nothing reaches a region's log before
 //! the commit, so dropping the transaction is all that a rollback takes.
 //!
+//! After an error that is retryable, the task keeps the transaction's footprint for a restart.
+//!
 //! The queue is bounded by the connection: each step in it is a call in flight.
 
 use super::holding::{self, Holding};
-use super::{Responder, Shared, deadline_after, range_of, unknown_call};
+use super::{Responder, Shared, deadline_after, edits_of, range_of, unknown_call};
 use crate::refusal;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
+use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::hosted::{self, Answer, Begin, Promise, Reply, Step};
-use pinion_client::{Refusal, Transaction, TxnOptions, TxnRefusal};
+use pinion_client::{Footprint, Refusal, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_shard::core::forwarding;
-use pinion_txn::Mutation;
+use pinion_txn::compute::Edit;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -42,6 +45,17 @@ struct Open<'a> {
     transaction: Transaction,
     holding: Holding<'a>,
     deadline: Instant,
+    is_pessimistic: bool,
+}
+
+/// How a try has ended.
+struct Ended {
+    /// The answer to later steps: [`TxnRefusal::Committed`] if all went well.
+    end: Failure,
+    /// What a restart needs.
+    footprint: Option<Footprint>,
+    /// The caller of a restart that has ended the try.
+    restart: Option<Responder>,
 }
 
 /// Starts the task. `begun` gets its answer when the transaction has its snapshot, or has failed.
@@ -49,23 +63,49 @@ pub(super) fn start(session: Rc<Shared>, options: Begin, begun: Responder) -> Ha
     let (queue, mut steps) = unbounded();
     drop(spawn(async move {
         let _charge = session.room.charge(TASK_BYTES);
-        let end = match Open::begin(&session, options, begun).await {
-            Ok(open) => open.run(&mut steps).await,
-            Err(refusal) => refusal,
-        };
-        while let Some(queued) = steps.next().await {
-            if let Ok((step, responder)) = queued {
-                responder.send(answer_after(&end, &step));
-            }
+        let deadline = deadline_after(options.timeout);
+        let mut next = Some((begun, None));
+        while let Some((begun, footprint)) = next {
+            let ended = match Open::begin(&session, options, deadline, begun, footprint).await {
+                Ok(open) => open.run(&mut steps).await,
+                Err(ended) => ended,
+            };
+            next = ended.answer_until_restart(&session, &mut steps).await;
         }
     }));
     Handle { queue, is_ending: Cell::new(false) }
+}
+
+impl Ended {
+    fn new(end: Failure, footprint: impl FnOnce() -> Footprint) -> Self {
+        Self { footprint: hosted::is_retryable(&end).then(footprint), end, restart: None }
+    }
+
+    /// Answers steps until the transaction is dropped, or until one begins the next try.
+    async fn answer_until_restart(
+        mut self,
+        session: &Shared,
+        steps: &mut UnboundedReceiver<Queued>,
+    ) -> Option<(Responder, Option<Footprint>)> {
+        let _charge = self.footprint.as_ref().map(|kept| session.room.charge(kept.byte_len()));
+        while self.restart.is_none() {
+            match steps.next().await? {
+                Ok((Step::Restart, responder)) if self.footprint.is_some() => {
+                    self.restart = Some(responder);
+                }
+                Ok((step, responder)) => responder.send(answer_after(&self.end, &step)),
+                Err(_) => {}
+            }
+        }
+        Some((self.restart?, self.footprint))
+    }
 }
 
 impl hosted::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
         match step {
             Step::Commit | Step::Rollback => self.is_ending.set(true),
+            Step::Restart => self.is_ending.set(false),
             // It will be refused, and a slow commit would keep its memory beyond the connection.
             _ if self.is_ending.get() => step = Step::Write(Vec::new()),
             _ => {}
@@ -83,46 +123,97 @@ impl hosted::Transaction for Handle {
 }
 
 impl<'a> Open<'a> {
+    /// Begins a try. All but the first have a footprint, and wait in line for its keys.
     async fn begin(
         session: &'a Shared,
         options: Begin,
+        deadline: Instant,
         mut begun: Responder,
-    ) -> Result<Self, TxnRefusal> {
-        let deadline = deadline_after(options.timeout);
-        let opening = pin!(async {
-            let _permit = forwarding::admit(&session.shard, TASK_BYTES)?;
-            let options = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
-            session.cluster(deadline).await?.begin(options).await
-        });
-        let transaction = session.while_wanted(&mut begun, deadline, opening).await;
-        begun.send(Ok(Reply::Done));
-        let transaction = transaction?.with_deadline(deadline);
-        Ok(Self { session, transaction, holding: session.holdings.begin(), deadline })
+        footprint: Option<Footprint>,
+    ) -> Result<Self, Ended> {
+        let (mut transaction, is_first) = (None, footprint.is_none());
+        let holding = session.holdings.begin();
+        let opened = {
+            let opening = pin!(async {
+                let _permit = forwarding::admit(&session.shard, TASK_BYTES)?;
+                let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
+                let new = session.cluster(deadline).await?.begin(strict).await?;
+                let new = transaction.insert(new.with_deadline(deadline));
+                new.set_serializable(options.is_serializable);
+                new.set_pessimistic(options.is_pessimistic);
+                new.set_from_replicas(options.from_replica);
+                let Some(footprint) = footprint else { return Ok(()) };
+                holding.count(footprint.byte_len());
+                boxed(|| new.follow(footprint)).await
+            });
+            match now() < deadline {
+                true => session.while_wanted(&mut begun, deadline, opening).await,
+                false => Err(Refusal::TimedOut.into()),
+            }
+        };
+        begun.send(if is_first { Ok(Reply::Done) } else { opened.clone().map(|()| Reply::Done) });
+        match (opened, transaction) {
+            (Ok(()), Some(transaction)) => {
+                let is_pessimistic = options.is_pessimistic;
+                Ok(Self { session, transaction, holding, deadline, is_pessimistic })
+            }
+            (opened, transaction) => {
+                let end = opened.expect_err("a transaction has begun");
+                Err(Ended::new(end, || {
+                    transaction.map(Transaction::into_footprint).unwrap_or_default()
+                }))
+            }
+        }
     }
 
-    /// Does steps until one ends the transaction. Returns the refusal for all later ones.
-    async fn run(self, steps: &mut UnboundedReceiver<Queued>) -> TxnRefusal {
+    /// Does steps until one ends the try.
+    async fn run(self, steps: &mut UnboundedReceiver<Queued>) -> Ended {
         loop {
             let (step, responder) = match self.read_until_other_step(steps).await {
                 Ok(other) => other,
-                Err(end) => return end,
+                Err(end) => return self.end(end),
             };
-            let end = match &step {
-                _ if now() >= self.deadline => Refusal::TimedOut.into(),
-                Step::Write(mutations) => {
-                    let Err(refusal) = self.write(mutations) else {
-                        responder.send(Ok(Reply::Done));
-                        continue;
-                    };
-                    refusal
+            let edits = match step {
+                _ if now() >= self.deadline => {
+                    return self.answer_last(Refusal::TimedOut.into(), &step, responder);
                 }
-                Step::Commit => boxed(|| self.commit()).await,
-                Step::Rollback => TxnRefusal::RolledBack,
-                _ => unknown_call(),
+                Step::Write(mutations) => edits_of(mutations),
+                Step::Edit(edits) => edits,
+                Step::Get(keys) | Step::Lock(keys) => {
+                    match boxed(|| self.read(Step::Lock(keys), responder)).await {
+                        Some(end) => return self.end(end),
+                        None => continue,
+                    }
+                }
+                Step::Commit => {
+                    let ended = boxed(|| self.commit()).await;
+                    responder.send(answer_after(&ended.end, &step));
+                    return ended;
+                }
+                Step::Rollback => {
+                    return self.answer_last(TxnRefusal::RolledBack.into(), &step, responder);
+                }
+                Step::Restart => {
+                    let ended = self.end(TxnRefusal::RolledBack.into());
+                    return Ended { restart: Some(responder), ..ended };
+                }
+                _ => return self.answer_last(unknown_call(), &step, responder),
             };
-            responder.send(answer_after(&end, &step));
-            return end;
+            if let Err(end) = self.write(edits) {
+                responder.send(Err(end.clone()));
+                return self.end(end);
+            }
+            responder.send(Ok(Reply::Done));
         }
+    }
+
+    fn end(self, end: Failure) -> Ended {
+        Ended::new(end, || self.transaction.into_footprint())
+    }
+
+    fn answer_last(self, end: Failure, step: &Step, responder: Responder) -> Ended {
+        responder.send(answer_after(&end, step));
+        self.end(end)
     }
 
     /// Answers all reads before the next other step, and returns that. An error ends the
@@ -130,19 +221,19 @@ impl<'a> Open<'a> {
     async fn read_until_other_step(
         &self,
         steps: &mut UnboundedReceiver<Queued>,
-    ) -> Result<(Step, Responder), TxnRefusal> {
+    ) -> Result<(Step, Responder), Failure> {
         let mut reads = FuturesUnordered::new();
         let other = poll_fn(|context| {
             while let Poll::Ready(queued) = steps.poll_next_unpin(context) {
                 match queued {
-                    Some(Ok((step @ (Step::Get(_) | Step::Scan(_)), responder))) => {
+                    Some(Ok((step, responder))) if self.is_plain_read(&step) => {
                         reads.push(boxed(|| self.read(step, responder)));
                     }
-                    Some(other) => return Poll::Ready(other.map_err(TxnRefusal::from)),
-                    None => return Poll::Ready(Err(TxnRefusal::RolledBack)),
+                    Some(other) => return Poll::Ready(other.map_err(Failure::from)),
+                    None => return Poll::Ready(Err(TxnRefusal::RolledBack.into())),
                 }
             }
-            while let Poll::Ready(Some(())) = reads.poll_next_unpin(context) {}
+            while let Poll::Ready(Some(_)) = reads.poll_next_unpin(context) {}
             Poll::Pending
         });
         let other = self.session.gateway.watch.until(self.deadline, other).await;
@@ -150,57 +241,73 @@ impl<'a> Open<'a> {
         other.unwrap_or(Err(Refusal::TimedOut.into()))
     }
 
-    async fn read(&self, step: Step, responder: Responder) {
+    fn is_plain_read(&self, step: &Step) -> bool {
+        matches!(step, Step::Scan(_)) || (matches!(step, Step::Get(_)) && !self.is_pessimistic)
+    }
+
+    /// Answers a read or a lock request, and returns its error.
+    async fn read(&self, step: Step, responder: Responder) -> Option<Failure> {
         let bytes = match &step {
             Step::Get(keys) => holding::of_keys(keys),
+            // The transaction keeps a lock and a check for each key.
+            Step::Lock(keys) => 3 * holding::of_keys(keys),
             Step::Scan(scan) => holding::of_range(scan),
             _ => unreachable!("the step is a read"),
         };
         if let Err(refusal) = self.holding.add(bytes) {
-            return responder.send(Err(refusal));
+            responder.send(Err(refusal.clone().into()));
+            return Some(refusal.into());
         }
         let read = pin!(async {
-            let read_ts = self.transaction.start_ts();
-            Ok(match step {
-                Step::Get(keys) => Reply::Found(self.transaction.versions(keys).await?, read_ts),
+            let transaction = &self.transaction;
+            let found = match step {
+                Step::Get(keys) => transaction.versions(keys).await?,
+                Step::Lock(keys) => boxed(|| transaction.lock_versions(keys)).await?,
                 Step::Scan(scan) => {
                     let range = range_of(&scan);
-                    let page = boxed(|| self.transaction.scan_page(&range)).await?;
+                    let page = boxed(|| transaction.scan_page(&range)).await?;
                     // The transaction remembers where the page has ended.
                     self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
-                    Reply::Page(page, read_ts)
+                    return Ok(Reply::Page(page, transaction.read_ts()));
                 }
                 _ => unreachable!("the step is a read"),
-            })
+            };
+            Ok(Reply::Found(found, transaction.read_ts()))
         });
-        self.session.read(responder, bytes, self.deadline, read).await;
+        self.session.read(responder, bytes, self.deadline, read).await
     }
 
-    fn write(&self, mutations: &[Mutation]) -> Result<(), TxnRefusal> {
-        self.holding.add(holding::of_mutations(mutations))?;
-        let keep = |mutation: &Mutation| self.transaction.mutate(mutation.clone());
-        mutations.iter().try_for_each(keep).map_err(refusal::of_hosted)
+    fn write(&self, edits: Vec<Edit>) -> Result<(), Failure> {
+        self.holding.add(holding::of_edits(&edits))?;
+        let keep = |edit| self.transaction.edit(edit);
+        edits.into_iter().try_for_each(keep).map_err(refusal::of_hosted)
     }
 
-    /// Returns how the transaction has ended: [`TxnRefusal::Committed`] if all went well.
-    async fn commit(self) -> TxnRefusal {
-        match forwarding::admit(&self.session.shard, self.holding.bytes()) {
-            Ok(_permit) => {
-                let committed = self.transaction.commit().await;
-                committed.map_or_else(refusal::of_hosted, TxnRefusal::Committed)
+    async fn commit(self) -> Ended {
+        let _permit = match forwarding::admit(&self.session.shard, self.holding.bytes()) {
+            Ok(permit) => permit,
+            Err(refusal) => return self.end(refusal.into()),
+        };
+        match self.transaction.commit_or_footprint().await {
+            Ok(commit_ts) => {
+                Ended::new(TxnRefusal::Committed(commit_ts).into(), Footprint::default)
             }
-            Err(refusal) => refusal.into(),
+            Err((error, footprint)) => Ended::new(refusal::of_hosted(error), || footprint),
         }
     }
 }
 
 /// The answer to a step of a transaction that has ended.
-fn answer_after(end: &TxnRefusal, step: &Step) -> Answer {
-    let may_be_committed =
-        matches!(end, TxnRefusal::Committed(_) | TxnRefusal::Store(Refusal::Undetermined));
+fn answer_after(end: &Failure, step: &Step) -> Answer {
     match (step, end) {
-        (Step::Commit, TxnRefusal::Committed(commit_ts)) => Ok(Reply::Committed(*commit_ts)),
-        (Step::Rollback, _) if !may_be_committed => Ok(Reply::Done),
+        (Step::Commit, Failure::Refused(TxnRefusal::Committed(commit_ts))) => {
+            Ok(Reply::Committed(*commit_ts))
+        }
+        (
+            _,
+            Failure::Refused(TxnRefusal::Committed(_) | TxnRefusal::Store(Refusal::Undetermined)),
+        ) => Err(end.clone()),
+        (Step::Rollback, _) => Ok(Reply::Done),
         _ => Err(end.clone()),
     }
 }

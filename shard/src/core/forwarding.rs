@@ -8,11 +8,14 @@ use crate::options::AdmissionLimits;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::hosted::Host;
-use pinion_capnp::txn::{GetKeys, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand};
+use pinion_capnp::txn::{
+    GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
+};
 use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
 use pinion_runtime::time::timeout;
 use pinion_txn::command::{
-    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, Heartbeat, Prewrite,
+    AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
+    Heartbeat, LockKeys, Prewrite,
 };
 use std::cell::{Cell, OnceCell};
 use std::rc::Rc;
@@ -41,6 +44,10 @@ pub trait Forwarder:
     + Forward<CheckSecondaryLocks>
     + Forward<Heartbeat>
     + Forward<AtomicWrite>
+    + Forward<ComputedPrewrite>
+    + Forward<LockKeys>
+    + Forward<HeldLocks<false>>
+    + Forward<HeldLocks<true>>
 {
     /// Does a raw call.
     fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer>;

@@ -9,6 +9,7 @@ use crate::core::survey::Survey;
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::view::RegionReport;
 use pinion_scheduler::{ClusterView, StepKind};
+use pinion_txn::deadlock::Detector;
 use pinion_types::map::HashMap;
 use pinion_types::{Epoch, RegionId, StoreId, Term};
 use std::cell::{Cell, RefCell};
@@ -32,6 +33,8 @@ pub(crate) struct PlacementState {
     pub(crate) load: LoadState,
     /// The scheduler, if this core leads the system region.
     pub(crate) scheduler: RefCell<Option<PresentScheduler>>,
+    /// Who waits for whom, as reported while this core leads the system region.
+    pub(crate) deadlocks: RefCell<Detector>,
 }
 
 /// A peer's part in the totals of its store's heartbeat.

@@ -7,6 +7,7 @@
 use super::Peer;
 use pinion_txn::Clock;
 use pinion_txn::latches::Latches;
+use pinion_txn::lock_queue::LockQueues;
 use pinion_types::{Issued, Term, Timestamp};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -18,6 +19,7 @@ pub(crate) struct Leadership {
     version: u64,
     pub(crate) clock: RefCell<Clock>,
     pub(crate) latches: Latches,
+    pub(crate) lock_queues: LockQueues,
 }
 
 impl Leadership {
@@ -46,9 +48,17 @@ impl Peer {
             return there.clone();
         }
         let clock = RefCell::new(Clock::new(Timestamp::ZERO));
-        let new = Rc::new(Leadership { term, version, clock, latches: Latches::default() });
+        let (latches, lock_queues) = (Latches::default(), self.roster.new_lock_queues());
+        let new = Rc::new(Leadership { term, version, clock, latches, lock_queues });
         *present = Some(new.clone());
         new
+    }
+
+    /// Ends the pessimistic locks that have expired, also those of a past leadership.
+    pub(crate) fn sweep_lock_queues(&self, now_ms: u64) {
+        if let Some(leadership) = &*self.leadership.borrow() {
+            leadership.lock_queues.sweep(now_ms);
+        }
     }
 
     /// Whether the peer still leads, with the term and the range of this leadership.

@@ -2,9 +2,11 @@
 //! take, and which stores are live. It spares the core from visiting every peer.
 
 use super::work::WorkCounter;
+use pinion_txn::lock_queue::LockQueues;
 use pinion_types::{RegionId, StoreId};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 
 /// The liveness of another store. A store that has never sent a sign of life has none: it may be
 /// of a version without quiet regions.
@@ -31,6 +33,7 @@ pub(crate) struct Roster {
     /// Own epochs that must end, because a quiet follower on that store may have lost its leader.
     revoked: RefCell<BTreeSet<(StoreId, u64)>>,
     locks_bytes: Cell<usize>,
+    lock_queues_bytes: Rc<Cell<usize>>,
     work: RefCell<WorkCounter>,
 }
 
@@ -110,6 +113,15 @@ impl Roster {
     /// The memory of the locks of all peers, in bytes.
     pub(crate) fn locks_bytes(&self) -> usize {
         self.locks_bytes.get()
+    }
+
+    /// What the pessimistic locks of all leaders take in memory.
+    pub(crate) fn lock_queues_bytes(&self) -> usize {
+        self.lock_queues_bytes.get()
+    }
+
+    pub(super) fn new_lock_queues(&self) -> LockQueues {
+        LockQueues::counted_in(self.lock_queues_bytes.clone())
     }
 
     pub(super) fn replace_locks_bytes(&self, before: usize, now: usize) {

@@ -6,6 +6,7 @@
 //! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
 //! - `forward`: calls that name no region;
+//! - `pessimistic`: locks in the leader's memory, and deadlocks;
 //! - `pieces`: calls with large values;
 //! - `read`: reads at a timestamp, and of the newest versions;
 //! - `room`: reads whose answers need room in the connection;
@@ -14,6 +15,7 @@
 mod each;
 mod facts;
 mod forward;
+mod pessimistic;
 mod pieces;
 mod read;
 mod reader;
@@ -38,15 +40,17 @@ use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
     AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClockReport,
-    CommandResult, Commands, Commit, Found, GcBarrier, Get, GetEach, GetSafePoints, GetTimestamps,
-    Header, Heartbeat, InRegion, LockPage, Locks, PastTimestamp, Place, Prewrite, Refresh,
-    ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo, TxnCommand, TxnPage,
-    answer_of,
+    CommandResult, Commands, Commit, Cycle, Found, GcBarrier, Get, GetEach, GetSafePoints,
+    GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, LockKeys, LockOutcome, LockPage, Locks,
+    PastTimestamp, Place, Prewrite, PrewriteComputed, Refresh, RenewLocks, ResolveLock, Resolved,
+    SafePointsReport, ScanCall, TimestampAgo, TxnCommand, TxnPage, UnlockKeys, answer_of,
 };
 use pinion_capnp::{TxnAnswer, TxnService};
 use pinion_runtime::boxed;
 use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
+use pinion_txn::compute::ComputeError;
+use pinion_txn::deadlock::Wait;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::ops::ControlFlow;
@@ -109,6 +113,42 @@ impl TxnService for Shard {
         pieces::check_values(self, &call.command.mutations).await?;
         let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_prewrite);
         anywhere(self, call, None, here).await
+    }
+
+    async fn prewrite_computed(
+        &self,
+        call: PrewriteComputed,
+    ) -> TxnAnswer<Result<Prewritten, ComputeError>> {
+        let prewrite = call.command.prewrite();
+        let bytes = change_bytes(&prewrite.mutations) + call.command.operand_bytes();
+        let bytes = bytes.max(primary_copies_bytes(prewrite)?);
+        pieces::check_values(self, &prewrite.mutations).await?;
+        let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_computed);
+        anywhere(self, call, None, here).await
+    }
+
+    async fn lock_keys(&self, call: LockKeys) -> TxnAnswer<LockOutcome> {
+        let bytes = call.command.keys.iter().map(|key| key.stored().len()).sum();
+        let here = |call| self.at_region(call, bytes, Effect::Reads, pessimistic::lock_keys);
+        anywhere(self, call, None, here).await
+    }
+
+    async fn renew_locks(&self, call: RenewLocks) -> TxnAnswer<()> {
+        let renew = async |shard: &Self, header: &Header, held: &HeldLocks<false>| {
+            pessimistic::change_held(shard, header, held)
+        };
+        anywhere(self, call, None, |call| self.at_region(call, 0, Effect::Reads, renew)).await
+    }
+
+    async fn unlock_keys(&self, call: UnlockKeys) -> TxnAnswer<()> {
+        let end = async |shard: &Self, header: &Header, held: &HeldLocks<true>| {
+            pessimistic::change_held(shard, header, held)
+        };
+        anywhere(self, call, None, |call| self.at_region(call, 0, Effect::Reads, end)).await
+    }
+
+    async fn report_wait(&self, wait: Wait) -> Result<Cycle, Refusal> {
+        pessimistic::report_wait(self, wait).await
     }
 
     async fn commit(&self, call: Commit) -> TxnAnswer<()> {

@@ -5,12 +5,9 @@ use super::workload::key;
 use crate::cli::bench::BenchOptions;
 use crate::commands::connection::resolve;
 use anyhow::anyhow;
-use pinion_client::{Error, Refusal, ThinClient, TxnOptions, TxnScan};
-use pinion_runtime::{now, random_u64, sleep};
+use pinion_client::{Error, Refusal, ThinClient, ThinTransaction, TxnScan};
+use pinion_runtime::{now, sleep};
 use std::time::Duration;
-
-/// The pause after a conflict is random, and up to so long for each try that has failed.
-const PAUSE_US_MAX: u64 = 5000;
 
 /// A connection to the first store of `--connect`, if the run is to go through it.
 pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<ThinClient>> {
@@ -36,21 +33,22 @@ pub(super) async fn run(
     timeout: Duration,
 ) -> Result<u64, Error> {
     let deadline = now() + timeout;
-    let is_passing = |error: &Error| {
-        error.is_retryable() || matches!(error, Error::Refused(Refusal::ServerBusy { .. }))
-    };
-    for tries in 1..u64::from(TxnOptions::default().tries_max) {
-        match try_once(client, steps).await {
-            Err(error) if is_passing(&error) && now() < deadline => {}
+    let mut transaction = client.begin()?;
+    loop {
+        match try_once(&transaction, steps).await {
+            outcome if now() >= deadline => return outcome,
+            Err(error) if error.is_retryable() => transaction.restart(),
+            Err(Error::Refused(Refusal::ServerBusy { retry_after })) => {
+                sleep(retry_after).await;
+                transaction = client.begin()?;
+            }
             outcome => return outcome,
         }
-        sleep(Duration::from_micros(random_u64() % (tries * PAUSE_US_MAX))).await;
     }
-    try_once(client, steps).await
 }
 
-async fn try_once(client: &ThinClient, steps: &[Step]) -> Result<u64, Error> {
-    let (transaction, mut not_found) = (client.begin()?, 0);
+async fn try_once(transaction: &ThinTransaction<'_>, steps: &[Step]) -> Result<u64, Error> {
+    let mut not_found = 0;
     for step in steps {
         match step {
             Step::Read(record) => {
@@ -72,5 +70,5 @@ async fn try_once(client: &ThinClient, steps: &[Step]) -> Result<u64, Error> {
             }
         }
     }
-    transaction.commit().await.map(|_| not_found)
+    transaction.try_commit().await.map(|_| not_found)
 }

@@ -94,9 +94,11 @@ fn conflicts_are_retried_within_the_limits_and_the_callers_errors_are_not() {
     let (store, client) = Store::start(Options::default());
     let (client, mut tries) = (client.blocking(), 0);
     let conflict = client.transact_with(TxnOptions { tries_max: 3, ..patient() }, |txn| {
+        // A try has the locks of the keys of earlier ones.
+        let key = [b"x", b"y", b"a"][tries];
         tries += 1;
-        txn.check(b"a")?;
-        client.atomic_write(Changes::default().put(b"a", tries.to_string().as_bytes()))?;
+        txn.check(key)?;
+        client.atomic_write(Changes::default().put(key, tries.to_string().as_bytes()))?;
         txn.put(b"z", b"conflict")
     });
     assert!(conflict.unwrap_err().is_retryable());
@@ -114,9 +116,30 @@ fn conflicts_are_retried_within_the_limits_and_the_callers_errors_are_not() {
     assert!(matches!(late, Err(Error::TimedOut { .. })), "{late:?}");
     let txn = client.begin(patient()).unwrap();
     txn.put(b"b", &txn.get(b"a").unwrap().unwrap()).unwrap();
-    txn.delete(b"a").unwrap();
+    [b"a", b"x", b"y"].into_iter().try_for_each(|key| txn.delete(key)).unwrap();
     assert!(txn.start_ts() < txn.commit().unwrap());
     assert_eq!(store.server.txn(&["scan"]).stdout, b"b\t3\n");
+}
+
+#[test]
+fn threads_on_one_counter_need_two_tries_at_most() {
+    let (store, client) = Store::start(Options::default());
+    let increment = || {
+        let options = TxnOptions { tries_max: 2, ..patient() };
+        client.blocking().transact_with(options, |txn| {
+            txn.set_serializable(true);
+            let count = txn.get(b"a")?.map_or(0, |value| value.len());
+            txn.put(b"a", &vec![b'x'; count + 1])?;
+            txn.compute(b"b", pinion_client::Operation::add(2))?;
+            txn.check(b"b")
+        })
+    };
+    std::thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| (0..3).try_for_each(|_| increment()).unwrap());
+        }
+    });
+    assert_eq!(store.server.txn(&["scan"]).stdout, b"a\txxxxxxxxxxxx\nb\t24\n");
 }
 
 #[tokio::test]

@@ -1,9 +1,11 @@
 //! A client that runs random transactions, one after the other.
 
-use crate::history::{Access, Event, History, KEYS, Kind};
+use crate::history::{Access, Event, History, KEYS, Kind, Mix};
 use crate::runner::Runner;
 use futures_util::future::try_join_all;
-use pinion_client::{At, Changes, Cluster, Condition, Error, ThinClient, TxnOptions, TxnScan};
+use pinion_client::{
+    At, Changes, Cluster, Condition, Error, Footprint, Operation, ThinClient, TxnOptions, TxnScan,
+};
 use pinion_runtime::{now, sleep};
 use pinion_workload::Random;
 use std::net::SocketAddr;
@@ -61,13 +63,23 @@ pub struct Caller {
     /// Stores that run its transactions; without any, the client does.
     hosts: Vec<SocketAddr>,
     hosted_commits: u64,
+    /// What its last transaction has used, if the client ran that and the commit failed.
+    footprint: Option<Footprint>,
 }
 
 impl Caller {
     /// A caller that has done nothing yet.
     pub fn new(client: Cluster, history: Rc<History>, random: Random) -> Self {
         let session = history.fresh_session();
-        Self { client, history, random, session, hosts: Vec::new(), hosted_commits: 0 }
+        Self {
+            client,
+            history,
+            random,
+            session,
+            hosts: Vec::new(),
+            hosted_commits: 0,
+            footprint: None,
+        }
     }
 
     /// The same caller, which lets a random one of these stores run each transaction.
@@ -152,16 +164,43 @@ impl Caller {
         done.is_ok()
     }
 
+    /// Whether to use a feature that plain histories lack.
+    fn sometimes(&mut self) -> bool {
+        self.history.mix != Mix::Plain && self.random.below(3) == 0
+    }
+
+    async fn begin<'a>(&mut self, host: Option<&'a ThinClient>) -> Result<Runner<'a>, Error> {
+        let is_serializable = self.history.mix == Mix::Serializable || self.sometimes();
+        let (is_pessimistic, from_replicas) = (self.sometimes(), self.sometimes());
+        if let Some(host) = host {
+            return Ok(Runner::Store(host.begin_with(|options| {
+                options.is_serializable = is_serializable;
+                options.is_pessimistic = is_pessimistic;
+                options.from_replica = from_replicas;
+            })?));
+        }
+        let options = TxnOptions { timeout: TIMEOUT, ..TxnOptions::default() };
+        let transaction = self.client.begin(options).await?;
+        transaction.set_serializable(is_serializable);
+        transaction.set_pessimistic(is_pessimistic);
+        transaction.set_from_replicas(from_replicas);
+        if let Some(footprint) = self.footprint.take().filter(|_| self.history.mix != Mix::Plain) {
+            transaction.follow(footprint).await?;
+        }
+        Ok(Runner::Client(Box::new(transaction)))
+    }
+
     async fn transact(
-        &self,
+        &mut self,
         host: Option<&ThinClient>,
         steps: &[Step],
     ) -> Result<Vec<Access>, Error> {
-        let options = TxnOptions { timeout: TIMEOUT, ..TxnOptions::default() };
-        let transaction = match host {
-            Some(host) => Runner::Store(host.begin()?),
-            None => Runner::Client(Box::new(self.client.begin(options).await?)),
-        };
+        let transaction = self.begin(host).await?;
+        // An append that reads nothing may follow a version that the snapshot lacks. That is
+        // serializable, but no snapshot isolation.
+        let may_append =
+            (self.history.mix, self.history.kind()) == (Mix::Serializable, Kind::Lists);
+        let appends = may_append && self.sometimes();
         let mut done = Vec::new();
         let get = async |key| {
             let value = transaction.get(&self.history.key_name(key)).await?;
@@ -192,16 +231,20 @@ impl Caller {
                 }
                 Step::Write(key, value) => {
                     let name = self.history.key_name(key);
+                    done.push(Access::Write { key, value });
+                    if let (true, Runner::Client(own)) = (appends, &transaction) {
+                        own.compute(&name, Operation::append(&appended(None, value)))?;
+                        continue;
+                    }
                     let before = match self.history.kind() {
                         Kind::Lists => transaction.get(&name).await?,
                         Kind::Registers => None,
                     };
                     transaction.put(&name, &appended(before.as_deref(), value))?;
-                    done.push(Access::Write { key, value });
                 }
             }
         }
-        transaction.commit().await?;
+        transaction.commit(&mut self.footprint).await?;
         Ok(done)
     }
 

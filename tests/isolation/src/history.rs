@@ -12,6 +12,8 @@ use std::time::Duration;
 const PROMISED: &str = "strong-session-snapshot-isolation";
 /// What the promised isolation allows and this one forbids is write skew.
 const STRONGER: &str = "serializable";
+/// What it promises if all transactions are serializable.
+const PROMISED_IF_SERIALIZABLE: &str = "strong-session-serializable";
 /// What the judge cannot judge. It would say that nothing is wrong.
 const UNFIT: [&str; 3] = ["duplicate-appends", "duplicate-writes", "unexpected-txn-micro-op-types"];
 /// How long the judge may look for one kind of cycle.
@@ -31,6 +33,17 @@ pub enum Kind {
     Lists,
     /// Registers, which transactions overwrite.
     Registers,
+}
+
+/// Which kinds of transaction a history has.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Mix {
+    /// Optimistic ones with snapshot isolation.
+    Plain,
+    /// Also pessimistic ones, later tries, computed changes, and serializable ones.
+    All,
+    /// The same, but all are serializable.
+    Serializable,
 }
 
 /// What a transaction did with a key.
@@ -69,6 +82,7 @@ pub(crate) enum Event {
 /// What several callers did.
 pub struct History {
     kind: Kind,
+    pub(crate) mix: Mix,
     name: String,
     /// A line for each event.
     lines: RefCell<String>,
@@ -82,6 +96,7 @@ pub struct History {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transcript {
     kind: Kind,
+    mix: Mix,
     /// A line of JSON for each event.
     pub lines: String,
 }
@@ -102,8 +117,14 @@ impl History {
 
     /// An empty history. `name` is part of its keys.
     pub fn new(kind: Kind, name: &str) -> Rc<Self> {
+        Self::of(Mix::Plain, kind, name)
+    }
+
+    /// The same for other kinds of transaction.
+    pub fn of(mix: Mix, kind: Kind, name: &str) -> Rc<Self> {
         Rc::new(Self {
             kind,
+            mix,
             name: name.to_owned(),
             lines: RefCell::default(),
             values: Cell::default(),
@@ -124,7 +145,7 @@ impl History {
 
     /// All that has happened so far, for a judge.
     pub fn transcript(&self) -> Transcript {
-        Transcript { kind: self.kind, lines: self.lines.borrow().clone() }
+        Transcript { kind: self.kind, mix: self.mix, lines: self.lines.borrow().clone() }
     }
 
     /// The name of a key amid those in use.
@@ -204,12 +225,13 @@ impl Transcript {
             };
             check(&history, workload, &options)
         };
-        let promised = report(PROMISED);
+        let model = if self.mix == Mix::Serializable { PROMISED_IF_SERIALIZABLE } else { PROMISED };
+        let promised = report(model);
         if promised.valid == Valid::False {
             let anomalies = promised.anomalies.values().flatten();
             let told: Vec<_> = anomalies.map(|there| there.explanation.as_str()).take(3).collect();
             return Err(format!(
-                "not {PROMISED}: {}\n{}",
+                "not {model}: {}\n{}",
                 promised.anomaly_types.join(", "),
                 told.join("\n")
             ));
@@ -252,6 +274,16 @@ mod tests {
             let judged = at_once(kind, &[&one, &other]).unwrap();
             assert_eq!(judged, Judged { has_write_skew: true, is_decided: true });
         }
+    }
+
+    #[test]
+    fn write_skew_is_found_among_serializable_transactions() {
+        let history = History::of(Mix::Serializable, Kind::Lists, "test");
+        for event in [Event::Begun, Event::Committed] {
+            history.note(1, event, &[read(2, &[]), write(1, 1)]);
+            history.note(2, event, &[read(1, &[]), write(2, 2)]);
+        }
+        assert!(history.transcript().judge().unwrap_err().contains("G2-item"));
     }
 
     #[test]

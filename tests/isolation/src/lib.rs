@@ -14,4 +14,4 @@ mod runner;
 
 pub use bank::Bank;
 pub use caller::Caller;
-pub use history::{History, Judged, Kind, Transcript};
+pub use history::{History, Judged, Kind, Mix, Transcript};

@@ -1,6 +1,6 @@
 //! A transaction that either the Rust client or a store runs.
 
-use pinion_client::{Error, ThinTransaction, Transaction, TxnScan};
+use pinion_client::{Error, Footprint, ThinTransaction, Transaction, TxnScan};
 
 pub(crate) enum Runner<'a> {
     Client(Box<Transaction>),
@@ -32,10 +32,16 @@ impl Runner<'_> {
         Ok(())
     }
 
-    pub(crate) async fn commit(self) -> Result<(), Error> {
+    /// If the client's own commit fails, `footprint` gets what the transaction has used.
+    pub(crate) async fn commit(self, footprint: &mut Option<Footprint>) -> Result<(), Error> {
         match self {
-            Self::Client(transaction) => transaction.commit().await.map(drop),
-            Self::Store(transaction) => transaction.commit().await.map(drop),
+            Self::Client(own) => {
+                own.commit_or_footprint().await.map(drop).map_err(|(error, used)| {
+                    *footprint = Some(used);
+                    error
+                })
+            }
+            Self::Store(hosted) => hosted.commit().await.map(drop),
         }
     }
 }

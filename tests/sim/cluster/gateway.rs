@@ -1,5 +1,6 @@
 //! Raw calls without a context, through stores that do not lead their regions.
 
+mod contention;
 mod transactions;
 
 use super::stores::{Cluster, Store};

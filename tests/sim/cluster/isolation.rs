@@ -9,7 +9,7 @@ use crate::seeds;
 use crate::store::{REPLICAS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
 use pinion_client::{Error, Options, Transaction, TxnOptions, TxnScan, Zone};
-use pinion_isolation::{Caller, History, Kind};
+use pinion_isolation::{Caller, History, Kind, Mix};
 use pinion_runtime::sim::{Config, Host, run};
 use pinion_runtime::sleep;
 use pinion_shard::ShardLimits;
@@ -170,6 +170,10 @@ async fn let_loose(
 }
 
 fn play(seed: u64) -> Reached {
+    play_mix(Mix::Plain, seed)
+}
+
+fn play_mix(mix: Mix, seed: u64) -> Reached {
     run(Config::new(seed), |simulation| {
         let mut random = Random::new(seed);
         let mut any_cores = || u16::try_from(1 + random.below(CORES_MAX)).unwrap();
@@ -183,7 +187,7 @@ fn play(seed: u64) -> Reached {
         cluster.wait_for_voters(REPLICAS);
         let clients = simulation.add_host("clients");
         let kind = if seed.is_multiple_of(2) { Kind::Lists } else { Kind::Registers };
-        let history = History::new(kind, "isolation");
+        let history = History::of(mix, kind, "isolation");
         let hosted = simulation.block_on(let_loose(&cluster, &clients, &history, random));
         let transcript = history.transcript();
         let judged = match transcript.judge() {
@@ -220,6 +224,15 @@ fn transactions_are_isolated_in_all_kinds_of_trouble() {
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     // One seed that is played again need not have it.
     assert!(reached.seeds < MANY || reached.with_write_skew > 0, "the load is too tame");
+    assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
+}
+
+#[test]
+fn locked_and_serializable_transactions_hold_in_all_kinds_of_trouble() {
+    let play = |seed: u64| play_mix(if seed % 8 < 2 { Mix::All } else { Mix::Serializable }, seed);
+    let reached = seeds::play("locked_and_serializable_transactions_hold", MANY, u64::MAX, play);
+    println!("{} seeds: {} transactions committed", reached.seeds, reached.committed);
+    assert_eq!(reached.undecided, 0, "the judge ran out of time");
     assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
 }
 

@@ -179,10 +179,12 @@ fn the_locks_of_all_regions_of_a_core_share_one_bound() {
     alone(async |there| {
         there.client.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
         sleep(PATIENCE).await;
-        let start_ts = there.client.timestamp().await.unwrap();
+        // One transaction alone would be refused earlier.
+        let first = there.client.timestamp().await.unwrap();
+        let transactions = [first, there.client.timestamp().await.unwrap()];
         // Each lock takes 4 KiB, so 32 take 1/256 of the bound.
         let prewrite = |call: usize, keys: usize| Prewrite {
-            start_ts,
+            start_ts: transactions[call / 2 % 2],
             read_ts: None,
             observed_ts: Timestamp::ZERO,
             primary: Key::new(&[b'p'; 4096]),

@@ -1,6 +1,6 @@
 //! Changes without a transaction, on conditions: all or nothing, in one round trip.
 
-use super::{Command, Decided, Facts, OnePhase, Undecided, replace_version};
+use super::{Command, Decided, Facts, OnePhase, Undecided, Writer, replace_version};
 use crate::record::NewVersion;
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use pinion_types::{Timestamp, TxnRefusal};
@@ -37,6 +37,10 @@ impl Command for AtomicWrite {
 
     fn one_phase(&self) -> Option<OnePhase<'_>> {
         OnePhase::new(OnePhase::NO_TRANSACTION, &self.mutations)
+    }
+
+    fn writer(&self) -> Option<Writer> {
+        Some(Writer { start_ts: OnePhase::NO_TRANSACTION, may_wait: true })
     }
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {

@@ -2,6 +2,7 @@
 
 use super::facts::Needs;
 use super::{Command, Decided, Facts, Undecided, put_lock, roll_back_lock};
+use crate::lock_queue::PESSIMISTIC_TTL_MS;
 use crate::record::{Lock, LockSummary, NewLock, OutcomeRecord};
 use crate::{Clock, Key, Reader, WriteSink};
 use pinion_types::key::Escaped;
@@ -71,6 +72,12 @@ impl Command for CheckTxnStatus {
         to: &mut impl WriteSink,
     ) -> Result<Decided<TxnStatus>, Undecided> {
         let [facts] = facts else { unreachable!("a transaction has one primary key") };
+        // The caller has met a pessimistic lock, so this key need not be the primary one.
+        if self.reader.is_some_and(|reader| reader.ttl_ms == PESSIMISTIC_TTL_MS)
+            && facts.outcome.is_none()
+        {
+            return Ok(Decided::invisible(TxnStatus::NotLocked));
+        }
         if let Some(lock) = &facts.own_lock {
             self.check_primary(&lock.summary)?;
             return self.decide_locked(lock, clock, to);

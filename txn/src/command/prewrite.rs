@@ -2,7 +2,8 @@
 
 use super::facts::Needs;
 use super::{
-    Command, Decided, Facts, OnePhase, Undecided, ended, put_lock, put_outcome, replace_version,
+    Command, Decided, Facts, OnePhase, Undecided, Writer, ended, put_lock, put_outcome,
+    replace_version,
 };
 use crate::record::{LockSummary, NewLock, NewVersion, OutcomeRecord};
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
@@ -81,6 +82,11 @@ impl Command for Prewrite {
         OnePhase::new(self.start_ts, &self.mutations).filter(|_| self.path == CommitPath::OnePhase)
     }
 
+    fn writer(&self) -> Option<Writer> {
+        let may_wait = self.path == CommitPath::OnePhase || self.read_ts.is_none();
+        Some(Writer { start_ts: self.start_ts, may_wait })
+    }
+
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = Vec::with_capacity(self.mutations.len());
         // A transaction commits all its keys or none. One key without a trace of it saves the
@@ -104,6 +110,20 @@ impl Command for Prewrite {
         clock: &mut Clock,
         to: &mut impl WriteSink,
     ) -> Result<Decided<Prewritten>, Undecided> {
+        self.decide_with(facts, clock, to, |_| false)
+    }
+}
+
+impl Prewrite {
+    /// Decides. A change whose index `is_computed` accepts rests on the key's newest version, and
+    /// not on the snapshot.
+    pub(super) fn decide_with<V: Deref<Target = [u8]>>(
+        &self,
+        facts: &[Facts<V>],
+        clock: &mut Clock,
+        to: &mut impl WriteSink,
+        is_computed: impl Fn(usize) -> bool,
+    ) -> Result<Decided<Prewritten>, Undecided> {
         self.check_own(facts)?;
         // An earlier copy of this call may have locked some keys, or all.
         let locked = facts.iter().filter(|there| there.is_own(self.start_ts));
@@ -112,7 +132,7 @@ impl Command for Prewrite {
             let min_commit_ts = locked_from.unwrap_or_default();
             return Ok(Decided::invisible(Prewritten::Locked(min_commit_ts)));
         }
-        self.check_others(facts, clock)?;
+        self.check_others(facts, clock, is_computed)?;
         // A transaction that has read nothing may replace versions that are newer than its start.
         let newest = facts.iter().filter_map(|there| there.newest.as_ref());
         let last = newest.map(|newest| newest.commit_ts).max().unwrap_or_default();
@@ -130,9 +150,7 @@ impl Command for Prewrite {
         let answer = Prewritten::Locked(commit_ts.max(locked_from.unwrap_or_default()));
         Ok(Decided { answer, visible_from: commit_ts })
     }
-}
 
-impl Prewrite {
     /// The timestamp of its snapshot, or that of its start if it has read nothing.
     fn snapshot_ts(&self) -> Timestamp {
         self.read_ts.unwrap_or(self.start_ts)
@@ -165,6 +183,7 @@ impl Prewrite {
         &self,
         facts: &[Facts<V>],
         clock: &Clock,
+        is_computed: impl Fn(usize) -> bool,
     ) -> Result<(), Undecided> {
         // A delete that was committed after an older snapshot may have been removed.
         if self.start_ts.min(self.snapshot_ts()) < clock.txn_safe_point() {
@@ -175,13 +194,15 @@ impl Prewrite {
                 return Err(Undecided::Blocked(lock.info(&mutation.key)));
             }
         }
-        for (mutation, facts) in self.mutations.iter().zip(facts) {
+        for (index, (mutation, facts)) in self.mutations.iter().zip(facts).enumerate() {
             if facts.is_own(self.start_ts) {
                 continue;
             }
             let newest = facts.newest.as_ref();
             let is_later = |commit_ts| self.read_ts.is_some_and(|read_ts| commit_ts > read_ts);
-            if let Some(newest) = newest.filter(|newest| is_later(newest.commit_ts)) {
+            if let Some(newest) = newest.filter(|newest| is_later(newest.commit_ts))
+                && !is_computed(index)
+            {
                 let (start_ts, commit_ts) = (newest.start_ts, newest.commit_ts);
                 let key = mutation.key.caller_key();
                 return Err(TxnRefusal::Conflict { key, start_ts, commit_ts }.into());

@@ -6,7 +6,7 @@ use crate::record::NewVersion;
 use bytes::Bytes;
 use pinion_types::Timestamp;
 use smallvec::SmallVec;
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::future::poll_fn;
 use std::ops::Range;
 use std::rc::Rc;
@@ -19,6 +19,8 @@ pub(super) struct Claim {
     pub(super) keys: SmallVec<[Key; 1]>,
     /// Of a one-phase commit: its `start_ts`, and the new value of each key.
     one_phase: Option<(Timestamp, SmallVec<[Option<Bytes>; 1]>)>,
+    /// The values that replace some of those, by their index, once the command is decided.
+    pub(super) computed: OnceCell<Vec<(usize, Bytes)>>,
     /// How many of its latches it does not have yet. Its task is woken when it has all.
     pub(super) missing: Cell<usize>,
     pub(super) task: Cell<Option<Waker>>,
@@ -73,7 +75,12 @@ impl Claim {
     /// The version that it gives a key, if it is a one-phase commit in flight.
     pub(super) fn version(&self, key: &Key) -> Option<NewVersion<'_>> {
         let (start_ts, values) = self.one_phase.as_ref()?;
-        let value = values[self.keys.binary_search(key).ok()?].as_deref();
+        let index = self.keys.binary_search(key).ok()?;
+        let computed = self.computed.get().map_or(&[][..], Vec::as_slice);
+        let value = match computed.binary_search_by_key(&index, |(index, _)| *index) {
+            Ok(place) => Some(&computed[place].1[..]),
+            Err(_) => values[index].as_deref(),
+        };
         Some(NewVersion { start_ts: *start_ts, other_ts: self.commit_ts.get()?, value })
     }
 

@@ -1,9 +1,72 @@
 //! Why a transactional call was refused, and locks.
 
+use super::parts::{read_cycle, write_cycle};
 use crate::convert::refusal::{read_error, write_error};
-use crate::convert::{DecodeError, text};
+use crate::convert::{DecodeError, list_length, text};
 use crate::generated::txn_capnp as schema;
+use pinion_txn::compute::ComputeError;
+use pinion_txn::deadlock::Deadlock;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
+
+/// Every kind of the schema's `Error`.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum Failure {
+    /// A reason that all calls of transactions have.
+    #[error(transparent)]
+    Refused(#[from] TxnRefusal),
+    /// A computed change has no result.
+    #[error(transparent)]
+    Compute(ComputeError),
+    /// The transaction gave way in a deadlock.
+    #[error(transparent)]
+    Deadlock(Deadlock),
+}
+
+impl From<Refusal> for Failure {
+    fn from(refusal: Refusal) -> Self {
+        Self::Refused(refusal.into())
+    }
+}
+
+pub(super) fn write_failure(mut builder: schema::error::Builder<'_>, failure: &Failure) {
+    match failure {
+        Failure::Refused(refusal) => write_txn_error(builder, refusal),
+        Failure::Compute(ComputeError::NotANumber(key)) => builder.set_not_a_number(key),
+        Failure::Compute(ComputeError::OutOfBounds { key, value, amount }) => {
+            let mut group = builder.init_out_of_bounds();
+            group.set_key(key);
+            group.set_value(*value);
+            group.set_amount(*amount);
+        }
+        Failure::Compute(other) => {
+            write_txn_error(builder, &Refusal::invalid(other.to_string()).into());
+        }
+        Failure::Deadlock(Deadlock { key, cycle }) => {
+            let mut group = builder.init_deadlock();
+            group.set_key(key);
+            write_cycle(group.init_cycle(list_length(cycle.len())), cycle);
+        }
+    }
+}
+
+pub(super) fn read_failure(reader: schema::error::Reader<'_>) -> Result<Failure, DecodeError> {
+    Ok(match reader.which() {
+        Ok(schema::error::NotANumber(key)) => {
+            Failure::Compute(ComputeError::NotANumber(key?.to_vec()))
+        }
+        Ok(schema::error::OutOfBounds(group)) => Failure::Compute(ComputeError::OutOfBounds {
+            key: group.get_key()?.to_vec(),
+            value: group.get_value(),
+            amount: group.get_amount(),
+        }),
+        Ok(schema::error::Deadlock(group)) => Failure::Deadlock(Deadlock {
+            key: group.get_key()?.to_vec(),
+            cycle: read_cycle(group.get_cycle()?)?,
+        }),
+        _ => Failure::Refused(read_txn_error(reader)?),
+    })
+}
 
 pub(super) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: &TxnRefusal) {
     match refusal {
@@ -57,6 +120,11 @@ pub(super) fn read_txn_error(reader: schema::error::Reader<'_>) -> Result<TxnRef
             limit: group.get_limit(),
             got: group.get_got(),
         },
+        schema::error::NotANumber(_)
+        | schema::error::OutOfBounds(_)
+        | schema::error::Deadlock(_) => {
+            Refusal::Internal("an error that this call cannot have".to_owned()).into()
+        }
     })
 }
 

@@ -3,8 +3,9 @@
 
 pub(crate) mod wire;
 
-use super::{Found, ScanKeys, TxnPage};
+use super::{Failure, Found, ScanKeys, TxnPage};
 use futures_util::future::LocalBoxFuture;
+use pinion_txn::compute::Edit;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::rc::Rc;
@@ -16,18 +17,35 @@ pub const TRANSACTIONS_MAX: usize = 1024;
 /// The options of a hosted transaction.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "the options are independent")]
 pub struct Begin {
     /// How long it may take; `None` leaves that to the store.
     pub timeout: Option<Duration>,
     /// Whether its commit follows everything that was committed before.
     pub is_strict: bool,
+    /// Whether its commit fails if others have changed what it has read.
+    pub is_serializable: bool,
+    /// Whether it locks the keys that it reads and writes.
+    pub is_pessimistic: bool,
+    /// Whether any replica may answer its reads.
+    pub from_replica: bool,
 }
 
 impl Begin {
     /// A transaction that may take so long.
     pub fn within(timeout: Duration) -> Self {
-        Self { timeout: Some(timeout), is_strict: false }
+        Self { timeout: Some(timeout), ..Self::default() }
     }
+}
+
+/// Who may answer a read without a transaction, and with which snapshot.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Source {
+    /// Whether any replica may.
+    pub from_replica: bool,
+    /// How old the snapshot may be, if the call names none.
+    pub age_max: Duration,
 }
 
 /// A call of `Transaction`.
@@ -40,6 +58,12 @@ pub enum Step {
     Scan(ScanKeys),
     /// Keeps changes until the commit.
     Write(Vec<Mutation>),
+    /// The same for changes some of which the store computes.
+    Edit(Vec<Edit>),
+    /// Locks keys and reads their newest values.
+    Lock(Vec<Key>),
+    /// Begins the next try.
+    Restart,
     /// Commits.
     Commit,
     /// Gives the transaction up.
@@ -51,11 +75,15 @@ pub enum Step {
 #[non_exhaustive]
 pub enum Single {
     /// Reads keys at a timestamp.
-    Get(Vec<Key>, Timestamp),
+    Get(Vec<Key>, Timestamp, Source),
     /// Reads a page.
-    Scan(ScanKeys),
+    Scan(ScanKeys, Source),
     /// Changes keys if all conditions hold.
     AtomicWrite(Vec<Mutation>),
+    /// The same for changes some of which the store computes.
+    AtomicEdit(Vec<Edit>),
+    /// Deletes the first page of the range from a key up to another.
+    DeleteRange(Vec<u8>, Vec<u8>),
 }
 
 /// The result of a call that has succeeded.
@@ -70,10 +98,12 @@ pub enum Reply {
     Done,
     /// The timestamp of the commit.
     Committed(Timestamp),
+    /// How many keys are deleted, and where the range goes on.
+    Deleted(u64, Option<Vec<u8>>),
 }
 
 /// A call's reply, or why it has none.
-pub type Answer = Result<Reply, TxnRefusal>;
+pub type Answer = Result<Reply, Failure>;
 
 /// An answer that is under way. Dropping it says that the connection has ended.
 pub type Promise = LocalBoxFuture<'static, Answer>;
@@ -97,7 +127,8 @@ pub trait Transaction {
 }
 
 /// Whether nothing was committed, and the transaction may succeed if it is run again.
-pub fn is_retryable(refusal: &TxnRefusal) -> bool {
+pub fn is_retryable(failure: &Failure) -> bool {
+    let Failure::Refused(refusal) = failure else { return matches!(failure, Failure::Deadlock(_)) };
     matches!(
         refusal,
         TxnRefusal::Locked(_)
@@ -116,7 +147,7 @@ impl Reply {
         8 * match self {
             Self::Found(found, _) => found.words(),
             Self::Page(page, _) => page.words(),
-            Self::Done | Self::Committed(_) => 0,
+            Self::Done | Self::Committed(_) | Self::Deleted(..) => 0,
         }
     }
 }

@@ -54,7 +54,7 @@ impl Header {
         }
     }
 
-    fn read(reader: schema::header::Reader<'_>) -> Result<Self, DecodeError> {
+    pub(super) fn read(reader: schema::header::Reader<'_>) -> Result<Self, DecodeError> {
         let list = reader.get_known()?;
         let limit = u32::try_from(KnownTransactions::COUNT_MAX).unwrap_or(u32::MAX);
         crate::convert::check_length("the number of known transactions", list.len(), limit)?;

@@ -7,6 +7,7 @@ use crate::generated::txn_capnp as schema;
 use crate::limits::{KEY_BYTES_MAX, RequestLimits};
 use bytes::Bytes;
 use pinion_txn::command::BlockedReader;
+use pinion_txn::deadlock::CYCLE_MAX;
 use pinion_txn::{Change, Condition, Key, Mutation, ValueBuffer};
 use pinion_types::{Timestamp, TxnRefusal};
 
@@ -48,7 +49,7 @@ pub(super) fn check_key<'a>(
     key_within(key, KEY_BYTES_MAX.max(limits.key_bytes_max))
 }
 
-fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], DecodeError> {
+pub(super) fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], DecodeError> {
     match key {
         [] => Err(Refusal::invalid("the key is empty").into()),
         key if key.len() > bytes_max => {
@@ -98,21 +99,31 @@ pub(super) fn write_mutations(
     mutations: &[Mutation],
 ) {
     for (index, mutation) in (0..).zip(mutations) {
-        let mut builder = list.reborrow().get(index);
-        builder.set_key(&mutation.key.caller_key_inline());
-        match &mutation.change {
-            Change::Put(value) => builder.set_put(value),
-            Change::Delete => builder.set_delete(()),
-            Change::Check => builder.set_check(()),
-        }
-        let Some(condition) = &mutation.condition else { continue };
-        let mut builder = builder.init_condition();
-        match condition {
-            Condition::Exists => builder.set_exists(()),
-            Condition::Absent => builder.set_absent(()),
-            Condition::Equals(value) => builder.set_equals(value),
-            Condition::UnchangedSince(ts) => builder.set_unchanged_since(ts.0),
-        }
+        write_mutation(list.reborrow().get(index), mutation);
+    }
+}
+
+pub(super) fn write_mutation(mut builder: schema::mutation::Builder<'_>, mutation: &Mutation) {
+    builder.set_key(&mutation.key.caller_key_inline());
+    match &mutation.change {
+        Change::Put(value) => builder.set_put(value),
+        Change::Delete => builder.set_delete(()),
+        Change::Check => builder.set_check(()),
+    }
+    write_condition(builder, mutation.condition.as_ref());
+}
+
+pub(super) fn write_condition(
+    builder: schema::mutation::Builder<'_>,
+    condition: Option<&Condition>,
+) {
+    let Some(condition) = condition else { return };
+    let mut builder = builder.init_condition();
+    match condition {
+        Condition::Exists => builder.set_exists(()),
+        Condition::Absent => builder.set_absent(()),
+        Condition::Equals(value) => builder.set_equals(value),
+        Condition::UnchangedSince(ts) => builder.set_unchanged_since(ts.0),
     }
 }
 
@@ -123,37 +134,76 @@ pub(super) fn read_mutations(
     let (mut values, mut left) = (ValueBuffer::default(), list.len() as usize);
     let read = |reader: schema::mutation::Reader<'_>| {
         left -= 1;
-        let change = match reader.which()? {
-            schema::mutation::Put(value) => {
-                Change::Put(values.copy(check_value(value?, limits)?, left))
-            }
-            schema::mutation::Delete(()) => Change::Delete,
-            schema::mutation::Check(()) => Change::Check,
-        };
-        let condition = match reader.get_condition()?.which()? {
-            schema::condition::None(()) => None,
-            schema::condition::Exists(()) => Some(Condition::Exists),
-            schema::condition::Absent(()) => Some(Condition::Absent),
-            schema::condition::Equals(value) => {
-                Some(Condition::Equals(Bytes::copy_from_slice(check_value(value?, limits)?)))
-            }
-            schema::condition::UnchangedSince(ts) => Some(Condition::UnchangedSince(Timestamp(ts))),
-        };
-        let key = Key::new(match change {
-            Change::Put(_) => key_within(reader.get_key()?, limits.key_bytes_max)?,
-            Change::Delete | Change::Check => check_key(reader.get_key()?, limits)?,
-        });
-        Ok(Mutation { key, change, condition })
+        read_mutation(reader, limits, |value| values.copy(value, left))
     };
     let mutations =
         read_list("the number of changes", list.len(), limits.operations_max, list.iter(), read)?;
+    normalized(mutations)
+}
+
+pub(super) fn normalized(mutations: Vec<Mutation>) -> Result<Vec<Mutation>, DecodeError> {
     Mutation::normalized(mutations).map_err(|refusal| match refusal {
         TxnRefusal::Store(refusal) => refusal.into(),
         refusal => Refusal::invalid(refusal.to_string()).into(),
     })
 }
 
-fn check_value<'a>(value: &'a [u8], limits: &RequestLimits) -> Result<&'a [u8], DecodeError> {
+pub(super) fn read_mutation(
+    reader: schema::mutation::Reader<'_>,
+    limits: &RequestLimits,
+    copy: impl FnOnce(&[u8]) -> Bytes,
+) -> Result<Mutation, DecodeError> {
+    use schema::mutation::{Add, Append, Check, Delete, Max, Min, Put};
+    let change = match reader.which()? {
+        Put(value) => Change::Put(copy(check_value(value?, limits)?)),
+        Delete(()) => Change::Delete,
+        Check(()) => Change::Check,
+        Add(_) | Append(_) | Max(_) | Min(_) => {
+            let text = "this call takes no computed change: use the interface Txn, or \
+                        TxnKv.prewriteComputed";
+            return Err(Refusal::invalid(text).into());
+        }
+    };
+    let condition = read_condition(reader, limits)?;
+    let key = Key::new(match change {
+        Change::Put(_) => key_within(reader.get_key()?, limits.key_bytes_max)?,
+        Change::Delete | Change::Check => check_key(reader.get_key()?, limits)?,
+    });
+    Ok(Mutation { key, change, condition })
+}
+
+pub(super) fn read_condition(
+    reader: schema::mutation::Reader<'_>,
+    limits: &RequestLimits,
+) -> Result<Option<Condition>, DecodeError> {
+    Ok(match reader.get_condition()?.which()? {
+        schema::condition::None(()) => None,
+        schema::condition::Exists(()) => Some(Condition::Exists),
+        schema::condition::Absent(()) => Some(Condition::Absent),
+        schema::condition::Equals(value) => {
+            Some(Condition::Equals(Bytes::copy_from_slice(check_value(value?, limits)?)))
+        }
+        schema::condition::UnchangedSince(ts) => Some(Condition::UnchangedSince(Timestamp(ts))),
+    })
+}
+
+pub(super) fn write_cycle(mut list: capnp::primitive_list::Builder<'_, u64>, cycle: &[Timestamp]) {
+    for (index, start_ts) in (0..).zip(cycle) {
+        list.set(index, start_ts.0);
+    }
+}
+
+pub(super) fn read_cycle(
+    list: capnp::primitive_list::Reader<'_, u64>,
+) -> Result<Vec<Timestamp>, DecodeError> {
+    let what = "the number of a cycle's transactions";
+    read_list(what, list.len(), CYCLE_MAX, list.iter(), |start_ts| Ok(Timestamp(start_ts)))
+}
+
+pub(super) fn check_value<'a>(
+    value: &'a [u8],
+    limits: &RequestLimits,
+) -> Result<&'a [u8], DecodeError> {
     if value.len() > limits.txn_value_bytes_max {
         let (limit, got) = (limits.txn_value_bytes_max, value.len());
         return Err(too_large("the bytes of a transactional value", limit, got).into());

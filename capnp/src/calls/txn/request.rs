@@ -13,11 +13,11 @@ use crate::generated::txn_capnp as schema;
 use crate::interface::Call;
 use crate::limits::RequestLimits;
 use bytes::Bytes;
-use pinion_txn::Key;
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, CommitPath, Heartbeat,
     Prewrite, Prewritten, SecondaryLocks, TxnStatus,
 };
+use pinion_txn::{Key, Mutation};
 use pinion_types::{Issued, Timestamp};
 use std::collections::BTreeSet;
 
@@ -95,57 +95,16 @@ impl TxnCommand for Prewrite {
     type Answer = Prewritten;
 
     fn write(&self, header: &Header, mut params: schema::prewrite_request::Builder<'_>) {
-        params.set_start_ts(self.start_ts.0);
-        params.set_read_ts(self.read_ts.unwrap_or_default().0);
-        params.set_primary(&self.primary.caller_key_inline());
-        params.set_ttl_ms(self.ttl_ms);
         let count = list_length(self.mutations.len());
         write_mutations(params.reborrow().init_mutations(count), &self.mutations);
-        match &self.path {
-            CommitPath::TwoPhase => params.set_two_phase(()),
-            CommitPath::OnePhase => params.set_one_phase(()),
-            CommitPath::Async { secondaries } => {
-                let mut list = params.reborrow().init_async(list_length(secondaries.len()));
-                for (index, key) in (0..).zip(secondaries) {
-                    list.set(index, key);
-                }
-            }
-        }
-        header.write(params.init_header());
+        write_prewrite(self, header, params);
     }
 
     fn read(
         params: schema::prewrite_request::Reader<'_>,
         limits: &RequestLimits,
     ) -> Result<InRegion<Self>, DecodeError> {
-        let (start_ts, read_ts) = (params.get_start_ts(), params.get_read_ts());
-        if read_ts > 0 && read_ts < start_ts {
-            return Err(Refusal::invalid("a snapshot from before the transaction began").into());
-        }
-        let path = match params.which()? {
-            schema::prewrite_request::TwoPhase(()) => CommitPath::TwoPhase,
-            schema::prewrite_request::OnePhase(()) => CommitPath::OnePhase,
-            schema::prewrite_request::Async(keys) => {
-                let keys = keys?;
-                let read =
-                    |key: capnp::Result<&[u8]>| check_key(key?, limits).map(Bytes::copy_from_slice);
-                let what = "the number of a transaction's keys";
-                let secondaries =
-                    read_list(what, keys.len(), limits.operations_max, keys.iter(), read)?;
-                CommitPath::Async { secondaries }
-            }
-        };
-        let prewrite = Self {
-            start_ts: read_start_ts(start_ts)?,
-            read_ts: (read_ts > 0).then_some(Timestamp(read_ts)),
-            observed_ts: Timestamp(params.get_header()?.get_observed_ts()),
-            primary: Key::new(check_key(params.get_primary()?, limits)?),
-            ttl_ms: read_ttl(params.get_ttl_ms())?,
-            mutations: read_mutations(params.get_mutations()?, limits)?,
-            path,
-        };
-        check_primary(&prewrite)?;
-        InRegion::with_header(params.get_header()?, prewrite)
+        read_prewrite(params, read_mutations(params.get_mutations()?, limits)?, limits)
     }
 
     fn place(&self) -> Option<Place> {
@@ -155,6 +114,65 @@ impl TxnCommand for Prewrite {
     fn words(&self) -> usize {
         mutation_words(&self.mutations)
     }
+}
+
+/// Writes all of a prewrite but its changes.
+pub(super) fn write_prewrite(
+    prewrite: &Prewrite,
+    header: &Header,
+    mut params: schema::prewrite_request::Builder<'_>,
+) {
+    params.set_start_ts(prewrite.start_ts.0);
+    params.set_read_ts(prewrite.read_ts.unwrap_or_default().0);
+    params.set_primary(&prewrite.primary.caller_key_inline());
+    params.set_ttl_ms(prewrite.ttl_ms);
+    match &prewrite.path {
+        CommitPath::TwoPhase => params.set_two_phase(()),
+        CommitPath::OnePhase => params.set_one_phase(()),
+        CommitPath::Async { secondaries } => {
+            let mut list = params.reborrow().init_async(list_length(secondaries.len()));
+            for (index, key) in (0..).zip(secondaries) {
+                list.set(index, key);
+            }
+        }
+    }
+    header.write(params.init_header());
+}
+
+/// Reads a prewrite whose changes are read already.
+pub(super) fn read_prewrite(
+    params: schema::prewrite_request::Reader<'_>,
+    mutations: Vec<Mutation>,
+    limits: &RequestLimits,
+) -> Result<InRegion<Prewrite>, DecodeError> {
+    let (start_ts, read_ts) = (params.get_start_ts(), params.get_read_ts());
+    if read_ts > 0 && read_ts < start_ts {
+        return Err(Refusal::invalid("a snapshot from before the transaction began").into());
+    }
+    let path = match params.which()? {
+        schema::prewrite_request::TwoPhase(()) => CommitPath::TwoPhase,
+        schema::prewrite_request::OnePhase(()) => CommitPath::OnePhase,
+        schema::prewrite_request::Async(keys) => {
+            let keys = keys?;
+            let read =
+                |key: capnp::Result<&[u8]>| check_key(key?, limits).map(Bytes::copy_from_slice);
+            let what = "the number of a transaction's keys";
+            let secondaries =
+                read_list(what, keys.len(), limits.operations_max, keys.iter(), read)?;
+            CommitPath::Async { secondaries }
+        }
+    };
+    let prewrite = Prewrite {
+        start_ts: read_start_ts(start_ts)?,
+        read_ts: (read_ts > 0).then_some(Timestamp(read_ts)),
+        observed_ts: Timestamp(params.get_header()?.get_observed_ts()),
+        primary: Key::new(check_key(params.get_primary()?, limits)?),
+        ttl_ms: read_ttl(params.get_ttl_ms())?,
+        mutations,
+        path,
+    };
+    check_primary(&prewrite)?;
+    InRegion::with_header(params.get_header()?, prewrite)
 }
 
 impl TxnCommand for Commit {

@@ -9,7 +9,7 @@ use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{read_pairs, read_request};
-use crate::calls::txn::hosted::wire::{BEGIN, REGIONS, TRANSACTION, TXN, WRITE};
+use crate::calls::txn::hosted::wire::{BEGIN, LOCK, REGIONS, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
@@ -156,6 +156,9 @@ where
                 }
                 (Err(_), Target::Transaction(transaction), (TRANSACTION, WRITE)) => {
                     transaction.fail(Refusal::invalid("a write of the transaction is malformed"));
+                }
+                (Err(_), Target::Transaction(transaction), (TRANSACTION, LOCK)) => {
+                    transaction.fail(Refusal::invalid("a lock request is malformed"));
                 }
                 _ => {}
             }

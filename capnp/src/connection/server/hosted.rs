@@ -4,7 +4,7 @@
 use super::exports::{Exports, grant_message};
 use super::work::Task;
 use crate::RequestLimits;
-use crate::calls::txn::hosted::wire::{Results, TRANSACTION, TXN, WRITE};
+use crate::calls::txn::hosted::wire::{LOCK, Results, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::hosted::{
     Begin, Host, Promise, Single, Step, TRANSACTIONS_MAX, Transaction,
 };
@@ -45,7 +45,7 @@ pub(super) fn single(
     let results = Results::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
     let (call, timeout) =
         Single::read(method, params, limits).map_err(|error| refuse(question, results, error))?;
-    let bytes = if let Single::Scan(scan) = &call { scan.bytes_max } else { 0 };
+    let bytes = if let Single::Scan(scan, _) = &call { scan.bytes_max } else { 0 };
     Ok((task(question, results, host.call(call, timeout)), bytes))
 }
 
@@ -59,7 +59,7 @@ pub(super) fn step(
     let results =
         Results::of((TRANSACTION, method)).ok_or_else(|| rpc::no_such_method(question))?;
     let step = Step::read(method, params, limits).map_err(|error| {
-        if let (DecodeError::Refused(refusal), WRITE) = (&error, method) {
+        if let (DecodeError::Refused(refusal), WRITE | LOCK) = (&error, method) {
             transaction.fail(refusal.clone());
         }
         refuse(question, results, error)

@@ -61,7 +61,10 @@ impl Task {
             Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) | Self::Hosted(_) => false,
             // A store takes a call that it has given up for failed. A ticket's part goes on.
             Self::Link(_) | Self::Outcome(_) => true,
-            Self::Txn(call) => matches!(**call, TxnCall::GetTimestamps(_)) || !self.takes_latches(),
+            Self::Txn(call) => {
+                matches!(**call, TxnCall::GetTimestamps(_) | TxnCall::LockKeys(_))
+                    || !self.takes_latches()
+            }
         }
     }
 

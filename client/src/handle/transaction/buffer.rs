@@ -13,6 +13,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+type SetOption = Box<dyn FnOnce(&Transaction) + Send>;
+
 /// Clones share the writes.
 #[derive(Clone, Default)]
 pub(super) struct Buffer(Arc<Mutex<Writes>>);
@@ -27,6 +29,8 @@ struct Writes {
     sizes: BTreeMap<Key, usize>,
     /// The sum of `sizes`.
     bytes: usize,
+    /// Options that the transaction does not have yet.
+    options: Vec<SetOption>,
 }
 
 impl Buffer {
@@ -49,14 +53,18 @@ impl Buffer {
         Ok(())
     }
 
-    /// Moves the waiting writes into the transaction, which must get writes in no other way.
+    pub(super) fn set(&self, option: impl FnOnce(&Transaction) + Send + 'static) {
+        self.lock().options.push(Box::new(option));
+    }
+
+    /// Moves the waiting writes into the transaction.
     pub(super) fn move_to(&self, transaction: &Transaction) {
         let (changes, checked) = {
             let mut writes = self.lock();
-            transaction.bytes.set(writes.bytes);
+            writes.options.drain(..).for_each(|set| set(transaction));
             (take(&mut writes.changes), take(&mut writes.checked))
         };
-        transaction.writes.borrow_mut().extend(changes);
+        transaction.take_over(changes);
         transaction.seen.borrow_mut().keys.extend(checked);
     }
 

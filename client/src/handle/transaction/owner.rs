@@ -3,7 +3,7 @@
 
 use super::buffer::Buffer;
 use crate::handle::catch_panic;
-use crate::{ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
+use crate::{ClientError, Cluster, Error, Footprint, Timestamp, Transaction, TxnOptions};
 use futures_channel::{mpsc, oneshot};
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -27,7 +27,8 @@ type Read = Box<dyn FnOnce(&Transaction) -> LocalBoxFuture<'_, ()> + Send>;
 
 enum Request {
     Read(Read),
-    Commit(Answer<Timestamp>),
+    Commit(Answer<Result<Timestamp, (Error, Footprint)>>),
+    GiveUp(Answer<Footprint>),
 }
 
 impl Owner {
@@ -63,7 +64,11 @@ impl Owner {
         self.ask(request).await
     }
 
-    pub(super) async fn commit(self) -> Result<Timestamp, Error> {
+    pub(super) async fn give_up(self) -> Result<Footprint, Error> {
+        self.ask(Request::GiveUp).await
+    }
+
+    pub(super) async fn commit(self) -> Result<Result<Timestamp, (Error, Footprint)>, Error> {
         // A commit that is sent with no time left for its answer would have an unknown outcome.
         self.check_deadline()?;
         self.ask(Request::Commit).await
@@ -91,7 +96,7 @@ async fn serve(
     mut requests: mpsc::UnboundedReceiver<Request>,
 ) {
     let mut reads = FuturesUnordered::new();
-    let answer = loop {
+    let end = loop {
         let request = select_biased! {
             () = reads.select_next_some() => continue,
             request = requests.next() => request,
@@ -100,12 +105,18 @@ async fn serve(
         buffer.move_to(&transaction);
         match request {
             Request::Read(read) => reads.push(read(&transaction)),
-            Request::Commit(answer) => break answer,
+            end => break end,
         }
     };
     // A commit consumes the caller's transaction, so nobody waits for these reads any more.
     drop(reads);
-    drop(answer.send(catch_panic(transaction.commit()).await));
+    match end {
+        Request::Commit(answer) => {
+            drop(answer.send(catch_panic(transaction.commit_or_footprint().map(Ok)).await));
+        }
+        Request::GiveUp(answer) => drop(answer.send(Ok(transaction.into_footprint()))),
+        Request::Read(_) => unreachable!("a read ends nothing"),
+    }
 }
 
 fn timed_out(after: Duration) -> Error {

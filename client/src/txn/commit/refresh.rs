@@ -1,96 +1,61 @@
-//! After a conflict on a key that a transaction has not read, its snapshot may move forward.
+//! The refreshes of a commit: after a conflict on a key that was not read, and to validate the
+//! reads of a serializable transaction.
 
-use super::{Committing, KEYS_AT_ONCE_MAX};
+use super::Committing;
 use crate::Error;
-use crate::cache::Entry;
-use crate::retry::Failure;
-use pinion_capnp::txn::RefreshKeys;
-use pinion_txn::Key;
-use pinion_types::{Timestamp, TxnRefusal};
-use std::rc::Rc;
+use crate::txn::refresh::{AtLock, Refresh};
+use crate::txn::{Seen, Transaction};
+use pinion_txn::{Change, Key};
+use pinion_types::TxnRefusal;
+
+impl Transaction {
+    /// What a serializable transaction has read and does not overwrite. Its prewrites check the
+    /// rest.
+    pub(super) fn reads_to_validate(&self) -> Option<Box<Seen>> {
+        if !self.is_serializable.get() {
+            return None;
+        }
+        let (seen, writes) = (self.seen.borrow(), self.writes.borrow());
+        let is_only_read = |key: &&Key| matches!(writes.get(*key), None | Some(Change::Check));
+        let keys = seen.keys.iter().filter(is_only_read).cloned().collect();
+        Some(Seen { keys, ranges: seen.ranges.clone() }).filter(Seen::has_any).map(Box::new)
+    }
+}
 
 impl Committing<'_> {
     /// Moves the snapshot to the present, if nothing that was read has changed since. `conflict`
     /// says which key has changed.
     pub(super) async fn refresh(&mut self, conflict: &TxnRefusal) -> Result<bool, Error> {
-        let (mut keys, mut ranges): (Vec<Key>, Vec<_>) = {
-            let seen = self.transaction.seen.borrow();
-            if let TxnRefusal::Conflict { key, .. } = conflict
-                && seen.keys.contains(&Key::new(key))
-            {
-                return Ok(false);
-            }
-            (seen.keys.iter().cloned().collect(), seen.ranges.clone())
-        };
+        if let TxnRefusal::Conflict { key, .. } = conflict
+            && self.transaction.seen.borrow().keys.contains(&Key::new(key))
+        {
+            return Ok(false);
+        }
+        let seen = self.transaction.seen.borrow().clone();
         let to_ts = self.cluster.timestamp().await?;
-        while !keys.is_empty() {
-            let parts = match self.cluster.part_by_region(keys.clone(), Key::stored).await {
-                Ok(parts) => parts,
-                Err(failure) => {
-                    self.retry.after(failure).await?;
-                    continue;
-                }
-            };
-            keys.clear();
-            for (entry, part) in parts {
-                for part in part.chunks(KEYS_AT_ONCE_MAX) {
-                    match self.refresh_part(&entry, to_ts, part.to_vec(), Vec::new()).await {
-                        Ok(true) => {}
-                        Ok(false) => return Ok(false),
-                        Err(failure) => {
-                            self.retry.after(failure).await?;
-                            keys.extend_from_slice(part);
-                        }
-                    }
-                }
-            }
+        let from_ts = self.read_ts.unwrap_or(self.transaction.start_ts);
+        let refresh = Refresh::new(self.transaction, from_ts..to_ts, AtLock::Fail);
+        let is_unchanged = refresh.run(seen, &mut self.retry).await?.is_ok();
+        if is_unchanged {
+            self.read_ts = Some(to_ts);
         }
-        while let Some((start, end)) = ranges.pop() {
-            let entry = match self.cluster.locate(Key::new(&start).stored()).await {
-                Ok(entry) => entry,
-                Err(failure) => {
-                    self.retry.after(failure).await?;
-                    ranges.push((start, end));
-                    continue;
-                }
-            };
-            let range = vec![(start.clone(), end.clone())];
-            match self.refresh_part(&entry, to_ts, Vec::new(), range).await {
-                Ok(true) => {
-                    // A range goes on in the next region.
-                    let border = pinion_types::key::Zone::Transactional
-                        .caller_key(&entry.region.end)
-                        .and_then(pinion_types::memcomparable::decode);
-                    ranges.extend(
-                        border
-                            .filter(|border| end.is_empty() || *border < end)
-                            .map(|border| (border, end)),
-                    );
-                }
-                Ok(false) => return Ok(false),
-                Err(failure) => {
-                    self.retry.after(failure).await?;
-                    ranges.push((start, end));
-                }
-            }
-        }
-        self.read_ts = Some(to_ts);
-        Ok(true)
+        Ok(is_unchanged)
     }
 
-    /// Whether keys and ranges of one region are the same at `to_ts` as in the snapshot.
-    async fn refresh_part(
-        &self,
-        entry: &Rc<Entry>,
-        to_ts: Timestamp,
-        keys: Vec<Key>,
-        ranges: Vec<(Vec<u8>, Vec<u8>)>,
-    ) -> Result<bool, Failure> {
-        let start_ts = self.transaction.start_ts;
-        let from_ts = self.read_ts.unwrap_or(start_ts);
-        let refresh = RefreshKeys { start_ts, from_ts, to_ts, keys, ranges };
-        let header =
-            self.cluster.txn_header(entry, &self.retry, self.transaction.options.lock_wait);
-        Ok(self.cluster.try_txn(entry, &self.retry, header, refresh).await?.is_ok())
+    /// Makes sure that the reads of a serializable transaction hold at the timestamp of its commit.
+    /// All its keys must be locked.
+    pub(super) async fn validate(&mut self) -> Result<(), TxnRefusal> {
+        let (Some(reads), Some(from_ts)) = (&self.reads_to_validate, self.read_ts) else {
+            return Ok(());
+        };
+        let span = from_ts..self.min_commit_ts;
+        let refresh = Refresh::new(self.transaction, span, AtLock::PassYounger);
+        refresh.run(Seen::clone(reads), &mut self.retry).await.unwrap_or_else(|error| {
+            Err(match error {
+                Error::Txn(refusal) => refusal,
+                Error::Refused(refusal) => refusal.into(),
+                _ => TxnRefusal::RolledBack,
+            })
+        })
     }
 }

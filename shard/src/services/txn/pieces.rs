@@ -12,7 +12,10 @@ use pinion_capnp::SMALL_TXN_VALUE_BYTES_MAX;
 use pinion_capnp::link::Features;
 use pinion_capnp::txn::Header;
 use pinion_txn::Mutation;
-use pinion_txn::command::{CheckSecondaryLocks, CommitPath, Prewrite, Prewritten, SecondaryLocks};
+use pinion_txn::command::{
+    CheckSecondaryLocks, Command, CommitPath, ComputedPrewrite, Prewrite, Prewritten,
+    SecondaryLocks,
+};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 
 /// Refuses values of more than 64 KiB until all stores know them. A store of an earlier release
@@ -45,6 +48,24 @@ pub(super) async fn start_prewrite(
         }
         started => started,
     }
+}
+
+/// Starts a prewrite with computed changes. A value that it computes counts like a given one.
+pub(super) async fn start_computed(
+    shard: &Shard,
+    header: &Header,
+    prewrite: &ComputedPrewrite,
+) -> Result<Started<<ComputedPrewrite as Command>::Answer>, TxnRefusal> {
+    if prewrite.may_compute_more_than(SMALL_TXN_VALUE_BYTES_MAX) {
+        let small = prewrite.clone().with_value_bytes_max(SMALL_TXN_VALUE_BYTES_MAX);
+        let started = Box::pin(shard.start_command(header, &small)).await;
+        if !matches!(started, Err(TxnRefusal::Store(Refusal::TooLarge { .. })))
+            || Box::pin(features::require(shard, Features::LARGE_TXN_VALUES)).await.is_err()
+        {
+            return started;
+        }
+    }
+    shard.start_command(header, prewrite).await
 }
 
 async fn in_pieces(

@@ -11,8 +11,8 @@
 //!   range, and come before it in the log. If Raft refuses one of them, the successor is refused
 //!   too.
 
-use super::RETRY_AFTER;
 use super::reader::Batch;
+use super::{RETRY_AFTER, pessimistic};
 use crate::core::Shard;
 use crate::core::waits::Stage;
 use crate::error::ShardError;
@@ -26,6 +26,7 @@ use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
 use pinion_txn::command::{Command, Facts, Undecided};
 use pinion_txn::latches::LatchGuard;
+use pinion_txn::lock_queue::Turn;
 use pinion_txn::{Key, LockTable};
 use pinion_types::{LockInfo, Outcome, Refusal, Timestamp, TxnRefusal};
 use std::future::poll_fn;
@@ -63,6 +64,8 @@ enum Tried<A> {
     Done(A),
     /// Its writes are proposed. It has this answer if they are applied.
     Proposed(A, oneshot::Receiver<Ending>),
+    /// A pessimistic lock is in the way.
+    Queued(LockInfo),
     /// The term or the range has changed, or a predecessor has failed: look at the region anew.
     Changed,
     /// Another transaction's lock is in the way.
@@ -96,6 +99,7 @@ impl Shard {
         self.check_header(header, command.latest_ts()).await?;
         self.wait_for_room().await?;
         let patience_ends = patience_ends(header);
+        let mut turn = None;
         loop {
             let peer = self.txn_peer(header)?;
             for key in command.keys() {
@@ -110,7 +114,13 @@ impl Shard {
             let latches = self.past_deferred(leadership.latches.acquire(command)).await;
             let (mut facts, room) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
-            match self.decide(&peer, &leadership, latches, command, &facts).await? {
+            match self.decide(&peer, &leadership, latches, command, &facts, turn.take()).await? {
+                Tried::Queued(lock) => {
+                    drop((facts, room));
+                    let (at, writer) = ((&*peer, &*leadership), command.writer());
+                    let come = pessimistic::wait_for_turn(self, at, writer, lock, patience_ends);
+                    turn = Some(Box::pin(come).await?);
+                }
                 Tried::Done(answer) => return Ok(Started::Done(answer)),
                 Tried::Proposed(answer, ending) => {
                     return Ok(Started::Proposed { answer, ending, room });
@@ -135,6 +145,7 @@ impl Shard {
         latches: LatchGuard,
         command: &C,
         facts: &[Facts<V>],
+        turn: Option<Turn>,
     ) -> Result<Tried<C::Answer>, TxnRefusal> {
         let mut questions = 0;
         loop {
@@ -146,9 +157,14 @@ impl Shard {
             let refused = match decided {
                 Ok(decided) if !batch.0.is_empty() => {
                     self.check_failure()?;
+                    if let Some(lock) = pessimistic::obstacle(leadership, command, turn.as_ref()) {
+                        return Ok(Tried::Queued(lock));
+                    }
                     if command.adds_data() {
                         self.check_room_for_locks(&batch, command, facts)?;
                     }
+                    pessimistic::pass_on(leadership, command);
+                    latches.set_computed(command.computed_values(facts));
                     let may_wait = command.is_cleanup()
                         && facts.len() <= DEFERRED_KEYS_MAX
                         && !latches.is_wanted()
@@ -181,6 +197,7 @@ impl Shard {
                     continue;
                 }
             };
+            drop(turn);
             if !latches.release().await {
                 return Ok(Tried::Changed);
             }
@@ -225,7 +242,8 @@ impl Shard {
 
     /// Refuses to lock more if the disk is nearly full, or if the core's locks take too much
     /// memory: every replica keeps them. Who is refused for that finds out what becomes of the
-    /// oldest transaction, and so ends one whose client is gone.
+    /// oldest transaction, and so ends one whose client is gone. A transaction that takes more than
+    /// its share is refused for good.
     fn check_room_for_locks(
         &self,
         batch: &Batch,
@@ -240,7 +258,18 @@ impl Shard {
         } else {
             self.check_writes()?;
         }
-        if !batch.has_locks() || self.0.regions.locks_bytes() <= self.0.limits.locks_bytes_max {
+        let (taken, room) = (self.0.regions.locks_bytes(), self.0.limits.locks_bytes_max);
+        let share = pessimistic::share_of(room);
+        if !batch.has_locks() || taken <= share {
+            return Ok(());
+        }
+        let start_ts = command.writer().map_or(Timestamp::ZERO, |writer| writer.start_ts);
+        let own_in = |peer: Rc<Peer>| peer.with_locks(|locks| locks.byte_len_of(start_ts));
+        let own = self.peers().into_iter().map(own_in).sum();
+        if own > share {
+            return Err(pessimistic::too_many_locks(share, own));
+        }
+        if taken <= room {
             return Ok(());
         }
         let oldest_of = |locks: &LockTable| locks.transactions_before(Timestamp::MAX, 1).pop();

@@ -5,6 +5,7 @@ use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::ClientError;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
+use pinion_capnp::txn::Failure::Refused;
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step, TRANSACTIONS_MAX};
 use pinion_capnp::txn::{GetKeys, Header, InRegion, RefreshKeys, ScanKeys};
 use pinion_client::{At, Condition, Refusal, Timestamp, TxnRefusal, Zone};
@@ -17,7 +18,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Each of the [`keys`] begins a transactional region too. The host is the second store.
-fn with_host(seed: u64, test: impl AsyncFnOnce(&Cluster<'_>, &Client, RemoteHost) + Send) {
+pub(super) fn with_host(
+    seed: u64,
+    test: impl AsyncFnOnce(&Cluster<'_>, &Client, RemoteHost) + Send,
+) {
     with_gateways(seed, limits(), async |cluster, client| {
         client.split_in(Zone::Transactional, &keys()).await.unwrap();
         sleep(Duration::from_secs(1)).await;
@@ -30,37 +34,40 @@ fn with_host(seed: u64, test: impl AsyncFnOnce(&Cluster<'_>, &Client, RemoteHost
     });
 }
 
-fn put(key: &str, value: &str) -> Mutation {
+pub(super) fn put(key: &str, value: &str) -> Mutation {
     Mutation::new(Key::new(key.as_bytes()), Change::Put(value.to_owned().into()))
 }
 
-fn get(key: &str) -> Step {
+pub(super) fn get(key: &str) -> Step {
     Step::Get(vec![Key::new(key.as_bytes())])
 }
 
-fn begin(host: &RemoteHost) -> RemoteTransaction {
+pub(super) fn begin(host: &RemoteHost) -> RemoteTransaction {
     host.begin(Begin::default()).unwrap()
 }
 
 /// Sends all steps at once.
-async fn pipeline<const N: usize>(to: &RemoteTransaction, steps: [Step; N]) -> [Answer; N] {
+pub(super) async fn pipeline<const N: usize>(
+    to: &RemoteTransaction,
+    steps: [Step; N],
+) -> [Answer; N] {
     let answers = join_all(steps.map(|step| to.call(&step))).await;
     answers.into_iter().map(Result::unwrap).collect::<Vec<_>>().try_into().unwrap()
 }
 
-fn value(answer: &Answer) -> Option<&[u8]> {
+pub(super) fn value(answer: &Answer) -> Option<&[u8]> {
     let Ok(Reply::Found(found, _)) = answer else { panic!("{answer:?}") };
     found[0].value.as_deref()
 }
 
 /// The values of the keys `a` and `c`, with `-` for none.
-async fn stored(client: &Client) -> String {
+pub(super) async fn stored(client: &Client) -> String {
     let snapshot = client.snapshot(At::Now).await.unwrap();
     let values = snapshot.batch_get(&[b"a".into(), b"c".into()]).await.unwrap();
     values.iter().map(|it| str::from_utf8(it.as_deref().unwrap_or(b"-")).unwrap()).collect()
 }
 
-fn both(value: &str) -> Step {
+pub(super) fn both(value: &str) -> Step {
     Step::Write(vec![put("a", value), put("c", value)])
 }
 
@@ -76,15 +83,15 @@ fn pipelined_steps_keep_their_order_and_an_ended_transaction_says_how() {
         let [before, _, after, commit, late, rollback] = pipeline(&transaction, steps).await;
         assert_eq!((value(&before), value(&after)), (None, Some(&b"1"[..])));
         let Ok(Reply::Committed(at)) = commit else { panic!("{commit:?}") };
-        assert_eq!(vec![late, rollback], vec![Err(TxnRefusal::Committed(at)); 2]);
+        assert_eq!(vec![late, rollback], vec![Err(TxnRefusal::Committed(at).into()); 2]);
         assert_eq!(pipeline(&transaction, [Step::Commit]).await, [commit]);
 
         let [.., commit] = pipeline(&begin(&host), [both("3"), Step::Rollback, Step::Commit]).await;
-        assert_eq!(commit, Err(TxnRefusal::RolledBack));
+        assert_eq!(commit, Err(TxnRefusal::RolledBack.into()));
         let _ = pipeline(&begin(&host), [both("4")]).await;
         let steps = [both("5"), Step::Write(vec![put("", "")]), Step::Commit];
         let [_, failed, commit] = pipeline(&begin(&host), steps).await;
-        assert!(matches!(failed, Err(TxnRefusal::Store(Refusal::InvalidArgument(_)))));
+        assert!(matches!(failed, Err(Refused(TxnRefusal::Store(Refusal::InvalidArgument(_))))));
         assert_eq!(commit, failed);
         assert_eq!(stored(client).await, "11");
     });
@@ -98,7 +105,7 @@ fn a_read_that_is_pipelined_with_its_commit_conflicts() {
         let _ = pipeline(&begin(&host), [both("1"), Step::Commit]).await;
         let [found, _, commit] = pipeline(&slow, [get("a"), both("2"), Step::Commit]).await;
         assert_eq!(value(&found), None);
-        assert!(matches!(commit, Err(TxnRefusal::Conflict { .. })), "{commit:?}");
+        assert!(matches!(commit, Err(Refused(TxnRefusal::Conflict { .. }))), "{commit:?}");
         assert_eq!(stored(client).await, "11");
     });
 }
@@ -135,12 +142,15 @@ fn open_transactions_are_bounded_in_number_bytes_and_time() {
         let forgotten = begin(&host);
         assert_eq!(pipeline(&forgotten, [ten_mib()]).await, [Ok(Reply::Done)]);
         let [_, busy] = pipeline(&begin(&host), [ten_mib(), Step::Commit]).await;
-        assert!(matches!(busy, Err(TxnRefusal::Store(Refusal::ServerBusy { .. }))), "{busy:?}");
+        assert!(
+            matches!(busy, Err(Refused(TxnRefusal::Store(Refusal::ServerBusy { .. })))),
+            "{busy:?}"
+        );
         sleep(Duration::from_secs(11)).await;
         let [first, _, commit] =
             pipeline(&begin(&host), [ten_mib(), ten_mib(), Step::Commit]).await;
         assert_eq!(first, Ok(Reply::Done));
-        assert!(matches!(commit, Err(TxnRefusal::TooLarge { .. })), "{commit:?}");
+        assert!(matches!(commit, Err(Refused(TxnRefusal::TooLarge { .. }))), "{commit:?}");
         assert_eq!(pipeline(&forgotten, [Step::Commit]).await, [Err(Refusal::TimedOut.into())]);
     });
 }
@@ -187,7 +197,7 @@ fn an_atomic_write_over_regions_is_all_or_nothing() {
             let guarded = Mutation { condition: Some(condition), ..put("c", value) };
             host.call(Single::AtomicWrite(vec![put("a", value), guarded])).await.unwrap()
         };
-        let failed = Err(TxnRefusal::ConditionFailed(b"c".into()));
+        let failed = Err(Refused(TxnRefusal::ConditionFailed(b"c".into())));
         assert_eq!(write("0", Condition::Exists).await, failed);
         assert_eq!(stored(client).await, "--");
         let answers = join_all(["0", "1", "2"].map(|it| write(it, Condition::Absent))).await;
@@ -297,7 +307,7 @@ fn a_failed_condition_behind_many_locked_keys_is_no_unknown_outcome() {
         let mut mutations: Vec<_> = (0..200).map(|it| put(&format!("a{it}"), "")).collect();
         mutations.push(Mutation { condition: Some(Condition::Exists), ..put("c", "") });
         let answer = host.call(Single::AtomicWrite(mutations)).await.unwrap();
-        assert_eq!(answer, Err(TxnRefusal::ConditionFailed(b"c".into())));
+        assert_eq!(answer, Err(Refused(TxnRefusal::ConditionFailed(b"c".into()))));
     });
 }
 

@@ -1,0 +1,68 @@
+//! The task that prolongs a transaction's pessimistic locks, and ends them after the transaction.
+
+use super::commit::CALLS_MAX;
+use crate::Cluster;
+use crate::retry::Retry;
+use futures_util::{StreamExt as _, stream};
+use pinion_capnp::interface::{Call, Method};
+use pinion_capnp::txn::{HeldLocks, InRegion, TxnKv};
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{Instant, now, spawn};
+use pinion_txn::Key;
+use pinion_types::{Timestamp, TxnRefusal};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often the locks are prolonged. A store keeps them three times as long.
+const RENEW_EVERY: Duration = Duration::from_secs(1);
+
+/// The keys that a transaction has asked for. Dropping this gives them up.
+pub(super) struct Held {
+    cluster: Cluster,
+    pub(super) keys: Rc<RefCell<BTreeSet<Key>>>,
+    _is_alive: oneshot::Sender<()>,
+}
+
+impl Held {
+    /// Starts the task. After `deadline` it lets the locks expire.
+    pub(super) fn new(cluster: &Cluster, start_ts: Timestamp, deadline: Option<Instant>) -> Self {
+        let (is_alive, mut ended) = oneshot::channel();
+        let held = Self { cluster: cluster.clone(), keys: Rc::default(), _is_alive: is_alive };
+        let (cluster, keys) = (cluster.clone(), held.keys.clone());
+        drop(spawn(async move {
+            while cluster.known.watch.until(now() + RENEW_EVERY, &mut ended).await.is_none() {
+                if deadline.is_none_or(|deadline| now() < deadline) {
+                    let keys = keys.borrow().iter().cloned().collect();
+                    Box::pin(tell::<false>(&cluster, start_ts, keys)).await;
+                }
+            }
+            let keys: Vec<Key> = keys.take().into_iter().collect();
+            if !keys.is_empty() {
+                Box::pin(tell::<true>(&cluster, start_ts, keys)).await;
+            }
+            cluster.known.cleanups.update(|count| count - 1);
+        }));
+        held
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.cluster.known.cleanups.update(|count| count + 1);
+    }
+}
+
+/// Tells each region of the keys. Failures do not matter: the locks prove nothing, and expire.
+async fn tell<const ENDS: bool>(cluster: &Cluster, start_ts: Timestamp, keys: Vec<Key>)
+where
+    InRegion<HeldLocks<ENDS>>: Method<TxnKv> + Call<Answer = Result<(), TxnRefusal>>,
+{
+    let parts = cluster.part_by_region(keys, Key::stored).await.unwrap_or_default();
+    let calls = parts.iter().map(async |(_, keys)| {
+        let held = HeldLocks::<ENDS> { start_ts, key: keys[0].clone() };
+        drop(cluster.txn_at(keys[0].stored(), &mut Retry::new(RENEW_EVERY), &held).await);
+    });
+    stream::iter(calls).buffer_unordered(CALLS_MAX).count().await;
+}

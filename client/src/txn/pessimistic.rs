@@ -1,0 +1,333 @@
+//! Waiting in line for keys.
+//!
+//! A lock comes with the key's newest version. If that is later than the snapshot, the snapshot
+//! moves forward, provided that nothing which was read has changed. So the transaction still reads
+//! one snapshot, and its commit checks for conflicts as any other does. A lock that is lost costs
+//! another try at most.
+
+use super::commit::KEYS_AT_ONCE_MAX;
+use super::held::Held;
+use super::refresh::{AtLock, Refresh};
+use super::{Transaction, has_passed, is_alive};
+use crate::retry::{Failure, Pause, Retry};
+use crate::{ClientError, Error};
+use bytes::Bytes;
+use futures_util::lock::Mutex;
+use pinion_capnp::txn::{Cycle, Found, LockOutcome};
+use pinion_runtime::{Instant, now};
+use pinion_txn::command::{LockKeys, Newest};
+use pinion_txn::deadlock::{Deadlock, Wait};
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
+use pinion_txn::{Change, Key, Mutation};
+use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+use std::mem::take;
+use std::time::Duration;
+
+/// How long a call waits in line for a transaction that has no locks, and so is in no deadlock.
+const WAIT_ALONE: Duration = Duration::from_millis(500);
+/// How long another one waits before its first report to the deadlock detector, and between later
+/// ones at most. Shorter: more reports from busy keys. Longer: a deadlock lasts longer.
+const REPORT_AFTER: Duration = Duration::from_millis(20);
+const REPORT_EVERY: Duration = Duration::from_millis(100);
+/// How long a transaction waits for the prewritten lock of an older one. That one may be of an
+/// earlier release, which waits for pessimistic locks and reports nothing.
+const BEHIND_OLDER_MAX: Duration = Duration::from_secs(1);
+/// Bytes of the values that a transaction keeps from its locks. It reads others when it needs them.
+const KEPT_BYTES_MAX: usize = 1 << 20;
+
+/// A transaction's pessimistic locks.
+#[derive(Default)]
+pub(super) struct Locking {
+    is_pessimistic: Cell<bool>,
+    /// `None` until it asks for a lock.
+    state: RefCell<Option<Box<State>>>,
+    /// A transaction waits for one key at a time.
+    one_at_a_time: Mutex<()>,
+}
+
+struct State {
+    /// The locks, or the error with which they and the transaction have ended.
+    held: Result<Held, Error>,
+    /// The keys that it has got, with their versions at a timestamp where those were sent.
+    locked: BTreeMap<Key, Option<(Found, Timestamp)>>,
+    kept_bytes: usize,
+    /// Those that the caller has asked for.
+    promised: BTreeSet<Key>,
+}
+
+/// One wait for keys.
+struct Waiting<'a> {
+    transaction: &'a Transaction,
+    retry: Retry,
+    read_ts: Timestamp,
+    keys_only: bool,
+    /// How long the next call waits if the transaction may be in a deadlock.
+    wait: Duration,
+    /// The transaction whose prewritten lock is in the way, and since when.
+    behind: Option<(Timestamp, Instant)>,
+}
+
+impl Locking {
+    pub(super) fn is_pessimistic(&self) -> bool {
+        self.is_pessimistic.get()
+    }
+
+    pub(super) fn is_in_use(&self) -> bool {
+        self.is_pessimistic() || self.state.borrow().is_some()
+    }
+
+    /// Fails if a wait for a lock has ended the transaction.
+    pub(super) fn check(&self) -> Result<(), Error> {
+        let state = self.state.borrow();
+        state.as_ref().and_then(|state| state.held.as_ref().err().cloned()).map_or(Ok(()), Err)
+    }
+
+    /// The versions of keys at `read_ts`, as far as they came with locks. `None` without any locks.
+    pub(super) fn versions(&self, keys: &[Key], read_ts: Timestamp) -> Option<Vec<Option<Found>>> {
+        let state = self.state.borrow();
+        let locked = &state.as_ref()?.locked;
+        let version = |key| match locked.get(key)? {
+            Some((found, ts)) if *ts == read_ts => Some(found.clone()),
+            _ => None,
+        };
+        Some(keys.iter().map(version).collect())
+    }
+
+    /// Notes that a commit has written these keys, which has passed their locks on.
+    pub(super) fn forget(&self, keys: &[Key]) {
+        if let Some(State { held: Ok(held), .. }) = self.state.borrow().as_deref() {
+            held.keys.borrow_mut().retain(|key| keys.binary_search(key).is_err());
+        }
+    }
+
+    /// Notes that the transaction is going to ask for keys.
+    fn ask_for(&self, transaction: &Transaction, keys: &[Key]) {
+        let snapshot = &transaction.snapshot;
+        let mut state = self.state.borrow_mut();
+        let state = state.get_or_insert_with(|| {
+            let held = Held::new(snapshot.cluster(), transaction.start_ts, snapshot.deadline);
+            Box::new(State {
+                held: Ok(held),
+                locked: BTreeMap::new(),
+                kept_bytes: 0,
+                promised: BTreeSet::new(),
+            })
+        });
+        if let Ok(held) = &state.held {
+            held.keys.borrow_mut().extend(keys.iter().cloned());
+        }
+    }
+
+    fn note_locked(&self, keys: &[Key], Newest { read_ts, versions }: Newest) {
+        let Some(state) = &mut *self.state.borrow_mut() else { return };
+        let mut versions = versions.into_iter();
+        for key in keys {
+            let version = versions.next().filter(|(value, _)| {
+                state.kept_bytes += value.as_ref().map_or(0, Bytes::len);
+                state.kept_bytes <= KEPT_BYTES_MAX
+            });
+            let found = version.map(|(value, commit_ts)| (Found { value, commit_ts }, read_ts));
+            state.locked.insert(key.clone(), found);
+        }
+    }
+
+    /// Whether `is_so` holds for the keys that it has got.
+    fn has(&self, is_so: impl FnOnce(&BTreeMap<Key, Option<(Found, Timestamp)>>) -> bool) -> bool {
+        self.state.borrow().as_ref().is_some_and(|state| is_so(&state.locked))
+    }
+
+    fn end(&self, error: &Error) {
+        if let Some(state) = &mut *self.state.borrow_mut() {
+            state.held = Err(error.clone());
+        }
+    }
+}
+
+impl Transaction {
+    /// Whether each get locks its keys like [`Self::lock`], and the commit waits in line for the
+    /// keys that it writes. Scans lock nothing.
+    pub fn set_pessimistic(&self, is_pessimistic: bool) {
+        self.locking.is_pessimistic.set(is_pessimistic);
+    }
+
+    /// Waits in line for keys, and returns their newest values, in their order. Nobody else changes
+    /// them between then and the commit, or else the commit fails.
+    ///
+    /// # Errors
+    /// [`Error::Deadlock`], and [`TxnRefusal::RefreshFailed`] if a key that the transaction has
+    /// read before has changed. Each error ends the transaction and its locks.
+    pub async fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
+        let keys = keys.iter().map(|key| Key::new(key.as_ref())).collect();
+        Ok(self.lock_versions(keys).await?.into_iter().map(|found| found.value).collect())
+    }
+
+    /// Like [`Self::lock`], with the timestamps of the versions.
+    pub async fn lock_versions(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
+        Box::pin(self.lock_and_keep(keys.clone())).await?;
+        self.versions(keys).await
+    }
+
+    /// Locks keys, and lets the commit fail if others change them all the same.
+    pub(super) async fn lock_and_keep(&self, keys: Vec<Key>) -> Result<(), Error> {
+        self.lock_and_move(keys.clone()).await.inspect_err(|error| self.locking.end(error))?;
+        if let Some(state) = &mut *self.locking.state.borrow_mut() {
+            state.promised.extend(keys);
+        }
+        Ok(())
+    }
+
+    /// Adds a check for each key that the caller has locked and not written.
+    pub(super) fn check_locked_keys(&self) -> Result<(), Error> {
+        let keys = self.locking.state.borrow_mut().as_mut().map(|it| take(&mut it.promised));
+        let check = |key| self.mutate_blindly(Mutation::new(key, Change::Check));
+        keys.into_iter().flatten().try_for_each(check)
+    }
+
+    /// Locks keys, and moves the snapshot to where it has their newest versions.
+    pub(super) async fn lock_and_move(&self, keys: Vec<Key>) -> Result<(), Error> {
+        let _turn = self.locking.one_at_a_time.lock().await;
+        let mut waiting = Waiting::new(self, false);
+        let locked = waiting.lock(keys).await;
+        // The keys that it has got are of use without the others.
+        as_far_as_possible(locked.clone())?;
+        let (from_ts, to_ts) = (self.read_ts(), waiting.read_ts);
+        let mut validated = 0;
+        // Reads that end meanwhile are of the old snapshot.
+        while to_ts > from_ts && self.seen.borrow().count() > validated {
+            let seen = self.seen.borrow().clone();
+            validated = seen.count();
+            let refresh = Refresh::new(self, from_ts..to_ts, AtLock::Pass);
+            refresh.run(seen, &mut waiting.retry).await?.map_err(Error::from_txn)?;
+        }
+        self.snapshot.read_ts.set(to_ts);
+        self.snapshot.cluster().known.clocks.observe(to_ts);
+        locked
+    }
+
+    /// Waits in line for keys that the transaction is about to write.
+    pub(super) async fn lock_for_writing(&self, keys: Vec<Key>) -> Result<(), Error> {
+        as_far_as_possible(Waiting::new(self, true).lock(keys).await)
+    }
+}
+
+/// Goes on without locks that a store has no room for, or does not know.
+pub(super) fn as_far_as_possible(locked: Result<(), Error>) -> Result<(), Error> {
+    match locked {
+        Err(
+            Error::Txn(TxnRefusal::TooLarge { .. })
+            | Error::Refused(Refusal::TooLarge { .. })
+            | Error::Failed(ClientError::Unimplemented(_)),
+        ) => Ok(()),
+        locked => locked,
+    }
+}
+
+impl<'a> Waiting<'a> {
+    fn new(transaction: &'a Transaction, keys_only: bool) -> Self {
+        let (retry, read_ts) = (transaction.snapshot.retry(), transaction.read_ts());
+        Self { transaction, retry, read_ts, keys_only, wait: REPORT_AFTER, behind: None }
+    }
+
+    /// Locks the keys that the transaction does not have, in their order.
+    async fn lock(&mut self, mut keys: Vec<Key>) -> Result<(), Error> {
+        let Transaction { locking, snapshot, start_ts, .. } = self.transaction;
+        let cluster = snapshot.cluster();
+        locking.check()?;
+        keys.retain(|key| !locking.has(|locked| locked.contains_key(key)));
+        keys.sort_unstable();
+        keys.dedup();
+        let (mut rest, mut at_once) = (keys.as_slice(), KEYS_AT_ONCE_MAX);
+        while let Some(first) = rest.first() {
+            locking.ask_for(self.transaction, &[]);
+            let entry = match cluster.locate(first.stored()).await {
+                Ok(entry) => entry,
+                Err(failure) => {
+                    self.retry.after(failure).await?;
+                    continue;
+                }
+            };
+            let is_here = |key: &&Key| entry.region.contains(key.stored());
+            let part = &rest[..rest.iter().take(at_once).take_while(is_here).count()];
+            locking.ask_for(self.transaction, part);
+            let has_locks = locking.has(|locked| !locked.is_empty());
+            let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
+            let mut request = LockKeys::new(*start_ts, self.read_ts, part.to_vec());
+            request.keys_only = self.keys_only;
+            let (header, sent) = (cluster.txn_header(&entry, &self.retry, wait), now());
+            match cluster.try_txn(&entry, &self.retry, header, request).await {
+                Ok(Ok(LockOutcome::Locked(newest))) => {
+                    self.read_ts = self.read_ts.max(newest.read_ts);
+                    locking.note_locked(part, newest);
+                    (rest, self.wait) = (&rest[part.len()..], REPORT_AFTER);
+                }
+                Ok(Ok(LockOutcome::Waiting(key, owner))) => {
+                    if let Some(owner) = owner.filter(|_| has_locks || key != *first) {
+                        self.report(&key, owner).await?;
+                    }
+                    // A busy store lets nobody wait.
+                    self.go_on(marker(&key, owner), sent.elapsed() < wait / 2).await?;
+                }
+                Ok(Err(TxnRefusal::Locked(lock))) => {
+                    self.get_past(lock, sent.elapsed() < wait / 2).await?;
+                }
+                Ok(Err(refusal)) => return Err(Error::from_txn(refusal)),
+                Err(Failure::Final(Error::Refused(Refusal::TooLarge { .. }))) if part.len() > 1 => {
+                    at_once = part.len() / 2;
+                }
+                Err(failure) => self.retry.after(failure).await?,
+            }
+        }
+        Ok(())
+    }
+
+    /// Asks the deadlock detector whether the transaction must give way. Without an answer it waits
+    /// on.
+    async fn report(&self, key: &Key, owner_ts: Timestamp) -> Result<(), Error> {
+        let Transaction { snapshot, start_ts, footprint, .. } = self.transaction;
+        let first_ts = footprint.borrow().first_ts().unwrap_or(*start_ts);
+        let (cluster, wait) =
+            (snapshot.cluster(), Wait { start_ts: *start_ts, owner_ts, first_ts });
+        match cluster.known.watch.until(now() + REPORT_EVERY, cluster.ask_scheduler(&wait)).await {
+            Some(Ok(Cycle(cycle))) if !cycle.is_empty() => {
+                Err(Error::Deadlock(Deadlock { key: key.caller_key(), cycle }))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Finds a way past the prewritten lock of a key that the transaction is first in line for.
+    async fn get_past(&mut self, lock: LockInfo, pauses: bool) -> Result<(), Error> {
+        let cluster = self.transaction.snapshot.cluster();
+        if !is_alive(cluster.get_past(&lock, None, &mut self.retry).await?) {
+            return Ok(());
+        }
+        self.behind.take_if(|(start_ts, _)| *start_ts != lock.start_ts);
+        let (_, since) = self.behind.get_or_insert((lock.start_ts, now()));
+        if lock.start_ts < self.transaction.start_ts && since.elapsed() > BEHIND_OLDER_MAX {
+            return Err(Error::Txn(TxnRefusal::Locked(lock)));
+        }
+        self.go_on(lock, pauses).await
+    }
+
+    /// Fails if the transaction may not wait any longer for a lock.
+    async fn go_on(&mut self, lock: LockInfo, pauses: bool) -> Result<(), Error> {
+        self.wait = REPORT_EVERY.min(2 * self.wait);
+        if has_passed(self.transaction.waits_until) {
+            return Err(Error::Txn(TxnRefusal::Locked(lock)));
+        }
+        if pauses || now() + self.wait >= self.retry.deadline {
+            let why = ClientError::Refused(Refusal::invalid(lock.to_string()));
+            self.retry.after(Failure::Again(why, Pause::Growing)).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A pessimistic lock, as a store describes it.
+fn marker(key: &Key, owner: Option<Timestamp>) -> LockInfo {
+    let (key, start_ts) = (key.caller_key(), owner.unwrap_or_default());
+    let (ttl_ms, min_commit_ts) = (PESSIMISTIC_TTL_MS, start_ts.next());
+    LockInfo { primary: key.clone(), key, start_ts, ttl_ms, min_commit_ts, is_async: false }
+}

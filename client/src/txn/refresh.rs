@@ -1,0 +1,150 @@
+//! Finds out whether what a transaction has read is still the same at a later timestamp. If so,
+//! nobody changes it at or below that timestamp any more.
+
+use super::commit::KEYS_AT_ONCE_MAX;
+use super::{Seen, Transaction, is_alive};
+use crate::Error;
+use crate::cache::Entry;
+use crate::retry::Retry;
+use futures_util::{StreamExt as _, stream};
+use pinion_capnp::txn::RefreshKeys;
+use pinion_txn::Key;
+use pinion_txn::read::{Fate, KnownTransactions};
+use pinion_types::key::Zone;
+use pinion_types::{LockInfo, Timestamp, TxnRefusal, memcomparable};
+use std::ops::Range;
+use std::rc::Rc;
+
+/// Calls of one refresh under way at most.
+const CALLS_MAX: usize = 16;
+
+/// What a refresh does at the lock of another transaction.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum AtLock {
+    /// It fails.
+    Fail,
+    /// It does what a reader does: a living transaction has to commit later.
+    Pass,
+    /// The same, but it fails at the lock of an older living transaction. Otherwise two that
+    /// validate each other's keys would push each other for ever.
+    PassYounger,
+}
+
+/// One refresh.
+pub(super) struct Refresh<'a> {
+    transaction: &'a Transaction,
+    span: Range<Timestamp>,
+    at_lock: AtLock,
+    known: KnownTransactions,
+}
+
+/// What one call is about: keys of one region, or a range that begins in one.
+type Piece = (Rc<Entry>, Vec<Key>, Option<(Vec<u8>, Vec<u8>)>);
+
+impl<'a> Refresh<'a> {
+    /// A refresh from the start of `span` to its end, which is included.
+    pub(super) fn new(
+        transaction: &'a Transaction,
+        span: Range<Timestamp>,
+        at_lock: AtLock,
+    ) -> Self {
+        Self { transaction, span, at_lock, known: KnownTransactions::default() }
+    }
+
+    /// The inner error says what has changed, or is locked.
+    pub(super) async fn run(
+        mut self,
+        mut left: Seen,
+        retry: &mut Retry,
+    ) -> Result<Result<(), TxnRefusal>, Error> {
+        let cluster = self.transaction.snapshot.cluster();
+        while left.has_any() {
+            let pieces = self.divide(&mut left, retry).await?;
+            let calls = pieces.into_iter().map(async |piece| {
+                let (entry, keys, range) = &piece;
+                let refresh = RefreshKeys {
+                    start_ts: self.transaction.start_ts,
+                    from_ts: self.span.start,
+                    to_ts: self.span.end,
+                    keys: keys.clone(),
+                    ranges: range.iter().cloned().collect(),
+                };
+                let lock_wait = self.transaction.options.lock_wait;
+                let mut header = cluster.txn_header(entry, retry, lock_wait);
+                header.known = self.known.clone();
+                let answer = cluster.try_txn(entry, &retry.clone(), header, refresh).await;
+                (piece, answer)
+            });
+            let answers: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
+            let mut failed = None;
+            for ((entry, keys, range), answer) in answers {
+                match answer {
+                    Ok(Ok(())) => {
+                        left.ranges.extend(range.and_then(|(_, end)| rest_after(&entry, end)));
+                        continue;
+                    }
+                    Ok(Err(TxnRefusal::Locked(lock))) if self.get_past(&lock, retry).await? => {}
+                    Ok(Err(refusal)) => return Ok(Err(refusal)),
+                    Err(failure) => failed = Some(failure),
+                }
+                left.keys.extend(keys);
+                left.ranges.extend(range);
+            }
+            if let Some(failure) = failed {
+                retry.after(failure).await?;
+            }
+        }
+        Ok(Ok(()))
+    }
+
+    /// Takes all of `left`, and divides it into calls.
+    async fn divide(&self, left: &mut Seen, retry: &mut Retry) -> Result<Vec<Piece>, Error> {
+        let cluster = self.transaction.snapshot.cluster();
+        let mut pieces = Vec::new();
+        while !left.keys.is_empty() {
+            match cluster.part_by_region(left.keys.iter().cloned().collect(), Key::stored).await {
+                Ok(parts) => {
+                    left.keys.clear();
+                    for (entry, keys) in parts {
+                        let piece = |keys: &[Key]| (entry.clone(), keys.to_vec(), None);
+                        pieces.extend(keys.chunks(KEYS_AT_ONCE_MAX).map(piece));
+                    }
+                }
+                Err(failure) => retry.after(failure).await?,
+            }
+        }
+        while let Some((start, _)) = left.ranges.last() {
+            match cluster.locate(Key::new(start).stored()).await {
+                Ok(entry) => pieces.push((entry, Vec::new(), left.ranges.pop())),
+                Err(failure) => retry.after(failure).await?,
+            }
+        }
+        Ok(pieces)
+    }
+
+    /// Returns whether the refresh goes on after a lock.
+    async fn get_past(&mut self, lock: &LockInfo, retry: &mut Retry) -> Result<bool, Error> {
+        let cluster = self.transaction.snapshot.cluster();
+        let gives_way = match self.at_lock {
+            AtLock::Fail => return Ok(false),
+            AtLock::Pass => false,
+            AtLock::PassYounger => lock.start_ts < self.transaction.start_ts,
+        };
+        let fate = cluster.get_past(lock, (!gives_way).then_some(self.span.end), retry).await?;
+        if gives_way && is_alive(fate) {
+            return Ok(false);
+        }
+        self.known.add(lock.start_ts, fate);
+        if matches!(fate, Fate::NotUntil(ts) if ts < self.span.end) {
+            cluster.wait_for(lock, retry).await?;
+        }
+        Ok(true)
+    }
+}
+
+/// The part of a range up to `end` that lies behind a region.
+fn rest_after(entry: &Entry, end: Vec<u8>) -> Option<(Vec<u8>, Vec<u8>)> {
+    let border =
+        Zone::Transactional.caller_key(&entry.region.end).and_then(memcomparable::decode)?;
+    (end.is_empty() || border < end).then_some((border, end))
+}

@@ -1,0 +1,129 @@
+//! Running a transaction until it commits.
+//!
+//! The first try is optimistic. Each later one first waits in line for the keys that the earlier
+//! ones have used, in their order, so it cannot lose them to others again.
+
+use super::pessimistic::as_far_as_possible;
+use super::{KEYS_MAX, Transaction, TxnOptions, TxnRange, has_passed};
+use crate::retry::{Failure, Pause, Retry};
+use crate::{ClientError, Cluster, Error};
+use pinion_runtime::Instant;
+use pinion_txn::Key;
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use std::collections::BTreeSet;
+
+/// What the failed tries of a transaction have read and written.
+#[derive(Debug, Default)]
+pub struct Footprint {
+    /// The start of the first try.
+    first_ts: Option<Timestamp>,
+    pub(super) keys: BTreeSet<Key>,
+    /// The ranges that the last try has scanned, if it was serializable.
+    ranges: Vec<(Vec<u8>, Vec<u8>)>,
+}
+
+impl Footprint {
+    /// Bytes of its keys and ranges.
+    pub fn byte_len(&self) -> usize {
+        let keys = self.keys.iter().map(|key| size_of::<Key>() + key.stored().len());
+        keys.chain(self.ranges.iter().map(|(start, end)| start.len() + end.len())).sum()
+    }
+
+    pub(super) fn first_ts(&self) -> Option<Timestamp> {
+        self.first_ts
+    }
+}
+
+impl Transaction {
+    /// Gives the transaction up, and returns what [`Self::follow`] needs for the next try.
+    pub fn into_footprint(self) -> Footprint {
+        let (mut footprint, seen) = (self.footprint.take(), self.seen.take());
+        footprint.first_ts.get_or_insert(self.start_ts);
+        let used = self.writes.take().into_keys().chain(seen.keys);
+        footprint.keys.extend(used.take(KEYS_MAX.saturating_sub(footprint.keys.len())));
+        footprint.ranges = if self.is_serializable.get() { seen.ranges } else { Vec::new() };
+        footprint
+    }
+
+    /// Like [`Self::commit`]. An error comes with what the next try needs.
+    pub async fn commit_or_footprint(self) -> Result<Timestamp, (Error, Footprint)> {
+        self.try_commit().await.map_err(|error| (error, self.into_footprint()))
+    }
+
+    /// Makes a transaction that has just begun the next try of a failed one: waits in line for the
+    /// keys of the footprint.
+    ///
+    /// # Errors
+    /// As [`Self::lock`].
+    pub async fn follow(&self, mut footprint: Footprint) -> Result<(), Error> {
+        let ranges = std::mem::take(&mut footprint.ranges);
+        self.footprint.replace(footprint);
+        for (start, end) in ranges {
+            let room = KEYS_MAX.saturating_sub(self.footprint.borrow().keys.len());
+            let mut rest = Some(TxnRange::new(&start, &end).keys_only(true).limit(room));
+            while let Some(range) = rest {
+                let page = self.snapshot.scan_page(&range).await?;
+                let keys = page.pairs.iter().map(|pair| Key::new(&pair.key));
+                self.footprint.borrow_mut().keys.extend(keys);
+                rest = range.after(&page);
+            }
+        }
+        let keys = self.footprint.borrow().keys.iter().cloned().collect();
+        as_far_as_possible(self.lock_and_move(keys).await)
+    }
+}
+
+impl Cluster {
+    /// Runs `work` in a transaction, and again while others are in its way, until it commits.
+    /// `work` may run several times and must have no effect but that on the transaction.
+    ///
+    /// After a conflict, the next try first waits in line for the keys that were read or written.
+    ///
+    /// # Errors
+    /// What `work` returns, unless another try may help ([`Error::is_retryable`]). An outcome that
+    /// nobody knows is [`Error::TxnUndetermined`], and is not tried again.
+    pub async fn transact<T>(
+        &self,
+        options: TxnOptions,
+        work: impl AsyncFn(&Transaction) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        Ok(self.run_until_committed(options, None, work).await?.0)
+    }
+
+    /// The same, with the timestamp of the commit. It waits for no lock after `waits_until`.
+    pub(super) async fn run_until_committed<T>(
+        &self,
+        options: TxnOptions,
+        waits_until: Option<Instant>,
+        work: impl AsyncFn(&Transaction) -> Result<T, Error>,
+    ) -> Result<(T, Timestamp), Error> {
+        let (mut retry, mut footprint) = (Retry::new(options.timeout), None);
+        loop {
+            let begun = self.known.watch.until(retry.deadline, self.begin(options.clone())).await;
+            let transaction = begun.unwrap_or_else(|| {
+                let (after, last) = (options.timeout, ClientError::TimedOut(options.timeout));
+                Err(Error::TimedOut { after, last })
+            })?;
+            let transaction =
+                Transaction { waits_until, ..transaction.with_deadline(retry.deadline) };
+            let done = async {
+                if let Some(footprint) = footprint.take() {
+                    Box::pin(transaction.follow(footprint)).await?;
+                }
+                let value = work(&transaction).await?;
+                Ok::<_, Error>((value, transaction.try_commit().await?))
+            };
+            let done = done.await;
+            let error = match done {
+                Err(Error::Txn(TxnRefusal::Locked(_))) if has_passed(waits_until) => return done,
+                Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,
+                done => return done,
+            };
+            footprint = Some(transaction.into_footprint());
+            let why = ClientError::Refused(Refusal::invalid(error.to_string()));
+            if retry.after(Failure::Again(why, Pause::None)).await.is_err() {
+                return Err(error);
+            }
+        }
+    }
+}

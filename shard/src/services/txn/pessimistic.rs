@@ -1,0 +1,187 @@
+//! Pessimistic locks: waiting in their queues, their memory, and the deadlock detector.
+//!
+//! The locks belong to a leadership, and nothing wakes their waiters when that ends or when an
+//! owner expires. So whoever waits looks again every [`LOOK_EVERY`].
+
+use super::RETRY_AFTER;
+use super::run::{Started, patience_ends};
+use crate::core::Shard;
+use crate::core::waits::Stage;
+use crate::replica::{Leadership, Peer};
+use crate::services::checks;
+use pinion_capnp::txn::{Cycle, Header, HeldLocks, LockOutcome};
+use pinion_runtime::{Instant, now};
+use pinion_txn::Key;
+use pinion_txn::command::{Command, LockKeys, Writer};
+use pinion_txn::deadlock::Wait;
+use pinion_txn::lock_queue::{Acquired, LockQueues, Turn};
+use pinion_types::{LockInfo, Refusal, TxnRefusal};
+use std::future::poll_fn;
+use std::task::Poll;
+use std::time::Duration;
+
+const LOOK_EVERY: Duration = Duration::from_millis(100);
+
+/// The part of a core's room for locks that one transaction may take.
+pub(super) fn share_of(room: usize) -> usize {
+    room / 4 * 3
+}
+
+/// The refusal of a transaction whose locks take more than its share.
+pub(super) fn too_many_locks(limit: usize, got: usize) -> TxnRefusal {
+    let what = "the bytes of one transaction's locks on a core (change fewer keys at once)";
+    TxnRefusal::TooLarge { what: what.to_owned(), limit: limit as u64, got: got as u64 }
+}
+
+/// Waits in line for keys, and reads their newest versions.
+pub(super) async fn lock_keys(
+    shard: &Shard,
+    header: &Header,
+    lock: &LockKeys,
+) -> Result<Started<LockOutcome>, TxnRefusal> {
+    shard.check_header(header, lock.latest_ts()).await?;
+    let patience_ends = patience_ends(header);
+    let (leadership, acquired) = loop {
+        let peer = shard.txn_peer(header)?;
+        for key in &lock.keys {
+            checks::key_in_region(&peer.region(), key.stored())?;
+        }
+        let leadership = peer.leadership();
+        check_room(shard, lock)?;
+        match acquire(shard, &leadership.lock_queues, lock, patience_ends).await {
+            Some((key, Acquired::Queued(owner))) if now() >= patience_ends => {
+                return Ok(Started::Done(LockOutcome::Waiting(key.clone(), owner)));
+            }
+            Some((_, Acquired::Queued(_))) => {}
+            stopped => break (leadership, stopped.is_none()),
+        }
+    };
+    let lock_wait = if acquired { patience_ends.since(now()) } else { Duration::ZERO };
+    let header = Header { lock_wait, ..header.clone() };
+    match shard.finish(shard.start_command(&header, lock).await).await {
+        Err(end @ (TxnRefusal::Committed(_) | TxnRefusal::RolledBack | TxnRefusal::TooOld(_))) => {
+            leadership.lock_queues.end(lock.start_ts);
+            Err(end)
+        }
+        _ if !acquired => {
+            Err(Refusal::invalid("the transaction has ended, and given up its locks").into())
+        }
+        newest => Ok(Started::Done(LockOutcome::Locked(newest?))),
+    }
+}
+
+/// Takes keys in their order until it is time to look again. Returns the first that it has not got.
+async fn acquire<'a>(
+    shard: &Shard,
+    queues: &LockQueues,
+    lock: &'a LockKeys,
+    patience_ends: Instant,
+) -> Option<(&'a Key, Acquired)> {
+    let (mut keys, mut stopped) = (lock.keys.iter().peekable(), None);
+    let all = poll_fn(|context| {
+        stopped = None;
+        while let Some(key) = keys.peek().copied() {
+            let acquired = queues.acquire(lock.start_ts, key, now_ms(), context.waker());
+            if acquired != Acquired::Yes {
+                stopped = Some((key, acquired));
+                return if acquired == Acquired::Ended { Poll::Ready(()) } else { Poll::Pending };
+            }
+            keys.next();
+        }
+        Poll::Ready(())
+    });
+    let waiting = shard.0.watch.until(patience_ends.min(now() + LOOK_EVERY), all);
+    shard.0.metrics.wait(Stage::Lock, waiting).await;
+    stopped
+}
+
+/// Pessimistic locks get half as much memory as prewritten ones.
+fn check_room(shard: &Shard, lock: &LockKeys) -> Result<(), TxnRefusal> {
+    let (room, roster) = (shard.0.limits.locks_bytes_max / 2, shard.0.regions.roster());
+    let wanted: usize = lock.keys.iter().map(LockQueues::bytes_of_key).sum();
+    if roster.lock_queues_bytes() + wanted <= share_of(room) {
+        return Ok(());
+    }
+    let peers = shard.peers();
+    let leaders = peers.iter().filter(|peer| peer.serves());
+    let held = leaders.map(|peer| peer.leadership().lock_queues.bytes_of(lock.start_ts));
+    let own = held.sum::<usize>() + wanted;
+    if own > share_of(room) {
+        return Err(too_many_locks(share_of(room), own));
+    }
+    if roster.lock_queues_bytes() + wanted > room {
+        for peer in &peers {
+            peer.sweep_lock_queues(now_ms());
+        }
+        return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into());
+    }
+    Ok(())
+}
+
+/// Ends a transaction's locks in a region, or prolongs them.
+pub(super) fn change_held<const ENDS: bool>(
+    shard: &Shard,
+    header: &Header,
+    held: &HeldLocks<ENDS>,
+) -> Result<Started<()>, TxnRefusal> {
+    let leadership = shard.txn_peer(header)?.leadership();
+    match ENDS {
+        true => leadership.lock_queues.end(held.start_ts),
+        false => leadership.lock_queues.renew(held.start_ts, now_ms()),
+    }
+    Ok(Started::Done(()))
+}
+
+/// Notes who waits for whom, on the core that leads the system region.
+pub(super) async fn report_wait(shard: &Shard, wait: Wait) -> Result<Cycle, Refusal> {
+    let report = async move |shard: Shard, _| {
+        let cycle = shard.0.placement.deadlocks.borrow_mut().report(wait, now_ms());
+        Ok(Cycle(cycle.unwrap_or_default()))
+    };
+    shard.at_system_leader(report).await
+}
+
+/// The pessimistic lock that keeps a command from writing, if there is one.
+pub(super) fn obstacle(
+    leadership: &Leadership,
+    command: &impl Command,
+    turn: Option<&Turn>,
+) -> Option<LockInfo> {
+    let queues = &leadership.lock_queues;
+    let writer = command.writer().filter(|_| !queues.is_empty())?;
+    queues.obstacle(writer.start_ts, command.keys(), turn, now_ms())
+}
+
+/// Passes on the locks of the keys that a command has just proposed to write.
+pub(super) fn pass_on(leadership: &Leadership, command: &impl Command) {
+    if let Some(writer) = command.writer() {
+        leadership.lock_queues.release(writer.start_ts, command.keys());
+    }
+}
+
+/// Waits until a writer may pass a pessimistic lock, or until the leadership has ended.
+pub(super) async fn wait_for_turn(
+    shard: &Shard,
+    (peer, leadership): (&Peer, &Leadership),
+    writer: Option<Writer>,
+    lock: LockInfo,
+    patience_ends: Instant,
+) -> Result<Turn, TxnRefusal> {
+    let turn = leadership.lock_queues.enter(Key::new(&lock.key));
+    while writer.is_some_and(|writer| writer.may_wait) && now() < patience_ends {
+        let come = poll_fn(|context| match turn.has_come(now_ms(), context.waker()) {
+            true => Poll::Ready(()),
+            false => Poll::Pending,
+        });
+        let waiting = shard.0.watch.until(patience_ends.min(now() + LOOK_EVERY), come);
+        let has_come = shard.0.metrics.wait(Stage::Lock, waiting).await.is_some();
+        if has_come || !peer.is_led_by(leadership) {
+            return Ok(turn);
+        }
+    }
+    Err(TxnRefusal::Locked(lock))
+}
+
+fn now_ms() -> u64 {
+    now().as_nanos() / 1_000_000
+}

@@ -1,0 +1,166 @@
+//! A prewrite some of whose values the leader computes. It records plain puts.
+
+use super::{Command, Decided, Facts, OnePhase, Prewrite, Prewritten, Undecided, Writer};
+use crate::compute::{self, ComputeError, Edit, Operation};
+use crate::record::Version;
+use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
+use bytes::Bytes;
+use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
+use std::collections::BTreeMap;
+use std::ops::Deref;
+
+/// Like [`Prewrite`]. A copy of the call finds the lock or the version of the first one, and
+/// computes nothing again.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ComputedPrewrite {
+    /// The changes of computed keys are empty puts.
+    prewrite: Prewrite,
+    /// The operations of each change; none for a change that is given.
+    operations: Vec<Vec<Operation>>,
+    value_bytes_max: usize,
+}
+
+impl ComputedPrewrite {
+    /// Computes the values of those keys of a prewrite that `operations` names.
+    pub fn new(mut prewrite: Prewrite, operations: &BTreeMap<Key, Vec<Operation>>) -> Self {
+        let of = |mutation: &mut Mutation| {
+            let operations = operations.get(&mutation.key).cloned().unwrap_or_default();
+            if !operations.is_empty() {
+                mutation.change = Change::Put(Bytes::new());
+            }
+            operations
+        };
+        let operations = prewrite.mutations.iter_mut().map(of).collect();
+        Self { prewrite, operations, value_bytes_max: usize::MAX }
+    }
+
+    /// The same, which refuses to compute a larger value.
+    #[must_use]
+    pub fn with_value_bytes_max(self, value_bytes_max: usize) -> Self {
+        Self { value_bytes_max, ..self }
+    }
+
+    /// Whether it may compute a value of more than `bytes`.
+    pub fn may_compute_more_than(&self, bytes: usize) -> bool {
+        let is_append = |operation: &Operation| matches!(operation, Operation::Append(_));
+        self.value_bytes_max > bytes && self.operations.iter().flatten().any(is_append)
+    }
+
+    /// The prewrite, with empty values for the computed keys.
+    pub fn prewrite(&self) -> &Prewrite {
+        &self.prewrite
+    }
+
+    /// Its changes, with one edit for each operation.
+    pub fn edits(&self) -> Vec<Edit> {
+        let mut edits = Vec::with_capacity(self.operations.len());
+        for (mutation, operations) in self.prewrite.mutations.iter().zip(&self.operations) {
+            if operations.is_empty() {
+                edits.push(Edit::Given(mutation.clone()));
+            }
+            let mut condition = mutation.condition.clone();
+            for operation in operations {
+                edits.push(Edit::Computed(
+                    mutation.key.clone(),
+                    operation.clone(),
+                    condition.take(),
+                ));
+            }
+        }
+        edits
+    }
+
+    /// Bytes of the operands.
+    pub fn operand_bytes(&self) -> usize {
+        self.operations.iter().flatten().map(Operation::byte_len).sum()
+    }
+
+    /// The new value of each computed key that the transaction has not locked yet, by its index.
+    fn values<V: Deref<Target = [u8]>>(
+        &self,
+        facts: &[Facts<V>],
+    ) -> Result<Vec<(usize, Bytes)>, ComputeError> {
+        let mut values = Vec::new();
+        for (index, (operations, facts)) in self.operations.iter().zip(facts).enumerate() {
+            if !operations.is_empty() && !facts.is_own(self.prewrite.start_ts) {
+                let present = facts.newest.as_ref().and_then(Version::value);
+                let key = &self.prewrite.mutations[index].key;
+                values.push((index, compute::apply(key, present, operations)?));
+            }
+        }
+        Ok(values)
+    }
+}
+
+impl Command for ComputedPrewrite {
+    /// After an error nothing is written.
+    type Answer = Result<Prewritten, ComputeError>;
+
+    fn keys(&self) -> impl Iterator<Item = &Key> {
+        self.prewrite.keys()
+    }
+
+    fn latest_ts(&self) -> Timestamp {
+        self.prewrite.latest_ts()
+    }
+
+    fn adds_data(&self) -> bool {
+        true
+    }
+
+    fn one_phase(&self) -> Option<OnePhase<'_>> {
+        self.prewrite.one_phase()
+    }
+
+    fn writer(&self) -> Option<Writer> {
+        self.prewrite.writer()
+    }
+
+    fn computed_values<V: Deref<Target = [u8]>>(&self, facts: &[Facts<V>]) -> Vec<(usize, Bytes)> {
+        self.values(facts).unwrap_or_default()
+    }
+
+    async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
+        self.prewrite.read(region).await
+    }
+
+    fn decide<V: Deref<Target = [u8]>>(
+        &self,
+        facts: &[Facts<V>],
+        clock: &mut Clock,
+        to: &mut impl WriteSink,
+    ) -> Result<Decided<Self::Answer>, Undecided> {
+        let is_computed = |index: usize| !self.operations[index].is_empty();
+        // The operations of a late copy may fail on the result of the first. And a value that is
+        // locked, or in conflict, is not the one that they are about.
+        let check =
+            || self.prewrite.decide_with(facts, &mut clock.clone(), &mut Discard, is_computed);
+        let values = match self.values(facts) {
+            Ok(values) => values,
+            Err(error) => return check().map(|_| Decided::invisible(Err(error))),
+        };
+        let got = values.iter().map(|(_, value)| value.len()).max().unwrap_or(0);
+        if got > self.value_bytes_max {
+            check()?;
+            let what = "the bytes of a computed value".to_owned();
+            let (limit, got) = (self.value_bytes_max as u64, got as u64);
+            return Err(TxnRefusal::from(Refusal::TooLarge { what, limit, got }).into());
+        }
+        let mut prewrite = self.prewrite.clone();
+        for (index, value) in values {
+            prewrite.mutations[index].change = Change::Put(value);
+        }
+        let Decided { answer, visible_from } =
+            prewrite.decide_with(facts, clock, to, is_computed)?;
+        Ok(Decided { answer: Ok(answer), visible_from })
+    }
+}
+
+/// Takes the writes of a command that is only checked.
+struct Discard;
+
+impl WriteSink for Discard {
+    fn put(&mut self, _: ColumnFamily, _: &[u8], _: [&[u8]; 2]) {}
+
+    fn delete(&mut self, _: ColumnFamily, _: &[u8]) {}
+}
