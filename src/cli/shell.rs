@@ -38,17 +38,33 @@ pub(crate) struct Line {
     pub(crate) command: ShellCommand,
 }
 
+/// The options of a transaction.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct BeginArguments {
+    /// The commit fails if others have changed anything that the transaction has read.
+    #[arg(long)]
+    pub(crate) serializable: bool,
+    /// Each get locks its key.
+    #[arg(long)]
+    pub(crate) pessimistic: bool,
+}
+
 /// What a line of the shell can ask for.
 #[derive(Debug, Subcommand)]
 pub(crate) enum ShellCommand {
     /// Begins a transaction.
-    Begin,
+    Begin(BeginArguments),
     /// Commits the open transaction.
     Commit,
     /// Gives the open transaction up.
     Rollback,
     /// Makes the commit fail if another transaction changes this key meanwhile.
     Check {
+        /// The key.
+        key: Bytes,
+    },
+    /// Waits in line for a key, and prints its newest value. Other writers then wait.
+    Lock {
         /// The key.
         key: Bytes,
     },

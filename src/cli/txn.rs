@@ -28,6 +28,23 @@ pub(crate) struct AtArguments {
     /// The state as it was this long ago: `10m`, say.
     #[arg(long, value_parser = super::duration, value_name = "TIME")]
     pub(crate) age: Option<Duration>,
+    /// Any state that is at most this old.
+    #[arg(long, value_parser = super::duration, value_name = "TIME")]
+    #[arg(conflicts_with_all = ["at", "age"])]
+    pub(crate) age_max: Option<Duration>,
+    /// Lets a follower answer. The result is the same.
+    #[arg(long)]
+    pub(crate) replica: bool,
+}
+
+/// A key and a number.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct NumberArguments {
+    /// The key.
+    pub(crate) key: Bytes,
+    /// The number. A key without a value gets it.
+    #[arg(allow_negative_numbers = true)]
+    pub(crate) number: i64,
 }
 
 /// What `pinion txn` can be asked to do.
@@ -57,6 +74,46 @@ pub(crate) enum TxnCommand {
         /// The key.
         key: Bytes,
     },
+    /// Removes every key of a range, and prints their number. This is not atomic.
+    ///
+    /// Each page of keys is one transaction. After an error, earlier pages stay removed.
+    DeleteRange {
+        /// First key to go; empty is the first of all.
+        #[arg(required_unless_present = "prefix")]
+        start: Option<Bytes>,
+        /// First key to stay; empty is no end.
+        #[arg(required_unless_present = "prefix")]
+        end: Option<Bytes>,
+        /// Removes the keys that begin with this, instead of a range.
+        #[arg(long, value_name = "KEY", conflicts_with_all = ["start", "end"])]
+        prefix: Option<Bytes>,
+    },
+    /// Adds to a key's decimal number. A key without a value counts as 0.
+    #[command(allow_negative_numbers = true)]
+    Add {
+        /// The key.
+        key: Bytes,
+        /// What to add; it may be negative.
+        amount: i64,
+        /// Changes nothing if the sum would be less than this.
+        #[arg(long, value_name = "N")]
+        min: Option<i64>,
+        /// Changes nothing if the sum would be more than this.
+        #[arg(long, value_name = "N")]
+        max: Option<i64>,
+    },
+    /// Appends to a key's value.
+    Append {
+        /// The key.
+        key: Bytes,
+        /// What to append; `-` reads it from standard input.
+        #[arg(allow_negative_numbers = true)]
+        value: Bytes,
+    },
+    /// Raises a key's decimal number to at least this one.
+    Max(NumberArguments),
+    /// Lowers a key's decimal number to at most this one.
+    Min(NumberArguments),
     /// Prints keys and values of a range, all of one moment.
     Scan {
         /// The keys to print.

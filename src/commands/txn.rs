@@ -1,6 +1,7 @@
 //! `pinion txn`: reads and writes transactional keys of a running cluster.
 
 mod file;
+mod source;
 mod step;
 
 pub(super) use step::Step;
@@ -10,13 +11,13 @@ use super::printer::{Printer, json_line, line, warn_of_limit};
 use super::raw::value_argument;
 use super::text::{self, Notation};
 use crate::cli::exit;
-use crate::cli::raw::{ConnectArguments, Output};
+use crate::cli::raw::{ConnectArguments, Output, RangeArguments};
 use crate::cli::txn::{AtArguments, TxnArguments, TxnCommand};
 use crate::failure::{Failure, warn};
-use anyhow::ensure;
+use anyhow::{Context as _, ensure};
 use pinion_client::{
-    At, Cluster, Error, GcBarrier, SafePointsReport, Timestamp, Transaction, TxnOptions,
-    TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
+    Cluster, ComputeError, Error, GcBarrier, Operation, Refusal, SafePointsReport, Timestamp,
+    Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
 };
 use serde_json::json;
 use std::os::unix::ffi::OsStrExt as _;
@@ -36,7 +37,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
     let arguments = arguments.clone();
     block_on(async move {
         let call = Call::open(&arguments.connection, notation).await?;
-        let is_write = matches!(request, Request::Run(_));
+        let is_write = matches!(request, Request::Run(_) | Request::DeleteRange(..));
         let ended = call.run(request).await;
         if is_write {
             call.finish_cleanups().await;
@@ -52,7 +53,10 @@ pub(super) fn explain(
     notation: Notation,
 ) -> anyhow::Error {
     let (status, advice) = match error.downcast_ref::<Error>() {
-        Some(Error::Txn(TxnRefusal::ConditionFailed(_))) => (exit::NOT_FOUND, String::new()),
+        Some(
+            Error::Txn(TxnRefusal::ConditionFailed(_))
+            | Error::Compute(ComputeError::OutOfBounds { .. }),
+        ) => (exit::NOT_FOUND, String::new()),
         Some(Error::TxnUndetermined { start_ts, primary }) => {
             let store = &connection.connect;
             let hex = if notation == Notation::Hex { " --hex" } else { "" };
@@ -81,9 +85,10 @@ pub(super) fn explain(
 
 /// A command with its keys and values as bytes.
 pub(super) enum Request {
-    Get { key: Vec<u8>, at: At, exact: bool },
-    Scan { range: TxnRange, limit: usize, at: At },
+    Get { key: Vec<u8>, at: AtArguments, exact: bool },
+    Scan { range: TxnRange, limit: usize, at: AtArguments },
     Run(Vec<Step>),
+    DeleteRange(Vec<u8>, Vec<u8>),
     Locks { older: Duration, limit: usize },
     History { key: Vec<u8>, limit: usize },
     Resolve { older: Duration, limit: usize },
@@ -102,20 +107,44 @@ pub(super) struct Hold {
 }
 
 impl Request {
+    fn delete_range(range: &RangeArguments, notation: Notation) -> anyhow::Result<Self> {
+        // A shell variable that is not set must not remove everything.
+        let has_empty_prefix = range.prefix.as_ref().is_some_and(|prefix| prefix.is_empty());
+        ensure!(!has_empty_prefix, "--prefix is empty; `delete-range '' ''` removes all keys");
+        notation.range(range).map(|(start, end)| Self::DeleteRange(start, end))
+    }
+
     pub(super) fn new(command: &TxnCommand, notation: Notation) -> anyhow::Result<Self> {
+        let compute = |key, operation| {
+            anyhow::Ok(Self::Run(vec![Step::Compute(notation.argument(key)?, operation)]))
+        };
         Ok(match command {
             TxnCommand::Get { key, at, exact } => {
-                Self::Get { key: notation.argument(key)?, at: which(*at), exact: *exact }
+                Self::Get { key: notation.argument(key)?, at: *at, exact: *exact }
             }
             TxnCommand::Put { key, value } => Self::Run(vec![Step::Put(
                 notation.argument(key)?,
                 value_argument(value, notation)?,
             )]),
             TxnCommand::Delete { key } => Self::Run(vec![Step::Delete(notation.argument(key)?)]),
+            TxnCommand::DeleteRange { start, end, prefix } => {
+                let (start, end, prefix) = (start.clone(), end.clone(), prefix.clone());
+                Self::delete_range(&RangeArguments { start, end, prefix }, notation)?
+            }
+            TxnCommand::Add { key, amount, min, max } => {
+                let bounds = min.unwrap_or(i64::MIN)..=max.unwrap_or(i64::MAX);
+                ensure!(!bounds.is_empty(), "--min is more than --max");
+                compute(key, Operation::add_within(*amount, bounds))?
+            }
+            TxnCommand::Append { key, value } => {
+                compute(key, Operation::append(&value_argument(value, notation)?))?
+            }
+            TxnCommand::Max(given) => compute(&given.key, Operation::max(given.number))?,
+            TxnCommand::Min(given) => compute(&given.key, Operation::min(given.number))?,
             TxnCommand::Scan { range, limit, reverse, at } => {
                 let (start, end) = notation.range(range)?;
                 let range = TxnRange::new(&start, &end).reverse(*reverse);
-                Self::Scan { range, limit: *limit, at: which(*at) }
+                Self::Scan { range, limit: *limit, at: *at }
             }
             TxnCommand::Cas { key, value, expect, absent: _ } => {
                 let key = notation.argument(key)?;
@@ -158,14 +187,6 @@ impl Request {
     }
 }
 
-fn which(at: AtArguments) -> At {
-    match (at.at, at.age) {
-        (Some(ts), _) => At::Timestamp(Timestamp(ts)),
-        (None, Some(age)) => At::Age(age),
-        (None, None) => At::Now,
-    }
-}
-
 /// A connection, and how its answers are printed.
 pub(super) struct Call {
     pub(super) client: Cluster,
@@ -195,11 +216,11 @@ impl Call {
     pub(super) async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {
         match request {
             Request::Get { key, at, exact } => {
-                let value = self.client.snapshot(at).await?.get(&key).await?;
+                let value = at.snapshot(&self.client).await?.get(&key).await?;
                 self.printer.value(&key, value.as_deref(), exact)
             }
             Request::Scan { range, limit, at } => {
-                let snapshot = self.client.snapshot(at).await?;
+                let snapshot = at.snapshot(&self.client).await?;
                 self.print_pages(range, limit, async |range| snapshot.scan_page(range).await).await
             }
             Request::Run(steps) => {
@@ -212,6 +233,7 @@ impl Call {
                 self.client.transact(self.options.clone(), work).await?;
                 self.printer.done()
             }
+            Request::DeleteRange(start, end) => self.delete_range(&start, &end).await,
             Request::Locks { older, limit } => self.locks(older, limit).await,
             Request::History { key, limit } => self.history(&key, limit).await,
             Request::Resolve { older, limit } => self.resolve(older, limit).await,
@@ -269,6 +291,23 @@ impl Call {
             }
             left -= page.pairs.len();
             rest = range.after(&page);
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    async fn delete_range(&self, start: &[u8], end: &[u8]) -> anyhow::Result<ExitCode> {
+        let deleted = match self.client.delete_txn_range(start, end).await {
+            Err(error @ Error::Refused(Refusal::InvalidArgument(_))) => return Err(error.into()),
+            // Other errors' advice says that nothing was changed.
+            Err(error) if error.is_retryable() => {
+                let text = format!("the range may be removed in part: {error}");
+                return Err(Failure::new(exit::AGAIN, text).into());
+            }
+            deleted => deleted.context("the range may be removed in part")?,
+        };
+        match self.printer.output {
+            Output::Json => json_line(&json!({ "deleted": deleted }))?,
+            Output::Plain => line(deleted.to_string().as_bytes())?,
         }
         Ok(ExitCode::SUCCESS)
     }

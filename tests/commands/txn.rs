@@ -145,3 +145,28 @@ fn the_timestamp_oracle_says_how_it_stands() {
     let shown = text(&cluster(&stores[0], "tso").stdout);
     assert!(shown.contains("timestamps a second"), "{shown}");
 }
+
+#[test]
+fn the_store_computes_values_and_deletes_ranges() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    for change in
+        [["add", "k1", "-3"], ["max", "k1", "5"], ["append", "k1", "0"], ["min", "k2", "-1"]]
+    {
+        server.told(&change);
+    }
+    assert_refused(&server.txn(&["add", "k1", "-51", "--min", "0"]), 1, &["has 50"]);
+    assert_refused(&server.txn(&["add", "k1", "1", "--min", "1", "--max", "-1"]), 2, &["--min"]);
+    assert_eq!(server.told(&["scan", "--replica", "--age-max", "1s"]), "k1\t50\nk2\t-1");
+    server.told(&["put", "l", "text"]);
+    assert!(text(&server.txn(&["add", "l", "1"]).stderr).contains("not a decimal number"));
+    assert_refused(&server.txn(&["delete-range", "--prefix", ""]), 2, &["--prefix is empty"]);
+    assert_eq!(server.told(&["delete-range", "--prefix", "k"]), "2");
+    assert_eq!(server.told(&["scan"]), "l\ttext");
+
+    let script = home.path().join("script");
+    let lines = "begin --serializable\nlock l\nappend l s\nget l\nrollback\n";
+    std::fs::write(&script, lines).unwrap();
+    let shell = run(&["shell", "--connect", &server.address, script.to_str().unwrap()]);
+    assert_eq!(text(&shell.stdout), "text\ntexts\n");
+}

@@ -36,7 +36,7 @@ impl Script {
                 warn(format_args!("warning: {} is not UTF-8; its bytes are kept", place()));
             }
             match statement {
-                Statement::Begin => begun = Some(lines.number),
+                Statement::Begin(_) => begun = Some(lines.number),
                 Statement::Commit | Statement::Rollback => begun = None,
                 Statement::Exit => break,
                 _ => {}

@@ -82,8 +82,10 @@ impl Session {
         match (statement, &mut self.state) {
             (Statement::Exit, _) => {}
             (Statement::Help(text), _) => line(text.trim_end().as_bytes())?,
-            (Statement::Begin, _) => {
+            (Statement::Begin(options), _) => {
                 let transaction = self.call.client.begin(self.call.options.clone()).await?;
+                transaction.set_serializable(options.serializable);
+                transaction.set_pessimistic(options.pessimistic);
                 self.state = State::Open(Box::new(Open { transaction, written: BTreeMap::new() }));
             }
             (Statement::Rollback, _) => self.state = State::Idle,
@@ -92,7 +94,13 @@ impl Session {
             (Statement::Txn(request), State::Idle) => drop(self.call.run(request).await?),
             (Statement::Txn(request), State::Open(open)) => open.run(request, &self.call).await?,
             (Statement::Within(step), State::Open(open)) => open.play(step).await?,
-            (Statement::Txn(_) | Statement::Within(_), _) => {
+            (Statement::Lock(key), State::Open(open)) => {
+                // Each error of a lock ends the transaction.
+                let locked = open.transaction.lock(&[&key]).await;
+                let value = locked.inspect_err(|_| self.state = State::Failed)?.remove(0);
+                self.call.printer.value(&key, value.as_deref(), false)?;
+            }
+            (Statement::Txn(_) | Statement::Within(_) | Statement::Lock(_), _) => {
                 bail!("the transaction has failed; `rollback` ends it")
             }
         }
@@ -157,10 +165,10 @@ impl Open {
     async fn run(&mut self, request: Request, call: &txn::Call) -> anyhow::Result<()> {
         let printer: &Printer = &call.printer;
         match request {
-            Request::Get { key, at: At::Now, .. } => {
+            Request::Get { key, at, .. } if at.is_default() => {
                 printer.value(&key, self.transaction.get(&key).await?.as_deref(), false)?;
             }
-            Request::Scan { range, limit, at: At::Now } => {
+            Request::Scan { range, limit, at } if at.is_default() => {
                 let page = async |range: &TxnRange| self.transaction.scan_page(range).await;
                 call.print_pages(range, limit, page).await?;
             }

@@ -2,7 +2,7 @@
 
 use super::words;
 use crate::cli::raw::RawCommand;
-use crate::cli::shell::{Line, ShellCommand};
+use crate::cli::shell::{BeginArguments, Line, ShellCommand};
 use crate::cli::spelling::lenient;
 use crate::cli::txn::TxnCommand;
 use crate::commands::text::{Notation, excerpt};
@@ -15,7 +15,8 @@ use pinion_types::ColumnFamily;
 
 /// What a line asks for, with its keys and values as bytes.
 pub(super) enum Statement {
-    Begin,
+    Begin(BeginArguments),
+    Lock(Vec<u8>),
     Commit,
     Rollback,
     /// A step that means something only in a transaction.
@@ -30,12 +31,17 @@ impl Statement {
     /// Refuses a statement that makes no sense in a transaction, or outside of one.
     pub(super) fn check_place(&self, is_in_transaction: bool) -> anyhow::Result<()> {
         match (self, is_in_transaction) {
-            (Self::Begin, true) => bail!("a transaction is open already; commit or rollback first"),
-            (Self::Commit | Self::Rollback | Self::Within(_), false) => {
+            (Self::Begin(_), true) => {
+                bail!("a transaction is open already; commit or rollback first")
+            }
+            (Self::Commit | Self::Rollback | Self::Within(_) | Self::Lock(_), false) => {
                 bail!("no transaction is open; `begin` opens one")
             }
             (Self::Raw(_, request), true) if request.is_write() => {
                 bail!("a raw write cannot be part of a transaction; commit or rollback first")
+            }
+            (Self::Txn(txn::Request::DeleteRange(..)), true) => {
+                bail!("delete-range cannot be part of a transaction; commit or rollback first")
             }
             _ => Ok(()),
         }
@@ -80,7 +86,8 @@ impl Parser {
     fn statement(&self, command: ShellCommand) -> anyhow::Result<Statement> {
         let notation = self.notation;
         Ok(match command {
-            ShellCommand::Begin => Statement::Begin,
+            ShellCommand::Begin(options) => Statement::Begin(options),
+            ShellCommand::Lock { key } => Statement::Lock(notation.argument(&key)?),
             ShellCommand::Commit => Statement::Commit,
             ShellCommand::Rollback => Statement::Rollback,
             ShellCommand::Exit => Statement::Exit,

@@ -1,6 +1,6 @@
 //! The steps of which the command line and the shell make transactions.
 
-use pinion_client::{Error, Transaction, TxnRefusal};
+use pinion_client::{Error, Operation, Transaction, TxnRefusal};
 
 /// One line of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -11,6 +11,7 @@ pub(crate) enum Step {
     Absent(Vec<u8>),
     Equals(Vec<u8>, Vec<u8>),
     Check(Vec<u8>),
+    Compute(Vec<u8>, Operation),
 }
 
 impl Step {
@@ -30,6 +31,7 @@ impl Step {
                 demand(found.as_deref() == Some(value.as_slice()), key)
             }
             Self::Check(key) => transaction.check(key),
+            Self::Compute(key, operation) => transaction.compute(key, operation.clone()),
         }
     }
 
@@ -38,6 +40,7 @@ impl Step {
         match self {
             Self::Put(key, value) => Some((key, value.len())),
             Self::Delete(key) => Some((key, 0)),
+            Self::Compute(key, operation) => Some((key, operation.byte_len())),
             Self::Exists(_) | Self::Absent(_) | Self::Equals(..) | Self::Check(_) => None,
         }
     }
