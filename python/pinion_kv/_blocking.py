@@ -75,10 +75,12 @@ class Transaction:
 
     get = _blocking(AsyncTransaction.get)
     batch_get = _blocking(AsyncTransaction.batch_get)
+    lock = _blocking(AsyncTransaction.lock)
     scan = _iterating(AsyncTransaction.scan)
     put = _plain(AsyncTransaction.put)
     delete = _plain(AsyncTransaction.delete)
     check = _plain(AsyncTransaction.check)
+    compute = _plain(AsyncTransaction.compute)
     commit = _blocking(AsyncTransaction.commit)
     rollback = _plain(AsyncTransaction.rollback)
 
@@ -117,16 +119,36 @@ class Client:
     batch_delete = _blocking(AsyncClient.batch_delete)
     scan = _iterating(AsyncClient.scan)
     atomic_write = _blocking(AsyncClient.atomic_write)
+    txn_get = _blocking(AsyncClient.txn_get)
+    txn_delete_range = _blocking(AsyncClient.txn_delete_range)
 
-    def begin(self, *, strict: bool = False, timeout: float | None = None) -> Transaction:
+    def begin(
+        self,
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> Transaction:
         """Begins a transaction that is not retried. The options are those of `transact`."""
-        return Transaction(self._inner.begin(strict=strict, timeout=timeout))
+        inner = self._inner.begin(
+            strict=strict,
+            serializable=serializable,
+            pessimistic=pessimistic,
+            from_replicas=from_replicas,
+            timeout=timeout,
+        )
+        return Transaction(inner)
 
     def transact(
         self,
         function: Callable[[Transaction], T],
         *,
         strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
         timeout: float | None = None,
     ) -> T:
         """Runs `function` in a transaction on the caller's thread. See `AsyncClient.transact`."""
@@ -138,4 +160,12 @@ class Client:
                 raise TypeError("an async function needs AsyncClient.transact")
             return result
 
-        return _finish(self._inner.transact(attempt, strict=strict, timeout=timeout))
+        tries = self._inner.transact(
+            attempt,
+            strict=strict,
+            serializable=serializable,
+            pessimistic=pessimistic,
+            from_replicas=from_replicas,
+            timeout=timeout,
+        )
+        return _finish(tries)

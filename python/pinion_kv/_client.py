@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
@@ -11,6 +12,7 @@ from ._deadline import Deadline, positive_seconds
 from ._errors import PinionError, UndeterminedError
 from ._operations import (
     Check,
+    Computed,
     Data,
     Delete,
     Family,
@@ -46,8 +48,8 @@ class AsyncClient:
     time for a call or a transaction with all its retries. The client leaves a store that answers
     nothing for `failover_after`. Times are in seconds. `family` is the column family of raw keys.
 
-    `transact`, `begin` and `atomic_write` use transactional keys, and the other methods raw keys.
-    These are different keys, even if their bytes are the same.
+    `transact`, `begin`, `atomic_write` and the methods with `txn` in their names use transactional
+    keys, and the other methods raw keys. These are different keys, even if their bytes are equal.
     """
 
     def __init__(
@@ -190,7 +192,7 @@ class AsyncClient:
         return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
 
     async def atomic_write(
-        self, changes: Iterable[Put | Delete | Check], *, timeout: float | None = None
+        self, changes: Iterable[Put | Delete | Check | Computed], *, timeout: float | None = None
     ) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
         request = {"mutations": [to_mutation(change) for change in changes]}
@@ -198,9 +200,50 @@ class AsyncClient:
         call = self._stores.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
         return int((await self._run(call))["committedTs"])
 
-    def begin(self, *, strict: bool = False, timeout: float | None = None) -> AsyncTransaction:
+    async def txn_get(
+        self,
+        keys: Iterable[Data],
+        *,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> list[bytes | None]:
+        """Reads up to 256 transactional keys from one snapshot, which may be `age_max` old."""
+        age_ms = 0 if age_max is None else math.floor(positive_seconds("age_max", age_max) * 1000)
+        request = {"keys": to_keys(keys), "ageMaxMs": age_ms, "fromReplica": bool(from_replicas)}
+        call = self._stores.call("txn", "get", request, Effect.READ, self._deadline(timeout))
+        return [found.get("value") for found in (await self._run(call))["results"]]
+
+    async def txn_delete_range(
+        self, start: Data, end: Data, *, timeout: float | None = None
+    ) -> int:
+        """Removes the transactional keys of `[start, end)`, and returns how many there were.
+
+        This is not atomic. Each page is one transaction, with its own `timeout`, and earlier pages
+        stay removed after an error. An empty `end` is no end.
+        """
+        request, deleted = {"start": to_bytes(start), "end": to_bytes(end)}, 0
+        while True:
+            deadline = self._deadline(timeout)
+            call = self._stores.call("txn", "deleteRange", request, Effect.COMMIT, deadline)
+            page = (await self._run(call))["page"]
+            deleted += int(page["deleted"])
+            if not page.get("resumeKey"):
+                return deleted
+            request["start"] = page["resumeKey"]
+
+    def begin(
+        self,
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncTransaction:
         """Begins a transaction that is not retried. The options are those of `transact`."""
-        session = Session(self._stores, self._deadline(timeout), strict)
+        options = _begin_options(strict, serializable, pessimistic, from_replicas)
+        session = Session(self._stores, self._deadline(timeout), options)
         return AsyncTransaction(session, self._run, self)
 
     async def transact(
@@ -208,25 +251,36 @@ class AsyncClient:
         function: Callable[[AsyncTransaction], Awaitable[T]],
         *,
         strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
         timeout: float | None = None,
     ) -> T:
         """Runs `function` in a transaction, commits, and returns the function's result.
 
         The function runs again after a conflict or the loss of a store, so it should have no other
-        effects. It never runs again after a commit that may have succeeded. With `strict` the
-        commit's timestamp is above those of all commits that ended before it began.
+        effects. It never runs again after a commit that may have succeeded. After a conflict the
+        store first waits in line for the keys that were used.
+
+        With `strict` the commit's timestamp is above those of all commits that ended before it
+        began. With `serializable` the commit fails if anything that was read has changed. With
+        `pessimistic` each get locks its keys. With `from_replicas` followers answer the reads.
         """
-        deadline = self._deadline(timeout)
-        while True:
-            session = Session(self._stores, deadline, strict)
-            try:
-                async with AsyncTransaction(session, self._run, self) as transaction:
-                    return await function(transaction)
-            except PinionError as error:
-                # The function may have committed by itself, and failed in another call.
-                may_retry = error.retryable and not session.may_be_committed
-                if not (may_retry and await self._run(deadline.back_off())):
-                    raise
+        options = _begin_options(strict, serializable, pessimistic, from_replicas)
+        session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
+        try:
+            while True:
+                try:
+                    async with AsyncTransaction(session, self._run, self) as transaction:
+                        return await function(transaction)
+                except PinionError as error:
+                    # The function may have committed by itself, and failed in another call.
+                    may_retry = error.retryable and not session.may_be_committed
+                    if not (may_retry and (following := await self._run(session.next_try(error)))):
+                        raise
+                    session = following
+        finally:
+            call_soon(session.close)
 
     def _deadline(self, timeout: float | None) -> Deadline:
         return Deadline(self._timeout if timeout is None else timeout)
@@ -236,6 +290,15 @@ class AsyncClient:
     ) -> Struct:
         request, deadline = {**request, "family": self._family}, self._deadline(timeout)
         return await self._run(self._stores.call("raw", method, request, effect, deadline))
+
+
+def _begin_options(strict: bool, serializable: bool, pessimistic: bool, replicas: bool) -> Struct:
+    return {
+        "strict": bool(strict),
+        "serializable": bool(serializable),
+        "pessimistic": bool(pessimistic),
+        "fromReplica": bool(replicas),
+    }
 
 
 def _check_writes(results: list[bytes | PinionError | None]) -> None:

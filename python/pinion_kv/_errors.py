@@ -38,6 +38,18 @@ class ConditionFailedError(PinionError):
     """The condition on `key` does not hold, and nothing was changed."""
 
 
+class DeadlockError(ConflictError):
+    """The transaction waited for the lock of `key` in a cycle, and has ended."""
+
+
+class NotANumberError(PinionError):
+    """A computed change needs a number, and `key` has another value. Nothing was changed."""
+
+
+class OutOfBoundsError(PinionError):
+    """An addition would take the number of `key` out of its bounds. Nothing was changed."""
+
+
 class InvalidArgumentError(PinionError, ValueError):
     """An argument is not valid: for example, a key is empty."""
 

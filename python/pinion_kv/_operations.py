@@ -75,6 +75,47 @@ class Check:
     condition: Condition | None = None
 
 
+@dataclass(frozen=True)
+class Add:
+    """Lets the store add to a key's decimal number, if the sum is within the bounds."""
+
+    key: Data
+    amount: int
+    min: int | None = None
+    max: int | None = None
+    condition: Condition | None = None
+
+
+@dataclass(frozen=True)
+class Append:
+    """Lets the store append to a key's value."""
+
+    key: Data
+    value: Data
+    condition: Condition | None = None
+
+
+@dataclass(frozen=True)
+class Max:
+    """Lets the store raise a key's decimal number to at least this one."""
+
+    key: Data
+    number: int
+    condition: Condition | None = None
+
+
+@dataclass(frozen=True)
+class Min:
+    """Lets the store lower a key's decimal number to at most this one."""
+
+    key: Data
+    number: int
+    condition: Condition | None = None
+
+
+Computed = Add | Append | Max | Min
+
+
 def to_bytes(data: Data) -> bytes:
     if not isinstance(data, Data):
         raise TypeError(f"a key or a value must be bytes or str, not {type(data).__name__}")
@@ -108,7 +149,7 @@ def to_operation(operation: Get | Put | Delete) -> Struct:
     return to_mutation(operation)
 
 
-def to_mutation(change: Put | Delete | Check) -> Struct:
+def to_mutation(change: Put | Delete | Check | Computed) -> Struct:
     """Returns a `Mutation` of txn.capnp."""
     mutation: Struct
     match change:
@@ -118,11 +159,29 @@ def to_mutation(change: Put | Delete | Check) -> Struct:
             mutation = {"delete": None}
         case Check():
             mutation = {"check": None}
+        case Add():
+            numbers = {"amount": change.amount, "min": change.min, "max": change.max}
+            given = {name: number for name, number in numbers.items() if number is not None}
+            mutation = {"add": {name: _to_number(number) for name, number in given.items()}}
+        case Append():
+            mutation = {"append": to_bytes(change.value)}
+        case Max():
+            mutation = {"max": _to_number(change.number)}
+        case Min():
+            mutation = {"min": _to_number(change.number)}
         case _:
-            raise TypeError(f"expected Put, Delete or Check, not {type(change).__name__}")
+            raise TypeError(f"expected a change such as Put, not {type(change).__name__}")
     if change.condition is not None:
         mutation["condition"] = _to_condition(change.condition)
     return {"key": to_bytes(change.key), **mutation}
+
+
+def _to_number(number: int) -> int:
+    if not isinstance(number, int):
+        raise TypeError(f"a number must be an int, not {type(number).__name__}")
+    if not -(2**63) <= number < 2**63:
+        raise InvalidArgumentError(f"{number} does not fit 64 bits with a sign")
+    return number
 
 
 def _to_condition(condition: Condition) -> Struct:

@@ -5,12 +5,13 @@
 
 from __future__ import annotations
 
+import contextlib
 from collections import deque
 
 from ._answers import Effect, Struct
 from ._connection import Connection
 from ._deadline import Deadline
-from ._errors import ClosedError, PinionError, UndeterminedError
+from ._errors import ClosedError, ConflictError, PinionError, UndeterminedError
 from ._stores import Stores
 
 # The store's limits for a transaction's life and for one `get`.
@@ -22,14 +23,21 @@ _WRITE_BYTES_MAX = 512 * 1024
 
 
 class Session:
-    """A transaction at one store. The caller's thread appends mutations to `unsent`."""
+    """One try of a transaction at one store. The caller's thread appends mutations to `unsent`.
 
-    def __init__(self, stores: Stores, deadline: Deadline, strict: bool) -> None:
+    `options` are fields of a `BeginRequest`. If it `may_restart`, the store keeps the transaction
+    until `close`.
+    """
+
+    def __init__(
+        self, stores: Stores, deadline: Deadline, options: Struct, may_restart: bool = False
+    ) -> None:
         self.unsent: deque[Struct] = deque()
         self.may_be_committed = False
         self._stores = stores
         self._deadline = deadline
-        self._strict = bool(strict)
+        self._options = options
+        self._may_restart = may_restart
         self._connection: Connection | None = None
         self._name = ""
         self._read_ts = 0
@@ -41,12 +49,18 @@ class Session:
         self._read_ts = answer["readTs"]
         return answer
 
-    async def get(self, keys: list[bytes]) -> list[bytes | None]:
+    async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
         values: list[bytes | None] = []
         for first in range(0, len(keys), _GET_KEYS_MAX):
-            answer = await self.read("get", {"keys": keys[first : first + _GET_KEYS_MAX]})
+            answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
             values += [found.get("value") for found in answer["results"]]
         return values
+
+    async def lock(self, keys: list[bytes]) -> list[bytes | None]:
+        # In key order, so that two such calls cannot deadlock.
+        ordered = sorted(set(keys))
+        values = dict(zip(ordered, await self.get(ordered, "lock"), strict=True))
+        return [values[key] for key in keys]
 
     async def commit(self) -> int:
         effect = Effect.COMMIT if self._has_written or self.unsent else Effect.READ
@@ -61,8 +75,25 @@ class Session:
 
     def release(self) -> None:
         self._is_released = True
+        if not self._may_restart:
+            self.close()
+
+    def close(self) -> None:
         if self._connection:
             self._connection.release(self._name)
+
+    async def next_try(self, after: PinionError) -> Session | None:
+        """Returns the session of the next try, or None if there is no time for one."""
+        session = Session(self._stores, self._deadline, self._options, may_restart=True)
+        if self._connection and isinstance(after, ConflictError) and not self._deadline.is_near():
+            # The store may be too old for this, or the wait for the keys may fail.
+            with contextlib.suppress(PinionError):
+                await self._connection.call(self._name, "restart", {}, Effect.READ, self._deadline)
+                session._connection, session._name = self._connection, self._name
+                self._connection = None
+                return session
+        self.close()
+        return session if await self._deadline.back_off() else None
 
     async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
         connection = self._connection or await self._stores.connection(self._deadline)
@@ -71,7 +102,7 @@ class Session:
         # A concurrent read may have begun the transaction in the meantime.
         if not self._connection:
             timeout_ms = min(self._deadline.timeout_ms(), _TIMEOUT_MS_MAX)
-            self._name = connection.begin({"timeoutMs": timeout_ms, "strict": self._strict})
+            self._name = connection.begin({"timeoutMs": timeout_ms, **self._options})
             self._connection = connection
         while self.unsent:
             self._write(self._connection)
@@ -83,7 +114,7 @@ class Session:
         size = 0
         while self.unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
             mutations.append(self.unsent.popleft())
-            size += len(mutations[-1]["key"]) + len(mutations[-1].get("put", b""))
+            size += sum(len(mutations[-1].get(part, b"")) for part in ("key", "put", "append"))
         try:
             connection.send(self._name, "write", {"mutations": mutations}, Effect.READ)
         except Exception:

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from ._answers import Struct
 from ._errors import ClosedError
-from ._operations import Check, Condition, Data, Delete, Put, to_keys, to_mutation
+from ._operations import Check, Computed, Condition, Data, Delete, Put, to_keys, to_mutation
 from ._scan import scan_pages, to_bounds
 from ._session import Session
 from ._thread import Runner, call_soon
@@ -18,7 +18,7 @@ if TYPE_CHECKING:
 
 
 class AsyncTransaction:
-    """A transaction with snapshot isolation, from `AsyncClient.transact` or `AsyncClient.begin`.
+    """A transaction, from `AsyncClient.transact` or `AsyncClient.begin`.
 
     Its first read takes the snapshot. Reads see the transaction's own writes. As a context manager
     it commits at the end of the block, or rolls back after an exception.
@@ -50,6 +50,10 @@ class AsyncTransaction:
         """Returns the values in the order of the keys, with one round trip for 256 keys."""
         return await self._run(self._active().get(to_keys(keys)))
 
+    async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
+        """Waits in line for keys, and returns their newest values. An error ends the try."""
+        return await self._run(self._active().lock(to_keys(keys)))
+
     def scan(
         self,
         start: Data = b"",
@@ -74,6 +78,10 @@ class AsyncTransaction:
     def check(self, key: Data, condition: Condition | None = None) -> None:
         """Makes the commit fail if another transaction changes a key that this one has read."""
         self._active().unsent.append(to_mutation(Check(key, condition)))
+
+    def compute(self, change: Computed) -> None:
+        """Buffers an `Add`, `Append`, `Max` or `Min`. A key that is not read causes no conflict."""
+        self._active().unsent.append(to_mutation(change))
 
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
