@@ -301,7 +301,8 @@ impl Cluster {
                 // A transaction keeps its place in the line for the key.
                 Ok(Err(TxnRefusal::Locked(lock))) if lock.ttl_ms == PESSIMISTIC_TTL_MS => {
                     let left = retry.deadline.since(pinion_runtime::now());
-                    return Box::pin(self.write_all(&mutations, left, timeout)).await;
+                    let written = Box::pin(self.write_all(&mutations, left, timeout)).await;
+                    return written.map_err(|error| without_transaction(error, timeout));
                 }
                 Ok(Err(TxnRefusal::Locked(lock))) => {
                     let fate = self.get_past(&lock, None, &mut retry).await?;
@@ -512,6 +513,17 @@ impl Transaction {
     /// Gives the transaction up. Its pessimistic locks end in the background.
     pub fn rollback(self) {
         drop(self);
+    }
+}
+
+/// The error of a transaction, for a caller who has not asked for one.
+fn without_transaction(error: Error, after: Duration) -> Error {
+    match error {
+        Error::TxnUndetermined { .. } => Error::Undetermined(Refusal::Undetermined.into()),
+        error if error.is_retryable() => {
+            Error::TimedOut { after, last: Refusal::invalid(error.to_string()).into() }
+        }
+        other => other,
     }
 }
 

@@ -2,7 +2,7 @@
 //!
 //! A key has one *owner*. Other transactions get it in the order in which they asked, and only the
 //! next one is woken. A *writer* is a commit that has not asked for the lock. Between two owners,
-//! all writers that waited get a turn: so neither kind starves the other.
+//! all writers that are waiting get a turn.
 //!
 //! The locks only prevent conflicts. Isolation rests on the check at prewrite, so a lock may be
 //! lost at any time: with the leadership, or because its client is silent.

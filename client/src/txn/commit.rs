@@ -283,7 +283,14 @@ impl<'a> Committing<'a> {
 
     /// The time is over, and prewrites may have been sent: finds out what they came to.
     async fn end_late(&mut self, keys: &[Key], late: Error) -> Result<Timestamp, Error> {
-        match self.give_up(keys, Refusal::TimedOut.into()).await {
+        // A key whose computed change has failed is not locked, so one rollback there settles it.
+        let refusal = match &late {
+            Error::Compute(
+                ComputeError::NotANumber(key) | ComputeError::OutOfBounds { key, .. },
+            ) => TxnRefusal::ConditionFailed(key.clone()),
+            _ => Refusal::TimedOut.into(),
+        };
+        match self.give_up(keys, refusal).await {
             Err(error) if !error.is_undetermined() => Err(late),
             outcome => outcome,
         }

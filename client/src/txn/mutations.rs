@@ -6,7 +6,7 @@ use futures_util::future::try_join_all;
 use pinion_capnp::txn::Found;
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Condition, Key, Mutation};
-use pinion_types::{Refusal, Timestamp};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
 
 /// Up to so many keys join the gets of other transactions. More keys fill calls of their own.
@@ -77,7 +77,7 @@ impl Transaction {
     async fn prepare_read(&self, keys: &[Key]) -> Result<(), Error> {
         self.locking.check()?;
         if self.locking.is_pessimistic() {
-            self.lock_and_keep(keys.to_vec()).await?;
+            self.wait_for_locks(keys.to_vec()).await?;
         }
         let mut computed = keys.to_vec();
         computed.retain(|key| self.computed.borrow().contains_key(key));
@@ -177,9 +177,14 @@ impl Cluster {
                 computed @ Edit::Computed(..) => transaction.edit(computed),
             })
         };
-        Ok(self
-            .run_until_committed(options, Some(pinion_runtime::now() + lock_wait), write)
-            .await?
-            .1)
+        let waits_until = Some(pinion_runtime::now() + lock_wait);
+        let written = self.run_until_committed(options, waits_until, write).await;
+        // What this client writes next follows the change that was in the way.
+        if matches!(written, Err(Error::Txn(TxnRefusal::ConditionFailed(_)) | Error::Compute(_)))
+            && let Ok(now) = self.timestamp().await
+        {
+            self.known.clocks.observe(now);
+        }
+        Ok(written?.1)
     }
 }

@@ -55,6 +55,8 @@ struct State {
     kept_bytes: usize,
     /// Those that the caller has asked for.
     promised: BTreeSet<Key>,
+    /// The snapshot must move here. A caller may drop a wait before it has.
+    newest_ts: Timestamp,
 }
 
 /// One wait for keys.
@@ -113,6 +115,7 @@ impl Locking {
                 locked: BTreeMap::new(),
                 kept_bytes: 0,
                 promised: BTreeSet::new(),
+                newest_ts: Timestamp::ZERO,
             })
         });
         if let Ok(held) = &state.held {
@@ -122,6 +125,7 @@ impl Locking {
 
     fn note_locked(&self, keys: &[Key], Newest { read_ts, versions }: Newest) {
         let Some(state) = &mut *self.state.borrow_mut() else { return };
+        state.newest_ts = state.newest_ts.max(read_ts);
         let mut versions = versions.into_iter();
         for key in keys {
             let version = versions.next().filter(|(value, _)| {
@@ -165,12 +169,12 @@ impl Transaction {
 
     /// Like [`Self::lock`], with the timestamps of the versions.
     pub async fn lock_versions(&self, keys: Vec<Key>) -> Result<Vec<Found>, Error> {
-        Box::pin(self.lock_and_keep(keys.clone())).await?;
+        Box::pin(self.wait_for_locks(keys.clone())).await?;
         self.versions(keys).await
     }
 
-    /// Locks keys, and lets the commit fail if others change them all the same.
-    pub(super) async fn lock_and_keep(&self, keys: Vec<Key>) -> Result<(), Error> {
+    /// Like [`Self::lock`], without the values.
+    pub async fn wait_for_locks(&self, keys: Vec<Key>) -> Result<(), Error> {
         self.lock_and_move(keys.clone()).await.inspect_err(|error| self.locking.end(error))?;
         if let Some(state) = &mut *self.locking.state.borrow_mut() {
             state.promised.extend(keys);
@@ -208,12 +212,22 @@ impl Transaction {
 
     /// Waits in line for keys that the transaction is about to write.
     pub(super) async fn lock_for_writing(&self, keys: Vec<Key>) -> Result<(), Error> {
-        as_far_as_possible(Waiting::new(self, true).lock(keys).await)
+        unasked(Waiting::new(self, true).lock(keys).await)
     }
 }
 
+/// The outcome of locks that the caller has not asked for. Its program may not know deadlocks.
+pub(super) fn unasked(locked: Result<(), Error>) -> Result<(), Error> {
+    as_far_as_possible(locked).map_err(|error| match error {
+        Error::Deadlock(Deadlock { key, cycle }) => {
+            Error::Txn(TxnRefusal::Locked(marker(&Key::new(&key), cycle.get(1).copied())))
+        }
+        other => other,
+    })
+}
+
 /// Goes on without locks that a store has no room for, or does not know.
-pub(super) fn as_far_as_possible(locked: Result<(), Error>) -> Result<(), Error> {
+fn as_far_as_possible(locked: Result<(), Error>) -> Result<(), Error> {
     match locked {
         Err(
             Error::Txn(TxnRefusal::TooLarge { .. })
@@ -226,7 +240,9 @@ pub(super) fn as_far_as_possible(locked: Result<(), Error>) -> Result<(), Error>
 
 impl<'a> Waiting<'a> {
     fn new(transaction: &'a Transaction, keys_only: bool) -> Self {
-        let (retry, read_ts) = (transaction.snapshot.retry(), transaction.read_ts());
+        let newest_ts = transaction.locking.state.borrow().as_ref().map(|state| state.newest_ts);
+        let read_ts = transaction.read_ts().max(newest_ts.unwrap_or_default());
+        let retry = transaction.snapshot.retry();
         Self { transaction, retry, read_ts, keys_only, wait: REPORT_AFTER, behind: None }
     }
 

@@ -3,7 +3,7 @@
 //! The first try is optimistic. Each later one first waits in line for the keys that the earlier
 //! ones have used, in their order, so it cannot lose them to others again.
 
-use super::pessimistic::as_far_as_possible;
+use super::pessimistic::unasked;
 use super::{KEYS_MAX, Transaction, TxnOptions, TxnRange, has_passed};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error};
@@ -11,6 +11,9 @@ use pinion_runtime::Instant;
 use pinion_txn::Key;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::collections::BTreeSet;
+
+/// Bytes of the keys that a try takes from the ranges of the one before, at most.
+const RANGE_KEY_BYTES_MAX: usize = 2 << 20;
 
 /// What the failed tries of a transaction have read and written.
 #[derive(Debug, Default)]
@@ -58,18 +61,20 @@ impl Transaction {
     pub async fn follow(&self, mut footprint: Footprint) -> Result<(), Error> {
         let ranges = std::mem::take(&mut footprint.ranges);
         self.footprint.replace(footprint);
+        let mut bytes = 0;
         for (start, end) in ranges {
             let room = KEYS_MAX.saturating_sub(self.footprint.borrow().keys.len());
             let mut rest = Some(TxnRange::new(&start, &end).keys_only(true).limit(room));
-            while let Some(range) = rest {
+            while let Some(range) = rest.filter(|_| bytes < RANGE_KEY_BYTES_MAX) {
                 let page = self.snapshot.scan_page(&range).await?;
+                bytes += page.pairs.iter().map(|it| size_of::<Key>() + it.key.len()).sum::<usize>();
                 let keys = page.pairs.iter().map(|pair| Key::new(&pair.key));
                 self.footprint.borrow_mut().keys.extend(keys);
                 rest = range.after(&page);
             }
         }
         let keys = self.footprint.borrow().keys.iter().cloned().collect();
-        as_far_as_possible(self.lock_and_move(keys).await)
+        unasked(self.lock_and_move(keys).await)
     }
 }
 

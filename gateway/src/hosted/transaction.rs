@@ -66,6 +66,7 @@ pub(super) fn start(session: Rc<Shared>, options: Begin, begun: Responder) -> Ha
         let deadline = deadline_after(options.timeout);
         let mut next = Some((begun, None));
         while let Some((begun, footprint)) = next {
+            let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
             let ended = match Open::begin(&session, options, deadline, begun, footprint).await {
                 Ok(open) => open.run(&mut steps).await,
                 Err(ended) => ended,
@@ -143,7 +144,6 @@ impl<'a> Open<'a> {
                 new.set_pessimistic(options.is_pessimistic);
                 new.set_from_replicas(options.from_replica);
                 let Some(footprint) = footprint else { return Ok(()) };
-                holding.count(footprint.byte_len());
                 boxed(|| new.follow(footprint)).await
             });
             match now() < deadline {
@@ -246,7 +246,7 @@ impl<'a> Open<'a> {
     }
 
     /// Answers a read or a lock request, and returns its error.
-    async fn read(&self, step: Step, responder: Responder) -> Option<Failure> {
+    async fn read(&self, step: Step, mut responder: Responder) -> Option<Failure> {
         let bytes = match &step {
             Step::Get(keys) => holding::of_keys(keys),
             // The transaction keeps a lock and a check for each key.
@@ -258,11 +258,19 @@ impl<'a> Open<'a> {
             responder.send(Err(refusal.clone().into()));
             return Some(refusal.into());
         }
+        // Without room for the answer: the key's owner may need that to go on.
+        if let Step::Lock(keys) = &step {
+            let locked = boxed(|| self.transaction.wait_for_locks(keys.clone()));
+            let locked = self.session.while_wanted(&mut responder, self.deadline, locked).await;
+            if let Err(failure) = locked {
+                responder.send(Err(failure.clone()));
+                return Some(failure);
+            }
+        }
         let read = pin!(async {
             let transaction = &self.transaction;
             let found = match step {
-                Step::Get(keys) => transaction.versions(keys).await?,
-                Step::Lock(keys) => boxed(|| transaction.lock_versions(keys)).await?,
+                Step::Get(keys) | Step::Lock(keys) => transaction.versions(keys).await?,
                 Step::Scan(scan) => {
                     let range = range_of(&scan);
                     let page = boxed(|| transaction.scan_page(&range)).await?;

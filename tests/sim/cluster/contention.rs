@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::txn::{Header, InRegion, LockOutcome};
 use pinion_client::{Changes, Error, Timestamp, Transaction, TxnOptions, TxnRefusal, Zone};
+use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use pinion_shard::{ShardLimits, testing};
 use pinion_txn::command::LockKeys;
@@ -281,4 +282,29 @@ fn a_transaction_with_too_many_locks_is_refused_and_others_go_on() {
             assert!(matches!(refused, Err(Error::Txn(TxnRefusal::TooLarge { .. }))), "{refused:?}");
         },
     );
+}
+
+#[test]
+fn transactions_with_locks_do_not_wait_for_each_others_room() {
+    with_client_of(ShardLimits { locks_bytes_max: 1 << 20, ..limits() }, async |_, client| {
+        let keys = |first: u32| (first..first + 500).map(|it| format!("{it:0200}")).collect();
+        let (one, other): (Vec<_>, Vec<_>) = (keys(0), keys(500));
+        let owner = begin(client).await;
+        owner.lock(&one).await.unwrap();
+        let refused = begin(client).await;
+        refused.lock(&[b"a"]).await.unwrap();
+        let refused = refused.lock(&other).await;
+        assert!(matches!(refused, Err(Error::Txn(TxnRefusal::TooLarge { .. }))), "{refused:?}");
+    });
+}
+
+#[test]
+fn a_wait_that_is_dropped_and_repeated_gives_the_newest_values() {
+    with_two_regions(async |_, client| {
+        let (transaction, owner) = (begin(client).await, begin(client).await);
+        put(client, b"a", b"1").await;
+        owner.lock(&[b"z"]).await.unwrap();
+        assert!(timeout(10 * SHORT, transaction.lock(&[b"a", b"z"])).await.is_none());
+        assert_eq!(transaction.lock(&[b"a"]).await, Ok(vec![Some("1".into())]));
+    });
 }

@@ -109,13 +109,22 @@ fn check_room(shard: &Shard, lock: &LockKeys) -> Result<(), TxnRefusal> {
     if own > share_of(room) {
         return Err(too_many_locks(share_of(room), own));
     }
-    if roster.lock_queues_bytes() + wanted > room {
+    let is_full = || roster.lock_queues_bytes() + wanted > room;
+    if is_full() {
         for peer in &peers {
             peer.sweep_lock_queues(now_ms());
         }
-        return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into());
     }
-    Ok(())
+    match is_full() {
+        // Transactions that kept their locks and waited for room would wait for each other.
+        true if own > wanted => {
+            let what = "the bytes of all pessimistic locks on a core".to_owned();
+            let got = (roster.lock_queues_bytes() + wanted) as u64;
+            Err(TxnRefusal::TooLarge { what, limit: room as u64, got })
+        }
+        true => Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into()),
+        false => Ok(()),
+    }
 }
 
 /// Ends a transaction's locks in a region, or prolongs them.

@@ -98,3 +98,15 @@ fn a_store_computes_changes_reads_from_replicas_and_deletes_ranges() {
         assert_eq!(stored(client).await, "--");
     });
 }
+
+#[test]
+fn many_waiters_leave_the_owner_room_for_its_answers() {
+    with_host(1, async |_, _, host| {
+        let run = async || {
+            let transaction = begin(&host);
+            let [.., end] = pipeline(&transaction, [lock("a"), get("c"), Step::Commit]).await;
+            assert!(matches!(end, Ok(Reply::Committed(_))), "{end:?}");
+        };
+        join_all((0..80).map(|_| run())).await;
+    });
+}
