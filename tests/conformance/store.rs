@@ -403,7 +403,13 @@ async fn pages(store: &Store, reverse: bool) -> (usize, Vec<u8>) {
 
 #[test]
 fn a_page_over_deleted_and_expired_keys_ends_after_bounded_work() {
-    with_store_of(ShardLimits { scan_entries_max: 100, ..limits() }, async |store| {
+    // Each in a new store: a second scan would pass the gap that the first one has found.
+    scan_over_deleted_keys(false);
+    scan_over_deleted_keys(true);
+}
+
+fn scan_over_deleted_keys(is_reverse: bool) {
+    with_store_of(ShardLimits { scan_entries_max: 100, ..limits() }, async move |store| {
         store.put(ColumnFamily::Default, b"a-first", b"value").await;
         store.put(ColumnFamily::Default, b"z-last", b"value").await;
         for number in 0..600u32 {
@@ -418,16 +424,15 @@ fn a_page_over_deleted_and_expired_keys_ends_after_bounded_work() {
         }
         pinion_runtime::sleep(Duration::from_millis(10)).await;
         assert_eq!(pages(&store, false).await, (1, b"a-first".to_vec()));
-        store.delete(ColumnFamily::Default, b"a-first").await;
-        let (forward, last) = pages(&store, false).await;
-        assert_eq!(last, b"z-last");
-        store.put(ColumnFamily::Default, b"a-first", b"value").await;
-        store.delete(ColumnFamily::Default, b"z-last").await;
-        let (backward, first) = pages(&store, true).await;
-        assert_eq!(first, b"a-first");
+        let mut ends: [&[u8]; 2] = [b"a-first", b"z-last"];
+        if is_reverse {
+            ends.reverse();
+        }
+        store.delete(ColumnFamily::Default, ends[0]).await;
+        let (count, found) = pages(&store, is_reverse).await;
+        assert_eq!(found, ends[1]);
         // Some of the 900 entries are gone by then.
-        assert!((3..=10).contains(&forward), "{forward} pages");
-        assert!((3..=10).contains(&backward), "{backward} pages");
+        assert!((3..=10).contains(&count), "{count} pages");
     });
 }
 
