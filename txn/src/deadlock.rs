@@ -40,7 +40,7 @@ pub struct Wait {
     pub first_ts: Timestamp,
 }
 
-/// Who waits for whom.
+/// Keeps the waits that transactions report, and finds cycles among them.
 #[derive(Debug, Default)]
 pub struct Detector {
     /// Each transaction's last report, and until when it counts.

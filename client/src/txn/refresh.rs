@@ -38,7 +38,7 @@ pub(super) struct Refresh<'a> {
     known: KnownTransactions,
 }
 
-/// What one call is about: keys of one region, or a range that begins in one.
+/// One call refreshes keys of one region, or a range that begins in one.
 type Piece = (Rc<Entry>, Vec<Key>, Option<(Vec<u8>, Vec<u8>)>);
 
 impl<'a> Refresh<'a> {

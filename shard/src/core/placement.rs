@@ -33,7 +33,7 @@ pub(crate) struct PlacementState {
     pub(crate) load: LoadState,
     /// The scheduler, if this core leads the system region.
     pub(crate) scheduler: RefCell<Option<PresentScheduler>>,
-    /// Who waits for whom, as reported while this core leads the system region.
+    /// Transactions report their waits here while this core leads the system region.
     pub(crate) deadlocks: RefCell<Detector>,
 }
 

@@ -17,7 +17,7 @@ use std::path::PathBuf;
 
 const HISTORY_LINES_MAX: usize = 1000;
 
-/// What the editor's thread sends.
+/// The editor's thread sends these to the session.
 pub(super) enum Event {
     /// The answer to a prompt.
     Input(rustyline::Result<String>),

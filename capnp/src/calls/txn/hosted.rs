@@ -38,7 +38,7 @@ impl Begin {
     }
 }
 
-/// Who may answer a read without a transaction, and with which snapshot.
+/// The options of a read without a transaction: its replica, and the age of its snapshot.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Source {
