@@ -89,8 +89,8 @@ pub(crate) struct BenchOptions {
     /// Seed of all random choices.
     #[arg(long, default_value_t = 1, value_name = "S")]
     pub(crate) seed: u64,
-    /// Makes the puts of an operation by one call, without a transaction: all or nothing, in one
-    /// region. Only for `put` and `load` of transactional keys.
+    /// Makes the changes of an operation by one call, without a transaction: all or nothing, in one
+    /// region. Only for `put`, `load` and `add` of transactional keys.
     #[arg(long)]
     pub(crate) one_call: bool,
     /// Takes one account of each transfer from the keys before `user8`, and one from the rest.
@@ -105,6 +105,13 @@ pub(crate) struct BenchOptions {
     /// transactions, as for a client that knows no regions.
     #[arg(long, conflicts_with = "snapshot")]
     pub(crate) through_store: bool,
+    /// Makes the transactions serializable.
+    #[arg(long, conflicts_with_all = ["snapshot", "one_call"])]
+    pub(crate) serializable: bool,
+    /// Prints the first N operations, one in a line, and runs none. Another system can then be
+    /// given the same sequence.
+    #[arg(long, value_name = "N", conflicts_with = "batch")]
+    pub(crate) print_operations: Option<usize>,
     /// Does not write the records first; they are there already.
     #[arg(long)]
     pub(crate) no_load: bool,
@@ -203,6 +210,8 @@ pub(crate) enum Workload {
     Transfer,
     /// Takes a timestamp from the oracle, and touches no record. Only for `txn`.
     Timestamp,
+    /// Lets the store add 1 to a counter. Counters have keys of their own. Only for `txn`.
+    Add,
 }
 
 /// Which records are chosen.

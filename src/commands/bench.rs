@@ -33,6 +33,7 @@ use pinion_runtime::wall_clock;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
+use workload::{Action, Generator};
 
 /// Bytes of the records in one call at most: just under the message that a store takes by default.
 const BATCH_BYTES_MAX: u64 = (32 << 20) - (64 << 10);
@@ -56,6 +57,10 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         eprintln!("pinion: {wrong}");
         return Ok(ExitCode::from(exit::USAGE));
     }
+    if let Some(count) = arguments.print_operations {
+        print_operations(arguments, count)?;
+        return Ok(ExitCode::SUCCESS);
+    }
     interrupt::listen().context("cannot receive signals")?;
     let ended = run_checked(arguments.clone(), interface);
     if interrupt::has_arrived() {
@@ -65,6 +70,24 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         interrupt::end_process();
     }
     ended
+}
+
+/// Prints the operations of a run, without asking a cluster which records exist.
+fn print_operations(arguments: &BenchOptions, count: usize) -> std::io::Result<()> {
+    let mut generator = Generator::new(arguments, records::Records::default());
+    let mut stdout = std::io::BufWriter::new(std::io::stdout().lock());
+    for _ in 0..count {
+        let Some(action) = generator.next() else { break };
+        writeln!(stdout, "{action}")?;
+        // A run draws a random number for each value.
+        if matches!(action, Action::Update(_) | Action::Insert(_) | Action::ReadModifyWrite(_)) {
+            generator.value();
+        }
+        if let Some(first) = generator.end_call() {
+            generator.acknowledge(first);
+        }
+    }
+    stdout.flush()
 }
 
 fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Result<ExitCode> {
@@ -161,9 +184,14 @@ fn wrong_usage(arguments: &BenchOptions, interface: Interface) -> Option<&'stati
     if arguments.across && arguments.workload != Workload::Transfer {
         return Some("--across is for `pinion bench txn` with --workload transfer");
     }
-    let puts = matches!(arguments.workload, Workload::Put | Workload::Load);
-    if arguments.one_call && (interface == Interface::Raw || !puts) {
-        return Some("--one-call is for `pinion bench txn` with --workload put or load");
+    if interface == Interface::Raw
+        && (arguments.serializable || arguments.workload == Workload::Add)
+    {
+        return Some("--serializable and --workload add are for `pinion bench txn`");
+    }
+    let writes = matches!(arguments.workload, Workload::Put | Workload::Load | Workload::Add);
+    if arguments.one_call && (interface == Interface::Raw || !writes) {
+        return Some("--one-call is for `pinion bench txn` with --workload put, load or add");
     }
     let gets = matches!(arguments.workload, Workload::Get | Workload::C);
     if arguments.snapshot && (interface == Interface::Raw || !gets) {

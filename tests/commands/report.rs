@@ -65,3 +65,39 @@ fn more_timestamps_than_one_call_gets_are_wrong_usage() {
     let done = bench(&["txn", "--workload", "timestamp", "--batch", "65537"], Path::new("none"));
     assert_refused(&done, 2, &["65536 timestamps at most"]);
 }
+
+#[test]
+fn a_counter_ends_with_the_number_of_its_additions() {
+    let directory = scratch();
+    let server = Server::start(&directory.path().join("data"), &[]);
+    let values = || text(&run(&["txn", "--connect", &server.address, "scan"]).stdout);
+    let add = |more: &[&str]| {
+        let line = "bench txn --workload add --records 1 --duration 200ms --connections 4 \
+            --output json --reports none --connect";
+        let words: Vec<_> = line.split(' ').collect();
+        let done = run(&[&words[..], &[&server.address], more].concat());
+        assert!(done.status.success(), "{}", text(&done.stderr));
+        let summary: serde_json::Value = serde_json::from_slice(&done.stdout).unwrap();
+        summary["operations"].as_u64().unwrap()
+    };
+    add(&[]);
+    assert_eq!(values(), "");
+    let mut sum = 0;
+    for way in [&["--serializable"][..], &["--one-call"], &["--through-store"]] {
+        sum += add(&[way, &["--keep"]].concat());
+        assert_eq!(values().split_whitespace().nth(1), Some(sum.to_string().as_str()), "{way:?}");
+    }
+    let raw = bench(&["raw", "--workload", "add"], Path::new("none"));
+    assert_refused(&raw, 2, &["pinion bench txn"]);
+}
+
+#[test]
+fn operations_are_printed_without_a_cluster() {
+    let print = |seed: &str| {
+        let line = ["txn", "--workload", "transfer", "--print-operations", "50", "--seed", seed];
+        text(&bench(&line, Path::new("none")).stdout)
+    };
+    assert_eq!(print("1").lines().filter(|line| line.starts_with("transfer ")).count(), 50);
+    assert_eq!(print("1"), print("1"));
+    assert_ne!(print("1"), print("2"));
+}

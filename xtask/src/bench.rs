@@ -5,6 +5,7 @@ mod against;
 mod bounds;
 mod busy;
 mod cluster;
+mod contention;
 mod etcd;
 mod gateway;
 mod idle_regions;
@@ -13,6 +14,7 @@ mod load;
 mod memory;
 mod overwrite;
 mod postgres;
+mod postgres_server;
 pub(crate) mod redis;
 mod regions;
 mod reports;
@@ -82,6 +84,8 @@ pub(crate) enum Bench {
     Etcd(etcd::EtcdArguments),
     /// Transfers between accounts, by one store and by PostgreSQL, in turn
     Postgres(postgres::PostgresArguments),
+    /// Transactions on hot keys, beside PostgreSQL, one caller alone, and an earlier program
+    Contention(contention::ContentionArguments),
     /// Transactions beside raw calls, over three stores
     Txn(txn::TxnArguments),
     /// Whether reads get slower, or the disk fuller, while the same keys are written over for half
@@ -160,6 +164,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Redis(arguments) => redis::run(arguments),
         Bench::Etcd(arguments) => etcd::run(arguments),
         Bench::Postgres(arguments) => postgres::run(arguments),
+        Bench::Contention(arguments) => contention::run(arguments),
         Bench::Txn(arguments) => txn::run(arguments),
         Bench::Overwrite(arguments) => overwrite::run(arguments),
         Bench::Restart(arguments) => restart::run(arguments),

@@ -7,6 +7,7 @@ use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step};
 use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
 use pinion_runtime::{Watch, now};
+use pinion_txn::compute::{Edit, Operation};
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::{Refusal, Timestamp};
 use std::cell::RefCell;
@@ -28,7 +29,7 @@ pub struct ThinTransaction<'a> {
     client: &'a ThinClient,
     remote: RemoteTransaction,
     /// Changes that leave with the next read, or with the commit.
-    unsent: RefCell<Vec<Mutation>>,
+    unsent: RefCell<Vec<Edit>>,
 }
 
 impl ThinClient {
@@ -134,7 +135,12 @@ impl ThinTransaction<'_> {
     /// Gives a key a value. If the store refuses that, the next read or the commit fails.
     pub fn put(&self, key: &[u8], value: &[u8]) {
         let change = Change::Put(Bytes::copy_from_slice(value));
-        self.unsent.borrow_mut().push(Mutation::new(Key::new(key), change));
+        self.unsent.borrow_mut().push(Edit::Given(Mutation::new(Key::new(key), change)));
+    }
+
+    /// Lets the store compute a key's value from its newest one. It fails like [`Self::put`].
+    pub fn compute(&self, key: &[u8], operation: Operation) {
+        self.unsent.borrow_mut().push(Edit::Computed(Key::new(key), operation, None));
     }
 
     /// Commits, and returns the timestamp of the commit.
@@ -161,7 +167,8 @@ impl ThinTransaction<'_> {
 
     async fn after_writes(&self, step: Step) -> Result<Answer, ClientError> {
         let unsent = self.unsent.take();
-        let _written = (!unsent.is_empty()).then(|| self.remote.call(&Step::Write(unsent)));
+        let write = |unsent| Changes(unsent).given().map_or_else(Step::Edit, Step::Write);
+        let _written = (!unsent.is_empty()).then(|| self.remote.call(&write(unsent)));
         self.remote.call(&step).await
     }
 }

@@ -79,8 +79,9 @@ impl Bench {
         arguments: &BenchOptions,
         folder: Option<&Folder>,
     ) -> anyhow::Result<ExitCode> {
-        if !arguments.no_load && !matches!(arguments.workload, Workload::Load | Workload::Timestamp)
-        {
+        let needs_records =
+            !matches!(arguments.workload, Workload::Load | Workload::Timestamp | Workload::Add);
+        if !arguments.no_load && needs_records {
             self.load(arguments).await?;
         }
         let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
@@ -219,6 +220,7 @@ fn needs_existing_records(arguments: &BenchOptions) -> bool {
     match arguments.workload {
         Workload::Load | Workload::Timestamp => false,
         Workload::D | Workload::E => true,
+        Workload::Add => !arguments.keep,
         // A transfer writes only to accounts that it has found.
         Workload::C | Workload::Get | Workload::Scan | Workload::Transfer => !arguments.no_load,
         Workload::A | Workload::B | Workload::F | Workload::Put | Workload::Rmw => {

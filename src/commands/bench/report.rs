@@ -204,6 +204,7 @@ impl Report<'_> {
             "connections": arguments.connections,
             "depth": arguments.depth,
             "batch": arguments.batch,
+            "serializable": arguments.serializable,
             "rate": arguments.rate,
             "seed": arguments.seed,
             "seconds": self.outcome.elapsed.as_secs_f64(),

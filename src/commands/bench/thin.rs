@@ -1,13 +1,12 @@
 //! `--through-store`: the calls of a client that knows no regions.
 
-use super::transaction::{Step, with_balance};
+use super::transaction::{Mode, Step, with_balance};
 use super::workload::key;
 use crate::cli::bench::BenchOptions;
 use crate::commands::connection::resolve;
 use anyhow::anyhow;
-use pinion_client::{Error, Refusal, ThinClient, ThinTransaction, TxnScan};
+use pinion_client::{Error, Operation, Refusal, ThinClient, ThinTransaction, TxnScan};
 use pinion_runtime::{now, sleep};
-use std::time::Duration;
 
 /// A connection to the first store of `--connect`, if the run is to go through it.
 pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<ThinClient>> {
@@ -27,20 +26,17 @@ pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<T
 
 /// Lets the store run steps as one transaction, again while others are in its way. Returns how
 /// many keys were not there.
-pub(super) async fn run(
-    client: &ThinClient,
-    steps: &[Step],
-    timeout: Duration,
-) -> Result<u64, Error> {
-    let deadline = now() + timeout;
-    let mut transaction = client.begin()?;
+pub(super) async fn run(client: &ThinClient, steps: &[Step], mode: Mode) -> Result<u64, Error> {
+    let deadline = now() + mode.timeout;
+    let begin = || client.begin_with(|options| options.is_serializable = mode.is_serializable);
+    let mut transaction = begin()?;
     loop {
         match try_once(&transaction, steps).await {
             outcome if now() >= deadline => return outcome,
             Err(error) if error.is_retryable() => transaction.restart(),
             Err(Error::Refused(Refusal::ServerBusy { retry_after })) => {
                 sleep(retry_after).await;
-                transaction = client.begin()?;
+                transaction = begin()?;
             }
             outcome => return outcome,
         }
@@ -59,6 +55,7 @@ async fn try_once(transaction: &ThinTransaction<'_>, steps: &[Step]) -> Result<u
                 transaction.scan(TxnScan { start, end: Vec::new(), limit: *limit }).await?;
             }
             Step::Write(record, value) => transaction.put(&key(*record), value.bytes()),
+            Step::Add(record) => transaction.compute(&key(*record), Operation::add(1)),
             Step::Transfer(from, to) => {
                 let (from, to) = (&key(*from), &key(*to));
                 let [Some(source), Some(target)] = transaction.get([from, to]).await? else {

@@ -1,7 +1,9 @@
 //! What the workloads are as transactions.
 
 use super::workload::{Action, Generator, Value, key};
-use pinion_client::{At, Changes, Cluster, Error, Snapshot, Transaction, TxnOptions, TxnScan};
+use pinion_client::{
+    At, Changes, Cluster, Error, Operation, Snapshot, Transaction, TxnOptions, TxnScan,
+};
 use pinion_runtime::Instant;
 use std::time::Duration;
 
@@ -19,6 +21,15 @@ pub(super) enum Step {
     Write(u64, Value),
     /// Moves one unit between the balances with which two values begin.
     Transfer(u64, u64),
+    Add(u64),
+}
+
+/// How the transactions of a run are done.
+#[derive(Clone, Copy)]
+pub(super) struct Mode {
+    /// How long all tries of one may take.
+    pub(super) timeout: Duration,
+    pub(super) is_serializable: bool,
 }
 
 impl Step {
@@ -34,6 +45,7 @@ impl Step {
             Action::Update(record) | Action::Insert(record) => (write(record), None),
             Action::ReadModifyWrite(record) => (Self::Read(record), Some(write(record))),
             Action::Transfer(from, to) => (Self::Transfer(from, to), None),
+            Action::Add(record) => (Self::Add(record), None),
             Action::Timestamp => unreachable!("it is no step of a transaction"),
         };
         std::iter::once(first).chain(second)
@@ -47,6 +59,7 @@ impl Step {
                 transaction.scan(TxnScan { start, end: Vec::new(), limit }).await?;
             }
             Self::Write(record, value) => transaction.put(&key(*record), value.bytes())?,
+            Self::Add(record) => transaction.compute(&key(*record), Operation::add(1))?,
             Self::Transfer(from, to) => {
                 let (from, to) = (&key(*from), &key(*to));
                 let (source, target) =
@@ -73,6 +86,7 @@ pub(super) fn with_balance(value: &[u8], change: impl FnOnce(u64) -> u64) -> Vec
 pub(super) fn changes(steps: impl Iterator<Item = Step>) -> Changes {
     steps.fold(Changes::default(), |changes, step| match step {
         Step::Write(record, value) => changes.put(&key(record), value.bytes()),
+        Step::Add(record) => changes.compute(&key(record), Operation::add(1)),
         _ => unreachable!("what reads is refused before"),
     })
 }
@@ -95,15 +109,16 @@ pub(super) async fn get(
 }
 
 /// Runs steps as one transaction, again while others are in its way. How many keys were not there.
-pub(super) async fn run(client: &Cluster, steps: &[Step], timeout: Duration) -> Result<u64, Error> {
+pub(super) async fn run(client: &Cluster, steps: &[Step], mode: Mode) -> Result<u64, Error> {
     let work = async |transaction: &Transaction| {
+        transaction.set_serializable(mode.is_serializable);
         let mut not_found = 0;
         for step in steps {
             not_found += u64::from(!step.play(transaction).await?);
         }
         Ok(not_found)
     };
-    client.transact(options(timeout), work).await
+    client.transact(options(mode.timeout), work).await
 }
 
 /// The options of a transaction whose tries together may take `timeout`.

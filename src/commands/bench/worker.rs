@@ -46,7 +46,7 @@ pub(super) struct Run {
     /// When calls are due, in an open loop.
     schedule: Option<RefCell<Schedule>>,
     ticks: Ticks,
-    timeout: Duration,
+    mode: transaction::Mode,
     /// Whether the first failed call stops the run.
     pub(super) stops_at_error: bool,
     /// When the run was stopped before its end.
@@ -99,7 +99,10 @@ impl Run {
             from_snapshot: arguments.snapshot,
             schedule: schedule.map(RefCell::new),
             ticks: Ticks::default(),
-            timeout: arguments.timeout,
+            mode: transaction::Mode {
+                timeout: arguments.timeout,
+                is_serializable: arguments.serializable,
+            },
             stops_at_error: false,
             stopped: Cell::new(None),
             calls_in_flight: Cell::new(0),
@@ -202,7 +205,9 @@ impl Run {
                     Scan { family: FAMILY, start: key(record).to_vec(), limit, ..Scan::default() };
                 (Kind::Scan, vec![RawCall::Scan(scan)])
             }
-            Action::Transfer(..) | Action::Timestamp => unreachable!("it is refused before"),
+            Action::Transfer(..) | Action::Timestamp | Action::Add(_) => {
+                unreachable!("it is refused before")
+            }
         };
         Some(Step { kind, operations: 1, work: Work::Calls(calls) })
     }
@@ -215,7 +220,7 @@ impl Run {
         let kind = match actions.as_slice() {
             [] => return None,
             [Action::Read(_)] => Kind::Read,
-            [Action::Update(_)] => Kind::Update,
+            [Action::Update(_) | Action::Add(_)] => Kind::Update,
             [Action::Insert(_)] => Kind::Insert,
             [Action::Scan(..)] => Kind::Scan,
             [Action::ReadModifyWrite(_)] => Kind::ReadModifyWrite,
@@ -255,7 +260,7 @@ impl Run {
         let mut operations = Operations::with_capacity(self.batch, self.batch * 128);
         while operations.len() < self.batch {
             match generator.next() {
-                None | Some(Action::Timestamp) => break,
+                None | Some(Action::Timestamp | Action::Add(_)) => break,
                 Some(
                     Action::Read(record) | Action::Scan(record, _) | Action::Transfer(record, _),
                 ) => {
@@ -357,8 +362,8 @@ pub(super) async fn work(client: Cluster, thin: Option<ThinClient>, run: Rc<Run>
             Work::Calls(calls) => run.make_calls(&client, thin.as_ref(), calls).await,
             Work::Transaction(steps) => {
                 let ran = match &thin {
-                    Some(thin) => thin::run(thin, &steps, run.timeout).await,
-                    None => transaction::run(&client, &steps, run.timeout).await,
+                    Some(thin) => thin::run(thin, &steps, run.mode).await,
+                    None => transaction::run(&client, &steps, run.mode).await,
                 };
                 ran.map(|absent| run.note_not_found(absent))
             }

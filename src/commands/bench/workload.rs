@@ -6,6 +6,7 @@ use super::random::{Random, Zipfian, mix, unmix};
 use super::records::Records;
 use crate::cli::bench::{BenchOptions, Distribution, Workload};
 use std::collections::BTreeSet;
+use std::fmt;
 use std::ops::Range;
 use std::rc::Rc;
 
@@ -18,6 +19,8 @@ const SCRAMBLED_ITEMS: u64 = 10_000_000_000;
 const HOT_PARTS: u64 = 5;
 /// Bytes that values are cut from: far more than any compressor looks back over.
 const POOL_BYTES: usize = 1 << 20;
+/// The bit that tells the records of counters from the others, whose values are no numbers.
+const COUNTERS: u64 = 1 << 63;
 
 /// One operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,6 +32,22 @@ pub(super) enum Action {
     ReadModifyWrite(u64),
     Transfer(u64, u64),
     Timestamp,
+    Add(u64),
+}
+
+impl fmt::Display for Action {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::Read(record) => write!(f, "read {record}"),
+            Self::Update(record) => write!(f, "update {record}"),
+            Self::Insert(record) => write!(f, "insert {record}"),
+            Self::Scan(record, limit) => write!(f, "scan {record} {limit}"),
+            Self::ReadModifyWrite(record) => write!(f, "read-modify-write {record}"),
+            Self::Transfer(from, to) => write!(f, "transfer {from} {to}"),
+            Self::Timestamp => write!(f, "timestamp"),
+            Self::Add(record) => write!(f, "add {}", record ^ COUNTERS),
+        }
+    }
 }
 
 /// A value of a [`Generator`].
@@ -110,6 +129,11 @@ impl Generator {
             Workload::D | Workload::E => Action::Insert(self.insert()),
             Workload::F | Workload::Rmw => Action::ReadModifyWrite(self.choose_to_write()),
             Workload::Timestamp => Action::Timestamp,
+            Workload::Add => {
+                let counter = self.choose() ^ COUNTERS;
+                self.known.note_write(counter);
+                Action::Add(counter)
+            }
             Workload::Transfer if self.across => {
                 let (from, mut to) = (self.choose(), self.choose());
                 // With few records, all keys may be in one half.

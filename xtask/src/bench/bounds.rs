@@ -1,41 +1,53 @@
-//! Upper bounds of measured figures, and the Markdown tables that show them.
+//! Bounds of measured figures, and the Markdown tables that show them.
 
 use anyhow::{Result, ensure};
 
 /// A figure may exceed its floor by this factor, which is the usual noise between runs.
 const TOLERANCE: f64 = 1.1;
 
-/// Two upper bounds of a cost. The floor is the worst acceptable figure; the aim is not enforced.
+/// Two upper bounds of a cost, or lower bounds of a rate. The floor is the worst acceptable figure;
+/// the aim is not enforced.
 #[derive(Clone, Copy)]
 pub(super) struct Bound {
     pub(super) floor: Option<f64>,
     pub(super) aim: Option<f64>,
+    is_of_rate: bool,
 }
 
 impl Bound {
-    pub(super) const NONE: Self = Self { floor: None, aim: None };
+    pub(super) const NONE: Self = Self { floor: None, aim: None, is_of_rate: false };
 
     pub(super) const fn new(floor: f64, aim: f64) -> Self {
-        Self { floor: Some(floor), aim: Some(aim) }
+        Self { floor: Some(floor), aim: Some(aim), is_of_rate: false }
     }
 
     pub(super) const fn floor(floor: f64) -> Self {
-        Self { floor: Some(floor), aim: None }
+        Self { floor: Some(floor), aim: None, is_of_rate: false }
     }
 
     pub(super) const fn aim(aim: f64) -> Self {
-        Self { floor: None, aim: Some(aim) }
+        Self { floor: None, aim: Some(aim), is_of_rate: false }
+    }
+
+    /// The same limits for a figure of which more is better.
+    pub(super) const fn of_rate(self) -> Self {
+        Self { is_of_rate: true, ..self }
+    }
+
+    fn meets(self, figure: f64, limit: f64) -> bool {
+        if self.is_of_rate { figure >= limit } else { figure <= limit }
     }
 
     fn holds(self, figure: f64) -> bool {
-        self.floor.is_none_or(|floor| figure <= floor * TOLERANCE)
+        let tolerance = if self.is_of_rate { 2.0 - TOLERANCE } else { TOLERANCE };
+        self.floor.is_none_or(|floor| self.meets(figure, floor * tolerance))
     }
 
     fn verdict(self, figure: f64) -> &'static str {
         match (self.floor, self.aim) {
             _ if !self.holds(figure) => "**floor missed**",
-            (_, Some(aim)) if figure <= aim => "aim met",
-            (Some(floor), _) if figure <= floor => "floor met",
+            (_, Some(aim)) if self.meets(figure, aim) => "aim met",
+            (Some(floor), _) if self.meets(figure, floor) => "floor met",
             (Some(_), _) => "floor met within 10 %",
             (None, Some(_)) => "aim missed",
             (None, None) => "",
@@ -85,6 +97,14 @@ mod tests {
     fn a_floor_counts_within_a_tenth() {
         assert_eq!(
             [1.0, 2.0, 2.19, 2.21].map(|figure| Bound::new(2.0, 1.0).verdict(figure)),
+            ["aim met", "floor met", "floor met within 10 %", "**floor missed**"]
+        );
+    }
+
+    #[test]
+    fn a_rate_has_lower_bounds() {
+        assert_eq!(
+            [5.0, 2.0, 1.81, 1.79].map(|figure| Bound::new(2.0, 5.0).of_rate().verdict(figure)),
             ["aim met", "floor met", "floor met within 10 %", "**floor missed**"]
         );
     }

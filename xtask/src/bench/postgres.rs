@@ -10,18 +10,17 @@
 
 use super::cluster::{Cluster, label};
 use super::load::Interface;
+use super::postgres_server::{Database, Postgres, USER};
 use super::reports;
 use crate::dist::ProgramArguments;
-use crate::server::{Server, figure, free_port, fresh, median};
-use crate::workspace;
-use crate::{setup, shell, stores};
-use anyhow::{Context as _, Result};
+use crate::server::{figure, median};
+use crate::{shell, workspace};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
 use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
-use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 /// What is run, and where.
@@ -110,16 +109,6 @@ const CHOICE: &str = "\
 \\set step random(1, :accounts - 1)
 \\set to (:from + :step - 1) % :accounts + 1
 ";
-/// As wide as our accounts: 100 bytes.
-const TABLE: &str = "\
-CREATE TABLE accounts (id int PRIMARY KEY, balance bigint NOT NULL, filler char(84) NOT NULL);
-CREATE FUNCTION transfer(source int, target int) RETURNS void LANGUAGE plpgsql AS $$
-BEGIN
-    UPDATE accounts SET balance = balance - 1 WHERE id = source;
-    UPDATE accounts SET balance = balance + 1 WHERE id = target;
-END $$;
-";
-const USER: &str = "postgres";
 
 /// One measurement.
 #[derive(Clone, Copy)]
@@ -159,64 +148,9 @@ pub(crate) fn run(arguments: &PostgresArguments) -> Result<()> {
         }
     }
     std::fs::remove_dir_all(&directory)?;
-    println!("The peer is PostgreSQL {}.\n", setup::version(&postgres.programs.join("postgres"))?);
+    println!("The peer is PostgreSQL {}.\n", postgres.version()?);
     print_table(arguments, &figures);
     Ok(())
-}
-
-/// An installation of PostgreSQL.
-struct Postgres {
-    programs: PathBuf,
-    /// The server refuses to run as root. These are the user and the group that it gets instead.
-    owner: Option<(u32, u32)>,
-}
-
-impl Postgres {
-    /// Installs the build of conda-forge, or else Debian's.
-    fn install() -> Result<Self> {
-        if let Some(prefix) = setup::conda("postgresql") {
-            let postgres = Self::at(prefix.join("bin"))?;
-            if shell::succeeds(postgres.program("initdb").arg("--version")) {
-                return Ok(postgres);
-            }
-            eprintln!("warning: PostgreSQL's user cannot run the programs in {}", prefix.display());
-        }
-        setup::debian(&["postgresql"])?;
-        Self::at(debian_programs()?)
-    }
-
-    fn at(programs: PathBuf) -> Result<Self> {
-        let user = if shell::succeeds(&mut shell::command("id", [USER])) { USER } else { "nobody" };
-        let id = |flag| -> Result<u32> {
-            Ok(shell::output(&mut shell::command("id", [flag, user]))?.trim().parse()?)
-        };
-        let owner = if setup::is_root()? { Some((id("-u")?, id("-g")?)) } else { None };
-        Ok(Self { programs, owner })
-    }
-
-    fn program(&self, name: &str) -> Command {
-        let mut command = Command::new(self.programs.join(name));
-        if let Some((user, group)) = self.owner {
-            command.uid(user).gid(group);
-        }
-        command
-    }
-
-    /// Makes an empty folder that the programs may write to.
-    fn fresh(&self, directory: &Path) -> Result<()> {
-        fresh(directory)?;
-        Ok(std::os::unix::fs::chown(directory, self.owner.map(|(user, _)| user), None)?)
-    }
-}
-
-/// The folder of Debian's programs, which are not on the path.
-fn debian_programs() -> Result<PathBuf> {
-    let mut versions: Vec<PathBuf> = std::fs::read_dir("/usr/lib/postgresql")?
-        .map(|entry| Ok(entry?.path().join("bin")))
-        .collect::<Result<_>>()?;
-    versions.retain(|path| path.join("initdb").exists());
-    versions.sort();
-    versions.pop().context("there is no initdb below /usr/lib/postgresql")
 }
 
 fn measure_postgres(
@@ -224,44 +158,16 @@ fn measure_postgres(
     postgres: &Postgres,
     directory: &Path,
 ) -> Result<Vec<Figure>> {
-    postgres.fresh(directory)?;
-    let data = directory.join("data");
-    let mut init = postgres.program("initdb");
-    shell::output(init.args(["--auth", "trust", "--username", USER, "--pgdata"]).arg(&data))?;
-    let port = free_port()?;
-    let mut command = postgres.program("postgres");
-    command.arg("-D").arg(&data);
-    for setting in [
-        &format!("port={port}"),
-        "listen_addresses=127.0.0.1",
-        "unix_socket_directories=",
-        "synchronous_commit=on",
-        "shared_buffers=1GB",
-        "max_connections=200",
-    ] {
-        command.args(["-c", setting]);
-    }
-    let server = Server::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()))?;
-    let sql = |text: &str| {
-        let mut psql = postgres.program("psql");
-        psql.args(["--no-psqlrc", "--quiet", "--host", "127.0.0.1"]);
-        psql.args(["--username", USER, "--port", &port, "--set", "ON_ERROR_STOP=1"]);
-        psql.args(["--command", text]);
-        psql
-    };
-    stores::wait("PostgreSQL serves", || shell::succeeds(&mut sql("SELECT 1")))?;
-    shell::output(&mut sql(TABLE))?;
     let count = arguments.accounts;
-    let fill = format!("INSERT INTO accounts SELECT id, 0, '' FROM generate_series(1, {count}) id");
-    shell::output(&mut sql(&fill))?;
-    shell::output(&mut sql("VACUUM ANALYZE accounts"))?;
+    let database = postgres.start(directory, count)?;
+    let Database { server, port, .. } = &database;
     let measure = |row: &Row| {
         let script = directory.join("script.sql");
         std::fs::write(&script, format!("{CHOICE}{}", row.script))?;
         let log = directory.join("log");
         postgres.fresh(&log)?;
         let mut bench = postgres.program("pgbench");
-        bench.args(["--host", "127.0.0.1", "--port", &port, "--username", USER, "--no-vacuum"]);
+        bench.args(["--host", "127.0.0.1", "--port", port, "--username", USER, "--no-vacuum"]);
         bench.args(["--protocol", "prepared", "--max-tries", "100", "--log"]);
         bench.args(["--client", &arguments.clients.to_string()]);
         bench.args(["--define", &format!("accounts={count}")]);
@@ -274,11 +180,7 @@ fn measure_postgres(
         let transfers = f64::from(u32::try_from(latencies.len())?);
         Ok(report("postgres", row, arguments, transfers, spent, p99(latencies)))
     };
-    let figures = arguments.rows().map(measure).collect();
-    // Killing the server would leave its child processes behind.
-    let mut stop = postgres.program("pg_ctl");
-    shell::output(stop.args(["stop", "--mode", "immediate", "--pgdata"]).arg(&data))?;
-    figures
+    arguments.rows().map(measure).collect()
 }
 
 /// The latency of each transfer that pgbench has logged.

@@ -20,7 +20,7 @@ pub(super) struct RoundsArguments {
     /// Measure this `pinion` program, as server and as client. By default a release build is made
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
-    /// Also measure the release build of an earlier commit, with one region
+    /// Also measure the release build of an earlier commit
     #[arg(long, value_name = "COMMIT")]
     against: Option<String>,
     /// The same for an earlier program that is built already
@@ -28,10 +28,10 @@ pub(super) struct RoundsArguments {
     against_program: Option<PathBuf>,
     /// Rounds; the medians count
     #[arg(long, default_value_t = 5, value_parser = value_parser!(u32).range(1..))]
-    rounds: u32,
+    pub(super) rounds: u32,
     /// Seconds of each measurement
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u64).range(1..))]
-    seconds: u64,
+    pub(super) seconds: u64,
 }
 
 impl RoundsArguments {
