@@ -147,7 +147,9 @@ pub(crate) enum TxnCommand {
     /// Runs the lines of a file as one transaction: all of them, or none.
     ///
     /// A line is a word and its arguments, separated by tabs, escaped as `scan` prints them: `put
-    /// KEY VALUE`, `delete KEY`; and conditions: `exists KEY`, `absent KEY`, `equals KEY VALUE`.
+    /// KEY VALUE`, `delete KEY`; changes that the store computes: `add KEY NUMBER`, `max KEY
+    /// NUMBER`, `min KEY NUMBER`, `append KEY VALUE`; and conditions: `exists KEY`, `absent KEY`,
+    /// `equals KEY VALUE`.
     /// Blank lines and lines that begin with `#` are skipped.
     Run(FileArguments),
     /// Prints the locks of transactions under way: key, transaction, primary key, age.

@@ -100,6 +100,9 @@ fn the_lines_of_a_file_are_one_transaction() {
     server.told(&["cas", "--expect", "1", "a", "6"]);
     assert_refused(&server.txn(&["cas", "--absent", "a", "7"]), 1, &["a"]);
     assert_eq!(server.told(&["get", "a"]), "6");
+    assert!(run_lines("add\ta\t-2\nmax\tb\t7\nappend\tb\t0\nmin\tc\t3\n").status.success());
+    assert_refused(&run_lines("add\ta\t1\nadd\tb\t1,5\n"), 2, &["line 2", "whole number"]);
+    assert_eq!(server.told(&["scan"]), "a\t4\nb\t70\nc\t3");
 }
 
 #[test]

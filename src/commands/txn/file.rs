@@ -6,6 +6,7 @@ use crate::commands::rows::{EXTRA_CELLS, Rows};
 use crate::commands::text::{Notation, excerpt};
 use crate::failure::warn;
 use anyhow::{bail, ensure};
+use pinion_client::Operation;
 use pinion_types::map::HashSet;
 
 /// The steps of a transaction's file.
@@ -40,17 +41,22 @@ pub(super) fn read(input: &FileArguments, notation: Notation) -> anyhow::Result<
 }
 
 fn read_step(rows: &mut Rows, row: &[Vec<u8>], extra: Option<ExtraCells>) -> anyhow::Result<Step> {
-    type Make = fn(Vec<u8>, Vec<u8>) -> Step;
+    type Make = fn(Vec<u8>, Vec<u8>) -> anyhow::Result<Step>;
     let cells = &row[1..];
     let (count, make): (usize, Make) = match (row[0].to_ascii_lowercase().trim_ascii(), cells) {
-        (b"put", [_, _, ..]) => (2, Step::Put),
-        (b"equals", [_, _, ..]) => (2, Step::Equals),
-        (b"delete", [_, ..]) => (1, |key, _| Step::Delete(key)),
-        (b"exists", [_, ..]) => (1, |key, _| Step::Exists(key)),
-        (b"absent", [_, ..]) => (1, |key, _| Step::Absent(key)),
+        (b"put", [_, _, ..]) => (2, |key, value| Ok(Step::Put(key, value))),
+        (b"equals", [_, _, ..]) => (2, |key, value| Ok(Step::Equals(key, value))),
+        (b"delete", [_, ..]) => (1, |key, _| Ok(Step::Delete(key))),
+        (b"exists", [_, ..]) => (1, |key, _| Ok(Step::Exists(key))),
+        (b"absent", [_, ..]) => (1, |key, _| Ok(Step::Absent(key))),
+        (b"add", [_, _, ..]) => (2, |key, text| with_number(key, &text, Operation::add)),
+        (b"max", [_, _, ..]) => (2, |key, text| with_number(key, &text, Operation::max)),
+        (b"min", [_, _, ..]) => (2, |key, text| with_number(key, &text, Operation::min)),
+        (b"append", [_, _, ..]) => (2, |key, end| Ok(Step::Compute(key, Operation::append(&end)))),
         _ => bail!(
             "expected `put KEY VALUE`, `delete KEY`, `exists KEY`, `absent KEY` or `equals KEY \
-             VALUE`, separated by tabs{}",
+             VALUE`, or else `add`, `max`, `min` or `append` with a key and a value, separated by \
+             tabs{}",
             rows.advice(row)
         ),
     };
@@ -65,5 +71,12 @@ fn read_step(rows: &mut Rows, row: &[Vec<u8>], extra: Option<ExtraCells>) -> any
     };
     rows.look_for_quotes(cells, false);
     let value = if count == 2 { rows.value(&cells[1..])? } else { Vec::new() };
-    Ok(make(rows.key(&cells[0])?, value))
+    make(rows.key(&cells[0])?, value)
+}
+
+fn with_number(key: Vec<u8>, text: &[u8], operation: fn(i64) -> Operation) -> anyhow::Result<Step> {
+    match str::from_utf8(text.trim_ascii()).ok().and_then(|text| text.parse().ok()) {
+        Some(number) => Ok(Step::Compute(key, operation(number))),
+        None => bail!("{} is not a whole number of 64 bits, such as 1500 or -3", excerpt(text)),
+    }
 }
