@@ -13,11 +13,12 @@
 //! The client says that a transaction is aborted only if it can never commit: a rollback record
 //! stands on one of its keys, or one of them has a version that is later than its snapshot.
 
+mod blocked;
 mod refresh;
 
 use super::mutations::condition_bytes;
 use super::region::Part;
-use super::{Seen, Transaction, has_passed, is_alive};
+use super::{Seen, Transaction};
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
@@ -32,7 +33,6 @@ use pinion_txn::command::{
     self, BatchRollback, CheckTxnStatus, CommitPath, ComputedPrewrite, Prewritten, TxnStatus,
 };
 use pinion_txn::compute::ComputeError;
-use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_txn::read::Fate;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
@@ -351,27 +351,26 @@ impl<'a> Committing<'a> {
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;
         let call = InRegion { header, command };
-        let no_result = Cell::new(None);
-        let ask = async |connection: &pinion_capnp::Client| match self.path {
-            // Finding the leader may have taken all the time.
-            _ if now() >= self.retry.deadline => Err(Refusal::TimedOut.into()),
-            _ if self.has_computed(&call.command) => {
-                match boxed(|| self.send_computed(connection, &call)).await? {
-                    Ok(Ok(prewritten)) => Ok(Ok(prewritten)),
-                    Ok(Err(error)) => {
-                        no_result.set(Some(error));
-                        Ok(Err(TxnRefusal::RolledBack))
-                    }
-                    Err(refusal) => Ok(Err(refusal)),
+        let ask = async |connection: &pinion_capnp::Client| {
+            let prewritten = match self.path {
+                // Finding the leader may have taken all the time.
+                _ if now() >= self.retry.deadline => return Err(Refusal::TimedOut.into()),
+                _ if self.has_computed(&call.command) => {
+                    return boxed(|| self.send_computed(connection, &call)).await;
                 }
-            }
-            CommitPath::OnePhase => connection.ask_txn(&call).await,
-            _ => boxed(|| connection.prewrite_shared(&call)).await,
+                CommitPath::OnePhase => connection.ask_txn(&call).await?,
+                _ => boxed(|| connection.prewrite_shared(&call)).await?,
+            };
+            Ok(prewritten.map(Ok))
         };
         // Each call judges by itself how long its answer takes.
-        let answer = self.cluster.at_leader(&entry, false, &self.retry.clone(), ask).await;
-        let no_result = no_result.take().map(|error| Failure::Final(Error::Compute(error)));
-        (call.command.mutations, no_result.map_or(answer, Err))
+        let answer = match self.cluster.at_leader(&entry, false, &self.retry.clone(), ask).await {
+            Ok(Ok(Ok(prewritten))) => Ok(Ok(prewritten)),
+            Ok(Ok(Err(no_result))) => Err(Failure::Final(Error::Compute(no_result))),
+            Ok(Err(refusal)) => Ok(Err(refusal)),
+            Err(failure) => Err(failure),
+        };
+        (call.command.mutations, answer)
     }
 
     fn has_computed(&self, prewrite: &command::Prewrite) -> bool {
@@ -459,49 +458,6 @@ impl<'a> Committing<'a> {
         match conflict {
             Some(refusal) => Round::Conflict(left, refusal),
             None => Round::Left(left, failure),
-        }
-    }
-
-    fn is_own(&self, refusal: &TxnRefusal) -> bool {
-        let TxnRefusal::Locked(lock) = refusal else { return false };
-        lock.start_ts == self.transaction.start_ts
-    }
-
-    /// Whether a prewrite has locked something.
-    fn has_locks(&self) -> bool {
-        self.min_commit_ts > Timestamp::ZERO
-    }
-
-    /// Finds a way past another transaction's lock, or says that there is none.
-    async fn get_past(&mut self, lock: LockInfo) -> Result<(), TxnRefusal> {
-        if lock.ttl_ms == PESSIMISTIC_TTL_MS {
-            return self.get_in_line(lock).await;
-        }
-        let fate = self.cluster.get_past(&lock, None, &mut self.retry).await;
-        let is_alive = fate.map(is_alive);
-        // Of two that wait for each other's locks, the younger gives way.
-        let gives_way = self.has_locks() && lock.start_ts < self.transaction.start_ts;
-        match is_alive {
-            Ok(false) => Ok(()),
-            Ok(true) if !gives_way && !has_passed(self.transaction.waits_until) => {
-                let waited = self.cluster.wait_for(&lock, &mut self.retry).await;
-                waited.map_err(|_| TxnRefusal::Locked(lock))
-            }
-            _ => Err(TxnRefusal::Locked(lock)),
-        }
-    }
-
-    /// Waits in line behind a pessimistic lock. It gives way if its own locks may be in the owner's
-    /// way, or if it has read the key, which the owner is about to change.
-    async fn get_in_line(&self, lock: LockInfo) -> Result<(), TxnRefusal> {
-        let key = Key::new(&lock.key);
-        let gives_way = self.has_locks()
-            || self.transaction.locking.is_in_use()
-            || self.transaction.seen.borrow().keys.contains(&key)
-            || has_passed(self.transaction.waits_until);
-        match gives_way || self.transaction.lock_for_writing(vec![key]).await.is_err() {
-            true => Err(TxnRefusal::Locked(lock)),
-            false => Ok(()),
         }
     }
 
