@@ -182,6 +182,13 @@ impl Transaction {
         Ok(())
     }
 
+    /// Bytes that it keeps beyond what the caller has named: the values that came with its locks,
+    /// and the keys that it has found in the ranges of an earlier try. The number only grows.
+    pub fn kept_bytes(&self) -> usize {
+        let values = self.locking.state.borrow().as_ref().map_or(0, |state| state.kept_bytes);
+        values.min(KEPT_BYTES_MAX) + self.footprint.borrow().range_key_bytes
+    }
+
     /// Adds a check for each key that the caller has locked and not written.
     pub(super) fn check_locked_keys(&self) -> Result<(), Error> {
         let keys = self.locking.state.borrow_mut().as_mut().map(|it| take(&mut it.promised));

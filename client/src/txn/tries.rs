@@ -23,6 +23,8 @@ pub struct Footprint {
     pub(super) keys: BTreeSet<Key>,
     /// The ranges that the last try has scanned, if it was serializable.
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
+    /// Bytes of the keys that the present try has taken from those ranges.
+    pub(super) range_key_bytes: usize,
 }
 
 impl Footprint {
@@ -73,6 +75,7 @@ impl Transaction {
                 rest = range.after(&page);
             }
         }
+        self.footprint.borrow_mut().range_key_bytes = bytes;
         let keys = self.footprint.borrow().keys.iter().cloned().collect();
         unasked(self.lock_and_move(keys).await)
     }

@@ -16,7 +16,7 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::hosted::{self, Answer, Begin, Promise, Reply, Step};
-use pinion_client::{Footprint, Refusal, Transaction, TxnOptions, TxnRefusal};
+use pinion_client::{Error, Footprint, Refusal, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_shard::core::forwarding;
 use pinion_txn::compute::Edit;
@@ -144,7 +144,8 @@ impl<'a> Open<'a> {
                 new.set_pessimistic(options.is_pessimistic);
                 new.set_from_replicas(options.from_replica);
                 let Some(footprint) = footprint else { return Ok(()) };
-                boxed(|| new.follow(footprint)).await
+                boxed(|| new.follow(footprint)).await?;
+                holding.add(new.kept_bytes()).map_err(Error::Txn)
             });
             match now() < deadline {
                 true => session.while_wanted(&mut begun, deadline, opening).await,
@@ -260,7 +261,11 @@ impl<'a> Open<'a> {
         }
         // Without room for the answer: the key's owner may need that to go on.
         if let Step::Lock(keys) = &step {
-            let locked = boxed(|| self.transaction.wait_for_locks(keys.clone()));
+            let locked = boxed(|| async {
+                let before = self.transaction.kept_bytes();
+                self.transaction.wait_for_locks(keys.clone()).await?;
+                self.holding.add(self.transaction.kept_bytes() - before).map_err(Error::Txn)
+            });
             let locked = self.session.while_wanted(&mut responder, self.deadline, locked).await;
             if let Err(failure) = locked {
                 responder.send(Err(failure.clone()));

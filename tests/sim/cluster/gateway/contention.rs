@@ -5,7 +5,7 @@ use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::hosted::{Begin, Reply, Single, Source, Step, is_retryable};
-use pinion_client::{ComputeError, Operation, Timestamp};
+use pinion_client::{Changes, ComputeError, Operation, Refusal, Timestamp, TxnRefusal};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use std::time::Duration;
@@ -108,5 +108,26 @@ fn many_waiters_leave_the_owner_room_for_its_answers() {
             assert!(matches!(end, Ok(Reply::Committed(_))), "{end:?}");
         };
         join_all((0..80).map(|_| run())).await;
+    });
+}
+
+#[test]
+fn the_values_that_come_with_locks_count_against_the_connection() {
+    with_host(1, async |_, client, host| {
+        let keys: Vec<String> = (0..300).map(|number| format!("k{number:03}")).collect();
+        for key in &keys {
+            let change = Changes::default().put(key.as_bytes(), &vec![0; 60 << 10]);
+            client.atomic_write(change).await.unwrap();
+        }
+        let transactions: Vec<_> = keys.iter().map(|_| begin(&host)).collect();
+        let mut refused = Vec::new();
+        for (transaction, key) in transactions.iter().zip(&keys) {
+            let [locked] = pipeline(transaction, [lock(key)]).await;
+            refused.extend(locked.err());
+        }
+        let is_busy = |failure: &Failure| {
+            matches!(failure, Failure::Refused(TxnRefusal::Store(Refusal::ServerBusy { .. })))
+        };
+        assert!(!refused.is_empty() && refused.iter().all(is_busy), "{refused:?}");
     });
 }
