@@ -5,7 +5,7 @@ use crate::judge::Finished;
 use crate::shared::Shared;
 use futures_util::future::join_all;
 use pinion_client::{Cluster, Error, Options, Refusal, Zone};
-use pinion_isolation::{Bank, Caller, History, Kind};
+use pinion_isolation::{Bank, Caller, History, Kind, Mix};
 use pinion_runtime::{Instant, now, sleep};
 use pinion_workload::Random;
 use std::net::SocketAddr;
@@ -89,7 +89,12 @@ async fn turn_rounds(
     let clients = clients.into_iter().flatten().collect::<Vec<_>>();
     for number in 1.. {
         let kind = if number % 2 == 0 { Kind::Registers } else { Kind::Lists };
-        let history = History::new(kind, &format!("isolation-{number:06}"));
+        let mix = match number / 2 % 4 {
+            0 => Mix::Plain,
+            2 => Mix::All,
+            _ => Mix::Serializable,
+        };
+        let history = History::of(mix, kind, &format!("isolation-{number:06}"));
         let until = now() + ROUND;
         let calls = clients
             .iter()
