@@ -15,6 +15,7 @@
 //! - [`command`]: prewrite, commit, rollback, and what others do about a transaction's locks;
 //! - [`compute`]: changes that follow from a key's newest value;
 //! - [`lock_queue`]: pessimistic locks, and [`deadlock`], who waits for whom;
+//! - [`grace`]: time for a commit that readers keep pushing;
 //! - [`garbage`]: what compaction may remove.
 //!
 //! Invariants:
@@ -32,6 +33,7 @@ pub mod command;
 pub mod compute;
 pub mod deadlock;
 pub mod garbage;
+pub mod grace;
 pub mod key;
 pub mod latches;
 pub mod lock_queue;

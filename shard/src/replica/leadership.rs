@@ -6,6 +6,7 @@
 
 use super::Peer;
 use pinion_txn::Clock;
+use pinion_txn::grace::GracePeriods;
 use pinion_txn::latches::Latches;
 use pinion_txn::lock_queue::LockQueues;
 use pinion_types::{Issued, Term, Timestamp};
@@ -20,6 +21,7 @@ pub(crate) struct Leadership {
     pub(crate) clock: RefCell<Clock>,
     pub(crate) latches: Latches,
     pub(crate) lock_queues: LockQueues,
+    pub(crate) grace_periods: RefCell<GracePeriods>,
 }
 
 impl Leadership {
@@ -49,7 +51,8 @@ impl Peer {
         }
         let clock = RefCell::new(Clock::new(Timestamp::ZERO));
         let (latches, lock_queues) = (Latches::default(), self.roster.new_lock_queues());
-        let new = Rc::new(Leadership { term, version, clock, latches, lock_queues });
+        let grace_periods = RefCell::default();
+        let new = Rc::new(Leadership { term, version, clock, latches, lock_queues, grace_periods });
         *present = Some(new.clone());
         new
     }

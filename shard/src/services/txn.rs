@@ -6,6 +6,7 @@
 //! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
 //! - `forward`: calls that name no region;
+//! - `grace`: readers that wait before they push a commit again;
 //! - `pessimistic`: locks in the leader's memory, and deadlocks;
 //! - `pieces`: calls with large values;
 //! - `read`: reads at a timestamp, and of the newest versions;
@@ -15,6 +16,7 @@
 mod each;
 mod facts;
 mod forward;
+mod grace;
 mod pessimistic;
 mod pieces;
 mod read;
@@ -152,7 +154,8 @@ impl TxnService for Shard {
     }
 
     async fn commit(&self, call: Commit) -> TxnAnswer<()> {
-        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
+        let here = |call| self.at_region(call, 0, Effect::Writes, grace::start_commit);
+        anywhere(self, call, None, here).await
     }
 
     async fn batch_rollback(&self, call: BatchRollback) -> TxnAnswer<()> {
@@ -160,7 +163,8 @@ impl TxnService for Shard {
     }
 
     async fn check_txn_status(&self, call: CheckTxnStatus) -> TxnAnswer<TxnStatus> {
-        anywhere(self, call, None, |call| self.command_at_region(call, 0)).await
+        let here = |call| self.at_region(call, 0, Effect::Writes, grace::start_check);
+        anywhere(self, call, None, here).await
     }
 
     async fn check_secondary_locks(&self, call: CheckSecondaryLocks) -> TxnAnswer<SecondaryLocks> {

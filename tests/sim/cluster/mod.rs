@@ -64,6 +64,7 @@ mod lost_majority;
 mod members;
 mod merges;
 mod observer;
+mod pushed;
 mod quiet;
 mod reads;
 mod reshaper;

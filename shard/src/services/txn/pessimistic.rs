@@ -191,6 +191,6 @@ pub(super) async fn wait_for_turn(
     Err(TxnRefusal::Locked(lock))
 }
 
-fn now_ms() -> u64 {
+pub(super) fn now_ms() -> u64 {
     now().as_nanos() / 1_000_000
 }
