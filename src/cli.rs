@@ -9,6 +9,7 @@ pub(crate) mod shell;
 pub(crate) mod spelling;
 pub(crate) mod txn;
 mod units;
+pub(crate) mod watch;
 
 pub(crate) use units::{cluster_id, duration, size};
 
@@ -72,6 +73,11 @@ pub(crate) enum Mode {
     /// stops at the first command that fails. Its exit status is that of `pinion txn`; a key that
     /// is not there is no failure.
     Shell(ShellArguments),
+    /// Prints the changes of a key or a range as they happen, until it is stopped.
+    ///
+    /// Exit status: 0 the limit is reached, 2 wrong usage, 3 an error from the cluster, 4 the
+    /// changes after the position are gone: begin anew, and scan the range again.
+    Watch(watch::WatchArguments),
     /// Shows and splits the regions, as `pinion cluster regions` and `split` do.
     #[command(hide = true)]
     Region(RegionArguments),
@@ -158,6 +164,7 @@ mod tests {
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),
             include_str!("../docs/settings.md"),
+            include_str!("../docs/watch.md"),
         ];
         let mut commands = 0;
         for line in documents.iter().flat_map(|document| document.lines()) {

@@ -19,3 +19,4 @@ mod table;
 pub(crate) mod text;
 pub(crate) mod top;
 pub(crate) mod txn;
+pub(crate) mod watch;

@@ -20,6 +20,7 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Raw(arguments) => commands::raw::run(&arguments),
         Mode::Txn(arguments) => commands::txn::run(&arguments),
         Mode::Shell(arguments) => commands::shell::run(&arguments),
+        Mode::Watch(arguments) => commands::watch::run(&arguments),
         Mode::Region(arguments) => commands::region::run(&arguments),
         Mode::Cluster(arguments) => commands::cluster::run(&arguments),
         Mode::Top(arguments) => commands::top::run(&arguments),

@@ -9,6 +9,7 @@ using Admin = import "admin.capnp".Admin;
 using Link = import "link.capnp";
 using Txn = import "txn.capnp".Txn;
 using TxnKv = import "txn.capnp".TxnKv;
+using Watch = import "watch.capnp".Watch;
 
 interface Pinion {
   # Hands out capabilities, each only to whom it is due. Calls on what is asked for may be sent at
@@ -32,4 +33,7 @@ interface Pinion {
 
   txn @5 () -> (txn :Txn);
   # Transactions that the store runs.
+
+  watch @6 () -> (watch :Watch);
+  # Changes of raw and of transactional keys.
 }

@@ -5,3 +5,4 @@ pub mod admin;
 pub mod link;
 pub mod raw;
 pub mod txn;
+pub mod watch;

@@ -212,6 +212,7 @@ mod tests {
     use crate::calls::admin::AdminCall;
     use crate::calls::link::LinkCall;
     use crate::calls::txn::TxnCall;
+    use crate::calls::watch::WatchCall;
 
     /// Names and numbers of the methods of an interface, as its schema has them.
     fn methods<'s>(schema: &'s str, interface: &str) -> Vec<(&'s str, u16)> {
@@ -229,8 +230,9 @@ mod tests {
         let admin = methods(include_str!("../schema/admin.capnp"), "Admin");
         let link = methods(include_str!("../schema/link.capnp"), "Link");
         let txn = methods(include_str!("../schema/txn.capnp"), "TxnKv");
+        let watch = methods(include_str!("../schema/watch.capnp"), "Watch");
         let all = [(admin, AdminCall::METHODS), (link, LinkCall::METHODS), (txn, TxnCall::METHODS)];
-        for (schema, declared) in all {
+        for (schema, declared) in all.into_iter().chain([(watch, WatchCall::METHODS)]) {
             let schema: Vec<_> =
                 schema.into_iter().map(|(name, number)| (name.to_lowercase(), number)).collect();
             let declared: Vec<_> =

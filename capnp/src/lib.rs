@@ -37,6 +37,7 @@ pub mod generated {
     pub mod raw_capnp;
     pub mod system_capnp;
     pub mod txn_capnp;
+    pub mod watch_capnp;
 }
 
 /// The earlier name and path of [`Refusal`].
@@ -53,7 +54,7 @@ pub use calls::raw::{
     RawAnswer, RawCall, RawReply, RawRequest, RawService, ReadFrom, Remaining, Results, Scan,
 };
 pub use calls::txn::{NoTxns, TxnAnswer, TxnService};
-pub use calls::{admin, link, raw, txn};
+pub use calls::{admin, link, raw, txn, watch};
 pub use connection::client::{Client, ClientError, LinkClient};
 pub use connection::{client, frame, server};
 pub use error::WireError;

@@ -60,6 +60,8 @@ pub(crate) struct Known {
     pub(crate) cleanups: Cell<usize>,
     pub(crate) gathering: Gathering,
     pub(crate) replicas: Replicas,
+    /// The connections of watches. Their calls wait, and would use up those of other calls.
+    pub(crate) watch_pool: Rc<Pool>,
 }
 
 impl Known {
@@ -119,6 +121,7 @@ impl Cluster {
                 cleanups: Cell::default(),
                 gathering: Gathering::default(),
                 replicas: Replicas::default(),
+                watch_pool: Rc::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());

@@ -104,6 +104,11 @@ pub enum Error {
     /// The transaction waited for a lock in a cycle, and has ended so that the others can go on.
     #[error(transparent)]
     Deadlock(Deadlock),
+    /// The logs no longer have the raw changes after a watch's position.
+    #[error(
+        "the stores no longer have the changes after this position: begin a new watch, and scan the range again"
+    )]
+    WatchLost,
 }
 
 impl Error {

@@ -7,6 +7,7 @@ mod load;
 mod scan;
 mod snapshot;
 mod transaction;
+mod watch;
 
 pub use blocking::{BlockingSnapshot, BlockingTransaction};
 pub use builder::ClientBuilder;
@@ -14,6 +15,7 @@ pub use load::{LoadError, LoadOptions};
 pub use scan::{ScanIter, ScanStream};
 pub use snapshot::SendSnapshot;
 pub use transaction::SendTransaction;
+pub use watch::SendWatcher;
 
 use crate::{Cluster, Error, Options};
 use futures_channel::oneshot;

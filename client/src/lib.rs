@@ -6,8 +6,9 @@
 //!
 //! Start with [`Client::builder`]. [`Client::transact_with`], [`Client::begin`] and
 //! [`Client::snapshot`] are for transactional keys. [`Client::get`], [`Client::put`],
-//! [`Client::scan_stream`] and [`Client::bulk_load`] are for raw keys. [`Client::blocking`] has the
-//! same calls for programs without an executor.
+//! [`Client::scan_stream`] and [`Client::bulk_load`] are for raw keys. [`Client::watch`] tells of
+//! the changes of either. [`Client::blocking`] has the same calls for programs without an
+//! executor.
 //!
 //! [`ThinClient`] leaves routing and transactions to one store. Two clients do both themselves:
 //! - [`Cluster`] runs on `pinion_runtime`: on a core, and in the simulator. It knows which region a
@@ -43,12 +44,13 @@ mod recover;
 mod retry;
 mod store_list;
 mod txn;
+mod watch;
 
 pub use cluster::Cluster;
 pub use error::Error;
 pub use handle::{
     Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,
-    ScanIter, ScanStream, SendSnapshot, SendTransaction,
+    ScanIter, ScanStream, SendSnapshot, SendTransaction, SendWatcher,
 };
 pub use options::Options;
 /// The earlier name of [`Refusal`].
@@ -63,6 +65,7 @@ pub use pinion_capnp::admin::{
 pub use pinion_capnp::txn::{
     ClockJump, ClockReport, GcBarrier, SafePointsReport, TxnPage, TxnPair,
 };
+pub use pinion_capnp::watch::{Event, EventKind, WatchBatch, WatchFrom, WatchRange};
 pub use pinion_capnp::{
     Atomicity, ClientError, OperationKind, OperationResult, Operations, Page, Pairs, PeerChange,
     PeerChangeKind, RawCall, RawReply, Refusal, RegionInfo, Remaining, Results, Scan, StoreInfo,
@@ -78,3 +81,4 @@ pub use txn::{
     At, Changes, Footprint, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction,
     TxnOptions, TxnOutcome, TxnRange, TxnScan, Version,
 };
+pub use watch::{Commit, Commits, Watcher};

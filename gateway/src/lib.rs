@@ -15,11 +15,14 @@ mod hosted;
 mod raw;
 mod refusal;
 mod txn_kv;
+mod watch;
 
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::hosted::Host;
+use pinion_capnp::watch::Next;
 use pinion_capnp::{Limits, RawAnswer, RawRequest};
 use pinion_runtime::Watch;
 use pinion_shard::Shard;
@@ -54,5 +57,14 @@ impl Forwarder for Gateway {
 
     fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {
         Rc::new(hosted::Session::new(self.clone(), shard, room))
+    }
+
+    fn watch(
+        &self,
+        shard: Shard,
+        next: Next,
+        room: AnswerRoom,
+    ) -> LocalBoxFuture<'_, AnswerOf<Next>> {
+        Box::pin(watch::next(self, shard, next, room))
     }
 }

@@ -3,7 +3,7 @@
 `Client` blocks, and `AsyncClient` has the same methods for asyncio.
 """
 
-from ._blocking import Client, Transaction
+from ._blocking import Client, Transaction, Watch
 from ._client import AsyncClient
 from ._connection import SCHEMA_DIR
 from ._errors import (
@@ -21,6 +21,7 @@ from ._errors import (
     TooLargeError,
     UnavailableError,
     UndeterminedError,
+    WatchLostError,
 )
 from ._operations import (
     Absent,
@@ -38,6 +39,7 @@ from ._operations import (
     UnchangedSince,
 )
 from ._transaction import AsyncTransaction
+from ._watch import AsyncWatch, Batch, Event
 
 __all__ = [
     "SCHEMA_DIR",
@@ -46,6 +48,8 @@ __all__ = [
     "Append",
     "AsyncClient",
     "AsyncTransaction",
+    "AsyncWatch",
+    "Batch",
     "BatchSpansRegionsError",
     "Check",
     "Client",
@@ -56,6 +60,7 @@ __all__ = [
     "DeadlockError",
     "Delete",
     "Equals",
+    "Event",
     "Exists",
     "Get",
     "InvalidArgumentError",
@@ -72,4 +77,6 @@ __all__ = [
     "UnavailableError",
     "UnchangedSince",
     "UndeterminedError",
+    "Watch",
+    "WatchLostError",
 ]

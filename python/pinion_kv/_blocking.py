@@ -8,9 +8,10 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient
-from ._operations import Family
+from ._operations import Data, Family
 from ._thread import run_blocking
 from ._transaction import AsyncTransaction
+from ._watch import AsyncWatch, Batch
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -85,6 +86,31 @@ class Transaction:
     rollback = _plain(AsyncTransaction.rollback)
 
 
+class Watch:
+    """The blocking form of `AsyncWatch`, from `Client.watch` or `Client.txn_watch`."""
+
+    def __init__(self, inner: AsyncWatch) -> None:
+        self._inner = inner
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Batch:
+        return _finish(anext(self._inner))
+
+    @property
+    def position(self) -> bytes:
+        """Where another watch of the same raw keys can go on."""
+        return self._inner.position
+
+    @property
+    def mark(self) -> int:
+        """Where another watch of the same transactional keys can go on."""
+        return self._inner.mark
+
+    poll = _blocking(AsyncWatch.poll)
+
+
 class Client:
     """The blocking form of `AsyncClient`, with the same arguments. Threads may share it."""
 
@@ -121,6 +147,38 @@ class Client:
     atomic_write = _blocking(AsyncClient.atomic_write)
     txn_get = _blocking(AsyncClient.txn_get)
     txn_delete_range = _blocking(AsyncClient.txn_delete_range)
+
+    def watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        position: bytes | None = None,
+        timeout: float | None = None,
+    ) -> Watch:
+        """Begins to watch raw keys. See `AsyncClient.watch`."""
+        begun = self._inner.watch(
+            key, start=start, end=end, prefix=prefix, position=position, timeout=timeout
+        )
+        return Watch(_finish(begun))
+
+    def txn_watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        after: int | None = None,
+        timeout: float | None = None,
+    ) -> Watch:
+        """Begins to watch transactional keys. See `AsyncClient.txn_watch`."""
+        begun = self._inner.txn_watch(
+            key, start=start, end=end, prefix=prefix, after=after, timeout=timeout
+        )
+        return Watch(_finish(begun))
 
     def begin(
         self,

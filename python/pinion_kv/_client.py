@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, TypeVar
 
 from ._answers import Effect, Struct
 from ._deadline import Deadline, positive_seconds
-from ._errors import PinionError, UndeterminedError
+from ._errors import InvalidArgumentError, PinionError, UndeterminedError, WatchLostError
 from ._operations import (
     Check,
     Computed,
@@ -30,6 +30,7 @@ from ._session import Session
 from ._stores import Stores
 from ._thread import Runner, call_soon, run_async
 from ._transaction import AsyncTransaction
+from ._watch import AsyncWatch
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -39,6 +40,7 @@ Key = TypeVar("Key", bound=Data)
 
 TIMEOUT_SECONDS = 10.0
 FAILOVER_SECONDS = 3.0
+_WAIT_MS_MAX = 1000
 
 
 class AsyncClient:
@@ -232,6 +234,57 @@ class AsyncClient:
                 return deleted
             request["start"] = page["resumeKey"]
 
+    async def watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        position: bytes | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch:
+        """Begins to watch a raw key, or those of `[start, end)` that begin with `prefix`.
+
+        The watch delivers all changes after this call, or after an earlier watch's `position`.
+        """
+        keys = {"keys": {"raw": self._family}, **_watched(key, start, end, prefix)}
+        begin = {"now": None} if position is None else {"position": position}
+        return await self._watch(keys, begin, timeout)
+
+    async def txn_watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        after: int | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch:
+        """Like `watch` for transactional keys. `after` is a timestamp within the retention."""
+        keys = {"keys": {"transactional": None}, **_watched(key, start, end, prefix)}
+        return await self._watch(
+            keys, {"now": None} if after is None else {"afterTs": after}, timeout
+        )
+
+    async def _watch(self, keys: Struct, begin: Struct, timeout: float | None) -> AsyncWatch:
+        async def ask(place: Struct) -> Struct:
+            deadline = self._deadline(timeout)
+            request = {**keys, **place, "waitMs": min(deadline.timeout_ms() // 2, _WAIT_MS_MAX)}
+            try:
+                return await self._run(
+                    self._stores.call("watch", "next", request, Effect.READ, deadline)
+                )
+            except PinionError as error:
+                if error.kind != "tooOld":
+                    raise
+                raise WatchLostError(str(error)) from None
+
+        if "position" in begin:
+            return AsyncWatch(ask, {"batch": {**begin, "mark": 0}})
+        return AsyncWatch(ask, await ask(begin))
+
     def begin(
         self,
         *,
@@ -290,6 +343,17 @@ class AsyncClient:
     ) -> Struct:
         request, deadline = {**request, "family": self._family}, self._deadline(timeout)
         return await self._run(self._stores.call("raw", method, request, effect, deadline))
+
+
+def _watched(key: Data | None, start: Data, end: Data, prefix: Data) -> Struct:
+    """Returns the bounds of a watch."""
+    if key is not None and (start or end or prefix or not key):
+        raise InvalidArgumentError("a watch needs a key that is not empty, or else a range")
+    if key is not None:
+        return {"start": to_bytes(key), "end": to_bytes(key) + b"\0"}
+    if (bounds := to_bounds(start, end, prefix)) is None:
+        raise InvalidArgumentError("the range to watch is empty")
+    return bounds
 
 
 def _begin_options(strict: bool, serializable: bool, pessimistic: bool, replicas: bool) -> Struct:

@@ -50,7 +50,7 @@ def _schema() -> Any:
 
 
 class Connection:
-    """Sends calls to capabilities by name: "raw", "txn", or what `begin` has returned."""
+    """Sends calls to capabilities by name: "raw", "txn", "watch", or what `begin` has returned."""
 
     def __init__(self, host: str, port: int, failover_after: float) -> None:
         self._address = (host, port)
@@ -154,7 +154,7 @@ class Connection:
 
     def _capability(self, name: str) -> Any:
         if name not in self._capabilities:
-            # The methods `raw` and `txn` have a result of their own name.
+            # The methods `raw`, `txn` and `watch` have a result of their own name.
             self._capabilities[name] = getattr(getattr(self._capabilities["pinion"], name)(), name)
         return self._capabilities[name]
 

@@ -68,3 +68,7 @@ class ClosedError(PinionError):
 
 class StoreError(PinionError):
     """Any other failure of a store, such as a full disk or damaged data. See `kind`."""
+
+
+class WatchLostError(PinionError):
+    """A watch is too far behind, and its next changes are gone. Begin anew, and scan the range."""

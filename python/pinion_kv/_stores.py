@@ -59,7 +59,7 @@ class Stores:
         while True:
             connection = await self.connection(deadline)
             timeout = {"timeoutMs": deadline.timeout_ms()}
-            timed = {**request, **timeout} if target == "raw" else {**request, "header": timeout}
+            timed = {**request, **timeout} if target != "txn" else {**request, "header": timeout}
             try:
                 return await connection.call(target, method, timed, effect, deadline)
             except PinionError as error:

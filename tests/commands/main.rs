@@ -37,3 +37,4 @@ mod sockets;
 mod split_check;
 mod start;
 mod txn;
+mod watch;

@@ -16,7 +16,7 @@ mod answer;
 mod clocks;
 mod computed;
 mod each;
-mod error;
+pub(crate) mod error;
 mod garbage;
 mod get_each;
 pub mod hosted;
@@ -40,6 +40,7 @@ pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, 
 pub use scan::ScanKeys;
 
 use crate::Refusal;
+use crate::calls::watch::{NoWatches, WatchService};
 use crate::generated::txn_capnp as schema;
 use crate::interface::DecodeError;
 use crate::interface::interface;
@@ -145,6 +146,11 @@ interface! {
         fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
             let _ = room;
             None
+        }
+
+        /// Serves the interface `Watch`.
+        fn watches(&self) -> impl WatchService {
+            NoWatches
         }
 
         /// Announces a call that reads a single key soon, so that the store can prefetch keys

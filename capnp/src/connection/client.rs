@@ -11,6 +11,7 @@ mod link;
 mod load;
 mod sharing;
 mod size;
+mod watch;
 
 pub use backoff::SharingBackoff;
 pub(crate) use connection::Pending;
@@ -112,6 +113,8 @@ pub struct Client {
     admin: u32,
     /// Asked for with the first call of a transaction: an older store does not know it.
     txn: Rc<Cell<Option<u32>>>,
+    /// The same for the first call of a watch.
+    watch: Rc<Cell<Option<u32>>>,
     timeout: Option<Duration>,
 }
 
@@ -146,7 +149,8 @@ impl Client {
         let (raw, admin) = (capability(raw.await?)?, capability(admin.await?)?);
         // An older store knows neither this call nor shared ones.
         shared.share_up_to(limits.await.and_then(answer).unwrap_or(0));
-        Ok(Self { handle, pinion, raw, admin, txn: Rc::default(), timeout: None })
+        let (txn, watch) = Default::default();
+        Ok(Self { handle, pinion, raw, admin, txn, watch, timeout: None })
     }
 
     /// The same connection with a limit on the time of each call.

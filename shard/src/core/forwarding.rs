@@ -6,11 +6,13 @@ use crate::core::propose::RETRY_AFTER;
 use crate::core::under_way::Entered;
 use crate::options::AdmissionLimits;
 use futures_util::future::LocalBoxFuture;
+use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
     GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
 };
+use pinion_capnp::watch::Next;
 use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
 use pinion_runtime::time::timeout;
 use pinion_txn::command::{
@@ -54,6 +56,14 @@ pub trait Forwarder:
 
     /// Runs the hosted transactions of the connection that has this room.
     fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host>;
+
+    /// Reads the next changes of a watch, for the connection that has this room.
+    fn watch(
+        &self,
+        shard: Shard,
+        next: Next,
+        room: AnswerRoom,
+    ) -> LocalBoxFuture<'_, AnswerOf<Next>>;
 }
 
 /// Does a call of `TxnKv` wherever its region is led.

@@ -204,6 +204,7 @@ impl Peer {
                 let at = if left == 0 { applying.position } else { before };
                 self.tree.borrow().write(batch, at);
                 self.follow_locks(batch)?;
+                self.tell_readers(batch);
             }
         }
         self.wrote(applying.position);
@@ -237,9 +238,10 @@ impl Peer {
         match &command.new {
             Some(new) if swapped => batch.put(command.family, &command.key, new),
             None if swapped => batch.delete(command.family, &command.key),
-            _ => {}
+            _ => self.feed.note_void(applying.position.0),
         }
         self.tree.borrow().write(batch.view(), applying.position);
+        self.tell_readers(batch.view());
         self.wrote(applying.position);
         Self::answer(applying, || match present {
             _ if swapped => Outcome::Swapped { swapped, previous: command.expected.clone() },
@@ -260,6 +262,7 @@ impl Peer {
         let stored = match patience.wait_for(what, || self.is_gone(), read).await {
             // No other replica could come to another result.
             Err(error) if error.damage().is_some() && self.is_alone() => {
+                self.feed.note_void(applying.position.0);
                 self.wrote(applying.position);
                 log::error!("region {}: a condition was not judged: {error}", self.id);
                 // The next start may find the key readable, and apply the entry again.
@@ -296,6 +299,7 @@ impl Peer {
 
     /// Skips an entry that was proposed in another epoch. Its callers get the present region.
     pub(crate) fn refuse(&self, applying: Applying) {
+        self.feed.note_void(applying.position.0);
         self.wrote(applying.position);
         for waiter in applying.waiters {
             waiter.send(Outcome::Refused(self.epoch_not_match()));

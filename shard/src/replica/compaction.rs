@@ -53,7 +53,9 @@ impl Peer {
         let (first, applied) = (log.first_index(self.id), self.applied.get().0);
         // A replica from an older backup has no tables for the merge. It needs a snapshot.
         let merged_at = self.merged_at.get();
-        if merged_at >= first && self.slowest_match() >= merged_at {
+        if merged_at >= first
+            && self.slowest_match().min(self.feed.compactable_through()) >= merged_at
+        {
             return self.compaction_through(first, merged_at);
         }
         let entries = applied.0.saturating_sub(first.0);
@@ -77,7 +79,8 @@ impl Peer {
                 && bytes
                     <= bytes_max.saturating_add(snapshot_bytes.saturating_mul(FILL_BYTES_FACTOR))
         });
-        let through = applied.min(slowest).min(filled);
+        let through =
+            applied.min(slowest).min(filled).min(self.unread(first, is_over(SLOW_FACTOR)));
         if through.0 < first.0 + entries / LEAST_PART {
             return None;
         }
@@ -104,7 +107,15 @@ impl Peer {
             }),
             false => LogIndex(u64::MAX),
         };
-        self.compaction_through(first, self.applied.get().0.min(filled))
+        let through = self.applied.get().0.min(filled).min(self.unread(first, bytes_past > 0));
+        self.compaction_through(first, through)
+    }
+
+    /// The index through which watches allow a compaction. If the log is too long, they keep at most
+    /// its later half.
+    fn unread(&self, first_index: LogIndex, is_too_long: bool) -> LogIndex {
+        let middle = LogIndex(first_index.0.midpoint(self.applied.get().0.0));
+        self.feed.compactable_through().max(if is_too_long { middle } else { LogIndex(0) })
     }
 
     /// The lowest index that all receivers of the latest snapshot have, or will have when it has

@@ -12,6 +12,7 @@
 //! - `states`: the peer's life cycle, and what it is busy with;
 //! - `handover`: what the peer takes along to another core;
 //! - `leadership` and `locks`: what transactions need;
+//! - [`feed`]: what watches need;
 //! - `work`: what the core does for each region, for its load;
 //! - `log_loss`: whether the peer remembers all that it has promised.
 //!
@@ -25,6 +26,7 @@ mod batched_apply;
 mod closed;
 mod compaction;
 mod endings;
+pub(crate) mod feed;
 mod group;
 mod handover;
 mod leadership;
@@ -62,6 +64,7 @@ use crate::replica::stamp::Stamp;
 use crate::replica::storage::{PeerStorage, Snapshots, Wanted};
 use barrier::Reads;
 use compaction::Compaction;
+use feed::Feed;
 use group::Seats;
 use locks::Locks;
 use log_loss::Trust;
@@ -130,6 +133,7 @@ pub(crate) struct Peer {
     trust: Cell<Trust>,
     busy: Cell<Busy>,
     locks: Locks,
+    pub(crate) feed: Feed,
     /// What the peer keeps for transactions while it leads.
     leadership: RefCell<Option<Rc<Leadership>>>,
 }
@@ -249,6 +253,7 @@ impl Peer {
         meta: Meta,
         position: (LogIndex, Term),
     ) {
+        self.restart_feed(position.0);
         *self.tree.borrow_mut() = tree;
         self.reads.borrow_mut().closed = None;
         self.set_locks(locks);

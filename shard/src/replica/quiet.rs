@@ -189,6 +189,7 @@ impl Peer {
             && !self.is_merging()
             && self.has_member(self.replica.id)
             && self.compaction.get() != Compaction::Refused
+            && self.feed.compactable_through() >= self.merged_at.get()
             && self.reads.borrow().is_empty()
     }
 

@@ -97,6 +97,7 @@ impl Peer {
             wanted,
             snapshots,
             applied: Cell::new(found.tree.applied()),
+            feed: super::Feed::new(found.tree.applied().0),
             tree: RefCell::new(found.tree),
             changed_at: Cell::new(meta.changed_at),
             merge_state: Cell::new(merge_state),

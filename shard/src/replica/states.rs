@@ -62,6 +62,9 @@ impl Peer {
         assert!(now.allows(next), "region {}: a peer that is {now:?} becomes {next:?}", self.id);
         self.wake();
         self.life.set(next);
+        if self.is_gone() {
+            self.dismiss_readers();
+        }
     }
 
     /// Stops accepting calls, because the region is about to move to another core.

@@ -1,4 +1,4 @@
-//! The calls that a store serves: raw keys, transactions, administration, and the
+//! The calls that a store serves: raw keys, transactions, watches, administration, and the
 //! calls of other stores.
 
 mod accept;
@@ -14,5 +14,6 @@ mod raw_swap;
 pub(crate) mod route;
 mod tasks;
 mod txn;
+mod watch;
 
 pub use crate::core::checks;

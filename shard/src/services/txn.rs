@@ -24,6 +24,7 @@ mod reader;
 mod room;
 mod run;
 
+pub(super) use self::read::changes::{Mark, read_versions};
 pub(super) use self::read::replica::read_index_at;
 
 use self::forward::anywhere;
@@ -36,6 +37,7 @@ use crate::core::waits::Waits;
 use crate::replica::Peer;
 use crate::services::checks;
 use crate::services::route::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_met_change, is_unsettled};
+use crate::services::watch::Watches;
 use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::{AnswerRoom, Ticket};
@@ -47,6 +49,7 @@ use pinion_capnp::txn::{
     PastTimestamp, Place, Prewrite, PrewriteComputed, Refresh, RenewLocks, ResolveLock, Resolved,
     SafePointsReport, ScanCall, TimestampAgo, TxnCommand, TxnPage, UnlockKeys, answer_of,
 };
+use pinion_capnp::watch::WatchService;
 use pinion_capnp::{TxnAnswer, TxnService};
 use pinion_runtime::boxed;
 use pinion_txn::Key;
@@ -86,6 +89,10 @@ impl TxnService for Shard {
 
     fn host(&self, room: &AnswerRoom) -> Option<Rc<dyn Host>> {
         Some(self.0.forwarding.forwarder()?.host(self.clone(), room.clone()))
+    }
+
+    fn watches(&self) -> impl WatchService {
+        Watches(self.clone())
     }
 
     fn expect_read(&self, header: &Header, key: &Key) {

@@ -88,3 +88,4 @@ mod tombstones;
 mod transactions;
 mod trouble;
 mod txn_steps;
+mod watch;

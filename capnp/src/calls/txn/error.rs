@@ -68,7 +68,7 @@ pub(super) fn read_failure(reader: schema::error::Reader<'_>) -> Result<Failure,
     })
 }
 
-pub(super) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: &TxnRefusal) {
+pub(crate) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: &TxnRefusal) {
     match refusal {
         TxnRefusal::Store(refusal) => write_error(builder.init_store(), refusal),
         TxnRefusal::Locked(lock) => write_lock(builder.init_locked(), lock),
@@ -95,7 +95,7 @@ pub(super) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: 
     }
 }
 
-pub(super) fn read_txn_error(reader: schema::error::Reader<'_>) -> Result<TxnRefusal, DecodeError> {
+pub(crate) fn read_txn_error(reader: schema::error::Reader<'_>) -> Result<TxnRefusal, DecodeError> {
     let Ok(which) = reader.which() else {
         return Ok(Refusal::Internal("an error of a newer kind".to_owned()).into());
     };
@@ -128,7 +128,7 @@ pub(super) fn read_txn_error(reader: schema::error::Reader<'_>) -> Result<TxnRef
     })
 }
 
-pub(super) fn write_lock(mut builder: schema::lock_info::Builder<'_>, lock: &LockInfo) {
+pub(crate) fn write_lock(mut builder: schema::lock_info::Builder<'_>, lock: &LockInfo) {
     builder.set_key(&lock.key);
     builder.set_primary(&lock.primary);
     builder.set_start_ts(lock.start_ts.0);
@@ -137,7 +137,7 @@ pub(super) fn write_lock(mut builder: schema::lock_info::Builder<'_>, lock: &Loc
     builder.set_is_async(lock.is_async);
 }
 
-pub(super) fn read_lock(reader: schema::lock_info::Reader<'_>) -> Result<LockInfo, DecodeError> {
+pub(crate) fn read_lock(reader: schema::lock_info::Reader<'_>) -> Result<LockInfo, DecodeError> {
     Ok(LockInfo {
         key: reader.get_key()?.to_vec(),
         primary: reader.get_primary()?.to_vec(),

@@ -11,10 +11,11 @@ use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{read_pairs, read_request};
 use crate::calls::txn::hosted::wire::{BEGIN, LOCK, REGIONS, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::{TxnCall, TxnKv};
+use crate::calls::watch::{Watch, WatchCall};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
     BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_HOST, PINION_LIMITS,
-    PINION_LINK, PINION_RAW, PINION_TXN, RAW, RAW_EACH, RAW_OUTCOME,
+    PINION_LINK, PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::connection::rpc;
 use crate::convert::DecodeError;
@@ -228,6 +229,9 @@ where
             (Target::Txn, (TxnKv::ID, method)) => {
                 Task::Txn(Box::new(TxnCall::read(id, method, params, limits)?))
             }
+            (Target::Watch, (Watch::ID, method)) => {
+                Task::Watch(Box::new(WatchCall::read(id, method, params, limits)?))
+            }
             _ => return self.begin_hosted(question, target, method, params),
         };
         self.start(id, question.bytes, task);
@@ -292,6 +296,7 @@ where
             PINION_RAW => self.grant(question, Grant::Raw),
             PINION_ADMIN => self.grant(question, Grant::Admin),
             PINION_TXN => self.grant(question, Grant::Txn),
+            PINION_WATCH => self.grant(question, Grant::Watch),
             PINION_HOST if self.exports.host.is_some() => self.grant(question, Grant::Host),
             PINION_LIMITS => {
                 let mut message = rpc::message(MESSAGE_WORDS);

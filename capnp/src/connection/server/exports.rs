@@ -1,13 +1,13 @@
 //! The capabilities that a connection's peer holds.
 //!
-//! Six are the same for every connection and live as long as it does; the link is there once its
+//! Seven are the same for every connection and live as long as it does; the link is there once its
 //! peer was found to be a store of this cluster. A bulk load or a transaction lives while the peer
 //! holds a reference to it, or has not finished the call that made it.
 
 use super::work::Loader;
 use crate::calls::txn::hosted::{Host, Transaction};
 use crate::connection::rpc;
-use crate::generated::{admin_capnp, link_capnp, pinion_capnp, raw_capnp, txn_capnp};
+use crate::generated::{admin_capnp, link_capnp, pinion_capnp, raw_capnp, txn_capnp, watch_capnp};
 use capnp::message::{Builder, HeapAllocator};
 use capnp::private::layout::CapTable;
 use capnp::traits::ImbueMut;
@@ -21,6 +21,7 @@ const ADMIN: u32 = 2;
 const LINK: u32 = 3;
 const TXN: u32 = 4;
 const HOST: u32 = 5;
+const WATCH: u32 = 6;
 const FIRST_OPENED: u32 = 16;
 /// Words of an answer with a capability.
 const GRANT_WORDS: usize = 32;
@@ -36,6 +37,7 @@ pub(super) enum Target {
     Link,
     Txn,
     Host(Rc<dyn Host>),
+    Watch,
     Loader(Rc<Loader>),
     Transaction(Rc<dyn Transaction>),
 }
@@ -50,6 +52,7 @@ pub(super) enum Grant {
     Link,
     Txn,
     Host,
+    Watch,
     /// The bulk load of this export.
     Loader(u32),
     /// The transaction of this export.
@@ -158,6 +161,7 @@ impl Exports {
             ADMIN => Some(Target::Admin),
             LINK => self.has_link.then_some(Target::Link),
             TXN => Some(Target::Txn),
+            WATCH => Some(Target::Watch),
             HOST => self.host.clone().map(Target::Host),
             _ => self.opened.get(&export).map(|open| open.target.clone()),
         }
@@ -183,6 +187,7 @@ impl Exports {
             (Grant::Admin, 1) => Some(Target::Admin),
             (Grant::Link, 1) => Some(Target::Link),
             (Grant::Txn, 1) => Some(Target::Txn),
+            (Grant::Watch, 1) => Some(Target::Watch),
             (Grant::Host, 1) => self.imported(HOST),
             (Grant::Loader(export) | Grant::Transaction(export), 1) => self.imported(export),
             _ => None,
@@ -230,6 +235,7 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
         Grant::Link => LINK,
         Grant::Txn => TXN,
         Grant::Host => HOST,
+        Grant::Watch => WATCH,
         Grant::Loader(export) | Grant::Transaction(export) => export,
     });
     let mut content = payload.get_content();
@@ -256,6 +262,9 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
         Grant::Host => content
             .init_as::<pinion_capnp::pinion::txn_results::Builder<'_>>()
             .set_txn(capnp_rpc::new_client(Stand)),
+        Grant::Watch => content
+            .init_as::<pinion_capnp::pinion::watch_results::Builder<'_>>()
+            .set_watch(capnp_rpc::new_client(Stand)),
         Grant::Transaction(_) => content
             .init_as::<txn_capnp::txn::begin_results::Builder<'_>>()
             .set_transaction(capnp_rpc::new_client(Stand)),
@@ -279,6 +288,7 @@ impl link_capnp::link::Server for Stand {}
 impl txn_capnp::txn_kv::Server for Stand {}
 impl txn_capnp::txn::Server for Stand {}
 impl txn_capnp::transaction::Server for Stand {}
+impl watch_capnp::watch::Server for Stand {}
 
 #[cfg(test)]
 mod tests {

@@ -8,6 +8,7 @@ use crate::calls::raw::Each;
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::txn::{Get, TxnCall};
+use crate::calls::watch::WatchCall;
 use crate::connection::rpc;
 use crate::convert::refusal::write_error;
 use crate::generated::raw_capnp::load_answer;
@@ -38,6 +39,7 @@ pub(super) enum Task {
     Admin(Box<AdminCall>),
     Link(Box<LinkCall>),
     Txn(Box<TxnCall>),
+    Watch(Box<WatchCall>),
     Hosted(LocalBoxFuture<'static, Message>),
 }
 
@@ -60,7 +62,7 @@ impl Task {
             // A hosted call stays in its transaction's queue, so it must count until it ends.
             Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) | Self::Hosted(_) => false,
             // A store takes a call that it has given up for failed. A ticket's part goes on.
-            Self::Link(_) | Self::Outcome(_) => true,
+            Self::Link(_) | Self::Outcome(_) | Self::Watch(_) => true,
             Self::Txn(call) => {
                 matches!(**call, TxnCall::GetTimestamps(_) | TxnCall::LockKeys(_))
                     || !self.takes_latches()
@@ -197,6 +199,9 @@ where
         Task::Hosted(answer) => answer.await,
         Task::Admin(call) => call.run(question, &services.admin, &room).await,
         Task::Link(call) => call.run(question, &services.link, &room).await,
+        Task::Watch(call) => {
+            boxed(|| async { call.run(question, &services.txn.watches(), &room).await }).await
+        }
         Task::Txn(call) => {
             if let TxnCall::Get(get) = &*call
                 && let Some(found) = services.txn.get_at_once(get)

@@ -26,6 +26,9 @@ impl Merger {
         };
         let (shard, position) = (&self.0, applying.position);
         log::debug!("core {}: region {}: {entry:?} at {}", shard.core(), peer.id(), position.0);
+        if let MergeEntry::Merge { source, version, .. } = entry {
+            peer.feed.note_merge(source, version, position);
+        }
         self.commit(peer, position, &region, state).await?;
         shard.announce(peer);
         let (merges, is_led) = (&shard.0.regions.merges, u64::from(peer.is_leader()));

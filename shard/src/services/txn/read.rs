@@ -7,6 +7,7 @@
 //! 4. It looks at a key's lock and takes its view of the tree, without waiting between the two.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
 
+pub(super) mod changes;
 pub(super) mod replica;
 
 use self::replica::Follower;

@@ -1,0 +1,154 @@
+//! Watching a range of keys.
+//!
+//! A watcher divides its range into pieces by region, and reads them in rounds, with one call for
+//! each core. Between two rounds it waits at all cores until one has something.
+//!
+//! - `round`: the calls of one round;
+//! - `commits`: whole transactions from the events.
+
+mod commits;
+mod round;
+
+pub use commits::{Commit, Commits};
+
+use crate::{Cluster, Error};
+use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use round::Round;
+use std::time::Duration;
+
+/// How long a watcher waits while its mark is below a change that it has delivered. Shorter: more
+/// calls while a transaction is slow. Longer: whole transactions come later.
+const MARK_WAIT: Duration = Duration::from_millis(10);
+
+/// A watch. The stores keep nothing for it, so dropping it ends it. A call that is dropped or fails
+/// delivers nothing, and the next one goes on from the same place.
+pub struct Watcher {
+    cluster: Cluster,
+    position: Position,
+}
+
+impl Cluster {
+    /// Begins to watch a range of keys. With [`WatchFrom::Now`], every change that is made after
+    /// this returns is delivered.
+    ///
+    /// # Errors
+    /// [`Refusal::InvalidArgument`] for a position of another range or cluster.
+    pub async fn watch(&self, range: &WatchRange, from: WatchFrom) -> Result<Watcher, Error> {
+        let cluster = Self { pool: self.known.watch_pool.clone(), ..self.clone() };
+        let (start, end) = range.stored()?;
+        let after = |mark| Position::new(self.id(), range.keys, Piece::new(&start, &end, mark));
+        let position = match from {
+            WatchFrom::Now => Box::pin(place(&cluster, after(Timestamp::ZERO))).await?,
+            WatchFrom::After(mark) if range.keys == Keys::Transactional => {
+                let issued = self.timestamp().await?;
+                if mark > issued {
+                    return Err(Error::Txn(TxnRefusal::FromFuture(issued)));
+                }
+                // 0 stands for a watch that has not begun.
+                after(mark.max(Timestamp(1)))
+            }
+            WatchFrom::Position(bytes) => {
+                checked(Position::decode(&bytes)?, &after(Timestamp::ZERO))?
+            }
+            _ => return Err(Refusal::invalid("raw keys have no timestamps to begin at").into()),
+        };
+        Ok(Watcher { cluster, position })
+    }
+}
+
+/// Gives all pieces of a new watch the present ends of their logs.
+async fn place(cluster: &Cluster, mut position: Position) -> Result<Position, Error> {
+    let mut retry = cluster.retry();
+    while position.pieces.iter().any(|piece| piece.log.is_none()) {
+        let mut round = Round::new(cluster, &position, &retry);
+        round.read(|piece| piece.log.is_none()).await?;
+        let failure = round.failure.take();
+        position = round.finish().0;
+        if let Some(failure) = failure {
+            retry.after(failure).await?;
+        }
+    }
+    if position.keys == Keys::Transactional {
+        // Everything before those ends was committed at this timestamp or earlier.
+        let mark = cluster.timestamp().await?;
+        position.pieces.iter_mut().for_each(|piece| piece.mark = mark);
+    }
+    Ok(position)
+}
+
+/// Refuses a position that is not one of the watch that `wanted` begins.
+fn checked(position: Position, wanted: &Position) -> Result<Position, Refusal> {
+    let range =
+        |it: &Position| Some((it.pieces.first()?.start.clone(), it.pieces.last()?.end.clone()));
+    if position.cluster != wanted.cluster {
+        return Err(Refusal::invalid("the position is of another cluster: begin a new watch"));
+    }
+    if (position.keys, range(&position)) != (wanted.keys, range(wanted)) {
+        return Err(Refusal::invalid("the position is of a watch of other keys"));
+    }
+    Ok(position)
+}
+
+impl Watcher {
+    /// Waits for events or a later mark. A transactional watch gets a mark about once a second.
+    ///
+    /// # Errors
+    /// - [`Error::WatchLost`]: a raw watch is too far behind.
+    /// - [`TxnRefusal::TooOld`]: a transactional one is behind by more than the retention.
+    /// - [`Error::TimedOut`]: a region of the range has no leader. The watch can go on.
+    pub async fn next(&mut self) -> Result<WatchBatch, Error> {
+        let mark = self.mark();
+        loop {
+            let batch = self.poll(WAIT_MAX).await?;
+            if batch.mark > mark || !batch.events.is_empty() {
+                return Ok(batch);
+            }
+        }
+    }
+
+    /// Like [`Self::next`], but waits for `time` and a second at most. The batch may be empty.
+    pub async fn poll(&mut self, time: Duration) -> Result<WatchBatch, Error> {
+        match self.wait(time).await {
+            true => self.read().await,
+            false => Ok(WatchBatch::new(Vec::new(), self.mark(), self.position())),
+        }
+    }
+
+    /// Waits for a change, for `time` and a second at most. Returns whether a read is due.
+    pub async fn wait(&mut self, time: Duration) -> bool {
+        let is_behind = self.mark() < self.position.newest_ts;
+        if !self.position.is_busy {
+            let mut round = Round::new(&self.cluster, &self.position, &self.cluster.retry());
+            round.wait(time.min(if is_behind { MARK_WAIT } else { WAIT_MAX })).await;
+            self.position = round.finish().0;
+        }
+        self.position.is_busy || self.position.keys == Keys::Transactional
+    }
+
+    /// Reads the changes that are there, about 1 MiB at most. It fails like [`Self::next`].
+    pub async fn read(&mut self) -> Result<WatchBatch, Error> {
+        let mut retry = self.cluster.retry();
+        loop {
+            let mut round = Round::new(&self.cluster, &self.position, &retry);
+            round.read(|_| true).await?;
+            let failure = round.failure.take();
+            let events;
+            (self.position, events) = round.finish();
+            match failure.filter(|_| events.is_empty()) {
+                Some(failure) => retry.after(failure).await?,
+                None => return Ok(WatchBatch::new(events, self.mark(), self.position())),
+            }
+        }
+    }
+
+    /// All transactional changes up to this timestamp were delivered, or precede the watch.
+    pub fn mark(&self) -> Timestamp {
+        self.position.mark()
+    }
+
+    /// Another watch of the same range can go on from here.
+    pub fn position(&self) -> Vec<u8> {
+        self.position.encode()
+    }
+}

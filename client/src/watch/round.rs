@@ -1,0 +1,283 @@
+//! One round of a watch: a call for each core that leads some of its pieces.
+//!
+//! A round works on a copy of the position. So a round that is dropped has delivered nothing.
+
+use crate::cache::Entry;
+use crate::retry::{Failure, Pause, Retry};
+use crate::{ClientError, Cluster, Error, TxnOutcome};
+use futures_util::future::join_all;
+use futures_util::stream::FuturesUnordered;
+use futures_util::{StreamExt as _, stream};
+use pinion_capnp::interface::Method;
+use pinion_capnp::watch::{
+    Advanced, Event, PIECES_MAX, Piece, PieceResults, Pieces, Position, ReadPieces, Stop,
+    WaitForPieces, Watch,
+};
+use pinion_runtime::{now, random_u64};
+use pinion_types::{CoreId, LockInfo, Refusal, StoreId, TxnRefusal};
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// Bytes of events that one call asks for, and after which a round makes no further call.
+const CALL_BYTES_MAX: usize = 128 << 10;
+const ROUND_BYTES_MAX: usize = 1 << 20;
+/// Reads under way at most.
+const READS_MAX: usize = 16;
+/// How long an answer may take at first, besides the time that the store is told to wait.
+const PATIENCE: Duration = Duration::from_secs(1);
+/// Expired locks that a round resolves at most. Each resolves others of its region too.
+const LOCKS_MAX: usize = 16;
+
+/// A round under way.
+pub(super) struct Round<'a> {
+    cluster: &'a Cluster,
+    position: Position,
+    /// What stands for the piece of each index, as far as answers have come.
+    advanced: BTreeMap<usize, Vec<Piece>>,
+    events: Vec<Event>,
+    locks: Vec<LockInfo>,
+    patience: Duration,
+    /// Why some piece was not reached.
+    pub(super) failure: Option<Failure>,
+}
+
+/// The pieces of one call, by their indexes.
+struct Group {
+    store: StoreId,
+    members: Vec<(usize, Rc<Entry>)>,
+    pieces: Pieces,
+}
+
+impl<'a> Round<'a> {
+    pub(super) fn new(cluster: &'a Cluster, position: &Position, retry: &Retry) -> Self {
+        let mut position = position.clone();
+        position.is_busy = false;
+        Self {
+            cluster,
+            position,
+            advanced: BTreeMap::new(),
+            events: Vec::new(),
+            locks: Vec::new(),
+            patience: PATIENCE * (1 + retry.tries.min(8) / 2),
+            failure: None,
+        }
+    }
+
+    /// Reads the pieces that `is_meant` accepts.
+    pub(super) async fn read(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Result<(), Error> {
+        let groups = self.groups(is_meant).await;
+        let (cluster, keys, patience) = (self.cluster, self.position.keys, self.patience);
+        let bytes = Cell::new(0);
+        let reads = groups.into_iter().map(async |mut group| {
+            let call = ReadPieces(keys, std::mem::take(&mut group.pieces), CALL_BYTES_MAX);
+            match bytes.get() < ROUND_BYTES_MAX {
+                true => Some((group.ask(cluster, &call, patience).await, group)),
+                false => None,
+            }
+        });
+        let mut answers = stream::iter(reads).buffer_unordered(READS_MAX);
+        while let Some(answered) = answers.next().await {
+            let Some((answer, group)) = answered else { continue };
+            let events = answer.iter().flat_map(|results| &results.1);
+            bytes.update(|bytes| bytes + events.map(Event::byte_len).sum::<usize>());
+            self.take(&group, answer)?;
+        }
+        // Other pieces may have events for ever, and must not hide the error.
+        if let Some(Failure::Final(error)) = &self.failure {
+            return Err(error.clone());
+        }
+        self.position.is_busy |= !self.events.is_empty();
+        let cluster = cluster.with_timeout(patience);
+        let locks = self.locks.iter().take(LOCKS_MAX);
+        // A lock that stays is reported again.
+        let resolved = join_all(locks.map(|lock| cluster.resolve(lock))).await;
+        self.position.is_busy |=
+            resolved.iter().any(|it| it.as_ref().is_ok_and(|it| *it != TxnOutcome::Alive));
+        Ok(())
+    }
+
+    /// Waits until a piece has something to read, for `time` at most. A read meets any error again.
+    pub(super) async fn wait(&mut self, time: Duration) {
+        let groups = self.groups(|_| true).await;
+        let (cluster, keys, patience) = (self.cluster, self.position.keys, self.patience + time);
+        let waits = groups.into_iter().map(async |mut group| {
+            let call = WaitForPieces(keys, std::mem::take(&mut group.pieces), time);
+            (group.ask(cluster, &call, patience).await, group)
+        });
+        let mut answers: FuturesUnordered<_> = waits.collect();
+        while !self.position.is_busy
+            && let Some((answer, group)) = answers.next().await
+        {
+            let has_failed = self.take(&group, answer).is_err();
+            self.position.is_busy |= has_failed;
+        }
+    }
+
+    /// The position after the round, and the events up to there.
+    pub(super) fn finish(mut self) -> (Position, Vec<Event>) {
+        let mut pieces: Vec<Piece> = Vec::with_capacity(self.position.pieces.len());
+        for (index, piece) in std::mem::take(&mut self.position.pieces).into_iter().enumerate() {
+            for piece in self.advanced.remove(&index).unwrap_or_else(|| vec![piece]) {
+                match pieces.last_mut() {
+                    // Their regions were merged.
+                    Some(last) if is_level(last, &piece) => {
+                        (last.end, last.mark) = (piece.end, last.mark.min(piece.mark));
+                    }
+                    _ => pieces.push(piece),
+                }
+            }
+        }
+        self.position.pieces = pieces;
+        let commits = self.events.iter().map(|event| event.commit_ts);
+        self.position.newest_ts = commits.fold(self.position.newest_ts, Ord::max);
+        (self.position, self.events)
+    }
+
+    fn fail(&mut self, failure: Failure) {
+        self.position.is_busy = true;
+        if !matches!(self.failure, Some(Failure::Final(_))) {
+            self.failure = Some(failure);
+        }
+    }
+
+    /// Finds the regions of the pieces. One without a place in a log is divided at their borders.
+    async fn locate(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Vec<(usize, Rc<Entry>)> {
+        let (mut located, mut may_ask) = (Vec::new(), true);
+        let mut rest = std::mem::take(&mut self.position.pieces);
+        rest.reverse();
+        while let Some(mut piece) = rest.pop() {
+            let key = piece.routing_key();
+            let mut entry = self.cluster.known.cache.borrow().find(key);
+            if entry.is_none() && may_ask && is_meant(&piece) {
+                entry = self.cluster.locate(key).await.map_err(|why| self.fail(why)).ok();
+                may_ask = entry.is_some();
+            }
+            if let Some(entry) = entry.filter(|_| is_meant(&piece)) {
+                let end = &entry.region.end;
+                if piece.log.is_none() && !end.is_empty() && *end < piece.end {
+                    rest.push(Piece::new(end, &piece.end, piece.mark));
+                    piece.end.clone_from(end);
+                }
+                located.push((self.position.pieces.len(), entry));
+            }
+            self.position.pieces.push(piece);
+        }
+        located
+    }
+
+    /// Divides the pieces into calls. They begin at a random piece, so that none is always last.
+    async fn groups(&mut self, is_meant: impl Fn(&Piece) -> bool) -> Vec<Group> {
+        let mut located = self.locate(is_meant).await;
+        let random = u32::try_from(random_u64() >> 32).expect("32 bits are left");
+        let first = (random as usize).checked_rem(located.len()).unwrap_or(0);
+        located.rotate_left(first);
+        let mut groups: Vec<Group> = Vec::new();
+        let mut open: BTreeMap<(StoreId, CoreId), usize> = BTreeMap::new();
+        for (index, entry) in located {
+            let region = entry.region.id;
+            let Some(store) = entry.target(random) else {
+                self.cluster.known.cache.borrow_mut().remove(&entry);
+                self.fail(Failure::Again(Refusal::RegionNotFound(region).into(), Pause::Growing));
+                continue;
+            };
+            let core = self.cluster.known.stores.borrow().core_of(store, region);
+            let place = open.entry((store, core)).or_insert(groups.len());
+            if groups.get(*place).is_none_or(|group| group.members.len() == PIECES_MAX) {
+                *place = groups.len();
+                groups.push(Group { store, members: Vec::new(), pieces: Vec::new() });
+            }
+            groups[*place].pieces.push((region, self.position.pieces[index].clone()));
+            groups[*place].members.push((index, entry));
+        }
+        groups
+    }
+
+    /// Takes over the answer to a call. An error ends the watch.
+    fn take(
+        &mut self,
+        group: &Group,
+        answer: Result<PieceResults, ClientError>,
+    ) -> Result<(), Error> {
+        let (cluster, store) = (self.cluster, group.store);
+        let PieceResults(results, events) = match answer {
+            Ok(results) => results,
+            Err(error) => {
+                for (_, entry) in &group.members {
+                    self.fail(cluster.judge(entry, store, false, error.clone()));
+                }
+                return Ok(());
+            }
+        };
+        for ((index, entry), result) in group.members.iter().zip(results) {
+            match result {
+                Ok(Advanced { pieces, has_more, core, expired_lock, .. }) => {
+                    if !covers(&pieces, &self.position.pieces[*index]) {
+                        return Err(Error::Failed(malformed()));
+                    }
+                    entry.set_leader(store);
+                    cluster.known.stores.borrow_mut().note_core(store, entry.region.id, core);
+                    self.advanced.insert(*index, pieces);
+                    self.locks.extend(expired_lock);
+                    self.position.is_busy |= has_more;
+                }
+                Err(Stop::Refused(TxnRefusal::Store(refusal))) => {
+                    self.fail(cluster.judge(entry, store, false, refusal.into()));
+                }
+                Err(Stop::Refused(refusal)) => self.fail(Failure::Final(Error::Txn(refusal))),
+                Err(Stop::Lost) => self.fail(Failure::Final(Error::WatchLost)),
+            }
+        }
+        self.events.extend(events);
+        Ok(())
+    }
+}
+
+impl Group {
+    async fn ask<C: Method<Watch, Answer = PieceResults>>(
+        &self,
+        cluster: &Cluster,
+        call: &C,
+        patience: Duration,
+    ) -> Result<PieceResults, ClientError> {
+        let mut reached = None;
+        let asked = async {
+            let (address, connection) =
+                cluster.connection(self.store, self.members[0].1.region.id).await?;
+            reached = Some(address);
+            connection.ask_watch(call).await
+        };
+        let answer = cluster.known.watch.until(now() + patience, asked).await;
+        match (&answer, reached) {
+            (None, Some(address)) => cluster.pool.forget(self.store, address),
+            (Some(_), Some(_)) => {}
+            // The store may have come back at another address.
+            (_, None) => {
+                let cluster = cluster.clone();
+                drop(pinion_runtime::spawn(async move { cluster.learn_stores().await }));
+            }
+        }
+        match answer.unwrap_or(Err(ClientError::TimedOut(patience)))? {
+            results if results.0.len() == self.members.len() => Ok(results),
+            _ => Err(malformed()),
+        }
+    }
+}
+
+/// Whether two neighbours have read the same log equally far.
+fn is_level(left: &Piece, right: &Piece) -> bool {
+    let follow_log = [left, right].iter().all(|it| it.log.is_some() && it.catch_up.is_none());
+    follow_log && left.log == right.log
+}
+
+/// Whether some pieces have exactly the keys of another one.
+fn covers(pieces: &[Piece], piece: &Piece) -> bool {
+    let end =
+        pieces.iter().try_fold(&piece.start, |start, it| (it.start == *start).then_some(&it.end));
+    end == Some(&piece.end)
+}
+
+fn malformed() -> ClientError {
+    ClientError::Protocol("the answer to a watch is not about its pieces".to_owned())
+}

@@ -1,0 +1,169 @@
+//! What a peer keeps for watches, which read its log.
+//!
+//! The log does not say which of its entries have changed nothing, nor where the log of a merged
+//! region goes on. Every peer remembers the latest of both. While its region is watched, it also
+//! keeps the latest entries from compaction.
+
+mod waiters;
+
+pub(crate) use waiters::{Registered, Waiter, Woken};
+
+use super::Peer;
+use pinion_capnp::watch::LogPlace;
+use pinion_engine::batch::BatchView;
+use pinion_runtime::{Instant, now};
+use pinion_types::{LogIndex, RegionId, Term};
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::time::Duration;
+use waiters::Waiters;
+
+/// Entries without effect that a peer remembers, while its region is watched and otherwise.
+const VOID_WATCHED_MAX: usize = 4096;
+const VOID_MAX: usize = 256;
+/// Merges that it remembers.
+const MERGES_MAX: usize = 16;
+/// A watched region keeps the entries of at least this time.
+const KEPT_FOR: Duration = Duration::from_secs(2);
+/// A region counts as watched for so long after a reader's call.
+const WATCHED_FOR: Duration = Duration::from_secs(5);
+
+/// A peer's state for watches.
+pub(crate) struct Feed {
+    waiters: Waiters,
+    /// The entries after `known_after` that have changed nothing, in their order.
+    void: RefCell<VecDeque<LogIndex>>,
+    known_after: Cell<LogIndex>,
+    merges: RefCell<VecDeque<Merged>>,
+    watched: Cell<Option<Watched>>,
+}
+
+/// A region that was merged into this one.
+struct Merged {
+    source: RegionId,
+    /// The version in which the source was frozen, and so took no writes.
+    version: u64,
+    entry: (LogIndex, Term),
+}
+
+#[derive(Clone, Copy)]
+struct Watched {
+    last_call: Instant,
+    /// The entries after this one stay.
+    kept_after: LogIndex,
+    /// The applied index at a later time. It is the next `kept_after`.
+    sample: (Instant, LogIndex),
+}
+
+impl Feed {
+    /// The state of a peer that has applied its log up to an index.
+    pub(super) fn new(applied: LogIndex) -> Self {
+        Self {
+            waiters: Waiters::default(),
+            void: RefCell::default(),
+            known_after: Cell::new(applied),
+            merges: RefCell::default(),
+            watched: Cell::new(None),
+        }
+    }
+
+    /// Whether an applied entry has had its effect. `None` if the peer does not know any more.
+    pub(crate) fn had_effect(&self, index: LogIndex) -> Option<bool> {
+        (index > self.known_after.get()).then(|| self.void.borrow().binary_search(&index).is_err())
+    }
+
+    /// Notes that an entry has changed nothing.
+    pub(super) fn note_void(&self, index: LogIndex) {
+        let count_max = if self.watched().is_some() { VOID_WATCHED_MAX } else { VOID_MAX };
+        let mut void = self.void.borrow_mut();
+        while void.len() >= count_max {
+            self.known_after.set(void.pop_front().expect("it is not empty"));
+        }
+        void.push_back(index);
+    }
+
+    /// Notes that an entry has merged a region, frozen in a version, into this one.
+    pub(crate) fn note_merge(&self, source: RegionId, version: u64, entry: (LogIndex, Term)) {
+        let mut merges = self.merges.borrow_mut();
+        if merges.len() == MERGES_MAX {
+            merges.pop_front();
+        }
+        merges.push_back(Merged { source, version, entry });
+    }
+
+    /// The entry after which this log continues that of another region, if that was read to its end.
+    pub(crate) fn continuation_of(&self, place: &LogPlace) -> Option<(LogIndex, Term)> {
+        let is_it = |it: &&Merged| (it.source, it.version) == (place.region, place.version);
+        self.merges.borrow().iter().find(is_it).map(|merged| merged.entry)
+    }
+
+    /// The index through which readers allow a compaction of the log.
+    pub(super) fn compactable_through(&self) -> LogIndex {
+        self.watched().map_or(LogIndex(u64::MAX), |watched| watched.kept_after)
+    }
+
+    fn watched(&self) -> Option<Watched> {
+        self.watched.get().filter(|watched| watched.last_call.elapsed() < WATCHED_FOR)
+    }
+}
+
+impl Peer {
+    /// Notes the call of a reader that has read the log up to an index.
+    pub(crate) fn note_reader(&self, index: LogIndex) {
+        let (last_call, applied) = (now(), self.applied().0);
+        let sample = (last_call, applied);
+        self.feed.watched.set(Some(match self.feed.watched() {
+            None => Watched { last_call, kept_after: index.min(applied), sample },
+            Some(Watched { sample: (at, index), .. }) if last_call.since(at) >= KEPT_FOR => {
+                Watched { last_call, kept_after: index, sample }
+            }
+            Some(watched) => Watched { last_call, ..watched },
+        }));
+    }
+
+    /// The place of a reader that has read all applied entries.
+    pub(crate) fn log_end(&self) -> LogPlace {
+        let region = self.region();
+        let mut place = LogPlace::after(self.applied(), self.id, &region.start);
+        place.version = region.epoch.version;
+        place
+    }
+
+    /// Wakes the readers that wait for the keys of writes which are being applied.
+    pub(super) fn tell_readers(&self, batch: BatchView<'_>) {
+        self.feed.waiters.wake_for(batch, self.applied());
+    }
+
+    /// Wakes the readers whose ranges go beyond the end that a split is giving the region.
+    pub(super) fn tell_readers_of_end(&self, end: &[u8]) {
+        let is_cut = |waiter: &Waiter| !end.is_empty() && waiter.end() > end;
+        self.feed.waiters.wake_those(is_cut, Woken::After(self.applied()));
+    }
+
+    /// Wakes all readers, because the peer applies nothing more.
+    pub(super) fn dismiss_readers(&self) {
+        self.feed.waiters.wake_those(|_| true, Woken::ByEnd);
+    }
+
+    /// Forgets the log, which a snapshot at an index is replacing.
+    pub(super) fn restart_feed(&self, index: LogIndex) {
+        self.feed.waiters.wake_those(|_| true, Woken::After(self.applied()));
+        self.feed.void.take();
+        self.feed.known_after.set(index);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_that_is_forgotten_is_not_taken_for_one_with_effect() {
+        let feed = Feed::new(LogIndex(10));
+        let effects = |indexes: [u64; 4]| indexes.map(|index| feed.had_effect(LogIndex(index)));
+        feed.note_void(LogIndex(12));
+        assert_eq!(effects([10, 11, 12, 13]), [None, Some(true), Some(false), Some(true)]);
+        (20..).take(VOID_MAX).for_each(|index| feed.note_void(LogIndex(index)));
+        assert_eq!(effects([11, 12, 13, 20]), [None, None, Some(true), Some(false)]);
+    }
+}

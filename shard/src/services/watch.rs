@@ -1,0 +1,120 @@
+//! Calls of watches. A store keeps nothing for a reader between its calls.
+//!
+//! - `log`: follows a piece through the logs of regions;
+//! - `read` and `wait`: the two calls, on the core of their regions;
+//! - `events`: the bounds of an answer.
+
+mod events;
+mod log;
+mod read;
+mod wait;
+
+pub(super) use events::{Events, version_event};
+
+use crate::core::Shard;
+use crate::core::mailbox::NoAnswer;
+use crate::replica::Peer;
+use futures_util::future::{Either, select};
+use pinion_capnp::interface::AnswerOf;
+use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::watch::{
+    Advanced, Next, Piece, PieceResults, Pieces, ReadPieces, Stop, WaitForPieces, WatchService,
+};
+use pinion_runtime::mailbox::oneshot;
+use pinion_types::{CoreId, Refusal, RegionId};
+use std::pin::pin;
+use std::rc::Rc;
+
+/// The interface `Watch` of a core.
+pub(super) struct Watches(pub(super) Shard);
+
+/// What became of a piece.
+type Outcome = Result<Advanced, Stop>;
+
+impl WatchService for Watches {
+    async fn next(&self, next: Next, room: &AnswerRoom) -> AnswerOf<Next> {
+        let forwarder = self.0.0.forwarding.forwarder();
+        let forwarder =
+            forwarder.ok_or_else(|| Refusal::invalid("this store forwards no calls"))?;
+        forwarder.watch(self.0.clone(), next, room.clone()).await
+    }
+
+    async fn read(&self, call: ReadPieces, room: &AnswerRoom) -> AnswerOf<ReadPieces> {
+        let _room = room.take(call.2).await;
+        let _admitted = self.0.admit(call.2)?;
+        let core = self.core_of(&call.1);
+        self.on_core(core, async move |shard: Shard| read::read(&shard, call).await).await
+    }
+
+    async fn wait(&self, call: WaitForPieces) -> AnswerOf<WaitForPieces> {
+        // It takes no admission: calls that wait must not keep writes out.
+        drop(self.0.admit(0)?);
+        let core = self.core_of(&call.1);
+        self.on_core(core, async move |shard: Shard| wait::wait(&shard, call).await).await
+    }
+}
+
+impl Watches {
+    /// The core that does a call.
+    fn core_of(&self, pieces: &Pieces) -> CoreId {
+        let router = self.0.router();
+        let route = pieces.iter().find_map(|(region, _)| router.get(*region));
+        route.map_or(self.0.0.core, |route| route.core)
+    }
+
+    /// Runs a call on a core, for as long as its caller waits.
+    async fn on_core(
+        &self,
+        core: CoreId,
+        call: impl AsyncFnOnce(Shard) -> PieceResults + Send + 'static,
+    ) -> Result<PieceResults, Refusal> {
+        if core == self.0.0.core {
+            return Ok(call(self.0.clone()).await);
+        }
+        let (_is_wanted, unwanted) = oneshot::channel::<()>();
+        let answer = self.0.call(core, async move |shard| {
+            let _under_way = shard.0.calls_of_others.enter();
+            match select(pin!(call(shard.clone())), unwanted).await {
+                Either::Left((results, _)) => results,
+                Either::Right(_) => PieceResults::default(),
+            }
+        });
+        answer.await.map_err(NoAnswer::for_read)
+    }
+}
+
+/// The leader that a piece is meant for. The error is the piece's outcome if it is not on this core.
+fn leader_of(shard: &Shard, region: RegionId, piece: &Piece) -> Result<Rc<Peer>, Box<Outcome>> {
+    let refused = |refusal: Refusal| Box::new(Err(refusal.into()));
+    let Some(peer) = shard.peer(region).filter(|peer| !peer.is_gone()) else {
+        let core = shard.router().get(region).map(|route| route.core);
+        let core = core.filter(|core| *core != shard.0.core);
+        let core = core.ok_or_else(|| refused(Refusal::RegionNotFound(region)))?;
+        let mut unchanged = Advanced::new(vec![piece.clone()], true);
+        unchanged.core = core;
+        return Err(Box::new(Ok(unchanged)));
+    };
+    shard.check_failure().map_err(refused)?;
+    if !peer.is_leader() || peer.is_doubted() {
+        return Err(refused(peer.not_leader()));
+    }
+    if !peer.region().contains(piece.routing_key()) {
+        return Err(refused(peer.epoch_not_match()));
+    }
+    let own_place = piece.log.as_ref().filter(|place| place.region == region);
+    peer.note_reader(own_place.map_or(peer.applied().0, |place| place.entry.0));
+    Ok(peer)
+}
+
+/// The outcome of a piece of this core.
+fn advanced(shard: &Shard, pieces: Vec<Piece>, has_more: bool) -> Advanced {
+    let mut advanced = Advanced::new(pieces, has_more);
+    advanced.core = shard.0.core;
+    advanced
+}
+
+/// Whether all keys of a piece are in a peer's region.
+fn is_within(piece: &Piece, peer: &Peer) -> bool {
+    let region = peer.region();
+    region.start <= piece.start && (region.end.is_empty() || piece.end <= region.end)
+}

@@ -1,0 +1,271 @@
+//! Follows a piece through the applied entries of a region's log.
+//!
+//! A split hands parts of the piece to the new regions, whose logs begin there. After a merge, the
+//! piece goes on in the log of the region that has taken it over.
+
+use super::events::{Events, version_event};
+use super::is_within;
+use crate::core::Shard;
+use crate::core::propose::RETRY_AFTER;
+use crate::error::ShardError;
+use crate::records::command::{self, Body, Command, Header, NewRegion};
+use crate::records::merge::MergeEntry;
+use crate::records::value;
+use crate::replica::Peer;
+use crate::replica::storage::raft_entry;
+use bytes::Bytes;
+use pinion_capnp::watch::{Event, EventKind, Keys, LogPlace, Piece, Stop};
+use pinion_engine::batch::{Operation, WriteBatch};
+use pinion_raft::Entry;
+use pinion_txn::record::Version;
+use pinion_txn::{DamagedRecord, Key};
+use pinion_types::key::Zone;
+use pinion_types::region::INITIAL_POSITION;
+use pinion_types::{ColumnFamily, LogIndex, Refusal};
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::rc::Rc;
+
+/// Bytes of entries that are taken from the log at a time.
+const CHUNK_BYTES_MAX: usize = 256 << 10;
+
+/// Where following a log has ended.
+pub(super) enum End {
+    /// All applied entries are read, and the piece lies within the region.
+    CaughtUp,
+    /// The answer is full, or the call has done enough.
+    Paused,
+    /// A split has cut the piece. These parts are in new regions.
+    Split(Vec<Piece>),
+}
+
+/// Reads one peer's log for one kind of keys.
+pub(super) struct LogReader<'a> {
+    pub(super) shard: &'a Shard,
+    pub(super) peer: &'a Rc<Peer>,
+    pub(super) keys: Keys,
+}
+
+/// The family in which a change of the keys shows.
+pub(super) fn family_of(keys: Keys) -> ColumnFamily {
+    match keys {
+        Keys::Raw(family) => family,
+        Keys::Transactional => ColumnFamily::Write,
+    }
+}
+
+fn place_of(piece: &mut Piece) -> &mut LogPlace {
+    piece.log.as_mut().expect("only a piece with a place is followed")
+}
+
+impl LogReader<'_> {
+    /// Brings the piece's place to this peer's log, and waits until that is applied so far.
+    pub(super) async fn enter(&self, piece: &mut Piece) -> Result<(), Stop> {
+        let (peer, place) = (self.peer, place_of(piece));
+        if place.region != peer.id() {
+            let entry = peer.feed.continuation_of(place).ok_or(Stop::Lost)?;
+            *place = LogPlace::after(entry, peer.id(), &peer.region().start);
+        }
+        if place.entry.0 <= peer.applied().0 {
+            return Ok(());
+        }
+        if !peer.leads() {
+            return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into());
+        }
+        self.shard.wait_until_readable(peer).await?;
+        // The cluster has gone back to an earlier state.
+        if place.entry.0 > peer.applied().0 { Err(Stop::Lost) } else { Ok(()) }
+    }
+
+    /// Delivers the changes after the piece's place, and moves that. After an error too, the place
+    /// is that of the last event.
+    pub(super) async fn follow(&self, piece: &mut Piece, events: &mut Events) -> Result<End, Stop> {
+        loop {
+            let (index, term) = place_of(piece).entry;
+            if (index, term) == self.peer.applied() {
+                piece.log = Some(self.peer.log_end());
+                return if is_within(piece, self.peer) {
+                    Ok(End::CaughtUp)
+                } else {
+                    Err(Stop::Lost)
+                };
+            }
+            if !events.may_work() {
+                return Ok(End::Paused);
+            }
+            if self.shard.engine().log().term(self.peer.id(), index) != Some(term) {
+                return Err(self.gap());
+            }
+            for entry in self.entries_after(index).await? {
+                events.count_work(entry.data.len());
+                let read = self.read_entry(piece, &entry, events);
+                let end = match read.map_err(|error| error.refusal())? {
+                    Continue(()) => None,
+                    Break(Ok(End::Split(parts))) => Some(End::Split(parts)),
+                    Break(end) => return end,
+                };
+                let place = place_of(piece);
+                (place.entry, place.operations) = ((entry.index, entry.term), 0);
+                if let Some(end) = end {
+                    return Ok(end);
+                }
+            }
+            if pinion_runtime::should_yield() {
+                pinion_runtime::yield_now().await;
+            }
+        }
+    }
+
+    /// Why the log has no entries after a place.
+    fn gap(&self) -> Stop {
+        match self.peer.is_leaving() || self.peer.is_gone() {
+            true => Refusal::RegionNotFound(self.peer.id()).into(),
+            false => Stop::Lost,
+        }
+    }
+
+    /// Some applied entries, at least one.
+    async fn entries_after(&self, index: LogIndex) -> Result<Vec<Entry>, Stop> {
+        let (log, region) = (self.shard.engine().log(), self.peer.id());
+        let (low, high) = (index.next(), self.peer.applied().0.next());
+        let entries = match log.entries_cached(region, low, high, CHUNK_BYTES_MAX) {
+            Some(entries) => Ok(entries),
+            None => Box::pin(log.entries(region, low, high, CHUNK_BYTES_MAX)).await,
+        };
+        let entries = match entries {
+            Ok(entries) if !entries.is_empty() => entries,
+            Err(error) if log.term(region, index).is_some() && !self.peer.is_silent() => {
+                return Err(ShardError::from(error).refusal().into());
+            }
+            _ => return Err(self.gap()),
+        };
+        let entries = entries.into_iter().map(|entry| raft_entry(region, entry));
+        entries.collect::<Result<_, _>>().map_err(|error| error.refusal().into())
+    }
+
+    fn read_entry(
+        &self,
+        piece: &mut Piece,
+        entry: &Entry,
+        events: &mut Events,
+    ) -> Result<ControlFlow<Result<End, Stop>>, ShardError> {
+        let had_effect = self.peer.feed.had_effect(entry.index);
+        if entry.kind.is_conf_change() || entry.data.is_empty() || had_effect == Some(false) {
+            return Ok(Continue(()));
+        }
+        if let Some((header, batches)) = command::decode_writes(&entry.data) {
+            let batches: Vec<_> = batches.map(WriteBatch::decode).collect::<Result<_, _>>()?;
+            let is_certain = had_effect.is_some() || self.is_of_present_range(header);
+            return self.read_operations(piece, batches.iter().flatten(), is_certain, events);
+        }
+        let (region, index) = (self.peer.id(), entry.index);
+        let malformed = |source| ShardError::MalformedEntry { region, index, source };
+        if MergeEntry::decode(&entry.data).map_err(malformed)?.is_some() {
+            return Ok(Continue(()));
+        }
+        match command::decode(&entry.data).map_err(malformed)?.1 {
+            Body::Commands(commands) => {
+                let swaps = commands.iter().filter_map(swap_as_operation);
+                self.read_operations(piece, swaps, had_effect.is_some(), events)
+            }
+            Body::Split(new) if new.first().is_some_and(|first| first.start < piece.end) => {
+                Ok(Break(had_effect.map(|_| End::Split(divide(piece, &new))).ok_or(Stop::Lost)))
+            }
+            Body::Split(_) | Body::Compact(..) => Ok(Continue(())),
+        }
+    }
+
+    /// Writes are refused only if the version has changed since they were proposed.
+    fn is_of_present_range(&self, header: Header) -> bool {
+        header.epoch.version == self.peer.region().epoch.version
+    }
+
+    /// Reads the operations of an entry. `is_certain` says that the entry has had its effect.
+    fn read_operations<'a>(
+        &self,
+        piece: &mut Piece,
+        operations: impl Iterator<Item = Operation<'a>>,
+        is_certain: bool,
+        events: &mut Events,
+    ) -> Result<ControlFlow<Result<End, Stop>>, ShardError> {
+        let first = place_of(piece).operations;
+        for (number, operation) in (0..).zip(operations).skip_while(|(at, _)| *at < first) {
+            let Some(event) = self.event_of(piece, operation)? else { continue };
+            if !is_certain {
+                return Ok(Break(Err(Stop::Lost)));
+            }
+            if !events.has_room() {
+                return Ok(Break(Ok(End::Paused)));
+            }
+            events.push(event);
+            place_of(piece).operations = number + 1;
+        }
+        Ok(Continue(()))
+    }
+
+    fn event_of(
+        &self,
+        piece: &Piece,
+        operation: Operation<'_>,
+    ) -> Result<Option<Event>, ShardError> {
+        let watched = family_of(self.keys);
+        let has =
+            |family, key: &[u8]| family == watched && *piece.start <= *key && *key < *piece.end;
+        let caller_key = |stored: &[u8]| Zone::Raw.caller_key(stored).unwrap_or_default().to_vec();
+        Ok(match (self.keys, operation) {
+            (Keys::Transactional, Operation::Put { family, key, value }) if has(family, key) => {
+                let damaged = |error| DamagedRecord { key: key.to_vec(), error };
+                let version = Version::newest(value).map_err(damaged)?;
+                let key = Key::parse(key).filter(|_| version.commit_ts > piece.mark);
+                key.map(|(key, _)| version_event(&key, &version))
+            }
+            (Keys::Raw(_), Operation::Put { family, key, value }) if has(family, key) => {
+                let opened = value::open(value).ok_or(ShardError::MalformedValue)?;
+                let value = Bytes::copy_from_slice(&value[opened.value_offset..]);
+                let mut event = Event::new(caller_key(key), EventKind::Put(value));
+                event.expiry_ms = opened.expiry_ms;
+                Some(event)
+            }
+            (Keys::Raw(_), Operation::Delete { family, key }) if has(family, key) => {
+                Some(Event::new(caller_key(key), EventKind::Delete))
+            }
+            (Keys::Raw(_), Operation::DeleteRange { family, start, end }) if family == watched => {
+                let start = start.max(&piece.start);
+                let end = if end.is_empty() { &piece.end } else { end.min(&piece.end) };
+                let kind = EventKind::DeleteRange(caller_key(end));
+                (start < end).then(|| Event::new(caller_key(start), kind))
+            }
+            _ => None,
+        })
+    }
+}
+
+/// What a compare-and-swap does if its condition holds.
+fn swap_as_operation(command: &Command) -> Option<Operation<'_>> {
+    let Command::CompareAndSwap(swap) = command else { return None };
+    let (family, key) = (swap.family, &swap.key[..]);
+    Some(match &swap.new {
+        Some(value) => Operation::Put { family, key, value },
+        None => Operation::Delete { family, key },
+    })
+}
+
+/// Takes the parts of a piece that a split gives to new regions. The piece may be empty then.
+fn divide(piece: &mut Piece, new: &[NewRegion]) -> Vec<Piece> {
+    let mut parts = Vec::new();
+    for region in new.iter().rev() {
+        let start = region.start.as_slice().max(&piece.start).to_vec();
+        if start < piece.end {
+            let mut part = Piece::new(&start, &piece.end, piece.mark);
+            part.log = Some(LogPlace::after(INITIAL_POSITION, region.id, &region.start));
+            parts.push(part);
+            piece.end = start;
+        }
+    }
+    parts.reverse();
+    parts
+}
+
+/// The pieces that stand for one after a split.
+pub(super) fn after_split(piece: Piece, parts: Vec<Piece>) -> Vec<Piece> {
+    (piece.start < piece.end).then_some(piece).into_iter().chain(parts).collect()
+}

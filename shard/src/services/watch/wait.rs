@@ -1,0 +1,71 @@
+//! The call `wait`. It moves the places of pieces past the entries that do not concern them, so
+//! that a reader of rare keys never has to read those.
+
+use super::events::Events;
+use super::log::{End, LogReader, after_split, family_of};
+use super::{Outcome, advanced, leader_of};
+use crate::core::Shard;
+use crate::replica::feed::{Registered, Waiter, Woken};
+use pinion_capnp::watch::{Keys, LogPlace, Piece, PieceResults, WaitForPieces};
+use pinion_runtime::now;
+use pinion_runtime::time::timeout;
+use pinion_types::RegionId;
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
+
+/// A piece that waits, or else its outcome.
+type Parked = Result<(Piece, Registered), Box<Outcome>>;
+
+pub(super) async fn wait(
+    shard: &Shard,
+    WaitForPieces(keys, pieces, time): WaitForPieces,
+) -> PieceResults {
+    let (deadline, mut no_events) = (now() + time, Events::new(0));
+    let mut all = Vec::with_capacity(pieces.len());
+    for (region, piece) in pieces {
+        all.push(park(shard, keys, (region, piece), &mut no_events).await);
+    }
+    let any_ended = poll_fn(|context| {
+        let waits = |it: &Parked| it.as_ref().is_ok_and(|it| it.1.woken(context.waker()).is_none());
+        if all.iter().all(waits) { Poll::Pending } else { Poll::Ready(()) }
+    });
+    timeout(deadline.since(now()), any_ended).await;
+    PieceResults(all.into_iter().map(|parked| outcome(shard, parked)).collect(), Vec::new())
+}
+
+async fn park(
+    shard: &Shard,
+    keys: Keys,
+    (region, mut piece): (RegionId, Piece),
+    no_events: &mut Events,
+) -> Parked {
+    let peer = leader_of(shard, region, &piece)?;
+    let is_applied = |place: &LogPlace| place.region == region && place.entry.0 <= peer.applied().0;
+    let mut end = None;
+    if piece.log.as_ref().is_some_and(is_applied) && piece.catch_up.is_none() {
+        // A read meets the same error, and knows what to do about it.
+        end = LogReader { shard, peer: &peer, keys }.follow(&mut piece, no_events).await.ok();
+    }
+    let pieces = match end {
+        Some(End::CaughtUp) if !peer.is_gone() => {
+            let registered = Waiter::new(family_of(keys), &piece.start, &piece.end).register(&peer);
+            return Ok((piece, registered));
+        }
+        Some(End::Split(parts)) => after_split(piece, parts),
+        _ => vec![piece],
+    };
+    Err(Box::new(Ok(advanced(shard, pieces, true))))
+}
+
+fn outcome(shard: &Shard, parked: Parked) -> Outcome {
+    let (mut piece, registered) = match parked {
+        Ok(parked) => parked,
+        Err(outcome) => return *outcome,
+    };
+    let woken = registered.woken(Waker::noop());
+    match (woken, &mut piece.log) {
+        (Some(Woken::After(entry)), Some(place)) => place.entry = entry,
+        (_, place) => *place = Some(registered.peer().log_end()),
+    }
+    Ok(advanced(shard, vec![piece], woken.is_some()))
+}

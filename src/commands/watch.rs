@@ -1,0 +1,105 @@
+//! `pinion watch`: prints the changes of keys.
+
+mod lines;
+mod position_file;
+
+use super::connection::block_on;
+use super::printer::{Printer, print};
+use super::text::Notation;
+use crate::cli::exit;
+use crate::cli::watch::WatchArguments;
+use crate::failure::{Failure, warn};
+use anyhow::ensure;
+use pinion_client::{
+    Commits, Error, Refusal, Timestamp, TxnRefusal, WatchFrom, WatchRange, Watcher,
+};
+use position_file::{PositionFile, Saved};
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// Runs the mode.
+pub(crate) fn run(arguments: &WatchArguments) -> anyhow::Result<ExitCode> {
+    let usage = |error: anyhow::Error| Failure::new(exit::USAGE, format!("{error:#}"));
+    let range = range_of(arguments).map_err(usage)?;
+    let file = arguments.position_file.as_deref().map(|path| PositionFile::new(path, &range));
+    let saved = file.as_ref().map(PositionFile::read).transpose().map_err(usage)?.flatten();
+    let arguments = arguments.clone();
+    block_on(async move { watch(&arguments, &range, file, saved).await.map_err(explain) })
+}
+
+fn range_of(arguments: &WatchArguments) -> anyhow::Result<WatchRange> {
+    let notation = Notation::new(arguments.hex);
+    let (start, end) =
+        match arguments.key.as_deref().map(|key| notation.argument(key)).transpose()? {
+            Some(key) => {
+                ensure!(!key.is_empty(), "the key is empty");
+                (key.clone(), [key, vec![0]].concat())
+            }
+            None => notation.range(&arguments.range)?,
+        };
+    let range = match arguments.txn {
+        true => WatchRange::txn(&start, &end),
+        false => WatchRange::raw(&start, &end).family(arguments.family),
+    };
+    range.stored()?;
+    Ok(range)
+}
+
+async fn watch(
+    arguments: &WatchArguments,
+    range: &WatchRange,
+    mut file: Option<PositionFile>,
+    saved: Option<Saved>,
+) -> anyhow::Result<ExitCode> {
+    let cluster = arguments.connection.open().await?;
+    let from = match (saved, arguments.after) {
+        (Some(saved), _) => saved.resume_in(cluster.id())?,
+        (None, Some(after)) => WatchFrom::After(Timestamp(after)),
+        (None, None) => WatchFrom::Now,
+    };
+    let mut watcher = cluster.watch(range, from).await?;
+    let mut save =
+        |watcher: &Watcher| file.as_mut().map_or(Ok(()), |it| it.save(cluster.id(), watcher));
+    save(&watcher)?;
+    warn("watching");
+    let printer =
+        Printer { notation: Notation::new(arguments.hex), output: arguments.connection.output };
+    let (mut commits, mut printed) = (Commits::default(), 0);
+    while arguments.limit.is_none_or(|limit| printed < limit) {
+        let before = watcher.mark();
+        let batch = match watcher.poll(Duration::MAX).await {
+            Err(error @ Error::TimedOut { .. }) => {
+                warn(format_args!("still watching, but a region is not reached: {error}"));
+                continue;
+            }
+            batch => batch?,
+        };
+        let events = match arguments.txn {
+            true => commits.push(batch).into_iter().flat_map(|commit| commit.events).collect(),
+            false => batch.events,
+        };
+        let mut text: String = events.iter().map(|event| lines::event(&printer, event)).collect();
+        if arguments.marks && watcher.mark() > before {
+            text += &lines::mark(&printer, watcher.mark());
+        }
+        print(text.as_bytes())?;
+        printed += events.len();
+        save(&watcher)?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// Gives an error of a watch its exit status.
+fn explain(error: anyhow::Error) -> anyhow::Error {
+    let (status, advice) = match error.downcast_ref::<Error>() {
+        Some(Error::WatchLost) => (exit::AGAIN, ""),
+        Some(Error::Txn(TxnRefusal::TooOld(_))) => {
+            (exit::AGAIN, "; begin a new watch, and scan the range again")
+        }
+        Some(
+            Error::Txn(TxnRefusal::FromFuture(_)) | Error::Refused(Refusal::InvalidArgument(_)),
+        ) => (exit::USAGE, ""),
+        _ => return error,
+    };
+    Failure::new(status, format!("{error:#}{advice}")).into()
+}

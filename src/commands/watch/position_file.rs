@@ -1,0 +1,102 @@
+//! The file in which `pinion watch` keeps its position.
+//!
+//! A transactional watch keeps its mark. Its position would be past the changes that are not
+//! printed yet, because their transactions are not complete.
+
+use crate::cli::exit;
+use crate::failure::Failure;
+use anyhow::{Context as _, ensure};
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use pinion_capnp::watch::Keys;
+use pinion_client::{Timestamp, WatchFrom, WatchRange, Watcher};
+use serde::{Deserialize, Serialize};
+use std::io::{ErrorKind, Write as _};
+use std::path::{Path, PathBuf};
+
+/// The content of the file, which is JSON.
+#[derive(Deserialize, PartialEq, Serialize)]
+pub(super) struct Saved {
+    cluster: u64,
+    /// The kind of keys, and the bounds of the range in base64.
+    keys: [String; 3],
+    #[serde(flatten)]
+    place: Place,
+}
+
+#[derive(Deserialize, PartialEq, Serialize)]
+#[serde(rename_all = "snake_case")]
+enum Place {
+    Mark(u64),
+    /// In base64.
+    Position(String),
+}
+
+/// The file of one watch.
+pub(super) struct PositionFile {
+    path: PathBuf,
+    keys: [String; 3],
+    is_txn: bool,
+    last: Option<Saved>,
+}
+
+impl PositionFile {
+    pub(super) fn new(path: &Path, range: &WatchRange) -> Self {
+        let kind = match range.keys {
+            Keys::Raw(family) => format!("raw {}", family.name()),
+            Keys::Transactional => "txn".to_owned(),
+        };
+        let keys = [kind, STANDARD.encode(&range.start), STANDARD.encode(&range.end)];
+        Self { path: path.to_owned(), keys, is_txn: range.keys == Keys::Transactional, last: None }
+    }
+
+    /// `None` if there is no file yet.
+    pub(super) fn read(&self) -> anyhow::Result<Option<Saved>> {
+        let name = self.path.display();
+        let bytes = match std::fs::read(&self.path) {
+            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            bytes => bytes.with_context(|| format!("cannot read {name}"))?,
+        };
+        let saved: Saved = serde_json::from_slice(&bytes)
+            .with_context(|| format!("{name} is no position file of `pinion watch`"))?;
+        ensure!(saved.keys == self.keys, "{name} has the position of a watch of other keys");
+        Ok(Some(saved))
+    }
+
+    /// Replaces the file as a whole, if the watch has got further.
+    pub(super) fn save(&mut self, cluster: u64, watcher: &Watcher) -> anyhow::Result<()> {
+        let place = match self.is_txn {
+            true => Place::Mark(watcher.mark().0),
+            false => Place::Position(STANDARD.encode(watcher.position())),
+        };
+        let saved = Saved { cluster, keys: self.keys.clone(), place };
+        if self.last.as_ref() != Some(&saved) {
+            self.write(&saved).with_context(|| format!("cannot write {}", self.path.display()))?;
+            self.last = Some(saved);
+        }
+        Ok(())
+    }
+
+    fn write(&self, saved: &Saved) -> anyhow::Result<()> {
+        let folder = self.path.parent().filter(|folder| !folder.as_os_str().is_empty());
+        let mut file = tempfile::NamedTempFile::new_in(folder.unwrap_or(Path::new(".")))?;
+        file.write_all(format!("{}\n", serde_json::to_string(saved)?).as_bytes())?;
+        file.as_file().sync_data()?;
+        file.persist(&self.path)?;
+        Ok(())
+    }
+}
+
+impl Saved {
+    /// Where the watch goes on in a cluster.
+    pub(super) fn resume_in(self, cluster: u64) -> Result<WatchFrom, Failure> {
+        let wrong = |why: &str| Failure::new(exit::USAGE, format!("the position file {why}"));
+        match self.place {
+            _ if self.cluster != cluster => Err(wrong("is of another cluster")),
+            Place::Mark(mark) => Ok(WatchFrom::After(Timestamp(mark))),
+            Place::Position(text) => {
+                STANDARD.decode(text).map(WatchFrom::Position).map_err(|_| wrong("is damaged"))
+            }
+        }
+    }
+}
