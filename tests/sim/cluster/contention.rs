@@ -50,6 +50,15 @@ fn leader_of(cluster: &Cluster<'_>, key: &[u8]) -> usize {
     cluster.stores.iter().position(leads).unwrap()
 }
 
+/// Hands the region of a stored key to another store.
+async fn move_leader(client: &Client, stored: &[u8]) {
+    let mut regions = client.regions().await.unwrap().into_iter();
+    let info = regions.find(|info| info.region.contains(stored)).unwrap();
+    let before = info.leader.unwrap().store;
+    let next = info.region.peers.iter().find(|peer| peer.store != before).unwrap();
+    client.transfer_leader(info.region.id, next.store).await.unwrap();
+}
+
 /// Asks for the key `a` once, as a client does that is then gone.
 async fn ask_once(cluster: &Cluster<'_>, start_ts: Timestamp) -> Result<LockOutcome, TxnRefusal> {
     let command = LockKeys::new(start_ts, start_ts, vec![Key::new(b"a")]);
@@ -156,6 +165,31 @@ fn the_youngest_of_a_cycle_over_regions_gives_way() {
 }
 
 #[test]
+fn a_cycle_is_found_by_a_detector_that_has_moved_during_the_waits() {
+    with_two_regions(async |_, client| {
+        client.split_in(Zone::Transactional, &[b"t".into()]).await.unwrap();
+        let keys: [&[u8]; 3] = [b"a", b"n", b"z"];
+        let mut transactions = Vec::new();
+        for key in keys {
+            let transaction = begin(client).await;
+            transaction.lock(&[key]).await.unwrap();
+            transactions.push(transaction);
+        }
+        let close = async |(place, transaction): (usize, Transaction)| {
+            // The first two have reported their waits to the detector that goes.
+            if place == 2 {
+                sleep(4 * SHORT).await;
+                move_leader(client, &[Zone::System.prefix()]).await;
+            }
+            transaction.lock(&[keys[(place + 1) % 3]]).await
+        };
+        let ends = join_all(transactions.into_iter().enumerate().map(close)).await;
+        let [Ok(_), Ok(_), Err(Error::Deadlock(deadlock))] = &ends[..] else { panic!("{ends:?}") };
+        assert_eq!(deadlock.cycle.len(), 3);
+    });
+}
+
+#[test]
 fn a_lock_does_not_move_the_snapshot_past_a_change_of_what_was_read() {
     with_two_regions(async |_, client| {
         let (moved, stuck) = (begin(client).await, begin(client).await);
@@ -239,6 +273,21 @@ fn locks_that_are_lost_with_their_leader_lose_no_update() {
         });
         assert!(owner.commit().await.unwrap_err().is_retryable());
         assert_eq!(number(client, b"a").await, 1);
+    });
+}
+
+#[test]
+fn a_later_lock_does_not_hide_a_change_under_a_lost_one() {
+    with_two_regions(async |_, client| {
+        let owner = begin(client).await;
+        owner.lock(&[b"a"]).await.unwrap();
+        increment(&owner, b"a").await.unwrap();
+        move_leader(client, Key::new(b"a").stored()).await;
+        put(client, b"a", b"7").await;
+        owner.lock(&[b"z"]).await.unwrap();
+        let end = owner.commit().await;
+        assert_eq!(number(client, b"a").await, 7, "an update is lost: {end:?}");
+        assert!(matches!(end, Err(Error::Txn(TxnRefusal::Conflict { .. }))), "{end:?}");
     });
 }
 
