@@ -1,13 +1,13 @@
 //! What clients do: read, prewrite, commit, and draw their conclusions from answers.
 
+use crate::commands::{Decision, Sent};
 use crate::config::{Demand, Kind, Reading, bits};
+use crate::queues::Event;
 use crate::state::{Call, Flight, Model, Phase, Seen, State, Told};
 use crate::steps::Steps;
 use bytes::Bytes;
-use pinion_txn::Clock;
 use pinion_txn::command::{CheckTxnStatus, Commit, Prewritten, TxnStatus, Undecided};
-use pinion_txn::read::{self, Found, Refreshed};
-use pinion_txn::scan;
+use pinion_txn::read::{self, Found};
 use pinion_txn::testing::now;
 use pinion_types::{Timestamp, TxnRefusal};
 
@@ -23,7 +23,7 @@ impl Model {
             Phase::Reading if s.txns[id].kind == Kind::GetNewest => self.get_newest(s, id, out),
             Phase::Reading if self.program(id).reading != Reading::Gets => self.scan(s, id, out),
             Phase::Reading => {
-                for key in bits(self.program(id).reads) {
+                for key in bits(self.readable(s, id)) {
                     if s.txns[id].seen[key].is_none() {
                         self.read(s, id, key, out);
                     }
@@ -97,6 +97,9 @@ impl Model {
 
     /// After a read, a refresh or an answer: the client goes on as soon as it can.
     pub(crate) fn advance(&self, s: &mut State, id: usize) {
+        if s.txns[id].phase == Phase::Reading && !self.advance_locks(s, id) {
+            return;
+        }
         let keys = self.program(id).keys();
         let txn = &mut s.txns[id];
         let is_right = |key: usize| txn.seen[key].is_some_and(|seen| seen.at >= txn.read_ts);
@@ -157,7 +160,7 @@ impl Model {
         let mut n = s.clone();
         let at = s.txns[id].read_ts;
         let region = s.region_of(key);
-        if admit(&mut n.regions[region].clock, at).is_err() {
+        if n.admit(region, at).is_err() {
             n.tell(id, Told::Aborted);
             return out.push(n, "reads too late", id, key);
         }
@@ -226,6 +229,9 @@ impl Model {
             n.tell(id, Told::Aborted);
             out.push(n, "says aborted", id, 0);
         }
+        if self.config.quits && refused != 0 && !txn.calls.is_empty() {
+            self.quit(s, id, out);
+        }
         if self.config.refreshes && refused != 0 && txn.has_conflict && !txn.is_refreshing {
             let mut n = s.clone();
             n.txns[id].read_ts = self.issue(&mut n);
@@ -242,7 +248,10 @@ impl Model {
         }
         self.inquire(s, id, out);
         if txn.kind == Kind::TwoPhase && txn.known == self.program(id).keys() {
-            self.commit_primary(s, id, out);
+            match self.validation_of(s, id) {
+                Some(_) => self.validate(s, id, out),
+                None => self.commit_primary(s, id, out),
+            }
         }
     }
 
@@ -254,33 +263,23 @@ impl Model {
         let is_range = self.program(id).reading != Reading::Gets;
         let keys = if is_range { self.unread(s, id, region) } else { 1 << key };
         let mut n = s.clone();
-        admit(&mut n.regions[region].clock, to).unwrap();
-        if !bits(keys).any(|key| s.must_wait(key, to)) {
-            let data = &s.regions[region].data;
-            let (own, known) = (txn.start_ts, s.known());
-            let (start, end) = self.range(keys);
-            let refreshed = match is_range {
-                true => now(scan::refresh_range(data, &start..&end, (from, to), own, &known)),
-                false => now(read::refresh(data, &self.masked(keys), (from, to), own, &known)),
-            };
-            match refreshed.unwrap() {
-                Ok(Refreshed::Unchanged) if n.regions[region].clock.check_read(from).is_ok() => {
-                    bits(keys).for_each(|key| n.txns[id].seen[key].as_mut().unwrap().at = to);
-                    self.advance(&mut n, id);
-                    return out.push(n, "refreshes", id, key);
-                }
-                Ok(_) => {
-                    n.tell(id, Told::Aborted);
-                    return out.push(n, "finds a change", id, key);
-                }
-                // Of two that are in each other's way the younger begins anew.
-                Err(lock) if lock.start_ts < txn.start_ts => {
-                    let mut n = n.clone();
-                    n.tell(id, Told::Aborted);
-                    out.push(n, "gives way", id, key);
-                }
-                Err(_) => {}
+        match self.is_unchanged(&mut n, id, keys, (from, to)) {
+            Some(Ok(true)) => {
+                bits(keys).for_each(|key| n.txns[id].seen[key].as_mut().unwrap().at = to);
+                self.advance(&mut n, id);
+                return out.push(n, "refreshes", id, key);
             }
+            Some(Ok(false)) => {
+                n.tell(id, Told::Aborted);
+                return out.push(n, "finds a change", id, key);
+            }
+            // Of two that are in each other's way the younger begins anew.
+            Some(Err(lock)) if lock.start_ts < txn.start_ts => {
+                let mut n = n.clone();
+                n.tell(id, Told::Aborted);
+                out.push(n, "gives way", id, key);
+            }
+            Some(Err(_)) | None => {}
         }
         out.push_if_new(s, n, "waits", id, key);
     }
@@ -338,7 +337,10 @@ impl Model {
                 }
                 Err(Undecided::Refused(TxnRefusal::CommitTsTooLow(ts))) => {
                     n.txns[id].min_commit_ts = ts;
-                    continue;
+                    if self.validation_of(&n, id).is_none() {
+                        continue;
+                    }
+                    return out.push(n, "has to validate again", id, primary);
                 }
                 Err(Undecided::Refused(TxnRefusal::RolledBack)) => {
                     n.tell(id, Told::Aborted);
@@ -361,6 +363,10 @@ impl Model {
         if !s.regions[region].clock.is_started() {
             return;
         }
+        let turn = s.regions[region].queues.turn(id);
+        if let Some((key, false)) = turn {
+            return Self::lose_patience(s, id, call, key, out);
+        }
         let command = self.command(s, id, call);
         let Some((latches, _in_flight)) = self.latch(s, &s.regions[region], &command) else {
             return;
@@ -368,20 +374,20 @@ impl Model {
         let is_successor = s.is_latched(call.keys);
         let mut n = s.clone();
         let there = &mut n.regions[region];
-        let txn = &s.txns[id];
+        there.queues.change(Event::Leave { writer: id });
         let mut decided = command.decide(&latches, &there.data, &mut there.clock);
-        if decided == Err(Undecided::NeedsTimestamp) {
+        if matches!(decided, Err(Undecided::NeedsTimestamp)) {
             let issued = self.issue(&mut n);
             let there = &mut n.regions[region];
             there.clock.learn_issued(issued);
             decided = command.decide(&latches, &there.data, &mut there.clock);
         }
         // Without a write, its answer waits until its predecessors have ended.
-        if is_successor && !decided.as_ref().is_ok_and(|(_, writes)| !writes.0.is_empty()) {
+        if is_successor && !decided.as_ref().is_ok_and(|it| !it.writes.0.is_empty()) {
             return;
         }
         let refusal = match decided {
-            Ok((decided, writes)) if writes.0.is_empty() => {
+            Ok(Decision { decided, writes, .. }) if writes.0.is_empty() => {
                 if let Prewritten::Committed(commit_ts) = decided.answer {
                     n.set_truth(id, commit_ts);
                 }
@@ -389,34 +395,63 @@ impl Model {
                 self.answer(&mut n, id, call, decided.answer);
                 return out.push(n, "is answered again", id, 0);
             }
-            Ok((decided, writes)) => {
-                let decided_call = Call { is_decided: true, ..call };
-                n.txns[id].change_call(call, Some(decided_call));
-                // A successor has read versions that are not committed yet. So the explorer checks
-                // its conditions later, when it commits.
-                if txn.kind == Kind::AtomicWrite && !is_successor {
-                    self.note_conditions(&mut n, id, decided.visible_from);
-                }
-                n.regions[region].flights.push(Flight::new(id, decided_call, decided, writes));
-                return out.push(n, "is decided", id, 0);
-            }
+            Ok(decision) => return self.propose((s, n), (id, call), &command, decision, out),
             Err(Undecided::NeedsTimestamp) => {
                 n.wrong = Some("a new timestamp is not enough");
                 return out.push(n, "is refused", id, 0);
             }
             // A write without a transaction waits.
-            Err(Undecided::Blocked(_)) if txn.kind == Kind::AtomicWrite => return,
+            Err(Undecided::Blocked(_)) if s.txns[id].kind == Kind::AtomicWrite => {
+                return out.push_if_new(s, n, "waits", id, 0);
+            }
             Err(Undecided::Blocked(_)) => None,
             Err(Undecided::Refused(refusal)) => Some(refusal),
         };
         if let Some(TxnRefusal::ConditionFailed(key)) = &refusal {
             n.wrong = n.wrong.or(self.judge_failed_condition(s, id, key));
         }
+        if let Some(TxnRefusal::Conflict { key, .. }) = &refusal {
+            n.wrong = n.wrong.or(self.judge_conflict(s, id, key));
+        }
         Self::refuse(n, id, call, refusal, out);
     }
 
+    /// The writes of a command go in flight, unless a pessimistic lock is in their way. `s` is the
+    /// state before the decision.
+    fn propose(
+        &self,
+        (s, mut n): (&State, State),
+        (id, call): (usize, Call),
+        command: &Sent,
+        decision: Decision,
+        out: &mut Steps,
+    ) {
+        let region = s.region_of(bits(call.keys).next().unwrap());
+        if let Some(writer) = command.writer() {
+            if let Some(lock) = s.regions[region].queues.obstacle(id, writer.start_ts, call.keys) {
+                return Self::queue(n, (id, call), self.place_of(&lock.key), writer.may_wait, out);
+            }
+            n.regions[region].queues.change(Event::Release(writer.start_ts, call.keys));
+        }
+        let decided_call = Call { is_decided: true, ..call };
+        n.txns[id].change_call(call, Some(decided_call));
+        // A successor has read versions that are not committed yet. So the explorer checks its
+        // conditions later, when it commits.
+        if s.txns[id].kind == Kind::AtomicWrite && !s.is_latched(call.keys) {
+            self.note_conditions(&mut n, id, decision.decided.visible_from);
+        }
+        n.regions[region].flights.push(Flight::new(id, decided_call, decision));
+        out.push(n, "is decided", id, 0);
+    }
+
     /// The client learns that a prewrite is refused. Without a refusal, a lock was in its way.
-    fn refuse(mut n: State, id: usize, call: Call, refusal: Option<TxnRefusal>, out: &mut Steps) {
+    pub(crate) fn refuse(
+        mut n: State,
+        id: usize,
+        call: Call,
+        refusal: Option<TxnRefusal>,
+        out: &mut Steps,
+    ) {
         let mut step = "is refused";
         n.txns[id].change_call(call, None);
         if n.txns[id].phase == Phase::Committing {
@@ -471,12 +506,11 @@ impl Model {
     }
 }
 
-/// Admits a read at a timestamp that was issued.
-pub(crate) fn admit(clock: &mut Clock, at: Timestamp) -> Result<(), TxnRefusal> {
-    clock.learn_issued(at);
-    clock.admit_read(at)
+/// The number that a value stands for.
+pub(crate) fn number(value: &[u8]) -> u8 {
+    str::from_utf8(value).unwrap().parse().unwrap()
 }
 
 fn value(found: Option<&Found<Bytes>>) -> u8 {
-    found.and_then(Found::value).map_or(0, |value| value[0])
+    found.and_then(Found::value).map_or(0, number)
 }

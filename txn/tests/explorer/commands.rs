@@ -5,16 +5,35 @@ use crate::config::{Demand, Kind, bits};
 use crate::state::{Call, Model, Region, State};
 use bytes::Bytes;
 use pinion_txn::command::{
-    AtomicWrite, Command, CommitPath, Decided, Prewrite, Prewritten, Undecided,
+    AtomicWrite, Command, CommitPath, ComputedPrewrite, Decided, Prewrite, Prewritten, Undecided,
+    Writer,
 };
+use pinion_txn::compute::{self, ComputeError, Operation};
 use pinion_txn::latches::{LatchGuard, Latches};
 use pinion_txn::testing::{MapRegion, Writes, now, try_now};
 use pinion_txn::{Change, Clock, Condition, Mutation};
+use pinion_types::TxnRefusal;
 
 /// The command of a call.
 pub(crate) enum Sent {
     AtomicWrite(AtomicWrite),
     Prewrite(Prewrite),
+    Computed(ComputedPrewrite),
+}
+
+/// What a leader has made of a command.
+pub(crate) struct Decision<A = Prewritten> {
+    pub(crate) decided: Decided<A>,
+    pub(crate) writes: Writes,
+    /// The values that the command has computed, for its successors.
+    pub(crate) computed: Vec<(usize, Bytes)>,
+}
+
+impl<A> Decision<A> {
+    fn with_answer(self, answer: Prewritten) -> Decision {
+        let Self { decided: Decided { visible_from, .. }, writes, computed } = self;
+        Decision { decided: Decided { answer, visible_from }, writes, computed }
+    }
 }
 
 impl Sent {
@@ -23,6 +42,15 @@ impl Sent {
         match self {
             Self::AtomicWrite(command) => try_now(latches.acquire(command)),
             Self::Prewrite(command) => try_now(latches.acquire(command)),
+            Self::Computed(command) => try_now(latches.acquire(command)),
+        }
+    }
+
+    pub(crate) fn writer(&self) -> Option<Writer> {
+        match self {
+            Self::AtomicWrite(command) => command.writer(),
+            Self::Prewrite(command) => command.writer(),
+            Self::Computed(command) => command.writer(),
         }
     }
 
@@ -31,14 +59,26 @@ impl Sent {
         latches: &LatchGuard,
         data: &MapRegion,
         clock: &mut Clock,
-    ) -> Result<(Decided<Prewritten>, Writes), Undecided> {
+    ) -> Result<Decision, Undecided> {
         match self {
             Self::AtomicWrite(command) => {
-                let (Decided { answer, visible_from }, writes) =
-                    decide(command, latches, data, clock)?;
-                Ok((Decided { answer: Prewritten::Committed(answer), visible_from }, writes))
+                let decision = decide(command, latches, data, clock)?;
+                let commit_ts = decision.decided.answer;
+                Ok(decision.with_answer(Prewritten::Committed(commit_ts)))
             }
             Self::Prewrite(command) => decide(command, latches, data, clock),
+            Self::Computed(command) => {
+                let decision = decide(command, latches, data, clock)?;
+                match decision.decided.answer.clone() {
+                    Ok(answer) => Ok(decision.with_answer(answer)),
+                    // A client gives up after it as after a condition that is false.
+                    Err(ComputeError::OutOfBounds { key, .. }) => {
+                        assert_eq!(decision.writes.0, [], "a sum out of bounds writes nothing");
+                        Err(TxnRefusal::ConditionFailed(key).into())
+                    }
+                    Err(error) => panic!("{error}"),
+                }
+            }
         }
     }
 }
@@ -48,10 +88,11 @@ fn decide<C: Command>(
     latches: &LatchGuard,
     data: &MapRegion,
     clock: &mut Clock,
-) -> Result<(Decided<C::Answer>, Writes), Undecided> {
+) -> Result<Decision<C::Answer>, Undecided> {
     let (mut facts, mut writes) = (now(command.read(data)).unwrap(), Writes::default());
     latches.add_versions_in_flight(&mut facts);
-    Ok((command.decide(&facts, clock, &mut writes)?, writes))
+    let decided = command.decide(&facts, clock, &mut writes)?;
+    Ok(Decision { decided, writes, computed: command.computed_values(&facts) })
 }
 
 impl Model {
@@ -65,6 +106,7 @@ impl Model {
         let (latches, mut in_flight) = (Latches::default(), Vec::new());
         for flight in &region.flights {
             let guard = self.command(s, flight.txn, flight.call).acquire(&latches).unwrap();
+            guard.set_computed(flight.computed.clone());
             guard.set_in_flight(flight.visible_from);
             in_flight.push(guard);
         }
@@ -76,16 +118,22 @@ impl Model {
         let change = |key: usize| match () {
             () if program.checks >> key & 1 == 1 => Change::Check,
             () if program.deletes >> key & 1 == 1 => Change::Delete,
-            () => Change::Put(Bytes::copy_from_slice(&[self.value_of(id, key)])),
+            () if program.adds >> key & 1 == 1 => {
+                let read = txn.seen[key].map(|seen| text(seen.value));
+                let add = [Operation::add(Self::amount_of(id).into())];
+                Change::Put(compute::apply(&self.keys[key], read.as_deref(), &add).unwrap())
+            }
+            () => Change::Put(text(self.value_of(id, key))),
         };
         let condition = |demand| match demand {
-            Demand::Absent => Condition::Absent,
-            Demand::Exists => Condition::Exists,
-            Demand::Equals => Condition::Equals(Bytes::from_static(&[FIRST_VALUE])),
-            Demand::Unchanged => Condition::UnchangedSince(txn.first_read_ts),
+            Demand::Absent => Some(Condition::Absent),
+            Demand::Exists => Some(Condition::Exists),
+            Demand::Equals => Some(Condition::Equals(text(FIRST_VALUE))),
+            Demand::Unchanged => Some(Condition::UnchangedSince(txn.first_read_ts)),
+            Demand::Fits => None,
         };
         let mutations = bits(call.keys).map(|key| Mutation {
-            condition: program.demands[key].map(condition),
+            condition: program.demands[key].and_then(condition),
             ..Mutation::new(self.keys[key].clone(), change(key))
         });
         let (mutations, observed_ts) = (mutations.collect(), txn.observed_ts);
@@ -102,7 +150,7 @@ impl Model {
                 CommitPath::Async { secondaries }
             }
         };
-        Sent::Prewrite(Prewrite {
+        let prewrite = Prewrite {
             start_ts: txn.start_ts,
             read_ts: match (program.is_blind(), call.is_refreshed) {
                 (true, _) => None,
@@ -114,6 +162,22 @@ impl Model {
             ttl_ms: TTL_MS,
             mutations,
             path,
-        })
+        };
+        let computed = program.computed() & call.keys;
+        if computed == 0 {
+            return Sent::Prewrite(prewrite);
+        }
+        let operations = bits(computed).map(|key| {
+            let is_bounded = program.demands[key] == Some(Demand::Fits);
+            let bound = if is_bounded { Self::bound_of(id).into() } else { i64::MAX };
+            let add = Operation::add_within(Self::amount_of(id).into(), 0..=bound);
+            (self.keys[key].clone(), vec![add])
+        });
+        Sent::Computed(ComputedPrewrite::new(prewrite, &operations.collect()))
     }
+}
+
+/// A number as it is stored.
+fn text(number: u8) -> Bytes {
+    number.to_string().into()
 }

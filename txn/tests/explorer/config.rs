@@ -1,7 +1,8 @@
 //! What an exploration is about: a line of words, so that one can be written on the command line.
 //!
 //! `regions=1|2`, `split`, `changes=N`, `loses`, `doubles`, `expires`, `refreshes`, `parts`,
-//! `recent`, `collects=N`, `moves=N`, and for each transaction words joined by commas:
+//! `recent`, `collects=N`, `moves=N`, `lapses`, `repeats`, `quits`, and for each transaction words
+//! joined by commas:
 //!
 //! - how it commits: `one` phase, `async`, `two` phases; or `write` for changes without a
 //!   transaction, `get` for a read of the newest versions, `read` for a snapshot;
@@ -9,12 +10,19 @@
 //! - `scan` or `reverse`: it reads its keys as a range, and refreshes them as one;
 //! - conditions on keys that it changes or checks: `absent0`, `exists0`, `equals0` (the value that
 //!   transaction 0 writes), `unchanged0` (since it began);
+//! - `a0` adds to key 0. The store computes the sum unless the transaction reads the key; `fits0`
+//!   gives that sum a bound which leaves no room for a second addition;
+//! - `l01` locks keys 0 and 1 pessimistically and reads them; with `each` one at a time, in any
+//!   order; with `again` as a later try does, which checks no key for its lock. With `r0` too, it
+//!   may read key 0 before it has the lock;
+//! - `serializable`: it commits in two phases if it has reads to validate;
 //! - `p1`: its primary key is key 1;
 //! - `after0`: it begins when transaction 0 is over, by the same client;
 //! - `told0`: the same by another client.
 
 /// The keys of an exploration, as bits and as places in arrays.
 pub(crate) const KEYS: usize = 2;
+pub(crate) const KEY_NAMES: [&[u8]; KEYS] = [b"a", b"b"];
 
 /// What a client does.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
@@ -43,6 +51,8 @@ pub(crate) enum Demand {
     Equals,
     /// Nobody has changed it since the caller began.
     Unchanged,
+    /// The sum that the store computes is within its bound.
+    Fits,
 }
 
 /// One transaction, or another call.
@@ -50,6 +60,8 @@ pub(crate) enum Demand {
 pub(crate) struct Program {
     pub(crate) kind: Kind,
     pub(crate) reads: u8,
+    /// Of `reads`, those that it may read without a pessimistic lock.
+    pub(crate) early_reads: u8,
     pub(crate) reading: Reading,
     /// By key.
     pub(crate) demands: [Option<Demand>; KEYS],
@@ -57,6 +69,14 @@ pub(crate) struct Program {
     pub(crate) changes: u8,
     /// Of `changes`, those that it deletes.
     pub(crate) deletes: u8,
+    /// Of `changes`, those that it adds to.
+    pub(crate) adds: u8,
+    /// Of `reads`, those that it locks pessimistically, and whether with a wait for each.
+    pub(crate) locks: u8,
+    pub(crate) locks_each: bool,
+    pub(crate) is_serializable: bool,
+    /// Of `reads`, those that it refreshes up to its commit.
+    pub(crate) validates: u8,
     /// The keys that it locks and leaves as they are.
     pub(crate) checks: u8,
     pub(crate) primary: usize,
@@ -70,6 +90,11 @@ impl Program {
         self.changes | self.checks
     }
 
+    /// The keys whose values the store computes.
+    pub(crate) fn computed(&self) -> u8 {
+        self.adds & !self.reads
+    }
+
     /// Whether it writes without having seen anything.
     pub(crate) fn is_blind(&self) -> bool {
         self.reads | self.checks == 0
@@ -80,6 +105,8 @@ impl Program {
         let (mut reads, mut writes, mut deletes, mut checks) = (0, 0, 0, 0);
         let (mut primary, mut previous) = (None, None);
         let (mut reading, mut demands) = (Reading::Gets, [None; KEYS]);
+        let (mut adds, mut locks) = (0, 0);
+        let (mut locks_each, mut is_again, mut is_serializable) = (false, false, false);
         for word in words.split(',') {
             let (name, digits) = word.split_at(word.find(char::is_numeric).unwrap_or(word.len()));
             let keys = digits.bytes().fold(0, |keys, digit| keys | 1 << (digit - b'0'));
@@ -95,6 +122,12 @@ impl Program {
                 "w" => writes = keys,
                 "d" => deletes = keys,
                 "c" => checks = keys,
+                "a" => adds = keys,
+                "l" => locks = keys,
+                "each" => locks_each = true,
+                "again" => is_again = true,
+                "serializable" => is_serializable = true,
+                "fits" => demand(Demand::Fits),
                 "scan" => reading = Reading::Scan,
                 "reverse" => reading = Reading::ReverseScan,
                 "absent" => demand(Demand::Absent),
@@ -107,15 +140,32 @@ impl Program {
                 _ => panic!("what is {word:?}?"),
             }
         }
-        let changes = writes | deletes;
+        let changes = writes | deletes | adds;
+        if changes != 0 && !is_again {
+            checks |= locks & !changes;
+        }
+        let validates = match reading {
+            _ if !is_serializable || changes == 0 => 0,
+            Reading::Gets => (reads | locks) & !changes,
+            Reading::Scan | Reading::ReverseScan => reads | locks,
+        };
+        if validates != 0 {
+            kind = Some(Kind::TwoPhase);
+        }
         let first = bits(changes | checks).next().unwrap_or(0);
         Self {
             kind: kind.unwrap_or_else(|| panic!("{words} does not say how it commits")),
-            reads,
+            reads: reads | locks,
+            early_reads: reads,
             reading,
             demands,
             changes,
             deletes,
+            adds,
+            locks,
+            locks_each,
+            is_serializable,
+            validates,
             checks,
             primary: primary.unwrap_or(first),
             previous,
@@ -150,6 +200,12 @@ pub(crate) struct Config {
     pub(crate) collects: u8,
     /// How often the oracle may move to another store. Its answers to leaders may then come late.
     pub(crate) moves_max: u8,
+    /// Pessimistic locks, and places in their queues, may expire at any time.
+    pub(crate) lapses: bool,
+    /// A request for pessimistic locks may arrive once more, at any later time.
+    pub(crate) repeats: bool,
+    /// A client that is refused may roll back while others of its calls are under way.
+    pub(crate) quits: bool,
 }
 
 impl Config {
@@ -170,10 +226,18 @@ impl Config {
                 "recent" => config.is_recent = true,
                 "collects" => config.collects = number(),
                 "moves" => config.moves_max = number(),
+                "lapses" => config.lapses = true,
+                "repeats" => config.repeats = true,
+                "quits" => config.quits = true,
                 _ => config.programs.push(Program::parse(word)),
             }
         }
         config
+    }
+
+    /// Whether somebody may read at a timestamp that a leader has computed.
+    pub(crate) fn has_computed_reads(&self) -> bool {
+        self.programs.iter().any(|program| program.locks | program.validates != 0)
     }
 }
 

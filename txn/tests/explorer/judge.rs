@@ -1,11 +1,18 @@
 //! What must hold in every state.
 
-use crate::client::FIRST_VALUE;
-use crate::config::{Demand, Kind, bits};
-use crate::state::{Model, State, Told, Txn};
-use pinion_txn::read::Fate;
+use crate::client::{FIRST_VALUE, TTL_MS, number};
+use crate::config::{Demand, KEYS, Kind, bits};
+use crate::state::{Model, Phase, State, Told, Txn};
+use pinion_txn::command::{BlockedReader, CheckTxnStatus, TxnStatus};
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
+use pinion_txn::read::{self, Fate};
 use pinion_txn::record::{OutcomeRecord, Version};
+use pinion_txn::testing::now;
 use pinion_types::{ColumnFamily, Timestamp};
+use smallvec::SmallVec;
+
+/// What is wrong after write skew, or with a phantom.
+pub(crate) const NOT_SERIAL: &str = "a serializable transaction's read does not hold at its commit";
 
 impl Model {
     /// What is wrong with a state.
@@ -14,6 +21,8 @@ impl Model {
             .or_else(|| (0..s.txns.len()).find_map(|id| judge_told(&s.txns[id])))
             .or_else(|| (0..s.txns.len()).find_map(|id| self.judge_reads(s, id)))
             .or_else(|| (0..s.txns.len()).find_map(|id| self.judge_commit(s, id)))
+            .or_else(|| (0..s.txns.len()).find_map(|id| self.judge_serial(s, id)))
+            .or_else(|| (0..KEYS).find_map(|key| self.judge_owner(s, key)))
     }
 
     /// A read is what its timestamp shows, now and after all that follows.
@@ -29,12 +38,71 @@ impl Model {
     }
 
     /// The value that the committed transactions but one give a key at a timestamp.
-    fn shown(&self, s: &State, key: usize, at: Timestamp, reader: usize) -> u8 {
+    pub(crate) fn shown(&self, s: &State, key: usize, at: Timestamp, reader: usize) -> u8 {
         let committed = s.txns.iter().enumerate().filter_map(|(id, txn)| {
             let is_change = id != reader && self.program(id).changes >> key & 1 == 1;
             Some((txn.truth.filter(|commit_ts| is_change && *commit_ts <= at)?, id))
         });
-        committed.max().map_or(0, |(_, id)| self.value_of(id, key))
+        let mut committed: SmallVec<[_; 4]> = committed.collect();
+        committed.sort_unstable();
+        committed.iter().fold(0, |value, (_, id)| match self.program(*id).adds >> key & 1 {
+            1 => value + Self::amount_of(*id),
+            _ => self.value_of(*id, key),
+        })
+    }
+
+    /// The order of the commits is a serial one: a serializable transaction has read what all
+    /// others that commit up to its own timestamp leave.
+    fn judge_serial(&self, s: &State, id: usize) -> Option<&'static str> {
+        let (program, txn) = (self.program(id), &s.txns[id]);
+        let commit_ts = txn.truth.filter(|_| program.is_serializable)?;
+        let holds = |key: usize| txn.seen[key].unwrap().value == self.shown(s, key, commit_ts, id);
+        (!bits(program.reads).all(holds)).then_some(NOT_SERIAL)
+    }
+
+    /// A pessimistic lock prevents conflicts unless it is lost, and a computed change has none.
+    pub(crate) fn judge_conflict(&self, s: &State, id: usize, key: &[u8]) -> Option<&'static str> {
+        let (program, key) = (self.program(id), self.place_of(key));
+        let is_kept =
+            !self.config.lapses && s.changes == 0 && s.regions.len() == self.config.regions;
+        if is_kept && s.txns[id].phase == Phase::Committing && program.locks >> key & 1 == 1 {
+            return Some("a conflict on a key whose pessimistic lock was not lost");
+        }
+        (program.computed() >> key & 1 == 1)
+            .then_some("a conflict on a key that the store computes")
+    }
+
+    /// Whether a key has the version or the outcome record of a transaction.
+    pub(crate) fn has_ended_on(&self, s: &State, id: usize, key: usize) -> bool {
+        let (txn, data) = (&s.txns[id], &s.regions[s.region_of(key)].data);
+        let lock = data.lock_table().get(&self.keys[key]);
+        let is_locked = lock.is_some_and(|lock| lock.start_ts == txn.start_ts);
+        let is_committed = txn.truth.is_some() && self.program(id).keys() >> key & 1 == 1;
+        let outcome = self.keys[key].at(txn.start_ts);
+        is_committed && !is_locked
+            || data.records().any(|(family, at, _)| family == ColumnFamily::Lock && **at == outcome)
+    }
+
+    /// A client of an earlier release takes a pessimistic lock for a primary key's, and asks there.
+    /// However late that is, it changes nothing, and learns of an end that the key shows.
+    fn judge_owner(&self, s: &State, key: usize) -> Option<&'static str> {
+        let region = &s.regions[s.region_of(key)];
+        let (start_ts, _) = region.queues.line(key)?;
+        let id = s.txns.iter().position(|txn| txn.start_ts == start_ts).unwrap();
+        let reader = BlockedReader { read_ts: Timestamp::ZERO, ttl_ms: PESSIMISTIC_TTL_MS };
+        let primary = self.keys[key].clone();
+        let question = CheckTxnStatus { start_ts, primary, reader: Some(reader) };
+        let mut clock = region.clock.clone();
+        clock.learn_issued(Timestamp::from_ms(2 * TTL_MS));
+        let is_right = region.data.decide(&question, &mut clock).is_ok_and(|(decided, writes)| {
+            let is_true = match decided.answer {
+                TxnStatus::Committed(commit_ts) => s.txns[id].truth == Some(commit_ts),
+                TxnStatus::RolledBack => s.txns[id].truth.is_none(),
+                _ => self.config.collects > 0 || !self.has_ended_on(s, id, key),
+            };
+            is_true && writes.0.is_empty()
+        });
+        (!is_right).then_some("a question about a pessimistic lock has a wrong answer, or writes")
     }
 
     /// Whether a transaction's condition on a key is true at a timestamp, by what is committed.
@@ -45,6 +113,7 @@ impl Model {
             Some(Demand::Absent) => value == 0,
             Some(Demand::Exists) => value != 0,
             Some(Demand::Equals) => value == FIRST_VALUE,
+            Some(Demand::Fits) => value + Self::amount_of(id) <= Self::bound_of(id),
             Some(Demand::Unchanged) => s.txns.iter().enumerate().all(|(other, txn)| {
                 let is_change = other != id && self.program(other).changes >> key & 1 == 1;
                 let is_between = |ts| s.txns[id].first_read_ts < ts && ts <= at;
@@ -80,7 +149,7 @@ impl Model {
             let mut changes =
                 others.filter(|(other, _)| self.program(*other).changes >> key & 1 == 1);
             let is_between = |other: Timestamp| txn.read_ts < other && other <= commit_ts;
-            let has_snapshot = is_txn && !program.is_blind();
+            let has_snapshot = is_txn && !program.is_blind() && program.computed() >> key & 1 == 0;
             if has_snapshot && changes.any(|(_, other)| other.truth.is_some_and(is_between)) {
                 return Some("another's commit lies between its snapshot and its commit");
             }
@@ -90,6 +159,9 @@ impl Model {
             if let Some(wrong) = self.judge_record(s, id, key, commit_ts) {
                 return Some(wrong);
             }
+            if program.adds >> key & 1 == 1 && !self.is_sum_right(s, id, key, commit_ts) {
+                return Some("an addition is lost, or made twice");
+            }
         }
         let (previous, is_same) = program.previous?;
         match s.txns[previous].told {
@@ -98,6 +170,15 @@ impl Model {
             }
             _ => None,
         }
+    }
+
+    /// Whether the version of a committed addition, if it is there, has the sum of all up to it.
+    fn is_sum_right(&self, s: &State, id: usize, key: usize, commit_ts: Timestamp) -> bool {
+        let data = &s.regions[s.region_of(key)].data;
+        let version = now(read::version_at(data, &self.keys[key], commit_ts)).unwrap();
+        let sum = self.shown(s, key, commit_ts, id) + Self::amount_of(id);
+        let own = version.filter(|version| version.start_ts == s.txns[id].start_ts);
+        own.is_none_or(|version| version.value().map(number) == Some(sum))
     }
 
     /// A committed change is locked, or a version at the commit's timestamp.

@@ -38,16 +38,18 @@ impl Model {
             }
             self.complete(s, id, out);
         }
+        // One that ends while it waits for pessimistic locks has nothing to roll back.
+        let is_unsent = self.program(id).locks != 0 && txn.first_read_ts == Timestamp::ZERO;
         if is_decided {
             self.resolve(s, id, out);
-        } else if txn.told == Some(Told::Aborted) {
+        } else if txn.told == Some(Told::Aborted) && !is_unsent {
             self.roll_back(s, id, out);
         }
     }
 
     /// The timestamps of the readers that a transaction's lock may block now.
     fn readers(&self, s: &State, id: usize) -> Vec<Timestamp> {
-        let mut readers = Vec::new();
+        let mut readers = self.refreshes_behind(s, id);
         for (reader, txn) in s.txns.iter().enumerate().filter(|(reader, _)| *reader != id) {
             let is_reading = txn.phase == Phase::Reading || txn.is_refreshing && txn.has_conflict;
             let is_blocked = bits(self.program(reader).reads).any(|key| {
@@ -74,6 +76,7 @@ impl Model {
             primary: self.keys[program.primary].clone(),
             reader: Some(asker.reader()),
         };
+        self.tell_time(&mut n, program.primary, asker);
         let Some(status) = run(&mut n, program.primary, &question, asker) else {
             return out.push_if_new(s, n, "others ask", id, program.primary);
         };
@@ -95,6 +98,17 @@ impl Model {
         out.push_if_new(s, n, "others ask", id, program.primary);
     }
 
+    /// Who asks takes a timestamp first, and its call carries that. It matters to a reader whose
+    /// own timestamp may not be issued yet.
+    fn tell_time(&self, s: &mut State, key: usize, asker: Asker) {
+        let Asker::Reader(read_ts) = asker else { return };
+        if self.config.has_computed_reads() {
+            let issued = if read_ts > s.issued { self.issue(s) } else { read_ts };
+            let region = s.region_of(key);
+            s.regions[region].clock.learn_issued(issued);
+        }
+    }
+
     fn ask_secondary(&self, s: &State, id: usize, key: usize, asker: Asker, out: &mut Steps) {
         let mut n = s.clone();
         let question = CheckSecondaryLocks {
@@ -102,6 +116,7 @@ impl Model {
             keys: self.masked(1 << key),
             reader: Some(asker.reader()),
         };
+        self.tell_time(&mut n, key, asker);
         let Some(status) = run(&mut n, key, &question, asker) else {
             return out.push_if_new(s, n, "others ask", id, key);
         };
@@ -150,6 +165,33 @@ impl Model {
             let resolve = ResolveLock { start_ts: txn.start_ts, commit_ts, keys };
             run(&mut n, key, &resolve, Asker::Reader(Timestamp::ZERO));
             out.push_if_new(s, n, "others resolve a lock", id, key);
+        }
+    }
+
+    /// A client that is refused rolls back its primary key. If that is locked for an async commit,
+    /// it tries the others.
+    pub(crate) fn quit(&self, s: &State, id: usize, out: &mut Steps) {
+        let (program, start_ts) = (self.program(id), s.txns[id].start_ts);
+        let locks = s.regions[s.region_of(program.primary)].data.lock_table();
+        let lock = locks.get(&self.keys[program.primary]);
+        let is_locked = lock.is_some_and(|lock| lock.start_ts == start_ts && lock.is_async);
+        let keys = if is_locked { program.keys() } else { 1 << program.primary };
+        for key in bits(keys).filter(|key| !s.is_latched(1 << key)) {
+            let mut n = s.clone();
+            let there = &mut n.regions[s.region_of(key)];
+            let rollback = BatchRollback { start_ts, keys: self.masked(1 << key) };
+            match there.data.run(&rollback, &mut there.clock) {
+                Ok(()) => {
+                    n.tell(id, Told::Aborted);
+                    n.txns[id].learn(Fate::NotUntil(Timestamp::MAX));
+                }
+                Err(Undecided::Refused(TxnRefusal::Committed(commit_ts))) => {
+                    n.tell(id, Told::Committed(commit_ts));
+                }
+                Err(Undecided::Blocked(_)) => continue,
+                Err(_) => n.tell(id, Told::Undetermined),
+            }
+            out.push(n, "gives up", id, key);
         }
     }
 

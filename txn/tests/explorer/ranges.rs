@@ -1,6 +1,6 @@
 //! What clients do that read their keys as a range.
 
-use crate::client::admit;
+use crate::client::number;
 use crate::config::{KEYS, Reading, bits};
 use crate::state::{Model, Seen, State, Told};
 use crate::steps::Steps;
@@ -15,10 +15,11 @@ impl Model {
     pub(crate) fn scan(&self, s: &State, id: usize, out: &mut Steps) {
         let is_reverse = self.program(id).reading == Reading::ReverseScan;
         let mut regions = (0..s.regions.len()).filter(|region| self.unread(s, id, *region) != 0);
-        let region = if is_reverse { regions.next_back() } else { regions.next() }.unwrap();
+        let region = if is_reverse { regions.next_back() } else { regions.next() };
+        let Some(region) = region.filter(|_| s.txns[id].locking.wanted == 0) else { return };
         let (keys, at) = (self.unread(s, id, region), s.txns[id].read_ts);
         let mut n = s.clone();
-        if admit(&mut n.regions[region].clock, at).is_err() {
+        if n.admit(region, at).is_err() {
             n.tell(id, Told::Aborted);
             return out.push(n, "scans too late", id, region);
         }
@@ -29,7 +30,7 @@ impl Model {
         let range = ScanRange { start: &start, end: &end, is_reverse };
         let (mut values, mut latest) = ([0; KEYS], Timestamp::ZERO);
         let take = |key: &Key, value: &[u8], commit_ts| {
-            values[self.place_of(&key.caller_key())] = value[0];
+            values[self.place_of(&key.caller_key())] = number(value);
             latest = latest.max(commit_ts);
             ControlFlow::Continue(())
         };

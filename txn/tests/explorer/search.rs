@@ -4,7 +4,7 @@ use crate::state::{Model, State};
 use crate::steps::{Label, Steps};
 use foldhash::quality::FixedState;
 use pinion_types::map::HashMap;
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::hash::BuildHasher;
 use std::time::{Duration, Instant};
 
@@ -12,6 +12,8 @@ use std::time::{Duration, Instant};
 pub(crate) struct Report {
     pub(crate) states: usize,
     pub(crate) is_complete: bool,
+    /// The kinds of steps that were taken.
+    pub(crate) steps: BTreeSet<&'static str>,
     /// What is wrong, and the shortest way there.
     pub(crate) wrong: Option<(&'static str, Vec<Label>)>,
 }
@@ -21,11 +23,13 @@ pub(crate) struct Report {
 struct Known {
     numbers: HashMap<u64, u32>,
     before: Vec<(u32, Label)>,
+    steps: BTreeSet<&'static str>,
 }
 
 impl Known {
     /// The number of a state, if it is new.
     fn add(&mut self, state: &State, before: u32, label: Label) -> Result<u32, u32> {
+        self.steps.insert(label.0);
         let number = u32::try_from(self.before.len()).unwrap();
         let known = *self.numbers.entry(FixedState::default().hash_one(state)).or_insert(number);
         if known != number {
@@ -60,6 +64,7 @@ pub(crate) fn explore(model: &Model, time: Duration) -> Report {
         let report = |known: &Known, wrong: Option<&'static str>, at: u32| Report {
             states: known.before.len(),
             is_complete: false,
+            steps: known.steps.clone(),
             wrong: wrong.map(|wrong| (wrong, known.way_to(at))),
         };
         if begun.elapsed() > time {
@@ -89,7 +94,7 @@ pub(crate) fn explore(model: &Model, time: Duration) -> Report {
     let states = known.before.len();
     let stuck = without_end(edges, ends, states);
     let wrong = stuck.map(|stuck| ("from here, no order of steps ends all", known.way_to(stuck)));
-    Report { states, is_complete: true, wrong }
+    Report { states, is_complete: true, steps: known.steps, wrong }
 }
 
 /// The first state from which no end can be reached. Edges lead from the second to the first.

@@ -1,11 +1,15 @@
 //! What the world of an exploration consists of.
 
-use crate::config::{Config, KEYS, Kind, Program, bits};
+use crate::commands::Decision;
+use crate::config::{Config, KEY_NAMES, KEYS, Kind, Program, bits};
+use crate::locking::Locking;
+use crate::queues::Queues;
+use bytes::Bytes;
 use pinion_txn::command::{Decided, Prewritten};
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_txn::testing::{MapRegion, Writes};
 use pinion_txn::{Clock, Key};
-use pinion_types::Timestamp;
+use pinion_types::{Timestamp, TxnRefusal};
 
 /// Where a client is.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug, Default)]
@@ -39,7 +43,8 @@ pub(crate) enum Told {
     Undetermined,
 }
 
-/// A value that was read: the number of the transaction that wrote it, from 1, or 0 for none.
+/// A value that was read: the number of the transaction that wrote it, from 1, or 0 for none, plus
+/// what was added since.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Debug)]
 pub(crate) struct Seen {
     pub(crate) value: u8,
@@ -70,6 +75,9 @@ pub(crate) struct Txn {
     /// It has a later snapshot, and checks what it has read.
     pub(crate) is_refreshing: bool,
     pub(crate) has_doubled: bool,
+    pub(crate) locking: Locking,
+    /// By key: up to when a serializable transaction has validated its read.
+    pub(crate) validated: [Timestamp; KEYS],
     pub(crate) told: Option<Told>,
     /// By key: the `min_commit_ts` of the lock that has stood there. Whoever learned of it may use
     /// that at any later time.
@@ -88,16 +96,13 @@ pub(crate) struct Flight {
     pub(crate) writes: Writes,
     pub(crate) visible_from: Timestamp,
     pub(crate) answer: Prewritten,
+    pub(crate) computed: Vec<(usize, Bytes)>,
 }
 
 impl Flight {
-    pub(crate) fn new(
-        txn: usize,
-        call: Call,
-        decided: Decided<Prewritten>,
-        writes: Writes,
-    ) -> Self {
-        Self { txn, call, writes, visible_from: decided.visible_from, answer: decided.answer }
+    pub(crate) fn new(txn: usize, call: Call, decision: Decision) -> Self {
+        let Decision { decided: Decided { answer, visible_from }, writes, computed } = decision;
+        Self { txn, call, writes, visible_from, answer, computed }
     }
 }
 
@@ -106,6 +111,7 @@ impl Flight {
 pub(crate) struct Region {
     pub(crate) data: MapRegion,
     pub(crate) clock: Clock,
+    pub(crate) queues: Queues,
     /// In the order of the log.
     pub(crate) flights: Vec<Flight>,
     /// Up to here the scheduler knows that no older transaction has a lock here.
@@ -148,7 +154,7 @@ pub(crate) struct Model {
 
 impl Model {
     pub(crate) fn new(line: &str) -> Self {
-        Self { config: Config::parse(line), keys: [Key::new(b"a"), Key::new(b"b")] }
+        Self { config: Config::parse(line), keys: KEY_NAMES.map(Key::new) }
     }
 
     pub(crate) fn initial(&self) -> State {
@@ -157,6 +163,7 @@ impl Model {
         let region = Region {
             data: MapRegion::default(),
             clock,
+            queues: Queues::default(),
             flights: Vec::new(),
             clean: Timestamp::ZERO,
             answer: None,
@@ -176,6 +183,8 @@ impl Model {
             has_conflict: false,
             is_refreshing: false,
             has_doubled: false,
+            locking: Locking::default(),
+            validated: [Timestamp::ZERO; KEYS],
             told: None,
             stood: [None; KEYS],
             fate: None,
@@ -216,6 +225,16 @@ impl Model {
         if is_delete { 0 } else { u8::try_from(txn + 1).unwrap() }
     }
 
+    /// What a transaction adds. No sum is that of other additions, or the value of a put.
+    pub(crate) fn amount_of(txn: usize) -> u8 {
+        4 << txn
+    }
+
+    /// The bound of a transaction's sum: it has room for a put below the addition.
+    pub(crate) fn bound_of(txn: usize) -> u8 {
+        Self::amount_of(txn) + 3
+    }
+
     pub(crate) fn masked(&self, mask: u8) -> Vec<Key> {
         bits(mask).map(|key| self.keys[key].clone()).collect()
     }
@@ -225,6 +244,23 @@ impl State {
     /// The region of a key.
     pub(crate) fn region_of(&self, key: usize) -> usize {
         if self.regions.len() == 1 { 0 } else { key }
+    }
+
+    /// Those of some keys that are in a region.
+    pub(crate) fn keys_in(&self, region: usize, keys: u8) -> u8 {
+        if self.regions.len() == 1 { keys } else { keys & 1 << region }
+    }
+
+    /// Some keys, grouped by region.
+    pub(crate) fn by_region(&self, keys: u8) -> impl Iterator<Item = u8> {
+        (0..self.regions.len()).map(move |it| self.keys_in(it, keys)).filter(|keys| *keys != 0)
+    }
+
+    /// Admits a read. One above what was issued does not count as issued.
+    pub(crate) fn admit(&mut self, region: usize, at: Timestamp) -> Result<(), TxnRefusal> {
+        let clock = &mut self.regions[region].clock;
+        clock.learn_issued(at.min(self.issued));
+        clock.admit_read(at)
     }
 
     /// Whether a key is latched: something about it is decided and not applied.
@@ -263,9 +299,13 @@ impl State {
 
     /// Whether nothing is left to do.
     pub(crate) fn is_over(&self) -> bool {
-        let is_idle =
-            |region: &Region| region.flights.is_empty() && region.data.lock_table().is_empty();
-        let is_done = |txn: &Txn| txn.phase == Phase::Over && txn.calls.is_empty();
+        let is_idle = |region: &Region| {
+            region.flights.is_empty()
+                && region.data.lock_table().is_empty()
+                && region.queues.is_idle()
+        };
+        let is_done =
+            |txn: &Txn| txn.phase == Phase::Over && txn.calls.is_empty() && txn.locking.is_done();
         self.txns.iter().all(is_done) && self.regions.iter().all(is_idle)
     }
 

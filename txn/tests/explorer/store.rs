@@ -1,6 +1,7 @@
 //! What regions and the oracle do: apply what is decided, change leaders, split, remove garbage.
 
 use crate::config::{KEYS, Kind, bits};
+use crate::queues::{Event, Queues};
 use crate::state::{Call, Model, OracleAnswer, Phase, Region, State, Told};
 use crate::steps::Steps;
 use pinion_txn::Clock;
@@ -46,6 +47,11 @@ impl Model {
                 self.regroup(&mut n);
                 out.push(n, "is split", region, survivors);
             }
+        }
+        if self.config.lapses {
+            let mut n = s.clone();
+            n.regions[region].queues.change(Event::ExpirePlaces);
+            out.push_if_new(s, n, "forgets who waits", region, 0);
         }
         if self.config.collects > 0 {
             collect(s, region, out);
@@ -112,7 +118,7 @@ impl Model {
     }
 
     /// The first entries in flight are applied, the others never; nobody gets an answer. The next
-    /// leader has a new clock.
+    /// leader has a new clock, and no pessimistic locks.
     fn end_leadership(&self, s: &mut State, region: usize, survivors: usize) {
         for _ in 0..survivors {
             let (txn, call, _) = self.apply(s, region);
@@ -123,6 +129,7 @@ impl Model {
         }
         let clock = &mut s.regions[region].clock;
         *clock = Clock::new(clock.gc_safe_point());
+        s.regions[region].queues = Queues::default();
         // An answer to an earlier leader's question does not count.
         s.regions[region].answer = None;
     }

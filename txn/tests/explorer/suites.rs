@@ -82,3 +82,52 @@ pub(crate) const FOLLOWING: &[&str] = &[
     "regions=1 refreshes one,w0 one,r1,w0 async,w01",
     "regions=1 collects=1 write,d0 write,w0,absent0 read,r0",
 ];
+
+/// Pessimistic locks: kept, lost, asked for late, and in the way of writers that have none.
+pub(crate) const LOCKING: &[&str] = &[
+    "regions=1 repeats one,l0,a0 one,l0,a0",
+    "regions=1 changes=1 loses lapses repeats one,l0,a0 one,l0,a0",
+    "changes=1 lapses expires async,l01,each,a01 two,l01,each,a01,p1",
+    "regions=1 repeats one,l01,each,a01 one,l01,a1",
+    "async,l01,each,a01 two,l01,each,a01,p1",
+    "changes=1 loses lapses expires async,l01,each,a0 write,w0",
+    "split loses lapses one,l01,a01 one,l1,a1",
+    "changes=1 repeats expires async,l0,a0,w1 write,w1",
+    "changes=1 expires refreshes one,r1,l0,a0 two,w01",
+    "lapses repeats expires quits one,r0,l0,a0 async,w01",
+    "lapses expires refreshes async,l0,w01 async,r1,w01,p1",
+    "regions=1 one,l0,a0 one,l0,a0 write,w0",
+    "changes=1 lapses one,l01,again,a1 one,w0 one,w1,after1",
+    "lapses one,r1,l0,a0 one,w0 two,w1",
+    "split lapses expires one,scan,r01,l0,a0 two,w01",
+    "regions=1 repeats collects=1 one,l0,a0 write,d0",
+];
+
+/// Additions that the store computes, with and without bounds.
+pub(crate) const COMPUTING: &[&str] = &[
+    "regions=1 changes=1 loses doubles one,a0 one,a0",
+    "regions=1 changes=1 loses doubles quits one,a0,fits0 one,a0,fits0",
+    "regions=1 changes=1 one,a0 one,a01 one,a0,fits0",
+    "changes=1 loses expires async,a01 two,a01,p1",
+    "doubles expires quits async,a01 two,a01,p1",
+    "split loses doubles expires one,a01 one,a1",
+    "doubles expires quits async,a01,fits1 one,a1 write,d1",
+    "changes=1 loses expires refreshes async,r0,a01 one,a01",
+    "expires async,a01 one,a0 read,r01",
+    "changes=1 loses collects=1 one,a0 one,a0",
+    "regions=1 lapses one,l0,a0 one,a0 one,a0",
+];
+
+/// Transactions that validate what they have read.
+pub(crate) const SERIALIZABLE: &[&str] = &[
+    "changes=1 loses expires two,serializable,r1,w0 two,serializable,r0,w1",
+    "regions=1 changes=1 loses expires two,serializable,scan,r01,w0 two,serializable,scan,r01,w1",
+    "split expires two,serializable,scan,r01,w0 two,serializable,reverse,r01,d0,w1",
+    "changes=1 loses doubles expires two,serializable,r1,w0 async,serializable,r01,w01",
+    "changes=1 two,serializable,r1,w0 write,w1 read,r0",
+    "two,serializable,r1,w0 two,serializable,r0,w1 read,r01",
+    "expires refreshes two,serializable,scan,r1,w0 one,w0 one,a1",
+    "changes=1 lapses expires two,serializable,r1,l0,a0 two,serializable,r0,l1,a1",
+    "collects=1 two,serializable,scan,r1,w0 write,w1 write,d1,after1",
+    "moves=1 changes=1 two,serializable,r1,w0 one,serializable,r1,w1",
+];
