@@ -1,9 +1,12 @@
 //! What serializable transactions prevent, and snapshot isolation allows.
 
 use super::contention::with_two_regions;
-use super::transactions::Client;
+use super::transactions::{Client, begin};
 use futures_util::future::join_all;
-use pinion_client::{At, Transaction, TxnOptions, TxnScan};
+use futures_util::join;
+use pinion_client::{At, Error, Transaction, TxnOptions, TxnRefusal, TxnScan};
+use pinion_runtime::sleep;
+use std::time::Duration;
 
 const SEATS: usize = 3;
 
@@ -55,5 +58,28 @@ fn of_two_that_read_what_the_other_writes_one_sees_the_other() {
             join_all([(&b"a"[..], &b"z"[..]), (b"z", b"a")].map(claim)).await;
             assert_eq!(count(client).await, if is_serializable { 1 } else { 2 });
         }
+    });
+}
+
+#[test]
+fn a_read_that_changes_while_a_prewrite_waits_fails_the_commit() {
+    with_two_regions(async |_, client| {
+        let claim = async |own: &[u8], other: &[u8]| {
+            let transaction = begin(client).await;
+            transaction.set_serializable(true);
+            assert_eq!(transaction.get(other).await, Ok(None));
+            transaction.put(own, b"").unwrap();
+            transaction.commit().await
+        };
+        // This lock holds up the first one's prewrite until the second one has committed.
+        let owner = begin(client).await;
+        owner.lock(&[b"a"]).await.unwrap();
+        let (first, ()) = join!(claim(b"a", b"z"), async {
+            sleep(Duration::from_millis(200)).await;
+            claim(b"z", b"a").await.unwrap();
+            owner.rollback();
+        });
+        assert_eq!(count(client).await, 1, "write skew");
+        assert_eq!(first, Err(Error::Txn(TxnRefusal::RefreshFailed(b"z".into()))));
     });
 }
