@@ -10,7 +10,7 @@ use pinion_client::{Changes, Error, Timestamp, Transaction, TxnOptions, TxnRefus
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use pinion_shard::{ShardLimits, testing};
-use pinion_txn::command::LockKeys;
+use pinion_txn::command::{CommitPath, LockKeys, Prewrite};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -355,5 +355,28 @@ fn a_wait_that_is_dropped_and_repeated_gives_the_newest_values() {
         owner.lock(&[b"z"]).await.unwrap();
         assert!(timeout(10 * SHORT, transaction.lock(&[b"a", b"z"])).await.is_none());
         assert_eq!(transaction.lock(&[b"a"]).await, Ok(vec![Some("1".into())]));
+    });
+}
+
+#[test]
+fn a_lock_request_after_its_prewrite_leaves_no_lock() {
+    with_two_regions(async |cluster, client| {
+        let (start_ts, key) = (client.timestamp().await.unwrap(), Key::new(b"a"));
+        let command = Prewrite {
+            start_ts,
+            read_ts: None,
+            observed_ts: Timestamp::ZERO,
+            primary: key.clone(),
+            ttl_ms: 3000,
+            mutations: vec![Mutation::new(key, Change::Delete)],
+            path: CommitPath::TwoPhase,
+        };
+        let leader = cluster.client(leader_of(cluster, b"a")).await;
+        leader.ask_txn(&InRegion { header: Header::default(), command }).await.unwrap().unwrap();
+        let command = LockKeys::new(start_ts, start_ts, vec![Key::new(b"a")]);
+        assert!(leader.ask_txn(&InRegion { header: Header::default(), command }).await.is_err());
+        // The next one is first in line, and so meets the prewritten lock.
+        let next = ask_once(cluster, client.timestamp().await.unwrap()).await;
+        assert!(matches!(next, Err(TxnRefusal::Locked(_))), "{next:?}");
     });
 }

@@ -63,6 +63,11 @@ pub(super) async fn lock_keys(
             leadership.lock_queues.end(lock.start_ts);
             Err(end)
         }
+        // A late copy of a request whose keys the transaction has prewritten and passed on.
+        Err(late @ TxnRefusal::Store(Refusal::InvalidArgument(_))) => {
+            leadership.lock_queues.release(lock.start_ts, lock.keys.iter());
+            Err(late)
+        }
         _ if !acquired => {
             Err(Refusal::invalid("the transaction has ended, and given up its locks").into())
         }
