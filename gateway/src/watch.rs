@@ -6,7 +6,7 @@ use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::watch::{Next, Stop, WatchBatch, WatchFrom};
 use pinion_client::{Error, Refusal};
-use pinion_runtime::now;
+use pinion_runtime::{now, time};
 use pinion_shard::Shard;
 use pinion_shard::core::forwarding;
 use std::pin::pin;
@@ -36,7 +36,7 @@ pub(crate) async fn next(
         let _permit = forwarding::admit(&shard, READ_BYTES)?;
         watcher.read().await
     });
-    match gateway.watch.until(deadline, read).await.ok_or(Refusal::TimedOut)? {
+    match time::timeout(deadline.since(now()), read).await.ok_or(Refusal::TimedOut)? {
         Ok(batch) => Ok(Ok(batch)),
         Err(Error::WatchLost) => Ok(Err(Stop::Lost)),
         Err(Error::Txn(refusal)) => Ok(Err(refusal.into())),

@@ -59,5 +59,5 @@ fn a_transactional_watch_begins_after_a_timestamp() {
         [(Some("put"), Some("1")), (Some("put"), Some("2")), (Some("delete"), None)]
     );
     assert!(mark["ts"].as_u64() >= events[2]["commit_ts"].as_u64());
-    assert_refused(&watch(&server, &["--txn", "--after", &u64::MAX.to_string()]), 2, &["issued"]);
+    assert_refused(&watch(&server, &["--txn", "--after", &u64::MAX.to_string()]), 2, &["future"]);
 }

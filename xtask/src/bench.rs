@@ -25,6 +25,7 @@ mod snapshot;
 mod txn;
 mod usage;
 mod valkey;
+mod watch;
 
 use crate::workspace::{self, Tree};
 use crate::{setup, shell};
@@ -101,6 +102,8 @@ pub(crate) enum Bench {
     Memory(memory::MemoryArguments),
     /// What an empty store of many cores keeps resident
     Idle(memory::IdleArguments),
+    /// What watchers of other keys add to the cost of a put
+    Watch(watch::WatchArguments),
     /// The micro-benchmarks of the workspace
     Criterion {
         /// Passed on to cargo bench
@@ -172,6 +175,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Join(arguments) => join::run(arguments),
         Bench::Memory(arguments) => memory::run(arguments),
         Bench::Idle(arguments) => memory::idle(arguments),
+        Bench::Watch(arguments) => watch::run(arguments),
         Bench::Criterion { arguments } => {
             shell::run(shell::cargo(["bench", "--package", "pinion-benches"]).args(arguments))
         }

@@ -13,7 +13,8 @@ use pinion_capnp::watch::{
     Advanced, Event, PIECES_MAX, Piece, PieceResults, Pieces, Position, ReadPieces, Stop,
     WaitForPieces, Watch,
 };
-use pinion_runtime::{now, random_u64};
+use pinion_runtime::random_u64;
+use pinion_runtime::time::timeout;
 use pinion_types::{CoreId, LockInfo, Refusal, StoreId, TxnRefusal};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -248,7 +249,7 @@ impl Group {
             reached = Some(address);
             connection.ask_watch(call).await
         };
-        let answer = cluster.known.watch.until(now() + patience, asked).await;
+        let answer = timeout(patience, asked).await;
         match (&answer, reached) {
             (None, Some(address)) => cluster.pool.forget(self.store, address),
             (Some(_), Some(_)) => {}

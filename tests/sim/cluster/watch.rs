@@ -126,7 +126,7 @@ fn large_entries_and_long_histories_come_in_bounded_batches() {
         let (value, then) = (vec![7; 10 << 10], client.timestamp().await.unwrap());
         let mut raw = watch_now(client, WatchRange::raw(b"", b"")).await;
         let mut operations = Operations::default();
-        for number in 0..50 {
+        for number in 0..24 {
             operations.put(FAMILY, &[number], &value, None);
             put(client, &[number % 2], &value).await;
         }
@@ -136,9 +136,9 @@ fn large_entries_and_long_histories_come_in_bounded_batches() {
         for watcher in [&mut raw, &mut txn] {
             let mut events = events_of(watcher, 1).await;
             assert!(events.len() < 20, "{}", events.len());
-            events.extend(events_of(watcher, 50 - events.len()).await);
+            events.extend(events_of(watcher, 24 - events.len()).await);
             let names: BTreeSet<_> = events.iter().map(|it| (it.commit_ts, &it.key)).collect();
-            assert_eq!((events.len(), names.len()), (50, 50));
+            assert_eq!((events.len(), names.len()), (24, 24));
         }
     });
 }

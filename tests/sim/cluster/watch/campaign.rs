@@ -108,11 +108,9 @@ async fn write_raw(story: &Story, mut random: Random) {
         let is_written = match random.below(10) {
             0 => client.delete(FAMILY, &key).await.ok().and(None),
             1 => client.delete_range(FAMILY, &key, &any_key(&mut random)).await.ok().and(None),
-            2..5 => client
-                .compare_and_swap(FAMILY, &key, None, &value, None)
-                .await
-                .ok()
-                .map(|it| it.0),
+            2..5 => {
+                client.compare_and_swap(FAMILY, &key, None, &value, None).await.ok().map(|it| it.0)
+            }
             _ => client.put(FAMILY, &key, &value, None).await.ok().map(|()| true),
         };
         if let Some(is_written) = is_written {
