@@ -8,8 +8,13 @@ use crate::core::waits::Stage;
 use pinion_capnp::txn::Header;
 use pinion_runtime::time::timeout;
 use pinion_txn::command::{CheckTxnStatus, Commit, TxnStatus};
-use pinion_types::{Timestamp, TxnRefusal};
+use pinion_txn::record::LockSummary;
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::time::Duration;
+
+/// How long one call waits before its reader has to ask again. Clients doubt a leader that takes a
+/// second.
+const WAIT_MAX: Duration = Duration::from_millis(500);
 
 /// Starts a commit. One that was pushed gets a grace period.
 pub(super) async fn start_commit(
@@ -33,19 +38,22 @@ pub(super) async fn start_check(
     header: &Header,
     check: &CheckTxnStatus,
 ) -> Result<Started<TxnStatus>, TxnRefusal> {
-    let pushes = check.reader.is_some_and(|reader| reader.read_ts > Timestamp::ZERO);
+    let read_ts = check.reader.map_or(Timestamp::ZERO, |reader| reader.read_ts);
+    let is_pushed =
+        |lock: &LockSummary| lock.start_ts == check.start_ts && lock.min_commit_ts <= read_ts;
     // A busy core lets nobody wait.
-    if pushes
-        && !shard.0.admission.is_half_full()
+    if !shard.0.admission.is_half_full()
         && let Ok(peer) = shard.txn_peer(header)
-        && peer.with_locks(|locks| {
-            locks.of_transaction(check.start_ts, &check.primary).next() == Some(&check.primary)
-        })
+        && peer.with_locks(|locks| locks.get(&check.primary).is_some_and(is_pushed))
     {
         let left_ms = peer.leadership().grace_periods.borrow().left_ms(check.start_ts, now_ms());
-        if left_ms > 0 {
-            let ended = timeout(Duration::from_millis(left_ms), peer.wait_for_lock(&check.primary));
-            Box::pin(shard.0.metrics.wait(Stage::Lock, ended)).await;
+        let left = Duration::from_millis(left_ms);
+        if !left.is_zero() {
+            let ended = timeout(left.min(WAIT_MAX), peer.wait_for_lock(&check.primary));
+            if Box::pin(shard.0.metrics.wait(Stage::Lock, ended)).await.is_none() && left > WAIT_MAX
+            {
+                return Err(Refusal::ServerBusy { retry_after: Duration::ZERO }.into());
+            }
         }
     }
     shard.start_command(header, check).await
