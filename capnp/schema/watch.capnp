@@ -51,7 +51,8 @@ struct NextRequest {
     # Begins with the commits after this timestamp. Only for transactional keys.
 
     position @5 :Data;
-    # Goes on after an earlier answer for the same keys and range.
+    # Goes on after an earlier answer for the same keys and range. A reader that has not kept the
+    # events above that answer's mark goes on with `afterTs` instead.
   }
 
   waitMs @6 :UInt32 = 1000;
@@ -183,6 +184,9 @@ struct PieceResult {
 
       expiredLock @3 :Txn.LockInfo;
       # Holds the mark back until somebody resolves it.
+
+      isFenced @6 :Bool;
+      # The piece was read at a fresh timestamp, so its later commits are above every earlier one.
     }
 
     lost @4 :Void;

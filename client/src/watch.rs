@@ -11,10 +11,11 @@ mod round;
 
 pub use commits::{Commit, Commits};
 
+use crate::retry::{Failure, Pause};
 use crate::{Cluster, Error};
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
-use round::Round;
+use round::{FENCED, Round};
 use std::time::Duration;
 
 /// How long a watcher waits while its mark is below a change that it has delivered. Shorter: more
@@ -57,22 +58,38 @@ impl Cluster {
     }
 }
 
-/// Gives all pieces of a new watch the present ends of their logs.
-async fn place(cluster: &Cluster, mut position: Position) -> Result<Position, Error> {
-    let mut retry = cluster.retry();
-    while position.pieces.iter().any(|piece| piece.log.is_none()) {
-        let mut round = Round::new(cluster, &position, &retry);
-        round.read(|piece| piece.log.is_none()).await?;
-        let failure = round.failure.take();
-        position = round.finish().0;
-        if let Some(failure) = failure {
-            retry.after(failure).await?;
-        }
-    }
+/// Gives all pieces of a new watch the present ends of their logs, and their first mark.
+async fn place(cluster: &Cluster, position: Position) -> Result<Position, Error> {
+    let mut position = read_while(cluster, position, false, |piece| piece.log.is_none()).await?;
     if position.keys == Keys::Transactional {
         // Everything before those ends was committed at this timestamp or earlier.
         let mark = cluster.timestamp().await?;
         position.pieces.iter_mut().for_each(|piece| piece.mark = mark);
+        // A leader that has not heard of the timestamp could still commit below it.
+        read_while(cluster, position.clone(), true, |piece| piece.mark != FENCED).await?;
+    }
+    Ok(position)
+}
+
+/// Reads the pieces that `is_left` accepts, until there are none, and discards their events.
+async fn read_while(
+    cluster: &Cluster,
+    mut position: Position,
+    notes_fences: bool,
+    is_left: impl Fn(&Piece) -> bool,
+) -> Result<Position, Error> {
+    let mut retry = cluster.retry();
+    while position.pieces.iter().any(&is_left) {
+        let mut round = Round::new(cluster, &position, &retry);
+        round.notes_fences = notes_fences;
+        round.read(&is_left).await?;
+        let failure = round.failure.take();
+        position = round.finish().0;
+        if position.pieces.iter().any(&is_left) {
+            // A region that is merging or moving answers without a mark.
+            let busy = Refusal::ServerBusy { retry_after: Duration::ZERO };
+            retry.after(failure.unwrap_or(Failure::Again(busy.into(), Pause::None))).await?;
+        }
     }
     Ok(position)
 }

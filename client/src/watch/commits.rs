@@ -5,7 +5,8 @@ use pinion_types::Timestamp;
 use std::collections::BTreeMap;
 
 /// Turns the batches of one watch into whole transactions, each once and in the order of their
-/// commits. It keeps the events that are above the mark.
+/// commits. It keeps the events that are above the mark, so a program that starts anew
+/// goes on [after that mark](pinion_capnp::watch::WatchFrom::After), and not from a position.
 #[derive(Debug, Default)]
 pub struct Commits {
     /// By `commit_ts` and `start_ts`, and by key.

@@ -15,7 +15,7 @@ use pinion_capnp::watch::{
 };
 use pinion_runtime::random_u64;
 use pinion_runtime::time::timeout;
-use pinion_types::{CoreId, LockInfo, Refusal, StoreId, TxnRefusal};
+use pinion_types::{CoreId, LockInfo, Refusal, StoreId, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -31,6 +31,9 @@ const PATIENCE: Duration = Duration::from_secs(1);
 /// Expired locks that a round resolves at most. Each resolves others of its region too.
 const LOCKS_MAX: usize = 16;
 
+/// The mark of a piece that was read at a fresh timestamp, in a round that notes such fences.
+pub(super) const FENCED: Timestamp = Timestamp::MAX;
+
 /// A round under way.
 pub(super) struct Round<'a> {
     cluster: &'a Cluster,
@@ -42,6 +45,7 @@ pub(super) struct Round<'a> {
     patience: Duration,
     /// Why some piece was not reached.
     pub(super) failure: Option<Failure>,
+    pub(super) notes_fences: bool,
 }
 
 /// The pieces of one call, by their indexes.
@@ -63,6 +67,7 @@ impl<'a> Round<'a> {
             locks: Vec::new(),
             patience: PATIENCE * (1 + retry.tries.min(8) / 2),
             failure: None,
+            notes_fences: false,
         }
     }
 
@@ -213,9 +218,12 @@ impl<'a> Round<'a> {
         };
         for ((index, entry), result) in group.members.iter().zip(results) {
             match result {
-                Ok(Advanced { pieces, has_more, core, expired_lock, .. }) => {
+                Ok(Advanced { mut pieces, has_more, core, expired_lock, is_fenced, .. }) => {
                     if !covers(&pieces, &self.position.pieces[*index]) {
                         return Err(Error::Failed(malformed()));
+                    }
+                    if is_fenced && self.notes_fences {
+                        pieces.iter_mut().for_each(|piece| piece.mark = FENCED);
                     }
                     entry.set_leader(store);
                     cluster.known.stores.borrow_mut().note_core(store, entry.region.id, core);
@@ -253,8 +261,11 @@ impl Group {
         match (&answer, reached) {
             (None, Some(address)) => cluster.pool.forget(self.store, address),
             (Some(_), Some(_)) => {}
-            // The store may have come back at another address.
+            // The regions may have left the store, and it may have come back at another address.
             (_, None) => {
+                for (_, entry) in &self.members {
+                    cluster.known.cache.borrow_mut().remove(entry);
+                }
                 let cluster = cluster.clone();
                 drop(pinion_runtime::spawn(async move { cluster.learn_stores().await }));
             }

@@ -200,6 +200,9 @@ impl Shard {
             if self.0.log_loss.is_listed(peer.id(), peer.peer().id) {
                 self.0.log_loss.list(id, child.peer().id);
             }
+            if peer.feed.is_watched() {
+                child.note_reader(child.applied().0);
+            }
             self.begin_peer(&child);
             self.deliver_early_request(id);
             // The other stores do not know the new region yet. The leader of the old one is the

@@ -38,7 +38,16 @@ pub(crate) struct Feed {
     watched: Cell<Option<Watched>>,
 }
 
+/// What a feed takes along to another core.
+pub(super) struct Remembered {
+    void: VecDeque<LogIndex>,
+    known_after: LogIndex,
+    merges: VecDeque<Merged>,
+    watched: Option<Watched>,
+}
+
 /// A region that was merged into this one.
+#[derive(Clone)]
 struct Merged {
     source: RegionId,
     /// The version in which the source was frozen, and so took no writes.
@@ -67,6 +76,28 @@ impl Feed {
         }
     }
 
+    pub(super) fn remembered(&self) -> Remembered {
+        Remembered {
+            void: self.void.borrow().clone(),
+            known_after: self.known_after.get(),
+            merges: self.merges.borrow().clone(),
+            watched: self.watched.get(),
+        }
+    }
+
+    /// Continues the feed of a peer on another core that had applied the same entries.
+    pub(super) fn take_over(&self, remembered: Remembered) {
+        self.void.replace(remembered.void);
+        self.known_after.set(remembered.known_after);
+        self.merges.replace(remembered.merges);
+        self.watched.set(remembered.watched);
+    }
+
+    /// Whether a reader has called lately.
+    pub(crate) fn is_watched(&self) -> bool {
+        self.watched().is_some()
+    }
+
     /// Whether an applied entry has had its effect. `None` if the peer does not know any more.
     pub(crate) fn had_effect(&self, index: LogIndex) -> Option<bool> {
         (index > self.known_after.get()).then(|| self.void.borrow().binary_search(&index).is_err())
@@ -74,7 +105,7 @@ impl Feed {
 
     /// Notes that an entry has changed nothing.
     pub(super) fn note_void(&self, index: LogIndex) {
-        let count_max = if self.watched().is_some() { VOID_WATCHED_MAX } else { VOID_MAX };
+        let count_max = if self.is_watched() { VOID_WATCHED_MAX } else { VOID_MAX };
         let mut void = self.void.borrow_mut();
         while void.len() >= count_max {
             self.known_after.set(void.pop_front().expect("it is not empty"));

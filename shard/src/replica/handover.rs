@@ -5,6 +5,7 @@
 //! leader does, above a fresh timestamp.
 
 use super::Peer;
+use super::feed::Remembered;
 use super::group::Seats;
 use super::quiet::Offer;
 use pinion_engine::log::Log;
@@ -16,6 +17,8 @@ pub(crate) struct Handover {
     node: pinion_raft::Handover,
     seats: Seats,
     offers: Vec<Offer>,
+    feed: Remembered,
+    merged_at: LogIndex,
 }
 
 impl Peer {
@@ -25,11 +28,15 @@ impl Peer {
             node: self.node.borrow().handover()?,
             seats: self.seats.borrow().clone(),
             offers: self.quiet.offers.borrow().clone(),
+            feed: self.feed.remembered(),
+            merged_at: self.merged_at.get(),
         })
     }
 
     /// Continues in the role of the peer on the old core. This peer has just been opened.
     pub(crate) fn take_over(&self, handover: Handover) {
+        self.feed.take_over(handover.feed);
+        self.merged_at.set(handover.merged_at);
         self.seats.replace(handover.seats);
         self.quiet.offers.replace(handover.offers);
         if !self.node.borrow_mut().take_over(handover.node) {
@@ -50,7 +57,7 @@ impl Peer {
     }
 
     /// The last entry that need not move. A leader takes along what its followers lack, as far as
-    /// that fits into `bytes_max`; they would otherwise need snapshots.
+    /// that fits into `bytes_max`; they would otherwise need snapshots. It does the same for watches.
     pub(crate) fn left_behind_through(&self, log: &Log, bytes_max: u64) -> LogIndex {
         let (first, applied) = (log.first_index(self.id), self.applied().0);
         let fits = |matched: &LogIndex| {
@@ -60,6 +67,10 @@ impl Peer {
         };
         let region = self.region();
         let lagging = region.peers.iter().map(|member| self.matched(member.id)).filter(fits);
-        lagging.min().filter(|_| self.is_leader()).unwrap_or(applied)
+        let mut unread = self.feed.compactable_through().max(first.previous()).min(applied);
+        while unread < applied && !fits(&unread) {
+            unread = LogIndex(unread.0.midpoint(applied.0 + 1));
+        }
+        lagging.chain([unread]).min().filter(|_| self.is_leader()).unwrap_or(applied)
     }
 }

@@ -4,10 +4,11 @@ mod campaign;
 
 use super::contention::{put, with_two_regions};
 use super::stores::{Cluster, Store};
-use super::transactions::{Client, with_client_of};
+use super::transactions::{Client, connect, with_client_of};
 use crate::store::limits;
 use futures_util::join;
 use pinion_capnp::txn::{Header, InRegion};
+use pinion_capnp::watch::Position;
 use pinion_client::{
     ColumnFamily, Commits, Error, Event, EventKind, MergeRegions, MoveToCore, Operations,
     RegionInfo, Timestamp, TxnRefusal, WatchFrom, WatchRange, Watcher, Zone,
@@ -196,5 +197,44 @@ fn a_watch_from_before_the_retention_is_refused() {
         let range = WatchRange::txn_key(b"a");
         let mut late = client.watch(&range, WatchFrom::After(then)).await.unwrap();
         assert!(matches!(late.next().await, Err(Error::Txn(TxnRefusal::TooOld(_)))));
+    });
+}
+
+#[test]
+fn a_commit_of_another_client_right_after_the_beginning_is_delivered() {
+    with_two_regions(async |cluster, client| {
+        let other = connect(cluster).await;
+        put(&other, b"a", b"before").await;
+        let mut watcher = watch_now(client, WatchRange::txn(b"", b"")).await;
+        put(&other, b"a", b"after").await;
+        assert_eq!(value_of(&events_of(&mut watcher, 1).await[0]), Some(&b"after"[..]));
+    });
+}
+
+#[test]
+fn a_reader_that_is_behind_follows_its_region_to_another_core() {
+    with_client_of(limits(), async |_, client| {
+        let mut watcher = watch_now(client, WatchRange::raw(b"", b"")).await;
+        client.split(&[b"m".into()]).await.unwrap();
+        client.compare_and_swap(FAMILY, b"z", None, b"1", None).await.unwrap();
+        let right = regions_in(client, Zone::Raw).await.remove(1);
+        let (region, store) = (right.region.id, right.leader.unwrap().store);
+        for core in [0, 1].map(CoreId) {
+            client.move_to_core(store, MoveToCore { region, core, dry_run: false }).await.unwrap();
+        }
+        assert_eq!(events_of(&mut watcher, 1).await[0].key, b"z");
+    });
+}
+
+#[test]
+fn a_part_of_an_entry_is_not_read_again_at_a_leader_that_lacks_the_entry() {
+    with_client_of(limits(), async |_, client| {
+        let range = WatchRange::raw(b"", b"");
+        let mut position =
+            Position::decode(&watch_now(client, range.clone()).await.position()).unwrap();
+        position.pieces[0].log.as_mut().unwrap().operations = 1;
+        let mut watcher =
+            client.watch(&range, WatchFrom::Position(position.encode())).await.unwrap();
+        assert_eq!(watcher.poll(Duration::MAX).await, Err(Error::WatchLost));
     });
 }

@@ -30,7 +30,8 @@ pub enum WatchFrom {
     Now,
     /// With the commits after a timestamp within the retention. Only for transactional keys.
     After(Timestamp),
-    /// After the batch that had this position.
+    /// After the batch that had this position. A reader that has not kept the transactional events
+    /// above that batch's mark must begin [`After`](Self::After) the mark instead.
     Position(Vec<u8>),
 }
 

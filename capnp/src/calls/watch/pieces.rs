@@ -44,6 +44,9 @@ pub struct Advanced {
     pub core: CoreId,
     /// A lock that holds the mark back until somebody resolves it.
     pub expired_lock: Option<LockInfo>,
+    /// Whether the piece was read at a fresh timestamp, so that its later commits are above every
+    /// earlier one.
+    pub is_fenced: bool,
 }
 
 impl Advanced {
@@ -117,9 +120,10 @@ impl Call for WaitForPieces {
 
 fn write_result(result: &Result<Advanced, Stop>, mut builder: piece_result::Builder<'_>) {
     match result {
-        Ok(Advanced { pieces, has_more, core, expired_lock }) => {
+        Ok(Advanced { pieces, has_more, core, expired_lock, is_fenced }) => {
             let mut group = builder.init_advanced();
             group.set_has_more(*has_more);
+            group.set_is_fenced(*is_fenced);
             group.set_core(core.0);
             if let Some(lock) = expired_lock {
                 write_lock(group.reborrow().init_expired_lock(), lock);
@@ -136,6 +140,7 @@ fn read_result(reader: piece_result::Reader<'_>) -> Result<Result<Advanced, Stop
         piece_result::Advanced(group) => Ok(Advanced {
             pieces: read_pieces(group.get_pieces()?, SPLIT_PIECES_MAX)?,
             has_more: group.get_has_more(),
+            is_fenced: group.get_is_fenced(),
             core: CoreId(group.get_core()),
             expired_lock: match group.has_expired_lock() {
                 true => Some(read_lock(group.get_expired_lock()?)?),

@@ -53,6 +53,12 @@ pub(super) fn family_of(keys: Keys) -> ColumnFamily {
     }
 }
 
+/// Whether a peer has applied all that a reader has read of its log, a part of an entry included.
+pub(super) fn has_applied(peer: &Peer, place: &LogPlace) -> bool {
+    let last = if place.operations > 0 { place.entry.0.next() } else { place.entry.0 };
+    place.region == peer.id() && last <= peer.applied().0
+}
+
 fn place_of(piece: &mut Piece) -> &mut LogPlace {
     piece.log.as_mut().expect("only a piece with a place is followed")
 }
@@ -65,7 +71,7 @@ impl LogReader<'_> {
             let entry = peer.feed.continuation_of(place).ok_or(Stop::Lost)?;
             *place = LogPlace::after(entry, peer.id(), &peer.region().start);
         }
-        if place.entry.0 <= peer.applied().0 {
+        if has_applied(peer, place) {
             return Ok(());
         }
         if !peer.leads() {
@@ -73,7 +79,7 @@ impl LogReader<'_> {
         }
         self.shard.wait_until_readable(peer).await?;
         // The cluster has gone back to an earlier state.
-        if place.entry.0 > peer.applied().0 { Err(Stop::Lost) } else { Ok(()) }
+        if has_applied(peer, place) { Ok(()) } else { Err(Stop::Lost) }
     }
 
     /// Delivers the changes after the piece's place, and moves that. After an error too, the place

@@ -52,7 +52,13 @@ pub(super) async fn read(
     for ready in join_all(preparations).await {
         outcomes.push(match ready {
             Ok(Prepared::Changed(piece)) => Ok(advanced(shard, vec![piece], true)),
-            Ok(Prepared::Ready(ready)) => read_piece(shard, keys, ready, &mut events).await,
+            Ok(Prepared::Ready(ready)) => {
+                let is_fenced = ready.mark.is_some();
+                read_piece(shard, keys, ready, &mut events).await.map(|mut advanced| {
+                    advanced.is_fenced = is_fenced;
+                    advanced
+                })
+            }
             Err(outcome) => *outcome,
         });
     }

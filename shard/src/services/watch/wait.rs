@@ -2,11 +2,11 @@
 //! that a reader of rare keys never has to read those.
 
 use super::events::Events;
-use super::log::{End, LogReader, after_split, family_of};
+use super::log::{End, LogReader, after_split, family_of, has_applied};
 use super::{Outcome, advanced, leader_of};
 use crate::core::Shard;
 use crate::replica::feed::{Registered, Waiter, Woken};
-use pinion_capnp::watch::{Keys, LogPlace, Piece, PieceResults, WaitForPieces};
+use pinion_capnp::watch::{Keys, Piece, PieceResults, WaitForPieces};
 use pinion_runtime::now;
 use pinion_runtime::time::timeout;
 use pinion_types::RegionId;
@@ -40,9 +40,9 @@ async fn park(
     no_events: &mut Events,
 ) -> Parked {
     let peer = leader_of(shard, region, &piece)?;
-    let is_applied = |place: &LogPlace| place.region == region && place.entry.0 <= peer.applied().0;
     let mut end = None;
-    if piece.log.as_ref().is_some_and(is_applied) && piece.catch_up.is_none() {
+    if piece.log.as_ref().is_some_and(|place| has_applied(&peer, place)) && piece.catch_up.is_none()
+    {
         // A read meets the same error, and knows what to do about it.
         end = LogReader { shard, peer: &peer, keys }.follow(&mut piece, no_events).await.ok();
     }
