@@ -42,8 +42,8 @@ pub(super) fn read(input: &FileArguments, notation: Notation) -> anyhow::Result<
 
 fn read_step(rows: &mut Rows, row: &[Vec<u8>], extra: Option<ExtraCells>) -> anyhow::Result<Step> {
     type Make = fn(Vec<u8>, Vec<u8>) -> anyhow::Result<Step>;
-    let cells = &row[1..];
-    let (count, make): (usize, Make) = match (row[0].to_ascii_lowercase().trim_ascii(), cells) {
+    let (word, cells) = (row[0].to_ascii_lowercase(), &row[1..]);
+    let (count, make): (usize, Make) = match (word.trim_ascii(), cells) {
         (b"put", [_, _, ..]) => (2, |key, value| Ok(Step::Put(key, value))),
         (b"equals", [_, _, ..]) => (2, |key, value| Ok(Step::Equals(key, value))),
         (b"delete", [_, ..]) => (1, |key, _| Ok(Step::Delete(key))),
@@ -70,7 +70,12 @@ fn read_step(rows: &mut Rows, row: &[Vec<u8>], extra: Option<ExtraCells>) -> any
         }
     };
     rows.look_for_quotes(cells, false);
-    let value = if count == 2 { rows.value(&cells[1..])? } else { Vec::new() };
+    let value = match word.trim_ascii() {
+        _ if count == 1 => Vec::new(),
+        // A number is decimal with `--hex` too, as it is in `pinion txn add`.
+        b"add" | b"max" | b"min" => cells[1..].join(&b'\t'),
+        _ => rows.value(&cells[1..])?,
+    };
     make(rows.key(&cells[0])?, value)
 }
 

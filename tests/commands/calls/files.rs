@@ -98,3 +98,13 @@ fn an_empty_dump_and_kept_quotes_load_with_a_warning() {
     assert_refused(&load(b"a\t1\nb\t\"two\"\n"), 0, &["line 2", "--quotes"]);
     assert_eq!(server.raw(&["get", "b"]).stdout, b"\"two\"\n");
 }
+
+#[test]
+fn numbers_of_computed_changes_are_decimal_with_hex_too() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    let file = home.path().join("file");
+    std::fs::write(&file, "add\t61\t3130\nmax\t62\t-5\nappend\t63\t3130\n").unwrap();
+    assert_refused(&server.txn(&["run", "--hex", file.to_str().unwrap()]), 0, &[]);
+    assert_eq!(text(&server.txn(&["scan"]).stdout), "a\t3130\nb\t-5\nc\t10\n");
+}
