@@ -70,12 +70,15 @@ impl Session {
     /// Runs a statement and prints its answer. A key that is not there is no error.
     pub(super) async fn run(&mut self, statement: Statement) -> anyhow::Result<()> {
         statement.check_place(self.is_in_transaction())?;
-        self.dispatch(statement).await.map_err(|error| {
-            if self.is_in_transaction() && error.downcast_ref().is_some_and(ends_transaction) {
-                self.state = State::Failed;
-            }
-            txn::explain(error, &self.connection, self.call.printer.notation)
-        })
+        let uses_transaction = statement.uses_transaction();
+        let Err(error) = self.dispatch(statement).await else { return Ok(()) };
+        if let State::Open(open) = &self.state
+            && uses_transaction
+            && open.has_ended(&error).await
+        {
+            self.state = State::Failed;
+        }
+        Err(txn::explain(error, &self.connection, self.call.printer.notation))
     }
 
     async fn dispatch(&mut self, statement: Statement) -> anyhow::Result<()> {
@@ -156,12 +159,14 @@ impl Session {
     }
 }
 
-/// Whether a transaction cannot commit after this error of one of its calls.
-fn ends_transaction(error: &Error) -> bool {
-    error.is_retryable()
-}
-
 impl Open {
+    /// Whether the transaction cannot commit after this error of one of its calls.
+    async fn has_ended(&self, error: &anyhow::Error) -> bool {
+        // A pessimistic get may have failed to lock. Each later lock fails then, even of no keys.
+        error.downcast_ref().is_some_and(Error::is_retryable)
+            || self.transaction.lock(&[b""; 0]).await.is_err()
+    }
+
     async fn run(&mut self, request: Request, call: &txn::Call) -> anyhow::Result<()> {
         let printer: &Printer = &call.printer;
         match request {
@@ -177,8 +182,7 @@ impl Open {
                     self.play(step).await?;
                 }
             }
-            // Its errors are not the transaction's.
-            other => drop(call.run(other).await.map_err(|error| anyhow::anyhow!("{error:#}"))?),
+            other => drop(call.run(other).await?),
         }
         Ok(())
     }

@@ -28,6 +28,17 @@ pub(super) enum Statement {
 }
 
 impl Statement {
+    /// Whether it reads or writes through the open transaction.
+    pub(super) fn uses_transaction(&self) -> bool {
+        match self {
+            Self::Lock(_) | Self::Within(_) | Self::Txn(txn::Request::Run(_)) => true,
+            Self::Txn(txn::Request::Get { at, .. } | txn::Request::Scan { at, .. }) => {
+                at.is_default()
+            }
+            _ => false,
+        }
+    }
+
     /// Refuses a statement that makes no sense in a transaction, or outside of one.
     pub(super) fn check_place(&self, is_in_transaction: bool) -> anyhow::Result<()> {
         match (self, is_in_transaction) {

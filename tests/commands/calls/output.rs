@@ -135,4 +135,8 @@ fn too_old_names_the_retention_and_the_hold() {
         Some(server.txn(&["get", "k", "--at", "5"])).filter(|read| read.status.code() != Some(1))
     });
     assert_refused(&refusal.unwrap(), 3, &["too old", "txn.retention_seconds", "--hold"]);
+    let script = home.path().join("script");
+    std::fs::write(&script, "begin\nget k --at 5\ncommit\n").unwrap();
+    let shell = command(&server.address, "shell").arg(script).output().unwrap();
+    assert_refused(&shell, 3, &["too old", "--hold"]);
 }

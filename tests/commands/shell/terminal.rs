@@ -27,6 +27,10 @@ struct Terminal {
 
 impl Terminal {
     fn open(server: &Server, history: &Path) -> Self {
+        Self::with_timeout(server, history, "1m")
+    }
+
+    fn with_timeout(server: &Server, history: &Path, timeout: &str) -> Self {
         let (mut ours, mut theirs) = (0, 0);
         // SAFETY: the optional arguments may be null, and nothing else owns the new descriptors.
         let [keyboard, theirs] = unsafe {
@@ -37,6 +41,7 @@ impl Terminal {
         };
         let mut command = Command::new(PINION);
         command.args(["shell", "--connect", &server.address, "--history"]).arg(history);
+        command.args(["--timeout", timeout]);
         command.env("TERM", "xterm").stdin(theirs.try_clone().unwrap());
         command.stdout(theirs.try_clone().unwrap()).stderr(theirs);
         // SAFETY: both calls are async-signal-safe.
@@ -145,4 +150,17 @@ fn keys_are_completed_as_text_and_lines_are_remembered() {
     terminal.expect("\x1b[200~put a 1\nwrong\nput b 1\x1b[201~\r", "were not run");
     terminal.leave();
     assert_eq!(text(&server.txn(&["scan", "--end", "c"]).stdout), "a\t1\n");
+}
+
+#[test]
+fn a_get_that_cannot_lock_its_key_ends_a_pessimistic_transaction() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    let mut owner = Terminal::open(&server, Path::new("none"));
+    owner.enter("begin --pessimistic\r");
+    // A condition that does not hold ends nothing, and the key stays locked.
+    owner.expect("cas a 1 --expect 0\r", "pinion (txn)> ");
+    let mut waiter = Terminal::with_timeout(&server, Path::new("none"), "2s");
+    waiter.enter("begin --pessimistic\r");
+    waiter.expect("get a\r", "pinion (txn failed)> ");
 }
