@@ -15,6 +15,7 @@ pub(crate) mod report;
 mod rows;
 pub(crate) mod server;
 pub(crate) mod shell;
+mod signals;
 mod table;
 pub(crate) mod text;
 pub(crate) mod top;

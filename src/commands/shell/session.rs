@@ -5,10 +5,11 @@ use crate::cli::exit;
 use crate::cli::raw::{ConnectArguments, Output};
 use crate::commands::printer::{Printer, json_line, line};
 use crate::commands::raw;
+use crate::commands::signals::Signals;
 use crate::commands::text::{Notation, after};
 use crate::commands::txn::{self, Request, Step};
 use crate::failure::Failure;
-use anyhow::{Context as _, bail};
+use anyhow::{Context as _, bail, ensure};
 use pinion_client::{At, Error, Scan, Transaction, TxnRange};
 use pinion_types::ColumnFamily;
 use serde_json::json;
@@ -79,6 +80,24 @@ impl Session {
             self.state = State::Failed;
         }
         Err(txn::explain(error, &self.connection, self.call.printer.notation))
+    }
+
+    /// Like [`Self::run`], but a signal cancels the statement, and with it the open transaction.
+    pub(super) async fn run_or_cancel(
+        &mut self,
+        statement: Statement,
+        signals: &Signals,
+    ) -> anyhow::Result<()> {
+        let may_write = statement.may_write();
+        if let Ok(done) = signals.cancel(self.run(statement)).await {
+            return done;
+        }
+        if self.is_in_transaction() {
+            self.state = State::Failed;
+            bail!("interrupted; the transaction has failed, and `rollback` ends it");
+        }
+        ensure!(!may_write, "interrupted; it is not known whether the change was made");
+        bail!("interrupted")
     }
 
     async fn dispatch(&mut self, statement: Statement) -> anyhow::Result<()> {

@@ -28,6 +28,15 @@ pub(super) enum Statement {
 }
 
 impl Statement {
+    /// Whether it commits a change, if no transaction is open afterwards.
+    pub(super) fn may_write(&self) -> bool {
+        match self {
+            Self::Commit | Self::Txn(txn::Request::Run(_) | txn::Request::DeleteRange(..)) => true,
+            Self::Raw(_, request) => request.is_write(),
+            _ => false,
+        }
+    }
+
     /// Whether it reads or writes through the open transaction.
     pub(super) fn uses_transaction(&self) -> bool {
         match self {

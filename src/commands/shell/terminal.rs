@@ -6,12 +6,14 @@
 use super::completion::{Completion, KeyQuestion};
 use super::session::Session;
 use super::statement::{Parser, Statement};
+use crate::commands::signals::Signals;
 use crate::commands::text::{name, printable};
 use crate::failure::warn;
 use anyhow::Context as _;
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
 use rustyline::{CompletionType, Config, Editor};
+use signal_hook::consts::SIGINT;
 use std::io::ErrorKind;
 use std::path::PathBuf;
 
@@ -30,6 +32,7 @@ pub(super) async fn run(
     mut parser: Parser,
     history: Option<PathBuf>,
 ) -> anyhow::Result<()> {
+    let signals = Signals::catch(&[SIGINT])?;
     let (prompts, events) = start_editor(history, &parser)?;
     warn("`help` lists the commands, and Ctrl-D ends the shell");
     let mut was_warned = false;
@@ -41,8 +44,10 @@ pub(super) async fn run(
                 Event::Keys(question) => question.answer(session).await,
             }
         };
+        // A Ctrl-C that came too late for the last command is not meant for the next one.
+        signals.take();
         let wants_end = match input {
-            Ok(text) => run_lines(session, &mut parser, &text).await,
+            Ok(text) => run_lines(session, &mut parser, &text, &signals).await,
             Err(ReadlineError::Eof) => true,
             Err(ReadlineError::Interrupted) => false,
             Err(ReadlineError::Io(error)) if error.kind() == ErrorKind::InvalidData => {
@@ -62,13 +67,18 @@ pub(super) async fn run(
 }
 
 /// Runs a typed line, or pasted lines up to the first that fails. Returns whether one is `exit`.
-async fn run_lines(session: &mut Session, parser: &mut Parser, text: &str) -> bool {
+async fn run_lines(
+    session: &mut Session,
+    parser: &mut Parser,
+    text: &str,
+    signals: &Signals,
+) -> bool {
     let mut lines = text.trim_end().split(['\n', '\r']);
     while let Some(line) = lines.next() {
         let done = match parser.parse(line.as_bytes()) {
             Ok(None) => Ok(()),
             Ok(Some(Statement::Exit)) => return true,
-            Ok(Some(statement)) => session.run(statement).await,
+            Ok(Some(statement)) => session.run_or_cancel(statement, signals).await,
             Err(error) => Err(error),
         };
         if let Err(error) = done {

@@ -164,3 +164,19 @@ fn a_get_that_cannot_lock_its_key_ends_a_pessimistic_transaction() {
     waiter.enter("begin --pessimistic\r");
     waiter.expect("get a\r", "pinion (txn failed)> ");
 }
+
+#[test]
+fn ctrl_c_cancels_the_wait_for_a_lock_and_keeps_the_shell() {
+    let home = scratch();
+    let server = Server::start(&home.path().join("store"), &[]);
+    let [mut owner, mut waiter] = [(); 2].map(|()| Terminal::open(&server, Path::new("none")));
+    owner.enter("begin\r");
+    owner.enter("lock a\r");
+    waiter.press("\x1b[200~begin\nlock b\nlock a\x1b[201~\r");
+    waiter.wait_for("no such key: b");
+    let shown = waiter.enter(CTRL_C);
+    assert!(shown.contains("interrupted") && shown.ends_with("(txn failed)> "), "{shown}");
+    owner.expect("lock b\r", "no such key: b");
+    waiter.expect("rollback\r", "pinion> ");
+    waiter.leave();
+}
