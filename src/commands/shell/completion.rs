@@ -46,17 +46,28 @@ impl Completion {
 
     /// The words that may follow `before`, and begin with `partial`.
     fn candidates(&self, before: &[String], partial: &str) -> Vec<String> {
-        let is_help = before.first().is_some_and(|word| word == "help");
-        let (mut command, mut arguments) = (&self.grammar, 0);
+        let is_help = before.first().is_some_and(|word| word.eq_ignore_ascii_case("help"));
+        let (mut command, mut arguments, mut is_value) = (&self.grammar, 0, false);
         for word in before.iter().skip(is_help.into()) {
-            match command.find_subcommand(word) {
-                Some(inner) => (command, arguments) = (inner, 0),
-                None => arguments += 1,
+            if std::mem::take(&mut is_value) {
+                continue;
+            }
+            if let Some(name) = word.strip_prefix("--") {
+                let option = command.get_arguments().find(|it| it.get_long() == Some(name));
+                is_value = name == "cf" || option.is_some_and(|it| it.get_action().takes_values());
+            } else if let Some(inner) = command.find_subcommand(word.to_ascii_lowercase()) {
+                (command, arguments) = (inner, 0);
+            } else {
+                arguments += 1;
             }
         }
         let is_key = match before.last().map(String::as_str) {
             Some("--prefix" | "--start" | "--end") => true,
-            _ => command.get_positionals().nth(arguments).is_some_and(|it| it.get_id() == "key"),
+            _ if is_value => return Vec::new(),
+            _ => command
+                .get_positionals()
+                .nth(arguments)
+                .is_some_and(|it| matches!(it.get_id().as_str(), "key" | "start" | "end")),
         };
         let mut names: Vec<String> = if command.has_subcommands() {
             let shown = command.get_subcommands().filter(|inner| !inner.is_hide_set());
@@ -76,7 +87,7 @@ impl Completion {
     fn keys(&self, before: &[String], partial: &str) -> Option<Vec<String>> {
         let named = before.iter().skip_while(|word| *word != "--cf").nth(1);
         let family = ColumnFamily::from_name(named.map_or("default", String::as_str));
-        let family = family.filter(|_| before[0] == "raw");
+        let family = family.filter(|_| before[0].eq_ignore_ascii_case("raw"));
         let prefix = self.notation.field(partial.as_bytes()).ok()?;
         let (reply, answer) = flume::bounded(1);
         self.events.try_send(Event::Keys(KeyQuestion { family, prefix, reply })).ok()?;
@@ -138,5 +149,30 @@ mod tests {
         assert_eq!(offered("help raw", "d"), "delete delete-range ");
         assert_eq!(offered("raw scan", "--k"), "--keys-only ");
         assert_eq!(offered("get a", "--e"), "");
+    }
+
+    #[test]
+    fn keys_are_completed_after_options_and_in_ranges() {
+        let (events, questions) = flume::bounded(1);
+        let completion = Completion::new(Notation::Escaped, events);
+        for (before, family) in [
+            ("GET", None),
+            ("get --replica", None),
+            ("cas --expect 1", None),
+            ("delete-range a", None),
+            ("RAW get --cf lock", Some(ColumnFamily::Lock)),
+        ] {
+            let words = words::split(before.as_bytes()).unwrap();
+            std::thread::scope(|scope| {
+                let offered = scope.spawn(|| completion.candidates(&words, "k"));
+                let Ok(Event::Keys(question)) = questions.recv_timeout(Duration::from_secs(30))
+                else {
+                    panic!("`{before}` asks for no keys");
+                };
+                assert_eq!((question.family, question.prefix), (family, b"k".to_vec()));
+                drop(question.reply);
+                offered.join().unwrap();
+            });
+        }
     }
 }

@@ -160,11 +160,13 @@ fn explain(error: &clap::Error) -> String {
         return "`raw` needs a command; `help raw` lists them".to_owned();
     }
     let text = error.to_string();
-    let is_kept = |line: &&str| !line.is_empty() && !line.starts_with("For more information");
+    let is_advice = |line: &str| line.starts_with("For more") || line.starts_with("tip: to pass");
+    let is_kept = |line: &&str| !line.is_empty() && !is_advice(line);
     let lines: Vec<_> = text.lines().map(str::trim).filter(is_kept).collect();
     let mut message = lines.join("; ").replace(":; ", ": ").replace("; Usage:", "; usage:");
-    if error.kind() == ErrorKind::UnknownArgument {
-        message += "; a key or a value with spaces needs quotes";
+    let takes_words = error.get(ContextKind::Usage).is_some_and(|it| it.to_string().contains('<'));
+    if error.kind() == ErrorKind::UnknownArgument && takes_words {
+        message += "; a key or a value with spaces or a leading - needs quotes";
     }
     message.trim_start_matches("error: ").to_owned()
 }
@@ -218,6 +220,16 @@ mod tests {
     #[test]
     fn the_grammar_is_consistent() {
         grammar().debug_assert();
+    }
+
+    #[test]
+    fn quotes_are_advised_only_where_they_help() {
+        let message = |line: &str| {
+            Parser::new(Notation::Escaped).parse(line.as_bytes()).err().unwrap().to_string()
+        };
+        assert!(!message("begin serializable").contains("quotes"));
+        let dashed = message("put a -bc");
+        assert!(dashed.contains("leading - needs quotes") && !dashed.contains("-- -b"), "{dashed}");
     }
 
     #[test]
