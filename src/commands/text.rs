@@ -63,7 +63,8 @@ impl Notation {
         match self {
             Self::Plain | Self::Escaped => Escaped(bytes).to_string(),
             Self::Hex => {
-                bytes.iter().fold(String::new(), |text, byte| text + &format!("{byte:02x}"))
+                let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
+                digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
             }
         }
     }
