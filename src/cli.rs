@@ -2,6 +2,7 @@
 
 pub(crate) mod bench;
 pub(crate) mod cluster;
+pub(crate) mod export;
 pub(crate) mod file;
 pub(crate) mod raw;
 pub(crate) mod server;
@@ -16,6 +17,7 @@ pub(crate) use units::{cluster_id, duration, size};
 use bench::{BenchArguments, ReportArguments};
 use clap::{Parser, Subcommand};
 use cluster::ClusterArguments;
+use export::{ExportArguments, ImportArguments};
 use raw::{ConnectArguments, RawArguments, RegionArguments};
 use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, ServerArguments};
 use shell::ShellArguments;
@@ -78,6 +80,17 @@ pub(crate) enum Mode {
     /// Exit status: 0 the limit is reached, 2 wrong usage, 3 an error from the cluster, 4 the
     /// changes after the position are gone: begin anew, and scan the range again.
     Watch(watch::WatchArguments),
+    /// Writes a range of keys to a file of JSON Lines, CSV or TSV.
+    ///
+    /// The file appears only when it is complete. Exit status: 0 done, 2 wrong usage or the file
+    /// exists, 3 an error from the cluster or the file cannot be written.
+    Export(ExportArguments),
+    /// Writes the keys of a file of JSON Lines, CSV or TSV to the cluster.
+    ///
+    /// A regular file is checked to its end first, and then written in batches. Exit status: 0
+    /// done, 2 wrong usage or a mistake in the file, 3 an error from the cluster, 4 another
+    /// transaction was in the way, 5 it is not known whether a batch was written.
+    Import(ImportArguments),
     /// Shows and splits the regions, as `pinion cluster regions` and `split` do.
     #[command(hide = true)]
     Region(RegionArguments),

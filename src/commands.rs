@@ -5,6 +5,8 @@ pub(crate) mod cluster;
 pub(crate) mod config;
 mod connection;
 pub(crate) mod demo;
+pub(crate) mod export;
+pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod inspect;
 pub(crate) mod manual;

@@ -21,6 +21,8 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Txn(arguments) => commands::txn::run(&arguments),
         Mode::Shell(arguments) => commands::shell::run(&arguments),
         Mode::Watch(arguments) => commands::watch::run(&arguments),
+        Mode::Export(arguments) => commands::export::run(&arguments),
+        Mode::Import(arguments) => commands::import::run(&arguments),
         Mode::Region(arguments) => commands::region::run(&arguments),
         Mode::Cluster(arguments) => commands::cluster::run(&arguments),
         Mode::Top(arguments) => commands::top::run(&arguments),

@@ -9,7 +9,7 @@ use std::path::PathBuf;
 pub(crate) struct FileArguments {
     /// The file; `-` is standard input.
     pub(crate) file: PathBuf,
-    /// The character between cells, or `tab` or `space`. The default is a tab.
+    /// The character between cells, or `tab` or `space`. The default is a tab, or a comma in CSV.
     #[arg(long, value_parser = separator, value_name = "CHARACTER", help_heading = HEADING)]
     pub(crate) separator: Option<u8>,
     /// Backslashes are ordinary characters.

@@ -1,12 +1,19 @@
-//! Reads the rows of `raw batch-put` and `txn run`. docs/command-line.md describes the format.
+//! Reads the rows of `raw batch-put`, `txn run` and `import`, as docs/command-line.md describes.
 //!
 //! A malformed row is an error at once. A row that can mean two things is only noted, because
 //! later rows may show that the file is a dump. Callers ask [`Rows::settled`] before they write.
 
+mod batches;
 mod doubts;
 mod quotes;
+mod record;
+mod table;
 #[cfg(test)]
 mod tests;
+
+pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
+pub(super) use record::{Record, Title};
+pub(super) use table::Table;
 
 use super::text::{Notation, excerpt};
 use crate::cli::file::{ExtraCells, FileArguments};
@@ -46,9 +53,13 @@ impl FileArguments {
 /// The rows of a file.
 pub(super) struct Rows {
     lines: Lines,
+    /// The last line of `lines`, if it is to be read again.
+    unread: Option<Vec<u8>>,
     format: FileArguments,
     separator: u8,
     notation: Notation,
+    /// Whether cells after the value may be part of it without `--extra-cells keep`.
+    may_join_cells: bool,
     /// The line on which the current row begins.
     pub(super) line: u64,
     /// Rows read so far, the header included.
@@ -67,9 +78,11 @@ impl Rows {
     ) -> anyhow::Result<Self> {
         Ok(Self {
             lines: Lines::new(input, &format.name())?,
+            unread: None,
             format: format.clone(),
             separator: format.separator.unwrap_or(b'\t'),
             notation,
+            may_join_cells: true,
             line: 0,
             count: 0,
             doubts: Doubts::default(),
@@ -80,10 +93,8 @@ impl Rows {
 
     /// Reads the next row as a key and its value.
     pub(super) fn pair(&mut self) -> anyhow::Result<Option<Pair>> {
-        // A key may begin with `#`.
         let separator = self.separator;
-        let is_comment =
-            |line: &[u8]| line.trim_ascii_start().starts_with(b"#") && !line.contains(&separator);
+        let is_comment = |line: &[u8]| is_comment(line, separator);
         let pair = self.read(is_comment, |rows, cells| {
             if cells.len() < 2 {
                 let separator = separator_name(separator);
@@ -99,7 +110,7 @@ impl Rows {
             if cells.len() > 2 && rows.format.extra_cells.is_none() {
                 // Scripts write tabs into values. Further cells of a spreadsheet are columns.
                 let is_padded = cells.last().is_some_and(Vec::is_empty);
-                ensure!(rows.is_plain() && !is_padded, EXTRA_CELLS);
+                ensure!(rows.may_join_cells && rows.is_plain() && !is_padded, EXTRA_CELLS);
                 rows.note("the value includes further cells; --extra-cells ignore leaves them out");
             }
             Ok((rows.key(&cells[0])?, rows.value(&cells[1..])?))
@@ -115,7 +126,7 @@ impl Rows {
         is_comment: impl Fn(&[u8]) -> bool,
         parse: impl FnOnce(&mut Self, &[Vec<u8>]) -> anyhow::Result<T>,
     ) -> anyhow::Result<Option<T>> {
-        while let Some(line) = self.lines.read()? {
+        while let Some(line) = self.next_line()? {
             self.line = self.lines.number;
             if self.line <= self.format.skip_lines || is_comment(&line) {
                 continue;
@@ -161,10 +172,7 @@ impl Rows {
 
     /// The bytes of a key's cell.
     pub(super) fn key(&mut self, cell: &[u8]) -> anyhow::Result<Vec<u8>> {
-        let key = self.field(cell)?;
-        ensure!(!key.is_empty(), "the key is empty");
-        ensure!(key.len() <= KEY_BYTES_MAX, "no store takes a key of {} bytes", key.len());
-        Ok(key)
+        checked_key(self.field(cell)?)
     }
 
     /// The bytes of a value's cell, and of those after it unless they are to be ignored.
@@ -191,6 +199,10 @@ impl Rows {
             advice.push(format!("if it is a title, pass --header or --skip-lines {}", self.line));
         }
         advice.join("; ")
+    }
+
+    fn next_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+        self.unread.take().map_or_else(|| self.lines.read(), |line| Ok(Some(line)))
     }
 
     fn field(&mut self, cell: &[u8]) -> anyhow::Result<Vec<u8>> {
@@ -225,6 +237,33 @@ impl Rows {
             self.warnings.push((warning, self.line));
         }
     }
+}
+
+impl Records for Rows {
+    fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
+        Ok(self.pair()?.map(|(key, value)| (self.line, Record::new(key, value))))
+    }
+
+    fn settle(&mut self) -> anyhow::Result<()> {
+        self.settled()
+    }
+}
+
+/// Refuses a key that no store takes.
+pub(super) fn checked_key(key: Vec<u8>) -> anyhow::Result<Vec<u8>> {
+    ensure!(!key.is_empty(), "the key is empty");
+    ensure!(key.len() <= KEY_BYTES_MAX, "no store takes a key of {} bytes", key.len());
+    Ok(key)
+}
+
+/// A number with its noun: `1 pair`, `2 pairs`.
+pub(super) fn counted(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}
+
+/// Whether a line among pairs is a comment. A key may begin with `#` too.
+fn is_comment(line: &[u8], separator: u8) -> bool {
+    line.trim_ascii_start().starts_with(b"#") && !line.contains(&separator)
 }
 
 /// The refusal of a row with too many cells.

@@ -19,6 +19,7 @@ mod damaged_log;
 mod demo;
 mod embedded;
 mod events;
+mod export;
 mod fixtures;
 mod founding;
 mod full_disk;

@@ -9,7 +9,7 @@ impl AtArguments {
         self.at.is_none() && self.age.is_none() && self.age_max.is_none() && !self.replica
     }
 
-    pub(super) async fn snapshot(self, client: &Cluster) -> Result<Snapshot, Error> {
+    pub(crate) async fn snapshot(self, client: &Cluster) -> Result<Snapshot, Error> {
         let snapshot = match (self.at, self.age, self.age_max) {
             (Some(ts), ..) => client.snapshot(At::Timestamp(Timestamp(ts))).await?,
             (_, Some(age), _) => client.snapshot(At::Age(age)).await?,

@@ -1,0 +1,208 @@
+//! `pinion export` and `pinion import`.
+
+use crate::cluster::cluster;
+use crate::process::{PINION, Server, assert_refused, scratch, text};
+use serde_json::{Value, json};
+use std::fmt::Write as _;
+use std::io::{BufRead as _, BufReader, Read as _, Write as _};
+use std::os::unix::fs::PermissionsExt as _;
+use std::os::unix::process::ExitStatusExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Command, Output, Stdio};
+
+/// A store, and a directory in which commands run.
+struct Place {
+    server: Server,
+    files: PathBuf,
+    _home: tempfile::TempDir,
+}
+
+impl Place {
+    fn new() -> Self {
+        let home = scratch();
+        let files = home.path().join("files");
+        std::fs::create_dir(&files).unwrap();
+        Self { server: Server::start(&home.path().join("store"), &[]), files, _home: home }
+    }
+
+    fn spawn(&self, line: &str) -> Child {
+        let mut command = Command::new(PINION);
+        command.args(line.split(' ')).env("PINION_CONNECT", &self.server.address);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
+        command.current_dir(&self.files).spawn().unwrap()
+    }
+
+    fn pipe(&self, line: &str, input: &str) -> Output {
+        let mut child = self.spawn(line);
+        // A command that has found a mistake stops reading; ignore the error.
+        let _ = child.stdin.take().unwrap().write_all(input.as_bytes());
+        child.wait_with_output().unwrap()
+    }
+
+    fn run(&self, line: &str) -> Output {
+        self.pipe(line, "")
+    }
+
+    /// What a command prints. It must succeed without a warning.
+    #[track_caller]
+    fn told(&self, line: &str) -> String {
+        let output = self.run(line);
+        assert!(output.status.success() && output.stderr.is_empty(), "{line}: {output:?}");
+        text(&output.stdout)
+    }
+
+    fn write(&self, name: &str, content: &str) {
+        std::fs::write(self.files.join(name), content).unwrap();
+    }
+
+    fn read(&self, name: &str) -> String {
+        std::fs::read_to_string(self.files.join(name)).unwrap()
+    }
+
+    fn file_count(&self) -> usize {
+        std::fs::read_dir(&self.files).unwrap().count()
+    }
+}
+
+/// Rows of TSV with ascending keys.
+fn rows(count: usize, value: &str) -> String {
+    (0..count).fold(String::new(), |mut rows, key| {
+        writeln!(rows, "{key:05}\t{value}").unwrap();
+        rows
+    })
+}
+
+#[test]
+fn binary_pairs_of_several_regions_come_back_from_each_format() {
+    let place = Place::new();
+    assert!(cluster(&place.server, "split @ a").status.success());
+    let mut random = fastrand::Rng::with_seed(7);
+    let mut hex = |least| {
+        (0..random.usize(least..12)).fold(String::new(), |mut digits, _| {
+            write!(digits, "{:02x}", random.u8(..)).unwrap();
+            digits
+        })
+    };
+    let pairs: std::collections::BTreeMap<_, _> = (0..200).map(|_| (hex(1), hex(0))).collect();
+    let dump = pairs.iter().map(|(key, value)| [key, "\t", value, "\n"].concat());
+    let dump: String = dump.collect();
+    place.write("dump.tsv", &dump);
+    for (kind, family) in [("raw", " --cf lock"), ("txn", "")] {
+        place.told(&format!("import {kind} dump.tsv --hex{family}"));
+        for (file, options) in
+            [("f.jsonl", ""), ("f.csv", " --bom"), ("f.tsv", ""), ("h.csv", " --hex")]
+        {
+            let said = place.told(&format!("export {kind} {kind}-{file}{options}{family}"));
+            assert!(said.starts_with(&format!("exported {} pairs", pairs.len())), "{said}");
+            place.told(&format!("{kind} delete-range  {family}"));
+            assert_eq!(place.told(&format!("{kind} scan{family}")), "");
+            place.told(&format!("import {kind} {kind}-{file}{family}"));
+            assert_eq!(place.told(&format!("{kind} scan --hex --limit 1000{family}")), dump);
+        }
+    }
+    assert_eq!(place.told("raw scan"), "");
+}
+
+#[test]
+fn an_export_has_its_range_as_text_and_times_to_live_on_request() {
+    let place = Place::new();
+    place.write("in.csv", "key,value,ttl_ms\nu/1,\"Köln, =\",\nu/2,=A1,3600000\nv,3,\n");
+    place.told("import raw in.csv");
+    let csv = "key,value\nu/1,\"Köln, =\"\nu/2,\\x3dA1\n";
+    assert_eq!(place.told("export raw - --format csv --prefix u/"), csv);
+    assert_eq!(place.told("export raw - --start v"), "{\"key\":\"v\",\"value\":\"3\"}\n");
+    assert_eq!(place.told("export raw - --format tsv --start w"), "key\tvalue\n");
+    assert_eq!(place.told("export raw all.tsv --with-ttl --output json"), "{\"exported\":3}\n");
+    place.told("import raw all.tsv --cf write");
+    assert_eq!(place.told("raw ttl v --cf write"), "forever\n");
+    let ttl_ms: u64 = place.told("raw ttl u/2 --cf write").trim().parse().unwrap();
+    assert!((1..=3_600_000).contains(&ttl_ms), "{ttl_ms}");
+    assert_refused(&place.run("import txn all.tsv"), 2, &["line 3", "time to live"]);
+    assert_refused(&place.run("export raw all.xlsx"), 2, &["--format"]);
+}
+
+#[test]
+fn an_export_replaces_a_file_only_on_request_and_only_when_it_is_complete() {
+    let place = Place::new();
+    place.told("raw put a 1");
+    place.write("old.csv", "precious");
+    let path = place.files.join("old.csv");
+    std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).unwrap();
+    assert_refused(&place.run("export raw old.csv"), 2, &["old.csv exists", "--force"]);
+    assert_refused(&place.run("export raw /dev/full --format csv"), 3, &["incomplete", "space"]);
+    assert_refused(&place.run("export raw none/new.csv"), 3, &["cannot write to none/new.csv"]);
+    let too_long = format!("export raw old.csv --force --start {}", "k".repeat(20_000));
+    assert_refused(&place.run(&too_long), 3, &["old.csv was not written"]);
+    assert_eq!((place.read("old.csv").as_str(), place.file_count()), ("precious", 1));
+    place.told("export raw old.csv --force");
+    assert_eq!((place.read("old.csv").as_str(), place.file_count()), ("key,value\na,1\n", 1));
+    assert_eq!(path.metadata().unwrap().permissions().mode() & 0o777, 0o600);
+}
+
+#[test]
+fn a_transactional_export_is_one_snapshot_and_holds_a_barrier_while_it_runs() {
+    let place = Place::new();
+    // The export cannot keep so many pages in memory while nobody reads its pipe.
+    let dump = rows(100, &"v".repeat(60_000));
+    place.write("in.tsv", &dump);
+    place.told("import txn in.tsv");
+    let begin = || {
+        let mut export = place.spawn("export txn - --format tsv");
+        let mut output = BufReader::new(export.stdout.take().unwrap());
+        output.read_line(&mut String::new()).unwrap();
+        assert!(place.told("txn safe-point").contains("export-"));
+        (export, output)
+    };
+    let (mut export, mut output) = begin();
+    place.told("txn put 00099 changed");
+    let mut rest = String::new();
+    output.read_to_string(&mut rest).unwrap();
+    assert!(export.wait().unwrap().success() && rest == dump);
+    assert!(!place.told("txn safe-point").contains("export-"));
+
+    let (export, _unread) = begin();
+    let pid = rustix::process::Pid::from_child(&export);
+    rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
+    let ended = export.wait_with_output().unwrap();
+    assert_eq!(ended.status.signal(), Some(libc::SIGTERM));
+    assert!(text(&ended.stderr).contains("incomplete"));
+    assert!(!place.told("txn safe-point").contains("export-"));
+}
+
+#[test]
+fn an_import_replaces_or_keeps_the_keys_that_exist() {
+    let place = Place::new();
+    place.write("in.csv", "key,value\na,new\nb,first\nb,last\n");
+    for kind in ["raw", "txn"] {
+        place.told(&format!("{kind} put a old"));
+        let said = place.told(&format!("import {kind} in.csv --existing keep --output json"));
+        assert_eq!(said.parse::<Value>().unwrap(), json!({"imported": 1, "skipped": 2}));
+        assert_eq!(place.told(&format!("{kind} scan")), "a\told\nb\tfirst\n");
+        assert!(place.told(&format!("import {kind} in.csv")).contains("3 pairs, replacing"));
+        assert_eq!(place.told(&format!("{kind} scan")), "a\tnew\nb\tlast\n");
+    }
+}
+
+#[test]
+fn a_failed_import_says_what_is_written_and_can_be_continued() {
+    let place = Place::new();
+    let good = format!("key\tvalue\n{}", rows(5, "v"));
+    place.write("good.tsv", &good);
+    place.write("bad.tsv", &format!("{good}oops\n"));
+    place.write("long.tsv", &format!("{good}{}\tv\n", "k".repeat(5000)));
+    for kind in ["raw", "txn"] {
+        // A batch has room for two pairs.
+        let import = |rest: &str| format!("import {kind} --batch-size 150 {rest}");
+        let all = || place.told(&format!("{kind} scan"));
+        assert_refused(&place.run(&import("bad.tsv")), 2, &["line 7", "nothing was written"]);
+        assert_eq!(all(), "");
+        let piped = place.pipe(&import("- --format tsv"), &place.read("bad.tsv"));
+        assert_refused(&piped, 2, &["line 7", "4 pairs written", "--from-line 6"]);
+        assert_eq!(all(), rows(4, "v"));
+        assert!(place.told(&import("good.tsv --from-line 6")).starts_with("imported 1 pair,"));
+        assert_eq!(all(), rows(5, "v"));
+        let said = ["line 7 of long.tsv", "5000", "5 pairs written", "--from-line 7"];
+        assert_refused(&place.run(&import("long.tsv")), 3, &said);
+    }
+    assert_eq!(place.told("txn locks"), "");
+}
