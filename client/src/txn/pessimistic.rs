@@ -276,6 +276,8 @@ impl<'a> Waiting<'a> {
             locking.ask_for(self.transaction, part);
             let has_locks = locking.has(|locked| !locked.is_empty());
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
+            // The store's answer names the lock, and must come before the deadline.
+            let wait = wait.min(self.retry.deadline.since(now()) / 2);
             let mut request = LockKeys::new(*start_ts, self.read_ts, part.to_vec());
             request.keys_only = self.keys_only;
             let (header, sent) = (cluster.txn_header(&entry, &self.retry, wait), now());

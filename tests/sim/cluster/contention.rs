@@ -380,3 +380,17 @@ fn a_lock_request_after_its_prewrite_leaves_no_lock() {
         assert!(matches!(next, Err(TxnRefusal::Locked(_))), "{next:?}");
     });
 }
+
+#[test]
+fn a_wait_that_runs_out_of_time_names_the_lock() {
+    with_two_regions(async |_, client| {
+        let owner = begin(client).await;
+        owner.lock(&[b"a"]).await.unwrap();
+        for timeout in [300, 1000, 1970].map(Duration::from_millis) {
+            let waiter =
+                client.begin(TxnOptions { timeout, ..TxnOptions::default() }).await.unwrap();
+            let error = waiter.lock(&[b"a"]).await.unwrap_err().to_string();
+            assert!(error.contains(&owner.start_ts().to_string()), "{error}");
+        }
+    });
+}
