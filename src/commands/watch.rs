@@ -64,8 +64,8 @@ async fn watch(
     warn("watching");
     let printer =
         Printer { notation: Notation::new(arguments.hex), output: arguments.connection.output };
-    let (mut commits, mut printed) = (Commits::default(), 0);
-    while arguments.limit.is_none_or(|limit| printed < limit) {
+    let (mut commits, mut count) = (Commits::default(), 0);
+    while arguments.limit.is_none_or(|limit| count < limit) {
         let before = watcher.mark();
         let batch = match watcher.poll(Duration::MAX).await {
             Err(error @ Error::TimedOut { .. }) => {
@@ -83,7 +83,7 @@ async fn watch(
             text += &lines::mark(&printer, watcher.mark());
         }
         print(text.as_bytes())?;
-        printed += events.len();
+        count += events.len();
         save(&watcher)?;
     }
     Ok(ExitCode::SUCCESS)

@@ -223,7 +223,9 @@ impl<'a> Round<'a> {
                         return Err(Error::Failed(malformed()));
                     }
                     if is_fenced && self.notes_fences {
-                        pieces.iter_mut().for_each(|piece| piece.mark = FENCED);
+                        for piece in &mut pieces {
+                            piece.mark = FENCED;
+                        }
                     }
                     entry.set_leader(store);
                     cluster.known.stores.borrow_mut().note_core(store, entry.region.id, core);

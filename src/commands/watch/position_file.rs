@@ -11,7 +11,7 @@ use base64::engine::general_purpose::STANDARD;
 use pinion_capnp::watch::Keys;
 use pinion_client::{Timestamp, WatchFrom, WatchRange, Watcher};
 use serde::{Deserialize, Serialize};
-use std::io::{ErrorKind, Write as _};
+use std::io::Write as _;
 use std::path::{Path, PathBuf};
 
 /// The content of the file, which is JSON.
@@ -53,11 +53,10 @@ impl PositionFile {
     /// `None` if there is no file yet.
     pub(super) fn read(&self) -> anyhow::Result<Option<Saved>> {
         let name = self.path.display();
-        let bytes = match std::fs::read(&self.path) {
-            Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            bytes => bytes.with_context(|| format!("cannot read {name}"))?,
-        };
-        let saved: Saved = serde_json::from_slice(&bytes)
+        if !self.path.try_exists().with_context(|| format!("cannot read {name}"))? {
+            return Ok(None);
+        }
+        let saved: Saved = serde_json::from_str(&crate::lines::read_text(&self.path)?)
             .with_context(|| format!("{name} is no position file of `pinion watch`"))?;
         ensure!(saved.keys == self.keys, "{name} has the position of a watch of other keys");
         Ok(Some(saved))

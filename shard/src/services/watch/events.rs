@@ -14,7 +14,7 @@ const ITEM_BYTES: usize = 64;
 
 /// Collects events.
 pub(in crate::services) struct Events {
-    events: Vec<Event>,
+    taken: Vec<Event>,
     bytes_left: usize,
     work_left: usize,
 }
@@ -22,7 +22,7 @@ pub(in crate::services) struct Events {
 impl Events {
     /// Takes events until they have `bytes_max` bytes. With 0 it takes none.
     pub(super) fn new(bytes_max: usize) -> Self {
-        Self { events: Vec::new(), bytes_left: bytes_max, work_left: WORK_BYTES_MAX }
+        Self { taken: Vec::new(), bytes_left: bytes_max, work_left: WORK_BYTES_MAX }
     }
 
     /// Whether it takes another event.
@@ -41,7 +41,7 @@ impl Events {
 
     pub(in crate::services) fn push(&mut self, event: Event) {
         self.bytes_left = self.bytes_left.saturating_sub(event.byte_len());
-        self.events.push(event);
+        self.taken.push(event);
     }
 
     /// Counts an entry or a record of so many bytes that was looked at.
@@ -50,15 +50,15 @@ impl Events {
     }
 
     pub(in crate::services) fn count(&self) -> usize {
-        self.events.len()
+        self.taken.len()
     }
 
     pub(in crate::services) fn truncate(&mut self, count: usize) {
-        self.events.truncate(count);
+        self.taken.truncate(count);
     }
 
     pub(super) fn finish(self) -> Vec<Event> {
-        self.events
+        self.taken
     }
 }
 

@@ -93,7 +93,7 @@ async fn prepare(
         (false, _) if needs_tree => return Err(peer.epoch_not_match().into()),
         (_, false) if needs_tree => return Err(BUSY.into()),
         (true, true) if has_marks => {
-            mark = Some(Mark::take(shard, peer, &piece, at.ok_or(BUSY)?).await?)
+            mark = Some(Mark::take(shard, peer, &piece, at.ok_or(BUSY)?).await?);
         }
         _ => {}
     }
