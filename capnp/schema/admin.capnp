@@ -101,6 +101,15 @@ interface Admin {
 
   moveToCore @26 MoveToCoreRequest -> RegionAnswer;
   # Moves this store's replica of a region to another core, and leaves it there for an hour.
+
+  openRawCursor @27 OpenRawCursorRequest -> OpenRawCursorAnswer;
+  # Pins the raw keys of a range as they are now, in all families, as far as the region of the
+  # range's start reaches. The leader of that region answers. A core has 32 cursors at most.
+
+  readRawCursor @28 ReadRawCursorRequest -> ReadRawCursorAnswer;
+  # Reads a cursor's next page, on the store that opened it. The error is `staleCommand` if the
+  # cursor is gone: its region has split, merged, or changed its core or leader, or the cursor was
+  # not read for a minute.
 }
 
 struct MergeRequest {
@@ -686,5 +695,53 @@ struct StoreLoad {
     reads @2 :UInt64;
     writes @3 :UInt64;
     # Keys.
+  }
+}
+
+struct OpenRawCursorRequest {
+  startKey @0 :Data;
+  endKey @1 :Data;
+  # Callers' keys, without zone byte. An empty end means no end.
+}
+
+struct RawCursorId {
+  core @0 :UInt16;
+  number @1 :UInt64;
+}
+
+struct OpenRawCursorAnswer {
+  union {
+    opened :group {
+      cursor @0 :RawCursorId;
+      endKey @1 :Data;
+      # The cursor ends before this key: the end of the region, if that is before the requested one.
+    }
+    error @2 :Common.Error;
+  }
+}
+
+struct ReadRawCursorRequest {
+  cursor @0 :RawCursorId;
+  page @1 :UInt64;
+  # How many pages the caller has received. A page cannot be read twice.
+  bytesMax @2 :UInt32;
+  # Of the keys and values; one pair always fits. 0 leaves the bound to the store.
+}
+
+struct ReadRawCursorAnswer {
+  union {
+    page :group {
+      family @0 :UInt8;
+      # 0 `default`, 1 `lock`, 2 `write`. The families come in this order, each with ascending keys.
+      pairs @1 :Data;
+      # Each key and then its value, without anything between them. There may be none.
+      lengths @2 :List(UInt32);
+      # Two for each pair: the length of its key, and that of its value.
+      expiriesMs @3 :List(UInt64);
+      # One for each pair: when it expires, in milliseconds since the Unix epoch; 0 for never.
+      isLast @4 :Bool;
+      # The cursor is closed now.
+    }
+    error @5 :Common.Error;
   }
 }

@@ -58,9 +58,9 @@ pub use pinion_capnp::WireError;
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
     DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, MergeRegions, MoveToCore,
-    OperatorInfo, OracleState, Placement, ReplicaLoad, Rule, RuleCheck, RuleOptions, SPLIT_BY_LOAD,
-    Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock, StoreLoad,
-    StorePlacement, TransferLeader, UnmetRule,
+    OperatorInfo, OracleState, Placement, RawCursorPage, ReplicaLoad, Rule, RuleCheck, RuleOptions,
+    SPLIT_BY_LOAD, Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock,
+    StoreLoad, StorePlacement, TransferLeader, UnmetRule,
 };
 pub use pinion_capnp::txn::{
     ClockJump, ClockReport, GcBarrier, SafePointsReport, TxnPage, TxnPair,
@@ -76,6 +76,7 @@ pub use pinion_txn::compute::{ComputeError, Operation};
 pub use pinion_txn::deadlock::Deadlock;
 pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
+pub use raw::RawCursor;
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
 pub use txn::{
     At, Changes, Footprint, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction,

@@ -2,7 +2,10 @@
 
 mod batch;
 mod by_core;
+mod cursor;
 mod range;
+
+pub use cursor::RawCursor;
 
 use crate::cluster::Cluster;
 use crate::handle::handles;

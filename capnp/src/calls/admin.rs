@@ -21,6 +21,7 @@ mod load;
 mod lost_logs;
 mod merge;
 mod oracle;
+mod raw_cursor;
 mod recover;
 mod regions;
 mod rule_options;
@@ -35,6 +36,7 @@ pub(crate) use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
 pub use merge::{MergeRegions, MoveToCore};
 pub use oracle::{AskOracle, OracleState, StoreClock};
+pub use raw_cursor::{OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor};
 pub use recover::{Recover, RecoverStep};
 pub use regions::{
     ChangePeers, FindRegion, RegionInfo, RegionPage, Regions, Split, TransferLeader,
@@ -111,6 +113,10 @@ interface! {
         @25 merge(MergeRegions);
         /// Moves the store's replica of a region to another core.
         @26 move_to_core(MoveToCore);
+        /// Pins the raw keys of a range within one region, as they are now.
+        @27 open_raw_cursor(OpenRawCursor);
+        /// Reads the next page of those keys.
+        @28 read_raw_cursor(ReadRawCursor, room);
     }
 }
 

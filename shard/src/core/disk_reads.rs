@@ -5,6 +5,7 @@
 //! always go on, and only some at a time. The answer is then sent as between cores: if it is large,
 //! only when the connection has room for it.
 
+use crate::core::raw_cursors::RawCursors;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_runtime::{Instant, now};
@@ -46,6 +47,7 @@ pub(crate) struct ReadBudgets {
     /// there does not wait for one: it runs in a task.
     in_connections: AnswerRoom,
     in_tasks: AnswerRoom,
+    cursors: RawCursors,
 }
 
 impl Default for ReadBudgets {
@@ -56,6 +58,7 @@ impl Default for ReadBudgets {
             facts: AnswerRoom::new(FACTS_BYTES_MAX),
             in_connections: AnswerRoom::new(SCANS_IN_CONNECTIONS_MAX),
             in_tasks: AnswerRoom::new(SCANS_IN_TASKS_MAX),
+            cursors: RawCursors::default(),
         }
     }
 }
@@ -138,6 +141,11 @@ impl ReadBudgets {
     /// Waits until a batch may hold a large answer while it writes.
     pub(crate) async fn hold_answer(&self, bytes: usize) -> TakenRoom {
         self.held_answers.take(bytes).await
+    }
+
+    /// The cursors that backups read.
+    pub(crate) fn cursors(&self) -> &RawCursors {
+        &self.cursors
     }
 
     /// The room for the versions and locks that commands of transactions have read.

@@ -10,6 +10,7 @@
 //! - [`admission`], [`checks`]: which calls may run;
 //! - [`forwarding`]: the way of calls whose regions other cores lead;
 //! - `disk_reads`: which calls may read from disk;
+//! - `raw_cursors`: the views of regions that backups read;
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `shutdown`, `failure`: the end of a core or a peer;
@@ -42,6 +43,7 @@ pub mod metrics;
 pub(crate) mod operator_log;
 pub(crate) mod placement;
 pub(crate) mod propose;
+pub(crate) mod raw_cursors;
 pub(crate) mod regions;
 pub mod router;
 pub(crate) mod shard;

@@ -5,16 +5,19 @@ use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, load};
 use crate::region_changes::relocate;
+use crate::services::raw_cursor;
 use crate::system::merges::MergeScheduler;
 use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
     AdminService, Announce, AskLoad, AskOracle, AskScheduler, AskStandings, CancelOperator,
     ChangePeers, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion,
     Explained, FindRegion, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore,
-    MergeRegions, MoveToCore, OracleState, Recover, RegionInfo, RegionPage, Regions, Rule,
-    RuleOptions, Scatter, SchedulerState, SettingState, Split, Spread, Standing, Statistics,
-    StoreInfo, StoreLoad, Stores, TransferLeader,
+    MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage,
+    ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions, Scatter,
+    SchedulerState, SettingState, Split, Spread, Standing, Statistics, StoreInfo, StoreLoad,
+    Stores, TransferLeader,
 };
+use pinion_capnp::server::AnswerRoom;
 use pinion_runtime::Instant;
 use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreRecord};
 use std::rc::Rc;
@@ -187,6 +190,18 @@ impl AdminService for StoreAdmin {
 
     async fn move_to_core(&self, call: MoveToCore) -> Result<RegionInfo, Refusal> {
         relocate::by_hand(&self.shard, call).await
+    }
+
+    async fn open_raw_cursor(&self, call: OpenRawCursor) -> Result<OpenedRawCursor, Refusal> {
+        raw_cursor::open(&self.shard, call).await
+    }
+
+    async fn read_raw_cursor(
+        &self,
+        call: ReadRawCursor,
+        room: &AnswerRoom,
+    ) -> Result<RawCursorPage, Refusal> {
+        raw_cursor::read(&self.shard, call, room).await
     }
 
     async fn check_change(&self, change: CheckChange) -> Result<u64, Refusal> {

@@ -8,6 +8,7 @@ mod forward;
 mod link;
 pub mod raw;
 mod raw_batch;
+mod raw_cursor;
 mod raw_each;
 mod raw_lookup;
 mod raw_swap;

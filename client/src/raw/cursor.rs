@@ -1,0 +1,82 @@
+//! Reading the raw keys of one region as they were at one moment.
+
+use crate::cluster::Cluster;
+use crate::retry::{Failure, Pause};
+use crate::{ClientError, Error, RawCursorPage, Refusal};
+use pinion_capnp::Client as Connection;
+use pinion_capnp::admin::{OpenRawCursor, OpenedRawCursor, ReadRawCursor};
+use pinion_runtime::now;
+use pinion_types::key::Zone;
+
+/// The raw keys of a range within one region, in all families, as they were when the cursor was
+/// opened. The store closes a cursor that is not read for a minute.
+pub struct RawCursor {
+    cluster: Cluster,
+    connection: Connection,
+    opened: OpenedRawCursor,
+    /// The number of the next page; `None` after the last one.
+    page: Option<u64>,
+}
+
+impl Cluster {
+    /// Opens a cursor over `[start, end)`, as far as the region of `start` reaches. An empty `end`
+    /// is no end.
+    ///
+    /// # Errors
+    /// A store of a release without cursors gives [`ClientError::Unimplemented`].
+    pub async fn raw_cursor(&self, start: &[u8], end: &[u8]) -> Result<RawCursor, Error> {
+        let (call, stored) = (OpenRawCursor::new(start, end), Zone::Raw.stored(start));
+        let open = async |connection: &Connection| {
+            let opened = connection.ask(&call).await?;
+            Ok((connection.clone(), opened))
+        };
+        let mut retry = self.retry();
+        loop {
+            let outcome = match self.locate(&stored).await {
+                Ok(entry) => self.at_leader(&entry, false, &retry, &open).await,
+                Err(failure) => Err(failure),
+            };
+            match outcome {
+                Ok((connection, opened)) => {
+                    let cluster = self.clone();
+                    return Ok(RawCursor { cluster, connection, opened, page: Some(0) });
+                }
+                Err(failure) => retry.after(failure).await?,
+            }
+        }
+    }
+}
+
+impl RawCursor {
+    /// The first key after those of the cursor. Empty for no end.
+    pub fn end(&self) -> &[u8] {
+        &self.opened.end
+    }
+
+    /// The next page, which may be empty; `None` after the last one. It has `bytes_max` bytes of
+    /// keys and values at most, or one pair.
+    ///
+    /// # Errors
+    /// The cursor is lost after any error; a new one shows a later moment. The error is
+    /// [`Refusal::StaleCommand`] if the region has changed its range, its core or its leader.
+    pub async fn next_page(&mut self, bytes_max: u32) -> Result<Option<RawCursorPage>, Error> {
+        let Some(number) = self.page else { return Ok(None) };
+        let call = ReadRawCursor::new(self.opened.cursor, number, bytes_max);
+        let mut retry = self.cluster.retry();
+        loop {
+            let (watch, begun) = (&self.cluster.known.watch, now());
+            let answer = watch.until(retry.deadline, self.connection.ask(&call)).await;
+            match answer.unwrap_or_else(|| Err(ClientError::TimedOut(begun.elapsed()))) {
+                Ok(page) => {
+                    self.page = (!page.is_last).then_some(number + 1);
+                    return Ok(Some(page));
+                }
+                Err(busy @ ClientError::Refused(Refusal::ServerBusy { .. })) => {
+                    retry.after(Failure::Again(busy, Pause::Growing)).await?;
+                }
+                Err(ClientError::Refused(refusal)) => return Err(refusal.into()),
+                Err(error) => return Err(Error::Failed(error)),
+            }
+        }
+    }
+}
