@@ -1,5 +1,6 @@
 //! The command line: what can be asked for, and how. Every option has an environment variable.
 
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod export;
@@ -14,6 +15,7 @@ pub(crate) mod watch;
 
 pub(crate) use units::{cluster_id, duration, size};
 
+use backup::{BackupArguments, RestoreArguments};
 use bench::{BenchArguments, ReportArguments};
 use clap::{Parser, Subcommand};
 use cluster::ClusterArguments;
@@ -103,6 +105,14 @@ pub(crate) enum Mode {
     /// Keys: 1 to 6 or Tab choose a tab, the arrows scroll, p pauses, q quits. Without a terminal,
     /// or with `--output json`, it prints one view and ends.
     Top(TopArguments),
+    /// Backs a cluster up while it serves, and lists, verifies and prunes backups.
+    ///
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster or the destination.
+    Backup(BackupArguments),
+    /// Writes a backup into an empty cluster, or a part of it into an empty prefix.
+    ///
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster or the backup.
+    Restore(RestoreArguments),
     /// Measures a store or cluster, and writes a report of its latencies.
     Bench(BenchArguments),
     /// Compares reports of `pinion bench`, and merges their histograms.
@@ -171,6 +181,7 @@ mod tests {
             include_str!("../docs/command-line.md"),
             include_str!("../docs/getting-started.md"),
             include_str!("../docs/monitoring.md"),
+            include_str!("../docs/operating/backups.md"),
             include_str!("../docs/operating/cluster.md"),
             include_str!("../docs/operating/failures.md"),
             include_str!("../docs/operating/running.md"),

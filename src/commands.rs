@@ -1,5 +1,6 @@
 //! What `pinion` does, one module for each mode.
 
+pub(crate) mod backup;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod config;

@@ -26,6 +26,8 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Region(arguments) => commands::region::run(&arguments),
         Mode::Cluster(arguments) => commands::cluster::run(&arguments),
         Mode::Top(arguments) => commands::top::run(&arguments),
+        Mode::Backup(arguments) => commands::backup::run(arguments),
+        Mode::Restore(arguments) => commands::backup::restore::run(arguments),
         Mode::Bench(arguments) => commands::bench::run(&arguments),
         Mode::Report(arguments) => commands::report::run(&arguments),
         Mode::Inspect(arguments) => commands::inspect::run(&arguments),

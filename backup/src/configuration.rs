@@ -1,0 +1,93 @@
+//! The cluster's rules and settings, as a backup keeps them.
+
+use crate::Error;
+use crate::format::base64_bytes;
+use crate::retry::patiently;
+use pinion_client::{
+    BALANCE_OFF_FOR, ChangeRules, ChangeSetting, Cluster, Rule, RuleOptions, SPLIT_BY_LOAD,
+};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Configuration {
+    rules: Vec<SavedRule>,
+    /// The settings that differ from their defaults.
+    settings: BTreeMap<String, u64>,
+}
+
+/// A [`Rule`] with its options.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedRule {
+    name: String,
+    #[serde(with = "base64_bytes")]
+    start: Vec<u8>,
+    #[serde(with = "base64_bytes")]
+    end: Vec<u8>,
+    replicas: Option<usize>,
+    voters: Option<usize>,
+    apart_by: Option<String>,
+    on: BTreeMap<String, String>,
+    leaders_on: BTreeMap<String, String>,
+    no_split_by_load: bool,
+}
+
+impl Configuration {
+    pub(crate) async fn read(cluster: &Cluster) -> Result<Self, Error> {
+        let rules = patiently(async || cluster.rules(ChangeRules::None).await).await?;
+        let options =
+            patiently(async || cluster.rule_options(RuleOptions::default()).await).await?;
+        let settings = patiently(async || cluster.settings(ChangeSetting::default()).await).await?;
+        let save = |Rule { name, start, end, replicas, voters, apart_by, on, leaders_on }| {
+            let no_split_by_load = options.iter().any(|it| it.name == name && it.no_split_by_load);
+            SavedRule {
+                name,
+                start,
+                end,
+                replicas,
+                voters,
+                apart_by,
+                on,
+                leaders_on,
+                no_split_by_load,
+            }
+        };
+        // A cluster from an earlier release does not split raw regions by load by default, and a
+        // new one does. A pause of the balance ends by itself, so it is not kept.
+        let kept = settings.into_iter().filter(|it| {
+            let is_changed = it.value != it.default || (it.name == SPLIT_BY_LOAD && it.value == 0);
+            is_changed && it.name != BALANCE_OFF_FOR
+        });
+        Ok(Self {
+            rules: rules.into_iter().map(save).collect(),
+            settings: kept.map(|setting| (setting.name, setting.value)).collect(),
+        })
+    }
+
+    /// The stored keys at which rules begin and end.
+    pub(crate) fn borders(&self) -> impl Iterator<Item = &[u8]> {
+        self.rules.iter().flat_map(|rule| [rule.start.as_slice(), &rule.end])
+    }
+
+    /// Sets the rules and settings. Others that the cluster has stay as they are.
+    pub(crate) async fn apply(&self, cluster: &Cluster) -> Result<(), Error> {
+        let failed = |what: String| |error| Error::Configuration { what, error: Box::new(error) };
+        for saved in &self.rules {
+            let SavedRule { name, start, end, replicas, voters, apart_by, on, leaders_on, .. } =
+                saved.clone();
+            let rule = Rule { name, start, end, replicas, voters, apart_by, on, leaders_on };
+            let options = RuleOptions::new(&rule.name).split_by_load(!saved.no_split_by_load);
+            let set = async || {
+                cluster.rules(ChangeRules::Set(rule.clone())).await?;
+                cluster.rule_options(options.clone()).await
+            };
+            patiently(set).await.map_err(failed(format!("the rule {:?}", rule.name)))?;
+        }
+        for (name, value) in &self.settings {
+            let change = ChangeSetting { name: name.clone(), value: Some(*value) };
+            let set = async || cluster.settings(change.clone()).await;
+            patiently(set).await.map_err(failed(format!("the setting {name:?}")))?;
+        }
+        Ok(())
+    }
+}

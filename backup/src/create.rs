@@ -1,0 +1,272 @@
+//! Making a backup.
+//!
+//! 1. Take a timestamp, hold it with a GC barrier, and write the start record. Or find an
+//!    unfinished backup whose barrier still holds.
+//! 2. Read the ranges that no part covers yet, several regions at a time. Each gets its data files
+//!    and indexes, and then the record of its part.
+//! 3. Check that all files are there, write the manifest, and release the barrier.
+
+mod barrier;
+mod base;
+mod source;
+mod writer;
+
+use crate::configuration::Configuration;
+use crate::format::manifest::{Manifest, Part, Record as _, Start};
+use crate::format::names::{
+    DATA_SUFFIX, DataFile, INDEX_SUFFIX, MANIFEST, PART_SUFFIX, START, TEMPORARY_SUFFIX,
+};
+use crate::pace::Pace;
+use crate::progress::Observer;
+use crate::range::{KeyRange, border_in, gaps};
+use crate::reader::Reader;
+use crate::retry::patiently;
+use crate::{BackupId, Destination, Error, Event, Summary, catalog};
+use barrier::Barrier;
+use base::Base;
+use futures_util::future::{Either, select};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_client::{At, Cluster, Timestamp, Zone};
+use source::Source;
+use std::collections::BTreeSet;
+use std::num::NonZeroUsize;
+use std::pin::pin;
+use std::time::Duration;
+
+/// A backup to a stream cannot be continued, so its barrier outlives the process only so long.
+const STREAM_HOLD_MAX: Duration = Duration::from_mins(2);
+
+/// How [`create`] works.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct CreateOptions {
+    incremental: bool,
+    fresh: bool,
+    bytes_per_second: u64,
+    parallel: usize,
+    hold: Duration,
+}
+
+impl Default for CreateOptions {
+    fn default() -> Self {
+        Self {
+            incremental: false,
+            fresh: false,
+            bytes_per_second: 100 << 20,
+            parallel: 4,
+            hold: Duration::from_hours(1),
+        }
+    }
+}
+
+impl CreateOptions {
+    /// Whether to store only what differs from the destination's newest backup. Default false.
+    pub fn incremental(self, incremental: bool) -> Self {
+        Self { incremental, ..self }
+    }
+
+    /// Whether to begin a new backup even if an unfinished one could be continued. Default false.
+    pub fn fresh(self, fresh: bool) -> Self {
+        Self { fresh, ..self }
+    }
+
+    /// Bytes of keys and values that are read in a second at most; 0 for no limit. Default 100 MiB.
+    /// Too high: other callers wait longer. Too low: stores keep old versions for longer.
+    pub fn bytes_per_second(self, bytes_per_second: u64) -> Self {
+        Self { bytes_per_second, ..self }
+    }
+
+    /// Regions that are read at the same time. Default 4. Each takes about 8 MiB of memory.
+    pub fn parallel(self, regions: NonZeroUsize) -> Self {
+        Self { parallel: regions.get(), ..self }
+    }
+
+    /// How long an interrupted backup can be continued. Default 1 hour, and at least a second. The
+    /// stores keep old versions for as long.
+    pub fn hold(self, hold: Duration) -> Self {
+        Self { hold: hold.max(Duration::from_secs(1)), ..self }
+    }
+}
+
+/// Adds a backup of the cluster to the destination, or continues the one that was interrupted.
+pub async fn create(
+    cluster: &Cluster,
+    destination: &Destination,
+    mut options: CreateOptions,
+    observer: &dyn Fn(Event),
+) -> Result<Summary, Error> {
+    if destination.is_stream() {
+        options.hold = options.hold.min(STREAM_HOLD_MAX);
+    }
+    let backup = Backup { cluster, destination, options, observer };
+    let unfinished = backup.survey().await?;
+    let base = match options.incremental {
+        true => Some(catalog::choose(destination, None, &drop).await?),
+        false => None,
+    };
+    if let Some(manifest) = &base {
+        Reader { destination, manifest }.check_files().await?;
+    }
+    let configuration = Configuration::read(cluster).await?;
+    let (start, barrier) = backup.begin(unfinished, base.as_ref().map(Manifest::id)).await?;
+    let work = async {
+        let parts = backup.read_all(&start, base.as_ref()).await?;
+        backup.finish(&Manifest { start: start.clone(), configuration, parts }).await
+    };
+    let Either::Left((outcome, _)) = select(pin!(work), pin!(barrier.keep())).await;
+    if outcome.is_ok() || destination.is_stream() || matches!(outcome, Err(Error::OldStore)) {
+        barrier.release(observer).await;
+    }
+    outcome
+}
+
+struct Backup<'a> {
+    cluster: &'a Cluster,
+    destination: &'a Destination,
+    options: CreateOptions,
+    observer: Observer<'a>,
+}
+
+impl<'a> Backup<'a> {
+    /// Refuses the destination of another cluster: an empty cluster's backups would displace the
+    /// good ones. Returns the start of the newest backup, if that is unfinished.
+    async fn survey(&self) -> Result<Option<Start>, Error> {
+        let mut unfinished = None;
+        for (age, id) in self.destination.backups().await?.into_iter().rev().enumerate() {
+            let (theirs, ours) = match self.destination.record::<Manifest>(id, MANIFEST).await {
+                Ok(Some(manifest)) => (manifest.start.cluster, self.cluster.id()),
+                Ok(None) if age == 0 => {
+                    unfinished = self.destination.record(id, START).await.ok().flatten();
+                    continue;
+                }
+                Ok(None) | Err(Error::Format { .. }) => continue,
+                Err(error) => return Err(error),
+            };
+            if theirs == ours {
+                break;
+            }
+            return Err(Error::OtherCluster {
+                destination: self.destination.locate(""),
+                theirs,
+                ours,
+            });
+        }
+        Ok(unfinished)
+    }
+
+    async fn begin(
+        &self,
+        unfinished: Option<Start>,
+        base: Option<BackupId>,
+    ) -> Result<(Start, Barrier<'a>), Error> {
+        let Self { cluster, destination, options, observer } = *self;
+        let is_same = |it: &Start| !options.fresh && it.cluster == cluster.id() && it.base == base;
+        if let Some(start) = unfinished.filter(is_same) {
+            let (id, timestamp) = (start.id, Timestamp(start.timestamp));
+            if let Some(barrier) = Barrier::resume(cluster, timestamp, options.hold).await? {
+                observer(Event::Notice(format!("continuing the unfinished backup {id}")));
+                return Ok((start, barrier));
+            }
+            observer(Event::Notice(format!("the hold of the unfinished backup {id} has ended")));
+        }
+        let barrier = Barrier::new(cluster, options.hold).await?;
+        let (id, timestamp) = (BackupId::at(barrier.timestamp()), barrier.timestamp().0);
+        let start = Start { id, cluster: cluster.id(), timestamp, base };
+        if let Err(error) = destination.put(&id.path(START), start.encode()).await {
+            barrier.release(observer).await;
+            return Err(error);
+        }
+        Ok((start, barrier))
+    }
+
+    /// Reads all ranges that are not done yet. Returns all parts, in order.
+    async fn read_all(&self, start: &Start, base: Option<&Manifest>) -> Result<Vec<Part>, Error> {
+        let Self { cluster, destination, options, observer } = *self;
+        let mut parts = self.finished_parts(start.id).await?;
+        let ranges = self.unfinished_ranges(&parts).await?;
+        let at = At::Timestamp(Timestamp(start.timestamp));
+        let pace = Pace::new(options.bytes_per_second);
+        let source = Source {
+            cluster,
+            snapshot: patiently(async || cluster.snapshot(at).await).await?,
+            destination,
+            backup: start.id,
+            base: base.map(|manifest| Base::new(Reader { destination, manifest })),
+            page_bytes: pace.page_bytes(options.parallel),
+            pace,
+            observer,
+        };
+        observer(Event::Planned((parts.len() + ranges.len()) as u64));
+        observer(Event::Advanced(parts.len() as u64));
+        let reads = stream::iter(ranges).map(|(zone, range)| source.read(zone, range));
+        let mut reads = reads.buffer_unordered(options.parallel);
+        while let Some(read) = reads.try_next().await? {
+            parts.extend(read);
+            observer(Event::Advanced(1));
+        }
+        sort(&mut parts);
+        Ok(parts)
+    }
+
+    /// The parts that earlier runs have finished, in order. If two ran at the same time, their
+    /// parts may overlap, and only some of them count.
+    async fn finished_parts(&self, id: BackupId) -> Result<Vec<Part>, Error> {
+        let mut parts = Vec::new();
+        for name in self.destination.list(id).await?.keys().filter(|it| it.ends_with(PART_SUFFIX)) {
+            match self.destination.record::<Part>(id, name).await {
+                // Its range is read again.
+                Err(Error::Format { .. }) => {}
+                part => parts.extend(part?),
+            }
+        }
+        sort(&mut parts);
+        parts.dedup_by(|next, last| !last.is_before(next));
+        Ok(parts)
+    }
+
+    /// The keys that are in no part, by region. Regions may change at any time, so their borders
+    /// only divide the work.
+    async fn unfinished_ranges(&self, parts: &[Part]) -> Result<Vec<(Zone, KeyRange)>, Error> {
+        let regions = patiently(async || self.cluster.regions().await).await?;
+        let mut ranges = Vec::new();
+        for zone in [Zone::Raw, Zone::Transactional] {
+            let borders = regions.iter().filter_map(|info| border_in(zone, &info.region.start));
+            let borders: Vec<_> = borders.collect::<BTreeSet<_>>().into_iter().collect();
+            let done = parts.iter().filter(|part| part.zone() == zone).map(|part| &part.range);
+            let left = gaps(done).into_iter().flat_map(|gap| gap.cut_at(&borders));
+            ranges.extend(left.map(|range| (zone, range)));
+        }
+        Ok(ranges)
+    }
+
+    async fn finish(&self, manifest: &Manifest) -> Result<Summary, Error> {
+        let (destination, path) = (self.destination, manifest.id().path(MANIFEST));
+        if destination.is_stream() {
+            destination.put(&path, manifest.encode()).await?;
+            return Ok(Summary::of(manifest));
+        }
+        let files = Reader { destination, manifest }.check_files().await?;
+        destination.put(&path, manifest.encode()).await?;
+        if let Err(error) = self.remove_unused(manifest, &files).await {
+            (self.observer)(Event::Notice(format!("some unused files stay: {error}")));
+        }
+        Ok(Summary::of(manifest))
+    }
+
+    /// Removes the records of parts, and the files of reads that had to begin again.
+    async fn remove_unused(&self, manifest: &Manifest, data: &[DataFile]) -> Result<(), Error> {
+        let mut files = self.destination.list(manifest.id()).await?;
+        let indexes = manifest.indexes().map(|index| index.file.to_string());
+        for used in indexes.chain(data.iter().map(|file| file.name())) {
+            files.remove(&used);
+        }
+        let suffixes = [DATA_SUFFIX, INDEX_SUFFIX, PART_SUFFIX, TEMPORARY_SUFFIX];
+        let is_ours = |name: &String| suffixes.iter().any(|suffix| name.ends_with(suffix));
+        let unused: Vec<_> = files.into_keys().filter(is_ours).collect();
+        self.destination.delete(manifest.id(), &unused).await
+    }
+}
+
+fn sort(parts: &mut [Part]) {
+    parts.sort_by(|a, b| (a.transactional, &a.range.start).cmp(&(b.transactional, &b.range.start)));
+}

@@ -1,0 +1,158 @@
+//! Where backups are kept: a directory, a tar archive, or a bucket of S3.
+
+mod archive;
+mod directory;
+mod s3;
+mod threads;
+
+pub use s3::S3Options;
+
+use crate::format::manifest::Record;
+use crate::{BackupId, Error, FormatError};
+use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::path::Path;
+use std::rc::Rc;
+
+/// The outcome of an operation of a [`Storage`].
+type Pending<'a, T> = LocalBoxFuture<'a, io::Result<T>>;
+
+/// Files in folders. A path is `FOLDER/FILE`.
+pub trait Storage {
+    /// The full name of a path, for messages. The empty path is the storage itself.
+    fn locate(&self, path: &str) -> String;
+
+    /// Writes a new file, durably and as a whole. It fails if the file exists.
+    fn put(&self, path: String, bytes: Bytes) -> Pending<'_, ()>;
+
+    /// Reads a file or a range of it. The error is [`io::ErrorKind::NotFound`] if there is no such
+    /// file. A range that reaches beyond the file gives fewer bytes or an error.
+    fn get(&self, path: String, range: Option<Range<u64>>) -> Pending<'_, Bytes>;
+
+    /// The names of the folders.
+    fn folders(&self) -> Pending<'_, Vec<String>>;
+
+    /// The names and sizes of a folder's files. A folder that does not exist has none.
+    fn list(&self, folder: String) -> Pending<'_, Vec<(String, u64)>>;
+
+    /// Removes a file if it exists, and its folder if that is empty then.
+    fn delete(&self, path: String) -> Pending<'_, ()>;
+
+    /// Whether files can only be written, and not read again.
+    fn is_stream(&self) -> bool {
+        false
+    }
+}
+
+/// A place for backups. Its errors name the file.
+#[derive(Clone)]
+pub struct Destination(Rc<dyn Storage>);
+
+impl Destination {
+    /// A destination on any storage.
+    pub fn new(storage: impl Storage + 'static) -> Self {
+        Self(Rc::new(storage))
+    }
+
+    /// A directory for new backups. It is made if it is missing, but its parent is not: that may be
+    /// a disk which is not mounted.
+    pub fn directory(path: &Path) -> Result<Self, Error> {
+        directory::create(path).map_err(failed("use the directory", path.display()))?;
+        Self::existing(path)
+    }
+
+    /// A directory with backups, or a file with what [`Self::standard_output`] has written.
+    pub fn existing(path: &Path) -> Result<Self, Error> {
+        if path.is_dir() {
+            return directory::open(path).map_err(failed("open", path.display()));
+        }
+        archive::open(path)
+    }
+
+    /// Standard output, which gets one backup as a tar archive.
+    pub fn standard_output() -> Result<Self, Error> {
+        archive::standard_output().map_err(failed("use", "standard output"))
+    }
+
+    /// The archive on standard input. A pipe is first copied to a temporary file.
+    pub fn standard_input() -> Result<Self, Error> {
+        archive::standard_input()
+    }
+
+    /// The prefix of a bucket, from a URL such as `s3://BUCKET/PREFIX`.
+    pub fn s3(url: &str, options: &S3Options) -> Result<Self, Error> {
+        s3::open(url, options)
+    }
+
+    pub(crate) fn is_stream(&self) -> bool {
+        self.0.is_stream()
+    }
+
+    pub(crate) fn locate(&self, path: &str) -> String {
+        self.0.locate(path)
+    }
+
+    pub(crate) async fn put(&self, path: &str, bytes: impl Into<Bytes>) -> Result<(), Error> {
+        self.0.put(path.to_owned(), bytes.into()).await.map_err(failed("write", self.locate(path)))
+    }
+
+    pub(crate) async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
+        let read = self.0.get(path.to_owned(), range.clone()).await;
+        let bytes = read.map_err(failed("read", self.locate(path)))?;
+        match range.is_none_or(|range| range.end - range.start == bytes.len() as u64) {
+            true => Ok(bytes),
+            false => Err(self.damaged(path, FormatError::CutShort)),
+        }
+    }
+
+    /// Reads and checks a record of a backup. `None` if the file does not exist.
+    pub(crate) async fn record<R: Record>(
+        &self,
+        backup: BackupId,
+        file: &str,
+    ) -> Result<Option<R>, Error> {
+        let path = backup.path(file);
+        match self.get(&path, None).await {
+            Ok(file) => R::decode(&file, backup).map(Some).map_err(|why| self.damaged(&path, why)),
+            Err(error) if error.is_not_found() => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// The complete and the unfinished backups, the oldest first. Other folders are ignored.
+    pub(crate) async fn backups(&self) -> Result<Vec<BackupId>, Error> {
+        let folders = self.0.folders().await.map_err(failed("list", self.locate("")))?;
+        let mut backups: Vec<BackupId> = folders.iter().flat_map(|name| name.parse()).collect();
+        backups.sort_unstable();
+        Ok(backups)
+    }
+
+    /// The names and sizes of a backup's files.
+    pub(crate) async fn list(&self, backup: BackupId) -> Result<BTreeMap<String, u64>, Error> {
+        let folder = backup.to_string();
+        let files = self.0.list(folder.clone()).await;
+        Ok(files.map_err(failed("list", self.locate(&folder)))?.into_iter().collect())
+    }
+
+    /// Removes files of a backup, several at a time.
+    pub(crate) async fn delete(&self, backup: BackupId, files: &[String]) -> Result<(), Error> {
+        use futures_util::{StreamExt as _, TryStreamExt as _};
+        const AT_ONCE_MAX: usize = 16;
+        let delete = async |path: String| {
+            self.0.delete(path.clone()).await.map_err(failed("remove", self.locate(&path)))
+        };
+        let paths = futures_util::stream::iter(files).map(|file| Ok(backup.path(file)));
+        paths.try_for_each_concurrent(AT_ONCE_MAX, delete).await
+    }
+
+    pub(crate) fn damaged(&self, path: &str, error: FormatError) -> Error {
+        Error::Format { file: self.locate(path), error }
+    }
+}
+
+fn failed(action: &'static str, file: impl std::fmt::Display) -> impl FnOnce(io::Error) -> Error {
+    move |error| Error::Storage { action, file: file.to_string(), error }
+}

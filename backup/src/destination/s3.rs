@@ -1,0 +1,238 @@
+//! A prefix of an S3 bucket as a destination. `object_store` needs tokio, which runs on one thread
+//! of this destination and nowhere else.
+
+use super::{Destination, Pending, Storage, failed};
+use crate::Error;
+use bytes::Bytes;
+use futures_channel::oneshot;
+use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::path::Path;
+use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode, RetryConfig};
+use std::collections::BTreeMap;
+use std::io;
+use std::ops::Range;
+use std::time::Duration;
+
+const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
+const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+/// The value of a variable with one of these words in its name appears in no message.
+const SECRET_WORDS: [&str; 4] = ["KEY", "TOKEN", "SECRET", "PROXY_URL"];
+/// How long one request is tried again.
+const RETRY_MAX: Duration = Duration::from_mins(1);
+/// Characters of a server's message that are shown at most.
+const MESSAGE_CHARS_MAX: usize = 600;
+
+/// How to reach S3. It has secrets, so it cannot be printed.
+#[derive(Clone)]
+#[must_use]
+pub struct S3Options {
+    variables: BTreeMap<String, String>,
+    instance_credentials: bool,
+}
+
+impl S3Options {
+    /// The options in the variables that begin with `AWS_`, as the crate `object_store` reads them.
+    pub fn from_environment() -> Self {
+        let variables = std::env::vars_os()
+            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
+            .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
+        Self { variables: variables.collect(), instance_credentials: false }
+    }
+
+    /// Whether to ask the machine's cloud for credentials if the variables have none. By default
+    /// that is an error, and no request is sent.
+    pub fn instance_credentials(self, instance_credentials: bool) -> Self {
+        Self { instance_credentials, ..self }
+    }
+
+    fn builder(&self) -> Result<AmazonS3Builder, String> {
+        let has = |name| self.variables.contains_key(name);
+        if !(self.instance_credentials || has(KEY_ID) && has(SECRET_KEY)) {
+            return Err(format!(
+                "the credentials for S3 are missing: set {KEY_ID} and {SECRET_KEY}, or pass \
+                 --instance-credentials to use the role of this machine"
+            ));
+        }
+        let mut builder = AmazonS3Builder::new();
+        for (name, value) in &self.variables {
+            let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
+            self.check(name, value)?;
+            builder = builder.with_config(key, value);
+        }
+        Ok(builder.with_retry(RetryConfig { retry_timeout: RETRY_MAX, ..RetryConfig::default() }))
+    }
+
+    /// Refuses values with which no request can be made. The message never has the value.
+    fn check(&self, name: &str, value: &str) -> Result<(), String> {
+        let is_in_header = ["KEY_ID", "ACCESS_KEY", "TOKEN", "REGION"];
+        if is_in_header.iter().any(|end| name.ends_with(end))
+            && !value.bytes().all(|byte| byte.is_ascii_graphic())
+        {
+            return Err(format!("{name} has a space, a line end or a character beyond ASCII"));
+        }
+        if !name.starts_with("AWS_ENDPOINT") {
+            return Ok(());
+        }
+        let url = reqwest::Url::parse(value).ok().filter(|url| {
+            url.username().is_empty() && url.password().is_none() && url.query().is_none()
+        });
+        match url.as_ref().map(reqwest::Url::scheme) {
+            Some("http") if !self.variables.contains_key("AWS_ALLOW_HTTP") => {
+                Err(format!("{name} is not encrypted: set AWS_ALLOW_HTTP=true to use it anyway"))
+            }
+            Some("http" | "https") => Ok(()),
+            _ => Err(format!("{name} must be a URL like https://HOST:PORT, without credentials")),
+        }
+    }
+
+    /// The values that no message may have, the longest first.
+    fn secrets(&self) -> Vec<String> {
+        let is_secret = |name: &str| SECRET_WORDS.iter().any(|word| name.contains(word));
+        let secrets = self.variables.iter().filter(|(name, _)| is_secret(name));
+        let mut secrets: Vec<_> = secrets.map(|(_, value)| value.clone()).collect();
+        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        secrets
+    }
+}
+
+struct S3 {
+    url: String,
+    prefix: Path,
+    store: AmazonS3,
+    secrets: Vec<String>,
+    runtime: tokio::runtime::Handle,
+    /// The thread ends when this is dropped.
+    _alive: oneshot::Sender<()>,
+}
+
+pub(super) fn open(url: &str, options: &S3Options) -> Result<Destination, Error> {
+    let (bucket, prefix) = parse(url).ok_or_else(|| {
+        // A wrong URL may have a password.
+        Error::Destination("write S3 as s3://BUCKET/PREFIX, without credentials or options".into())
+    })?;
+    let builder = options.builder().map_err(Error::Destination)?.with_bucket_name(bucket);
+    // The process may have chosen its provider before.
+    #[expect(
+        deprecated,
+        reason = "ring lacks post-quantum key exchange, but builds with gcc alone"
+    )]
+    drop(rustls::crypto::ring::default_provider().install_default());
+    let secrets = options.secrets();
+    let store = builder.build().map_err(|error| failed("use", url)(hidden(&error, &secrets)))?;
+    let (runtime, alive) = start_tokio().map_err(failed("use", url))?;
+    let url = url.trim_end_matches('/').to_owned();
+    Ok(Destination::new(S3 { url, prefix, store, secrets, runtime, _alive: alive }))
+}
+
+fn parse(url: &str) -> Option<(&str, Path)> {
+    let rest = url.strip_prefix("s3://").filter(|rest| !rest.contains(['?', '@']))?;
+    let (bucket, prefix) = rest.split_once('/').unwrap_or((rest, ""));
+    let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"-._".contains(&byte);
+    let is_bucket = !bucket.is_empty() && bucket.bytes().all(is_allowed);
+    is_bucket.then_some(bucket).zip(Path::parse(prefix).ok())
+}
+
+fn start_tokio() -> io::Result<(tokio::runtime::Handle, oneshot::Sender<()>)> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let (handle, (alive, dropped)) = (runtime.handle().clone(), oneshot::channel());
+    std::thread::Builder::new().name("backup-s3".to_owned()).spawn(move || {
+        let _ = runtime.block_on(dropped);
+    })?;
+    Ok((handle, alive))
+}
+
+/// An error with its cause and without secrets. A server may quote a request's headers in its
+/// answer, and those of the machine's role are unknown here. So an answer ends after its message.
+fn hidden(error: &object_store::Error, secrets: &[String]) -> io::Error {
+    let mut text = error.to_string();
+    let causes = std::iter::successors(Some(error as &dyn std::error::Error), |it| it.source());
+    if let Some(cause) = causes.last().map(ToString::to_string).filter(|it| !text.contains(it)) {
+        text = format!("{text}: {cause}");
+    }
+    for secret in secrets {
+        text = text.replace(secret, "(hidden)");
+    }
+    let shown = text.split("</Message>").next().unwrap_or_default().replace('\n', " ");
+    let kind = match error {
+        object_store::Error::NotFound { .. } => io::ErrorKind::NotFound,
+        _ => io::ErrorKind::Other,
+    };
+    io::Error::new(kind, shown.chars().take(MESSAGE_CHARS_MAX).collect::<String>())
+}
+
+impl S3 {
+    /// Runs a request for a path on tokio's thread.
+    fn run<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send + 'static>(
+        &self,
+        path: &str,
+        request: impl FnOnce(AmazonS3, Path) -> F,
+    ) -> Pending<'_, T> {
+        let path = Path::parse(format!("{}/{path}", self.prefix));
+        let task = path.map(|path| self.runtime.spawn(request(self.store.clone(), path)));
+        Box::pin(async {
+            let ended = task.map_err(io::Error::other)?.await;
+            let answer = ended.map_err(|_| io::Error::other("the request could not be made"))?;
+            answer.map_err(|error| hidden(&error, &self.secrets))
+        })
+    }
+}
+
+async fn put_new(store: AmazonS3, path: Path, bytes: Bytes) -> object_store::Result<()> {
+    use object_store::Error::{AlreadyExists, NotFound, NotImplemented};
+    match store.put_opts(&path, bytes.clone().into(), PutMode::Create.into()).await {
+        // An earlier try may have succeeded without an answer.
+        Err(exists @ AlreadyExists { .. }) => {
+            if store.get(&path).await?.bytes().await? == bytes {
+                Ok(())
+            } else {
+                Err(exists)
+            }
+        }
+        // The user has switched conditional writes off.
+        Err(NotImplemented { .. }) => match store.head(&path).await {
+            Err(NotFound { .. }) => store.put(&path, bytes.into()).await.map(drop),
+            Err(error) => Err(error),
+            Ok(_) => Err(AlreadyExists { path: path.to_string(), source: "it exists".into() }),
+        },
+        done => done.map(drop),
+    }
+}
+
+impl Storage for S3 {
+    fn locate(&self, path: &str) -> String {
+        if path.is_empty() { self.url.clone() } else { format!("{}/{path}", self.url) }
+    }
+
+    fn put(&self, path: String, bytes: Bytes) -> Pending<'_, ()> {
+        self.run(&path, |store, path| put_new(store, path, bytes))
+    }
+
+    fn get(&self, path: String, range: Option<Range<u64>>) -> Pending<'_, Bytes> {
+        let options = GetOptions::default().with_range(range);
+        self.run(&path, async move |store, path| {
+            store.get_opts(&path, options).await?.bytes().await
+        })
+    }
+
+    fn folders(&self) -> Pending<'_, Vec<String>> {
+        self.run("", async move |store, path| {
+            let folders = store.list_with_delimiter(Some(&path)).await?.common_prefixes;
+            Ok(folders.iter().filter_map(Path::filename).map(str::to_owned).collect())
+        })
+    }
+
+    fn list(&self, folder: String) -> Pending<'_, Vec<(String, u64)>> {
+        self.run(&folder, async move |store, path| {
+            let files = store.list_with_delimiter(Some(&path)).await?.objects;
+            let named = files.iter().filter_map(|it| Some((it.location.filename()?, it.size)));
+            Ok(named.map(|(name, size)| (name.to_owned(), size)).collect())
+        })
+    }
+
+    fn delete(&self, path: String) -> Pending<'_, ()> {
+        self.run(&path, async move |store, path| match store.delete(&path).await {
+            Err(object_store::Error::NotFound { .. }) => Ok(()),
+            done => done,
+        })
+    }
+}

@@ -1,0 +1,61 @@
+//! Why a backup was not made, read or restored.
+
+use crate::{BackupId, FormatError};
+use pinion_client::ClientError;
+use pinion_types::key::Escaped;
+use std::io;
+
+/// A failure. Its message names the file or the key, and never has a secret.
+#[derive(Debug, thiserror::Error)]
+#[non_exhaustive]
+#[expect(missing_docs, reason = "the message of each variant explains its fields")]
+pub enum Error {
+    /// The destination cannot be used in this way.
+    #[error("{0}")]
+    Destination(String),
+    #[error("cannot {action} {file}: {error}")]
+    Storage { action: &'static str, file: String, error: io::Error },
+    #[error("{file} {error}")]
+    Format { file: String, error: FormatError },
+    #[error("{file} is missing, so backup {backup} cannot be restored")]
+    Missing { file: String, backup: BackupId },
+    #[error("{file} is missing: backup {backup} is incremental, and needs its base {base}")]
+    MissingBase { file: String, backup: BackupId, base: BackupId },
+    #[error("{destination} has no complete backup")]
+    NoBackup { destination: String },
+    #[error("{file} is missing: there is no such backup, or it is unfinished")]
+    NoSuchBackup { file: String },
+    #[error(
+        "{destination} has backups of cluster {theirs:016x}, and this is cluster {ours:016x}: \
+         give each cluster a destination of its own"
+    )]
+    OtherCluster { destination: String, theirs: u64, ours: u64 },
+    #[error("a store runs a release that cannot be backed up: upgrade all stores first")]
+    OldStore,
+    #[error("the cluster has {keys} already, such as {:?}; nothing was written", Escaped(.key))]
+    Occupied { keys: &'static str, key: Vec<u8> },
+    #[error(
+        "the cluster has {keys} that differ from the backup's, such as {:?}; none was overwritten",
+        Escaped(.key)
+    )]
+    Differs { keys: &'static str, key: Vec<u8> },
+    #[error("cannot restore {what}: {error}")]
+    Configuration { what: String, error: Box<pinion_client::Error> },
+    #[error(transparent)]
+    Cluster(Box<pinion_client::Error>),
+}
+
+impl From<pinion_client::Error> for Error {
+    fn from(error: pinion_client::Error) -> Self {
+        match error {
+            pinion_client::Error::Failed(ClientError::Unimplemented(_)) => Self::OldStore,
+            error => Self::Cluster(Box::new(error)),
+        }
+    }
+}
+
+impl Error {
+    pub(crate) fn is_not_found(&self) -> bool {
+        matches!(self, Self::Storage { error, .. } if error.kind() == io::ErrorKind::NotFound)
+    }
+}

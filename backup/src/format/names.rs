@@ -1,0 +1,149 @@
+//! The names of backups and of their files. Every path is made from these types, which accept only
+//! digits and a few letters. So no file can name a path outside of its destination.
+
+use super::FormatError;
+use pinion_types::Timestamp;
+use serde::{Deserialize, Serialize};
+use std::fmt;
+use std::str::FromStr;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// `9` stands for a digit, and `f` for a hexadecimal one.
+const ID_PATTERN: &[u8; 24] = b"99999999T999999Z-fffffff";
+
+pub(crate) const START: &str = "start";
+pub(crate) const MANIFEST: &str = "manifest";
+pub(crate) const DATA_SUFFIX: &str = ".data";
+pub(crate) const INDEX_SUFFIX: &str = ".index";
+pub(crate) const PART_SUFFIX: &str = ".part";
+/// A directory writes each file under such a name first.
+pub(crate) const TEMPORARY_SUFFIX: &str = ".tmp";
+
+/// The name of a backup and of its folder, such as `20261229T014506Z-0a40001`: its timestamp in
+/// UTC. Later backups have greater names.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub struct BackupId([u8; 24]);
+
+impl BackupId {
+    /// The name of the backup at a timestamp.
+    pub(crate) fn at(timestamp: Timestamp) -> Self {
+        let ms = timestamp.physical_ms();
+        let time = humantime::format_rfc3339_seconds(UNIX_EPOCH + Duration::from_millis(ms));
+        let within_second = (ms % 1000) << Timestamp::LOGICAL_BITS | timestamp.logical();
+        let name = format!("{}-{within_second:07x}", time.to_string().replace(['-', ':'], ""));
+        let mut bytes = [0; 24];
+        bytes.copy_from_slice(name.as_bytes());
+        Self(bytes)
+    }
+
+    pub(super) fn from_bytes(name: &[u8]) -> Result<Self, FormatError> {
+        let bytes = name.try_into().ok().filter(|_| fits(name, ID_PATTERN));
+        bytes.map(Self).ok_or_else(|| foreign_name(name, "a backup"))
+    }
+
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        &self.0
+    }
+
+    /// The path of one of the backup's files.
+    pub(crate) fn path(self, file: impl fmt::Display) -> String {
+        format!("{self}/{file}")
+    }
+}
+
+impl FromStr for BackupId {
+    type Err = FormatError;
+
+    fn from_str(name: &str) -> Result<Self, FormatError> {
+        Self::from_bytes(name.as_bytes())
+    }
+}
+
+impl TryFrom<String> for BackupId {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        name.parse().map_err(|_| not_a_name(name.as_bytes(), "a backup"))
+    }
+}
+
+impl From<BackupId> for String {
+    fn from(id: BackupId) -> Self {
+        id.to_string()
+    }
+}
+
+impl fmt::Display for BackupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&String::from_utf8_lossy(&self.0))
+    }
+}
+
+impl fmt::Debug for BackupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
+    }
+}
+
+/// A data file of any backup of the destination.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DataFile {
+    pub(crate) backup: BackupId,
+    pub(crate) number: u64,
+}
+
+impl DataFile {
+    pub(crate) fn name(self) -> String {
+        format!("{:016x}{DATA_SUFFIX}", self.number)
+    }
+
+    pub(crate) fn path(self) -> String {
+        self.backup.path(self.name())
+    }
+}
+
+/// The name of an index in its backup's folder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(try_from = "String", into = "String")]
+pub(crate) struct IndexName(pub(crate) u64);
+
+impl TryFrom<String> for IndexName {
+    type Error = String;
+
+    fn try_from(name: String) -> Result<Self, String> {
+        let digits = name.strip_suffix(INDEX_SUFFIX).filter(|it| fits(it.as_bytes(), &[b'f'; 16]));
+        let number = digits.and_then(|digits| u64::from_str_radix(digits, 16).ok());
+        number.map(Self).ok_or_else(|| not_a_name(name.as_bytes(), "an index in its own folder"))
+    }
+}
+
+impl From<IndexName> for String {
+    fn from(name: IndexName) -> Self {
+        name.to_string()
+    }
+}
+
+impl fmt::Display for IndexName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}{INDEX_SUFFIX}", self.0)
+    }
+}
+
+fn fits(name: &[u8], pattern: &[u8]) -> bool {
+    let is_allowed = |(byte, wanted): (&u8, &u8)| match wanted {
+        b'9' => byte.is_ascii_digit(),
+        b'f' => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
+        _ => byte == wanted,
+    };
+    name.len() == pattern.len() && name.iter().zip(pattern).all(is_allowed)
+}
+
+fn foreign_name(name: &[u8], wanted: &str) -> FormatError {
+    FormatError::Invalid(not_a_name(name, wanted))
+}
+
+fn not_a_name(name: &[u8], wanted: &str) -> String {
+    let shown = pinion_types::key::Escaped(name.get(..100).unwrap_or(name));
+    format!("{shown:?} is not the name of {wanted}")
+}

@@ -1,0 +1,38 @@
+//! Backups of a Pinion cluster while it serves.
+//!
+//! A [`Destination`] holds any number of backups, each in a folder of its own. [`create()`] adds
+//! one, and [`restore()`] writes one into a cluster. [`list`], [`verify()`] and [`prune()`] need no
+//! cluster. Everything runs on `pinion_runtime`, so the simulator can run it too.
+//!
+//! Invariants:
+//! - A file is written once, as a whole, and is never changed.
+//! - A backup counts only once its manifest is written, which happens after all of its other files.
+//! - Every byte is checked before it is used.
+//! - Memory grows with the number of regions and files, not with the number of keys.
+//!
+//! docs/formats.md describes the files, and docs/decisions/0041-backups.md gives the reasons.
+
+mod catalog;
+mod configuration;
+mod create;
+mod destination;
+mod error;
+mod format;
+mod pace;
+mod progress;
+mod prune;
+mod range;
+mod reader;
+mod restore;
+mod retry;
+mod verify;
+
+pub use catalog::{Listed, State, Summary, list};
+pub use create::{CreateOptions, create};
+pub use destination::{Destination, S3Options, Storage};
+pub use error::Error;
+pub use format::{BackupId, FormatError};
+pub use progress::Event;
+pub use prune::{PruneOptions, prune};
+pub use restore::{RestoreOptions, Restored, restore};
+pub use verify::verify;

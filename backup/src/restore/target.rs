@@ -1,0 +1,144 @@
+//! Writing pairs into a cluster, in batches that may be sent twice.
+
+use crate::Error;
+use crate::format::Keyspace;
+use crate::format::chunk::Pair;
+use crate::pace::Pace;
+use crate::retry::patiently;
+use pinion_client::{
+    Changes, Cluster, ColumnFamily, Condition, Error as ClientError, Operations, Refusal,
+    Transaction, TxnOptions, TxnRefusal,
+};
+use pinion_runtime::{Instant, now};
+use std::cell::Cell;
+use std::time::Duration;
+
+/// Bytes of a batch's keys and values at most, unless its only pair has more.
+const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Pairs of a raw batch at most, and of a transactional one.
+const RAW_PAIRS_MAX: usize = 8192;
+const TXN_PAIRS_MAX: usize = 1024;
+
+pub(super) struct Target<'a> {
+    cluster: &'a Cluster,
+    pace: Pace,
+    /// The cluster's time in milliseconds since the Unix epoch, and when it was read. The clock of
+    /// this machine has no say in which keys have expired.
+    clock: (u64, Instant),
+    /// It is halved when a store refuses a batch for its size.
+    batch_bytes_max: Cell<usize>,
+    written: Cell<u64>,
+    expired: Cell<u64>,
+}
+
+impl<'a> Target<'a> {
+    pub(super) async fn new(cluster: &'a Cluster, pace: Pace) -> Result<Self, Error> {
+        let timestamp = patiently(async || cluster.timestamp().await).await?;
+        Ok(Self {
+            cluster,
+            pace,
+            clock: (timestamp.physical_ms(), now()),
+            batch_bytes_max: Cell::new(BATCH_BYTES_MAX),
+            written: Cell::new(0),
+            expired: Cell::new(0),
+        })
+    }
+
+    pub(super) fn now_ms(&self) -> u64 {
+        let passed_ms = u64::try_from(self.clock.1.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.clock.0.saturating_add(passed_ms)
+    }
+
+    /// How many keys were written, and how many had expired.
+    pub(super) fn counts(&self) -> (u64, u64) {
+        (self.written.get(), self.expired.get())
+    }
+
+    /// Writes those of the ascending pairs that have not expired.
+    pub(super) async fn write(
+        &self,
+        keyspace: Keyspace,
+        mut pairs: Vec<Pair<'_>>,
+    ) -> Result<(), Error> {
+        let (all, now_ms) = (pairs.len(), self.now_ms());
+        pairs.retain(|pair| !pair.is_expired(now_ms));
+        self.expired.update(|count| count + (all - pairs.len()) as u64);
+        let pairs_max = if keyspace.family().is_some() { RAW_PAIRS_MAX } else { TXN_PAIRS_MAX };
+        let mut rest = pairs.as_slice();
+        while !rest.is_empty() {
+            let mut bytes = 0;
+            let fitting = rest.iter().take(pairs_max).take_while(|pair| {
+                bytes += pair.size_bytes();
+                bytes <= self.batch_bytes_max.get()
+            });
+            let (batch, after) = rest.split_at(fitting.count().max(1));
+            let bytes = batch.iter().map(Pair::size_bytes).sum();
+            let written = match keyspace.family() {
+                Some(family) => patiently(async || self.put_raw(family, batch, bytes).await).await,
+                None => self.insert(batch).await,
+            };
+            match written {
+                Ok(()) => rest = after,
+                Err(error) if batch.len() > 1 && is_too_large(&error) => {
+                    self.batch_bytes_max.set(bytes / 2);
+                    continue;
+                }
+                Err(ClientError::Txn(TxnRefusal::ConditionFailed(key))) => {
+                    return Err(Error::Differs { keys: keyspace.keys(), key });
+                }
+                Err(error) => return Err(error.into()),
+            }
+            self.written.update(|count| count + batch.len() as u64);
+            self.pace.take(bytes).await;
+        }
+        Ok(())
+    }
+
+    async fn put_raw(
+        &self,
+        family: ColumnFamily,
+        batch: &[Pair<'_>],
+        bytes: usize,
+    ) -> Result<(), ClientError> {
+        let (mut puts, now_ms) = (Operations::with_capacity(batch.len(), bytes), self.now_ms());
+        for pair in batch {
+            let ttl = pair.expiry_ms.map(|ms| Duration::from_millis(ms.saturating_sub(now_ms)));
+            puts.put(family, pair.key, pair.value, ttl);
+        }
+        let results = self.cluster.batch(puts).await?;
+        results.first_error().map_or(Ok(()), |refusal| Err(refusal.clone().into()))
+    }
+
+    /// Writes transactional keys that have no value yet. A key with another value fails the batch.
+    async fn insert(&self, batch: &[Pair<'_>]) -> Result<(), ClientError> {
+        let put = |all: Changes, it: &Pair<'_>| all.put_if(Condition::Absent, it.key, it.value);
+        match self.cluster.atomic_write(batch.iter().fold(Changes::default(), put)).await {
+            Ok(_) => return Ok(()),
+            Err(error) if is_too_large(&error) => return Err(error),
+            // The keys are in several regions, or an earlier try may have written them.
+            Err(_) => {}
+        }
+        let keys: Vec<_> = batch.iter().map(|pair| pair.key.to_vec()).collect();
+        let put_missing = async |transaction: &Transaction| {
+            for (pair, there) in batch.iter().zip(transaction.batch_get(&keys).await?) {
+                match there {
+                    None => transaction.put(pair.key, pair.value)?,
+                    Some(value) if value == pair.value => {}
+                    Some(_) => {
+                        return Err(ClientError::Txn(TxnRefusal::ConditionFailed(pair.key.into())));
+                    }
+                }
+            }
+            Ok(())
+        };
+        patiently(async || self.cluster.transact(TxnOptions::default(), &put_missing).await).await
+    }
+}
+
+fn is_too_large(error: &ClientError) -> bool {
+    matches!(
+        error,
+        ClientError::Refused(Refusal::TooLarge { .. })
+            | ClientError::Txn(TxnRefusal::TooLarge { .. })
+    )
+}

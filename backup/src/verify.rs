@@ -1,0 +1,58 @@
+//! Checking that a backup can be restored, without a cluster.
+
+use crate::format::manifest::Segment;
+use crate::format::{HEADER_BYTES, Keyspace, Kind};
+use crate::progress::Observer;
+use crate::reader::{Reader, plain_bytes, windows};
+use crate::{BackupId, Destination, Error, Event, FormatError, Summary, catalog};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+
+/// Indexes or headers that are read at the same time.
+const PARALLEL: usize = 4;
+
+/// Reads every chunk of the named backup, or else of the newest one, and checks its hash. That
+/// includes the chunks which it shares with earlier backups.
+pub async fn verify(
+    destination: &Destination,
+    backup: Option<BackupId>,
+    observer: &dyn Fn(Event),
+) -> Result<Summary, Error> {
+    let manifest = catalog::choose(destination, backup, observer).await?;
+    let (reader, summary) = (Reader { destination, manifest: &manifest }, Summary::of(&manifest));
+    let files = reader.check_files().await?;
+    observer(Event::Planned(summary.bytes));
+    let check_header = async |path: String| {
+        let header = destination.get(&path, Some(0..HEADER_BYTES)).await?;
+        Kind::Data.after_header(&header).map(drop).map_err(|why| destination.damaged(&path, why))
+    };
+    let files = stream::iter(files).map(Ok);
+    files.try_for_each_concurrent(PARALLEL, |file| check_header(file.path())).await?;
+    let segments = Keyspace::ALL.into_iter().flat_map(|keyspace| manifest.segments(keyspace));
+    let check = |segment| check_segment(reader, segment, observer);
+    stream::iter(segments).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
+    Ok(summary)
+}
+
+async fn check_segment(
+    reader: Reader<'_>,
+    Segment { index, range }: Segment<'_>,
+    observer: Observer<'_>,
+) -> Result<(), Error> {
+    let chunks = reader.index(index).await?;
+    let (mut keys, mut is_in_order, mut last_key) = (0, true, None::<Vec<u8>>);
+    for chunks in windows(&chunks) {
+        let window = reader.window(chunks).await?;
+        window.check_hashes()?;
+        let pairs = window.pairs()?;
+        let all = last_key.as_deref().into_iter().chain(pairs.iter().map(|pair| pair.key));
+        is_in_order &= all.is_sorted_by(|a, b| a < b);
+        last_key = pairs.last().map(|pair| pair.key.to_vec());
+        keys += pairs.len() as u64;
+        observer(Event::Advanced(plain_bytes(chunks)));
+    }
+    if is_in_order && keys == index.keys && last_key.is_some_and(|key| range.contains(&key)) {
+        return Ok(());
+    }
+    let why = FormatError::invalid("its chunks do not have the keys that the manifest describes");
+    Err(reader.destination.damaged(&reader.manifest.id().path(index.file), why))
+}

@@ -1,0 +1,154 @@
+//! Options of `pinion backup` and `pinion restore`.
+
+use super::raw::{Bytes, ConnectArguments};
+use clap::{Args, Subcommand, ValueEnum};
+use pinion_backup::BackupId;
+use std::ffi::OsString;
+use std::num::NonZeroUsize;
+use std::time::Duration;
+
+/// Regions that are read or written at the same time, at most. A core has no more cursors.
+const PARALLEL_MAX: usize = 32;
+
+/// Options of `pinion backup`.
+#[derive(Debug, Args)]
+pub(crate) struct BackupArguments {
+    /// How to reach the cluster. Only `create` needs one.
+    #[command(flatten)]
+    pub(crate) connection: ConnectArguments,
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: BackupCommand,
+}
+
+/// What `pinion backup` can be asked to do.
+#[derive(Debug, Subcommand)]
+pub(crate) enum BackupCommand {
+    /// Adds a backup of the cluster to a destination, or continues one that was interrupted.
+    Create(CreateArguments),
+    /// Lists the backups of a destination, the oldest first.
+    List(DestinationArguments),
+    /// Reads a whole backup, and checks every byte that a restore needs.
+    Verify(VerifyArguments),
+    /// Removes old backups, but none that a remaining one needs.
+    Prune(PruneArguments),
+}
+
+/// Where backups are.
+#[derive(Debug, Args)]
+pub(crate) struct DestinationArguments {
+    /// A directory, `s3://BUCKET/PREFIX`, or `-` for a tar archive on standard output or input.
+    /// Such an archive can also be read from a file.
+    ///
+    /// S3 is configured by AWS_ACCESS_KEY_ID, AWS_SECRET_ACCESS_KEY, AWS_REGION and
+    /// AWS_ENDPOINT_URL.
+    #[arg(value_name = "DEST")]
+    pub(crate) place: OsString,
+    /// Without keys for S3, asks the cloud for the credentials of this machine or container.
+    #[arg(long, env = "PINION_INSTANCE_CREDENTIALS")]
+    pub(crate) instance_credentials: bool,
+}
+
+/// Options of `pinion backup create`.
+#[derive(Debug, Args)]
+pub(crate) struct CreateArguments {
+    /// Where the backup goes.
+    #[command(flatten)]
+    pub(crate) destination: DestinationArguments,
+    /// Stores only what differs from the destination's newest backup. All keys are still read.
+    #[arg(long)]
+    pub(crate) incremental: bool,
+    /// Begins a new backup even if an interrupted one could be continued.
+    #[arg(long)]
+    pub(crate) fresh: bool,
+    /// Bytes of keys and values to read in a second at most; 0 for no limit.
+    #[arg(long, default_value = "100M", value_parser = super::size, value_name = "SIZE")]
+    pub(crate) rate: u64,
+    /// Regions to read at the same time.
+    #[arg(long, default_value = "4", value_parser = parallel, value_name = "COUNT")]
+    pub(crate) parallel: NonZeroUsize,
+    /// How long an interrupted backup can be continued. The stores keep old versions for as long.
+    #[arg(long, default_value = "1h", value_parser = super::duration, value_name = "TIME")]
+    pub(crate) hold: Duration,
+}
+
+/// Options of `pinion backup verify`.
+#[derive(Debug, Args)]
+pub(crate) struct VerifyArguments {
+    /// Where the backup is.
+    #[command(flatten)]
+    pub(crate) destination: DestinationArguments,
+    /// The backup's name. By default it is the newest complete one.
+    #[arg(long, value_parser = backup_id, value_name = "NAME")]
+    pub(crate) backup: Option<BackupId>,
+}
+
+/// Options of `pinion backup prune`.
+#[derive(Debug, Args)]
+pub(crate) struct PruneArguments {
+    /// Where the backups are.
+    #[command(flatten)]
+    pub(crate) destination: DestinationArguments,
+    /// How many of the newest complete backups to keep; at least 1.
+    #[arg(long, value_name = "COUNT")]
+    pub(crate) keep: NonZeroUsize,
+    /// Also keeps all backups that are at most so old.
+    #[arg(long, value_parser = super::duration, value_name = "TIME")]
+    pub(crate) keep_within: Option<Duration>,
+    /// Prints what would be removed, and removes nothing.
+    #[arg(long)]
+    pub(crate) dry_run: bool,
+}
+
+/// Options of `pinion restore`.
+#[derive(Debug, Args)]
+pub(crate) struct RestoreArguments {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) connection: ConnectArguments,
+    /// Where the backup is.
+    #[command(flatten)]
+    pub(crate) destination: DestinationArguments,
+    /// The backup's name. By default it is the newest complete one.
+    #[arg(long, value_parser = backup_id, value_name = "NAME")]
+    pub(crate) backup: Option<BackupId>,
+    /// Restores only the keys with this prefix, and leaves rules and settings alone.
+    #[arg(long)]
+    pub(crate) prefix: Option<Bytes>,
+    /// The prefix is written in hexadecimal.
+    #[arg(long, env = "PINION_HEX")]
+    pub(crate) hex: bool,
+    /// Restores only one kind of keys, and leaves rules and settings alone.
+    #[arg(long, value_enum, value_name = "KIND")]
+    pub(crate) only: Option<KeyKind>,
+    /// Leaves the cluster's rules and settings alone.
+    #[arg(long)]
+    pub(crate) no_settings: bool,
+    /// Continues an interrupted restore: the cluster may have keys that equal the backup's.
+    #[arg(long = "continue")]
+    pub(crate) continues: bool,
+    /// Bytes of keys and values to write in a second at most; 0 for no limit.
+    #[arg(long, default_value = "0", value_parser = super::size, value_name = "SIZE")]
+    pub(crate) rate: u64,
+    /// Regions to write at the same time.
+    #[arg(long, default_value = "4", value_parser = parallel, value_name = "COUNT")]
+    pub(crate) parallel: NonZeroUsize,
+}
+
+/// A kind of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum KeyKind {
+    /// Raw keys, of all families.
+    Raw,
+    /// Transactional keys.
+    Txn,
+}
+
+fn backup_id(text: &str) -> Result<BackupId, String> {
+    text.parse().map_err(|_| "`pinion backup list` prints the names of backups".to_owned())
+}
+
+fn parallel(text: &str) -> Result<NonZeroUsize, String> {
+    let count = text.parse().ok().filter(|count: &NonZeroUsize| count.get() <= PARALLEL_MAX);
+    count.ok_or_else(|| format!("give a number from 1 to {PARALLEL_MAX}"))
+}

@@ -1,0 +1,136 @@
+//! `pinion backup`: creates, lists, verifies and prunes backups. The crate `pinion-backup` does the
+//! work; this module chooses the destination, and prints.
+
+mod destination;
+mod list;
+mod progress;
+pub(crate) mod restore;
+
+use super::connection::block_on;
+use super::printer::{json_line, line};
+use super::text::printable;
+use crate::cli::backup::{
+    BackupArguments, BackupCommand, CreateArguments, PruneArguments, VerifyArguments,
+};
+use crate::cli::exit;
+use crate::cli::raw::{ConnectArguments, Output};
+use crate::failure::{Failure, warn};
+use indicatif::HumanBytes;
+use pinion_backup::{CreateOptions, Error, PruneOptions, Summary};
+use progress::Progress;
+use serde_json::{Value, json};
+use std::process::ExitCode;
+
+/// Runs a command of `pinion backup`.
+pub(crate) fn run(arguments: BackupArguments) -> anyhow::Result<ExitCode> {
+    let BackupArguments { connection, command } = arguments;
+    block_on(async move {
+        match command {
+            BackupCommand::Create(arguments) => create(&connection, &arguments).await,
+            BackupCommand::List(arguments) => list::run(&arguments, connection.output).await,
+            BackupCommand::Verify(arguments) => verify(&arguments, connection.output).await,
+            BackupCommand::Prune(arguments) => prune(&arguments, connection.output).await,
+        }
+    })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> anyhow::Result<()> {
+    let is_stream = arguments.destination.is_standard();
+    if is_stream && arguments.incremental {
+        let message = "--incremental needs a directory or S3, where it finds the earlier backups";
+        return Err(Failure::new(exit::USAGE, message).into());
+    }
+    let destination = destination::for_writing(&arguments.destination)?;
+    let cluster = connection.open().await?;
+    let options = CreateOptions::default()
+        .incremental(arguments.incremental)
+        .fresh(arguments.fresh)
+        .bytes_per_second(arguments.rate)
+        .parallel(arguments.parallel)
+        .hold(arguments.hold);
+    let progress = Progress::new("backup {wide_bar} {pos}/{len} regions, {msg}")?;
+    let made =
+        pinion_backup::create(&cluster, &destination, options, &|it| progress.show(it)).await;
+    let has_begun = progress.end();
+    let summary = made.map_err(|error| match error {
+        Error::NoBackup { .. } => failure(&error, "make the first one without --incremental"),
+        Error::Format { .. } | Error::Missing { .. } | Error::MissingBase { .. } => {
+            failure(&error, "--fresh without --incremental needs no earlier file")
+        }
+        Error::Storage { .. } | Error::Cluster(_) if has_begun && !is_stream => {
+            let hold = humantime::format_duration(arguments.hold);
+            failure(&error, &format!("the same command continues the backup within {hold}"))
+        }
+        _ => failure(&error, ""),
+    })?;
+    let text = match connection.output {
+        Output::Json => summary_json(&summary).to_string(),
+        Output::Plain => format!("created {}", described(&summary)),
+    };
+    if is_stream {
+        warn(text);
+        return Ok(());
+    }
+    line(text.as_bytes())
+}
+
+async fn verify(arguments: &VerifyArguments, output: Output) -> anyhow::Result<()> {
+    let destination = destination::for_reading(&arguments.destination)?;
+    let progress = Progress::new("verify {wide_bar} {bytes}/{total_bytes}, {eta} left")?;
+    let read = pinion_backup::verify(&destination, arguments.backup, &|it| progress.show(it)).await;
+    progress.end();
+    let summary = read.map_err(|error| failure(&error, ""))?;
+    match output {
+        Output::Json => json_line(&summary_json(&summary)),
+        Output::Plain => line(format!("verified {}", described(&summary)).as_bytes()),
+    }
+}
+
+async fn prune(arguments: &PruneArguments, output: Output) -> anyhow::Result<()> {
+    let destination = destination::for_reading(&arguments.destination)?;
+    let mut options = PruneOptions::keep(arguments.keep).dry_run(arguments.dry_run);
+    if let Some(age) = arguments.keep_within {
+        options = options.keep_within(age);
+    }
+    let removed =
+        pinion_backup::prune(&destination, options).await.map_err(|error| match error {
+            Error::Format { .. } => {
+                failure(&error, "nothing was removed: move that folder away first")
+            }
+            _ => failure(&error, ""),
+        })?;
+    let verb = if arguments.dry_run { "would remove" } else { "removed" };
+    removed.iter().try_for_each(|id| match output {
+        Output::Json => json_line(&json!({"name": id, "removed": !arguments.dry_run})),
+        Output::Plain => line(format!("{verb} {id}").as_bytes()),
+    })
+}
+
+/// An error with advice. Files and servers may have put any text into it.
+fn failure(error: &Error, advice: &str) -> anyhow::Error {
+    let status = if matches!(error, Error::Destination(_)) { exit::USAGE } else { exit::ERROR };
+    let separator = if advice.is_empty() { "" } else { "; " };
+    Failure::new(status, printable(format!("{error}{separator}{advice}").as_bytes())).into()
+}
+
+fn described(summary: &Summary) -> String {
+    let Summary { id, keys, .. } = summary;
+    let (bytes, stored) = (HumanBytes(summary.bytes), HumanBytes(summary.stored_bytes));
+    let base = summary.base.map(|base| format!(" on top of {base}")).unwrap_or_default();
+    format!("{id}: {keys} keys, {bytes}, stored in {stored}{base}")
+}
+
+fn summary_json(summary: &Summary) -> Value {
+    json!({
+        "name": summary.id,
+        "cluster_id": format!("{:016x}", summary.cluster),
+        "ts": summary.timestamp.0,
+        "ts_string": summary.timestamp.0.to_string(),
+        "base": summary.base,
+        "needs": summary.needs,
+        "keys": summary.keys,
+        "bytes": summary.bytes,
+        "stored_bytes": summary.stored_bytes,
+    })
+}

@@ -1,0 +1,54 @@
+//! `pinion backup list`.
+
+use super::{destination, failure, summary_json};
+use crate::cli::backup::DestinationArguments;
+use crate::cli::raw::Output;
+use crate::commands::printer::{json_line, print};
+use crate::commands::table::Table;
+use crate::commands::text::printable;
+use crate::failure::warn;
+use anyhow::ensure;
+use indicatif::HumanBytes;
+use pinion_backup::{Listed, State};
+use serde_json::json;
+
+/// Prints all backups. Fails afterwards if one with a manifest cannot be restored.
+pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> anyhow::Result<()> {
+    let destination = destination::for_reading(arguments)?;
+    let listed = pinion_backup::list(&destination).await.map_err(|error| failure(&error, ""))?;
+    let mut table = Table::new(&["backup", "state", "keys", "size", "stored", "base"]);
+    let mut problems = Vec::new();
+    for Listed { id, state, .. } in listed {
+        let (name, summary, problem) = match state {
+            State::Complete(summary) => ("complete", Some(summary), None),
+            State::WithoutBase(summary, base) => {
+                ("without-base", Some(summary), Some(format!("{id} needs the missing {base}")))
+            }
+            State::Unreadable(error) => ("unreadable", None, Some(error.to_string())),
+            _ => ("unfinished", None, None),
+        };
+        problems.extend(problem);
+        if output == Output::Json {
+            let mut object = summary.as_ref().map_or_else(|| json!({"name": id}), summary_json);
+            object["state"] = name.into();
+            json_line(&object)?;
+        }
+        let figures = summary.into_iter().flat_map(|summary| {
+            [
+                summary.keys.to_string(),
+                HumanBytes(summary.bytes).to_string(),
+                HumanBytes(summary.stored_bytes).to_string(),
+                summary.base.map_or_else(|| "-".to_owned(), String::from),
+            ]
+        });
+        table.row([id.to_string(), name.to_owned()].into_iter().chain(figures).collect());
+    }
+    if output == Output::Plain {
+        print(table.text().as_bytes())?;
+    }
+    for problem in &problems {
+        warn(printable(problem.as_bytes()));
+    }
+    ensure!(problems.is_empty(), "{} of the backups cannot be restored", problems.len());
+    Ok(())
+}

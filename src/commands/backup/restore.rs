@@ -1,0 +1,89 @@
+//! `pinion restore`: writes a backup into a cluster.
+
+use super::progress::Progress;
+use super::{destination, failure, summary_json};
+use crate::cli::backup::{KeyKind, RestoreArguments};
+use crate::cli::exit;
+use crate::cli::raw::Output;
+use crate::commands::connection::block_on;
+use crate::commands::printer::{json_line, line};
+use crate::commands::text::Notation;
+use crate::failure::{Failure, warn};
+use pinion_backup::{Error, RestoreOptions, Restored};
+use pinion_client::Zone;
+use serde_json::json;
+use std::process::ExitCode;
+
+/// Restores a backup, and prints how many keys were written.
+pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
+    let options = options(&arguments)?;
+    let destination = destination::for_reading(&arguments.destination)?;
+    let RestoreArguments { connection, prefix, continues, .. } = arguments;
+    let output = connection.output;
+    let Restored { backup, keys, expired, .. } = block_on(async move {
+        let cluster = connection.open().await?;
+        let progress = Progress::new("restore {wide_bar} {bytes}/{total_bytes}, {eta} left")?;
+        let show = |event| progress.show(event);
+        let restored = pinion_backup::restore(&cluster, &destination, &options, &show).await;
+        let has_begun = progress.end();
+        restored.map_err(|error| failure(&error, advice(&error, has_begun)))
+    })?;
+    if prefix.is_some() && !continues && keys + expired == 0 {
+        warn("warning: the backup has no key with this prefix");
+    }
+    let left_out =
+        if expired > 0 { format!(", and left out {expired} expired ones") } else { String::new() };
+    match output {
+        Output::Json => {
+            json_line(&json!({"backup": summary_json(&backup), "keys": keys, "expired": expired}))?;
+        }
+        Output::Plain => {
+            line(format!("restored {keys} keys of {}{left_out}", backup.id).as_bytes())?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn options(arguments: &RestoreArguments) -> Result<RestoreOptions, Failure> {
+    let mut options = RestoreOptions::default()
+        .settings(!arguments.no_settings)
+        .continues(arguments.continues)
+        .bytes_per_second(arguments.rate)
+        .parallel(arguments.parallel);
+    if let Some(backup) = arguments.backup {
+        options = options.backup(backup);
+    }
+    if let Some(prefix) = &arguments.prefix {
+        let prefix = Notation::new(arguments.hex).argument(prefix);
+        let prefix = prefix.map_err(|error| Failure::new(exit::USAGE, error.to_string()))?;
+        // A shell variable that is not set must not restore everything.
+        if prefix.is_empty() {
+            return Err(Failure::new(
+                exit::USAGE,
+                "--prefix is empty; omit it to restore all keys",
+            ));
+        }
+        options = options.prefix(&prefix);
+    }
+    Ok(match arguments.only {
+        Some(KeyKind::Raw) => options.only(Zone::Raw),
+        Some(KeyKind::Txn) => options.only(Zone::Transactional),
+        None => options,
+    })
+}
+
+fn advice(error: &Error, has_begun: bool) -> &'static str {
+    match error {
+        Error::Occupied { .. } => {
+            "restore into an empty cluster or an empty --prefix, or pass --continue if a restore \
+             was interrupted"
+        }
+        Error::Configuration { .. } => {
+            "no key was written; give the cluster the stores and labels that it needs, or pass \
+             --no-settings"
+        }
+        Error::Differs { .. } => "",
+        _ if has_begun => "some keys may be restored; --continue goes on from there",
+        _ => "",
+    }
+}
