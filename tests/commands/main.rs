@@ -9,6 +9,7 @@
 )]
 
 mod absent_stores;
+mod backup;
 mod bad_input;
 mod calls;
 mod client;

@@ -11,6 +11,7 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `backups`: backups of such clusters, restored on others;
 //! - `large_values`: transactional values of more than 64 KiB;
 //! - `follower_reads`: snapshots that followers answer, and those of bounded age;
 //! - `dead_locks`: calls that meet the locks of many dead transactions;
@@ -33,6 +34,7 @@
 //! - `coverage`: whether everything that is to be shown has happened at all.
 
 mod administrator;
+mod backups;
 mod batching;
 pub(crate) mod campaign;
 mod catch_up;
