@@ -2,6 +2,7 @@
 //! them.
 
 mod against;
+mod backup;
 mod bounds;
 mod busy;
 mod cluster;
@@ -96,6 +97,8 @@ pub(crate) enum Bench {
     Restart(restart::RestartArguments),
     /// How fast a new peer gets a region's data, and what callers notice of it
     Snapshot(snapshot::SnapshotArguments),
+    /// A backup beside a scan, a restore beside a bulk load, and their memory
+    Backup(backup::BackupArguments),
     /// What callers notice while two stores join one with data
     Join(join::JoinArguments),
     /// What a server keeps resident while three times its budget is loaded
@@ -172,6 +175,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Overwrite(arguments) => overwrite::run(arguments),
         Bench::Restart(arguments) => restart::run(arguments),
         Bench::Snapshot(arguments) => snapshot::run(arguments),
+        Bench::Backup(arguments) => backup::run(arguments),
         Bench::Join(arguments) => join::run(arguments),
         Bench::Memory(arguments) => memory::run(arguments),
         Bench::Idle(arguments) => memory::idle(arguments),

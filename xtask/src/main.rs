@@ -17,6 +17,7 @@ mod orphans;
 mod package;
 mod planted;
 mod python;
+mod s3;
 mod server;
 mod setup;
 mod shell;
@@ -103,6 +104,12 @@ enum Task {
         #[arg(long)]
         tested: bool,
     },
+    /// Back a store up to a real S3 server on loopback, and restore it
+    S3 {
+        /// Use this `pinion` program. By default it is built with the tests
+        #[arg(long, value_name = "PATH")]
+        program: Option<PathBuf>,
+    },
     /// Plant each known bug in a copy of the tree, and demand that its test fails
     Planted {
         /// Names of patches under tests/planted; all of them by default
@@ -152,6 +159,7 @@ fn run(task: Task) -> Result<()> {
         Task::Upgrade { commit } => test::upgrade(&commit),
         Task::RaftGoldens { paths } => test::raft_goldens(&paths),
         Task::Interop { tested } => test::interop(tested),
+        Task::S3 { program } => s3::run(program),
         Task::Planted { names } => planted::run(&names),
         Task::Bench(arguments) => bench::run(&arguments),
         Task::Train { pinion, directory } => dist::training::run(&pinion, &directory),
