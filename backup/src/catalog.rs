@@ -2,6 +2,7 @@
 
 use crate::format::manifest::Manifest;
 use crate::format::names::MANIFEST;
+use crate::history::History;
 use crate::progress::Observer;
 use crate::{BackupId, Destination, Error, Event};
 use pinion_types::Timestamp;
@@ -14,6 +15,8 @@ pub struct Listed {
     pub id: BackupId,
     /// What the folder has.
     pub state: State,
+    /// The latest time to which the kept changes can bring it, if there are any after it.
+    pub until: Option<Timestamp>,
 }
 
 /// Whether a backup counts. Only [`verify`](crate::verify()) reads its data.
@@ -69,7 +72,7 @@ impl Summary {
 
 /// The backups of a destination, the oldest first.
 pub async fn list(destination: &Destination) -> Result<Vec<Listed>, Error> {
-    let mut listed = Vec::<Listed>::new();
+    let (mut listed, history) = (Vec::<Listed>::new(), History::of(destination).await?);
     for id in destination.backups().await? {
         let state = match destination.record::<Manifest>(id, MANIFEST).await {
             Ok(Some(manifest)) => {
@@ -87,7 +90,9 @@ pub async fn list(destination: &Destination) -> Result<Vec<Listed>, Error> {
             Err(error @ Error::Format { .. }) => State::Unreadable(error),
             Err(error) => return Err(error),
         };
-        listed.push(Listed { id, state });
+        let from = if let State::Complete(it) = &state { Some(it.timestamp) } else { None };
+        let until = from.map(|from| history.reach(from)).filter(|until| Some(*until) > from);
+        listed.push(Listed { id, state, until });
     }
     Ok(listed)
 }

@@ -148,6 +148,18 @@ impl Destination {
         paths.try_for_each_concurrent(AT_ONCE_MAX, delete).await
     }
 
+    /// The names of the files in a folder.
+    pub(crate) async fn list_folder(&self, folder: &str) -> Result<Vec<String>, Error> {
+        let files =
+            self.0.list(folder.to_owned()).await.map_err(failed("list", self.locate(folder)))?;
+        Ok(files.into_iter().map(|(name, _)| name).collect())
+    }
+
+    /// Removes a file if it exists.
+    pub(crate) async fn delete_path(&self, path: &str) -> Result<(), Error> {
+        self.0.delete(path.to_owned()).await.map_err(failed("remove", self.locate(path)))
+    }
+
     pub(crate) fn damaged(&self, path: &str, error: FormatError) -> Error {
         Error::Format { file: self.locate(path), error }
     }

@@ -30,6 +30,10 @@ pub enum Error {
          give each cluster a destination of its own"
     )]
     OtherCluster { destination: String, theirs: u64, ours: u64 },
+    #[error(
+        "backup {backup} and the changes after it reach from {from} to {reach}, and not to {wanted}"
+    )]
+    OutOfReach { backup: BackupId, wanted: String, from: String, reach: String },
     #[error("a store runs a release that cannot be backed up: upgrade all stores first")]
     OldStore,
     #[error("the cluster has {keys} already, such as {:?}; nothing was written", Escaped(.key))]

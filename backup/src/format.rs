@@ -4,12 +4,13 @@
 //! | --- | --- | --- | --- |
 //! | 0 | 8 | magic | `PINIBACK` |
 //! | 8 | 4 | version | 1 |
-//! | 12 | 4 | kind | 1 start, 2 data, 3 index, 4 part, 5 manifest |
+//! | 12 | 4 | kind | 1 start, 2 data, 3 index, 4 part, 5 manifest, 6 changes |
 //!
 //! A data file then has chunks, which their index protects. Every other file has a body, and ends
 //! with the crc of all bytes before it.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+pub(crate) mod changes;
 pub(crate) mod chunk;
 pub(crate) mod index;
 pub(crate) mod manifest;
@@ -64,6 +65,7 @@ pub(crate) enum Kind {
     Index = 3,
     Part = 4,
     Manifest = 5,
+    Changes = 6,
 }
 
 impl Kind {

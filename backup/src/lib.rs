@@ -4,6 +4,8 @@
 //! one, and [`restore()`] writes one into a cluster. [`list`], [`verify()`] and [`prune()`] need no
 //! cluster. Everything runs on `pinion_runtime`, so the simulator can run it too.
 //!
+//! [`follow()`] keeps the commits after the backups, so that a restore can stop at any later time.
+//!
 //! Invariants:
 //! - A file is written once, as a whole, and is never changed.
 //! - A backup counts only once its manifest is written, which happens after all of its other files.
@@ -17,7 +19,9 @@ mod configuration;
 mod create;
 mod destination;
 mod error;
+mod follow;
 mod format;
+mod history;
 mod pace;
 mod progress;
 mod prune;
@@ -31,8 +35,10 @@ pub use catalog::{Listed, State, Summary, list};
 pub use create::{CreateOptions, create};
 pub use destination::{Destination, S3Options, Storage};
 pub use error::Error;
+pub use follow::{FollowOptions, follow};
 pub use format::{BackupId, FormatError};
+pub use history::time_of;
 pub use progress::Event;
 pub use prune::{PruneOptions, prune};
-pub use restore::{RestoreOptions, Restored, restore};
+pub use restore::{RestoreOptions, Restored, Until, restore};
 pub use verify::verify;

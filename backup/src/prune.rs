@@ -2,6 +2,7 @@
 
 use crate::format::manifest::Start;
 use crate::format::names::{MANIFEST, START};
+use crate::history::History;
 use crate::{BackupId, Destination, Error, Listed, State, list};
 use pinion_types::Timestamp;
 use std::collections::BTreeSet;
@@ -39,7 +40,7 @@ impl PruneOptions {
 }
 
 /// Removes the backups that are neither kept nor needed by a kept one. Returns their names, the
-/// oldest first.
+/// oldest first. It also removes the changes from before the oldest backup that stays.
 ///
 /// # Errors
 /// If a manifest is unreadable, nothing is removed: it may need any other backup.
@@ -49,8 +50,9 @@ pub async fn prune(
 ) -> Result<Vec<BackupId>, Error> {
     let (abandoned, recent) = (id_ago(ABANDONED_AFTER), options.keep_within.map(id_ago));
     let (mut needed, mut complete, mut removed) = (BTreeSet::new(), 0, Vec::new());
+    let mut oldest = None;
     // A backup needs only earlier ones, so one pass from the newest finds all that are needed.
-    for Listed { id, state } in list(destination).await?.into_iter().rev() {
+    for Listed { id, state, .. } in list(destination).await?.into_iter().rev() {
         let is_wanted = complete < options.keep.get() || recent.is_some_and(|first| id >= first);
         complete += usize::from(matches!(state, State::Complete(_)));
         match state {
@@ -58,6 +60,7 @@ pub async fn prune(
             State::Complete(summary) | State::WithoutBase(summary, _)
                 if is_wanted || needed.contains(&id) =>
             {
+                oldest = Some(summary.timestamp);
                 needed.extend(summary.needs);
             }
             State::Unfinished if complete == 0 || id > abandoned || needed.contains(&id) => {
@@ -71,6 +74,7 @@ pub async fn prune(
         for id in &removed {
             remove(destination, *id).await?;
         }
+        History::of(destination).await?.remove_through(oldest.unwrap_or_default()).await?;
     }
     removed.reverse();
     Ok(removed)

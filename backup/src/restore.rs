@@ -5,10 +5,14 @@
 //!    that equal the backup's, and so learns where to go on. No state is kept anywhere else.
 //! 3. Set rules and settings, split at the borders of the backup's regions, and scatter.
 //! 4. Write the pairs, several indexes at a time.
+//! 5. For a later time, write the changes since the backup.
 
 mod existing;
 mod layout;
+mod replay;
 mod target;
+
+pub use replay::Until;
 
 use crate::format::Keyspace;
 use crate::format::index::Chunk;
@@ -20,7 +24,8 @@ use crate::reader::{Reader, plain_bytes, windows};
 use crate::{BackupId, Destination, Error, Event, Summary, catalog};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::{Cluster, Zone};
+use pinion_client::{Cluster, Timestamp, Zone};
+use replay::{KeySet, Replay};
 use std::num::NonZeroUsize;
 use target::Target;
 
@@ -29,6 +34,7 @@ use target::Target;
 #[must_use]
 pub struct RestoreOptions {
     backup: Option<BackupId>,
+    until: Option<Until>,
     prefix: Option<Vec<u8>>,
     zone: Option<Zone>,
     settings: bool,
@@ -41,6 +47,7 @@ impl Default for RestoreOptions {
     fn default() -> Self {
         Self {
             backup: None,
+            until: None,
             prefix: None,
             zone: None,
             settings: true,
@@ -55,6 +62,12 @@ impl RestoreOptions {
     /// The backup to restore. By default it is the newest complete one.
     pub fn backup(self, backup: BackupId) -> Self {
         Self { backup: Some(backup), ..self }
+    }
+
+    /// Brings the transactional keys to a time, by the changes that [`follow`](crate::follow()) has
+    /// kept. By default the backup is then the newest one before that time.
+    pub fn until(self, until: Until) -> Self {
+        Self { until: Some(until), ..self }
     }
 
     /// Restores only the keys with this prefix, and leaves rules and settings alone.
@@ -103,6 +116,10 @@ pub struct Restored {
     pub keys: u64,
     /// The raw keys that it has left out, because their time to live was over.
     pub expired: u64,
+    /// The transactional keys are those that the old cluster had at this timestamp.
+    pub timestamp: Timestamp,
+    /// The changes after the backup that it has written.
+    pub changes: u64,
 }
 
 /// Writes a backup into a cluster that has no keys in the restored range. Nobody else may write
@@ -113,12 +130,20 @@ pub async fn restore(
     options: &RestoreOptions,
     observer: &dyn Fn(Event),
 ) -> Result<Restored, Error> {
-    let manifest = catalog::choose(destination, options.backup, observer).await?;
+    let manifest = replay::choose(destination, options.backup, options.until, observer).await?;
     let reader = Reader { destination, manifest: &manifest };
     reader.check_files().await?;
     let range = KeyRange::of_prefix(options.prefix.as_deref().unwrap_or_default());
     let target = Target::new(cluster, Pace::new(options.bytes_per_second)).await?;
-    let restore = Restore { cluster, reader, target, options, observer };
+    let replay = match options.until.filter(|_| options.zone != Some(Zone::Raw)) {
+        Some(until) => Some(Replay::plan(destination, &manifest, until, &range).await?),
+        None => None,
+    };
+    let changed = match &replay {
+        Some(replay) if options.continues => replay.keys().await?,
+        _ => KeySet::default(),
+    };
+    let restore = Restore { cluster, reader, target, options, observer, changed };
     let segments = restore.plan(&range).await?;
     let has_settings = options.settings && options.prefix.is_none() && options.zone.is_none();
     if has_settings {
@@ -131,9 +156,15 @@ pub async fn restore(
     }
     let segments = stream::iter(&segments).map(Ok);
     segments.try_for_each_concurrent(options.parallel, |it| restore.write(it)).await?;
+    let (mut timestamp, mut changes) = (Timestamp(manifest.start.timestamp), 0);
+    if let Some(replay) = replay {
+        let pace = Pace::new(options.bytes_per_second);
+        (timestamp, changes) =
+            (replay.until, replay.apply(cluster, &pace, options.parallel).await?);
+    }
     cluster.finish_cleanups().await?;
     let (keys, expired) = restore.target.counts();
-    Ok(Restored { backup: Summary::of(&manifest), keys, expired })
+    Ok(Restored { backup: Summary::of(&manifest), keys, expired, timestamp, changes })
 }
 
 struct Restore<'a> {
@@ -142,9 +173,25 @@ struct Restore<'a> {
     target: Target<'a>,
     options: &'a RestoreOptions,
     observer: Observer<'a>,
+    /// The transactional keys that a continued restore leaves to the changes.
+    changed: KeySet,
 }
 
 impl<'a> Restore<'a> {
+    fn is_changed(&self, keyspace: Keyspace, key: &[u8]) -> bool {
+        keyspace == Keyspace::Transactional && self.changed.contains(key)
+    }
+
+    /// The cluster's next pair that is not left to the changes.
+    async fn next_of(&self, existing: &mut Existing<'_>) -> Result<Option<existing::Found>, Error> {
+        loop {
+            match existing.next().await? {
+                Some((key, _)) if self.is_changed(existing.keyspace, &key) => {}
+                other => return Ok(other),
+            }
+        }
+    }
+
     /// The segments to write, narrowed to the keys that the cluster lacks. Fails if the cluster has
     /// keys that it must not have.
     async fn plan(&self, range: &KeyRange) -> Result<Vec<Segment<'a>>, Error> {
@@ -156,7 +203,7 @@ impl<'a> Restore<'a> {
                 it.range.intersection(range).map(|both| it.range = both).is_some()
             });
             let keys = keyspace.keys();
-            match Existing::new(self.cluster, keyspace, range).next().await? {
+            match self.next_of(&mut Existing::new(self.cluster, keyspace, range)).await? {
                 None => planned.extend(segments),
                 Some((key, _)) if !self.options.continues => {
                     return Err(Error::Occupied { keys, key });
@@ -178,17 +225,18 @@ impl<'a> Restore<'a> {
         let keyspace = segment.index.keyspace;
         let differs = |key| Error::Differs { keys: keyspace.keys(), key };
         let mut existing = Existing::new(self.cluster, keyspace, &segment.range);
-        let (mut there, mut missing) = (existing.next().await?, None);
+        let (mut there, mut missing) = (self.next_of(&mut existing).await?, None);
         let chunks = self.reader.index(segment.index).await?;
         for chunks in windows(within(&chunks, &segment.range)) {
             if there.is_none() && missing.is_some() {
                 break;
             }
             let (window, now_ms) = (self.reader.window(chunks).await?, self.target.now_ms());
-            for pair in window.pairs()?.iter().filter(|pair| segment.range.contains(pair.key)) {
+            let is_meant = |key| segment.range.contains(key) && !self.is_changed(keyspace, key);
+            for pair in window.pairs()?.iter().filter(|pair| is_meant(pair.key)) {
                 match there.take_if(|(key, _)| key.as_slice() <= pair.key) {
                     Some((key, value)) if key == pair.key && value == pair.value => {
-                        there = existing.next().await?;
+                        there = self.next_of(&mut existing).await?;
                     }
                     Some((key, _)) => return Err(differs(key)),
                     None if missing.is_some() || pair.is_expired(now_ms) => {}
@@ -211,7 +259,7 @@ impl<'a> Restore<'a> {
         for chunks in windows(wanted) {
             let window = self.reader.window(chunks).await?;
             let mut pairs = window.pairs()?;
-            pairs.retain(|pair| range.contains(pair.key));
+            pairs.retain(|it| range.contains(it.key) && !self.is_changed(index.keyspace, it.key));
             self.target.write(index.keyspace, pairs).await?;
             (self.observer)(Event::Advanced(plain_bytes(chunks)));
         }

@@ -2,6 +2,7 @@
 
 use crate::format::manifest::Segment;
 use crate::format::{HEADER_BYTES, Keyspace, Kind};
+use crate::history::History;
 use crate::progress::Observer;
 use crate::reader::{Reader, plain_bytes, windows};
 use crate::{BackupId, Destination, Error, Event, FormatError, Summary, catalog};
@@ -11,7 +12,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 const PARALLEL: usize = 4;
 
 /// Reads every chunk of the named backup, or else of the newest one, and checks its hash. That
-/// includes the chunks which it shares with earlier backups.
+/// includes the chunks which it shares with earlier backups, and the changes after it.
 pub async fn verify(
     destination: &Destination,
     backup: Option<BackupId>,
@@ -30,6 +31,8 @@ pub async fn verify(
     let segments = Keyspace::ALL.into_iter().flat_map(|keyspace| manifest.segments(keyspace));
     let check = |segment| check_segment(reader, segment, observer);
     stream::iter(segments).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
+    let history = History::of(destination).await?;
+    history.check(&history.chain(summary.timestamp), summary.cluster).await?;
     Ok(summary)
 }
 

@@ -2,10 +2,11 @@
 
 use super::raw::{Bytes, ConnectArguments};
 use clap::{Args, Subcommand, ValueEnum};
-use pinion_backup::BackupId;
+use pinion_backup::{BackupId, Until};
+use pinion_client::Timestamp;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
-use std::time::Duration;
+use std::time::{Duration, UNIX_EPOCH};
 
 /// Regions that are read or written at the same time, at most. A core has no more cursors.
 const PARALLEL_MAX: usize = 32;
@@ -13,7 +14,7 @@ const PARALLEL_MAX: usize = 32;
 /// Options of `pinion backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
-    /// How to reach the cluster. Only `create` needs one.
+    /// How to reach the cluster. Only `create` and `follow` need one.
     #[command(flatten)]
     pub(crate) connection: ConnectArguments,
     /// What to do.
@@ -26,6 +27,8 @@ pub(crate) struct BackupArguments {
 pub(crate) enum BackupCommand {
     /// Adds a backup of the cluster to a destination, or continues one that was interrupted.
     Create(CreateArguments),
+    /// Keeps all commits of transactional keys until it is stopped, for `pinion restore --until`.
+    Follow(FollowArguments),
     /// Lists the backups of a destination, the oldest first.
     List(DestinationArguments),
     /// Reads a whole backup, and checks every byte that a restore needs.
@@ -72,6 +75,20 @@ pub(crate) struct CreateArguments {
     pub(crate) hold: Duration,
 }
 
+/// Options of `pinion backup follow`.
+#[derive(Debug, Args)]
+pub(crate) struct FollowArguments {
+    /// Where the backups are.
+    #[command(flatten)]
+    pub(crate) destination: DestinationArguments,
+    /// How often the commits are written.
+    #[arg(long, default_value = "10s", value_parser = super::duration, value_name = "TIME")]
+    pub(crate) every: Duration,
+    /// How long the command may be stopped without a gap. The stores keep old versions for as long.
+    #[arg(long, default_value = "1h", value_parser = super::duration, value_name = "TIME")]
+    pub(crate) hold: Duration,
+}
+
 /// Options of `pinion backup verify`.
 #[derive(Debug, Args)]
 pub(crate) struct VerifyArguments {
@@ -112,6 +129,10 @@ pub(crate) struct RestoreArguments {
     /// The backup's name. By default it is the newest complete one.
     #[arg(long, value_parser = backup_id, value_name = "NAME")]
     pub(crate) backup: Option<BackupId>,
+    /// Brings the transactional keys to this time, by the commits that `pinion backup follow` has
+    /// kept: a time such as `2030-01-31T14:05:00Z`, a timestamp, or `latest`.
+    #[arg(long, value_parser = until, value_name = "TIME")]
+    pub(crate) until: Option<Until>,
     /// Restores only the keys with this prefix, and leaves rules and settings alone.
     #[arg(long)]
     pub(crate) prefix: Option<Bytes>,
@@ -146,6 +167,24 @@ pub(crate) enum KeyKind {
 
 fn backup_id(text: &str) -> Result<BackupId, String> {
     text.parse().map_err(|_| "`pinion backup list` prints the names of backups".to_owned())
+}
+
+fn until(text: &str) -> Result<Until, String> {
+    if text == "latest" {
+        return Ok(Until::Latest);
+    }
+    if let Ok(timestamp) = text.parse() {
+        return Ok(Until::Timestamp(Timestamp(timestamp)));
+    }
+    // A time without a zone could be meant as local time, and would be hours off.
+    let time = Some(text).filter(|text| text.ends_with('Z') || text.ends_with("+00:00"));
+    let time = time.and_then(|text| humantime::parse_rfc3339_weak(text).ok());
+    let ms = time.and_then(|time| time.duration_since(UNIX_EPOCH).ok()).map(|it| it.as_millis());
+    let ms =
+        ms.and_then(|ms| u64::try_from(ms).ok()).filter(|ms| *ms <= Timestamp::MAX.physical_ms());
+    ms.map(|ms| Until::Timestamp(Timestamp::from_ms(ms))).ok_or_else(|| {
+        "give a time in UTC such as 2030-01-31T14:05:00Z, a timestamp, or `latest`".to_owned()
+    })
 }
 
 fn parallel(text: &str) -> Result<NonZeroUsize, String> {

@@ -1,7 +1,8 @@
-//! `pinion backup`: creates, lists, verifies and prunes backups. The crate `pinion-backup` does the
+//! `pinion backup`: creates, follows, lists, verifies and prunes backups. The crate `pinion-backup` does the
 //! work; this module chooses the destination, and prints.
 
 mod destination;
+mod follow;
 mod list;
 mod progress;
 pub(crate) mod restore;
@@ -27,6 +28,7 @@ pub(crate) fn run(arguments: BackupArguments) -> anyhow::Result<ExitCode> {
     block_on(async move {
         match command {
             BackupCommand::Create(arguments) => create(&connection, &arguments).await,
+            BackupCommand::Follow(arguments) => follow::run(&connection, &arguments).await,
             BackupCommand::List(arguments) => list::run(&arguments, connection.output).await,
             BackupCommand::Verify(arguments) => verify(&arguments, connection.output).await,
             BackupCommand::Prune(arguments) => prune(&arguments, connection.output).await,

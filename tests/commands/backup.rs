@@ -252,3 +252,44 @@ fn a_backup_of_format_1_is_restored() {
     let settings = done(home, &server, "cluster config");
     assert!(settings.lines().any(|it| it.starts_with("merge_after") && it.contains(" 3m")));
 }
+
+#[test]
+fn a_follower_lets_a_restore_stop_before_a_deletion() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let [old, new] = ["old", "new"].map(|name| Server::start(&home.join(name), &[]));
+    done(home, &old, "txn put a 1");
+    create(home, &old, "b");
+    let follower = command(home, &old, "backup follow b --every 100ms").spawn().unwrap();
+    done(home, &old, "txn put b 2");
+    let before = done(home, &old, "txn timestamp");
+    done(home, &old, "txn delete-range a z");
+    let after = pinion_client::Timestamp(done(home, &old, "txn timestamp").trim().parse().unwrap());
+    let reach =
+        || json(home, &old, "backup list b")[0]["changes_until"].as_str().map(str::to_owned);
+    wait_for(|| reach() > Some(pinion_backup::time_of(after)));
+    let id = rustix::process::Pid::from_child(&follower);
+    rustix::process::kill_process(id, rustix::process::Signal::TERM).unwrap();
+    assert!(text(&follower.wait_with_output().unwrap().stdout).starts_with("kept the changes"));
+    done(home, &old, "backup verify b");
+
+    assert_refused(&attempt(home, &new, "backup follow b"), 3, &["destination of its own"]);
+    assert_refused(
+        &attempt(home, &new, "restore b --until 2999-01-01T00:00:00Z"),
+        3,
+        &["not to 2999"],
+    );
+    assert_refused(&attempt(home, &new, "restore b --until 2999-01-01T00:00:00"), 2, &["UTC"]);
+    done(home, &new, &format!("restore b --until {}", before.trim()));
+    assert_eq!(done(home, &new, "txn scan"), "a\t1\nb\t2\n");
+}
+
+#[test]
+fn the_changes_of_the_first_format_are_restored() {
+    let scratch = scratch();
+    let server = Server::start(&scratch.path().join("store"), &[]);
+    let home = &Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures");
+    done(home, &server, "restore backup-1-changes --until latest");
+    let pairs = format!("empty\t\nlast\t1\nlong\t{}\nstays\t0\n", "x".repeat(200));
+    assert_eq!(done(home, &server, "txn scan"), pairs);
+}

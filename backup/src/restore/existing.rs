@@ -9,11 +9,11 @@ use pinion_client::{At, Cluster, Scan, TxnRange};
 
 const PAGE_PAIRS_MAX: usize = 4096;
 
-type Found = (Vec<u8>, Bytes);
+pub(super) type Found = (Vec<u8>, Bytes);
 
 pub(super) struct Existing<'a> {
     cluster: &'a Cluster,
-    keyspace: Keyspace,
+    pub(super) keyspace: Keyspace,
     /// The keys after those of the page; `None` if there are none.
     rest: Option<KeyRange>,
     page: std::vec::IntoIter<Found>,

@@ -9,16 +9,17 @@ use crate::commands::text::printable;
 use crate::failure::warn;
 use anyhow::ensure;
 use indicatif::HumanBytes;
-use pinion_backup::{Listed, State};
+use pinion_backup::{Listed, State, time_of};
 use serde_json::json;
 
 /// Prints all backups. Fails afterwards if one with a manifest cannot be restored.
 pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> anyhow::Result<()> {
     let destination = destination::for_reading(arguments)?;
     let listed = pinion_backup::list(&destination).await.map_err(|error| failure(&error, ""))?;
-    let mut table = Table::new(&["backup", "state", "keys", "size", "stored", "base"]);
+    let mut table =
+        Table::new(&["backup", "state", "keys", "size", "stored", "base", "changes until"]);
     let mut problems = Vec::new();
-    for Listed { id, state, .. } in listed {
+    for Listed { id, state, until, .. } in listed {
         let (name, summary, problem) = match state {
             State::Complete(summary) => ("complete", Some(summary), None),
             State::WithoutBase(summary, base) => {
@@ -31,6 +32,7 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
         if output == Output::Json {
             let mut object = summary.as_ref().map_or_else(|| json!({"name": id}), summary_json);
             object["state"] = name.into();
+            object["changes_until"] = until.map(time_of).into();
             json_line(&object)?;
         }
         let figures = summary.into_iter().flat_map(|summary| {
@@ -39,6 +41,7 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
                 HumanBytes(summary.bytes).to_string(),
                 HumanBytes(summary.stored_bytes).to_string(),
                 summary.base.map_or_else(|| "-".to_owned(), String::from),
+                until.map_or_else(|| "-".to_owned(), time_of),
             ]
         });
         table.row([id.to_string(), name.to_owned()].into_iter().chain(figures).collect());

@@ -9,7 +9,7 @@ use crate::commands::connection::block_on;
 use crate::commands::printer::{json_line, line};
 use crate::commands::text::Notation;
 use crate::failure::{Failure, warn};
-use pinion_backup::{Error, RestoreOptions, Restored};
+use pinion_backup::{Error, RestoreOptions, Restored, time_of};
 use pinion_client::Zone;
 use serde_json::json;
 use std::process::ExitCode;
@@ -18,9 +18,9 @@ use std::process::ExitCode;
 pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
     let options = options(&arguments)?;
     let destination = destination::for_reading(&arguments.destination)?;
-    let RestoreArguments { connection, prefix, continues, .. } = arguments;
+    let RestoreArguments { connection, prefix, continues, until, .. } = arguments;
     let output = connection.output;
-    let Restored { backup, keys, expired, .. } = block_on(async move {
+    let Restored { backup, keys, expired, timestamp, changes, .. } = block_on(async move {
         let cluster = connection.open().await?;
         let progress = Progress::new("restore {wide_bar} {bytes}/{total_bytes}, {eta} left")?;
         let show = |event| progress.show(event);
@@ -28,17 +28,26 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         let has_begun = progress.end();
         restored.map_err(|error| failure(&error, advice(&error, has_begun)))
     })?;
-    if prefix.is_some() && !continues && keys + expired == 0 {
+    if prefix.is_some() && !continues && keys + expired + changes == 0 {
         warn("warning: the backup has no key with this prefix");
     }
     let left_out =
         if expired > 0 { format!(", and left out {expired} expired ones") } else { String::new() };
+    let later = until.map(|_| format!("; then {changes} changes until {}", time_of(timestamp)));
+    let later = later.unwrap_or_default();
     match output {
         Output::Json => {
-            json_line(&json!({"backup": summary_json(&backup), "keys": keys, "expired": expired}))?;
+            json_line(&json!({
+                "backup": summary_json(&backup),
+                "keys": keys,
+                "expired": expired,
+                "changes": changes,
+                "ts": timestamp.0,
+                "ts_string": timestamp.to_string(),
+            }))?;
         }
         Output::Plain => {
-            line(format!("restored {keys} keys of {}{left_out}", backup.id).as_bytes())?;
+            line(format!("restored {keys} keys of {}{left_out}{later}", backup.id).as_bytes())?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -52,6 +61,12 @@ fn options(arguments: &RestoreArguments) -> Result<RestoreOptions, Failure> {
         .parallel(arguments.parallel);
     if let Some(backup) = arguments.backup {
         options = options.backup(backup);
+    }
+    if let Some(until) = arguments.until {
+        if arguments.only == Some(KeyKind::Raw) {
+            return Err(Failure::new(exit::USAGE, "--until is for transactional keys"));
+        }
+        options = options.until(until);
     }
     if let Some(prefix) = &arguments.prefix {
         let prefix = Notation::new(arguments.hex).argument(prefix);
@@ -83,6 +98,7 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
              --no-settings"
         }
         Error::Differs { .. } => "",
+        Error::OutOfReach { .. } => "`pinion backup list` shows the times that can be restored",
         _ if has_begun => "some keys may be restored; --continue goes on from there",
         _ => "",
     }

@@ -1,5 +1,7 @@
 //! Backups of clusters in trouble, restored on other clusters.
 
+mod until;
+
 use super::reshaper::reshape;
 use super::stores::{Cluster, Store};
 use super::transactions::{Client, connect};

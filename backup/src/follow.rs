@@ -1,0 +1,201 @@
+//! Keeping the commits of the transactional keys, so that a backup can be brought to a later time.
+//!
+//! The follower watches all those keys, and writes what the marks complete. A GC barrier stands at
+//! the end of the last file, so that a follower which starts again finds the versions after it.
+
+use crate::format::changes::{Change, ChangeFile, Span};
+use crate::format::manifest::Start;
+use crate::format::names::START;
+use crate::history::{History, time_of};
+use crate::progress::Observer;
+use crate::retry::{is_passing, patiently};
+use crate::{Destination, Error, Event};
+use futures_util::future::{Either, select};
+use pinion_client::{
+    Cluster, Commit, Commits, Error as ClientError, EventKind, GcBarrier, Refusal, Timestamp,
+    WatchFrom, WatchRange,
+};
+use pinion_runtime::{now, sleep};
+use std::pin::pin;
+use std::time::Duration;
+
+/// A file ends with the commit timestamp at which its changes reach so many bytes.
+const FILE_BYTES: usize = 8 << 20;
+const AFTER_FAILURE: Duration = Duration::from_secs(1);
+
+/// How [`follow`] works.
+#[derive(Clone, Copy, Debug)]
+#[must_use]
+pub struct FollowOptions {
+    every: Duration,
+    hold: Duration,
+}
+
+impl Default for FollowOptions {
+    fn default() -> Self {
+        Self { every: Duration::from_secs(10), hold: Duration::from_hours(1) }
+    }
+}
+
+impl FollowOptions {
+    /// How often the changes are written. Default 10 s. Longer: more commits are lost with the
+    /// cluster. Shorter: more files.
+    pub fn every(self, every: Duration) -> Self {
+        Self { every, ..self }
+    }
+
+    /// How long the follower may be away without a gap in the changes. Default 1 hour. The stores
+    /// keep old versions for as long after it has stopped.
+    pub fn hold(self, hold: Duration) -> Self {
+        Self { hold, ..self }
+    }
+}
+
+/// Adds the cluster's commits to a destination until `stop` ends. Returns the timestamp up to which
+/// they are kept.
+pub async fn follow(
+    cluster: &Cluster,
+    destination: &Destination,
+    options: FollowOptions,
+    observer: &dyn Fn(Event),
+    stop: impl Future<Output = ()>,
+) -> Result<Timestamp, Error> {
+    if destination.is_stream() {
+        return Err(Error::Destination("changes need a directory or S3".to_owned()));
+    }
+    let mut follower = Follower::begin(cluster, destination, options, observer).await?;
+    let (range, from) = (WatchRange::txn(b"", b""), WatchFrom::After(follower.written));
+    let mut watcher = patiently(async || cluster.watch(&range, from.clone()).await).await?;
+    let (mut commits, mut stop, mut last_write) = (Commits::default(), pin!(stop), now());
+    loop {
+        let polled = match select(stop.as_mut(), pin!(watcher.poll(options.every))).await {
+            Either::Left(_) => break,
+            Either::Right((polled, _)) => polled,
+        };
+        match polled {
+            Ok(batch) => {
+                for commit in commits.push(batch) {
+                    follower.add(&commit).await?;
+                }
+                follower.complete = watcher.mark();
+            }
+            Err(error) if is_passing(&error) => {
+                observer(Event::Notice(format!("still following, but delayed: {error}")));
+                sleep(AFTER_FAILURE).await;
+            }
+            Err(error) => return Err(error.into()),
+        }
+        if last_write.elapsed() >= options.every {
+            follower.write().await?;
+            last_write = now();
+        }
+    }
+    follower.write().await.map(|()| follower.written)
+}
+
+struct Follower<'a> {
+    cluster: &'a Cluster,
+    destination: &'a Destination,
+    hold: Duration,
+    /// The files reach so far.
+    written: Timestamp,
+    /// `plain` has all commits from there up to here.
+    complete: Timestamp,
+    plain: Vec<u8>,
+    /// The last file, if it has no changes.
+    empty: Option<Span>,
+}
+
+impl<'a> Follower<'a> {
+    /// Begins at the end of the files. If the cluster does not have that time any more, it begins
+    /// at the earliest backup whose time it has, or else now.
+    async fn begin(
+        cluster: &'a Cluster,
+        destination: &'a Destination,
+        options: FollowOptions,
+        observer: Observer<'_>,
+    ) -> Result<Self, Error> {
+        let history = History::of(destination).await?;
+        let mut times = Vec::new();
+        if let Some(last) = history.last() {
+            times.push((history.read(last).await?.cluster, last.through));
+        }
+        for id in destination.backups().await? {
+            // A damaged backup is no reason to lose the changes after the others.
+            let start = destination.record::<Start>(id, START).await.ok().flatten();
+            times.extend(start.map(|start| (start.cluster, Timestamp(start.timestamp))));
+        }
+        if let Some(&(theirs, _)) = times.iter().find(|(theirs, _)| *theirs != cluster.id()) {
+            let destination = destination.locate("");
+            return Err(Error::OtherCluster { destination, theirs, ours: cluster.id() });
+        }
+        let end = history.last().map(|last| last.through);
+        let mut times = times.into_iter().map(|(_, time)| time).filter(|time| Some(*time) >= end);
+        let hold = options.hold.max(3 * options.every).max(3 * AFTER_FAILURE);
+        let (zero, plain) = (Timestamp::ZERO, Vec::new());
+        let mut new =
+            Self { cluster, destination, hold, written: zero, complete: zero, plain, empty: None };
+        let is_known = loop {
+            let known = times.next();
+            new.written = match known {
+                Some(time) => time,
+                None => patiently(async || cluster.timestamp().await).await?,
+            };
+            match patiently(async || new.renew_barrier().await).await {
+                Err(ClientError::Refused(Refusal::InvalidArgument(_))) if known.is_some() => {}
+                held => break held.map(|()| known.is_some())?,
+            }
+        };
+        new.complete = new.written;
+        if let Some(end) = end.filter(|end| *end < new.written) {
+            let end = time_of(end);
+            observer(Event::Notice(format!("there is a gap after {end}: those changes are gone")));
+        }
+        let advice =
+            if is_known { "" } else { "; make a backup now, since none reaches that time" };
+        observer(Event::Notice(format!("following from {}{advice}", time_of(new.written))));
+        Ok(new)
+    }
+
+    /// Takes the next commit.
+    async fn add(&mut self, commit: &Commit) -> Result<(), Error> {
+        // Commits that share a timestamp stay in one file.
+        if self.plain.len() >= FILE_BYTES && commit.commit_ts > self.complete {
+            self.write().await?;
+        }
+        self.complete = commit.commit_ts;
+        for event in &commit.events {
+            let value =
+                if let EventKind::Put(value) = &event.kind { Some(&value[..]) } else { None };
+            let (commit_ts, start_ts) = (commit.commit_ts, commit.start_ts);
+            Change { commit_ts, start_ts, key: &event.key, value }.append_to(&mut self.plain);
+        }
+        Ok(())
+    }
+
+    /// Writes the commits that are complete, and moves the barrier behind them.
+    async fn write(&mut self) -> Result<(), Error> {
+        if self.complete > self.written {
+            let plain = std::mem::take(&mut self.plain);
+            let replaced = self.empty.take().filter(|_| plain.is_empty());
+            let after = replaced.map_or(self.written, |span| span.after);
+            let span = Span { after, through: self.complete, is_empty: plain.is_empty() };
+            let file = ChangeFile { cluster: self.cluster.id(), span, plain };
+            self.destination.put(&span.path(), file.encode()).await?;
+            if let Some(replaced) = replaced {
+                self.destination.delete_path(&replaced.path()).await?;
+            }
+            (self.written, self.empty) = (span.through, span.is_empty.then_some(span));
+        }
+        // Without its barrier the watch still ends with an error before it loses a change.
+        drop(self.renew_barrier().await);
+        Ok(())
+    }
+
+    async fn renew_barrier(&self) -> Result<(), ClientError> {
+        let owner =
+            format!("follow-{:08x}", crc32fast::hash(self.destination.locate("").as_bytes()));
+        let ttl_ms = u64::try_from(self.hold.as_millis()).unwrap_or(u64::MAX);
+        self.cluster.set_gc_barrier(GcBarrier { owner, ts: self.written, ttl_ms }).await.map(drop)
+    }
+}

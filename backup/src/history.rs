@@ -1,0 +1,85 @@
+//! The change files of a destination, and how far they carry a backup.
+
+use crate::format::changes::{ChangeFile, FOLDER, Span};
+use crate::{Destination, Error, FormatError};
+use pinion_types::Timestamp;
+use std::time::{Duration, UNIX_EPOCH};
+
+/// The change files, by their names.
+pub(crate) struct History<'a> {
+    destination: &'a Destination,
+    /// In their order. They may overlap, and leave gaps.
+    spans: Vec<Span>,
+}
+
+impl<'a> History<'a> {
+    pub(crate) async fn of(destination: &'a Destination) -> Result<Self, Error> {
+        let names = destination.list_folder(FOLDER).await?;
+        let mut spans: Vec<Span> = names.iter().filter_map(|name| Span::of_name(name)).collect();
+        spans.sort_unstable();
+        Ok(Self { destination, spans })
+    }
+
+    /// The file that reaches furthest.
+    pub(crate) fn last(&self) -> Option<Span> {
+        self.spans.iter().copied().max_by_key(|span| span.through)
+    }
+
+    /// The files that follow a timestamp without a gap, each with where the one before has ended.
+    pub(crate) fn chain(&self, mut after: Timestamp) -> Vec<(Timestamp, Span)> {
+        let mut chain = Vec::new();
+        for span in &self.spans {
+            if span.after <= after && after < span.through {
+                chain.push((std::mem::replace(&mut after, span.through), *span));
+            }
+        }
+        chain
+    }
+
+    /// The latest timestamp to which the state at `from` can be brought.
+    pub(crate) fn reach(&self, from: Timestamp) -> Timestamp {
+        self.chain(from).last().map_or(from, |(_, span)| span.through)
+    }
+
+    /// Reads and checks a file.
+    pub(crate) async fn read(&self, span: Span) -> Result<ChangeFile, Error> {
+        let file = self.destination.get(&span.path(), None).await?;
+        ChangeFile::decode(&file, span).map_err(|why| self.destination.damaged(&span.path(), why))
+    }
+
+    /// Checks that the files of a chain are whole, and are of this cluster.
+    pub(crate) async fn check(
+        &self,
+        chain: &[(Timestamp, Span)],
+        cluster: u64,
+    ) -> Result<(), Error> {
+        for (_, span) in chain {
+            match self.read(*span).await {
+                // The follower has replaced it by a longer one.
+                Err(error) if span.is_empty && error.is_not_found() => {}
+                Ok(file) if file.cluster != cluster => {
+                    let why = FormatError::invalid("it is of another cluster than the backup");
+                    return Err(self.destination.damaged(&span.path(), why));
+                }
+                read => drop(read?),
+            }
+        }
+        Ok(())
+    }
+
+    /// Removes the files that end at or before a timestamp. The last one stays: it says where the
+    /// follower goes on.
+    pub(crate) async fn remove_through(&self, timestamp: Timestamp) -> Result<(), Error> {
+        let last = self.last();
+        for span in self.spans.iter().filter(|it| it.through <= timestamp && Some(**it) != last) {
+            self.destination.delete_path(&span.path()).await?;
+        }
+        Ok(())
+    }
+}
+
+/// A timestamp as a time in UTC, for people.
+pub fn time_of(timestamp: Timestamp) -> String {
+    let time = UNIX_EPOCH + Duration::from_millis(timestamp.physical_ms());
+    humantime::format_rfc3339_millis(time).to_string()
+}

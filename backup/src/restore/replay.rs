@@ -1,0 +1,188 @@
+//! Bringing a restored backup to a later time, by the change files.
+//!
+//! Each file is applied as its final state, after the one before. Applying all of them again gives
+//! the same result, which is how a restore is continued.
+
+use crate::format::changes::Span;
+use crate::format::manifest::Manifest;
+use crate::history::{History, time_of};
+use crate::pace::Pace;
+use crate::progress::Observer;
+use crate::range::KeyRange;
+use crate::retry::patiently;
+use crate::{BackupId, Destination, Error, State, catalog};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
+use pinion_types::map::HashSet;
+use std::collections::BTreeMap;
+
+/// Keys and bytes of one transaction at most, unless its only change has more.
+const BATCH_KEYS_MAX: usize = 256;
+const BATCH_BYTES_MAX: usize = 1 << 20;
+
+/// The time to which the transactional keys are restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Until {
+    /// The state of this timestamp.
+    Timestamp(Timestamp),
+    /// The latest state that the changes after the backup reach.
+    Latest,
+}
+
+/// A key with its last value in a file.
+type Last<'a> = (&'a [u8], Option<&'a [u8]>);
+
+/// The changes between a backup and a later time.
+pub(super) struct Replay<'a> {
+    history: History<'a>,
+    chain: Vec<(Timestamp, Span)>,
+    range: KeyRange,
+    pub(super) until: Timestamp,
+}
+
+/// Keys, by their hashes.
+#[derive(Default)]
+pub(super) struct KeySet(HashSet<[u8; 16]>);
+
+impl KeySet {
+    fn hash(key: &[u8]) -> [u8; 16] {
+        *blake3::hash(key).as_bytes().first_chunk().expect("a hash has 32 bytes")
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        !self.0.is_empty() && self.0.contains(&Self::hash(key))
+    }
+}
+
+/// The manifest of the named backup, or else of the newest one that is not later than `until`.
+pub(super) async fn choose(
+    destination: &Destination,
+    mut named: Option<BackupId>,
+    until: Option<Until>,
+    observer: Observer<'_>,
+) -> Result<Manifest, Error> {
+    if let (None, Some(Until::Timestamp(until))) = (named, until) {
+        let listed = catalog::list(destination).await?.into_iter().rev();
+        let finished: Vec<_> = listed.filter(|it| !matches!(it.state, State::Unfinished)).collect();
+        let is_earlier = |id: &BackupId| *id <= BackupId::at(until);
+        // If all are later, the oldest one says how far back the destination reaches.
+        named =
+            finished.iter().map(|it| it.id).find(is_earlier).or(finished.last().map(|it| it.id));
+    }
+    catalog::choose(destination, named, observer).await
+}
+
+impl<'a> Replay<'a> {
+    /// Finds the files that lead from a backup to a time, and checks them.
+    pub(super) async fn plan(
+        destination: &'a Destination,
+        manifest: &Manifest,
+        until: Until,
+        range: &KeyRange,
+    ) -> Result<Self, Error> {
+        let (history, from) =
+            (History::of(destination).await?, Timestamp(manifest.start.timestamp));
+        let reach = history.reach(from);
+        let until = if let Until::Timestamp(until) = until { until } else { reach };
+        if !(from..=reach).contains(&until) {
+            let [wanted, from, reach] = [until, from, reach].map(time_of);
+            return Err(Error::OutOfReach { backup: manifest.id(), wanted, from, reach });
+        }
+        let mut chain = history.chain(from);
+        chain.retain(|(after, _)| *after < until);
+        history.check(&chain, manifest.start.cluster).await?;
+        chain.retain(|(_, span)| !span.is_empty);
+        Ok(Self { history, chain, range: range.clone(), until })
+    }
+
+    /// Gives the final state of each file to `take`, in their order.
+    async fn each_file(
+        &self,
+        mut take: impl AsyncFnMut(Vec<Last<'_>>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        for (after, span) in &self.chain {
+            let file = self.history.read(*span).await?;
+            let mut changes = file.changes().expect("the file was checked when it was read");
+            changes.retain(|it| {
+                *after < it.commit_ts && it.commit_ts <= self.until && self.range.contains(it.key)
+            });
+            let mut last = BTreeMap::new();
+            last.extend(changes.iter().map(|change| (change.key, change.value)));
+            take(last.into_iter().collect()).await?;
+        }
+        Ok(())
+    }
+
+    /// The keys that it changes. After an interruption they may have any of their values.
+    pub(super) async fn keys(&self) -> Result<KeySet, Error> {
+        let mut keys = KeySet::default();
+        let note = async |changes: Vec<Last<'_>>| {
+            keys.0.extend(changes.iter().map(|(key, _)| KeySet::hash(key)));
+            Ok(())
+        };
+        self.each_file(note).await.map(|()| keys)
+    }
+
+    /// Writes the changes, with so many transactions at a time. Returns how many it has written.
+    pub(super) async fn apply(
+        &self,
+        cluster: &Cluster,
+        pace: &Pace,
+        parallel: usize,
+    ) -> Result<u64, Error> {
+        let mut count = 0;
+        let write = async |changes: Vec<Last<'_>>| {
+            count += changes.len() as u64;
+            let write = async |batch: &[Last<'_>]| {
+                patiently(async || commit(cluster, batch).await).await?;
+                pace.take(batch.iter().map(bytes_of).sum()).await;
+                Ok(())
+            };
+            stream::iter(batches(&changes))
+                .map(Ok)
+                .try_for_each_concurrent(parallel, |it| write(it))
+                .await
+        };
+        self.each_file(write).await.map(|()| count)
+    }
+}
+
+fn bytes_of((key, value): &Last<'_>) -> usize {
+    key.len() + value.map_or(0, <[u8]>::len)
+}
+
+fn batches<'a, 'b>(mut rest: &'a [Last<'b>]) -> impl Iterator<Item = &'a [Last<'b>]> {
+    std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fitting = rest.iter().take(BATCH_KEYS_MAX).take_while(|change| {
+            bytes += bytes_of(change);
+            bytes <= BATCH_BYTES_MAX
+        });
+        rest.split_off(..fitting.count().max(1))
+    })
+}
+
+/// Commits changes. An earlier try never commits after this has returned: it could replace the
+/// values of a later file.
+async fn commit(cluster: &Cluster, batch: &[Last<'_>]) -> Result<(), ClientError> {
+    let work = async |transaction: &Transaction| {
+        batch.iter().try_for_each(|(key, value)| match value {
+            Some(value) => transaction.put(key, value),
+            None => transaction.delete(key),
+        })
+    };
+    loop {
+        match cluster.transact(TxnOptions::default(), &work).await {
+            Err(ClientError::TxnUndetermined { start_ts, primary }) => {
+                let outcome =
+                    patiently(async || cluster.txn_outcome(start_ts, &primary).await).await;
+                // This error is not tried again.
+                if outcome.map_err(|error| Refusal::invalid(error.to_string()))?.is_some() {
+                    return Ok(());
+                }
+            }
+            done => return done,
+        }
+    }
+}

@@ -1,0 +1,39 @@
+//! `pinion backup follow`: keeps a cluster's commits until a signal stops it.
+
+use super::{destination, failure};
+use crate::cli::backup::FollowArguments;
+use crate::cli::raw::{ConnectArguments, Output};
+use crate::commands::printer::{json_line, line};
+use crate::commands::signals::Signals;
+use crate::commands::text::printable;
+use crate::failure::warn;
+use pinion_backup::{Error, Event, FollowOptions, time_of};
+use serde_json::json;
+use signal_hook::consts::{SIGINT, SIGTERM};
+
+pub(super) async fn run(
+    connection: &ConnectArguments,
+    arguments: &FollowArguments,
+) -> anyhow::Result<()> {
+    let destination = destination::for_writing(&arguments.destination)?;
+    let cluster = connection.open().await?;
+    let options = FollowOptions::default().every(arguments.every).hold(arguments.hold);
+    let signals = Signals::catch(&[SIGINT, SIGTERM])?;
+    let stop = async { signals.cancel(std::future::pending::<()>()).await.unwrap_or_default() };
+    let show = |event| {
+        if let Event::Notice(text) = event {
+            warn(printable(text.as_bytes()));
+        }
+    };
+    let kept = pinion_backup::follow(&cluster, &destination, options, &show, stop).await;
+    let kept = kept.map_err(|error| match error {
+        Error::Storage { .. } | Error::Cluster(_) => {
+            failure(&error, "the same command goes on after the last file")
+        }
+        _ => failure(&error, ""),
+    })?;
+    match connection.output {
+        Output::Json => json_line(&json!({"ts": kept.0, "ts_string": kept.to_string()})),
+        Output::Plain => line(format!("kept the changes until {}", time_of(kept)).as_bytes()),
+    }
+}
