@@ -326,6 +326,17 @@ fn whole_batch_method(operations: &Operations) -> Result<RawMethod, Refusal> {
     if methods.any(|method| method != first) {
         return Err(Refusal::invalid("a batch that is to be one whole has operations of one kind"));
     }
+    // The list calls carry one family and one time to live.
+    let shared = |operation: Operation<'_>| match operation.kind {
+        OperationKind::Put { ttl, .. } => (operation.family, ttl),
+        OperationKind::Get | OperationKind::Delete => (operation.family, None),
+    };
+    let wanted = shared(operations.at(0));
+    if operations.iter().any(|operation| shared(operation) != wanted) {
+        return Err(Refusal::invalid(
+            "a batch that is to be one whole has one family and one time to live",
+        ));
+    }
     Ok(first)
 }
 

@@ -302,3 +302,16 @@ fn an_unknown_family_is_refused() {
             if text.contains("no such family: 9")
     ));
 }
+
+#[test]
+fn a_whole_batch_with_several_families_or_times_to_live_is_refused() {
+    let minute = Some(Duration::from_mins(1));
+    for (family, ttl) in [(ColumnFamily::Lock, None), (ColumnFamily::Default, minute)] {
+        let mut operations = Operations::default();
+        operations.put(ColumnFamily::Default, b"a", b"1", None);
+        operations.put(family, b"b", b"2", ttl);
+        let call = |atomicity| RawCall::Batch { operations: operations.clone(), atomicity };
+        assert!(matches!(method_of(&call(Atomicity::Whole)), Err(Refusal::InvalidArgument(_))));
+        assert_eq!(method_of(&call(Atomicity::PerRegion)), Ok(RawMethod::Batch));
+    }
+}
