@@ -16,6 +16,7 @@ use crate::format::manifest::{Manifest, Part, Record as _, Start};
 use crate::format::names::{
     DATA_SUFFIX, DataFile, INDEX_SUFFIX, MANIFEST, PART_SUFFIX, START, TEMPORARY_SUFFIX,
 };
+use crate::history::History;
 use crate::pace::Pace;
 use crate::progress::Observer;
 use crate::range::{KeyRange, border_in, gaps};
@@ -29,6 +30,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{At, Cluster, Timestamp, Zone};
 use source::Source;
 use std::collections::BTreeSet;
+use std::io::ErrorKind::{AlreadyExists, NotFound};
 use std::num::NonZeroUsize;
 use std::pin::pin;
 use std::time::Duration;
@@ -114,6 +116,10 @@ pub async fn create(
         backup.finish(&Manifest { start: start.clone(), configuration, parts }).await
     };
     let Either::Left((outcome, _)) = select(pin!(work), pin!(barrier.keep())).await;
+    let outcome = match outcome {
+        Err(error) => backup.finished_by_another(start.id, error).await,
+        made => made,
+    };
     if outcome.is_ok() || destination.is_stream() || matches!(outcome, Err(Error::OldStore)) {
         barrier.release(observer).await;
     }
@@ -131,27 +137,48 @@ impl<'a> Backup<'a> {
     /// Refuses the destination of another cluster: an empty cluster's backups would displace the
     /// good ones. Returns the start of the newest backup, if that is unfinished.
     async fn survey(&self) -> Result<Option<Start>, Error> {
-        let mut unfinished = None;
+        let (mut unfinished, mut clusters) = (None::<Start>, Vec::new());
         for (age, id) in self.destination.backups().await?.into_iter().rev().enumerate() {
-            let (theirs, ours) = match self.destination.record::<Manifest>(id, MANIFEST).await {
-                Ok(Some(manifest)) => (manifest.start.cluster, self.cluster.id()),
+            match self.destination.record::<Manifest>(id, MANIFEST).await {
+                Ok(Some(manifest)) => {
+                    clusters.push(manifest.start.cluster);
+                    break;
+                }
                 Ok(None) if age == 0 => {
                     unfinished = self.destination.record(id, START).await.ok().flatten();
-                    continue;
                 }
-                Ok(None) | Err(Error::Format { .. }) => continue,
+                Ok(None) | Err(Error::Format { .. }) => {}
                 Err(error) => return Err(error),
-            };
-            if theirs == ours {
-                break;
             }
-            return Err(Error::OtherCluster {
-                destination: self.destination.locate(""),
-                theirs,
-                ours,
-            });
         }
-        Ok(unfinished)
+        clusters.extend(unfinished.as_ref().map(|start| start.cluster));
+        let history = History::of(self.destination).await?;
+        if let Some(last) = history.last() {
+            // Damaged changes are no reason to make no backup.
+            clusters.extend(history.read(last).await.ok().map(|file| file.cluster));
+        }
+        let (destination, ours) = (self.destination.locate(""), self.cluster.id());
+        match clusters.into_iter().find(|theirs| *theirs != ours) {
+            Some(theirs) => Err(Error::OtherCluster { destination, theirs, ours }),
+            None => Ok(unfinished),
+        }
+    }
+
+    /// Two commands that run at the same time work on one backup. The first that finishes removes
+    /// the other's files, so that one fails although the backup is there.
+    async fn finished_by_another(&self, id: BackupId, error: Error) -> Result<Summary, Error> {
+        let may_have_lost = match &error {
+            Error::Storage { error, .. } => matches!(error.kind(), NotFound | AlreadyExists),
+            other => matches!(other, Error::Missing { .. }),
+        };
+        if may_have_lost
+            && !self.destination.is_stream()
+            && let Ok(Some(manifest)) = self.destination.record(id, MANIFEST).await
+        {
+            (self.observer)(Event::Notice(format!("another command has finished backup {id}")));
+            return Ok(Summary::of(&manifest));
+        }
+        Err(error)
     }
 
     async fn begin(

@@ -34,6 +34,16 @@ pub enum Error {
         "backup {backup} and the changes after it reach from {from} to {reach}, and not to {wanted}"
     )]
     OutOfReach { backup: BackupId, wanted: String, from: String, reach: String },
+    #[error(
+        "the changes from {from} to {to} are missing, before {file}: this backup reaches only the \
+         first of these times, and later ones need a new backup"
+    )]
+    Gap { from: String, to: String, file: String },
+    #[error(
+        "{destination} has changes until {end}, which is later than the cluster's time: a cluster \
+         that has gone back to copies of its directories needs a new destination"
+    )]
+    WentBack { destination: String, end: String },
     #[error("a store runs a release that cannot be backed up: upgrade all stores first")]
     OldStore,
     #[error("the cluster has {keys} already, such as {:?}; nothing was written", Escaped(.key))]

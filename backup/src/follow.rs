@@ -22,6 +22,8 @@ use std::time::Duration;
 /// A file ends with the commit timestamp at which its changes reach so many bytes.
 const FILE_BYTES: usize = 8 << 20;
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
+/// How often a follower says that its files do not get further.
+const STALL_TELL: Duration = Duration::from_mins(1);
 
 /// How [`follow`] works.
 #[derive(Clone, Copy, Debug)]
@@ -67,6 +69,7 @@ pub async fn follow(
     let (range, from) = (WatchRange::txn(b"", b""), WatchFrom::After(follower.written));
     let mut watcher = patiently(async || cluster.watch(&range, from.clone()).await).await?;
     let (mut commits, mut stop, mut last_write) = (Commits::default(), pin!(stop), now());
+    let mut progress = (follower.complete, now());
     loop {
         let polled = match select(stop.as_mut(), pin!(watcher.poll(options.every))).await {
             Either::Left(_) => break,
@@ -84,6 +87,16 @@ pub async fn follow(
                 sleep(AFTER_FAILURE).await;
             }
             Err(error) => return Err(error.into()),
+        }
+        if follower.complete > progress.0 {
+            progress = (follower.complete, now());
+        } else if progress.1.elapsed() >= STALL_TELL.max(2 * options.every) {
+            progress.1 = now();
+            observer(Event::Notice(format!(
+                "no commit after {} is kept yet, and later ones wait in memory: the follower is \
+                 catching up, a region has no leader, or a lock lives long (`pinion txn locks`)",
+                time_of(follower.complete)
+            )));
         }
         if last_write.elapsed() >= options.every {
             follower.write().await?;
@@ -130,6 +143,10 @@ impl<'a> Follower<'a> {
             return Err(Error::OtherCluster { destination, theirs, ours: cluster.id() });
         }
         let end = history.last().map(|last| last.through);
+        let present = patiently(async || cluster.timestamp().await).await?;
+        if let Some(end) = end.filter(|end| *end > present) {
+            return Err(Error::WentBack { destination: destination.locate(""), end: time_of(end) });
+        }
         let mut times = times.into_iter().map(|(_, time)| time).filter(|time| Some(*time) >= end);
         let hold = options.hold.max(3 * options.every).max(3 * AFTER_FAILURE);
         let (zero, plain) = (Timestamp::ZERO, Vec::new());

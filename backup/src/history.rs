@@ -41,6 +41,19 @@ impl<'a> History<'a> {
         self.chain(from).last().map_or(from, |(_, span)| span.through)
     }
 
+    /// Fails if there are changes that the state at `from` cannot be brought to.
+    pub(crate) fn check_has_no_gap(&self, from: Timestamp) -> Result<(), Error> {
+        let reach = self.reach(from);
+        match self.spans.iter().find(|span| span.through > reach) {
+            Some(next) => Err(Error::Gap {
+                from: time_of(reach),
+                to: time_of(next.after),
+                file: self.destination.locate(&next.path()),
+            }),
+            None => Ok(()),
+        }
+    }
+
     /// Reads and checks a file.
     pub(crate) async fn read(&self, span: Span) -> Result<ChangeFile, Error> {
         let file = self.destination.get(&span.path(), None).await?;

@@ -25,7 +25,7 @@ use crate::{BackupId, Destination, Error, Event, Summary, catalog};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{Cluster, Timestamp, Zone};
-use replay::{KeySet, Replay};
+use replay::{Changed, Replay};
 use std::num::NonZeroUsize;
 use target::Target;
 
@@ -140,8 +140,8 @@ pub async fn restore(
         None => None,
     };
     let changed = match &replay {
-        Some(replay) if options.continues => replay.keys().await?,
-        _ => KeySet::default(),
+        Some(replay) if options.continues => replay.changed().await?,
+        _ => Changed::default(),
     };
     let restore = Restore { cluster, reader, target, options, observer, changed };
     let segments = restore.plan(&range).await?;
@@ -159,8 +159,9 @@ pub async fn restore(
     let (mut timestamp, mut changes) = (Timestamp(manifest.start.timestamp), 0);
     if let Some(replay) = replay {
         let pace = Pace::new(options.bytes_per_second);
-        (timestamp, changes) =
-            (replay.until, replay.apply(cluster, &pace, options.parallel).await?);
+        let bytes_max = restore.target.batch_bytes_max();
+        changes = replay.apply(cluster, &pace, options.parallel, bytes_max).await?;
+        timestamp = replay.until;
     }
     cluster.finish_cleanups().await?;
     let (keys, expired) = restore.target.counts();
@@ -174,19 +175,20 @@ struct Restore<'a> {
     options: &'a RestoreOptions,
     observer: Observer<'a>,
     /// The transactional keys that a continued restore leaves to the changes.
-    changed: KeySet,
+    changed: Changed,
 }
 
 impl<'a> Restore<'a> {
     fn is_changed(&self, keyspace: Keyspace, key: &[u8]) -> bool {
-        keyspace == Keyspace::Transactional && self.changed.contains(key)
+        keyspace == Keyspace::Transactional && self.changed.has_key(key)
     }
 
-    /// The cluster's next pair that is not left to the changes.
+    /// The cluster's next pair that the changes cannot have written.
     async fn next_of(&self, existing: &mut Existing<'_>) -> Result<Option<existing::Found>, Error> {
+        let has_changes = existing.keyspace == Keyspace::Transactional;
         loop {
             match existing.next().await? {
-                Some((key, _)) if self.is_changed(existing.keyspace, &key) => {}
+                Some((key, value)) if has_changes && self.changed.has_pair(&key, &value) => {}
                 other => return Ok(other),
             }
         }
@@ -232,14 +234,14 @@ impl<'a> Restore<'a> {
                 break;
             }
             let (window, now_ms) = (self.reader.window(chunks).await?, self.target.now_ms());
-            let is_meant = |key| segment.range.contains(key) && !self.is_changed(keyspace, key);
-            for pair in window.pairs()?.iter().filter(|pair| is_meant(pair.key)) {
+            for pair in window.pairs()?.iter().filter(|pair| segment.range.contains(pair.key)) {
                 match there.take_if(|(key, _)| key.as_slice() <= pair.key) {
                     Some((key, value)) if key == pair.key && value == pair.value => {
                         there = self.next_of(&mut existing).await?;
                     }
                     Some((key, _)) => return Err(differs(key)),
                     None if missing.is_some() || pair.is_expired(now_ms) => {}
+                    None if self.is_changed(keyspace, pair.key) => {}
                     None => missing = Some(pair.key.to_vec()),
                 }
             }

@@ -33,6 +33,11 @@ pub async fn verify(
     stream::iter(segments).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
     let history = History::of(destination).await?;
     history.check(&history.chain(summary.timestamp), summary.cluster).await?;
+    match history.check_has_no_gap(summary.timestamp) {
+        // A later backup may stand behind the gap.
+        Err(gap) if backup.is_some() => observer(Event::Notice(gap.to_string())),
+        checked => checked?,
+    }
     Ok(summary)
 }
 

@@ -144,6 +144,13 @@ impl Cluster {
         self.known.busy.get()
     }
 
+    /// The largest message that all reachable stores take, in bytes, if any of them tells it.
+    pub async fn message_bytes_max(&self) -> Result<Option<usize>, Error> {
+        let ask = async |connection: &Connection| connection.message_bytes_max().await;
+        let answers = self.ask_around(ask, |_| false).await.map_err(Error::Failed)?;
+        Ok(answers.into_iter().filter_map(|(_, bytes)| bytes).min())
+    }
+
     /// The same client with another limit on the time of each call.
     #[must_use]
     pub fn with_timeout(&self, call_timeout: Duration) -> Self {

@@ -293,3 +293,23 @@ fn the_changes_of_the_first_format_are_restored() {
     let pairs = format!("empty\t\nlast\t1\nlong\t{}\nstays\t0\n", "x".repeat(200));
     assert_eq!(done(home, &server, "txn scan"), pairs);
 }
+
+#[test]
+fn a_backup_is_restored_on_a_store_with_small_messages() {
+    let scratch = scratch();
+    let (home, source) = (scratch.path(), Server::start(&scratch.path().join("source"), &[]));
+    let rows = |verb: &str| -> String {
+        let lines: Vec<_> = (0..8000).map(|it| format!("{verb}key{it}\t{it:040}\n")).collect();
+        lines.concat()
+    };
+    for (file, verb, line) in [("raw", "", "raw batch-put raw"), ("txn", "put\t", "txn run txn")] {
+        fs::write(home.join(file), rows(verb)).unwrap();
+        done(home, &source, line);
+    }
+    create(home, &source, "b");
+    let config = home.join("small.toml");
+    fs::write(&config, "[limits]\nvalue_max = '64K'\nmessage_max = '128K'\n").unwrap();
+    let target = Server::start(&home.join("target"), &["--config", config.to_str().unwrap()]);
+    done(home, &target, "restore b");
+    assert_eq!(dump(home, &target), dump(home, &source));
+}

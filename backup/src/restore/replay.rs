@@ -3,6 +3,7 @@
 //! Each file is applied as its final state, after the one before. Applying all of them again gives
 //! the same result, which is how a restore is continued.
 
+use super::target::PAIR_OVERHEAD_BYTES;
 use crate::format::changes::Span;
 use crate::format::manifest::Manifest;
 use crate::history::{History, time_of};
@@ -16,9 +17,8 @@ use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transacti
 use pinion_types::map::HashSet;
 use std::collections::BTreeMap;
 
-/// Keys and bytes of one transaction at most, unless its only change has more.
+/// Keys of one transaction at most.
 const BATCH_KEYS_MAX: usize = 256;
-const BATCH_BYTES_MAX: usize = 1 << 20;
 
 /// The time to which the transactional keys are restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,17 +41,26 @@ pub(super) struct Replay<'a> {
     pub(super) until: Timestamp,
 }
 
-/// Keys, by their hashes.
+/// The keys that a replay changes and the pairs that it writes, by their hashes.
 #[derive(Default)]
-pub(super) struct KeySet(HashSet<[u8; 16]>);
+pub(super) struct Changed(HashSet<[u8; 16]>);
 
-impl KeySet {
-    fn hash(key: &[u8]) -> [u8; 16] {
-        *blake3::hash(key).as_bytes().first_chunk().expect("a hash has 32 bytes")
+impl Changed {
+    fn hash(key: &[u8], value: Option<&[u8]>) -> [u8; 16] {
+        let mut hasher = blake3::Hasher::new();
+        hasher.update(&(key.len() as u64).to_le_bytes()).update(key);
+        if let Some(value) = value {
+            hasher.update(&[1]).update(value);
+        }
+        *hasher.finalize().as_bytes().first_chunk().expect("a hash has 32 bytes")
     }
 
-    pub(super) fn contains(&self, key: &[u8]) -> bool {
-        !self.0.is_empty() && self.0.contains(&Self::hash(key))
+    pub(super) fn has_key(&self, key: &[u8]) -> bool {
+        !self.0.is_empty() && self.0.contains(&Self::hash(key, None))
+    }
+
+    pub(super) fn has_pair(&self, key: &[u8], value: &[u8]) -> bool {
+        self.has_key(key) && self.0.contains(&Self::hash(key, Some(value)))
     }
 }
 
@@ -84,6 +93,9 @@ impl<'a> Replay<'a> {
         let (history, from) =
             (History::of(destination).await?, Timestamp(manifest.start.timestamp));
         let reach = history.reach(from);
+        if until == Until::Latest {
+            history.check_has_no_gap(from)?;
+        }
         let until = if let Until::Timestamp(until) = until { until } else { reach };
         if !(from..=reach).contains(&until) {
             let [wanted, from, reach] = [until, from, reach].map(time_of);
@@ -114,14 +126,16 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// The keys that it changes. After an interruption they may have any of their values.
-    pub(super) async fn keys(&self) -> Result<KeySet, Error> {
-        let mut keys = KeySet::default();
+    /// What it changes. After an interruption a key may have any of the values that it writes.
+    pub(super) async fn changed(&self) -> Result<Changed, Error> {
+        let mut changed = Changed::default();
         let note = async |changes: Vec<Last<'_>>| {
-            keys.0.extend(changes.iter().map(|(key, _)| KeySet::hash(key)));
+            for (key, value) in changes {
+                changed.0.extend([Changed::hash(key, None), Changed::hash(key, value)]);
+            }
             Ok(())
         };
-        self.each_file(note).await.map(|()| keys)
+        self.each_file(note).await.map(|()| changed)
     }
 
     /// Writes the changes, with so many transactions at a time. Returns how many it has written.
@@ -130,6 +144,7 @@ impl<'a> Replay<'a> {
         cluster: &Cluster,
         pace: &Pace,
         parallel: usize,
+        batch_bytes_max: usize,
     ) -> Result<u64, Error> {
         let mut count = 0;
         let write = async |changes: Vec<Last<'_>>| {
@@ -139,7 +154,7 @@ impl<'a> Replay<'a> {
                 pace.take(batch.iter().map(bytes_of).sum()).await;
                 Ok(())
             };
-            stream::iter(batches(&changes))
+            stream::iter(batches(&changes, batch_bytes_max))
                 .map(Ok)
                 .try_for_each_concurrent(parallel, |it| write(it))
                 .await
@@ -152,12 +167,15 @@ fn bytes_of((key, value): &Last<'_>) -> usize {
     key.len() + value.map_or(0, <[u8]>::len)
 }
 
-fn batches<'a, 'b>(mut rest: &'a [Last<'b>]) -> impl Iterator<Item = &'a [Last<'b>]> {
+fn batches<'a, 'b>(
+    mut rest: &'a [Last<'b>],
+    bytes_max: usize,
+) -> impl Iterator<Item = &'a [Last<'b>]> {
     std::iter::from_fn(move || {
         let mut bytes = 0;
         let fitting = rest.iter().take(BATCH_KEYS_MAX).take_while(|change| {
-            bytes += bytes_of(change);
-            bytes <= BATCH_BYTES_MAX
+            bytes += bytes_of(change) + PAIR_OVERHEAD_BYTES;
+            bytes <= bytes_max
         });
         rest.split_off(..fitting.count().max(1))
     })

@@ -13,8 +13,10 @@ use pinion_runtime::{Instant, now};
 use std::cell::Cell;
 use std::time::Duration;
 
-/// Bytes of a batch's keys and values at most, unless its only pair has more.
+/// Bytes of a batch at most, unless its only pair has more.
 const BATCH_BYTES_MAX: usize = 1 << 20;
+/// Bytes that a pair takes in a message beside its key and its value, at most.
+pub(super) const PAIR_OVERHEAD_BYTES: usize = 96;
 /// Pairs of a raw batch at most, and of a transactional one.
 const RAW_PAIRS_MAX: usize = 8192;
 const TXN_PAIRS_MAX: usize = 1024;
@@ -34,14 +36,22 @@ pub(super) struct Target<'a> {
 impl<'a> Target<'a> {
     pub(super) async fn new(cluster: &'a Cluster, pace: Pace) -> Result<Self, Error> {
         let timestamp = patiently(async || cluster.timestamp().await).await?;
+        let clock = (timestamp.physical_ms(), now());
+        // A store closes the connection on a message that is too large.
+        let message_bytes_max = patiently(async || cluster.message_bytes_max().await).await?;
+        let fitting = message_bytes_max.map_or(usize::MAX, |bytes| bytes / 2);
         Ok(Self {
             cluster,
             pace,
-            clock: (timestamp.physical_ms(), now()),
-            batch_bytes_max: Cell::new(BATCH_BYTES_MAX),
+            clock,
+            batch_bytes_max: Cell::new(BATCH_BYTES_MAX.min(fitting)),
             written: Cell::new(0),
             expired: Cell::new(0),
         })
+    }
+
+    pub(super) fn batch_bytes_max(&self) -> usize {
+        self.batch_bytes_max.get()
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -68,7 +78,7 @@ impl<'a> Target<'a> {
         while !rest.is_empty() {
             let mut bytes = 0;
             let fitting = rest.iter().take(pairs_max).take_while(|pair| {
-                bytes += pair.size_bytes();
+                bytes += pair.size_bytes() + PAIR_OVERHEAD_BYTES;
                 bytes <= self.batch_bytes_max.get()
             });
             let (batch, after) = rest.split_at(fitting.count().max(1));

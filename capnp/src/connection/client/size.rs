@@ -16,14 +16,18 @@ pub(super) const UNCHECKED_WORDS_MAX: usize = (2 << 20) / 8;
 const LIMIT: Target = Target { interface: PINION, method: PINION_LIMITS, read: read_limit };
 
 impl Client {
+    /// Asks how large a message may be. A store of an earlier release does not tell.
+    pub async fn message_bytes_max(&self) -> Result<Option<usize>, ClientError> {
+        let pending = self.handle.0.call(self.pinion, LIMIT, MESSAGE_WORDS, |_| {})?;
+        match self.wait(pending).await {
+            Err(ClientError::Unimplemented(_)) => Ok(None),
+            reply => answer(reply?).map(Some),
+        }
+    }
+
     /// Asks for the store's limit, and compares the call with it.
     pub(super) async fn check_size(&self, call: &impl Call) -> Result<(), ClientError> {
-        let pending = self.handle.0.call(self.pinion, LIMIT, MESSAGE_WORDS, |_| {})?;
-        let limit: usize = match self.wait(pending).await {
-            // A store of an earlier release does not tell its limit.
-            Err(ClientError::Unimplemented(_)) => return Ok(()),
-            reply => answer(reply?)?,
-        };
+        let Some(limit) = self.message_bytes_max().await? else { return Ok(()) };
         // The estimate is mostly too high, and the exact size costs a copy.
         if call.words() * 8 <= limit {
             return Ok(());

@@ -108,16 +108,18 @@ fn changes_go_on_after_a_stop_and_nothing_is_restored_across_a_gap_or_damage() {
         restored(&files, until).map(|all| all.into_iter().map(|it| it.0).collect::<Vec<_>>())
     };
     assert_eq!(keys(Until::Timestamp(times[0])).unwrap(), [key(1), key(9)]);
-    assert_eq!(keys(Until::Latest).unwrap(), [key(2), key(9)]);
+    let last = Until::Timestamp(times[1]);
+    assert_eq!(keys(last).unwrap(), [key(2), key(9)]);
+    assert!(matches!(keys(Until::Latest), Err(Error::Gap { .. })));
     for time in [Timestamp(1), times[2]] {
         assert!(matches!(keys(Until::Timestamp(time)), Err(Error::OutOfReach { .. })));
     }
 
     with_cluster(1, (&[1], limits()), async |_, client| {
-        let (source, slow) = (
-            Memory::of(&files),
-            RestoreOptions::default().until(Until::Latest).bytes_per_second(4),
-        );
+        let source = Memory::of(&files);
+        let slow = RestoreOptions::default().until(last).bytes_per_second(4);
+        let verified = pinion_backup::verify(&source, None, &drop).await;
+        assert!(matches!(verified, Err(Error::Gap { .. })));
         let first = RestoreOptions::default().until(Until::Timestamp(times[0]));
         // This leaves the state of a restore that was interrupted between two files.
         pinion_backup::restore(client, &source, &first, &drop).await.unwrap();
@@ -130,10 +132,35 @@ fn changes_go_on_after_a_stop_and_nothing_is_restored_across_a_gap_or_damage() {
             transactional(client, At::Now).await,
             [(key(2), "new".into()), (key(9), "stays".into())]
         );
+        client.atomic_write(Changes::default().put(&key(2), b"live")).await.unwrap();
+        let refused = pinion_backup::restore(client, &source, &again, &drop).await;
+        assert!(matches!(refused, Err(Error::Differs { .. })), "{refused:?}");
     });
 
-    let (path, file) = files.iter_mut().rfind(|(path, _)| path.ends_with(".changes")).unwrap();
+    let (path, file) = files.iter_mut().find(|(path, _)| path.ends_with(".changes")).unwrap();
     file.truncate(file.len() - 1);
     let path = path.clone();
-    assert!(restored(&files, Until::Latest).unwrap_err().to_string().contains(&path));
+    assert!(restored(&files, last).unwrap_err().to_string().contains(&path));
+}
+
+#[test]
+fn the_changes_of_one_cluster_keep_the_backups_of_another_out() {
+    let files = with_cluster(1, (&[1], limits()), async |_, client| {
+        let memory = Memory::default();
+        let destination = Destination::new(memory.clone());
+        let stop = sleep(5 * SECOND);
+        pinion_backup::follow(client, &destination, options(), &drop, stop).await.unwrap();
+        memory.0.take()
+    });
+    with_cluster(2, (&[1], limits()), async |_, client| {
+        let destination = Memory::of(&files);
+        let made = pinion_backup::create(client, &destination, CreateOptions::default(), &drop);
+        assert!(matches!(made.await, Err(Error::OtherCluster { .. })));
+    });
+    // The same seed founds the same cluster again, at an earlier time.
+    with_cluster(1, (&[1], limits()), async |_, client| {
+        let destination = Memory::of(&files);
+        let kept = pinion_backup::follow(client, &destination, options(), &drop, sleep(SECOND));
+        assert!(matches!(kept.await, Err(Error::WentBack { .. })));
+    });
 }
