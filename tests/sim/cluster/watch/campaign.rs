@@ -218,9 +218,15 @@ async fn copy_txns(story: &Story, random: Random) {
 }
 
 async fn scan_raw(client: &Client) -> Copy {
-    let page = persist(async || client.scan(Scan { limit: 100, ..Scan::default() }).await).await;
-    assert_eq!(page.resume, None);
-    page.pairs.iter().map(|(key, value)| (key.to_vec(), Bytes::copy_from_slice(value))).collect()
+    let (mut copy, mut next) = (Copy::new(), Some(Vec::new()));
+    // A page that takes long ends at a region's border.
+    while let Some(start) = next {
+        let scan = Scan { start, limit: 100, ..Scan::default() };
+        let page = persist(async || client.scan(scan.clone()).await).await;
+        copy.extend(page.pairs.iter().map(|(key, value)| (key.to_vec(), value.to_vec().into())));
+        next = page.resume;
+    }
+    copy
 }
 
 /// Builds a copy until it equals the final state, and begins anew whenever it is told to.
