@@ -1,0 +1,292 @@
+//! What a process proves about itself, whom it trusts, and both ends of a handshake.
+//!
+//! The present state is an immutable value that all threads share. A reload replaces it without a
+//! lock, and open connections keep the one that they began with.
+
+use crate::stream::Layer;
+use crate::tls::records::Records;
+use crate::tls::{self, HANDSHAKE, ServerConnection, Tls};
+use crate::{Authority, Certificate, Digest, Error, Folder, Proof, Secret, Stream, Subject};
+use crate::{gate, simulated};
+use arc_swap::ArcSwap;
+use futures_util::AsyncReadExt as _;
+use pinion_runtime::net::TcpStream;
+use pinion_types::StoreId;
+use rustls::{ClientConfig, ClientConnection};
+use std::future::poll_fn;
+use std::io::{self, ErrorKind};
+use std::net::SocketAddr;
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+
+/// Which connections are made and taken.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Mode {
+    /// Only plain ones: there are no certificates.
+    #[default]
+    Plain,
+    /// Both kinds, while a cluster changes to TLS.
+    Both,
+    /// Only those with TLS.
+    Tls,
+}
+
+/// Certificates, and perhaps a token. Clones share them. The default has none, and connects without
+/// TLS.
+#[derive(Clone, Default)]
+pub struct Credentials {
+    shared: Arc<Shared>,
+    token: Option<Secret>,
+}
+
+#[derive(Default)]
+struct Shared {
+    folder: Option<Folder>,
+    /// A store's credentials are reloaded by a thread, and a client's before each connection.
+    is_store: bool,
+    /// The store that the certificate must be for, once that is known.
+    bound: OnceLock<StoreId>,
+    state: ArcSwap<State>,
+    /// It grows with each change of the state.
+    generation: AtomicU64,
+}
+
+#[derive(Default)]
+pub(crate) enum State {
+    #[default]
+    Plain,
+    Tls(Box<Tls>),
+    /// A new store that has no certificate yet.
+    Pinned(Arc<ClientConfig>),
+    Simulated(Option<Subject>, Mode),
+}
+
+impl Credentials {
+    /// A client's credentials. The folder is read again for each new connection.
+    pub fn open(folder: impl Into<PathBuf>) -> Result<Self, Error> {
+        let folder = Folder::new(folder);
+        let state = State::Tls(Box::new(Tls::load(&folder, folder.files()?)?));
+        Ok(Self::new(Shared { folder: Some(folder), ..Shared::default() }, state))
+    }
+
+    /// A store's credentials. They are plain until the folder has a certificate, and never again
+    /// after that. Somebody must call [`Self::reload`] now and then.
+    pub fn of_store(folder: Folder) -> Result<Self, Error> {
+        let shared = Shared { folder: Some(folder), is_store: true, ..Shared::default() };
+        let credentials = Self::new(shared, State::Plain);
+        credentials.reload().map(|_| credentials)
+    }
+
+    /// Those of a new store, which trusts the authority with this fingerprint.
+    pub fn pinned(authority: Digest) -> Self {
+        Self::new(Shared::default(), State::Pinned(tls::pinned(authority)))
+    }
+
+    /// Gives the simulator's credentials an identity, or none. Nothing is encrypted or proved, and
+    /// only other such credentials accept it.
+    pub fn simulate(&self, subject: Option<Subject>, mode: Mode) {
+        assert!(self.shared.folder.is_none(), "real certificates are not replaced");
+        self.replace(State::Simulated(subject, mode));
+    }
+
+    /// The same, with a user's token. It is sent only over TLS.
+    #[must_use]
+    pub fn with_token(self, token: Secret) -> Self {
+        Self { token: Some(token), ..self }
+    }
+
+    fn new(shared: Shared, state: State) -> Self {
+        shared.state.store(Arc::new(state));
+        Self { shared: Arc::new(shared), token: None }
+    }
+
+    fn replace(&self, state: State) {
+        self.shared.state.store(Arc::new(state));
+        self.shared.generation.fetch_add(1, Ordering::Release);
+    }
+
+    /// Reads the folder again, and returns whether it has changed. It blocks the thread. After an
+    /// error the earlier certificates stay in use.
+    pub fn reload(&self) -> Result<bool, Error> {
+        let Some(folder) = &self.shared.folder else { return Ok(false) };
+        if matches!(*self.state(), State::Plain) && !folder.has(Folder::CHAIN) {
+            return Ok(false);
+        }
+        let files = folder.files()?;
+        if matches!(&*self.state(), State::Tls(tls) if tls.files == files) {
+            return Ok(false);
+        }
+        let state = State::Tls(Box::new(Tls::load(folder, files)?));
+        if self.shared.is_store {
+            self.check_is_for_store(&state)?;
+        }
+        self.replace(state);
+        Ok(true)
+    }
+
+    /// Fails unless the certificate is for this store. Later ones must be too.
+    pub fn bind(&self, store: StoreId) -> Result<(), Error> {
+        self.shared.bound.get_or_init(|| store);
+        match self.mode() {
+            Mode::Plain => Ok(()),
+            _ => self.check_is_for_store(&self.state()),
+        }
+    }
+
+    fn check_is_for_store(&self, state: &State) -> Result<(), Error> {
+        let (subject, bound) = (state.subject(), self.shared.bound.get());
+        let why = match (subject, subject.and_then(Subject::store), bound) {
+            (_, Some(id), _) if bound.is_none_or(|bound| *bound == id) => return Ok(()),
+            (Some(other), _, Some(id)) => {
+                format!("is for {other}, and this is store {id}: see `pinion cert store`")
+            }
+            (Some(other), ..) => format!("is for {other}, and not for a store"),
+            (None, ..) => "is missing".to_owned(),
+        };
+        let folder = self.shared.folder.clone().unwrap_or_else(|| Folder::new(""));
+        Err(folder.wrong(Folder::CHAIN, why))
+    }
+
+    pub(crate) fn state(&self) -> Arc<State> {
+        self.shared.state.load_full()
+    }
+
+    pub(crate) fn generation(&self) -> u64 {
+        self.shared.generation.load(Ordering::Acquire)
+    }
+
+    /// Which connections are made and taken now.
+    pub fn mode(&self) -> Mode {
+        self.state().mode()
+    }
+
+    /// The own certificate.
+    pub fn certificate(&self) -> Option<Certificate> {
+        self.state().tls()?.own.clone()
+    }
+
+    /// The authorities that are trusted.
+    pub fn authorities(&self) -> Vec<Certificate> {
+        self.state().tls().map(|tls| tls.authorities.clone()).unwrap_or_default()
+    }
+
+    /// The authority, if this is a store that has its key.
+    pub fn signer(&self) -> Option<Arc<Authority>> {
+        self.state().tls()?.signer.clone()
+    }
+
+    /// The token to log in with: the given one, or else that of the folder.
+    pub fn token(&self) -> Option<Secret> {
+        let of_folder = || self.state().tls()?.token.clone().filter(|_| !self.shared.is_store);
+        self.token.clone().or_else(of_folder)
+    }
+
+    /// Connects to a store. [`Error::within`] finds the failures of TLS.
+    pub async fn connect(&self, address: SocketAddr) -> io::Result<Stream> {
+        // A folder that is being changed may be wrong for a moment.
+        if !self.shared.is_store
+            && let Err(error) = self.reload()
+        {
+            log::warn!("the earlier certificates stay in use: {error}");
+        }
+        let (socket, state) = (TcpStream::connect(address).await?, self.state());
+        if state.mode() == Mode::Plain {
+            return Ok(Stream::plain(socket, None));
+        }
+        let error = match Box::pin(state.begin(socket, address)).await {
+            Ok(stream) => return Ok(stream),
+            Err(error) => error,
+        };
+        // A store without TLS closes the connection, and its answer may be lost with it.
+        let may_be_plain = matches!(Error::within(&error), Some(Error::NoTls))
+            || matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);
+        match may_be_plain && state.mode() == Mode::Both {
+            true => Ok(Stream::plain(TcpStream::connect(address).await?, None)),
+            false => Err(error),
+        }
+    }
+
+    /// Takes a connection of either kind. The caller must bound the time, and must ask the
+    /// [`Gate`](crate::Gate) what the proof is worth.
+    pub async fn accept(&self, mut socket: TcpStream) -> io::Result<(Stream, Proof)> {
+        if self.mode() == Mode::Plain {
+            return Ok((Stream::plain(socket, None), Proof::PLAIN));
+        }
+        let first = first_byte(&mut socket).await?;
+        if first != HANDSHAKE {
+            return Ok((Stream::plain(socket, Some(first)), Proof::PLAIN));
+        }
+        if let State::Simulated(own, _) = &*self.state() {
+            let other = simulated::hear(&mut socket, first).await?;
+            simulated::greet(&mut socket, own.as_ref()).await?;
+            return Ok((Stream::plain(socket, None), gate::simulated_proof(other)));
+        }
+        let mut records = Box::new(Records::new(self.server()?.into(), vec![first]));
+        poll_fn(|context| records.poll_handshake(&mut socket, context)).await?;
+        let proof = Proof::of(&records.tls)?;
+        Ok((Stream { socket, layer: Layer::Tls(records), store: None }, proof))
+    }
+
+    /// The serving end of a TLS connection, for a socket that is not of the runtime.
+    pub fn server(&self) -> Result<ServerConnection, Error> {
+        let config = self.state().tls().and_then(|tls| tls.server.clone()).ok_or(Error::NoTls)?;
+        ServerConnection::new(config).map_err(|error| tls::explain(&error, "client"))
+    }
+}
+
+impl std::fmt::Debug for Credentials {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Credentials").field("folder", &self.shared.folder).finish_non_exhaustive()
+    }
+}
+
+async fn first_byte(socket: &mut TcpStream) -> io::Result<u8> {
+    let mut first = [0];
+    socket.read_exact(&mut first).await.map(|()| first[0])
+}
+
+impl State {
+    pub(crate) fn tls(&self) -> Option<&Tls> {
+        if let Self::Tls(tls) = self { Some(tls) } else { None }
+    }
+
+    pub(crate) fn mode(&self) -> Mode {
+        match self {
+            Self::Plain => Mode::Plain,
+            Self::Tls(tls) if tls.files.allows_plain => Mode::Both,
+            Self::Tls(_) | Self::Pinned(_) => Mode::Tls,
+            Self::Simulated(_, mode) => *mode,
+        }
+    }
+
+    pub(crate) fn subject(&self) -> Option<&Subject> {
+        match self {
+            Self::Tls(tls) => tls.own.as_ref()?.subject.as_ref(),
+            Self::Simulated(subject, _) => subject.as_ref(),
+            Self::Plain | Self::Pinned(_) => None,
+        }
+    }
+
+    /// The client's part of a handshake.
+    async fn begin(&self, mut socket: TcpStream, address: SocketAddr) -> io::Result<Stream> {
+        let config = match self {
+            Self::Plain => return Ok(Stream::plain(socket, None)),
+            Self::Tls(tls) => tls.client.clone(),
+            Self::Pinned(config) => config.clone(),
+            Self::Simulated(own, _) => {
+                simulated::greet(&mut socket, own.as_ref()).await?;
+                let first = first_byte(&mut socket).await?;
+                let store = simulated::hear(&mut socket, first).await?;
+                return Ok(Stream { store, ..Stream::plain(socket, None) });
+            }
+        };
+        let tls = ClientConnection::new(config, address.ip().into());
+        let tls = tls.map_err(|error| tls::explain(&error, "store"))?;
+        let mut records = Box::new(Records::new(tls.into(), Vec::new()));
+        poll_fn(|context| records.poll_handshake(&mut socket, context)).await?;
+        let first = records.tls.peer_certificates().and_then(<[_]>::first);
+        let store = first.map(Certificate::parse).transpose()?.and_then(|it| it.subject);
+        Ok(Stream { socket, layer: Layer::Tls(records), store })
+    }
+}

@@ -1,0 +1,147 @@
+//! A folder of certificates. It has one identity, and the names of a Kubernetes TLS secret.
+//!
+//! | file | content |
+//! | --- | --- |
+//! | `ca.crt` | the authorities that are trusted |
+//! | `tls.crt`, `tls.key` | the own certificate with its intermediates, and its key |
+//! | `ca.key` | the key of one of the authorities, where certificates are signed |
+//! | `token` | a user's token, in place of a certificate |
+//! | `allow-plain` | if it exists, connections without TLS are made and taken too |
+
+use crate::{Authority, Certificate, Error, Key};
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::fs::DirBuilderExt as _;
+use std::path::{Path, PathBuf};
+
+/// Bytes of a file at most. A bundle of all public authorities has a quarter of this.
+const FILE_BYTES_MAX: u64 = 1 << 20;
+
+/// A folder of certificates. Its calls block the thread.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Folder(PathBuf);
+
+/// The files that make credentials, as they were read.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub(crate) struct Files {
+    pub(crate) authorities: Option<Vec<u8>>,
+    pub(crate) chain: Option<Vec<u8>>,
+    pub(crate) key: Option<Vec<u8>>,
+    pub(crate) authority_key: Option<Vec<u8>>,
+    pub(crate) token: Option<Vec<u8>>,
+    pub(crate) allows_plain: bool,
+}
+
+#[expect(missing_docs, reason = "the table of the module explains the files")]
+impl Folder {
+    pub const AUTHORITIES: &str = "ca.crt";
+    pub const AUTHORITY_KEY: &str = "ca.key";
+    pub const CHAIN: &str = "tls.crt";
+    pub const KEY: &str = "tls.key";
+    pub const TOKEN: &str = "token";
+    pub const ALLOW_PLAIN: &str = "allow-plain";
+}
+
+impl Folder {
+    /// The folder at this path. It need not exist yet.
+    pub fn new(path: impl Into<PathBuf>) -> Self {
+        Self(path.into())
+    }
+
+    /// Its path.
+    pub fn path(&self) -> &Path {
+        &self.0
+    }
+
+    /// Whether it has a file.
+    pub fn has(&self, name: &str) -> bool {
+        self.0.join(name).exists()
+    }
+
+    /// The certificates of [`Self::AUTHORITIES`] or of [`Self::CHAIN`].
+    pub fn certificates(&self, name: &str) -> Result<Vec<Certificate>, Error> {
+        self.parse(name, self.read(name)?.as_deref(), Certificate::all_of)
+    }
+
+    /// The authority whose key is here.
+    pub fn authority(&self) -> Result<Authority, Error> {
+        let (name, all) = (Self::AUTHORITY_KEY, self.certificates(Self::AUTHORITIES)?);
+        self.parse(name, self.read(name)?.as_deref(), |pem| Authority::of(all, Key::from_pem(pem)?))
+    }
+
+    /// The own key. It is made if there is none.
+    pub fn own_key(&self) -> Result<Key, Error> {
+        if let Some(pem) = self.read(Self::KEY)? {
+            return self.parse(Self::KEY, Some(&pem), Key::from_pem);
+        }
+        let key = Key::generate()?;
+        self.write(Self::KEY, &key.pem()).map(|()| key)
+    }
+
+    /// Replaces [`Self::AUTHORITIES`] or [`Self::CHAIN`].
+    pub fn write_certificates(&self, name: &str, all: &[Certificate]) -> Result<(), Error> {
+        self.write(name, &all.iter().map(Certificate::pem).collect::<String>())
+    }
+
+    /// Keeps an authority's key here.
+    pub fn write_authority_key(&self, authority: &Authority) -> Result<(), Error> {
+        self.write(Self::AUTHORITY_KEY, &authority.key_pem())
+    }
+
+    /// Replaces a file, durably and at once. Only the owner can read it, and the folder if that is
+    /// new.
+    pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
+        let path = self.0.join(name);
+        let write = || {
+            std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
+            let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
+            file.write_all(text.as_bytes())?;
+            file.as_file().sync_all()?;
+            file.persist(&path)?;
+            open(&self.0)?.sync_all()
+        };
+        write().map_err(|error| Error::Io { action: "write", path: path.clone(), error })
+    }
+
+    pub(crate) fn files(&self) -> Result<Files, Error> {
+        Ok(Files {
+            authorities: self.read(Self::AUTHORITIES)?,
+            chain: self.read(Self::CHAIN)?,
+            key: self.read(Self::KEY)?,
+            authority_key: self.read(Self::AUTHORITY_KEY)?,
+            token: self.read(Self::TOKEN)?,
+            allows_plain: self.has(Self::ALLOW_PLAIN),
+        })
+    }
+
+    /// Interprets a file that must be there. An error names it.
+    pub(crate) fn parse<T>(
+        &self,
+        name: &str,
+        bytes: Option<&[u8]>,
+        parse: impl FnOnce(&[u8]) -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let missing = "is missing: `pinion cert` makes folders of certificates";
+        let bytes = bytes.ok_or_else(|| self.wrong(name, missing))?;
+        let bytes = bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(bytes);
+        parse(bytes).map_err(|error| self.wrong(name, error))
+    }
+
+    pub(crate) fn wrong(&self, name: &str, why: impl std::fmt::Display) -> Error {
+        Error::File { path: self.0.join(name), why: why.to_string() }
+    }
+
+    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+        let (path, mut bytes) = (self.0.join(name), Vec::new());
+        match open(&path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
+            Ok(count) if count as u64 > FILE_BYTES_MAX => Err(self.wrong(name, "is over 1 MiB")),
+            Ok(_) => Ok(Some(bytes)),
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(Error::Io { action: "read", path, error }),
+        }
+    }
+}
+
+#[expect(clippy::disallowed_types, reason = "no core of a store reads or writes these files")]
+fn open(path: &Path) -> io::Result<std::fs::File> {
+    std::fs::File::open(path)
+}

@@ -1,0 +1,41 @@
+//! Who may do what. docs/security.md has the threat model.
+//!
+//! - [`Subject`], [`Certificate`], [`Authority`], [`Folder`]: certificates, and their files;
+//! - [`Credentials`]: what a process proves about itself, and whom it trusts. They turn sockets
+//!   into [`Stream`]s;
+//! - [`Table`]: users, roles and the hashes of tokens, as the system region keeps them;
+//! - [`Gate`]: a store's copy of that table, by which it gives each [`Session`] its [`Rights`];
+//! - [`audit`]: the record of logins, refusals and administrators' calls.
+//!
+//! This crate knows no call of the wire. `pinion-capnp` decides which right each call needs.
+
+pub mod audit;
+mod authority;
+mod certificate;
+mod credentials;
+mod digest;
+mod error;
+mod folder;
+mod gate;
+mod rights;
+mod secret;
+mod session;
+mod simulated;
+mod stream;
+mod subject;
+pub mod table;
+pub mod tls;
+
+pub use authority::{Authority, Key};
+pub use certificate::{Certificate, utc};
+pub use credentials::{Credentials, Mode};
+pub use digest::Digest;
+pub use error::Error;
+pub use folder::Folder;
+pub use gate::{Barred, CONFIRMED_MAX, Gate, Proof};
+pub use rights::{Access, Prefixes, Rights};
+pub use secret::{JoinToken, Secret};
+pub use session::Session;
+pub use stream::Stream;
+pub use subject::{Kind, Subject};
+pub use table::Table;

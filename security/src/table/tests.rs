@@ -1,0 +1,61 @@
+use super::*;
+use crate::Access;
+
+const HOUR: Duration = Duration::from_hours(1);
+
+fn after(changes: &[Change]) -> Result<Table, Error> {
+    changes.iter().try_fold(Table::default(), |table, change| table.changed(change, HOUR))
+}
+
+fn role(name: &str) -> Change {
+    Change::SetRole(name.into(), Prefixes::new(Vec::new(), vec![name.into()]))
+}
+
+fn user(roles: &[&str]) -> Change {
+    Change::SetUser("app".into(), roles.iter().map(|role| (*role).into()).collect())
+}
+
+fn token(user: Option<&str>) -> Change {
+    Change::AddToken { hash: Digest::of(b"t"), user: user.map(Into::into), valid_for: Some(HOUR) }
+}
+
+#[test]
+fn a_user_has_the_keys_of_all_its_roles_and_its_tokens_go_with_it() {
+    let table = after(&[role("a"), role("b"), user(&["a", "b"]), token(Some("app"))]).unwrap();
+    let rights = table.rights_of("app").unwrap();
+    assert_eq!(rights.prefixes().unwrap().list(Access::Read), [b"a", b"b"]);
+    assert!(!rights.is_monitor());
+    assert_eq!(table.changed(&token(Some("app")), HOUR).unwrap().version, table.version);
+    let table = table.changed(&Change::RemoveUser("app".into()), HOUR).unwrap();
+    assert!(table.tokens.is_empty() && table.rights_of("app").is_none());
+}
+
+#[test]
+fn changes_that_make_no_sense_are_refused() {
+    let large = Prefixes::new(vec![vec![0; BYTES_MAX]], Vec::new());
+    for (changes, why) in [
+        (vec![user(&["a"])], "no role a"),
+        (vec![role("admin")], "built in"),
+        (vec![role("a b")], "is no name"),
+        (vec![role("a"), user(&["a"]), Change::RemoveRole("a".into())], "user app has"),
+        (vec![token(Some("app"))], "no user app"),
+        (vec![Change::RemoveToken(7)], "no token"),
+        (vec![Change::SetRole("a".into(), large)], "no room"),
+    ] {
+        assert!(after(&changes).unwrap_err().to_string().contains(why), "{why}");
+    }
+}
+
+#[test]
+fn a_join_token_is_good_for_one_key_until_it_expires() {
+    let mut table = after(&[token(None)]).unwrap();
+    let mut spend = |key: &[u8], now| {
+        let spent = table.spend((Digest::of(b"t"), Digest::of(key)), StoreId(3), now);
+        spent.map_err(|error| error.to_string())
+    };
+    assert_eq!([spend(b"a", HOUR), spend(b"a", HOUR)], [Ok(StoreId(4)), Ok(StoreId(4))]);
+    assert!(spend(b"b", HOUR).unwrap_err().contains("spent for store 4"));
+    assert!(spend(b"a", 2 * HOUR).unwrap_err().contains("has expired"));
+    let mut table = after(&[user(&[]), token(Some("app"))]).unwrap();
+    assert!(table.spend((Digest::of(b"t"), Digest::default()), StoreId(1), HOUR).is_err());
+}
