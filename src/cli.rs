@@ -6,6 +6,7 @@ pub(crate) mod cluster;
 pub(crate) mod export;
 pub(crate) mod file;
 pub(crate) mod raw;
+pub(crate) mod security;
 pub(crate) mod server;
 pub(crate) mod shell;
 pub(crate) mod spelling;
@@ -21,6 +22,7 @@ use clap::{Parser, Subcommand};
 use cluster::ClusterArguments;
 use export::{ExportArguments, ImportArguments};
 use raw::{ConnectArguments, RawArguments, RegionArguments};
+use security::{AccessArguments, CertArguments, RoleCommand, TokenCommand, UserCommand};
 use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, ServerArguments};
 use shell::ShellArguments;
 use std::path::PathBuf;
@@ -113,6 +115,22 @@ pub(crate) enum Mode {
     ///
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster or the backup.
     Restore(RestoreArguments),
+    /// Makes, shows and revokes certificates.
+    ///
+    /// Exit status: 0 done, 2 wrong usage, 3 an error in a file or from the cluster.
+    Cert(CertArguments),
+    /// Manages the users of a secure cluster.
+    ///
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    User(AccessArguments<UserCommand>),
+    /// Manages roles: which prefixes of keys may be read and written.
+    ///
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    Role(AccessArguments<RoleCommand>),
+    /// Manages the tokens with which users log in and new stores join.
+    ///
+    /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
+    Token(AccessArguments<TokenCommand>),
     /// Measures a store or cluster, and writes a report of its latencies.
     Bench(BenchArguments),
     /// Compares reports of `pinion bench`, and merges their histograms.
@@ -187,6 +205,7 @@ mod tests {
             include_str!("../docs/operating/running.md"),
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),
+            include_str!("../docs/security.md"),
             include_str!("../docs/settings.md"),
             include_str!("../docs/watch.md"),
         ];

@@ -1,7 +1,9 @@
 //! What `pinion` does, one module for each mode.
 
+pub(crate) mod access;
 pub(crate) mod backup;
 pub(crate) mod bench;
+pub(crate) mod cert;
 pub(crate) mod cluster;
 pub(crate) mod config;
 mod connection;

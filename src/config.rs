@@ -8,6 +8,7 @@ mod spelling;
 mod store_list;
 
 use pinion_runtime::machine;
+use pinion_security::JoinToken;
 use serde::{Deserialize, Serialize};
 use size::Size;
 use std::net::SocketAddr;
@@ -35,8 +36,8 @@ pub(crate) struct Config {
     /// store's alone.
     pub(crate) data_dir: PathBuf,
     /// Address of core 0's listener; core n listens on the port n above. Port 0 picks free ports.
-    /// Default 127.0.0.1:20160. An address that others reach gives everybody who reaches it all the
-    /// data: there is no authentication yet.
+    /// Default 127.0.0.1:20160. Without certificates, everybody who reaches the address has all the
+    /// data.
     #[serde(deserialize_with = "spelling::address")]
     pub(crate) listen: SocketAddr,
     /// Host, a name or an IP address, under which other stores and clients reach this store.
@@ -50,8 +51,15 @@ pub(crate) struct Config {
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "spelling::address")]
     pub(crate) status: Option<SocketAddr>,
     /// Whether the live view shows keys: the bounds of regions, and hot keys. Default false,
-    /// because the status port has no authentication.
+    /// because everybody who reaches the status port of a store without certificates sees it.
     pub(crate) status_keys: bool,
+    /// The folder of the store's certificates. Default: `certs` in the data directory, if that is
+    /// there. Counterpart: TiKV's `security.cert-path`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) certs: Option<PathBuf>,
+    /// What a new store gets its certificate for. It is spent then, so no file has it.
+    #[serde(skip)]
+    pub(crate) join_token: Option<JoinToken>,
     /// Stores of the cluster, `HOST:PORT` with commas in between. A new store joins their cluster;
     /// one that belongs to it looks for the others there if they have moved. The same list is right
     /// on every store and at every start. Default: none. Counterpart: etcd's `initial-cluster`.
@@ -229,6 +237,8 @@ impl Default for Config {
             advertise: None,
             status: None,
             status_keys: false,
+            certs: None,
+            join_token: None,
             join: StoreList::default(),
             cores: 0,
             cpus: Cpus::Auto,

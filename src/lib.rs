@@ -5,6 +5,7 @@
 //!
 //! A program that only talks to a cluster needs just the crate `pinion-client`.
 
+mod certs;
 mod cli;
 mod commands;
 mod config;

@@ -3,15 +3,18 @@
 //! - [`data_dir`]: whose directory it is;
 //! - [`plan`]: settings made into what each core gets;
 //! - [`purger`]: returns freed memory to the operating system;
+//! - [`security`]: the store's certificates, and [`audit_log`]: the record of who did what;
 //! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
 //! - [`mod@run`]: the cores' life: start, ready, stop;
 //! - [`temporary`]: a store on a thread, in a directory that goes with it.
 
+mod audit_log;
 pub(crate) mod data_dir;
 mod metrics;
 mod plan;
 mod purger;
 mod run;
+pub(crate) mod security;
 mod status;
 mod temporary;
 

@@ -110,6 +110,13 @@ interface Admin {
   # Reads a cursor's next page, on the store that opened it. The error is `staleCommand` if the
   # cursor is gone: its region has split, merged, or changed its core or leader, or the cursor was
   # not read for a minute.
+
+  access @29 AccessChange -> AccessAnswer;
+  # Changes users, roles or tokens, if that is asked for. The leader of the system region answers
+  # with all of them, after it has told the stores that it reaches within a second.
+
+  security @30 () -> SecurityState;
+  # How the store is secured. Each store answers for itself.
 }
 
 struct MergeRequest {
@@ -744,4 +751,97 @@ struct ReadRawCursorAnswer {
     }
     error @5 :Common.Error;
   }
+}
+
+struct AccessTable {
+  # Who may do what. It is also a record of the system region. Hashes are SHA-256.
+
+  version @0 :UInt64;
+  roles @1 :List(Role);
+  users @2 :List(User);
+  tokens @3 :List(Token);
+
+  revoked @4 :List(Data);
+  # The hash of the TBSCertificate of each certificate that is refused.
+
+  lastStoreId @5 :UInt64;
+  # The highest id that a join token was spent for.
+
+  struct Role {
+    name @0 :Text;
+    read @1 :List(Data);
+    write @2 :List(Data);
+    # Prefixes of keys. Who may write a key may read it.
+  }
+
+  struct User {
+    name @0 :Text;
+    roles @1 :List(Text);
+    # The roles "admin" and "monitor" are built in.
+  }
+
+  struct Token {
+    hash @0 :Data;
+    # Of the token's text. Its first 8 bytes, big-endian, are the token's id. In the answer to
+    # `Admin.access` the other bytes are 0.
+    user @1 :Text;
+    # Empty for a join token.
+    expiresMs @2 :UInt64;
+    # Since the Unix epoch; 0 for never.
+    spentForStoreId @3 :UInt64;
+    spentForKey @4 :Data;
+    # The store that a join token was spent for, and the hash of its public key.
+  }
+}
+
+struct AccessChange {
+  union {
+    none @0 :Void;
+    setRole @1 :AccessTable.Role;
+    removeRole @2 :Text;
+    setUser @3 :AccessTable.User;
+    removeUser @4 :Text;
+    addToken :group {
+      # The caller makes the token, of 256 random bits, and sends only its hash.
+      hash @5 :Data;
+      user @6 :Text;
+      # Empty for a join token.
+      validForMs @7 :UInt64;
+      # 0 for ever.
+    }
+    removeToken @8 :UInt64;
+    revoke @9 :Data;
+    # As in `AccessTable.revoked`.
+  }
+}
+
+struct AccessAnswer {
+  union {
+    table @0 :AccessTable;
+    error @1 :Common.Error;
+  }
+}
+
+struct SecurityState {
+  takesTls @0 :Bool;
+  takesPlain @1 :Bool;
+
+  isExposed @2 :Bool;
+  # Whether the store listens beyond loopback.
+
+  plainConnections @3 :UInt64;
+
+  certificateExpiresMs @4 :UInt64;
+  authorityExpiresMs @5 :UInt64;
+  # When its certificate and the authority that has signed it expire, since the Unix epoch; 0
+  # without one.
+
+  issuer @6 :Text;
+  # The subject of that authority.
+
+  authorities @7 :UInt32;
+  # How many authorities it trusts.
+
+  signs @8 :Bool;
+  # Whether it has an authority's key, so that new stores can get their certificates from it.
 }

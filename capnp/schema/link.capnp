@@ -103,6 +103,9 @@ interface Link {
   readIndexAt @17 ReadIndexAt -> ReadIndexAnswer;
   # Asks a region's leader on this core what a replica must apply before it answers reads of
   # transactional keys at a timestamp. The leader lets later writes commit above the timestamp.
+
+  access @18 AccessRequest -> AccessReply;
+  # Keeps the stores' copies of users, roles and tokens up to date.
 }
 
 struct ReadIndexAt {
@@ -495,5 +498,28 @@ struct IdsAnswer {
     first @0 :UInt64;
     # The ids are `first`, `first + 1`, and so on.
     error @1 :Common.Error;
+  }
+}
+
+struct AccessRequest {
+  union {
+    read @0 :UInt64;
+    # Asks the leader of the system region for the table, unless it has this version.
+    refresh @1 :Void;
+    # The table has changed. The receiver answers when it has read it.
+    spend :group {
+      # Asks that leader to spend a join token. Both are hashes.
+      token @2 :Data;
+      key @3 :Data;
+    }
+  }
+}
+
+struct AccessReply {
+  union {
+    unchanged @0 :Void;
+    table @1 :Admin.AccessTable;
+    storeId @2 :UInt64;
+    error @3 :Common.Error;
   }
 }

@@ -14,6 +14,9 @@ using Watch = import "watch.capnp".Watch;
 interface Pinion {
   # Hands out capabilities, each only to whom it is due. Calls on what is asked for may be sent at
   # once, without waiting for the answer.
+  #
+  # A call that its caller has no right to fails with an exception whose text begins with
+  # "permission denied: ". Nothing of it was done. docs/security.md lists the rights.
 
   raw @0 () -> (raw :Raw);
   # Raw keys.
@@ -36,4 +39,43 @@ interface Pinion {
 
   watch @6 () -> (watch :Watch);
   # Changes of raw and of transactional keys.
+
+  login @7 (token :Text) -> Identity;
+  # Gives a TLS connection without a certificate the rights of a token's user. It must come within
+  # 10 s. Later calls may be sent at once. A wrong token is refused after a second or more, and a
+  # connection has three tries.
+
+  identity @8 () -> Identity;
+  # Who the caller is, and what it may do.
+
+  enroll @9 (token :Text, publicKey :Data, hosts :List(Text)) -> Enrolled;
+  # Spends a join token, and signs a store's certificate for a SubjectPublicKeyInfo. Only a store
+  # with the authority's key can. The same token and key may be sent again.
+
+  struct Identity {
+    name @0 :Text;
+    # For people.
+
+    union {
+      anonymous @1 :Void;
+      unchecked @2 :Void;
+      # The connection has no TLS, and the store takes such ones. It may do anything.
+      admin @3 :Void;
+      storeId @4 :UInt64;
+      removedStore @5 :Void;
+      user :group {
+        isMonitor @6 :Bool;
+        read @7 :List(Data);
+        write @8 :List(Data);
+        # Prefixes of raw and of transactional keys. Use `Txn` and `Watch.next`: `TxnKv` and the
+        # other calls of `Watch` need the right to all keys.
+      }
+    }
+  }
+
+  struct Enrolled {
+    certificate @0 :Text;
+    authorities @1 :Text;
+    # Both in PEM form.
+  }
 }

@@ -867,8 +867,9 @@ interface Transaction {
   # The transactions of a connection may hold as much together, and are `serverBusy` beyond. Each
   # change counts with its bytes and 128 more, and so does each key or range that is read.
 
-  commit @3 () -> CommitAnswer;
-  # Commits. A transaction without writes gets the timestamp of its snapshot.
+  commit @3 (serializable :Bool) -> CommitAnswer;
+  # Commits. A transaction without writes gets the timestamp of its snapshot. `serializable` has the
+  # effect of that option of `begin`; a store that lacks `Pinion.identity` ignores it.
 
   rollback @4 () -> DoneAnswer;
   # Gives the transaction up. Refused if it is committed, or may be.

@@ -2,6 +2,7 @@
 //! them.
 
 pub mod admin;
+pub mod identity;
 pub mod link;
 pub mod raw;
 pub mod txn;

@@ -2,6 +2,6 @@
 
 pub mod client;
 pub mod frame;
-mod methods;
+pub(crate) mod methods;
 pub(crate) mod rpc;
 pub mod server;

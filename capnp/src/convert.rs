@@ -2,10 +2,12 @@
 //!
 //! Everything here may come from an adversary: no index, no cast and no size is taken on trust.
 
+pub(crate) mod access;
 pub(crate) mod addresses;
 pub(crate) mod consensus;
 pub(crate) mod refusal;
 pub(crate) mod region;
+pub(crate) mod sight;
 
 use crate::Refusal;
 

@@ -190,7 +190,6 @@ macro_rules! interface {
             }
 
             /// The names and the numbers of the methods.
-            #[cfg(test)]
             pub(crate) const METHODS: &[(&str, u16)] = &[$((stringify!($method), $number)),*];
         }
 

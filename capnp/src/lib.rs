@@ -54,7 +54,7 @@ pub use calls::raw::{
     RawAnswer, RawCall, RawReply, RawRequest, RawService, ReadFrom, Remaining, Results, Scan,
 };
 pub use calls::txn::{NoTxns, TxnAnswer, TxnService};
-pub use calls::{admin, link, raw, txn, watch};
+pub use calls::{admin, identity, link, raw, txn, watch};
 pub use connection::client::{Client, ClientError, LinkClient};
 pub use connection::{client, frame, server};
 pub use error::WireError;

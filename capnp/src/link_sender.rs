@@ -22,6 +22,7 @@ use crate::calls::link::{Frame, Link, Liveness};
 use crate::interface::Method;
 use crate::{ClientError, LinkClient, LinkHello, RegionMessage};
 use pinion_runtime::{Instant, now, random_u64, sleep, spawn};
+use pinion_security::Credentials;
 use pinion_types::{PeerId, RegionId};
 use queue::{Batch, Queue, Receiver};
 use std::cell::{Cell, RefCell};
@@ -78,6 +79,7 @@ struct Shared {
     tell_lost: Box<dyn Fn(RegionId, PeerId)>,
     /// Whether each connection tries frames first.
     prefers_frames: Cell<bool>,
+    credentials: RefCell<Credentials>,
     state: RefCell<State>,
     /// The connection for everything but messages.
     second: RefCell<Option<(LinkClient, Instant)>>,
@@ -124,6 +126,7 @@ impl LinkSender {
             limits,
             tell_lost: Box::new(lost),
             prefers_frames: Cell::new(false),
+            credentials: RefCell::default(),
             state: RefCell::default(),
             second: RefCell::new(None),
         });
@@ -135,6 +138,13 @@ impl LinkSender {
     #[must_use]
     pub fn with_frames(self) -> Self {
         self.0.0.prefers_frames.set(true);
+        self
+    }
+
+    /// Connects with these credentials.
+    #[must_use]
+    pub fn with_credentials(self, credentials: Credentials) -> Self {
+        self.0.0.credentials.replace(credentials);
         self
     }
 
@@ -300,7 +310,9 @@ impl Shared {
                 self.hello.to
             )));
         };
-        within(self.limits.connect_timeout, LinkClient::connect(address, &self.hello)).await
+        let credentials = self.credentials.borrow().clone();
+        let connect = LinkClient::connect_with(address, &self.hello, &credentials);
+        within(self.limits.connect_timeout, connect).await
     }
 
     /// Takes nothing from now on, and drops what waits.

@@ -15,7 +15,9 @@ use pinion_scheduler::Rule;
 use pinion_types::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 
+mod access;
 mod time;
+pub use access::{decode_table, encode_table};
 pub use time::{OracleRecord, TimedBarrier};
 
 const FORMAT: u8 = 2;

@@ -142,6 +142,7 @@ impl Cluster {
                 entry.is_not_leader(store);
                 unknown(error)
             }
+            ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
             ClientError::Unimplemented(_) => Failure::Final(Error::Failed(error)),
             other if is_write => Failure::Final(Error::Undetermined(other)),
             other => Failure::Final(Error::Failed(other)),
@@ -196,6 +197,10 @@ impl Cluster {
     /// Takes over regions as their leader says that they are. One that knows less than this client
     /// leads no more.
     fn learn_regions(&self, entry: &Rc<Entry>, store: StoreId, current: &[Region]) -> Pause {
+        if current.is_empty() {
+            // A user with prefixes is not shown a region that has lost all of its keys.
+            self.known.cache.borrow_mut().remove(entry);
+        }
         let before = entry.region.epoch;
         let is_news = current.iter().any(|region| before.version < region.epoch.version);
         if !is_news {

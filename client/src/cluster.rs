@@ -3,7 +3,7 @@
 use crate::attempt;
 use crate::cache::{Cache, Entry};
 use crate::gathering::Gathering;
-use crate::pool::{self, Pool, Whom};
+use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
 use crate::txn::{Clocks, Replicas, SharedGets};
@@ -15,7 +15,8 @@ use pinion_capnp::admin;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
 use pinion_runtime::net::resolve_all;
 use pinion_runtime::{Instant, Watch, now, spawn};
-use pinion_types::{RegionId, StoreId};
+use pinion_security::Credentials;
+use pinion_types::{CoreId, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -50,6 +51,9 @@ pub(crate) struct Known {
     pub(crate) cache: RefCell<Cache>,
     pub(crate) stores: RefCell<StoreList>,
     pub(crate) watch: Watch,
+    pub(crate) dialer: Dialer,
+    /// Which core runs the transactions of a client with prefixes; see [`crate::hosted`].
+    pub(crate) host_turn: Cell<Option<u64>>,
     stores_asked: Cell<Option<Instant>>,
     /// Stores that said that they stop, and when.
     leaving: RefCell<BTreeMap<StoreId, Instant>>,
@@ -84,20 +88,38 @@ impl Cluster {
         addresses: &[SocketAddr],
         options: Options,
     ) -> LocalBoxFuture<'_, Result<Self, Error>> {
-        Box::pin(Self::connect_to_first(addresses, options))
+        Self::connect_with(addresses, options, Credentials::default())
     }
 
-    async fn connect_to_first(addresses: &[SocketAddr], options: Options) -> Result<Self, Error> {
-        let watch = Watch::default();
+    /// The same with certificates or a token. If these have the right to only some prefixes, the
+    /// stores run the client's transactions and watches.
+    pub fn connect_with(
+        addresses: &[SocketAddr],
+        options: Options,
+        credentials: Credentials,
+    ) -> LocalBoxFuture<'_, Result<Self, Error>> {
+        let dialer = Dialer { credentials, ..Dialer::default() };
+        Box::pin(Self::connect_to_first(addresses, options, dialer))
+    }
+
+    async fn connect_to_first(
+        addresses: &[SocketAddr],
+        options: Options,
+        dialer: Dialer,
+    ) -> Result<Self, Error> {
         let mut last = ClientError::Closed("no address is given".to_owned());
         let mut other = None;
         for (place, address) in addresses.iter().enumerate() {
             // A store that is starting answers when it has started. Where there is no other one to
             // ask it is waited for.
             let is_last = place + 1 == addresses.len();
-            let timeout = if is_last { options.call_timeout } else { pool::CONNECT_MAX };
-            let (connection, info) = match pool::connect(*address, timeout, &watch).await {
+            let timeout = if is_last { options.call_timeout } else { dialer.connect_max() };
+            let (connection, info) = match pool::connect(*address, timeout, &dialer).await {
                 Ok(reached) => reached,
+                Err(ClientError::Denied(why)) => {
+                    other = Some(Error::Denied(why));
+                    continue;
+                }
                 Err(error) => {
                     last = error;
                     continue;
@@ -113,7 +135,9 @@ impl Cluster {
                 given: addresses.to_vec(),
                 cache: RefCell::default(),
                 stores: RefCell::default(),
-                watch,
+                watch: dialer.watch.clone(),
+                dialer,
+                host_turn: Cell::default(),
                 stores_asked: Cell::default(),
                 leaving: RefCell::default(),
                 busy: Cell::default(),
@@ -187,7 +211,7 @@ impl Cluster {
                 connection.ask(&admin::FindRegion { stored_key: stored.to_vec() }).await
             };
             let answers = self.ask_around(ask, |info| info.is_leader).await;
-            if answers.is_err() {
+            if answers.as_ref().is_err_and(|error| !matches!(error, ClientError::Denied(_))) {
                 // The region may be on stores that have joined since the list was read.
                 self.learn_stores().await;
             }
@@ -239,6 +263,15 @@ impl Cluster {
         store: StoreId,
         region: RegionId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
+        self.connect_to_core(store, |stores| stores.core_of(store, region)).await
+    }
+
+    /// A connection to the core of a store that `choose` names.
+    pub(crate) async fn connect_to_core(
+        &self,
+        store: StoreId,
+        choose: impl FnOnce(&StoreList) -> CoreId,
+    ) -> Result<(SocketAddr, Connection), ClientError> {
         let names = self.known.stores.borrow_mut().take_turn_to_look_up(store);
         if let Some(names) = names {
             // If that fails, the last addresses may still be right.
@@ -247,7 +280,7 @@ impl Cluster {
                 self.known.stores.borrow_mut().looked_up(store, addresses);
             }
         }
-        let core = self.known.stores.borrow().core_of(store, region);
+        let core = choose(&self.known.stores.borrow());
         let mut addresses = self.known.stores.borrow().addresses(store, core);
         if addresses.is_empty() {
             self.learn_stores().await;
@@ -256,7 +289,7 @@ impl Cluster {
         let whom = Whom { cluster: self.known.id, store };
         let mut last = ClientError::Closed(format!("no address of store {store} is known"));
         for address in addresses {
-            match self.pool.get(address, whom, &self.known.watch).await {
+            match self.pool.get(address, whom, &self.known.dialer).await {
                 Ok(connection) => return Ok((address, connection)),
                 Err(error) => last = error,
             }
@@ -295,6 +328,8 @@ impl Cluster {
                             return Ok(answers);
                         }
                     }
+                    // A store that is down must not hide that the others refuse the call.
+                    Err(_) if matches!(last, ClientError::Denied(_)) => {}
                     Err(error) => last = error,
                 }
             }

@@ -109,6 +109,9 @@ pub enum Error {
         "the stores no longer have the changes after this position: begin a new watch, and scan the range again"
     )]
     WatchLost,
+    /// The client lacks a right, or the cluster refuses its identity.
+    #[error("permission denied: {0}")]
+    Denied(String),
 }
 
 impl Error {
@@ -130,6 +133,14 @@ impl Error {
                 | TxnRefusal::RefreshFailed(_)
                 | TxnRefusal::TooOld(_)
         )
+    }
+
+    /// The failure of a call that is not tried again.
+    pub(crate) fn from_failed(error: ClientError) -> Self {
+        match error {
+            ClientError::Denied(why) => Self::Denied(why),
+            other => Self::Failed(other),
+        }
     }
 
     /// A transaction's refusal; what raw calls have too is the same error as theirs.

@@ -22,6 +22,7 @@ use futures_channel::oneshot;
 use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_capnp::ClientError;
 use pinion_runtime::{machine, spawn};
+use pinion_security::Credentials;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -55,16 +56,20 @@ impl Client {
     /// When no store can be reached, or the client's thread cannot start.
     pub async fn connect(addresses: &[SocketAddr], options: Options) -> Result<Self, Error> {
         let stores = addresses.iter().map(SocketAddr::to_string).collect();
-        Self::start(stores, options).await
+        Self::start(stores, options, Credentials::default()).await
     }
 
-    async fn start(stores: Vec<String>, options: Options) -> Result<Self, Error> {
+    async fn start(
+        stores: Vec<String>,
+        options: Options,
+        credentials: Credentials,
+    ) -> Result<Self, Error> {
         let (queue, jobs) = flume::bounded(QUEUE_MAX);
         let (ready, connected) = oneshot::channel();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()
             .name(options.name.clone())
-            .spawn(move || run(stores, options, Jobs(jobs), ready))
+            .spawn(move || run(stores, options, credentials, Jobs(jobs), ready))
             .map_err(failed)?;
         let id = connected.await.map_err(|_| Error::Ended)??;
         Ok(Self { queue, id })
@@ -175,6 +180,7 @@ impl Drop for Jobs {
 fn run(
     stores: Vec<String>,
     options: Options,
+    credentials: Credentials,
     jobs: Jobs,
     ready: oneshot::Sender<Result<u64, Error>>,
 ) {
@@ -183,7 +189,7 @@ fn run(
     let told = ready.clone();
     let ended = machine::block_on(async move {
         let connected = match builder::addresses(&stores, options.call_timeout).await {
-            Ok(addresses) => Cluster::connect(&addresses, options).await,
+            Ok(addresses) => Cluster::connect_with(&addresses, options, credentials).await,
             Err(error) => Err(error),
         };
         let Some(ready) = told.take() else { return };

@@ -28,6 +28,7 @@
 //!
 //! Bounds: calls in flight, the queue to a `Client`'s thread, and time.
 
+mod access;
 mod admin;
 mod attempt;
 mod cache;
@@ -35,6 +36,7 @@ mod cluster;
 mod error;
 mod gathering;
 mod handle;
+mod hosted;
 mod lookup;
 mod merge;
 mod options;
@@ -55,6 +57,7 @@ pub use handle::{
 pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;
+pub use pinion_capnp::admin::SecurityState;
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
     DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, MergeRegions, MoveToCore,
@@ -62,6 +65,7 @@ pub use pinion_capnp::admin::{
     SPLIT_BY_LOAD, Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock,
     StoreLoad, StorePlacement, TransferLeader, UnmetRule,
 };
+pub use pinion_capnp::identity::Identity;
 pub use pinion_capnp::txn::{
     ClockJump, ClockReport, GcBarrier, SafePointsReport, TxnPage, TxnPair,
 };
@@ -71,6 +75,9 @@ pub use pinion_capnp::{
     PeerChangeKind, RawCall, RawReply, Refusal, RegionInfo, Remaining, Results, Scan, StoreInfo,
     StoreRecord,
 };
+/// Certificates, tokens, users and roles.
+pub use pinion_security as security;
+pub use pinion_security::Credentials;
 pub use pinion_txn::Condition;
 pub use pinion_txn::compute::{ComputeError, Operation};
 pub use pinion_txn::deadlock::Deadlock;

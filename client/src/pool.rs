@@ -3,16 +3,21 @@
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::admin;
+use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo};
 use pinion_runtime::{Watch, now, spawn};
+use pinion_security::{Credentials, Prefixes};
 use pinion_types::StoreId;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// How long connecting may take.
 pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// The pause before the next try, if a store cannot check users.
+const LOGIN_PAUSE: Duration = Duration::from_millis(200);
 
 type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>>>;
 
@@ -25,6 +30,26 @@ enum Slot {
     Ready(Connection),
     /// Whoever wants the connection waits for the same attempt.
     Connecting(Connecting),
+}
+
+/// Opens connections with a client's credentials.
+#[derive(Clone, Default)]
+pub(crate) struct Dialer {
+    pub(crate) credentials: Credentials,
+    /// The client's keys, as its latest connection has learned them. `None` if it has all.
+    pub(crate) prefixes: Rc<RefCell<Option<Prefixes>>>,
+    pub(crate) watch: Watch,
+}
+
+impl Dialer {
+    /// How long connecting may take. A store takes a second to say that a token is wrong.
+    pub(crate) fn connect_max(&self) -> Duration {
+        if self.credentials.token().is_some() { 2 * CONNECT_MAX } else { CONNECT_MAX }
+    }
+
+    pub(crate) fn note(&self, identity: Option<&Identity>) {
+        self.prefixes.replace(identity.and_then(|it| it.rights.prefixes()).cloned());
+    }
 }
 
 /// Whom a connection must lead to.
@@ -48,7 +73,7 @@ impl Pool {
         &self,
         address: SocketAddr,
         whom: Whom,
-        watch: &Watch,
+        dialer: &Dialer,
     ) -> Result<Connection, ClientError> {
         if let Some(connection) = self.ready(whom.store, address) {
             return Ok(connection);
@@ -59,7 +84,7 @@ impl Pool {
             match slots.get(&key) {
                 Some(Slot::Connecting(connecting)) => connecting.clone(),
                 _ => {
-                    let attempt = spawn(connect_to(address, whom, watch.clone()));
+                    let attempt = spawn(connect_to(address, whom, dialer.clone()));
                     let connecting = attempt.boxed_local().shared();
                     slots.insert(key, Slot::Connecting(connecting.clone()));
                     connecting
@@ -98,24 +123,38 @@ impl Pool {
 pub(crate) async fn connect(
     address: SocketAddr,
     timeout: Duration,
-    watch: &Watch,
+    dialer: &Dialer,
 ) -> Result<(Connection, StoreInfo), ClientError> {
-    let connecting = async {
-        let connection = Connection::connect(address).await?;
+    let deadline = now() + timeout;
+    let connect = async || {
+        let connection = Connection::connect_with(address, &dialer.credentials).await?;
         let info = connection.ask(&admin::Info).await?;
+        connection.check_is_store(info.store)?;
+        dialer.note(connection.identity());
         Ok((connection, info))
     };
+    let connecting = async {
+        loop {
+            match connect().await {
+                // A store that has just started does not know the users yet.
+                Err(ClientError::Overloaded(_)) if now() + 2 * LOGIN_PAUSE < deadline => {
+                    pinion_runtime::sleep(LOGIN_PAUSE).await;
+                }
+                connected => return connected,
+            }
+        }
+    };
     let late = || Err(ClientError::Io(format!("no answer within {timeout:?}")));
-    watch.until(now() + timeout, connecting).await.unwrap_or_else(late)
+    dialer.watch.until(deadline, connecting).await.unwrap_or_else(late)
 }
 
 /// Connects to a store, and to no other one that may listen there by now.
 async fn connect_to(
     address: SocketAddr,
     whom: Whom,
-    watch: Watch,
+    dialer: Dialer,
 ) -> Result<Connection, ClientError> {
-    let (connection, info) = connect(address, CONNECT_MAX, &watch).await?;
+    let (connection, info) = connect(address, dialer.connect_max(), &dialer).await?;
     if info.cluster != whom.cluster {
         let (requested, actual) = (whom.cluster, info.cluster);
         return Err(Refusal::ClusterNotMatch { requested, actual }.into());

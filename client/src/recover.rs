@@ -250,7 +250,7 @@ impl Cluster {
     /// address of one that is leaving.
     async fn find_given(&self) {
         let asked = self.known.given.iter().map(async |address| {
-            let found = pool::connect(*address, pool::CONNECT_MAX, &self.known.watch).await;
+            let found = pool::connect(*address, pool::CONNECT_MAX, &self.known.dialer).await;
             if let Ok((_, info)) = found
                 && info.cluster == self.id()
             {
@@ -300,7 +300,8 @@ impl Cluster {
             stores.iter().flat_map(|store| known.addresses(*store, CoreId(0))).collect()
         };
         let options = Options { cluster: Some(cluster), ..(*self.options).clone() };
-        let rest = Self::connect(&addresses, options).await?;
+        let rest =
+            Self::connect_with(&addresses, options, self.known.dialer.credentials.clone()).await?;
         rest.go_on(&stores).await?;
         let listed = rest.stores().await?;
         let is_listed = |store: &StoreId| listed.iter().any(|record| record.id == *store);

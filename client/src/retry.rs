@@ -109,6 +109,11 @@ impl Retry {
         self.deadline.min(sent + DOUBT_AFTER * (1 << doubts.min(4)))
     }
 
+    /// Gives the first answer twice the usual time, for a call that waits at its store.
+    pub(crate) fn expect_wait(&self) {
+        self.doubts.set(1);
+    }
+
     /// An answer came before that.
     pub(crate) fn answered(&self) {
         self.doubts.set(self.doubts.get().saturating_sub(1));
@@ -118,6 +123,7 @@ impl Retry {
     pub(crate) async fn after(&mut self, failure: Failure) -> Result<(), Error> {
         let (why, pause) = match failure {
             Failure::Final(error) => return Err(error),
+            Failure::Again(ClientError::Denied(why), _) => return Err(Error::Denied(why)),
             Failure::Again(why, pause) => (why, pause),
         };
         self.tries += 1;

@@ -102,6 +102,16 @@ impl StoreList {
         self.0.keys().copied().collect()
     }
 
+    /// The core whose turn it is. The next turn is that of another store.
+    pub(crate) fn in_turn(&self, turn: u64) -> (StoreId, CoreId) {
+        let stores = self.stores();
+        let pick = |turn: u64, count: usize| turn.checked_rem(count as u64).unwrap_or(0);
+        let store = usize::try_from(pick(turn, stores.len())).ok().and_then(|at| stores.get(at));
+        let store = store.copied().unwrap_or_default();
+        let cores = self.0.get(&store).map_or(0, |known| known.record.addresses.len());
+        (store, CoreId(u16::try_from(pick(turn >> 32, cores)).unwrap_or(0)))
+    }
+
     /// What the cluster says of its stores.
     pub(crate) fn records(&self) -> Vec<StoreRecord> {
         self.0.iter().map(|(id, known)| StoreRecord { id: *id, ..known.record.clone() }).collect()

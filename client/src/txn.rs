@@ -12,6 +12,7 @@
 //! - `mutations`: versions of keys, and changes with conditions;
 //! - `relay`: calls that are made for others;
 //! - `thin`: transactions that a store runs;
+//! - `confined`: the steps of a client with prefixes, whose transactions a store runs;
 //! - `shared_gets`: one call for the gets of many transactions;
 //! - `versions`: which versions are kept, and what they are;
 //! - `pessimistic`: waiting in line for keys; `held`: keeping those locks, and giving them up;
@@ -24,6 +25,7 @@
 mod clocks;
 mod commit;
 mod computed;
+mod confined;
 mod delete_range;
 mod held;
 mod locks;
@@ -58,6 +60,7 @@ pub use versions::Version;
 use crate::Error;
 use crate::cluster::Cluster;
 use crate::handle::handles;
+use crate::hosted::Hosted;
 use bytes::Bytes;
 use pinion_capnp::txn::{AtomicWrite, InRegion};
 use pinion_txn::command;
@@ -233,12 +236,17 @@ impl Changes {
 impl Cluster {
     /// Begins a transaction. Dropping it leaves nothing behind.
     pub async fn begin(&self, options: TxnOptions) -> Result<Transaction, Error> {
-        let start_ts = self.timestamp().await?;
+        let (hosted, start_ts) = match self.is_confined() {
+            true => Box::pin(Hosted::begin(self, &options)).await.map(|(it, ts)| (Some(it), ts))?,
+            false => (None, self.timestamp().await?),
+        };
+        let mut snapshot = Snapshot::new(self.clone(), start_ts, &options);
+        snapshot.hosted = hosted.map(Box::new);
         Ok(Transaction {
             start_ts,
             begun: pinion_runtime::now(),
             waits_until: None,
-            snapshot: Snapshot::new(self.clone(), start_ts, &options),
+            snapshot,
             options,
             writes: RefCell::default(),
             conditions: RefCell::default(),
@@ -260,6 +268,9 @@ impl Cluster {
     /// computed run as a transaction, and may be in any regions.
     pub async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
         let timeout = self.options.call_timeout;
+        if self.is_confined() {
+            return Box::pin(self.edit_all(&changes.0, timeout, timeout)).await;
+        }
         let mutations = match changes.given() {
             Ok(mutations) => Mutation::normalized(mutations).map_err(Error::from_txn)?,
             Err(edits) => return Box::pin(self.edit_all(&edits, timeout, timeout)).await,

@@ -4,9 +4,11 @@
 //! each core. Between two rounds it waits at all cores until one has something.
 //!
 //! - `round`: the calls of one round;
+//! - `confined`: the watch of a client with prefixes, which a store reads for it;
 //! - `commits`: whole transactions from the events.
 
 mod commits;
+mod confined;
 mod round;
 
 pub use commits::{Commit, Commits};
@@ -27,6 +29,8 @@ const MARK_WAIT: Duration = Duration::from_millis(10);
 pub struct Watcher {
     cluster: Cluster,
     position: Position,
+    /// If a store reads for it: the range, and how long its next read may wait.
+    hosted: Option<(WatchRange, Duration)>,
 }
 
 impl Cluster {
@@ -39,7 +43,11 @@ impl Cluster {
         let cluster = Self { pool: self.known.watch_pool.clone(), ..self.clone() };
         let (start, end) = range.stored()?;
         let after = |mark| Position::new(self.id(), range.keys, Piece::new(&start, &end, mark));
+        let hosted = self.is_confined().then(|| (range.clone(), Duration::ZERO));
         let position = match from {
+            WatchFrom::Now | WatchFrom::After(_) if hosted.is_some() => {
+                Box::pin(confined::next(&cluster, range, from, Duration::ZERO)).await?.0
+            }
             WatchFrom::Now => Box::pin(place(&cluster, after(Timestamp::ZERO))).await?,
             WatchFrom::After(mark) if range.keys == Keys::Transactional => {
                 let issued = self.timestamp().await?;
@@ -54,7 +62,7 @@ impl Cluster {
             }
             _ => return Err(Refusal::invalid("raw keys have no timestamps to begin at").into()),
         };
-        Ok(Watcher { cluster, position })
+        Ok(Watcher { cluster, position, hosted })
     }
 }
 
@@ -134,6 +142,10 @@ impl Watcher {
 
     /// Waits for a change, for `time` and a second at most. Returns whether a read is due.
     pub async fn wait(&mut self, time: Duration) -> bool {
+        if let Some((_, wait)) = &mut self.hosted {
+            *wait = time.min(WAIT_MAX);
+            return true;
+        }
         let is_behind = self.mark() < self.position.newest_ts;
         if !self.position.is_busy {
             let mut round = Round::new(&self.cluster, &self.position, &self.cluster.retry());
@@ -145,6 +157,13 @@ impl Watcher {
 
     /// Reads the changes that are there, about 1 MiB at most. It fails like [`Self::next`].
     pub async fn read(&mut self) -> Result<WatchBatch, Error> {
+        if let Some((range, wait)) = &mut self.hosted {
+            let (from, wait) = (WatchFrom::Position(self.position.encode()), std::mem::take(wait));
+            let batch;
+            (self.position, batch) =
+                Box::pin(confined::next(&self.cluster, range, from, wait)).await?;
+            return Ok(batch);
+        }
         let mut retry = self.cluster.retry();
         loop {
             let mut round = Round::new(&self.cluster, &self.position, &retry);

@@ -28,13 +28,21 @@ pub(crate) async fn next(
     let read = pin!(async {
         let goes_on = matches!(next.from, WatchFrom::Position(_));
         let mut watcher = cluster.watch(&next.range, next.from).await?;
-        // A call that waits holds nothing that other calls need.
-        if !goes_on || !watcher.wait(next.wait).await {
-            return Ok(WatchBatch::new(Vec::new(), watcher.mark(), watcher.position()));
+        if next.hides_bounds && goes_on {
+            watcher.restore_bounds().await?;
         }
-        let _room = room.take(READ_BYTES).await;
-        let _permit = forwarding::admit(&shard, READ_BYTES)?;
-        watcher.read().await
+        // A call that waits holds nothing that other calls need.
+        let mut batch = if goes_on && watcher.wait(next.wait).await {
+            let _room = room.take(READ_BYTES).await;
+            let _permit = forwarding::admit(&shard, READ_BYTES)?;
+            watcher.read().await?
+        } else {
+            WatchBatch::new(Vec::new(), watcher.mark(), watcher.position())
+        };
+        if next.hides_bounds {
+            batch.position = watcher.position_within_range();
+        }
+        Ok(batch)
     });
     match time::timeout(deadline.since(now()), read).await.ok_or(Refusal::TimedOut)? {
         Ok(batch) => Ok(Ok(batch)),

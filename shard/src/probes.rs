@@ -102,7 +102,10 @@ impl Probes {
         }
         let client = match kept.take() {
             Some(client) => client,
-            None => connect(self.shard.0.links.address_of(store)?).await.ok()?,
+            None => {
+                let address = self.shard.0.links.address_of(store)?;
+                connect(address, &self.shard.0.security.credentials()).await.ok()?
+            }
         };
         let info = client.ask(&Info).await.ok()?;
         // Another store may listen at the address by now.

@@ -1,6 +1,7 @@
 //! Options of `pinion bench`.
 
 use super::raw::{ClusterId, ConnectArguments, Output};
+use super::security::IdentityArguments;
 use super::{duration, size};
 use crate::reports::{Condition, Unit};
 use clap::{Args, Subcommand, ValueEnum};
@@ -50,6 +51,9 @@ pub(crate) struct BenchOptions {
     /// Which cluster must answer.
     #[command(flatten)]
     pub(crate) cluster: ClusterId,
+    /// Who connects.
+    #[command(flatten)]
+    pub(crate) identity: IdentityArguments,
     /// The folder and the name of the report.
     #[command(flatten)]
     pub(crate) report: ReportFolder,
@@ -132,6 +136,7 @@ impl BenchOptions {
             timeout: self.timeout,
             output: self.output,
             cluster: self.cluster,
+            identity: self.identity.clone(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Options of `pinion cluster`.
 
 use super::raw::{Bytes, ClusterId};
+use super::security::IdentityArguments;
 use clap::{Args, Subcommand, ValueEnum};
 use std::time::Duration;
 
@@ -31,6 +32,9 @@ pub(crate) struct ClusterArguments {
     /// Which cluster must answer.
     #[command(flatten)]
     pub(crate) cluster: ClusterId,
+    /// Who connects.
+    #[command(flatten)]
+    pub(crate) identity: IdentityArguments,
     /// Change nothing: only check the command, and say what it would do.
     #[arg(long, global = true)]
     pub(crate) dry_run: bool,

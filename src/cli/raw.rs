@@ -1,6 +1,7 @@
 //! Options of the modes that talk to a running store.
 
 use super::file::FileArguments;
+use super::security::IdentityArguments;
 use crate::config::size::Size;
 use clap::{Args, Subcommand, ValueEnum};
 use pinion_types::ColumnFamily;
@@ -49,6 +50,9 @@ pub(crate) struct ConnectArguments {
     /// Which cluster must answer.
     #[command(flatten)]
     pub(crate) cluster: ClusterId,
+    /// Who connects.
+    #[command(flatten)]
+    pub(crate) identity: IdentityArguments,
 }
 
 /// How to print.

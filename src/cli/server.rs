@@ -27,7 +27,7 @@ pub(crate) struct ServerArguments {
     /// alone.
     #[arg(long, env = "PINION_STATUS", value_name = "ADDRESS")]
     pub(crate) status: Option<String>,
-    /// Shows keys on the page of the status port, which has no authentication.
+    /// Shows keys on the page of the status port.
     #[arg(
         long,
         env = "PINION_STATUS_KEYS",
@@ -42,6 +42,13 @@ pub(crate) struct ServerArguments {
     /// right on every store and at every start.
     #[arg(long, env = "PINION_JOIN", value_name = "HOST:PORT,…")]
     pub(crate) join: Option<String>,
+    /// The folder of the store's certificates; by default `certs` in the data directory, if that is
+    /// there.
+    #[arg(long, env = "PINION_CERTS", value_name = "DIR")]
+    pub(crate) certs: Option<PathBuf>,
+    /// A token of `pinion token create --join`, for which a new store gets its certificate.
+    #[arg(long, env = "PINION_JOIN_TOKEN", hide_env_values = true, value_name = "TOKEN")]
+    pub(crate) join_token: Option<String>,
     /// How many cores serve.
     #[arg(long, env = "PINION_CORES", value_name = "N")]
     pub(crate) cores: Option<u16>,
@@ -77,10 +84,22 @@ pub(crate) struct InitArguments {
     /// A file with the settings that the store will have.
     #[arg(long, env = "PINION_CONFIG", value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
+    /// Makes an authority, and certificates for the store and for an administrator. The cluster
+    /// then takes only TLS.
+    #[arg(long)]
+    pub(crate) secure: bool,
+    /// With --secure: the administrator's folder. If it has an authority already, that is used.
+    #[arg(long, env = "PINION_CERTS", default_value = "pinion-admin", value_name = "DIR")]
+    pub(crate) certs: PathBuf,
+    /// With --secure: a name or an IP address under which browsers and clients in other languages
+    /// reach the store. It may be repeated.
+    #[arg(long = "host", requires = "secure", value_name = "HOST")]
+    pub(crate) hosts: Vec<String>,
 }
 
 /// Options of `pinion demo`.
 #[derive(Clone, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct DemoArguments {
     /// How many stores, 1 to 5: the first makes a cluster, and the others join it.
     #[arg(long, default_value_t = 1, value_name = "N")]
@@ -106,6 +125,9 @@ pub(crate) struct DemoArguments {
     /// Shows keys on the page of the status port.
     #[arg(long, env = "PINION_STATUS_KEYS")]
     pub(crate) status_keys: bool,
+    /// Takes only TLS, and makes certificates for the stores and for an administrator.
+    #[arg(long)]
+    pub(crate) secure: bool,
     /// Stops when the process that started it ends.
     #[arg(long, hide = true)]
     pub(crate) end_with_parent: bool,

@@ -81,7 +81,9 @@ pub(crate) fn run(arguments: &ClusterArguments) -> anyhow::Result<ExitCode> {
     let timeout = arguments.timeout.filter(|_| !is_status);
     let command = async move {
         let begun = pinion_runtime::now();
-        let cluster = connect(&arguments.connect, arguments.cluster, arguments.timeout).await?;
+        let cluster =
+            connect(&arguments.connect, arguments.cluster, &arguments.identity, arguments.timeout)
+                .await?;
         let deadline = timeout.map(|timeout| begun + timeout);
         let timeout = arguments.timeout.unwrap_or(DEFAULT_TIMEOUT);
         let call = Call {

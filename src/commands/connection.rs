@@ -1,9 +1,11 @@
 //! What the modes that talk to a running store have in common.
 
 use crate::cli::raw::{ClusterId, ConnectArguments};
+use crate::cli::security::IdentityArguments;
 use anyhow::Context as _;
 use pinion_client::{Cluster, Options};
 use pinion_runtime::machine;
+use pinion_security::{Credentials, Secret};
 use std::future::Future;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::time::Duration;
@@ -20,6 +22,7 @@ pub(crate) fn block_on<T: 'static>(
 pub(crate) async fn connect(
     stores: &str,
     cluster: ClusterId,
+    identity: &IdentityArguments,
     timeout: Option<Duration>,
 ) -> anyhow::Result<Cluster> {
     let default = Options::default();
@@ -38,14 +41,26 @@ pub(crate) async fn connect(
     }
     match failed {
         Some(error) if addresses.is_empty() => Err(error),
-        _ => Ok(Cluster::connect(&addresses, options).await?),
+        _ => Ok(Cluster::connect_with(&addresses, options, identity.credentials()?).await?),
+    }
+}
+
+impl IdentityArguments {
+    /// Reads the certificates and the token.
+    pub(crate) fn credentials(&self) -> anyhow::Result<Credentials> {
+        let Some(folder) = &self.certs else { return Ok(Credentials::default()) };
+        let credentials = Credentials::open(folder)?;
+        Ok(match std::env::var("PINION_TOKEN").ok().filter(|token| !token.is_empty()) {
+            Some(token) => credentials.with_token(Secret::new(&token)),
+            None => credentials,
+        })
     }
 }
 
 impl ConnectArguments {
     /// Connects as the arguments say.
     pub(crate) async fn open(&self) -> anyhow::Result<Cluster> {
-        connect(&self.connect, self.cluster, Some(self.timeout)).await
+        connect(&self.connect, self.cluster, &self.identity, Some(self.timeout)).await
     }
 }
 

@@ -2,6 +2,7 @@
 //! things on.
 
 mod load;
+mod secure;
 
 use crate::cli::exit;
 use crate::cli::server::DemoArguments;
@@ -14,6 +15,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use pinion_runtime::machine::Io;
 use pinion_runtime::mailbox::oneshot;
+use pinion_security::Credentials;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -52,11 +54,13 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
     let stop = select(Box::pin(signal), Box::pin(cancelled)).map(|first| first.factor_first().0);
     let stop = stop.boxed().shared();
 
+    let certs = arguments.secure.then(secure::Certs::new).transpose()?;
     let (mut stores, mut addresses, mut page) = (Vec::new(), Vec::new(), None);
     for number in 0..arguments.stores {
         let config = config(arguments, number, addresses.first().copied());
         let prefix = format!("pinion-demo-{}-", std::process::id());
         let directory = tempfile::TempDir::with_prefix(prefix)?;
+        certs.iter().try_for_each(|certs| certs.secure(directory.path(), number))?;
         let stop = Box::pin(stop.clone());
         let (store, ready) =
             TemporaryStore::start(config, directory, Process::Own, stop, Duration::MAX)?;
@@ -68,9 +72,10 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
         page = page.or(ready.status);
     }
     if addresses.len() == stores.len() {
-        announce(&addresses, page);
+        announce(&addresses, page, certs.as_ref());
         if arguments.load {
-            start_load(addresses, stop.clone());
+            let credentials = certs.as_ref().map(|certs| certs.credentials.clone());
+            start_load(addresses, credentials.unwrap_or_default(), stop.clone());
         }
         // The first that ends for a reason of its own ends the others.
         while !stores.iter().any(TemporaryStore::has_ended) && stop.peek().is_none() {
@@ -83,10 +88,14 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
 }
 
 /// Runs the load on a thread of its own until `stop`. The stores go on if it fails.
-fn start_load(addresses: Vec<SocketAddr>, stop: impl Future + Unpin + Send + 'static) {
+fn start_load(
+    addresses: Vec<SocketAddr>,
+    credentials: Credentials,
+    stop: impl Future + Unpin + Send + 'static,
+) {
     let started = std::thread::Builder::new().name("load".to_owned()).spawn(move || {
         let loaded = Io::Portable.block_on(async move {
-            match select(stop, Box::pin(load::run(&addresses))).await {
+            match select(stop, Box::pin(load::run(&addresses, credentials))).await {
                 Either::Left(_) => Ok(()),
                 Either::Right((loaded, _)) => loaded.map_err(std::io::Error::other),
             }
@@ -144,13 +153,22 @@ fn say(line: &dyn std::fmt::Display) {
     let _ = writeln!(std::io::stdout().lock(), "{line}");
 }
 
-fn announce(addresses: &[SocketAddr], page: Option<SocketAddr>) {
+fn announce(addresses: &[SocketAddr], page: Option<SocketAddr>, certs: Option<&secure::Certs>) {
     say(&"try, in another terminal:");
+    if let Some(certs) = certs {
+        say(&format_args!("  export PINION_CERTS={}", certs.admin().display()));
+    }
     for command in commands(&program(), addresses) {
         say(&format_args!("  {command}"));
     }
-    if let Some(page) = page {
-        say(&format_args!("watch it in a browser:  http://{page}/"));
+    match (page, certs.map(|certs| certs.viewer_token(addresses))) {
+        (Some(page), None) => say(&format_args!("watch it in a browser:  http://{page}/")),
+        (Some(page), Some(Ok(token))) => {
+            say(&format_args!("watch it in a browser:  https://{page}/"));
+            say(&format_args!("  as user viewer, with the password {}", token.reveal()));
+        }
+        (_, Some(Err(error))) => log::warn!("there is no user for the page: {error:#}"),
+        (None, _) => {}
     }
     say(&format_args!("watch it in a terminal: {} top --connect {}", program(), addresses[0]));
     match addresses {

@@ -1,10 +1,13 @@
 //! `pinion init`.
 
+use crate::certs::Signer;
 use crate::cli::exit;
 use crate::cli::server::{InitArguments, ServerArguments};
 use crate::config::Config;
 use crate::server;
-use anyhow::Context as _;
+use anyhow::{Context as _, ensure};
+use pinion_security::Folder;
+use pinion_types::StoreId;
 use std::process::ExitCode;
 
 /// Runs the mode.
@@ -22,7 +25,11 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
             return Ok(ExitCode::from(exit::USAGE));
         }
     };
-    let id = format!("{:016x}", server::found(&config)?);
+    let id = match arguments.secure {
+        true => found_securely(arguments, &config)?,
+        false => server::found(&config)?,
+    };
+    let id = format!("{id:016x}");
     super::printer::line(id.as_bytes()).with_context(|| format!("cluster {id} is founded"))?;
     let io = config.io.machine();
     let warning = async move { server::data_dir::durability_warning(&config.data_dir).await };
@@ -30,4 +37,22 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         eprintln!("pinion: warning: {warning}");
     }
     Ok(ExitCode::SUCCESS)
+}
+
+/// Founds a cluster whose first store has its certificate before it can serve.
+fn found_securely(arguments: &InitArguments, config: &Config) -> anyhow::Result<u64> {
+    let directory = config.data_dir.clone();
+    let is_used = async move { server::data_dir::is_used(&directory).await };
+    ensure!(
+        !config.io.machine().block_on(is_used)??,
+        "{} is a data directory already: docs/security.md says how a cluster changes to TLS",
+        config.data_dir.display()
+    );
+    let signer = Signer::open_or_create(&Folder::new(&arguments.certs))?;
+    let hosts = [arguments.hosts.clone(), server::security::hosts(config)].concat();
+    signer.secure(&config.data_dir, StoreId(1), &hosts)?;
+    let id = server::found(config)?;
+    let folder = arguments.certs.display();
+    eprintln!("pinion: the administrator's certificates are in {folder}: use --certs {folder}");
+    Ok(id)
 }

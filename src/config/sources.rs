@@ -29,6 +29,10 @@ impl Config {
             config.status = Some(spelling::resolve(status)?);
         }
         config.status_keys = arguments.status_keys.unwrap_or(config.status_keys);
+        config.certs = arguments.certs.clone().or(config.certs);
+        if let Some(token) = &arguments.join_token {
+            config.join_token = Some(token.parse().context("--join-token")?);
+        }
         if let Some(join) = &arguments.join {
             config.join = join.parse().map_err(anyhow::Error::msg).context("--join")?;
         }

@@ -164,7 +164,9 @@ async fn is_of_this_format(path: &Path) -> Result<bool> {
 fn is_foreign(entry: &DirEntry) -> bool {
     let name = entry.name.as_str();
     let ours = name == LOCK_FILE || name.starts_with(FORMAT_FILE) || name.starts_with(PROBE_PREFIX);
-    !(ours || entry.is_dir && VOLUME_DIRECTORIES.contains(&name))
+    !(ours
+        || name == crate::certs::IN_DATA_DIR
+        || entry.is_dir && VOLUME_DIRECTORIES.contains(&name))
 }
 
 async fn check_file(file: &Path) -> Result<()> {

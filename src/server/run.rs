@@ -1,6 +1,7 @@
 //! A store's life: every core starts, core 0 says that the store is ready, a signal stops them.
 
 use super::purger::Purger;
+use super::security::{self, Keeper};
 use super::status::{Reporter, Source, StatusPort};
 use super::{data_dir, plan};
 use crate::cli::exit;
@@ -18,6 +19,7 @@ use pinion_types::CoreId;
 use std::future::Future;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -89,7 +91,7 @@ struct Access {
 pub(crate) fn found(config: &Config) -> Result<u64> {
     let (directory, options) = (config.data_dir.clone(), plan::engine(config, CoreId(0)));
     config.io.machine().block_on(async move {
-        let lock = data_dir::open(&directory).await?;
+        let lock = open_directory(&directory).await?;
         let cluster = pinion_shard::found(options).await;
         drop(lock);
         cluster.with_context(|| format!("no cluster is founded in {}", directory.display()))
@@ -110,13 +112,8 @@ pub(crate) fn run(
     let lock = io.block_on(take_directory(config.clone()))??;
     let purger = (process == Process::Own).then(Purger::start);
     let _purger = purger.transpose().context("cannot start a thread")?;
-    if !config.listen.ip().is_loopback() {
-        log::warn!(
-            "listening on {}: there is no authentication, so whoever reaches this address reads \
-             and writes all the data",
-            config.listen
-        );
-    }
+    let gate = io.block_on(security::open_gate(config.clone()))??;
+    let keeper = Keeper::start(gate.clone(), &config.data_dir)?;
     if config.advertised_host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
         log::warn!(
             "other stores and clients can't reach this store at {}: give --advertise HOST, the \
@@ -131,7 +128,7 @@ pub(crate) fn run(
     let places = Places::new(open_files_max);
     let cores = config.core_count();
     let keys = if config.status_keys { Keys::Shown } else { Keys::Hidden };
-    let source = Source { addresses: Arc::default(), keys };
+    let source = Source { addresses: Arc::default(), keys, gate: gate.clone() };
     let status = StatusPort::open(config.status_address(), cores, open_files_max, source.clone());
     let status_address = status.as_ref().map(|status| status.address);
     let announce: OnReady = Box::new(move |line, addresses| {
@@ -141,7 +138,8 @@ pub(crate) fn run(
     let access =
         || Access { places: places.clone(), reporter: status.as_ref().map(StatusPort::reporter) };
     let mut first = Some((process, stop, announce));
-    let kits = ports(cores).into_iter().zip(mailbox::mesh(cores, 2 * cores + 2));
+    let ports = ports(cores).into_iter().map(|port| port.with_gate(gate.clone()));
+    let kits = ports.zip(mailbox::mesh(cores, 2 * cores + 2));
     let kit = |(port, control)| CoreKit { port, control, access: access(), first: first.take() };
     let kits: Vec<_> = kits.map(kit).map(Some).collect();
     #[expect(
@@ -160,9 +158,19 @@ pub(crate) fn run(
             run_core(config, core, kit).await
         }
     })?;
-    drop((status, lock));
+    drop((status, keeper, lock));
     // The first core's own error says more than those of the cores that stopped because of it.
     ended.into_iter().collect()
+}
+
+/// Opens a data directory. A new one is for its owner alone.
+async fn open_directory(directory: &Path) -> Result<DirLock> {
+    let is_new = matches!(data_dir::is_used(directory).await, Ok(false));
+    let lock = data_dir::open(directory).await?;
+    if is_new {
+        security::keep_others_out(directory);
+    }
+    Ok(lock)
 }
 
 /// Takes the data directory for a store that starts.
@@ -172,7 +180,7 @@ async fn take_directory(config: Config) -> Result<DirLock> {
     if config.join.is_empty() && !data_dir::is_used(directory).await? {
         return Err(ShardError::NoCluster.into());
     }
-    let lock = data_dir::open(directory).await?;
+    let lock = open_directory(directory).await?;
     if let Some(warning) = data_dir::durability_warning(directory).await {
         log::warn!("{warning}");
     }

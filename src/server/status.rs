@@ -7,14 +7,17 @@
 //! - [`cores`]: how the thread gets reports from the cores;
 //! - [`pages`]: what the pages make of the reports;
 //! - [`assets`], [`views`]: the files and the data of the live view;
-//! - [`connection`], [`http`]: one request and its response.
+//! - [`connection`], [`http`]: one request and its response;
+//! - [`socket`], [`visitor`]: TLS, and who may see the pages.
 
 mod assets;
 mod connection;
 mod cores;
 mod http;
 mod pages;
+mod socket;
 mod views;
+mod visitor;
 
 pub(super) use cores::Reporter;
 pub(super) use views::Source;
@@ -24,6 +27,7 @@ use cores::Cores;
 use mio::net::TcpListener;
 use mio::{Events, Interest, Poll, Token, Waker};
 use pinion_runtime::{Instant, now};
+use pinion_security::{Gate, Mode};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -90,7 +94,10 @@ impl StatusPort {
         let waker = Arc::new(Waker::new(poll.registry(), WAKER)?);
         let (cores, reporter) = Cores::new(cores, waker.clone());
         let stops = Arc::new(AtomicBool::new(false));
+        let is_plain = source.gate.credentials().mode() == Mode::Plain;
+        let scheme = if is_plain { "http" } else { "https" };
         let server = Server {
+            gate: source.gate.clone(),
             poll,
             listener,
             accept_at: None,
@@ -106,8 +113,8 @@ impl StatusPort {
                 log::error!("the status pages are no longer served: {error}");
             }
         })?;
-        log::info!("metrics are at http://{address}/metrics");
-        log::info!("the live view is at http://{address}/");
+        log::info!("metrics are at {scheme}://{address}/metrics");
+        log::info!("the live view is at {scheme}://{address}/");
         Ok(Self { address, reporter, waker, stops, thread: Some(thread) })
     }
 
@@ -128,6 +135,7 @@ impl Drop for StatusPort {
 }
 
 struct Server {
+    gate: Gate,
     poll: Poll,
     listener: TcpListener,
     /// When to accept again, if the listener may have more connections.
@@ -189,7 +197,7 @@ impl Server {
         self.last_token.0 += 1;
         let interest = Interest::READABLE | Interest::WRITABLE;
         self.poll.registry().register(&mut stream, self.last_token, interest)?;
-        self.connections.insert(self.last_token, Connection::new(stream));
+        self.connections.insert(self.last_token, Connection::new(stream, self.gate.clone()));
         Ok(())
     }
 }

@@ -23,6 +23,7 @@ mod resp;
 mod restart;
 mod rounds;
 mod snapshot;
+mod tls;
 mod txn;
 mod usage;
 mod valkey;
@@ -107,6 +108,8 @@ pub(crate) enum Bench {
     Idle(memory::IdleArguments),
     /// What watchers of other keys add to the cost of a put
     Watch(watch::WatchArguments),
+    /// What TLS and a role with a prefix add to a store's processor time
+    Tls(tls::TlsArguments),
     /// The micro-benchmarks of the workspace
     Criterion {
         /// Passed on to cargo bench
@@ -180,6 +183,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Memory(arguments) => memory::run(arguments),
         Bench::Idle(arguments) => memory::idle(arguments),
         Bench::Watch(arguments) => watch::run(arguments),
+        Bench::Tls(arguments) => tls::run(arguments),
         Bench::Criterion { arguments } => {
             shell::run(shell::cargo(["bench", "--package", "pinion-benches"]).args(arguments))
         }

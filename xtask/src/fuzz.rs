@@ -19,6 +19,8 @@ enum Target {
     RaftStep,
     /// A store's connections: bytes of any kind, from a client or from another store
     Wire,
+    /// The same before a login. It begins with the corpus of `wire`, and keeps nothing
+    Login,
 }
 
 impl Target {
@@ -26,6 +28,7 @@ impl Target {
         match self {
             Self::RaftStep => "raft-step",
             Self::Wire => "wire",
+            Self::Login => "login",
         }
     }
 
@@ -33,7 +36,7 @@ impl Target {
     fn corpus(self) -> &'static str {
         match self {
             Self::RaftStep => "raft/tests/hostile/corpus",
-            Self::Wire => "capnp/tests/connections/garbage/corpus",
+            Self::Wire | Self::Login => "capnp/tests/connections/garbage/corpus",
         }
     }
 
@@ -41,7 +44,7 @@ impl Target {
     fn length_max(self) -> usize {
         match self {
             Self::RaftStep => 4096,
-            Self::Wire => 8192,
+            Self::Wire | Self::Login => 8192,
         }
     }
 }
@@ -105,7 +108,8 @@ pub(crate) fn run(arguments: &FuzzArguments) -> Result<()> {
         report.edges,
         report.inputs
     );
-    if arguments.no_keep { Ok(()) } else { keep(&program, &length, &kept, &found) }
+    let keeps_nothing = arguments.no_keep || matches!(arguments.target, Target::Login);
+    if keeps_nothing { Ok(()) } else { keep(&program, &length, &kept, &found) }
 }
 
 fn build(target: Target) -> Result<PathBuf> {

@@ -1,9 +1,10 @@
 //! What an administrator asks of a store, and a store of the cluster that it joins.
 
 use crate::Refusal;
+use crate::calls::identity::{Enroll, Enrolled};
 use crate::convert::{DecodeError, list_length, read_addresses, text, write_addresses};
 use crate::generated::admin_capnp as schema;
-use crate::interface::{Answer, Call, interface};
+use crate::interface::{Answer, Call, interface, not_served};
 use crate::limits::RequestLimits;
 use pinion_types::StoreId;
 use std::time::Duration;
@@ -15,6 +16,7 @@ pub use pinion_scheduler::settings::{BALANCE_OFF_FOR, SPLIT_BY_LOAD, Unit as Set
 pub use pinion_scheduler::{Placement, Rule};
 pub use pinion_types::{PeerChange, PeerChangeKind, StoreRecord};
 
+mod access;
 mod check;
 mod client;
 mod load;
@@ -30,6 +32,7 @@ mod scatter;
 mod scheduler;
 mod settings;
 mod stores;
+pub use access::{AskSecurity, ChangeAccess, SecurityState};
 pub use check::CheckChange;
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub(crate) use load::{read_load, write_load};
@@ -117,6 +120,26 @@ interface! {
         @27 open_raw_cursor(OpenRawCursor);
         /// Reads the next page of those keys.
         @28 read_raw_cursor(ReadRawCursor, room);
+        /// Changes users, roles or tokens. All of them, if the store leads the system region.
+        @29 access(ChangeAccess);
+        /// How the store is secured.
+        @30 security(AskSecurity);
+    } and {
+        /// Does what `join` does, for a caller whose certificate gives it this id.
+        fn join_as(
+            &self,
+            store: StoreId,
+            call: JoinRequest,
+        ) -> impl Future<Output = Result<Joined, Refusal>> {
+            let _ = (store, call);
+            std::future::ready(Err(not_served("join")))
+        }
+
+        /// Serves `Pinion.enroll`.
+        fn enroll(&self, call: Enroll) -> impl Future<Output = Result<Enrolled, Refusal>> {
+            let _ = call;
+            std::future::ready(Err(not_served("enroll")))
+        }
     }
 }
 

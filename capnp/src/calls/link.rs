@@ -18,6 +18,7 @@ use pinion_raft::{Message, MessageKind};
 use pinion_scheduler::{Heartbeat, StoreReport};
 use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
 
+mod access;
 mod features;
 mod frame;
 mod heartbeat;
@@ -26,6 +27,7 @@ mod read_index;
 mod report;
 mod snapshot;
 mod terms;
+pub use access::{AccessReply, AccessRequest};
 pub use features::{AskFeatures, Features};
 pub use frame::{Frame, Liveness};
 pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
@@ -79,6 +81,8 @@ interface! {
         @16 features(AskFeatures);
         /// Says what a replica must apply before it reads at a timestamp.
         @17 read_index_at(ReadIndexAt);
+        /// Reads the table of users, roles and tokens, or spends a join token.
+        @18 access(AccessRequest);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

@@ -7,6 +7,7 @@ mod backoff;
 mod connection;
 mod groups;
 mod hosted;
+mod identity;
 mod link;
 mod load;
 mod sharing;
@@ -34,6 +35,7 @@ use connection::{Reply, Shared, Target, read_capability};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::{now, sleep, spawn};
+use pinion_security::{Access, Rights};
 use pinion_types::ColumnFamily;
 use std::cell::Cell;
 use std::future::Future;
@@ -78,11 +80,20 @@ pub enum ClientError {
     /// This end has too many calls in flight.
     #[error("{0} calls are in flight already")]
     TooManyCalls(usize),
+    /// The caller lacks a right, or its identity is refused. Nothing was done.
+    #[error("permission denied: {0}")]
+    Denied(String),
+    /// The two ends do not agree on TLS, or one refuses the other's certificate.
+    #[error("{0}")]
+    Tls(String),
 }
 
 impl From<std::io::Error> for ClientError {
     fn from(error: std::io::Error) -> Self {
-        Self::Io(error.to_string())
+        match pinion_security::Error::within(&error) {
+            Some(error) => Self::Tls(error.to_string()),
+            None => Self::Io(error.to_string()),
+        }
     }
 }
 
@@ -115,6 +126,9 @@ pub struct Client {
     txn: Rc<Cell<Option<u32>>>,
     /// The same for the first call of a watch.
     watch: Rc<Cell<Option<u32>>>,
+    host: Rc<Cell<Option<u32>>>,
+    /// What both ends have proved, if the connection has TLS.
+    proved: Option<Rc<identity::Proved>>,
     timeout: Option<Duration>,
 }
 
@@ -136,21 +150,41 @@ impl Client {
     pub async fn over(
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     ) -> Result<Self, ClientError> {
+        Self::bootstrap(stream).await?.with_interfaces().await
+    }
+
+    /// A client that has only the bootstrap object.
+    async fn bootstrap(
+        stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    ) -> Result<Self, ClientError> {
+        /// No store hands this out. It answers a call of it with the right that is missing.
+        const NONE: u32 = u32::MAX;
         let shared = Rc::new(Shared::default());
         let handle = Rc::new(Handle(shared.clone()));
         spawn(connection::drive(stream, shared.clone()));
         let pinion = capability(shared.bootstrap()?.await?)?;
-        let interface = |method| {
+        let (txn, watch, host, proved, timeout) = Default::default();
+        Ok(Self { handle, pinion, raw: NONE, admin: NONE, txn, watch, host, proved, timeout })
+    }
+
+    /// Asks for those of `Raw` and `Admin` that are due to this client.
+    async fn with_interfaces(mut self) -> Result<Self, ClientError> {
+        let (shared, rights) = (&self.handle.0, self.rights().clone());
+        let interface = |method, is_due: bool| {
             let target = Target { interface: PINION, method, read: read_capability };
-            shared.call(pinion, target, MESSAGE_WORDS, |_| {})
+            is_due.then(|| shared.call(self.pinion, target, MESSAGE_WORDS, |_| {})).transpose()
         };
-        let (raw, admin) = (interface(PINION_RAW)?, interface(PINION_ADMIN)?);
-        let limits = shared.call(pinion, sharing::LIMITS, MESSAGE_WORDS, |_| {})?;
-        let (raw, admin) = (capability(raw.await?)?, capability(admin.await?)?);
+        let raw = interface(PINION_RAW, rights.has_any(Access::Read))?;
+        let admin = interface(PINION_ADMIN, rights != Rights::Anonymous)?;
+        let limits = shared.call(self.pinion, sharing::LIMITS, MESSAGE_WORDS, |_| {})?;
+        for (place, pending) in [(&mut self.raw, raw), (&mut self.admin, admin)] {
+            if let Some(pending) = pending {
+                *place = capability(pending.await?)?;
+            }
+        }
         // An older store knows neither this call nor shared ones.
         shared.share_up_to(limits.await.and_then(answer).unwrap_or(0));
-        let (txn, watch) = Default::default();
-        Ok(Self { handle, pinion, raw, admin, txn, watch, timeout: None })
+        Ok(self)
     }
 
     /// The same connection with a limit on the time of each call.

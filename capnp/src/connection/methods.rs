@@ -11,6 +11,9 @@ pub(crate) const PINION_TXN: u16 = 3;
 pub(crate) const PINION_LIMITS: u16 = 4;
 pub(crate) const PINION_HOST: u16 = 5;
 pub(crate) const PINION_WATCH: u16 = 6;
+pub(crate) const PINION_LOGIN: u16 = 7;
+pub(crate) const PINION_IDENTITY: u16 = 8;
+pub(crate) const PINION_ENROLL: u16 = 9;
 
 pub(crate) const RAW: u64 = raw_capnp::raw::Client::TYPE_ID;
 pub(crate) const BULK_LOAD: u16 = 11;

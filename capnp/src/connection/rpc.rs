@@ -48,7 +48,15 @@ pub(crate) fn refusal(answer: u32, refusal: &Refusal) -> Builder<HeapAllocator> 
         Refusal::ShuttingDown => exception::Type::Disconnected,
         _ => exception::Type::Failed,
     };
-    exception(answer, kind, &refusal.to_string())
+    exception(answer, kind, &crate::convert::sight::refusal(refusal).to_string())
+}
+
+/// How the reason of an exception begins if the caller lacks a right. Clients compare it.
+pub(crate) const DENIED: &str = "permission denied: ";
+
+/// A `Return` that says that the caller lacks a right, and which.
+pub(crate) fn denied(answer: u32, why: &str) -> Builder<HeapAllocator> {
+    exception(answer, exception::Type::Failed, &format!("{DENIED}{why}"))
 }
 
 /// A `Return` that says that the parameters of the call are not of the schema.

@@ -16,16 +16,20 @@
 //! - A cut connection drops its handlers; a handler holds only a reply channel.
 //! - A `Finish` cancels a read. A client's write that was delivered runs to its end: libraries send
 //!   `Finish` for every promise that the program drops.
+//! - No call begins that the connection's session has no right to (`guard`, `permits`).
 //! - Answers with data say `noFinishNeeded`, so that nothing is kept for them.
 
 mod acknowledgements;
 mod calls;
+mod clipped;
 mod connection;
 mod dispatch;
 mod exports;
 mod failed_answers;
 mod gets;
+mod guard;
 mod hosted;
+mod permits;
 mod pool;
 mod room;
 mod tickets;
@@ -35,9 +39,12 @@ mod work;
 use crate::connection::frame::FrameError;
 use crate::convert::addresses::{self, Addresses};
 use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService};
+use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
-use futures_util::io::{AsyncRead, AsyncWrite};
+use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 pub use gets::ReadyGets;
+pub use permits::check_range;
+use pinion_security::{Barred, Session};
 pub use pool::{Crowded, Pool, Traffic};
 pub use room::{AnswerRoom, TakenRoom};
 use std::future::poll_fn;
@@ -86,6 +93,9 @@ pub enum ConnectionError {
     /// The pool was closed, and all calls that had begun were answered.
     #[error("{}", super::rpc::STOPPING)]
     Stopping,
+    /// The peer has shown no certificate, and has not logged in.
+    #[error("{}no login within {:?}", super::rpc::DENIED, guard::LOGIN_MAX)]
+    NoLogin,
 }
 
 impl From<capnp::Error> for ConnectionError {
@@ -100,9 +110,44 @@ impl From<capnp::NotInSchema> for ConnectionError {
     }
 }
 
-/// Serves one connection of a pool until it ends. `Ok` when the peer closed it.
+/// Serves one connection of a pool until it ends. `Ok` when the peer closed it. The peer may do
+/// anything.
 pub async fn serve<S, R, A, L, T>(
     stream: S,
+    services: Rc<Services<R, A, L, T>>,
+    limits: Rc<Limits>,
+    pool: &Rc<Pool>,
+) -> Result<(), ConnectionError>
+where
+    S: AsyncRead + AsyncWrite + Unpin,
+    R: RawService,
+    A: AdminService,
+    L: LinkService,
+    T: TxnService,
+{
+    serve_session(stream, None, services, limits, pool).await
+}
+
+/// Tells a peer why it is not served, and waits for it to leave. The caller must bound the time.
+pub async fn turn_away(
+    mut stream: impl AsyncRead + AsyncWrite + Unpin,
+    why: &Barred,
+) -> io::Result<()> {
+    let abort = match why {
+        Barred::Unconfirmed => super::rpc::abort(exception::Type::Overloaded, &why.to_string()),
+        _ => super::rpc::abort(exception::Type::Failed, &format!("{}{why}", super::rpc::DENIED)),
+    };
+    stream.write_all(&capnp::serialize::write_message_to_words(&abort)).await?;
+    stream.close().await?;
+    // Closing a socket with unread bytes resets the connection, which could overtake the reason.
+    let rest = stream.take(guard::ANONYMOUS_BYTES_MAX as u64);
+    futures_util::io::copy(rest, &mut futures_util::io::sink()).await.map(drop)
+}
+
+/// Like [`serve`]. With a session, the peer may do only what its rights allow.
+pub async fn serve_session<S, R, A, L, T>(
+    stream: S,
+    session: Option<Session>,
     services: Rc<Services<R, A, L, T>>,
     limits: Rc<Limits>,
     pool: &Rc<Pool>,
@@ -119,6 +164,7 @@ where
     let judge = |hello: &LinkHello| services.link.hello(hello);
     let gets = gets::QueuedGets::new(services.clone());
     let mut connection = Connection::new(stream, limits, pool.join(), &room, gets, start, judge);
+    connection.guard = guard::Guard::new(session);
     connection.exports.host = services.txn.host(&room);
     let services = services.clone();
     let addresses: Addresses = Rc::new(move |store| services.raw.address_of(store));

@@ -11,6 +11,7 @@ use std::time::Duration;
 const REGIONS_MAX: u32 = 1024;
 
 pub(crate) fn write_error(mut builder: Builder<'_>, error: &Refusal) {
+    let error = &*super::sight::refusal(error);
     write_message(builder.reborrow(), error);
     match error {
         Refusal::NotLeader { region, leader } => {

@@ -152,14 +152,29 @@ fn goes_on_for() -> Duration {
 #[test]
 fn what_the_fuzzer_has_kept_is_played_again() {
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/connections/garbage/corpus");
-    let (mut count, mut answered) = (0, 0);
+    let (mut count, mut answered, greeted) = (0, 0, play::play(&[0]));
     for entry in std::fs::read_dir(&corpus).expect("the corpus is part of the tree") {
         let bytes = std::fs::read(entry.expect("it can be listed").path()).expect("it can be read");
-        answered += usize::from(play::play(&bytes) > 0);
+        answered += usize::from(play::play(&bytes) > greeted);
+        play::play_before_login(&bytes);
         count += 1;
     }
     assert!(count > 50, "most of the corpus is gone: {count} files");
     assert!(answered > 10, "the corpus leads nowhere: {answered} were answered");
+}
+
+#[test]
+fn no_message_before_a_login_reaches_the_store() {
+    let mut messages = conversation();
+    for (question, method) in (10..).zip(0..10) {
+        messages.push(call_on((0, pinion::Client::TYPE_ID), question, method, |params| {
+            params.init_as::<pinion::enroll_params::Builder<'_>>().set_token("pinion_x");
+        }));
+    }
+    let greeted = play::play_before_login(&[0]);
+    let play =
+        |seed| play::play_before_login(&[vec![9], damaged(&mut Random(seed), &messages)].concat());
+    assert!((0..2000).filter(|seed| play(*seed) > greeted).count() > 1000);
 }
 
 #[test]
@@ -177,7 +192,7 @@ fn damaged_messages_end_their_connection_or_are_answered() {
         while seed < ROUNDS || begun.elapsed() < goes_on_for() {
             seed += 1;
             let mut random = Random(seed);
-            let bytes = damaged(&mut random, &messages);
+            let bytes = [play::greeting(), damaged(&mut random, &messages)].concat();
             let stream = Recorded::new(bytes, 1 + random.below(1000));
             match serve(stream, services.clone(), limits.clone(), &pool).await {
                 Ok(()) => closed += 1,

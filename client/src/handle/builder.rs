@@ -1,7 +1,7 @@
 //! Connecting by host names.
 
 use super::{Client, block_on};
-use crate::{Error, Options};
+use crate::{Credentials, Error, Options};
 use futures_util::future::join_all;
 use pinion_runtime::{Watch, net, now, sleep};
 use std::io;
@@ -17,6 +17,7 @@ const LOOKUP_PAUSE: Duration = Duration::from_millis(5);
 pub struct ClientBuilder {
     stores: Vec<String>,
     options: Options,
+    credentials: Credentials,
 }
 
 impl Client {
@@ -24,7 +25,7 @@ impl Client {
     /// a name or an IP address. One store that can be reached is enough.
     pub fn builder(stores: impl IntoIterator<Item: AsRef<str>>) -> ClientBuilder {
         let stores = stores.into_iter().map(|store| store.as_ref().to_owned()).collect();
-        ClientBuilder { stores, options: Options::default() }
+        ClientBuilder { stores, options: Options::default(), credentials: Credentials::default() }
     }
 }
 
@@ -34,13 +35,18 @@ impl ClientBuilder {
         Self { options, ..self }
     }
 
+    /// Connects with TLS, by the certificates that [`Credentials::open`] has read.
+    pub fn credentials(self, credentials: Credentials) -> Self {
+        Self { credentials, ..self }
+    }
+
     /// Looks up the names, and tries all their addresses in order. It never blocks the caller's
     /// thread. A lookup may take [`Options::call_timeout`].
     ///
     /// # Errors
     /// [`Error::Resolve`] if no name has an address; otherwise as [`Client::connect`].
     pub async fn connect(self) -> Result<Client, Error> {
-        Client::start(self.stores, self.options).await
+        Client::start(self.stores, self.options, self.credentials).await
     }
 
     /// Like [`Self::connect`], but blocks the thread.

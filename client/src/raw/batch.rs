@@ -207,6 +207,7 @@ fn wire_error(error: Error) -> Refusal {
             refused
         }
         Error::Undetermined(_) | Error::Failed(_) => Refusal::Undetermined,
+        denied @ Error::Denied(_) => Refusal::invalid(denied.to_string()),
         // Nothing was done.
         _ => Refusal::ServerBusy { retry_after: RETRY_AFTER },
     }

@@ -6,6 +6,7 @@ use crate::raw::mismatch;
 use crate::retry::Failure;
 use crate::{ColumnFamily, Error, Page, Refusal, Scan};
 use pinion_capnp::{RawCall, RawReply, RawRequest};
+use pinion_security::Access;
 use pinion_types::Region;
 use pinion_types::key::Zone;
 use std::rc::Rc;
@@ -34,6 +35,7 @@ impl Cluster {
     /// deleted: the range has no more only if `resume` is `None`.
     pub async fn scan(&self, mut scan: Scan) -> Result<Page, Error> {
         check_range(&scan.start, &scan.end)?;
+        self.check_permitted(Access::Read, &scan.start, &scan.end).await?;
         let mut retry = self.retry();
         let (mut page, begun) = (Page::default(), pinion_runtime::now());
         let bytes_max = scan.bytes_max;
@@ -117,6 +119,7 @@ impl Cluster {
         end: &[u8],
     ) -> Result<(), Error> {
         check_range(start, end)?;
+        self.check_permitted(Access::Write, start, end).await?;
         let mut range =
             Scan { family, start: start.to_vec(), end: end.to_vec(), ..Scan::default() };
         let mut retry = self.retry();

@@ -77,7 +77,7 @@ impl Transaction {
     async fn prepare_read(&self, keys: &[Key]) -> Result<(), Error> {
         self.locking.check()?;
         if self.locking.is_pessimistic() {
-            self.wait_for_locks(keys.to_vec()).await?;
+            self.wait_for_locks(self.writable(keys.to_vec())).await?;
         }
         let mut computed = keys.to_vec();
         computed.retain(|key| self.computed.borrow().contains_key(key));
@@ -169,6 +169,9 @@ impl Cluster {
     ) -> Result<Timestamp, Error> {
         if edits.is_empty() {
             return Err(Refusal::invalid("there is nothing to change").into());
+        }
+        if self.is_confined() {
+            return Box::pin(self.hosted_write(edits.to_vec(), timeout)).await;
         }
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let write = async |transaction: &Transaction| {

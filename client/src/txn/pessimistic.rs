@@ -199,6 +199,9 @@ impl Transaction {
     /// Locks keys, and moves the snapshot to where it has their newest versions.
     pub(super) async fn lock_and_move(&self, keys: Vec<Key>) -> Result<(), Error> {
         let _turn = self.locking.one_at_a_time.lock().await;
+        if let Some(host) = &self.snapshot.hosted {
+            return Box::pin(self.lock_at_host(host, keys)).await;
+        }
         let mut waiting = Waiting::new(self, false);
         let locked = waiting.lock(keys).await;
         // The keys that it has got are of use without the others.

@@ -176,6 +176,9 @@ impl Snapshot {
     }
 
     async fn page_of_region(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
+        if self.is_hosted() {
+            return Box::pin(self.page_at_host(range, retry)).await;
+        }
         let place = range.0.place().expect("each scan begins somewhere");
         loop {
             let answer = match self.cluster().locate_place(&place).await {

@@ -4,6 +4,7 @@ use super::{TxnOptions, TxnRange};
 use crate::Error;
 use crate::cache::Entry;
 use crate::cluster::Cluster;
+use crate::hosted::Hosted;
 use crate::retry::{Failure, Retry};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -58,6 +59,8 @@ pub struct Snapshot {
     from_replicas: Cell<bool>,
     /// What was learned about transactions whose locks were in the way.
     known: RefCell<KnownTransactions>,
+    /// The store's half of the transaction that has this snapshot, if a store runs that.
+    pub(super) hosted: Option<Box<Hosted>>,
 }
 
 impl Cluster {
@@ -99,6 +102,7 @@ impl Snapshot {
             lock_wait,
             from_replicas: Cell::new(false),
             known: RefCell::default(),
+            hosted: None,
         }
     }
 
@@ -157,6 +161,9 @@ impl Snapshot {
 
     /// The version of a key.
     pub(super) async fn find_one(&self, key: &Key) -> Result<Found, Error> {
+        if self.is_hosted() {
+            return Ok(boxed(|| self.find_at_host(std::slice::from_ref(key))).await?.remove(0));
+        }
         let retry = self.retry();
         let cached = self.cluster.known.cache.borrow().find(key.stored());
         let shared = match &cached {
@@ -211,6 +218,10 @@ impl Snapshot {
 
     /// The versions of several keys, in their order.
     pub(super) async fn find(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
+        if self.is_hosted() {
+            let keys: Vec<Key> = keys.iter().map(|key| Key::new(key)).collect();
+            return boxed(|| self.find_at_host(&keys)).await;
+        }
         if let [only] = keys {
             return Ok(vec![self.find_one(&Key::new(only)).await?]);
         }

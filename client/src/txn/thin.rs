@@ -1,7 +1,7 @@
 //! A client that knows no regions and leaves all to one store, as those in other languages do.
 
 use super::{Changes, TxnRange, TxnScan};
-use crate::{ClientError, Error};
+use crate::{ClientError, Credentials, Error};
 use bytes::Bytes;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step};
@@ -35,9 +35,18 @@ pub struct ThinTransaction<'a> {
 impl ThinClient {
     /// Connects to a store. That, each call and each transaction may take `timeout`.
     pub async fn connect(address: SocketAddr, timeout: Duration) -> Result<Self, Error> {
+        Self::connect_with(address, timeout, &Credentials::default()).await
+    }
+
+    /// The same with certificates or a token.
+    pub async fn connect_with(
+        address: SocketAddr,
+        timeout: Duration,
+        credentials: &Credentials,
+    ) -> Result<Self, Error> {
         let watch = Watch::default();
         let connect = async {
-            let connection = Connection::connect(address).await?;
+            let connection = Connection::connect_with(address, credentials).await?;
             Ok(Self { host: connection.host().await?, connection, watch: watch.clone(), timeout })
         };
         let connected = watch.until(now() + timeout, connect).await;
@@ -101,6 +110,7 @@ impl ThinClient {
                 Error::Undetermined(error)
             }
             ClientError::Refused(refusal) => Error::Refused(refusal),
+            ClientError::Denied(why) => Error::Denied(why),
             error if is_write => Error::Undetermined(error),
             last @ ClientError::TimedOut(after) => Error::TimedOut { after, last },
             error => Error::Failed(error),

@@ -92,6 +92,10 @@ impl Clocks {
 impl Cluster {
     /// A timestamp that is issued after this call.
     pub async fn timestamp(&self) -> Result<Timestamp, Error> {
+        if self.is_confined() {
+            let mut retry = self.retry();
+            return Ok(Box::pin(self.hosted_get(&[], Timestamp::ZERO, &mut retry)).await?.1);
+        }
         self.first_of(1).await
     }
 

@@ -77,7 +77,7 @@ impl Transaction {
         }
         self.footprint.borrow_mut().range_key_bytes = bytes;
         let keys = self.footprint.borrow().keys.iter().cloned().collect();
-        unasked(self.lock_and_move(keys).await)
+        unasked(self.lock_and_move(self.writable(keys)).await)
     }
 }
 

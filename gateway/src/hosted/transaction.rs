@@ -105,7 +105,7 @@ impl Ended {
 impl hosted::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
         match step {
-            Step::Commit | Step::Rollback => self.is_ending.set(true),
+            Step::Commit | Step::CommitSerializable | Step::Rollback => self.is_ending.set(true),
             Step::Restart => self.is_ending.set(false),
             // It will be refused, and a slow commit would keep its memory beyond the connection.
             _ if self.is_ending.get() => step = Step::Write(Vec::new()),
@@ -186,7 +186,10 @@ impl<'a> Open<'a> {
                         None => continue,
                     }
                 }
-                Step::Commit => {
+                Step::Commit | Step::CommitSerializable => {
+                    if step == Step::CommitSerializable {
+                        self.transaction.set_serializable(true);
+                    }
                     let ended = boxed(|| self.commit()).await;
                     responder.send(answer_after(&ended.end, &step));
                     return ended;
@@ -313,9 +316,10 @@ impl<'a> Open<'a> {
 /// The answer to a step of a transaction that has ended.
 fn answer_after(end: &Failure, step: &Step) -> Answer {
     match (step, end) {
-        (Step::Commit, Failure::Refused(TxnRefusal::Committed(commit_ts))) => {
-            Ok(Reply::Committed(*commit_ts))
-        }
+        (
+            Step::Commit | Step::CommitSerializable,
+            Failure::Refused(TxnRefusal::Committed(commit_ts)),
+        ) => Ok(Reply::Committed(*commit_ts)),
         (
             _,
             Failure::Refused(TxnRefusal::Committed(_) | TxnRefusal::Store(Refusal::Undetermined)),

@@ -9,6 +9,7 @@ use futures_util::future::join_all;
 use pinion_capnp::{ClientError, StoreInfo, admin};
 use pinion_runtime::net::{resolve, resolve_all};
 use pinion_runtime::time::timeout;
+use pinion_security::Credentials;
 use std::net::SocketAddr;
 
 /// A store that has answered.
@@ -30,13 +31,17 @@ pub(crate) struct Answers {
 
 /// Asks all stores of a list at the same time who they are. `own` are the addresses of the asking
 /// store.
-pub(crate) async fn ask_all(names: &[String], own: &[String]) -> Answers {
+pub(crate) async fn ask_all(
+    names: &[String],
+    own: &[String],
+    credentials: &Credentials,
+) -> Answers {
     let own_addresses = resolve_all(own).await.unwrap_or_default();
     let asked = names.iter().map(async |name| {
         if own.contains(name) {
             return Ok(None);
         }
-        let answer = timeout(ASK_TIMEOUT, ask(name, &own_addresses)).await;
+        let answer = timeout(ASK_TIMEOUT, ask(name, &own_addresses, credentials)).await;
         answer.unwrap_or(Err(ClientError::TimedOut(ASK_TIMEOUT)))
     });
     let mut answers = Answers { stores: Vec::new(), own: 0, error: None };
@@ -51,7 +56,11 @@ pub(crate) async fn ask_all(names: &[String], own: &[String]) -> Answers {
 }
 
 /// Asks the store at this address who it is. `None` if it is the asking store itself.
-async fn ask(name: &str, own: &[SocketAddr]) -> Result<Option<Listed>, ClientError> {
+async fn ask(
+    name: &str,
+    own: &[SocketAddr],
+    credentials: &Credentials,
+) -> Result<Option<Listed>, ClientError> {
     let unknown = |error: std::io::Error| ClientError::Io(format!("{name}: {error}"));
     let addresses = resolve(name).await.map_err(unknown)?;
     if addresses.iter().any(|address| own.contains(address)) {
@@ -59,7 +68,11 @@ async fn ask(name: &str, own: &[SocketAddr]) -> Result<Option<Listed>, ClientErr
     }
     let mut last = ClientError::Io(format!("{name} has no address"));
     for address in addresses {
-        let asked = async { connect(address).await?.ask(&admin::Info).await };
+        let asked = async {
+            let client = connect(address, credentials).await?;
+            let info = client.ask(&admin::Info).await?;
+            client.check_is_store(info.store).map(|()| info)
+        };
         match asked.await {
             Ok(info) => return Ok(Some(Listed { name: name.to_owned(), address, info })),
             Err(error) => last = error,
@@ -86,7 +99,8 @@ impl Shard {
         if names.is_empty() {
             return;
         }
-        for Listed { name, info, .. } in ask_all(&names, &self.own_addresses()).await.stores {
+        let (own, credentials) = (self.own_addresses(), self.0.security.credentials());
+        for Listed { name, info, .. } in ask_all(&names, &own, &credentials).await.stores {
             if info.cluster == self.cluster() {
                 self.hear_store(info.store, &info.addresses);
             } else {

@@ -147,6 +147,7 @@ impl Shard {
             }
         };
         let link = LinkSender::new(hello, address, LinkLimits::default(), lost);
+        let link = link.with_credentials(self.0.security.credentials());
         let link = if links.lacks_frames.get() { link } else { link.with_frames() };
         links.senders.borrow_mut().insert((store, core), link.clone());
         Some(link)
@@ -179,6 +180,7 @@ impl Shard {
             ClusterCall::HoldRegion(region) => {
                 link.ask(&HoldRegion(*region)).await.map(|()| ClusterReply::Held)
             }
+            ClusterCall::Access(request) => link.ask(request).await.map(ClusterReply::Access),
             ClusterCall::MarkBorders(marks) => match link.ask(marks).await {
                 // A scheduler of an earlier version keeps all borders.
                 Err(ClientError::Unimplemented(_)) => match (marks.cause, marks.regions.first()) {

@@ -13,6 +13,7 @@
 //! | `\0p` | the scheduler's rules for ranges of keys: `system.capnp` |
 //! | `\0t` | the upper bound of the issued timestamps: `system.capnp` |
 //! | `\0g` | the safe points: `system.capnp` |
+//! | `\0u` | users, roles, tokens and revoked certificates: `AccessTable` of `admin.capnp` |
 //! | `\0h`, owner | a GC barrier: `system.capnp` |
 //!
 //! An entry is: format 1 (1), token 8, version 8, number of addresses 4, and for each address
@@ -63,6 +64,11 @@ pub(crate) fn ids_key() -> Bytes {
 /// The key of the upper bound of the issued timestamps.
 pub(crate) fn timestamp_bound_key() -> Bytes {
     Zone::System.stored(b"t").into()
+}
+
+/// The key of users, roles and tokens.
+pub(crate) fn access_key() -> Bytes {
+    Zone::System.stored(b"u").into()
 }
 
 /// The key of the safe points.

@@ -15,7 +15,14 @@ pub fn connect(shard: &Shard) -> LocalBoxFuture<'_, Result<Cluster, Error>> {
         // The name of a store that is gone may not resolve.
         for names in std::iter::once(shard.own_addresses()).chain(others) {
             let connected = match resolve_all(&names).await {
-                Ok(addresses) => Cluster::connect(&addresses, options.clone()).await,
+                Ok(addresses) => {
+                    Cluster::connect_with(
+                        &addresses,
+                        options.clone(),
+                        shard.0.security.credentials(),
+                    )
+                    .await
+                }
                 Err(error) => Err(Refusal::Internal(error.to_string()).into()),
             };
             match connected {

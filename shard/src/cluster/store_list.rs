@@ -6,6 +6,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{Client, ClientError, JoinRequest, Joined, admin};
 use pinion_runtime::net::resolve;
 use pinion_runtime::time::timeout;
+use pinion_security::Credentials;
 use pinion_types::Refusal;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -59,7 +60,8 @@ impl Shard {
         let Some(address) = address.and_then(|found| found.ok()?.first().copied()) else {
             return Ok(());
         };
-        let asked = async { connect(address).await?.ask(&admin::Info).await };
+        let credentials = self.0.security.credentials();
+        let asked = async { connect(address, &credentials).await?.ask(&admin::Info).await };
         match timeout(CHECK_MAX, asked).await {
             Some(Ok(info)) if info.store == self.0.store && info.cluster == self.cluster() => {
                 Err(ShardError::Identity(format!(
@@ -75,7 +77,7 @@ impl Shard {
 
     /// Connects to a store if it is of this cluster. Another one may listen at the address by now.
     pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Client, ClientError> {
-        let client = connect(address).await?;
+        let client = connect(address, &self.0.security.credentials()).await?;
         let cluster = client.ask(&admin::Info).await?.cluster;
         match cluster == self.cluster() {
             true => Ok(client),
@@ -92,8 +94,9 @@ impl Shard {
 pub(crate) async fn ask_to_join(
     member: SocketAddr,
     request: &JoinRequest,
+    credentials: &Credentials,
 ) -> Result<Joined, ClientError> {
-    let client = connect(member).await?;
+    let client = connect(member, credentials).await?;
     let mut last = match client.ask(request).await {
         Err(ClientError::Refused(error)) if may_be_elsewhere(&error) => error,
         answer => return answer,
@@ -108,7 +111,7 @@ pub(crate) async fn ask_to_join(
         if address == member {
             continue;
         }
-        let Ok(client) = connect(address).await else { continue };
+        let Ok(client) = connect(address, credentials).await else { continue };
         match client.ask(request).await {
             Err(ClientError::Refused(error)) if may_be_elsewhere(&error) => last = error,
             Err(ClientError::Refused(error)) => return Err(error.into()),
@@ -125,7 +128,10 @@ fn may_be_elsewhere(error: &Refusal) -> bool {
 }
 
 /// Connects to a store that may be down.
-pub(crate) async fn connect(address: SocketAddr) -> Result<Client, ClientError> {
-    let connected = timeout(ASK_TIMEOUT, Client::connect(address)).await;
+pub(crate) async fn connect(
+    address: SocketAddr,
+    credentials: &Credentials,
+) -> Result<Client, ClientError> {
+    let connected = timeout(ASK_TIMEOUT, Client::connect_with(address, credentials)).await;
     Ok(connected.unwrap_or(Err(ClientError::TimedOut(ASK_TIMEOUT)))?.with_timeout(ASK_TIMEOUT))
 }

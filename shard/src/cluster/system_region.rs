@@ -12,7 +12,7 @@ use crate::records::value;
 use crate::replica::{Peer, Proposal, ScanLimits};
 use bytes::Bytes;
 use pinion_capnp::RawReply;
-use pinion_capnp::link::{CleanReport, MarkBorders};
+use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
 use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::key::Zone;
@@ -34,8 +34,8 @@ pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(50);
 pub(crate) enum ClusterCall {
     /// Returns this many new ids.
     AllocateIds(u64),
-    /// A new store joins the cluster.
-    Join { token: u64, addresses: Vec<String> },
+    /// A new store joins the cluster, with the id of its certificate if it has one.
+    Join { token: u64, addresses: Vec<String>, id: Option<StoreId> },
     /// A store has these addresses now. Without an address, it has left the cluster.
     Announce { store: StoreId, addresses: Vec<String> },
     /// Returns all stores.
@@ -52,6 +52,8 @@ pub(crate) enum ClusterCall {
     HoldRegion(RegionId),
     /// Says whether borders between regions may go.
     MarkBorders(MarkBorders),
+    /// Reads users, roles and tokens, or spends a join token.
+    Access(AccessRequest),
 }
 
 /// The answer to a [`ClusterCall`].
@@ -75,6 +77,8 @@ pub(crate) enum ClusterReply {
     Held,
     /// The borders are recorded.
     Marked,
+    /// The answer about users, roles and tokens.
+    Access(AccessReply),
 }
 
 pub(crate) type ClusterAnswer = Result<ClusterReply, Refusal>;
@@ -99,6 +103,13 @@ impl ClusterReply {
         match self {
             Self::SafePoints(report) => Ok(report),
             _ => Err(other_than("safe points")),
+        }
+    }
+
+    pub(crate) fn access(self) -> Result<AccessReply, Refusal> {
+        match self {
+            Self::Access(reply) => Ok(reply),
+            _ => Err(other_than("users")),
         }
     }
 
@@ -181,6 +192,12 @@ impl Shard {
         for store in self.0.links.stores() {
             match self.ask_by_link(store, call).await {
                 Ok(reply) => return Ok(reply),
+                // The leader has refused a join token, and the other stores only name the leader.
+                Err(error @ Refusal::InvalidArgument(_))
+                    if matches!(call, ClusterCall::Access(AccessRequest::Spend(..))) =>
+                {
+                    return Err(error);
+                }
                 Err(error) => refused = error,
             }
         }

@@ -13,6 +13,7 @@ use crate::records::structures::Tombstone;
 use bytes::Bytes;
 use pinion_runtime::mailbox::{self, SendError, oneshot};
 use pinion_runtime::now;
+use pinion_security::Gate;
 use pinion_types::{CoreId, Refusal, RegionId};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
@@ -68,12 +69,25 @@ pub(crate) struct Opened {
 
 /// The ends of the mailboxes between a store's cores, to be handed to [`Shard::start`], each on its
 /// core.
-pub struct CorePort(pub(crate) mailbox::Sender<Message>, pub(crate) mailbox::Receiver<Message>);
+pub struct CorePort(
+    pub(crate) mailbox::Sender<Message>,
+    pub(crate) mailbox::Receiver<Message>,
+    pub(crate) Option<Gate>,
+);
+
+impl CorePort {
+    /// Lets the core check its callers, and connect with the gate's credentials. All cores of a
+    /// store get the same gate. Without one, everybody may do anything.
+    #[must_use]
+    pub fn with_gate(self, gate: Gate) -> Self {
+        Self(self.0, self.1, Some(gate))
+    }
+}
 
 /// The ports of a store with so many cores.
 pub fn ports(cores: usize) -> Vec<CorePort> {
     let mesh = mailbox::mesh(cores, messages_of_core_max(cores)).into_iter();
-    mesh.map(|(sender, receiver)| CorePort(sender, receiver)).collect()
+    mesh.map(|(sender, receiver)| CorePort(sender, receiver, None)).collect()
 }
 
 /// Bytes that the mailboxes between so many cores take, empty or not. What a waiting message refers

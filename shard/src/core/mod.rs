@@ -46,6 +46,7 @@ pub(crate) mod propose;
 pub(crate) mod raw_cursors;
 pub(crate) mod regions;
 pub mod router;
+pub(crate) mod security;
 pub(crate) mod shard;
 pub(crate) mod shutdown;
 pub(crate) mod survey;

@@ -15,6 +15,7 @@ use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
 use crate::core::regions::Regions;
 use crate::core::router::{Route, Router};
+use crate::core::security::Security;
 use crate::core::shutdown::Shutdown;
 use crate::core::timestamps::{OracleState, TimestampQueue};
 use crate::core::transfers::SnapshotTransfers;
@@ -62,6 +63,7 @@ pub(crate) struct Inner {
     pub(crate) budgets: ReadBudgets,
     pub(crate) expected_keys: ExpectedKeys,
     pub(crate) links: Links,
+    pub(crate) security: Security,
     pub(crate) liveness: FailureDetector,
     /// The timestamp oracle, on the core that leads the system region.
     pub(crate) oracle: OracleState,
@@ -100,6 +102,7 @@ impl Shard {
             budgets: ReadBudgets::default(),
             expected_keys: ExpectedKeys::default(),
             links: Links::default(),
+            security: Security::default(),
             liveness: FailureDetector::new(),
             oracle: OracleState::default(),
             timestamps: TimestampQueue::default(),

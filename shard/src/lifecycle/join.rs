@@ -6,6 +6,7 @@ use crate::error::ShardError;
 use crate::records::identity::Identity;
 use pinion_capnp::{ClientError, JoinRequest, StoreRecord};
 use pinion_engine::Opening;
+use pinion_security::Credentials;
 use pinion_types::{Refusal, StoreId};
 use std::net::SocketAddr;
 use std::path::Path;
@@ -37,6 +38,7 @@ impl Join {
         opening: &Opening,
         kept: Option<Identity>,
         data_dir: &Path,
+        credentials: &Credentials,
     ) -> Result<(Identity, Vec<StoreRecord>), ShardError> {
         if let Some(address) = self.addresses.iter().find(|address| join_list::is_any(address)) {
             return Err(self.refused(format!(
@@ -45,7 +47,7 @@ impl Join {
             )));
         }
         // If no cluster is found, nothing is written to the directory.
-        let members = self.find_cluster().await?;
+        let members = self.find_cluster(credentials).await?;
         let token = match kept {
             Some(kept) => kept.token,
             None => {
@@ -61,7 +63,7 @@ impl Join {
             let Some(member) = members.next() else {
                 return Err(self.refused("the cluster did not answer".to_owned()));
             };
-            match store_list::ask_to_join(*member, &request).await {
+            match store_list::ask_to_join(*member, &request, credentials).await {
                 Ok(joined) => break joined,
                 Err(ClientError::Refused(error)) if !may_pass(&error) => {
                     return Err(self.refused(error.to_string()));
@@ -80,12 +82,12 @@ impl Join {
     }
 
     /// Waits until stores of the list answer, and returns where they do.
-    async fn find_cluster(&self) -> Result<Vec<SocketAddr>, ShardError> {
+    async fn find_cluster(&self, credentials: &Credentials) -> Result<Vec<SocketAddr>, ShardError> {
         let mut tries = 0;
         loop {
             tries += 1;
             let Answers { stores, own, error } =
-                join_list::ask_all(&self.stores, &self.addresses).await;
+                join_list::ask_all(&self.stores, &self.addresses, credentials).await;
             if let Some(first) = stores.first() {
                 let other = stores.iter().find(|store| store.info.cluster != first.info.cluster);
                 return match other {
@@ -102,6 +104,10 @@ impl Join {
                      cluster with `pinion init`"
                         .to_owned(),
                 ));
+            }
+            if let Some(denied @ ClientError::Denied(_)) = &error {
+                let advice = "A new store of a secure cluster needs --join-token, or a certificate";
+                return Err(self.refused(format!("{denied}. {advice}")));
             }
             if tries >= TRIES_MAX {
                 let error = error.map(|error| format!(": {error}")).unwrap_or_default();

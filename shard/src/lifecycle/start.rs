@@ -28,6 +28,7 @@ use pinion_capnp::server::Services;
 use pinion_engine::{EngineOptions, Opening, StagedMerge};
 use pinion_runtime::mailbox;
 use pinion_runtime::net::TcpListener;
+use pinion_security::{Credentials, Gate};
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, RegionId};
 use std::collections::VecDeque;
@@ -60,7 +61,7 @@ impl Shard {
         port: CorePort,
         join: &Join,
     ) -> Result<Self, ShardError> {
-        let CorePort(sender, receiver) = port;
+        let CorePort(sender, receiver, gate) = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
         let orphans = match core {
@@ -82,9 +83,14 @@ impl Shard {
             staged = StagedMerge::list(&data_dir).await?;
             early.stores = known_addresses::read(&data_dir).await?;
         }
+        early.credentials = gate.as_ref().map(Gate::credentials).cloned().unwrap_or_default();
         let identity = early
             .agree_on_identity(&sender, &opening, structures.identity, join, &data_dir)
             .await?;
+        early
+            .credentials
+            .bind(identity.store)
+            .map_err(|it| ShardError::Identity(it.to_string()))?;
         let opening = opening.with_filter(Rc::new(GarbageFilter));
         let (engine, mut recovered) =
             opening.finish(|region| owners.get(&region) == Some(&core)).await?;
@@ -98,6 +104,9 @@ impl Shard {
             regions: Regions::new(owners.clone(), tombstones),
             log_loss: LogLoss::new(early.doubts, early.positions),
         });
+        if let Some(gate) = gate {
+            shard.0.security.gate.get_or_init(|| gate);
+        }
         shard.0.regions.merges.staged.replace(staged);
         for message in early.set_aside {
             shard.take(message);
@@ -194,6 +203,8 @@ struct Early {
     positions: LogPositions,
     /// Peers that may have forgotten what they promised.
     doubts: Doubts,
+    /// What the store joins with.
+    credentials: Credentials,
 }
 
 impl Early {
@@ -205,6 +216,7 @@ impl Early {
             found: Vec::new(),
             positions: LogPositions::default(),
             doubts: Doubts::default(),
+            credentials: Credentials::default(),
         }
     }
 
@@ -316,7 +328,8 @@ impl Early {
             Some(_) if join.stores.is_empty() => return Err(ShardError::IsJoining),
             None if join.stores.is_empty() => return Err(ShardError::NoCluster),
             kept => {
-                let (identity, stores) = join.enter(opening, kept, data_dir).await?;
+                let (identity, stores) =
+                    join.enter(opening, kept, data_dir, &self.credentials).await?;
                 self.stores = stores;
                 identity
             }

@@ -8,6 +8,7 @@ use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
+use crate::system::access;
 use crate::system::merges::MergeScheduler;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;
@@ -61,6 +62,9 @@ impl Tasks<'_> {
             self.start("load splits", Phase::Ending, load_splits::split_busy_regions(shard()));
             if self.0.0.mailbox.cores() > 1 {
                 self.start("core balance", Phase::Ending, core_moves::balance(shard()));
+            }
+            if let Some(gate) = self.0.0.security.gate.get().cloned() {
+                self.start("users", Phase::Stopped, access::keep_gate_current(shard(), gate));
             }
             self.start("events", Phase::Ending, shard().log_events());
         }

@@ -139,7 +139,7 @@ impl Shard {
                 if client.is_none() {
                     let address = self.0.links.address_of(store);
                     let address = address.ok_or(ClientError::Closed("it is not known".into()))?;
-                    client = Some(connect(address).await?);
+                    client = Some(connect(address, &self.0.security.credentials()).await?);
                 }
                 client.as_ref().expect("a client was just put there").ask(&present).await
             };

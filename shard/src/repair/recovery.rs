@@ -125,7 +125,8 @@ impl Shard {
             self.0.links.stores().into_iter().filter(|store| !self.0.links.has_left(*store));
         let asked = others.map(async |to| {
             let call = AskStandings { cluster: self.cluster(), to, regions: regions.clone() };
-            let client = connect(self.0.links.address_of(to)?).await.ok()?;
+            let credentials = self.0.security.credentials();
+            let client = connect(self.0.links.address_of(to)?, &credentials).await.ok()?;
             client.ask(&call).await.ok().map(|standings| (to, standings))
         });
         let mut answers = futures_util::future::join_all(asked).await;

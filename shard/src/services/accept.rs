@@ -4,8 +4,9 @@ use crate::core::Shard;
 use crate::options::AcceptLimits;
 use crate::places::{Place, Places};
 use crate::services::admin::StoreAdmin;
+use crate::services::handshakes::Handshakes;
 use futures_util::future::{Either, select};
-use pinion_capnp::server::{Pool, Services, serve};
+use pinion_capnp::server::{Pool, Services, serve_session};
 use pinion_engine::{Patience, WaitingStep};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::time::timeout;
@@ -26,6 +27,7 @@ struct Door {
     shard: Shard,
     pool: Rc<Pool>,
     places: Places,
+    handshakes: Handshakes,
     /// How many connections in a row found no place, and how many in all.
     in_a_row: u32,
     refused: u64,
@@ -37,9 +39,15 @@ struct Door {
 impl Door {
     /// The place of a connection that was accepted. If none is free, another connection that is
     /// silent gives its own: one of this core, or else one of another core.
-    async fn place(&self) -> Option<Place> {
+    async fn place(&mut self) -> Option<Place> {
         if let Some(place) = self.free_place() {
             return Some(place);
+        }
+        if self.pool.len() < CONNECTIONS_MAX && self.handshakes.end_oldest() {
+            pinion_runtime::sleep(LEAVE_WAIT).await;
+            if let Some(place) = self.free_place() {
+                return Some(place);
+            }
         }
         if make_room(&self.pool).await || self.make_room_elsewhere().await {
             return self.free_place();
@@ -108,8 +116,16 @@ impl Shard {
         self.0.metrics.accepts(pool.clone());
         let patience = self.0.engine.patience().clone();
         let shard = self.clone();
-        let mut door =
-            Door { shard, pool, places, in_a_row: 0, refused: 0, patience, waiting: None };
+        let mut door = Door {
+            shard,
+            pool,
+            places,
+            handshakes: Handshakes::default(),
+            in_a_row: 0,
+            refused: 0,
+            patience,
+            waiting: None,
+        };
         let mut closing = std::pin::pin!(self.0.shutdown.until_closing());
         loop {
             let accepted = {
@@ -137,8 +153,12 @@ impl Shard {
             door.in_a_row = 0;
             door.waiting = None;
             let (services, limits, pool) = (services.clone(), limits.clone(), door.pool.clone());
+            let handshake = door.handshakes.begin(self.0.security.gate.get().cloned(), stream);
             pinion_runtime::spawn(async move {
-                if let Err(error) = serve(stream, services, limits, &pool).await {
+                if let Some((stream, session)) = handshake.await
+                    && let Err(error) =
+                        serve_session(stream, session, services, limits, &pool).await
+                {
                     log::debug!("a connection ended: {error}");
                 }
                 drop(place);

@@ -6,20 +6,23 @@ use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, load};
 use crate::region_changes::relocate;
 use crate::services::raw_cursor;
+use crate::system::access::AccessRecord;
 use crate::system::merges::MergeScheduler;
 use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
-    AdminService, Announce, AskLoad, AskOracle, AskScheduler, AskStandings, CancelOperator,
-    ChangePeers, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion,
-    Explained, FindRegion, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore,
-    MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage,
-    ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions, Scatter,
-    SchedulerState, SettingState, Split, Spread, Standing, Statistics, StoreInfo, StoreLoad,
-    Stores, TransferLeader,
+    AdminService, Announce, AskLoad, AskOracle, AskScheduler, AskSecurity, AskStandings,
+    CancelOperator, ChangeAccess, ChangePeers, ChangeRules, ChangeSetting, CheckChange, Drain,
+    DrainStore, ExplainRegion, Explained, FindRegion, Info, Introduce, Introduced, JoinRequest,
+    Joined, LabelStore, MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState,
+    RawCursorPage, ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions,
+    Scatter, SchedulerState, SecurityState, SettingState, Split, Spread, Standing, Statistics,
+    StoreInfo, StoreLoad, Stores, TransferLeader,
 };
+use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
 use pinion_runtime::Instant;
-use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreRecord};
+use pinion_security::Table;
+use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
 
 /// Serves an administrator's calls on one core.
@@ -35,6 +38,19 @@ impl StoreAdmin {
     /// `addresses` are where the store listens, in the order of its cores.
     pub fn new(shard: Shard, version: &'static str, addresses: Rc<[String]>) -> Self {
         Self { shard, version, addresses, started: pinion_runtime::now() }
+    }
+
+    async fn take_in(&self, call: JoinRequest, id: Option<StoreId>) -> Result<Joined, Refusal> {
+        let (shard, JoinRequest { token, addresses }) = (&self.shard, call);
+        match shard.cluster_call(ClusterCall::Join { token, addresses, id }).await? {
+            ClusterReply::Joined(store) => {
+                let stores = shard.all_stores().await?;
+                // The new store opens links at once.
+                shard.learn_stores(&stores);
+                Ok(Joined { cluster: shard.cluster(), store, stores })
+            }
+            _ => Err(Refusal::Internal("a join was answered with something else".to_owned())),
+        }
     }
 }
 
@@ -71,17 +87,27 @@ impl AdminService for StoreAdmin {
         self.shard.all_stores().await
     }
 
-    async fn join(&self, JoinRequest { token, addresses }: JoinRequest) -> Result<Joined, Refusal> {
-        let shard = &self.shard;
-        match shard.cluster_call(ClusterCall::Join { token, addresses }).await? {
-            ClusterReply::Joined(store) => {
-                let stores = shard.all_stores().await?;
-                // The new store opens links at once.
-                shard.learn_stores(&stores);
-                Ok(Joined { cluster: shard.cluster(), store, stores })
-            }
-            _ => Err(Refusal::Internal("a join was answered with something else".to_owned())),
-        }
+    async fn join(&self, call: JoinRequest) -> Result<Joined, Refusal> {
+        self.take_in(call, None).await
+    }
+
+    async fn join_as(&self, store: StoreId, call: JoinRequest) -> Result<Joined, Refusal> {
+        self.take_in(call, Some(store)).await
+    }
+
+    async fn enroll(&self, call: Enroll) -> Result<Enrolled, Refusal> {
+        super::enroll::enroll(&self.shard, call).await
+    }
+
+    async fn access(&self, ChangeAccess(change): ChangeAccess) -> Result<Table, Refusal> {
+        let change = async move |shard, system| {
+            AccessRecord { shard: &shard, system: &system }.change(&change).await
+        };
+        self.shard.at_system_leader(change).await
+    }
+
+    async fn security(&self, _: AskSecurity) -> Result<SecurityState, Refusal> {
+        Ok(self.shard.0.security.gate.get().map(SecurityState::of).unwrap_or_default())
     }
 
     async fn announce(&self, call: Announce) -> Result<(), Refusal> {

@@ -5,11 +5,12 @@ use crate::cluster::{features, newcomers, quiet_leaders};
 use crate::core::Shard;
 use crate::core::liveness::FailureDetector;
 use crate::region_changes::merge::Merger;
+use crate::system::access;
 use pinion_capnp::link::{
-    AllocateIds, AskFeatures, CleanReport, ConfirmTerms, Confirmed, Features, FirstId, Frame,
-    HoldRegion, LinkHello, LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep,
-    Messages, ReadIndex, ReadIndexAt, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer,
-    Taken,
+    AccessReply, AccessRequest, AllocateIds, AskFeatures, CleanReport, ConfirmTerms, Confirmed,
+    Features, FirstId, Frame, HoldRegion, LinkHello, LinkService, LinkTimestamps, MarkBorders,
+    MergeFate, MergeStep, Messages, ReadIndex, ReadIndexAt, SnapshotAbort, SnapshotChunk,
+    SnapshotDone, SnapshotOffer, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
@@ -103,6 +104,13 @@ impl LinkService for Shard {
 
     async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {
         super::txn::read_index_at(self, question).await
+    }
+
+    async fn access(&self, request: AccessRequest) -> Result<AccessReply, Refusal> {
+        match request {
+            AccessRequest::Refresh => access::refresh(self).await.map(|()| AccessReply::Unchanged),
+            _ => self.cluster_call(ClusterCall::Access(request)).await?.access(),
+        }
     }
 
     async fn hold_region(&self, HoldRegion(region): HoldRegion) -> Result<(), Refusal> {

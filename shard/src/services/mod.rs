@@ -4,7 +4,9 @@
 mod accept;
 pub mod admin;
 
+mod enroll;
 mod forward;
+mod handshakes;
 mod link;
 pub mod raw;
 mod raw_batch;

@@ -95,8 +95,9 @@ impl Shard {
             | ClusterCall::SetBarrier(_)
             | ClusterCall::Heartbeat(_)
             | ClusterCall::MarkBorders(_)
+            | ClusterCall::Access(_)
             | ClusterCall::HoldRegion(_) => self.ask_by_link(store, call).await,
-            ClusterCall::Join { token, addresses } => {
+            ClusterCall::Join { token, addresses, .. } => {
                 let request = JoinRequest { token: *token, addresses: addresses.clone() };
                 let joined = client.ask(&request).await.map_err(failed)?;
                 Ok(ClusterReply::Joined(joined.store))

@@ -1,5 +1,6 @@
 //! Passes each call for the leader of the system region to the part that decides it.
 
+use super::access::AccessRecord;
 use crate::cluster::borders::Borders;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::Shard;
@@ -40,8 +41,12 @@ impl Shard {
             ClusterCall::AllocateIds(count) => {
                 self.give_ids(&peer, count).await.map(ClusterReply::Ids)
             }
-            ClusterCall::Join { token, addresses } => {
-                self.enter(&peer, token, addresses).await.map(ClusterReply::Joined)
+            ClusterCall::Join { token, addresses, id } => {
+                self.enter(&peer, token, addresses, id).await.map(ClusterReply::Joined)
+            }
+            ClusterCall::Access(request) => {
+                let record = AccessRecord { shard: self, system: &peer };
+                Box::pin(record.answer(request)).await.map(ClusterReply::Access)
             }
             ClusterCall::Announce { store, addresses } => {
                 self.note_addresses(&peer, store, addresses).await.map(|()| ClusterReply::Announced)

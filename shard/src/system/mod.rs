@@ -9,6 +9,7 @@
 //! - `merges`: decides which regions merge;
 //! - `settings`: the settings of the cluster, and the options of rules.
 
+pub(crate) mod access;
 mod addresses;
 mod calls;
 mod dry_run;

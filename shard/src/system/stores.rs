@@ -29,18 +29,29 @@ impl Shard {
     }
 
     /// Adds a store to the cluster. A store that asks again with the same token gets the same id.
+    /// One with a certificate gets the id of that, or nothing.
     pub(super) async fn enter(
         &self,
         peer: &Rc<Peer>,
         token: u64,
         addresses: Vec<String>,
+        id: Option<StoreId>,
     ) -> Result<StoreId, Refusal> {
         check_addresses(&addresses)?;
         for _ in 0..TRIES_MAX {
             let entries = self.entries(peer).await?;
-            if let Some((store, _)) = entries.iter().find(|(_, entry)| entry.token == token) {
+            let is_own = |(store, entry): &&(StoreId, StoreEntry)| {
+                entry.token == token && id.is_none_or(|id| id == *store)
+            };
+            if let Some((store, _)) = entries.iter().find(is_own) {
                 self.note_addresses(peer, *store, addresses).await?;
                 return Ok(*store);
+            }
+            if let Some(id) = id.filter(|id| self.used_ids(&entries).any(|used| used == *id)) {
+                return Err(Refusal::invalid(format!(
+                    "the certificate is for store {id}, and that id is taken: a new store needs a \
+                     new certificate, even in the place of one that has lost its disk"
+                )));
             }
             self.check_others_are_reached(&entries)?;
             if let Some((store, entry)) = holder(&entries, &addresses) {
@@ -61,11 +72,8 @@ impl Shard {
                     metadata::STORES_MAX
                 )));
             }
-            // The first store may not be in the metadata yet, nor may those that joined last if the
-            // cluster has gone on without a majority.
-            let known = entries.iter().map(|(store, _)| *store).chain(self.0.links.stores());
-            let last = known.map(|store| store.0).fold(self.0.store.0, u64::max);
-            let store = StoreId(last + 1);
+            let last = self.used_ids(&entries).max().unwrap_or_default();
+            let store = id.unwrap_or(StoreId(last.0 + 1));
             let entry = StoreEntry { token, version: 1, addresses: addresses.clone() };
             if self.swap(peer, metadata::store_key(store), None, entry.encode()).await? {
                 log::info!("store {store} joins the cluster");
@@ -74,6 +82,15 @@ impl Shard {
             }
         }
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+
+    /// The ids of all stores that there have been. The first store may not be in the metadata yet,
+    /// nor may those that joined last if the cluster has gone on without a majority.
+    pub(super) fn used_ids(
+        &self,
+        entries: &[(StoreId, StoreEntry)],
+    ) -> impl Iterator<Item = StoreId> {
+        entries.iter().map(|(store, _)| *store).chain(self.0.links.stores()).chain([self.0.store])
     }
 
     /// Refuses a new store if the address of another one means every address of its host, such as
@@ -98,7 +115,12 @@ impl Shard {
         let first = addresses.first()?;
         let asked = async {
             let address = *resolve(first).await.ok()?.first()?;
-            connect(address).await.ok()?.ask(&admin::Info).await.ok()
+            connect(address, &self.0.security.credentials())
+                .await
+                .ok()?
+                .ask(&admin::Info)
+                .await
+                .ok()
         };
         let info = timeout(RUNNING_MAX, asked).await.flatten()?;
         (info.store == store && info.cluster == self.cluster()).then(|| first.clone())

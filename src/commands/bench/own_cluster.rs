@@ -41,7 +41,8 @@ impl OwnCluster {
             .name("stores".to_owned())
             .spawn(move || lines.for_each(drop))?;
         let wait = ["cluster", "--connect", &own.address, "--timeout", "60s", "status", "--wait"];
-        let status = Command::new(&program).args(wait).stdout(Stdio::null()).status()?;
+        let mut status = Command::new(&program);
+        let status = status.args(wait).env_remove("PINION_CERTS").stdout(Stdio::null()).status()?;
         ensure!(status.success() || super::interrupt::has_arrived(), "the stores do not serve");
         Ok(own)
     }

@@ -7,7 +7,7 @@ use pinion_types::ColumnFamily;
 use pinion_types::map::HashMap;
 
 /// The key of every record is in this range.
-const KEYS: (&[u8], &[u8]) = (b"user0", b"userg");
+pub(super) const KEYS: (&[u8], &[u8]) = (b"user0", b"userg");
 /// Keys in one page of a raw scan.
 const RAW_PAGE_KEYS: usize = 16_384;
 /// Pairs in one page of a transactional scan, which also returns the values.

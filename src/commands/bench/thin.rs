@@ -1,5 +1,6 @@
 //! `--through-store`: the calls of a client that knows no regions.
 
+use super::records::KEYS;
 use super::transaction::{Mode, Step, with_balance};
 use super::workload::key;
 use crate::cli::bench::BenchOptions;
@@ -14,9 +15,10 @@ pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<T
         return Ok(None);
     }
     let first = arguments.connect.iter().flat_map(|all| all.split(',')).next().unwrap_or_default();
+    let credentials = arguments.identity.credentials()?;
     let mut failure = anyhow!("`{first}` has no address");
     for address in resolve(first.trim())? {
-        match ThinClient::connect(address, arguments.timeout).await {
+        match ThinClient::connect_with(address, arguments.timeout, &credentials).await {
             Ok(client) => return Ok(Some(client)),
             Err(error) => failure = error.into(),
         }
@@ -52,7 +54,7 @@ async fn try_once(transaction: &ThinTransaction<'_>, steps: &[Step]) -> Result<u
             }
             Step::Scan(record, limit) => {
                 let start = key(*record).to_vec();
-                transaction.scan(TxnScan { start, end: Vec::new(), limit: *limit }).await?;
+                transaction.scan(TxnScan { start, end: KEYS.1.to_vec(), limit: *limit }).await?;
             }
             Step::Write(record, value) => transaction.put(&key(*record), value.bytes()),
             Step::Add(record) => transaction.compute(&key(*record), Operation::add(1)),

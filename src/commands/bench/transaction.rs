@@ -56,7 +56,9 @@ impl Step {
             Self::Read(record) => return Ok(transaction.get(&key(*record)).await?.is_some()),
             Self::Scan(record, limit) => {
                 let (start, limit) = (key(*record).to_vec(), *limit);
-                transaction.scan(TxnScan { start, end: Vec::new(), limit }).await?;
+                transaction
+                    .scan(TxnScan { start, end: super::records::KEYS.1.to_vec(), limit })
+                    .await?;
             }
             Self::Write(record, value) => transaction.put(&key(*record), value.bytes())?,
             Self::Add(record) => transaction.compute(&key(*record), Operation::add(1))?,

@@ -201,8 +201,8 @@ impl Run {
                 (Kind::ReadModifyWrite, vec![get(record), put(record, &mut generator)])
             }
             Action::Scan(record, limit) => {
-                let scan =
-                    Scan { family: FAMILY, start: key(record).to_vec(), limit, ..Scan::default() };
+                let (start, end) = (key(record).to_vec(), super::records::KEYS.1.to_vec());
+                let scan = Scan { family: FAMILY, start, end, limit, ..Scan::default() };
                 (Kind::Scan, vec![RawCall::Scan(scan)])
             }
             Action::Transfer(..) | Action::Timestamp | Action::Add(_) => {

@@ -1,6 +1,7 @@
 //! What is well and what is not.
 
 mod clocks;
+mod security;
 pub(super) mod summary;
 
 use super::{Call, Seen, named, say};
@@ -41,6 +42,7 @@ struct Health {
     /// Ranges of keys that no store in reach has.
     missing: Vec<(String, String)>,
     clocks: ClockReport,
+    security: security::Security,
     /// What the scheduler says. `None` if it cannot be reached.
     scheduler: Option<SchedulerState>,
 }
@@ -151,6 +153,7 @@ impl Call {
             unmet_rules: check.unmet_in(&ranges),
             adapting: ids(&|info| is_adapting(&info.region, &check, scheduler.as_ref())),
             missing: if all_answer { Vec::new() } else { region::missing_ranges(&regions) },
+            security: security::Security::of(&self.cluster, &stores).await,
             clocks: clocks.and_then(Result::ok).unwrap_or_default(),
             scheduler,
             left,
@@ -181,6 +184,7 @@ impl Call {
                 "regions_against_their_rule": health.adapting,
                 "missing_ranges": health.missing,
                 "clocks": clocks::json(&health.clocks),
+                "security": health.security.json(),
                 "operators": operators,
                 "shortages": health
                     .shortages()
@@ -217,6 +221,7 @@ impl Call {
             say(&format_args!("store {store}: {shortage}"))?;
         }
         clocks::lines(&health.clocks).try_for_each(|line| say(&line))?;
+        health.security.lines().iter().try_for_each(|line| say(line))?;
         advise(health, say)
     }
 }

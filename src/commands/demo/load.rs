@@ -4,7 +4,9 @@
 use crate::commands::cluster::Summary;
 use crate::view::Keys;
 use futures_util::future::{join, join_all};
-use pinion_client::{Cluster, ColumnFamily, Error, Options, Transaction, TxnOptions, Zone};
+use pinion_client::{
+    Cluster, ColumnFamily, Credentials, Error, Options, Transaction, TxnOptions, Zone,
+};
 use pinion_runtime::{Instant, now, random_u64, sleep, time};
 use std::f64::consts::TAU;
 use std::net::SocketAddr;
@@ -35,8 +37,8 @@ const ACCOUNTS: Stream = Stream {
 };
 
 /// Calls the cluster until the future is dropped.
-pub(super) async fn run(addresses: &[SocketAddr]) -> Result<(), Error> {
-    let cluster = Cluster::connect(addresses, Options::default()).await?;
+pub(super) async fn run(addresses: &[SocketAddr], credentials: Credentials) -> Result<(), Error> {
+    let cluster = Cluster::connect_with(addresses, Options::default(), credentials).await?;
     // Regions that are split before they have all replicas need a snapshot each.
     let is_ready = |it: Summary| it.is_well && it.stores.len() >= addresses.len();
     let ready = async {

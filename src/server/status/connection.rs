@@ -4,24 +4,29 @@ use super::assets;
 use super::cores::{ANSWER_MAX, Cores};
 use super::http::{self, Request, Response};
 use super::pages::Page;
+use super::socket::Socket;
 use super::views::{self, Views};
+use super::visitor;
 use bytes::buf::Chain;
 use bytes::{Buf as _, Bytes};
 use mio::net::TcpStream;
 use pinion_runtime::{Instant, now};
-use std::io::{self, IoSlice, Read as _, Write as _};
-use std::net::Shutdown;
+use pinion_security::Gate;
+use std::io::{self, IoSlice};
 use std::time::Duration;
 
 /// How long a client may take to send its request, and again to read the response.
 const CLIENT_MAX: Duration = Duration::from_secs(10);
 /// How long a request waits for the first view.
 const VIEW_MAX: Duration = Duration::from_secs(8);
+/// How long the refusal of a token takes.
+const WRONG_TOKEN_PAUSE: Duration = Duration::from_secs(1);
 /// Bytes that are read and discarded after the head of a request.
 const DISCARDED_BYTES_MAX: usize = 1 << 20;
 
 pub(super) struct Connection {
-    stream: TcpStream,
+    stream: Socket,
+    gate: Gate,
     state: State,
     deadline: Instant,
 }
@@ -41,6 +46,12 @@ enum State {
         accepts_gzip: bool,
         since: Instant,
     },
+    /// The request has a wrong token. Its refusal waits.
+    Refusing {
+        response: Response,
+        has_body: bool,
+        at: Instant,
+    },
     /// The rest of the response's head and body.
     Writing(Chain<Bytes, Bytes>),
     /// The client has yet to close. Closing a socket with unread bytes would reset the connection,
@@ -52,8 +63,9 @@ enum State {
 }
 
 impl Connection {
-    pub(super) fn new(stream: TcpStream) -> Self {
-        Self { stream, state: State::Reading(Vec::new()), deadline: now() + CLIENT_MAX }
+    pub(super) fn new(stream: TcpStream, gate: Gate) -> Self {
+        let stream = Socket::new(stream, gate.credentials());
+        Self { stream, gate, state: State::Reading(Vec::new()), deadline: now() + CLIENT_MAX }
     }
 
     /// When the connection needs a turn even if nothing happens.
@@ -61,6 +73,7 @@ impl Connection {
         match self.state {
             State::Waiting { since, .. } => since + ANSWER_MAX,
             State::Viewing { since, .. } => since + VIEW_MAX,
+            State::Refusing { at, .. } => at,
             _ => self.deadline,
         }
     }
@@ -82,13 +95,16 @@ impl Connection {
     pub(super) fn answer(&mut self, cores: &mut Cores, views: &mut Views) {
         let (response, has_body) = match self.state {
             State::Waiting { page, has_body, since } if cores.refresh(since) => {
-                (page.render(cores), has_body)
+                (page.render(cores, &self.gate), has_body)
             }
             State::Viewing { has_body, accepts_gzip, since } => match views.request(accepts_gzip) {
                 Some(response) => (response, has_body),
                 None if since.elapsed() < VIEW_MAX => return,
                 None => (views::unavailable("the stores have not answered yet"), has_body),
             },
+            State::Refusing { ref response, has_body, at } if at <= now() => {
+                (response.clone(), has_body)
+            }
             _ => return,
         };
         self.respond(&response, has_body);
@@ -120,7 +136,7 @@ impl Connection {
                 }
             }
             State::Writing(rest) if !rest.has_remaining() => {
-                self.stream.shutdown(Shutdown::Write)?;
+                self.stream.finish()?;
                 self.state = State::Closing { discarded: 0 };
             }
             State::Writing(rest) => {
@@ -135,7 +151,10 @@ impl Connection {
                     self.state = State::Closed;
                 }
             }
-            State::Waiting { .. } | State::Viewing { .. } | State::Closed => {
+            State::Waiting { .. }
+            | State::Viewing { .. }
+            | State::Refusing { .. }
+            | State::Closed => {
                 return Err(io::ErrorKind::WouldBlock.into());
             }
         }
@@ -144,6 +163,11 @@ impl Connection {
 
     fn begin(&mut self, request: &Request) {
         let (has_body, accepts_gzip) = (!request.is_head, request.accepts_gzip);
+        if let Some(response) = visitor::refusal(&self.gate, &self.stream, request) {
+            let pause = if request.token.is_some() { WRONG_TOKEN_PAUSE } else { Duration::ZERO };
+            self.state = State::Refusing { response, has_body, at: now() + pause };
+            return;
+        }
         let path = request.target.split('?').next().unwrap_or_default();
         match Page::at(&request.target) {
             Some(page) => self.state = State::Waiting { page, has_body, since: now() },

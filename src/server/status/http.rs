@@ -1,7 +1,9 @@
 //! As much HTTP/1.1 as probes and Prometheus need: GET and HEAD, one request for each connection.
 
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use bytes::buf::Chain;
 use bytes::{Buf as _, Bytes};
+use pinion_security::Secret;
 
 /// A browser loads nothing from elsewhere, runs no inline script, and makes no markup of a string.
 const POLICY: &str = "default-src 'self'; base-uri 'none'; form-action 'none'; \
@@ -16,6 +18,8 @@ pub(super) type Status = &'static str;
 
 pub(super) const OK: Status = "200 OK";
 pub(super) const BAD_REQUEST: Status = "400 Bad Request";
+pub(super) const UNAUTHORIZED: Status = "401 Unauthorized";
+pub(super) const FORBIDDEN: Status = "403 Forbidden";
 pub(super) const NOT_FOUND: Status = "404 Not Found";
 const NOT_ALLOWED: Status = "405 Method Not Allowed";
 pub(super) const UNAVAILABLE: Status = "503 Service Unavailable";
@@ -26,6 +30,7 @@ pub(super) struct Request {
     pub(super) target: String,
     pub(super) is_head: bool,
     pub(super) accepts_gzip: bool,
+    pub(super) token: Option<Secret>,
 }
 
 /// Returns the request once its head is complete, or the status that refuses it.
@@ -46,7 +51,19 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Option<Request>, Status> {
     let accepts_gzip = head.headers.iter().any(|header| {
         header.name.eq_ignore_ascii_case("accept-encoding") && names_gzip(header.value)
     });
-    Ok(Some(Request { target: of_url.unwrap_or(target).to_owned(), is_head, accepts_gzip }))
+    let login = head.headers.iter().find(|it| it.name.eq_ignore_ascii_case("authorization"));
+    let token = login.and_then(|header| token_of(header.value));
+    Ok(Some(Request { target: of_url.unwrap_or(target).to_owned(), is_head, accepts_gzip, token }))
+}
+
+/// The token in a value of `Authorization`: a bearer's, or the password of any name.
+fn token_of(value: &[u8]) -> Option<Secret> {
+    let (scheme, rest) = str::from_utf8(value).ok()?.split_once(' ')?;
+    if !scheme.eq_ignore_ascii_case("basic") {
+        return scheme.eq_ignore_ascii_case("bearer").then(|| Secret::new(rest));
+    }
+    let pair = String::from_utf8(BASE64_STANDARD.decode(rest.trim()).ok()?).ok()?;
+    Some(Secret::new(pair.split_once(':')?.1))
 }
 
 /// Whether a value of `Accept-Encoding` names gzip with a weight above zero.
@@ -78,7 +95,11 @@ impl Response {
     /// The response to HEAD has the same headers as that to GET, and no body.
     pub(super) fn encode(&self, has_body: bool) -> Chain<Bytes, Bytes> {
         let (status, content_type, length) = (self.status, self.content_type, self.body.len());
-        let allow = if status == NOT_ALLOWED { "Allow: GET, HEAD\r\n" } else { "" };
+        let allow = match status {
+            NOT_ALLOWED => "Allow: GET, HEAD\r\n",
+            UNAUTHORIZED => "WWW-Authenticate: Basic realm=\"Pinion\"\r\n",
+            _ => "",
+        };
         let encoding = if self.is_gzip { "Content-Encoding: gzip\r\n" } else { "" };
         let head = format!(
             "HTTP/1.1 {status}\r\nContent-Type: {content_type}\r\n\
@@ -101,8 +122,12 @@ mod tests {
         for length in 1..REQUEST.len() {
             assert_eq!(parse(&REQUEST[..length]), Ok(None), "{length}");
         }
-        let whole =
-            Request { target: "/metrics?x=1".to_owned(), is_head: false, accepts_gzip: false };
+        let whole = Request {
+            target: "/metrics?x=1".to_owned(),
+            is_head: false,
+            accepts_gzip: false,
+            token: None,
+        };
         assert_eq!(parse(REQUEST), Ok(Some(whole)));
     }
 

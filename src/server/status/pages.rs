@@ -3,8 +3,13 @@
 use super::cores::Cores;
 use super::http::{OK, Response, UNAVAILABLE};
 use crate::server::metrics::{self, CoreSamples};
+use pinion_client::SecurityState;
+use pinion_runtime::wall_clock;
+use pinion_security::{Gate, Mode};
 use pinion_shard::core::health::StoreHealth;
+use pinion_shard::core::metrics::{Measured, Sample};
 use pinion_types::StoreId;
+use std::time::Duration;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Page {
@@ -34,13 +39,13 @@ impl Page {
         }
     }
 
-    pub(super) fn render(self, cores: &Cores) -> Response {
+    pub(super) fn render(self, cores: &Cores, gate: &Gate) -> Response {
         let Some(first) = cores.first() else {
             let status = if self == Self::Health { OK } else { UNAVAILABLE };
             return Response::text(status, "starting\n".to_owned());
         };
         if self == Self::Metrics {
-            return Response::text(OK, metrics_text(first.store, cores));
+            return Response::text(OK, metrics_text(first.store, cores, gate));
         }
         let mut troubles = core_troubles(cores);
         if self != Self::Health && !first.takes_calls {
@@ -56,13 +61,35 @@ impl Page {
     }
 }
 
-fn metrics_text(store: StoreId, cores: &Cores) -> String {
+fn metrics_text(store: StoreId, cores: &Cores, gate: &Gate) -> String {
     let of_cores = cores.reports().map(|(core, report)| CoreSamples {
         core,
         is_up: report.is_some_and(|report| !report.is_stalled),
         samples: report.map_or(&[], |report| &report.samples),
     });
-    metrics::text(store, &health(cores).samples(), of_cores)
+    let mut samples = health(cores).samples();
+    samples.extend(security_samples(&SecurityState::of(gate)));
+    metrics::text(store, &samples, of_cores)
+}
+
+/// A store without certificates has none.
+fn security_samples(state: &SecurityState) -> Vec<Sample> {
+    let expiry = |(which, expires): (_, Option<Duration>)| {
+        Some(Sample {
+            name: "certificate_expiry_seconds",
+            help: "Seconds until the store's certificate, or the authority that signed it, expires",
+            label: Some(("certificate", which)),
+            value: Measured::Level(expires?.as_secs_f64() - wall_clock().as_secs_f64().floor()),
+        })
+    };
+    let plain = (state.mode != Mode::Plain).then(|| Sample {
+        name: "plain_connections",
+        help: "Connections without TLS that a store with certificates has open",
+        label: None,
+        value: Measured::Level(u32::try_from(state.plain_connections).map_or(f64::MAX, f64::from)),
+    });
+    let times = [("store", state.certificate_expires), ("authority", state.authority_expires)];
+    times.into_iter().filter_map(expiry).chain(plain).collect()
 }
 
 fn health(cores: &Cores) -> StoreHealth {

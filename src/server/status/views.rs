@@ -13,6 +13,7 @@ use mio::Waker;
 use pinion_client::{Cluster, Options};
 use pinion_runtime::machine::Io;
 use pinion_runtime::{now, sleep};
+use pinion_security::Gate;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender, TryRecvError, TrySendError};
@@ -30,6 +31,7 @@ pub(in crate::server) struct Source {
     /// Where the store's cores listen, once it serves.
     pub(in crate::server) addresses: Arc<OnceLock<Vec<SocketAddr>>>,
     pub(in crate::server) keys: Keys,
+    pub(in crate::server) gate: Gate,
 }
 
 /// The status thread's end of the exchange.
@@ -159,7 +161,9 @@ impl Gatherer {
         let addresses = self.source.addresses.get().map_or(&[][..], Vec::as_slice);
         let options = Options { call_timeout: CONNECT_MAX, ..Options::default() };
         let connected = async {
-            Observer::new(Cluster::connect(addresses, options).await?, self.source.keys).await
+            let credentials = self.source.gate.credentials().clone();
+            let cluster = Cluster::connect_with(addresses, options, credentials).await?;
+            Observer::new(cluster, self.source.keys).await
         };
         match connected.await {
             Ok(observer) => Some(observer),

@@ -2,7 +2,7 @@
 
 use super::parts::{read_cycle, write_cycle};
 use crate::convert::refusal::{read_error, write_error};
-use crate::convert::{DecodeError, list_length, text};
+use crate::convert::{DecodeError, list_length, sight, text};
 use crate::generated::txn_capnp as schema;
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
@@ -69,7 +69,7 @@ pub(super) fn read_failure(reader: schema::error::Reader<'_>) -> Result<Failure,
 }
 
 pub(crate) fn write_txn_error(mut builder: schema::error::Builder<'_>, refusal: &TxnRefusal) {
-    match refusal {
+    match &*sight::txn_refusal(refusal) {
         TxnRefusal::Store(refusal) => write_error(builder.init_store(), refusal),
         TxnRefusal::Locked(lock) => write_lock(builder.init_locked(), lock),
         TxnRefusal::Conflict { key, start_ts, commit_ts } => {

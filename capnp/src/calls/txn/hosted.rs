@@ -66,6 +66,8 @@ pub enum Step {
     Restart,
     /// Commits.
     Commit,
+    /// Commits as if the transaction had begun as a serializable one.
+    CommitSerializable,
     /// Gives the transaction up.
     Rollback,
 }
@@ -124,6 +126,11 @@ pub trait Transaction {
 
     /// Ends the transaction in the place of a write that could not be read.
     fn fail(&self, refusal: Refusal);
+}
+
+/// Bytes that a change takes in a message, roughly.
+pub fn message_bytes(edit: &Edit) -> usize {
+    8 * super::computed::edit_words(std::slice::from_ref(edit))
 }
 
 /// Whether nothing was committed, and the transaction may succeed if it is run again.

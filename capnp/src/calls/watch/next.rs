@@ -70,6 +70,9 @@ pub struct Next {
     pub wait: Duration,
     /// How long it tries to reach the leaders; `None` leaves that to the store.
     pub timeout: Option<Duration>,
+    /// Whether the position must not show bounds of regions outside of the range. It is not sent:
+    /// the connection sets it for a user with prefixes.
+    pub hides_bounds: bool,
 }
 
 impl WatchRange {
@@ -134,7 +137,7 @@ impl<T: Into<TxnRefusal>> From<T> for Stop {
 impl Next {
     /// A call that waits as long as it may.
     pub fn new(range: WatchRange, from: WatchFrom) -> Self {
-        Self { range, from, wait: WAIT_MAX, timeout: None }
+        Self { range, from, wait: WAIT_MAX, timeout: None, hides_bounds: false }
     }
 }
 
@@ -165,7 +168,11 @@ impl Call for Next {
         };
         let time = |ms: u32| Duration::from_millis(ms.into());
         let timeout = Some(time(params.get_timeout_ms())).filter(|timeout| !timeout.is_zero());
-        Ok(Self { range, from, wait: time(params.get_wait_ms()).min(WAIT_MAX), timeout })
+        Ok(Self {
+            wait: time(params.get_wait_ms()).min(WAIT_MAX),
+            timeout,
+            ..Self::new(range, from)
+        })
     }
 }
 

@@ -401,7 +401,10 @@ fn exception_error(reader: exception::Reader<'_>) -> Result<ClientError, ClientE
         Ok(exception::Type::Overloaded) => ClientError::Overloaded(reason),
         Ok(exception::Type::Disconnected) => ClientError::Closed(reason),
         Ok(exception::Type::Unimplemented) => ClientError::Unimplemented(reason),
-        _ => ClientError::Exception(reason),
+        _ => match reason.strip_prefix(rpc::DENIED) {
+            Some(why) => ClientError::Denied(why.to_owned()),
+            None => ClientError::Exception(reason),
+        },
     })
 }
 

@@ -125,6 +125,7 @@ pub(super) fn skips_all(error: &ClientError) -> bool {
     matches!(
         error,
         ClientError::Unimplemented(_)
+            | ClientError::Denied(_)
             | ClientError::Refused(Refusal::InvalidArgument(_) | Refusal::TooLarge { .. })
     )
 }

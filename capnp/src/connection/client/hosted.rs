@@ -28,9 +28,17 @@ pub struct RemoteTransaction {
 impl Client {
     /// Asks for the store's interface `Txn`.
     pub async fn host(&self) -> Result<RemoteHost, ClientError> {
-        let target = Target { interface: PINION, method: PINION_HOST, read: read_capability };
-        let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
-        Ok(RemoteHost { client: self.clone(), capability: capability(self.wait(pending).await?)? })
+        let capability = match self.host.get() {
+            Some(host) => host,
+            None => {
+                let target =
+                    Target { interface: PINION, method: PINION_HOST, read: read_capability };
+                let pending = self.handle.0.call(self.pinion, target, MESSAGE_WORDS, |_| {})?;
+                capability(self.wait(pending).await?)?
+            }
+        };
+        self.host.set(Some(capability));
+        Ok(RemoteHost { client: self.clone(), capability })
     }
 }
 
@@ -56,6 +64,11 @@ impl RemoteHost {
 }
 
 impl RemoteTransaction {
+    /// Whether its connection has ended, so that a step would fail without having been sent.
+    pub fn is_closed(&self) -> bool {
+        self.client.is_closed()
+    }
+
     /// Sends a step at once. The future only waits for its answer.
     pub fn call(&self, step: &Step) -> impl Future<Output = Result<Answer, ClientError>> + use<> {
         let (method, words) = step.method();

@@ -1,6 +1,7 @@
 //! The asking end of a link: one connection to one core of another store. It retries nothing.
 
 use super::connection::{self, Pending, Reply, Shared, Target, read_capability};
+use super::identity::{check_store, proved_store};
 use super::{ClientError, answer, capability};
 use crate::LinkHello;
 use crate::calls::link::{Link, write_hello};
@@ -12,6 +13,7 @@ use capnp_rpc::rpc_capnp::payload;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::spawn;
+use pinion_security::Credentials;
 use std::net::SocketAddr;
 use std::rc::Rc;
 
@@ -36,6 +38,17 @@ impl LinkClient {
     /// Connects to a core of the store that the hello names. The store may refuse, as data.
     pub async fn connect(address: SocketAddr, hello: &LinkHello) -> Result<Self, ClientError> {
         Self::over(TcpStream::connect(address).await?, hello).await
+    }
+
+    /// The same with credentials. The other end must have the certificate of that store.
+    pub async fn connect_with(
+        address: SocketAddr,
+        hello: &LinkHello,
+        credentials: &Credentials,
+    ) -> Result<Self, ClientError> {
+        let stream = credentials.connect(address).await?;
+        check_store(proved_store(&stream), hello.to)?;
+        Self::over(stream, hello).await
     }
 
     /// Speaks to a store over a stream that is connected already.

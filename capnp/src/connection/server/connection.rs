@@ -9,6 +9,7 @@ use super::calls::Calls;
 use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
 use super::gets::QueuedGets;
+use super::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX, Guard};
 use super::pool::Membership;
 use super::room::AnswerRoom;
 use super::turns::Usage;
@@ -35,6 +36,8 @@ const ROUNDS_MAX: usize = 16;
 /// How often the watch looks at least and at most.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
+/// How often it looks while the peer has yet to log in, or while the connection is ending.
+const PAUSE_PROVISIONAL: Duration = Duration::from_millis(500);
 /// The answer to a call that is still in flight when the pool closes.
 const GIVEN_UP: &str = "the store stopped during this call; it may have been executed";
 
@@ -51,6 +54,7 @@ pub(super) struct Connection<S, F, M, J> {
     pub(super) gets: QueuedGets,
     pub(super) exports: Exports,
     pub(super) failed: FailedAnswers,
+    pub(super) guard: Guard,
     watch: Watch,
     membership: Membership,
     /// Room for the answers that other cores send.
@@ -98,6 +102,7 @@ where
             gets,
             exports: Exports::new(),
             failed: FailedAnswers::default(),
+            guard: Guard::new(None),
             watch: Watch { timer: None, check: now, received: now, unsent_since: None },
             membership,
             room: room.clone(),
@@ -111,6 +116,7 @@ where
     /// One turn. Ready when the connection is over.
     pub(super) fn poll(&mut self, context: &mut Context<'_>) -> Poll<Result<(), ConnectionError>> {
         let now = now();
+        let _sight = self.guard.begin_turn(now);
         let membership = self.membership.check(context);
         if membership.is_ok() && self.membership.yields_to_evicted() {
             context.waker().wake_by_ref();
@@ -127,7 +133,7 @@ where
         self.membership.begin_turn(now);
         let turn = match membership {
             Ok(()) => match self.poll_rounds(context, now) {
-                Poll::Pending if self.is_to_stop() => {
+                Poll::Pending if self.is_to_stop() || self.has_ended_session(now) => {
                     self.give_up_calls();
                     Poll::Ready(Err(ConnectionError::Stopping))
                 }
@@ -157,6 +163,15 @@ where
             && self.gets.questions().is_empty()
             && self.calls.are_all_waiting()
             && !self.exports.has_link()
+    }
+
+    /// Whether a session that takes no new work has finished what it had begun, or had its time.
+    fn has_ended_session(&self, now: Instant) -> bool {
+        self.guard.ending_since().is_some_and(|since| {
+            let holds_nothing = !self.exports.has_opened() && self.room.tickets().held_bytes() == 0;
+            let is_late = now.since(since) >= ENDING_MAX && self.gets.questions().is_empty();
+            is_late || (self.is_quiet() && holds_nothing)
+        })
     }
 
     /// Answers the calls in flight with an exception. The `Abort` that follows says that unanswered
@@ -268,6 +283,7 @@ where
             }
             let bytes_max = match self.exports.has_link() {
                 true => LINK_MESSAGE_BYTES_MAX,
+                false if self.guard.is_anonymous() => ANONYMOUS_BYTES_MAX,
                 false => self.limits.message_bytes_max,
             };
             match receive.first(bytes_max) {
@@ -319,6 +335,9 @@ where
         let Ok((get, context, timeout_ms)) = read_get(params, &self.limits.request) else {
             return false;
         };
+        if !self.guard.may_read(get.key) {
+            return false;
+        }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
         let room_bytes = self.limits.answer_bytes_max.saturating_sub(self.send.len());
         if !self.gets.push(question, (context, get), deadline, room_bytes) {
@@ -403,6 +422,7 @@ where
             ConnectionError::Frame(_)
             | ConnectionError::Protocol(_)
             | ConnectionError::Idle(_)
+            | ConnectionError::NoLogin
             | ConnectionError::Crowded(_) => exception::Type::Failed,
             ConnectionError::Stopping => exception::Type::Disconnected,
             _ => return,
@@ -427,8 +447,14 @@ where
         context: &mut Context<'_>,
         now: Instant,
     ) -> Poll<Result<(), ConnectionError>> {
-        if now < self.watch.check {
+        let is_provisional = self.guard.is_anonymous() || self.guard.ending_since().is_some();
+        let is_far = is_provisional && self.watch.check.since(now) > PAUSE_PROVISIONAL;
+        if now < self.watch.check && !is_far {
             return Poll::Pending;
+        }
+        if self.guard.is_overdue(now) {
+            self.say_why(context, &ConnectionError::NoLogin);
+            return Poll::Ready(Err(ConnectionError::NoLogin));
         }
         let (write, idle) = (self.limits.write_timeout, self.limits.idle_timeout);
         if self.watch.unsent_since.is_some_and(|since| now.since(since) >= write) {
@@ -442,7 +468,8 @@ where
             self.rest();
         }
         let shorter = if idle.is_zero() { write } else { write.min(idle) };
-        let pause = (shorter / 4).clamp(PAUSE_MIN, PAUSE_MAX);
+        let longest = if is_provisional { PAUSE_PROVISIONAL } else { PAUSE_MAX };
+        let pause = (shorter / 4).clamp(PAUSE_MIN, longest);
         self.watch.check = now + pause;
         let timer = self.watch.timer.insert(Box::pin(sleep(pause)));
         if timer.as_mut().poll(context).is_ready() {

@@ -2,8 +2,9 @@
 
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
+use super::guard::Guard;
 use super::work::{Loader, Task};
-use super::{ConnectionError, Ticket, hosted};
+use super::{ConnectionError, Ticket, hosted, permits};
 use crate::calls::admin::{Admin, AdminCall};
 use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
@@ -14,8 +15,9 @@ use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::{Watch, WatchCall};
 use crate::connection::frame::MessageReader;
 use crate::connection::methods::{
-    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_HOST, PINION_LIMITS,
-    PINION_LINK, PINION_RAW, PINION_TXN, PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
+    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_ENROLL, PINION_HOST,
+    PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN, PINION_RAW, PINION_TXN,
+    PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
 };
 use crate::connection::rpc;
 use crate::convert::DecodeError;
@@ -28,6 +30,7 @@ use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::{call, disembargo, exception, message, message_target};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::Instant;
+use pinion_types::StoreId;
 use std::future::Future;
 use std::pin::Pin;
 use std::rc::Rc;
@@ -144,22 +147,28 @@ where
         self.check_question(question.id)?;
         let method = (call.get_interface_id(), call.get_method_id());
         let params = call.get_params()?.get_content();
-        let begun = self.target_of(call)?.and_then(|target| {
+        let admitted = self.guard.admit(question.id, method);
+        // A missing right says more than the missing capability that follows from it.
+        let (target, admitted) = match (self.target_of(call)?, admitted) {
+            (Err(_), Err(denial)) => (Err(denial), Ok(())),
+            other => other,
+        };
+        let begun = target.and_then(|target| {
             let begun = match call.get_send_results_to().which() {
                 Ok(call::send_results_to::Caller(())) => {
-                    self.begin(question, &target, method, params)
+                    admitted.and_then(|()| self.begin(question, &target, method, params))
                 }
                 _ => Err(rpc::exception(question.id, exception::Type::Unimplemented, NO_REDIRECT)),
             };
             match (&begun, target, method) {
                 (Err(_), Target::Loader(loader), (LOADER, LOADER_PUT)) => {
-                    loader.fail(Refusal::invalid("a chunk of the load is malformed"));
+                    loader.fail(Refusal::invalid("a chunk of the load is malformed or denied"));
                 }
                 (Err(_), Target::Transaction(transaction), (TRANSACTION, WRITE)) => {
-                    transaction.fail(Refusal::invalid("a write of the transaction is malformed"));
+                    transaction.fail(Refusal::invalid("a write is malformed or denied"));
                 }
                 (Err(_), Target::Transaction(transaction), (TRANSACTION, LOCK)) => {
-                    transaction.fail(Refusal::invalid("a lock request is malformed"));
+                    transaction.fail(Refusal::invalid("a lock request is malformed or denied"));
                 }
                 _ => {}
             }
@@ -206,6 +215,12 @@ where
     ) -> Result<(), Message> {
         let (id, limits) = (question.id, &self.limits.request);
         let task = match (target, method) {
+            (Target::Pinion, (PINION, PINION_LOGIN)) => {
+                self.guard.log_in(id, &read_call(id, params, limits)?)?
+            }
+            (Target::Pinion, (PINION, PINION_ENROLL)) => {
+                self.guard.enroll(id, read_call(id, params, limits)?)?
+            }
             (Target::Pinion, (PINION, method)) => return self.hand_out(id, method, params),
             (Target::Raw, (RAW, BULK_LOAD)) => {
                 return self.open_loader(id, params).map_err(|error| refuse(id, error));
@@ -218,7 +233,7 @@ where
             }
             (Target::Raw, (RAW, method)) => return self.begin_raw(question, method, params),
             (Target::Loader(loader), (LOADER, method)) => {
-                begin_load(loader, id, method, params, limits)?
+                begin_load(loader, &self.guard, id, method, params, limits)?
             }
             (Target::Admin, (Admin::ID, method)) => {
                 Task::Admin(Box::new(AdminCall::read(id, method, params, limits)?))
@@ -234,6 +249,7 @@ where
             }
             _ => return self.begin_hosted(question, target, method, params),
         };
+        let task = self.guard.check(id, task)?;
         self.start(id, question.bytes, task);
         Ok(())
     }
@@ -253,10 +269,10 @@ where
                 hosted::begin(&**host, &mut self.exports, id, params)?
             }
             (Target::Host(host), (TXN, method)) => {
-                hosted::single(&**host, id, method, params, limits)?
+                hosted::single(&**host, &self.guard, id, method, params, limits)?
             }
             (Target::Transaction(transaction), (TRANSACTION, method)) => {
-                hosted::step(&**transaction, id, method, params, limits)?
+                hosted::step(&**transaction, &self.guard, id, method, params, limits)?
             }
             _ => return Err(rpc::no_such_method(id)),
         };
@@ -280,6 +296,7 @@ where
             DecodeError::Malformed(error) => rpc::malformed(id, &error),
             DecodeError::Refused(refusal) => raw_answer(id, method, &Err(refusal)),
         })?;
+        self.guard.check_keys(id, |keys| permits::raw(keys, &request.call))?;
         let answer_bytes = if let RawCall::Scan(scan) = &request.call { scan.bytes_max } else { 0 };
         self.start(id, question.bytes + answer_bytes, Task::Raw { method, request });
         Ok(())
@@ -305,7 +322,11 @@ where
                 results.set_message_bytes_max(self.limits.message_bytes_max as u64);
                 self.send.push(&message);
             }
+            PINION_IDENTITY => self.send.push(&self.guard.identify(question)),
             PINION_LINK => {
+                let hello: link_capnp::link_hello::Reader<'_> =
+                    params.get_as().map_err(|error| rpc::malformed(question, &error))?;
+                self.guard.check_link(question, StoreId(hello.get_from_store_id()))?;
                 self.open_link(question, params).map_err(|error| refuse_link(question, error))?;
             }
             _ => return Err(rpc::no_such_method(question)),
@@ -340,7 +361,6 @@ where
             self.failed.note(question, &rpc::refusal(question, refusal), true);
         }
         judged?;
-        self.exports.open_link();
         self.grant(question, Grant::Link);
         Ok(())
     }
@@ -361,6 +381,7 @@ where
 /// Reads a call of a bulk load.
 fn begin_load(
     loader: &Rc<Loader>,
+    guard: &Guard,
     question: u32,
     method: u16,
     params: any_pointer::Reader<'_>,
@@ -374,6 +395,7 @@ fn begin_load(
                 }
                 refuse(question, error)
             })?;
+            guard.check_keys(question, |keys| permits::operations(keys, &operations))?;
             Ok(Task::Chunk { loader: loader.clone(), turn: loader.turn(), operations })
         }
         LOADER_DONE => Ok(Task::LoadDone { loader: loader.clone(), turn: loader.turn() }),

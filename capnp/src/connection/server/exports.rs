@@ -1,7 +1,7 @@
 //! The capabilities that a connection's peer holds.
 //!
-//! Seven are the same for every connection and live as long as it does; the link is there once its
-//! peer was found to be a store of this cluster. A bulk load or a transaction lives while the peer
+//! Seven have the same numbers on every connection. Each can be called once it was handed out, and
+//! then lives as long as the connection. A bulk load or a transaction lives while the peer
 //! holds a reference to it, or has not finished the call that made it.
 
 use super::work::Loader;
@@ -59,6 +59,21 @@ pub(super) enum Grant {
     Transaction(u32),
 }
 
+impl Grant {
+    fn export(self) -> u32 {
+        match self {
+            Self::Pinion => PINION,
+            Self::Raw => RAW,
+            Self::Admin => ADMIN,
+            Self::Link => LINK,
+            Self::Txn => TXN,
+            Self::Host => HOST,
+            Self::Watch => WATCH,
+            Self::Loader(export) | Self::Transaction(export) => export,
+        }
+    }
+}
+
 struct Opened {
     target: Target,
     /// References that the peer holds.
@@ -77,8 +92,8 @@ pub(super) struct Exports {
     /// Serves the interface `Txn`.
     pub(super) host: Option<Rc<dyn Host>>,
     next: u32,
-    /// Whether the peer may call the link.
-    has_link: bool,
+    /// Which of the seven were handed out, one bit each.
+    handed: u8,
 }
 
 impl Exports {
@@ -90,7 +105,7 @@ impl Exports {
             begins: 0,
             host: None,
             next: FIRST_OPENED,
-            has_link: false,
+            handed: 0,
         }
     }
 
@@ -103,16 +118,21 @@ impl Exports {
     /// Remembers that the call `question` answers with this capability.
     pub(super) fn grant(&mut self, question: u32, grant: Grant) {
         self.answers.insert(question, grant);
+        self.handed |= 1_u8.checked_shl(grant.export()).unwrap_or(0);
     }
 
-    /// Lets the peer call the link from now on.
-    pub(super) fn open_link(&mut self) {
-        self.has_link = true;
+    fn is_handed(&self, export: u32) -> bool {
+        self.handed & 1 << export != 0
+    }
+
+    /// Whether a bulk load or a transaction is open.
+    pub(super) fn has_opened(&self) -> bool {
+        !self.opened.is_empty()
     }
 
     /// Whether the peer is another store of the cluster.
     pub(super) fn has_link(&self) -> bool {
-        self.has_link
+        self.is_handed(LINK)
     }
 
     /// Opens a bulk load for the call `question`.
@@ -156,10 +176,11 @@ impl Exports {
     /// What an export is.
     pub(super) fn imported(&self, export: u32) -> Option<Target> {
         match export {
+            PINION..=WATCH if !self.is_handed(export) => None,
             PINION => Some(Target::Pinion),
             RAW => Some(Target::Raw),
             ADMIN => Some(Target::Admin),
-            LINK => self.has_link.then_some(Target::Link),
+            LINK => Some(Target::Link),
             TXN => Some(Target::Txn),
             WATCH => Some(Target::Watch),
             HOST => self.host.clone().map(Target::Host),
@@ -228,16 +249,7 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
     let mut table = CapTable::new();
     let mut builder = rpc::message(GRANT_WORDS);
     let mut payload = rpc::begin_return(&mut builder, question).init_results();
-    payload.reborrow().init_cap_table(1).get(0).set_sender_hosted(match grant {
-        Grant::Pinion => PINION,
-        Grant::Raw => RAW,
-        Grant::Admin => ADMIN,
-        Grant::Link => LINK,
-        Grant::Txn => TXN,
-        Grant::Host => HOST,
-        Grant::Watch => WATCH,
-        Grant::Loader(export) | Grant::Transaction(export) => export,
-    });
+    payload.reborrow().init_cap_table(1).get(0).set_sender_hosted(grant.export());
     let mut content = payload.get_content();
     content.imbue_mut(&mut table);
     match grant {
@@ -295,10 +307,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_link_is_not_there_until_it_is_opened() {
+    fn no_capability_is_there_until_it_is_handed_out() {
         let mut exports = Exports::new();
-        assert!(exports.imported(LINK).is_none());
-        exports.open_link();
+        assert!((0..FIRST_OPENED).all(|export| exports.imported(export).is_none()));
+        exports.grant(0, Grant::Link);
         assert!(matches!(exports.imported(LINK), Some(Target::Link)));
+        assert!(exports.has_link() && exports.imported(ADMIN).is_none());
     }
 }

@@ -2,6 +2,8 @@
 //! order does not depend on when the connection polls them.
 
 use super::exports::{Exports, grant_message};
+use super::guard::Guard;
+use super::permits;
 use super::work::Task;
 use crate::RequestLimits;
 use crate::calls::txn::hosted::wire::{LOCK, Results, TRANSACTION, TXN, WRITE};
@@ -37,6 +39,7 @@ pub(super) fn begin(
 
 pub(super) fn single(
     host: &dyn Host,
+    guard: &Guard,
     question: u32,
     method: u16,
     params: Reader<'_>,
@@ -45,12 +48,14 @@ pub(super) fn single(
     let results = Results::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
     let (call, timeout) =
         Single::read(method, params, limits).map_err(|error| refuse(question, results, error))?;
+    guard.check_keys(question, |keys| permits::single(keys, &call))?;
     let bytes = if let Single::Scan(scan, _) = &call { scan.bytes_max } else { 0 };
     Ok((task(question, results, host.call(call, timeout)), bytes))
 }
 
 pub(super) fn step(
     transaction: &dyn Transaction,
+    guard: &Guard,
     question: u32,
     method: u16,
     params: Reader<'_>,
@@ -64,6 +69,7 @@ pub(super) fn step(
         }
         refuse(question, results, error)
     })?;
+    guard.check_keys(question, |keys| permits::step(keys, &step))?;
     let bytes = if let Step::Scan(scan) = &step { scan.bytes_max } else { 0 };
     Ok((task(question, results, transaction.call(step)), bytes))
 }

@@ -1,8 +1,9 @@
 //! What a connection has in flight: calls to the services, each as one future.
 
 use super::room::AnswerRoom;
-use super::{Services, Ticket};
-use crate::calls::admin::AdminCall;
+use super::{Services, Ticket, clipped};
+use crate::calls::admin::{AdminCall, FindRegion, JoinRequest, Regions};
+use crate::calls::identity::Enroll;
 use crate::calls::link::LinkCall;
 use crate::calls::raw::Each;
 use crate::calls::raw::answer::raw_answer;
@@ -20,11 +21,13 @@ use crate::{
 use futures_util::future::LocalBoxFuture;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, boxed, now, sleep};
-use pinion_types::ColumnFamily;
+use pinion_security::Rights;
+use pinion_types::{ColumnFamily, StoreId};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
+use std::time::Duration;
 
 /// How often a chunk of a bulk load is tried while the store is busy.
 const BUSY_TRIES_MAX: u32 = 100;
@@ -41,6 +44,37 @@ pub(super) enum Task {
     Txn(Box<TxnCall>),
     Watch(Box<WatchCall>),
     Hosted(LocalBoxFuture<'static, Message>),
+    Guarded(Box<Guarded>),
+}
+
+/// A call whose answer depends on who has made it.
+pub(super) enum Guarded {
+    Regions(Rc<Rights>, Regions),
+    Region(Rc<Rights>, FindRegion),
+    Join(StoreId, JoinRequest),
+    /// A refusal is sent only after the pause.
+    Enroll(Enroll, Duration),
+}
+
+impl Guarded {
+    async fn run(self, question: u32, service: &impl AdminService) -> Message {
+        match self {
+            Self::Regions(rights, call) => {
+                write_answer(question, &clipped::regions(service, &rights, call).await)
+            }
+            Self::Region(rights, call) => {
+                write_answer(question, &clipped::region(service, &rights, call).await)
+            }
+            Self::Join(store, call) => write_answer(question, &service.join_as(store, call).await),
+            Self::Enroll(call, pause) => match service.enroll(call).await {
+                Err(Refusal::InvalidArgument(why)) => {
+                    sleep(pause).await;
+                    rpc::denied(question, &why)
+                }
+                answer => write_answer(question, &answer),
+            },
+        }
+    }
 }
 
 impl Task {
@@ -60,7 +94,11 @@ impl Task {
             Self::Each(call) => !call.is_write(),
             // Later calls of a load wait for `done`, and through it for the chunks before it.
             // A hosted call stays in its transaction's queue, so it must count until it ends.
-            Self::Chunk { .. } | Self::LoadDone { .. } | Self::Admin(_) | Self::Hosted(_) => false,
+            Self::Chunk { .. }
+            | Self::LoadDone { .. }
+            | Self::Admin(_)
+            | Self::Hosted(_)
+            | Self::Guarded(_) => false,
             // A store takes a call that it has given up for failed. A ticket's part goes on.
             Self::Link(_) | Self::Outcome(_) | Self::Watch(_) => true,
             Self::Txn(call) => {
@@ -197,6 +235,7 @@ where
             load_answer(question, &loader.outcome())
         }
         Task::Hosted(answer) => answer.await,
+        Task::Guarded(call) => boxed(|| call.run(question, &services.admin)).await,
         Task::Admin(call) => call.run(question, &services.admin, &room).await,
         Task::Link(call) => call.run(question, &services.link, &room).await,
         Task::Watch(call) => {

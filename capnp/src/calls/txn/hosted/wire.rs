@@ -11,8 +11,10 @@ use crate::calls::txn::parts::{
 use crate::calls::txn::request::KEYS_AT_ONCE_MAX;
 use crate::calls::txn::{Failure, Found, GetKeys, Header, InRegion, ScanKeys, TxnCommand, TxnPage};
 use crate::connection::rpc;
-use crate::convert::{DecodeError, check_length, list_length, millis32, too_large};
-use crate::generated::txn_capnp::transaction::{get_params, lock_params, write_params};
+use crate::convert::{DecodeError, check_length, list_length, millis32, sight, too_large};
+use crate::generated::txn_capnp::transaction::{
+    commit_params, get_params, lock_params, write_params,
+};
 use crate::generated::txn_capnp::{
     atomic_write_request, begin_request, commit_answer, delete_range_answer, delete_range_request,
     done_answer, error, get_answer, get_request, scan_answer, scan_request, transaction, txn,
@@ -28,20 +30,20 @@ use std::time::Duration;
 
 pub(crate) const TXN: u64 = txn::Client::TYPE_ID;
 pub(crate) const BEGIN: u16 = 0;
-const TXN_GET: u16 = 1;
-const TXN_SCAN: u16 = 2;
-const ATOMIC_WRITE: u16 = 3;
+pub(crate) const TXN_GET: u16 = 1;
+pub(crate) const TXN_SCAN: u16 = 2;
+pub(crate) const ATOMIC_WRITE: u16 = 3;
 pub(crate) const REGIONS: u16 = 4;
-const DELETE_RANGE: u16 = 5;
+pub(crate) const DELETE_RANGE: u16 = 5;
 
 pub(crate) const TRANSACTION: u64 = transaction::Client::TYPE_ID;
-const GET: u16 = 0;
+pub(crate) const GET: u16 = 0;
 const SCAN: u16 = 1;
 pub(crate) const WRITE: u16 = 2;
 const COMMIT: u16 = 3;
 const ROLLBACK: u16 = 4;
 pub(crate) const LOCK: u16 = 5;
-const RESTART: u16 = 6;
+pub(crate) const RESTART: u16 = 6;
 
 /// The usual text of `timedOut` says that a write may still be done.
 const TIMED_OUT: &str = "the time is over, and nothing was committed";
@@ -99,7 +101,10 @@ impl Step {
                 }
             }
             RESTART => Self::Restart,
-            COMMIT => Self::Commit,
+            COMMIT => match params.get_as::<commit_params::Reader<'_>>()?.get_serializable() {
+                true => Self::CommitSerializable,
+                false => Self::Commit,
+            },
             ROLLBACK => Self::Rollback,
             _ => return Err(capnp::NotInSchema(method).into()),
         })
@@ -114,7 +119,7 @@ impl Step {
             Self::Edit(edits) => (WRITE, edit_words(edits)),
             Self::Lock(keys) => (LOCK, key_words(keys)),
             Self::Restart => (RESTART, 0),
-            Self::Commit => (COMMIT, 0),
+            Self::Commit | Self::CommitSerializable => (COMMIT, 0),
             Self::Rollback => (ROLLBACK, 0),
         }
     }
@@ -137,6 +142,9 @@ impl Step {
             Self::Lock(keys) => {
                 let params: lock_params::Builder<'_> = params.init_as();
                 write_keys(params.init_keys(list_length(keys.len())), keys);
+            }
+            Self::CommitSerializable => {
+                params.init_as::<commit_params::Builder<'_>>().set_serializable(true);
             }
             Self::Restart | Self::Commit | Self::Rollback => {}
         }
@@ -308,6 +316,7 @@ impl Results {
                 }
             }
             Err(refusal) => {
+                let refusal = &*sight::failure(refusal);
                 let mut error = match self {
                     Self::Get => results.init_as::<get_answer::Builder<'_>>().init_error(),
                     Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),

@@ -1,0 +1,234 @@
+//! Holds a connection to the rights of its session.
+//!
+//! Hot path. A peer with the right to all keys costs one comparison for each call, and a user with
+//! prefixes one binary search for each key.
+
+use super::permits::{self, Permit};
+use super::work::{Guarded, Task};
+use crate::calls::admin::AdminCall;
+use crate::calls::identity::{Enroll, Identity, Login};
+use crate::calls::txn::hosted::wire::TRANSACTION;
+use crate::calls::txn::{TxnCall, TxnKv};
+use crate::calls::watch::WatchCall;
+use crate::connection::methods::{LOADER, PINION, PINION_LIMITS, RAW, RAW_OUTCOME};
+use crate::connection::rpc;
+use crate::convert::sight;
+use crate::interface::{Interface, Message, Method, write_answer};
+use crate::server::Ticket;
+use capnp_rpc::rpc_capnp::exception;
+use pinion_runtime::{Instant, now, sleep};
+use pinion_security::audit::Event;
+use pinion_security::{Access, Barred, Prefixes, Rights, Session};
+use pinion_types::StoreId;
+use pinion_types::key::Zone;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a connection may stay without an identity.
+pub(super) const LOGIN_MAX: Duration = Duration::from_secs(10);
+/// Bytes of a message until then.
+pub(super) const ANONYMOUS_BYTES_MAX: usize = 32 << 10;
+/// Tokens that one connection may try.
+const TRIES_MAX: u32 = 3;
+/// How long the answer to the first wrong token takes. It doubles with each further one.
+const FAILURE_PAUSE: Duration = Duration::from_secs(1);
+/// How long a connection that is ending may finish its work.
+pub(super) const ENDING_MAX: Duration = Duration::from_secs(5);
+
+const ENDING: &str = "the rights of this connection have changed: connect again";
+
+pub(super) struct Guard {
+    /// `None` for a server that checks nobody.
+    session: Option<Session>,
+    rights: Rc<Rights>,
+    begun: Instant,
+    tries: u32,
+    /// No token is looked at before this.
+    next_try: Instant,
+}
+
+impl Guard {
+    pub(super) fn new(session: Option<Session>) -> Self {
+        let unchecked = || Rc::new(Rights::Unchecked);
+        let rights = session.as_ref().map_or_else(unchecked, |it| it.rights().clone());
+        Self { session, rights, begun: now(), tries: 0, next_try: now() }
+    }
+
+    /// Brings the rights up to date. Until the result is dropped, errors are written for them.
+    pub(super) fn begin_turn(&mut self, now: Instant) -> Option<sight::Turn> {
+        self.session.as_mut()?.review(now);
+        self.take_rights();
+        Some(sight::Turn)
+    }
+
+    fn take_rights(&mut self) {
+        if let Some(session) = &self.session {
+            self.rights.clone_from(session.rights());
+            sight::lend(&self.rights);
+        }
+    }
+
+    pub(super) fn is_anonymous(&self) -> bool {
+        *self.rights == Rights::Anonymous
+    }
+
+    /// Whether the peer has had its time to log in.
+    pub(super) fn is_overdue(&self, now: Instant) -> bool {
+        self.is_anonymous() && self.ending_since().is_none() && now.since(self.begun) >= LOGIN_MAX
+    }
+
+    pub(super) fn ending_since(&self) -> Option<Instant> {
+        self.session.as_ref()?.ending_since()
+    }
+
+    /// Whether the peer may read a raw key.
+    pub(super) fn may_read(&self, key: &[u8]) -> bool {
+        self.rights.prefixes().is_none_or(|keys| keys.has_key(Access::Read, key))
+    }
+
+    /// Checks a call by its method. An error is its answer.
+    pub(super) fn admit(&self, question: u32, method: (u64, u16)) -> Result<(), Message> {
+        const OUTCOME: u16 = <Ticket as Method<TxnKv>>::NUMBER;
+        let goes_on = matches!(
+            method,
+            (RAW, RAW_OUTCOME)
+                | (TxnKv::ID, OUTCOME)
+                | (LOADER | TRANSACTION, _)
+                | (PINION, PINION_LIMITS)
+        );
+        if !goes_on && self.ending_since().is_some() {
+            return Err(rpc::exception(question, exception::Type::Overloaded, ENDING));
+        }
+        match *self.rights {
+            Rights::Unchecked => Ok(()),
+            _ => self.answer(question, permits::method(&self.rights, method)),
+        }
+    }
+
+    /// Checks the keys of a call, if the peer has prefixes.
+    pub(super) fn check_keys(
+        &self,
+        question: u32,
+        check: impl FnOnce(&Prefixes) -> Permit,
+    ) -> Result<(), Message> {
+        self.answer(question, self.rights.prefixes().map_or(Ok(()), check))
+    }
+
+    /// Checks in whose name a link is opened.
+    pub(super) fn check_link(&self, question: u32, from: StoreId) -> Result<(), Message> {
+        let Rights::Store(own) = *self.rights else { return Ok(()) };
+        self.answer(question, permits::own_name(own, from))
+    }
+
+    /// Checks a call by its parameters, and narrows it to what the peer may see.
+    pub(super) fn check(&self, question: u32, mut task: Task) -> Result<Task, Message> {
+        match (&mut task, &*self.rights) {
+            (Task::Each(call), _) => {
+                let operations = call.operations.operations();
+                self.check_keys(question, |keys| permits::operations(keys, operations))?;
+            }
+            (Task::Link(call), Rights::Store(own)) => {
+                self.answer(question, permits::link(*own, call))?;
+            }
+            (Task::Watch(call), Rights::User { keys, .. }) => {
+                let WatchCall::Next(next) = &mut **call else { unreachable!("it was admitted") };
+                let (start, end) = (&next.range.start, &next.range.end);
+                self.answer(question, permits::check_range(keys, Access::Read, start, end))?;
+                next.hides_bounds = true;
+            }
+            (Task::Txn(call), Rights::Admin) => {
+                if let TxnCall::GcBarrier(barrier) = &**call {
+                    self.record(Event::Admin, &format!("{barrier:?}"));
+                }
+            }
+            _ => {}
+        }
+        match task {
+            Task::Admin(call) => self.check_admin(question, call),
+            other => Ok(other),
+        }
+    }
+
+    fn check_admin(&self, question: u32, call: Box<AdminCall>) -> Result<Task, Message> {
+        self.answer(question, permits::admin(&self.rights, &call))?;
+        if let Some(change) = permits::change_of(&call) {
+            self.record(Event::Admin, &change);
+        }
+        let rights = || self.rights.clone();
+        let guarded = match (*call, &*self.rights) {
+            (AdminCall::JoinRequest(call), Rights::Store(own)) => Guarded::Join(*own, call),
+            (AdminCall::Regions(call), it) if !it.is_monitor() => Guarded::Regions(rights(), call),
+            (AdminCall::FindRegion(call), it) if !it.is_monitor() => {
+                self.check_keys(question, |keys| match Zone::Raw.caller_key(&call.stored_key) {
+                    Some(key) => permits::located(keys, key),
+                    None => Err("do this: it is for administrators or monitors".to_owned()),
+                })?;
+                Guarded::Region(rights(), call)
+            }
+            (call, _) => return Ok(Task::Admin(Box::new(call))),
+        };
+        Ok(Task::Guarded(Box::new(guarded)))
+    }
+
+    /// The answer to `identity`.
+    pub(super) fn identify(&self, question: u32) -> Message {
+        let name = self.session.as_ref().map_or("anybody", Session::who).to_owned();
+        write_answer(question, &Ok(Identity { name, rights: (*self.rights).clone() }))
+    }
+
+    /// Tries a token. The error is the answer, if that is due at once.
+    pub(super) fn log_in(&mut self, question: u32, Login(token): &Login) -> Result<Task, Message> {
+        let pause = self.begin_try(question)?;
+        let why = match self.session.as_mut().map(|session| session.log_in(token)) {
+            Some(Ok(())) => {
+                self.take_rights();
+                return Err(self.identify(question));
+            }
+            Some(Err(why @ Barred::Unconfirmed)) => {
+                return Err(rpc::exception(
+                    question,
+                    exception::Type::Overloaded,
+                    &why.to_string(),
+                ));
+            }
+            Some(Err(why)) => why.to_string(),
+            None => "this server has no users".to_owned(),
+        };
+        Ok(Task::Hosted(Box::pin(async move {
+            sleep(pause).await;
+            rpc::denied(question, &why)
+        })))
+    }
+
+    /// Lets a new store try its join token.
+    pub(super) fn enroll(&mut self, question: u32, call: Enroll) -> Result<Task, Message> {
+        if !self.is_anonymous() {
+            self.answer(question, Err("spend a join token".to_owned()))?;
+        }
+        self.begin_try(question).map(|pause| Task::Guarded(Box::new(Guarded::Enroll(call, pause))))
+    }
+
+    /// Counts a token that is tried. Returns how long its refusal takes.
+    fn begin_try(&mut self, question: u32) -> Result<Duration, Message> {
+        if self.tries >= TRIES_MAX || now() < self.next_try {
+            self.answer(question, Err("try another token now".to_owned()))?;
+        }
+        let pause = FAILURE_PAUSE * (1 << self.tries);
+        (self.tries, self.next_try) = (self.tries + 1, now() + pause);
+        Ok(pause)
+    }
+
+    fn answer(&self, question: u32, permit: Permit) -> Result<(), Message> {
+        permit.map_err(|what| {
+            self.record(Event::Refused, &what);
+            let who = self.session.as_ref().map_or("this client", Session::who);
+            rpc::denied(question, &format!("{who} may not {what}"))
+        })
+    }
+
+    fn record(&self, event: Event, detail: &str) {
+        if let Some(session) = &self.session {
+            session.record(event, detail);
+        }
+    }
+}

@@ -1,0 +1,325 @@
+//! Which right each call needs.
+//!
+//! A call is checked twice: by its method before its parameters are read, and then by what they
+//! say. A method that is not listed here needs the right to all keys, or an administrator.
+
+use crate::calls::admin::{self, Admin, AdminCall, ChangeRules};
+use crate::calls::link::{Link, LinkCall};
+use crate::calls::raw::method::RawMethod;
+use crate::calls::txn::hosted::wire::{
+    ATOMIC_WRITE, BEGIN, DELETE_RANGE, GET, LOCK, RESTART, TRANSACTION, TXN, TXN_GET, TXN_SCAN,
+};
+use crate::calls::txn::hosted::{Single, Step};
+use crate::calls::txn::{AskClocks, GetSafePoints, TxnCall, TxnKv};
+use crate::calls::watch::{Next, Watch, WatchCall};
+use crate::connection::methods::{
+    BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_ENROLL, PINION_HOST,
+    PINION_IDENTITY, PINION_LIMITS, PINION_LINK, PINION_LOGIN, PINION_RAW, PINION_TXN,
+    PINION_WATCH, RAW, RAW_EACH, RAW_OUTCOME,
+};
+use crate::interface::{Interface, Method};
+use crate::{OperationKind, Operations, RawCall};
+use pinion_security::Access::{self, Read, Write};
+use pinion_security::table::Change as AccessChange;
+use pinion_security::{Prefixes, Rights};
+use pinion_txn::compute::Edit;
+use pinion_txn::{Change, Key, Mutation};
+use pinion_types::StoreId;
+use pinion_types::key::Escaped;
+
+/// Bytes of a key that a refusal repeats at most.
+const SHOWN_BYTES_MAX: usize = 64;
+
+/// The error is what the caller may not do, as the rest of "… may not".
+pub(super) type Permit = Result<(), String>;
+
+/// Who may call a method.
+#[derive(Clone, Copy)]
+enum Need {
+    Nothing,
+    /// Any identity, even that of a removed store.
+    Login,
+    /// A right to some key, or a monitor.
+    Regions,
+    SomeKey(Access),
+    AllKeys,
+    Monitor,
+    Admin,
+    Store,
+    StoreOrAdmin,
+}
+
+/// Whether these rights may call a method at all.
+pub(super) fn method(rights: &Rights, method: (u64, u16)) -> Permit {
+    let (is_admin, is_store) = (*rights == Rights::Admin, matches!(rights, Rights::Store(_)));
+    let is_met = match need(method) {
+        Need::Nothing => true,
+        Need::Login => *rights != Rights::Anonymous,
+        Need::Regions => rights.is_monitor() || rights.has_any(Read),
+        Need::SomeKey(access) => rights.has_any(access),
+        Need::AllKeys => rights.has_all_keys(),
+        Need::Monitor => rights.is_monitor(),
+        Need::Admin => is_admin,
+        Need::Store => is_store,
+        Need::StoreOrAdmin => is_store || is_admin,
+    };
+    match rights {
+        _ if is_met => Ok(()),
+        Rights::Unchecked => Ok(()),
+        Rights::Anonymous => Err("do anything: give a certificate or a token".to_owned()),
+        _ => Err(described(method)),
+    }
+}
+
+fn need((interface, method): (u64, u16)) -> Need {
+    use RawMethod::{Batch, BatchGet, Get, GetTtl, Scan};
+    const MONITORED: [u16; 2] =
+        [<GetSafePoints as Method<TxnKv>>::NUMBER, <AskClocks as Method<TxnKv>>::NUMBER];
+    match (interface, method) {
+        (PINION, PINION_LIMITS | PINION_LOGIN | PINION_IDENTITY | PINION_ENROLL) => Need::Nothing,
+        (PINION, PINION_ADMIN) => Need::Login,
+        (PINION, PINION_TXN) => Need::Monitor,
+        (PINION, PINION_LINK) | (Link::ID, _) => Need::Store,
+        (PINION, PINION_RAW | PINION_HOST | PINION_WATCH)
+        | (RAW, RAW_EACH)
+        | (TXN, BEGIN | TXN_GET | TXN_SCAN)
+        | (Watch::ID, <Next as Method<Watch>>::NUMBER) => Need::SomeKey(Read),
+        (RAW, BULK_LOAD | RAW_OUTCOME)
+        | (LOADER, LOADER_PUT | LOADER_DONE)
+        | (TXN, ATOMIC_WRITE | DELETE_RANGE)
+        | (TRANSACTION, LOCK) => Need::SomeKey(Write),
+        (TRANSACTION, GET..=RESTART) => Need::SomeKey(Read),
+        (RAW, method) => match RawMethod::of(method) {
+            Some(Get | BatchGet | Scan | GetTtl | Batch) => Need::SomeKey(Read),
+            Some(_) => Need::SomeKey(Write),
+            None => Need::AllKeys,
+        },
+        (TxnKv::ID, method) if MONITORED.contains(&method) => Need::Monitor,
+        (Admin::ID, method) => admin_need(method),
+        _ => Need::AllKeys,
+    }
+}
+
+fn admin_need(method: u16) -> Need {
+    macro_rules! is {
+        ($($call:ident),*) => { [$(<admin::$call as Method<Admin>>::NUMBER),*].contains(&method) };
+    }
+    match () {
+        () if is!(Info, Stores) => Need::Login,
+        () if is!(Regions, FindRegion) => Need::Regions,
+        () if is!(Statistics, AskOracle, AskScheduler, ExplainRegion, AskLoad) => Need::Monitor,
+        () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
+        () if is!(JoinRequest, Introduce) => Need::Store,
+        () if is!(Announce, AskStandings) => Need::StoreOrAdmin,
+        () => Need::Admin,
+    }
+}
+
+/// What a call of a method does, in words.
+fn described((interface, method): (u64, u16)) -> String {
+    let name = |names: &[(&'static str, u16)]| {
+        names.iter().find(|(_, number)| *number == method).map_or("?", |(name, _)| *name)
+    };
+    match (interface, need((interface, method))) {
+        (_, Need::SomeKey(Read)) => "read any key".to_owned(),
+        (_, Need::SomeKey(Write)) => "write any key".to_owned(),
+        (PINION, Need::Store) => "open a link, which is for stores".to_owned(),
+        (Link::ID, _) => format!("call Link.{}", name(LinkCall::METHODS)),
+        (PINION | TXN, _) => "use TxnKv, which is for administrators and monitors".to_owned(),
+        (Admin::ID, _) => format!("call Admin.{}", name(AdminCall::METHODS)),
+        (TxnKv::ID, _) => format!("call TxnKv.{}", name(TxnCall::METHODS)),
+        (Watch::ID, _) => format!("call Watch.{}", name(WatchCall::METHODS)),
+        _ => format!("call method {method} of interface {interface:#x}"),
+    }
+}
+
+fn verb(access: Access) -> &'static str {
+    if access == Write { "write" } else { "read" }
+}
+
+fn shown(key: &[u8]) -> Escaped<'_> {
+    Escaped(&key[..key.len().min(SHOWN_BYTES_MAX)])
+}
+
+pub(super) fn key(keys: &Prefixes, access: Access, key: &[u8]) -> Permit {
+    match keys.has_key(access, key) {
+        true => Ok(()),
+        false => Err(format!("{} the key {:?}", verb(access), shown(key))),
+    }
+}
+
+/// Checks a key whose region is asked for. The caller may want to write it.
+pub(super) fn located(keys: &Prefixes, key: &[u8]) -> Permit {
+    match keys.has_key(Read, key) {
+        true => Ok(()),
+        false => Err(format!("read or write the key {:?}", shown(key))),
+    }
+}
+
+/// Checks a range of keys. An empty end is no end.
+pub fn check_range(keys: &Prefixes, access: Access, start: &[u8], end: &[u8]) -> Permit {
+    if keys.has_range(access, start, end) {
+        return Ok(());
+    }
+    let end = if end.is_empty() { "the end".to_owned() } else { format!("{:?}", shown(end)) };
+    let (verb, start) = (verb(access), shown(start));
+    Err(format!("{verb} all keys from {start:?} to {end}: a range must lie within one prefix"))
+}
+
+pub(super) fn operations(keys: &Prefixes, operations: &Operations) -> Permit {
+    operations.iter().try_for_each(|operation| {
+        key(keys, if operation.kind == OperationKind::Get { Read } else { Write }, operation.key)
+    })
+}
+
+pub(super) fn raw(keys: &Prefixes, call: &RawCall) -> Permit {
+    match call {
+        RawCall::Get { key: it, .. } | RawCall::TimeToLive { key: it, .. } => key(keys, Read, it),
+        RawCall::Put { key: it, .. }
+        | RawCall::Delete { key: it, .. }
+        | RawCall::CompareAndSwap { key: it, .. } => key(keys, Write, it),
+        RawCall::Batch { operations: list, .. } => operations(keys, list),
+        RawCall::DeleteRange { start, end, .. } => check_range(keys, Write, start, end),
+        RawCall::Scan(scan) => check_range(keys, Read, &scan.start, &scan.end),
+    }
+}
+
+fn txn_keys(keys: &Prefixes, access: Access, list: &[Key]) -> Permit {
+    list.iter().try_for_each(|it| key(keys, access, &it.caller_key_inline()))
+}
+
+fn mutation(keys: &Prefixes, mutation: &Mutation) -> Permit {
+    let access = if mutation.change == Change::Check { Read } else { Write };
+    key(keys, access, &mutation.key.caller_key_inline())
+}
+
+fn edits(keys: &Prefixes, list: &[Edit]) -> Permit {
+    list.iter().try_for_each(|edit| match edit {
+        Edit::Given(given) => mutation(keys, given),
+        Edit::Computed(it, ..) => key(keys, Write, &it.caller_key_inline()),
+    })
+}
+
+pub(super) fn single(keys: &Prefixes, call: &Single) -> Permit {
+    match call {
+        Single::Get(list, ..) => txn_keys(keys, Read, list),
+        Single::Scan(scan, _) => check_range(keys, Read, &scan.start, &scan.end),
+        Single::AtomicWrite(list) => list.iter().try_for_each(|it| mutation(keys, it)),
+        Single::AtomicEdit(list) => edits(keys, list),
+        Single::DeleteRange(start, end) => check_range(keys, Write, start, end),
+    }
+}
+
+pub(super) fn step(keys: &Prefixes, step: &Step) -> Permit {
+    match step {
+        Step::Get(list) => txn_keys(keys, Read, list),
+        Step::Lock(list) => txn_keys(keys, Write, list),
+        Step::Scan(scan) => check_range(keys, Read, &scan.start, &scan.end),
+        Step::Write(list) => list.iter().try_for_each(|it| mutation(keys, it)),
+        Step::Edit(list) => edits(keys, list),
+        Step::Restart | Step::Commit | Step::CommitSerializable | Step::Rollback => Ok(()),
+    }
+}
+
+/// Checks the calls of `Admin` whose parameters decide who may make them.
+pub(super) fn admin(rights: &Rights, call: &AdminCall) -> Permit {
+    match (rights, call) {
+        (Rights::Unchecked | Rights::Admin, _) => Ok(()),
+        (Rights::Store(own), AdminCall::Announce(call)) => own_name(*own, call.store),
+        (Rights::Store(own), AdminCall::Introduce(call)) => own_name(*own, call.store),
+        (Rights::Store(_), AdminCall::JoinRequest(_)) => Ok(()),
+        _ => change_of(call).map_or(Ok(()), |_| Err("change settings or rules".to_owned())),
+    }
+}
+
+/// Checks that a call on the link of a store speaks for no other one.
+pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
+    let senders = |messages: &[crate::RegionMessage]| {
+        messages.iter().try_for_each(|message| own_name(own, message.from.store))
+    };
+    match call {
+        LinkCall::Messages(call) => senders(&call.0),
+        LinkCall::Frame(frame) => {
+            frame.liveness.iter().try_for_each(|liveness| own_name(own, liveness.store))?;
+            senders(&frame.messages)
+        }
+        LinkCall::SnapshotOffer(offer) => own_name(own, offer.message.from.store),
+        LinkCall::Heartbeat(heartbeat) => own_name(own, heartbeat.store),
+        LinkCall::StoreReport(report) => own_name(own, report.heartbeat.store),
+        LinkCall::CleanReport(report) => report.clock.map_or(Ok(()), |it| own_name(own, it.0)),
+        // These name no sender.
+        LinkCall::SnapshotChunk(_)
+        | LinkCall::SnapshotDone(_)
+        | LinkCall::SnapshotAbort(_)
+        | LinkCall::AllocateIds(_)
+        | LinkCall::LinkTimestamps(_)
+        | LinkCall::GcBarrier(_)
+        | LinkCall::HoldRegion(_)
+        | LinkCall::ConfirmTerms(_)
+        | LinkCall::MergeStep(_)
+        | LinkCall::MarkBorders(_)
+        | LinkCall::AskFeatures(_)
+        | LinkCall::ReadIndexAt(_)
+        | LinkCall::AccessRequest(_) => Ok(()),
+    }
+}
+
+pub(super) fn own_name(own: StoreId, named: StoreId) -> Permit {
+    if own == named { Ok(()) } else { Err(format!("speak for store {named}")) }
+}
+
+/// What a call changes or takes for a backup, for the audit log. `None` if it only reads.
+pub(super) fn change_of(call: &AdminCall) -> Option<String> {
+    let call: &dyn std::fmt::Debug = match call {
+        AdminCall::ChangeSetting(call) if call.name.is_empty() => return None,
+        AdminCall::RuleOptions(call) if call.name.is_empty() => return None,
+        AdminCall::Split(call) => return Some(format!("Split at {} keys", call.keys.len())),
+        AdminCall::ChangeAccess(call) => return access_change(&call.0),
+        AdminCall::ChangeRules(ChangeRules::None)
+        | AdminCall::Regions(_)
+        | AdminCall::Info(_)
+        | AdminCall::Statistics(_)
+        | AdminCall::Stores(_)
+        | AdminCall::FindRegion(_)
+        | AdminCall::Introduce(_)
+        | AdminCall::AskStandings(_)
+        | AdminCall::AskOracle(_)
+        | AdminCall::AskScheduler(_)
+        | AdminCall::ExplainRegion(_)
+        | AdminCall::CheckChange(_)
+        | AdminCall::AskLoad(_)
+        | AdminCall::ReadRawCursor(_)
+        | AdminCall::AskSecurity(_) => return None,
+        AdminCall::JoinRequest(call) => return Some(format!("Join from {:?}", call.addresses)),
+        AdminCall::OpenRawCursor(call) => {
+            return Some(format!("OpenRawCursor from {:?}", shown(&call.start)));
+        }
+        AdminCall::Announce(call) => call,
+        AdminCall::ChangePeers(call) => call,
+        AdminCall::TransferLeader(call) => call,
+        AdminCall::DrainStore(call) => call,
+        AdminCall::CancelOperator(call) => call,
+        AdminCall::ChangeSetting(call) => call,
+        AdminCall::LabelStore(call) => call,
+        AdminCall::Recover(call) => call,
+        AdminCall::ChangeRules(call) => return Some(format!("ChangeRules {call:?}")),
+        AdminCall::Scatter(call) => call,
+        AdminCall::RuleOptions(call) => call,
+        AdminCall::MergeRegions(call) => call,
+        AdminCall::MoveToCore(call) => call,
+    };
+    Some(format!("{call:?}"))
+}
+
+fn access_change(change: &AccessChange) -> Option<String> {
+    Some(match change {
+        AccessChange::None => return None,
+        AccessChange::SetRole(name, keys) => {
+            let list = |access| keys.list(access).iter().map(|it| shown(it)).collect::<Vec<_>>();
+            format!("SetRole({name:?}, read {:?}, write {:?})", list(Read), list(Write))
+        }
+        AccessChange::RemoveToken(id) => format!("RemoveToken({id:016x})"),
+        // A hash prints only its id.
+        other => format!("{other:?}"),
+    })
+}

@@ -1,0 +1,130 @@
+//! Users, roles and tokens.
+
+use super::{DecodeError, check_length, list_length, text};
+use crate::Refusal;
+use crate::generated::admin_capnp::access_table::{self, role, token, user};
+use capnp::data_list;
+use pinion_security::table::Token;
+use pinion_security::{Access, Digest, Prefixes, Table};
+use pinion_types::StoreId;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+/// Items of a list at most. The table's own bound allows fewer.
+const ITEMS_MAX: u32 = 1 << 15;
+
+/// Reads a list of bounded length.
+fn read_all<I: ExactSizeIterator, T, C: FromIterator<T>>(
+    items: I,
+    read: impl Fn(I::Item) -> Result<T, DecodeError>,
+) -> Result<C, DecodeError> {
+    let length = u32::try_from(items.len()).unwrap_or(u32::MAX);
+    check_length("the length of a list of users, roles or tokens", length, ITEMS_MAX)?;
+    items.map(read).collect()
+}
+
+pub(crate) fn read_digest(bytes: &[u8]) -> Result<Digest, Refusal> {
+    bytes.try_into().map(Digest).map_err(|_| Refusal::invalid("a hash has 32 bytes"))
+}
+
+/// A time in milliseconds, where 0 stands for none.
+pub(crate) fn read_time(ms: u64) -> Option<Duration> {
+    (ms > 0).then(|| Duration::from_millis(ms))
+}
+
+pub(crate) fn time_ms(time: Option<Duration>) -> u64 {
+    time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX).max(1))
+}
+
+/// A user's name, where an empty one stands for none.
+pub(crate) fn read_owner(name: capnp::text::Reader<'_>) -> Option<String> {
+    (!name.is_empty()).then(|| text(name))
+}
+
+pub(crate) fn read_prefixes(
+    read: data_list::Reader<'_>,
+    write: data_list::Reader<'_>,
+) -> Result<Prefixes, DecodeError> {
+    let list = |list: data_list::Reader<'_>| read_all(list.iter(), |it| Ok(it?.to_vec()));
+    Ok(Prefixes::new(list(read)?, list(write)?))
+}
+
+/// Writes prefixes to the list that `init` makes for so many.
+pub(crate) fn write_prefixes<'a>(
+    prefixes: &[Vec<u8>],
+    init: impl FnOnce(u32) -> data_list::Builder<'a>,
+) {
+    let mut list = init(list_length(prefixes.len()));
+    (0..).zip(prefixes).for_each(|(index, prefix)| list.set(index, prefix));
+}
+
+pub(crate) fn write_role(mut builder: role::Builder<'_>, name: &str, keys: &Prefixes) {
+    builder.set_name(name);
+    write_prefixes(keys.list(Access::Read), |count| builder.reborrow().init_read(count));
+    write_prefixes(keys.list(Access::Write), |count| builder.init_write(count));
+}
+
+pub(crate) fn read_role(reader: role::Reader<'_>) -> Result<(String, Prefixes), DecodeError> {
+    Ok((text(reader.get_name()?), read_prefixes(reader.get_read()?, reader.get_write()?)?))
+}
+
+pub(crate) fn write_user(mut builder: user::Builder<'_>, name: &str, roles: &BTreeSet<String>) {
+    builder.set_name(name);
+    let mut list = builder.init_roles(list_length(roles.len()));
+    (0..).zip(roles).for_each(|(index, role)| list.set(index, role.as_str()));
+}
+
+pub(crate) fn read_user(
+    reader: user::Reader<'_>,
+) -> Result<(String, BTreeSet<String>), DecodeError> {
+    Ok((text(reader.get_name()?), read_all(reader.get_roles()?.iter(), |it| Ok(text(it?)))?))
+}
+
+fn write_token(mut builder: token::Builder<'_>, hash: &Digest, token: &Token) {
+    builder.set_hash(&hash.0);
+    builder.set_user(token.user.as_deref().unwrap_or_default());
+    builder.set_expires_ms(time_ms(token.expires));
+    if let Some((store, key)) = token.spent {
+        builder.set_spent_for_store_id(store.0);
+        builder.set_spent_for_key(&key.0);
+    }
+}
+
+fn read_token(reader: token::Reader<'_>) -> Result<(Digest, Token), DecodeError> {
+    let mut token = Token::default();
+    token.user = read_owner(reader.get_user()?);
+    token.expires = read_time(reader.get_expires_ms());
+    if let store @ 1.. = reader.get_spent_for_store_id() {
+        token.spent = Some((StoreId(store), read_digest(reader.get_spent_for_key()?)?));
+    }
+    Ok((read_digest(reader.get_hash()?)?, token))
+}
+
+pub(crate) fn write_table(mut builder: access_table::Builder<'_>, table: &Table) {
+    builder.set_version(table.version);
+    builder.set_last_store_id(table.last_store.0);
+    let mut list = builder.reborrow().init_roles(list_length(table.roles.len()));
+    for (index, (name, keys)) in (0..).zip(&table.roles) {
+        write_role(list.reborrow().get(index), name, keys);
+    }
+    let mut list = builder.reborrow().init_users(list_length(table.users.len()));
+    for (index, (name, roles)) in (0..).zip(&table.users) {
+        write_user(list.reborrow().get(index), name, roles);
+    }
+    let mut list = builder.reborrow().init_tokens(list_length(table.tokens.len()));
+    for (index, (hash, token)) in (0..).zip(&table.tokens) {
+        write_token(list.reborrow().get(index), hash, token);
+    }
+    let mut list = builder.init_revoked(list_length(table.revoked.len()));
+    (0..).zip(&table.revoked).for_each(|(index, content)| list.set(index, &content.0));
+}
+
+pub(crate) fn read_table(reader: access_table::Reader<'_>) -> Result<Table, DecodeError> {
+    let mut table = Table::default();
+    (table.version, table.last_store) = (reader.get_version(), StoreId(reader.get_last_store_id()));
+    table.roles = read_all(reader.get_roles()?.iter(), read_role)?;
+    table.users = read_all(reader.get_users()?.iter(), read_user)?;
+    table.tokens = read_all(reader.get_tokens()?.iter(), read_token)?;
+    table.revoked = read_all(reader.get_revoked()?.iter(), |it| Ok(read_digest(it?)?))?;
+    Ok(table)
+}

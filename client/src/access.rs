@@ -1,0 +1,80 @@
+//! Users, roles and tokens, and the client's own rights.
+
+use crate::handle::handles;
+use crate::retry::{Failure, Pause};
+use crate::{Cluster, Error, Identity, SecurityState, StoreId};
+use pinion_capnp::admin::{AskSecurity, ChangeAccess};
+use pinion_capnp::identity::Identify;
+use pinion_capnp::server::check_range;
+use pinion_capnp::{Client as Connection, ClientError};
+use pinion_security::table::Change;
+use pinion_security::{Access, Table};
+
+handles! {
+    /// Changes users, roles or tokens; see [`Cluster::change_access`].
+    change_access(change: Change => change, change) -> Table;
+    /// Who this client is, and what it may do.
+    identity() -> Identity;
+    /// How a store is secured.
+    security(store: StoreId => store, store) -> SecurityState;
+}
+
+impl Cluster {
+    /// Changes users, roles or tokens, and returns all of them. The change then holds on every
+    /// store that the leader of the system region reaches.
+    pub async fn change_access(&self, change: Change) -> Result<Table, Error> {
+        let call = ChangeAccess(change);
+        self.at_system_region(async |connection| connection.ask(&call).await).await
+    }
+
+    /// Who this client is, and what it may do.
+    pub async fn identity(&self) -> Result<Identity, Error> {
+        let mut retry = self.retry();
+        loop {
+            let ask = async |connection: &Connection| connection.ask_bootstrap(&Identify).await;
+            match self.ask_around(ask, |_| true).await {
+                Ok(mut answers) => {
+                    let (_, identity) = answers.remove(0);
+                    self.known.dialer.note(Some(&identity));
+                    return Ok(identity);
+                }
+                Err(error @ ClientError::Unimplemented(_)) => return Err(Error::Failed(error)),
+                Err(error) => retry.after(Failure::Again(error, Pause::Growing)).await?,
+            }
+        }
+    }
+
+    /// How a store is secured. It is asked once.
+    pub async fn security(&self, store: StoreId) -> Result<SecurityState, Error> {
+        let ask = async {
+            let connection = self.store_connection(store).await?;
+            connection.with_timeout(self.options.call_timeout).ask(&AskSecurity).await
+        };
+        ask.await.map_err(Error::from_failed)
+    }
+
+    /// Whether the client has the right to only some prefixes.
+    pub(crate) fn is_confined(&self) -> bool {
+        self.known.dialer.prefixes.borrow().is_some()
+    }
+
+    /// Refuses a range that the client has no right to. It sends ranges in parts, and the stores
+    /// would do the permitted ones.
+    pub(crate) async fn check_permitted(
+        &self,
+        access: Access,
+        start: &[u8],
+        end: &[u8],
+    ) -> Result<(), Error> {
+        let check = || {
+            let keys = self.known.dialer.prefixes.borrow();
+            keys.as_ref().map_or(Ok(()), |keys| check_range(keys, access, start, end))
+        };
+        if check().is_ok() {
+            return Ok(());
+        }
+        // It may have got the right since it has connected.
+        let name = Box::pin(self.identity()).await?.name;
+        check().map_err(|what| Error::Denied(format!("{name} may not {what}")))
+    }
+}

@@ -1,0 +1,185 @@
+//! The calls of a client that has the right to only some prefixes.
+//!
+//! Such a client gets neither `TxnKv` nor the pieces of watches. So one core of one store runs its
+//! transactions and watches, until that fails and the next one takes over.
+//!
+//! - `transaction`: the store's half of a [`Transaction`](crate::Transaction).
+
+mod transaction;
+
+pub(crate) use transaction::Hosted;
+
+use crate::retry::{Failure, Pause, Retry};
+use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage};
+use pinion_capnp::Client as Connection;
+use pinion_capnp::txn::hosted::{Reply, Single, Source};
+use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
+use pinion_runtime::{now, random_u64};
+use pinion_txn::Key;
+use pinion_txn::compute::Edit;
+use pinion_types::TxnRefusal;
+use std::time::Duration;
+
+/// Keys of one read at most: a store takes no more.
+const KEYS_AT_ONCE: usize = 256;
+/// How long an answer may take beyond the time that the store was given.
+const GRACE: Duration = Duration::from_millis(500);
+
+impl Cluster {
+    /// Makes a call at the hosting store, and again at others while nothing was done. `call` gets
+    /// the time that the store has.
+    pub(crate) async fn at_host<T>(
+        &self,
+        is_write: bool,
+        retry: &mut Retry,
+        call: impl AsyncFn(Connection, Duration) -> Result<T, ClientError>,
+    ) -> Result<T, Error> {
+        loop {
+            let turn = self.known.host_turn.get().unwrap_or_else(random_u64);
+            self.known.host_turn.set(Some(turn));
+            let failure = match self.try_host(turn, is_write, retry, &call).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+            if matches!(failure, Failure::Again(..) | Failure::Final(Error::Undetermined(_))) {
+                self.known.host_turn.set(Some(turn.wrapping_add(1)));
+                self.learn_stores().await;
+            }
+            retry.after(failure).await?;
+        }
+    }
+
+    async fn try_host<T>(
+        &self,
+        turn: u64,
+        is_write: bool,
+        retry: &Retry,
+        call: impl AsyncFn(Connection, Duration) -> Result<T, ClientError>,
+    ) -> Result<T, Failure> {
+        let again = |error| Failure::Again(error, Pause::Growing);
+        let (store, core) = self.known.stores.borrow().in_turn(turn);
+        let connected = self.connect_to_core(store, |_| core).await;
+        let (address, connection) = connected.map_err(again)?;
+        // A store that hangs must not use up the time of a call that can go to another one.
+        let until = if is_write { retry.deadline } else { retry.doubt_at(now()) };
+        let time = until.since(now());
+        if time.is_zero() {
+            return Err(again(ClientError::TimedOut(retry.timeout)));
+        }
+        let answer = self.known.watch.until(until + GRACE, call(connection, time)).await;
+        let answer = answer.unwrap_or_else(|| {
+            self.pool.forget(store, address);
+            Err(ClientError::TimedOut(time))
+        });
+        answer.inspect(|_| retry.answered()).map_err(|error| match error {
+            ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
+            error if has_done_nothing(&error) => again(error),
+            error @ ClientError::Refused(Refusal::Undetermined) if is_write => {
+                Failure::Final(Error::Undetermined(error))
+            }
+            ClientError::Refused(refusal) => Failure::Final(Error::Refused(refusal)),
+            error if is_write => Failure::Final(Error::Undetermined(error)),
+            error => again(error),
+        })
+    }
+
+    async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
+        let is_write = !matches!(call, Single::Get(..) | Single::Scan(..));
+        let ask = async |connection: Connection, time| {
+            let host = connection.with_timeout(time).host().await;
+            // The call itself is not sent yet.
+            let host = host.map_err(|error| match error {
+                ClientError::Denied(_) => error,
+                other => ClientError::Overloaded(other.to_string()),
+            })?;
+            match host.call(call.clone()).await? {
+                Err(Refused::Refused(TxnRefusal::Store(refusal))) => Err(refusal.into()),
+                answer => Ok(answer),
+            }
+        };
+        self.at_host(is_write, retry, ask).await?.map_err(Error::from_hosted)
+    }
+
+    /// Reads keys at a timestamp, or at a new one if that is 0. Returns the timestamp too.
+    pub(crate) async fn hosted_get(
+        &self,
+        keys: &[Key],
+        at: Timestamp,
+        retry: &mut Retry,
+    ) -> Result<(Vec<Found>, Timestamp), Error> {
+        let get = async |keys: &[Key]| {
+            self.single(Single::Get(keys.to_vec(), at, Source::default()), retry).await.map(found)
+        };
+        in_parts(keys, get).await
+    }
+
+    pub(crate) async fn hosted_scan(
+        &self,
+        scan: ScanKeys,
+        retry: &mut Retry,
+    ) -> Result<TxnPage, Error> {
+        self.single(Single::Scan(scan, Source::default()), retry).await.map(page)
+    }
+
+    pub(crate) async fn hosted_write(
+        &self,
+        edits: Vec<Edit>,
+        timeout: Duration,
+    ) -> Result<Timestamp, Error> {
+        match self.single(Single::AtomicEdit(edits), &mut Retry::new(timeout)).await? {
+            Reply::Committed(commit_ts) => Ok(commit_ts),
+            _ => unreachable!("an answer is read by its method"),
+        }
+    }
+}
+
+/// Whether a hosted call has surely changed nothing, and may succeed elsewhere.
+fn has_done_nothing(error: &ClientError) -> bool {
+    use Refusal::{NotLeader, ServerBusy, ShuttingDown, TimedOut};
+    matches!(
+        error,
+        ClientError::Overloaded(_)
+            | ClientError::TooManyCalls(_)
+            | ClientError::Refused(ServerBusy { .. } | ShuttingDown | NotLeader { .. } | TimedOut)
+    )
+}
+
+/// Reads keys by as many calls as they need, and by one if there are none.
+async fn in_parts(
+    mut keys: &[Key],
+    mut read: impl AsyncFnMut(&[Key]) -> Result<(Vec<Found>, Timestamp), Error>,
+) -> Result<(Vec<Found>, Timestamp), Error> {
+    let (mut all, mut at_once) = (Vec::with_capacity(keys.len()), KEYS_AT_ONCE);
+    loop {
+        let (part, rest) = keys.split_at(keys.len().min(at_once));
+        match read(part).await {
+            Err(Error::Refused(Refusal::TooLarge { .. })) if part.len() > 1 => {
+                at_once = part.len().div_ceil(4);
+            }
+            Ok((found, _)) if found.len() != part.len() => {
+                let wrong = format!("{} results for {} keys", found.len(), part.len());
+                return Err(Error::Failed(ClientError::Protocol(wrong)));
+            }
+            read => {
+                let (found, read_ts) = read?;
+                all.extend(found);
+                if rest.is_empty() {
+                    return Ok((all, read_ts));
+                }
+                keys = rest;
+            }
+        }
+    }
+}
+
+fn found(reply: Reply) -> (Vec<Found>, Timestamp) {
+    let Reply::Found(found, read_ts) = reply else {
+        unreachable!("an answer is read by its method")
+    };
+    (found, read_ts)
+}
+
+fn page(reply: Reply) -> TxnPage {
+    let Reply::Page(page, _) = reply else { unreachable!("an answer is read by its method") };
+    page
+}

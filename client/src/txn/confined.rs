@@ -1,0 +1,78 @@
+//! The steps in which the snapshots and transactions of a client with prefixes differ from others.
+
+use super::pessimistic::unasked;
+use super::{Snapshot, Transaction, TxnRange};
+use crate::Error;
+use crate::hosted::Hosted;
+use crate::retry::Retry;
+use pinion_capnp::txn::{Found, ScanKeys, TxnPage};
+use pinion_security::Access;
+use pinion_txn::compute::Edit;
+use pinion_txn::{Key, Mutation};
+use pinion_types::Timestamp;
+
+impl Snapshot {
+    /// Whether a store does its reads.
+    pub(super) fn is_hosted(&self) -> bool {
+        self.hosted.is_some() || self.cluster().is_confined()
+    }
+
+    pub(super) async fn find_at_host(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
+        let mut retry = self.retry();
+        let (found, read_ts) = match &self.hosted {
+            Some(hosted) => hosted.get(keys, &retry).await?,
+            None => self.cluster().hosted_get(keys, self.read_ts(), &mut retry).await?,
+        };
+        self.read_ts.update(|known| known.max(read_ts));
+        Ok(found)
+    }
+
+    pub(super) async fn page_at_host(
+        &self,
+        range: &TxnRange,
+        retry: &mut Retry,
+    ) -> Result<TxnPage, Error> {
+        let scan = ScanKeys { read_ts: self.read_ts(), ..range.0.clone() };
+        match &self.hosted {
+            Some(hosted) => hosted.scan(scan, retry).await,
+            None => self.cluster().hosted_scan(scan, retry).await,
+        }
+    }
+}
+
+impl Transaction {
+    pub(super) async fn lock_at_host(&self, host: &Hosted, keys: Vec<Key>) -> Result<(), Error> {
+        let moved = host.lock(keys, &self.snapshot.retry()).await?;
+        self.snapshot.read_ts.update(|known| known.max(moved.unwrap_or_default()));
+        Ok(())
+    }
+
+    /// Those of the keys that the client may lock.
+    pub(super) fn writable(&self, mut keys: Vec<Key>) -> Vec<Key> {
+        if let Some(prefixes) = &*self.snapshot.cluster().known.dialer.prefixes.borrow() {
+            keys.retain(|key| prefixes.has_key(Access::Write, &key.caller_key_inline()));
+        }
+        keys
+    }
+
+    pub(super) async fn commit_at_host(&self, host: &Hosted) -> Result<Timestamp, Error> {
+        self.compute_here(self.computed_and_seen()).await?;
+        // The footprint needs the keys after a failure.
+        let written: Vec<Key> = self.writes.borrow().keys().cloned().collect();
+        if self.locking.is_pessimistic() {
+            unasked(self.lock_at_host(host, self.writable(written.clone())).await)?;
+        }
+        self.footprint.borrow_mut().keys.extend(written);
+        let (mut computed, mut edits) = (self.computed.take(), Vec::new());
+        for mutation in self.take_mutations() {
+            let Some(operations) = computed.remove(&mutation.key) else {
+                edits.push(Edit::Given(mutation));
+                continue;
+            };
+            let Mutation { key, mut condition, .. } = mutation;
+            let edit = |operation| Edit::Computed(key.clone(), operation, condition.take());
+            edits.extend(operations.into_iter().map(edit));
+        }
+        host.commit(edits, self.is_serializable.get(), &self.snapshot.retry()).await
+    }
+}

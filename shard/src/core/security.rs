@@ -1,0 +1,20 @@
+//! A core's part in checking callers.
+
+use futures_util::lock::Mutex;
+use pinion_security::{Credentials, Gate};
+use std::cell::OnceCell;
+
+#[derive(Default)]
+pub(crate) struct Security {
+    /// The store's gate, if it has one.
+    pub(crate) gate: OnceCell<Gate>,
+    /// Held while core 0 asks for the table, so that an older answer never replaces a newer one.
+    pub(crate) asking: Mutex<()>,
+}
+
+impl Security {
+    /// What the store connects with.
+    pub(crate) fn credentials(&self) -> Credentials {
+        self.gate.get().map(Gate::credentials).cloned().unwrap_or_default()
+    }
+}

@@ -1,0 +1,55 @@
+//! Gives a new store its certificate, for a join token.
+
+use crate::cluster::system_region::ClusterCall;
+use crate::core::Shard;
+use pinion_capnp::identity::{Enroll, Enrolled};
+use pinion_capnp::link::{AccessReply, AccessRequest};
+use pinion_security::audit::Event;
+use pinion_security::{Authority, Certificate, Digest, Gate, Kind, Subject};
+use pinion_types::{Refusal, StoreId};
+
+pub(super) async fn enroll(shard: &Shard, call: Enroll) -> Result<Enrolled, Refusal> {
+    let gate = shard.0.security.gate.get().ok_or_else(|| Refusal::invalid("there is no TLS"))?;
+    let signed = spend_and_sign(shard, gate, &call).await;
+    let token = format!("join token {:016x}", call.token.hash().id());
+    let (store, certificate) = signed.inspect_err(|why| {
+        gate.audit().record(Event::LoginFailed, "", None, &format!("{token}: {why}"));
+    })?;
+    let detail = format!("{token} is spent for certificate {}", certificate.content);
+    gate.audit().record(Event::Admin, &format!("store {store}"), None, &detail);
+    let authorities = gate.credentials().authorities().iter().map(Certificate::pem).collect();
+    Ok(Enrolled { certificate: certificate.pem(), authorities })
+}
+
+async fn spend_and_sign(
+    shard: &Shard,
+    gate: &Gate,
+    call: &Enroll,
+) -> Result<(StoreId, Certificate), Refusal> {
+    let hash = call.token.hash();
+    // A stranger must not cause work for the system region.
+    if !gate.table().tokens.contains_key(&hash) {
+        return Err(Refusal::invalid(
+            "the join token is unknown, or has expired: `pinion token create --join` makes one",
+        ));
+    }
+    let cluster = gate.credentials().certificate().and_then(|own| own.organization);
+    let (Some(authority), Some(cluster)) = (gate.credentials().signer(), cluster) else {
+        return Err(Refusal::invalid(format!(
+            "store {} lacks the authority's key: --join must name a store that has ca.key",
+            shard.store()
+        )));
+    };
+    let sign = |store| {
+        let subject = Subject::new(&cluster, Kind::Store(store), "")?;
+        authority.sign(&subject, &call.public_key, &call.hosts, Authority::SIGNS_FOR)
+    };
+    let refused = |error: pinion_security::Error| Refusal::invalid(error.to_string());
+    // A wrong key or host must not spend the token.
+    sign(shard.store()).map_err(refused)?;
+    let spend = ClusterCall::Access(AccessRequest::Spend(hash, Digest::of(&call.public_key)));
+    match shard.ask_system_region(spend).await?.access()? {
+        AccessReply::Spent(store) => Ok((store, sign(store).map_err(refused)?)),
+        _ => Err(Refusal::Internal("a join token was answered with something else".to_owned())),
+    }
+}

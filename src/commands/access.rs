@@ -1,0 +1,177 @@
+//! `pinion user`, `pinion role` and `pinion token`.
+
+mod tokens;
+
+use super::connection::block_on;
+use super::printer::{json_line, line, print};
+use super::table::Table as Columns;
+use super::text::{self, Notation};
+use crate::cli::exit;
+use crate::cli::raw::{ConnectArguments, Output};
+use crate::cli::security::{AccessArguments, PrefixArguments, RoleCommand, UserCommand};
+use crate::failure::Failure;
+use anyhow::{Result, ensure};
+use pinion_client::{Cluster, Identity};
+use pinion_security::table::{ADMIN, Change, MONITOR};
+use pinion_security::{Access, Prefixes, Rights};
+use pinion_types::key::Escaped;
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+use std::process::ExitCode;
+
+/// A subcommand of one of the three.
+pub(crate) trait Command: clap::Subcommand + 'static {
+    /// Does it, and prints its result.
+    async fn run(self, cluster: &Cluster, connection: &ConnectArguments) -> Result<()>;
+}
+
+/// Runs a command.
+pub(crate) fn run<C: Command>(arguments: AccessArguments<C>) -> Result<ExitCode> {
+    let AccessArguments { connection, command } = arguments;
+    block_on(async move { command.run(&connection.open().await?, &connection).await })?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl Command for UserCommand {
+    async fn run(self, cluster: &Cluster, connection: &ConnectArguments) -> Result<()> {
+        let output = connection.output;
+        let (name, roles) = match self {
+            Self::Whoami => return whoami(&cluster.identity().await?, output),
+            Self::List => {
+                let users = cluster.change_access(Change::None).await?.users;
+                return list_users(users.iter(), output);
+            }
+            Self::Remove { name } => {
+                cluster.change_access(Change::RemoveUser(name.clone())).await?;
+                return removed("user", &name, output);
+            }
+            Self::Set { name, roles } => {
+                let users = cluster.change_access(Change::None).await?.users;
+                ensure!(users.contains_key(&name), "there is no user {}", text::name(&name));
+                (name, roles.into_iter().collect())
+            }
+            Self::Add { name, roles, keys } => {
+                let roles = prepare_user(cluster, &name, roles, prefixes(&keys)?).await?;
+                (name, roles)
+            }
+        };
+        let table = cluster.change_access(Change::SetUser(name.clone(), roles)).await?;
+        list_users(table.users.get_key_value(&name).into_iter(), output)
+    }
+}
+
+/// Checks a new user, and makes its own role if it has keys. Returns all its roles.
+async fn prepare_user(
+    cluster: &Cluster,
+    name: &str,
+    roles: Vec<String>,
+    keys: Prefixes,
+) -> Result<BTreeSet<String>> {
+    let (table, shown) = (cluster.change_access(Change::None).await?, text::name(name));
+    ensure!(!table.users.contains_key(name), "user {shown} exists: `pinion user set` changes it");
+    let mut roles = BTreeSet::from_iter(roles);
+    if keys == Prefixes::default() {
+        return Ok(roles);
+    }
+    ensure!(
+        table.roles.get(name).is_none_or(|there| *there == keys),
+        "the role {shown} exists with other prefixes: give it with --role, or remove it"
+    );
+    roles.insert(name.to_owned());
+    // No role is left over if the user is refused.
+    let (role, now) = (Change::SetRole(name.to_owned(), keys), pinion_runtime::wall_clock());
+    table.changed(&role, now)?.changed(&Change::SetUser(name.to_owned(), roles.clone()), now)?;
+    cluster.change_access(role).await?;
+    Ok(roles)
+}
+
+impl Command for RoleCommand {
+    async fn run(self, cluster: &Cluster, connection: &ConnectArguments) -> Result<()> {
+        let output = connection.output;
+        match self {
+            Self::List => {
+                list_roles(cluster.change_access(Change::None).await?.roles.iter(), output)
+            }
+            Self::Set { name, keys } => {
+                let change = Change::SetRole(name.clone(), prefixes(&keys)?);
+                let roles = cluster.change_access(change).await?.roles;
+                list_roles(roles.get_key_value(&name).into_iter(), output)
+            }
+            Self::Remove { name } => {
+                cluster.change_access(Change::RemoveRole(name.clone())).await?;
+                removed("role", &name, output)
+            }
+        }
+    }
+}
+
+fn prefixes(PrefixArguments { read, write, hex }: &PrefixArguments) -> Result<Prefixes> {
+    let all = |list: &[std::ffi::OsString]| {
+        let all: Result<Vec<_>> = list.iter().map(|it| Notation::new(*hex).argument(it)).collect();
+        all.map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))
+    };
+    Ok(Prefixes::new(all(read)?, all(write)?))
+}
+
+fn removed(what: &str, name: &str, output: Output) -> Result<()> {
+    match output {
+        Output::Json => json_line(&json!({ what: name, "removed": true })),
+        Output::Plain => line(format!("removed {what} {name}").as_bytes()),
+    }
+}
+
+/// Prints rows: as a table, or each as an object.
+fn list(
+    headings: &[&str],
+    rows: impl Iterator<Item = (Vec<String>, Value)>,
+    output: Output,
+) -> Result<()> {
+    let mut columns = Columns::new(headings);
+    for (fields, object) in rows {
+        match output {
+            Output::Json => json_line(&object)?,
+            Output::Plain => columns.row(fields),
+        }
+    }
+    if output == Output::Plain { print(columns.text().as_bytes()) } else { Ok(()) }
+}
+
+fn list_users<'a>(
+    users: impl Iterator<Item = (&'a String, &'a BTreeSet<String>)>,
+    output: Output,
+) -> Result<()> {
+    let row = |(name, roles): (&String, &BTreeSet<String>)| {
+        let listed = Vec::from_iter(roles.iter().map(String::as_str)).join(", ");
+        (vec![name.clone(), listed], json!({ "user": name, "roles": roles }))
+    };
+    list(&["user", "roles"], users.map(row), output)
+}
+
+fn list_roles<'a>(
+    roles: impl Iterator<Item = (&'a String, &'a Prefixes)>,
+    output: Output,
+) -> Result<()> {
+    list(&["role", "read", "write"], roles.map(|(name, keys)| keys_row("role", name, keys)), output)
+}
+
+fn keys_row(what: &str, name: &str, keys: &Prefixes) -> (Vec<String>, Value) {
+    let [read, write] = [Access::Read, Access::Write].map(|access| {
+        keys.list(access).iter().map(|prefix| Escaped(prefix).to_string()).collect::<Vec<_>>()
+    });
+    let quoted =
+        |list: &[String]| Vec::from_iter(list.iter().map(|it| format!("\"{it}\""))).join(" ");
+    let fields = vec![text::name(name), quoted(&read), quoted(&write)];
+    (fields, json!({ what: name, "read": read, "write": write }))
+}
+
+fn whoami(Identity { name, rights }: &Identity, output: Output) -> Result<()> {
+    let all = Prefixes::new(Vec::new(), vec![Vec::new(); rights.has_all_keys().into()]);
+    let (mut fields, mut object) = keys_row("name", name, rights.prefixes().unwrap_or(&all));
+    let role = match rights {
+        Rights::Admin | Rights::Unchecked => Some(ADMIN),
+        other => other.is_monitor().then_some(MONITOR),
+    };
+    fields.push(role.unwrap_or_default().to_owned());
+    object["role"] = role.into();
+    list(&["name", "read", "write", "role"], [(fields, object)].into_iter(), output)
+}

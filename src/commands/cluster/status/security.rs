@@ -1,0 +1,105 @@
+//! How the stores are secured, and what to warn of. None of it makes a cluster unwell.
+
+use crate::commands::cluster::Seen;
+use crate::commands::text;
+use futures_util::future::join_all;
+use pinion_client::{ClientError, Cluster, Error, SecurityState};
+use pinion_runtime::wall_clock;
+use pinion_security::{Mode, utc};
+use serde_json::{Value, json};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// From how long before its expiry a certificate is warned of.
+const WARN_WITHIN: Duration = Duration::from_hours(30 * 24);
+
+/// The stores that have answered, by their ids.
+pub(super) struct Security(Vec<(u64, SecurityState)>);
+
+impl Security {
+    pub(super) async fn of(cluster: &Cluster, stores: &[Seen]) -> Self {
+        let ask = async |Seen { record, .. }: &Seen| {
+            let state = match cluster.security(record.id).await {
+                // A store of an earlier release has no TLS.
+                Err(Error::Failed(ClientError::Unimplemented(_))) => {
+                    let mut state = SecurityState::default();
+                    state.is_exposed = !record.addresses.iter().all(|it| is_loopback(it));
+                    state
+                }
+                answer => answer.ok()?,
+            };
+            Some((record.id.0, state))
+        };
+        let answers = join_all(stores.iter().filter(|seen| seen.info.is_some()).map(ask)).await;
+        Self(answers.into_iter().flatten().collect())
+    }
+
+    fn has_any_tls(&self) -> bool {
+        self.0.iter().any(|(_, state)| state.mode != Mode::Plain)
+    }
+
+    fn warnings(&self) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for (id, state) in &self.0 {
+            let mut warn = |what: String| warnings.push(format!("store {id} {what}"));
+            match state.mode {
+                Mode::Plain if state.is_exposed => warn(
+                    "listens beyond loopback without TLS: whoever reaches it has all the data"
+                        .to_owned(),
+                ),
+                Mode::Plain if self.has_any_tls() => warn("has no certificate yet".to_owned()),
+                Mode::Both => warn(format!(
+                    "also takes plain connections, and has {}: remove its file allow-plain when \
+                     all stores and clients have certificates",
+                    state.plain_connections
+                )),
+                Mode::Plain | Mode::Tls => {}
+            }
+            let times = [
+                ("a certificate", state.certificate_expires),
+                ("an authority", state.authority_expires),
+            ];
+            for (what, expires) in times {
+                if let Some(expires) = expires.filter(|it| *it < wall_clock() + WARN_WITHIN) {
+                    warn(format!("has {what} that expires at {}: see pinion cert", utc(expires)));
+                }
+            }
+        }
+        warnings
+    }
+
+    /// The lines for people.
+    pub(super) fn lines(&self) -> Vec<String> {
+        let mut lines = Vec::new();
+        if self.has_any_tls() && self.0.iter().all(|(_, state)| state.mode == Mode::Tls) {
+            lines.push("security only TLS".to_owned());
+        }
+        for (id, state) in self.0.iter().filter(|(_, state)| state.authorities > 1) {
+            let (count, issuer) = (state.authorities, text::name(&state.issuer));
+            lines.push(format!("store {id} trusts {count} authorities, and is signed by {issuer}"));
+        }
+        lines.extend(self.warnings().iter().map(|warning| format!("warning: {warning}")));
+        lines
+    }
+
+    pub(super) fn json(&self) -> Value {
+        let store = |(id, state): &(u64, SecurityState)| {
+            json!({
+                "store": id,
+                "takes_tls": state.mode != Mode::Plain,
+                "takes_plain": state.mode != Mode::Tls,
+                "plain_connections": state.plain_connections,
+                "certificate_expires": state.certificate_expires.map(utc),
+                "authority_expires": state.authority_expires.map(utc),
+                "issuer": state.issuer,
+                "authorities": state.authorities,
+            })
+        };
+        json!({ "stores": Vec::from_iter(self.0.iter().map(store)), "warnings": self.warnings() })
+    }
+}
+
+fn is_loopback(address: &str) -> bool {
+    address.starts_with("localhost:")
+        || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback())
+}
