@@ -12,7 +12,7 @@ mod audit_log;
 pub(crate) mod data_dir;
 mod metrics;
 mod plan;
-mod purger;
+pub(crate) mod purger;
 mod run;
 pub(crate) mod security;
 mod status;

@@ -160,7 +160,7 @@ impl<'a> Follower<'a> {
             };
             match patiently(async || new.renew_barrier().await).await {
                 Err(ClientError::Refused(Refusal::InvalidArgument(_))) if known.is_some() => {}
-                held => break held.map(|()| known.is_some())?,
+                renewed => break renewed.map(|()| known.is_some())?,
             }
         };
         new.complete = new.written;

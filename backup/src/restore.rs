@@ -156,16 +156,16 @@ pub async fn restore(
     }
     let segments = stream::iter(&segments).map(Ok);
     segments.try_for_each_concurrent(options.parallel, |it| restore.write(it)).await?;
-    let (mut timestamp, mut changes) = (Timestamp(manifest.start.timestamp), 0);
+    let (mut timestamp, mut replayed) = (Timestamp(manifest.start.timestamp), 0);
     if let Some(replay) = replay {
         let pace = Pace::new(options.bytes_per_second);
         let bytes_max = restore.target.batch_bytes_max();
-        changes = replay.apply(cluster, &pace, options.parallel, bytes_max).await?;
+        replayed = replay.apply(cluster, &pace, options.parallel, bytes_max).await?;
         timestamp = replay.until;
     }
     cluster.finish_cleanups().await?;
     let (keys, expired) = restore.target.counts();
-    Ok(Restored { backup: Summary::of(&manifest), keys, expired, timestamp, changes })
+    Ok(Restored { backup: Summary::of(&manifest), keys, expired, timestamp, changes: replayed })
 }
 
 struct Restore<'a> {

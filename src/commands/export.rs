@@ -101,8 +101,9 @@ impl Plan {
             }
             Source::Txn(snapshot) => {
                 let barrier = Barrier::new(client, snapshot.read_ts());
-                let ended =
-                    signals.cancel(barrier.hold(self.copy_txn(snapshot, &mut writer))).await;
+                let ended = signals
+                    .cancel(barrier.hold(Box::pin(self.copy_txn(snapshot, &mut writer))))
+                    .await;
                 barrier.release().await;
                 ended
             }

@@ -156,7 +156,7 @@ impl<'a> Replay<'a> {
             };
             stream::iter(batches(&changes, batch_bytes_max))
                 .map(Ok)
-                .try_for_each_concurrent(parallel, |it| write(it))
+                .try_for_each_concurrent(parallel, &write)
                 .await
         };
         self.each_file(write).await.map(|()| count)
