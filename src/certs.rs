@@ -1,7 +1,7 @@
 //! Signing certificates into folders, for `pinion cert`, `init --secure` and `demo --secure`.
 
 use anyhow::{Context as _, Result, bail, ensure};
-use pinion_security::{Authority, Certificate, Folder, Kind, Subject};
+use pinion_security::{Authority, Certificate, Folder, Key, Kind, Subject};
 use pinion_types::StoreId;
 use std::path::Path;
 use std::time::Duration;
@@ -60,7 +60,13 @@ impl Signer {
     }
 
     fn add_first_admin(&self, folder: &Folder) -> Result<()> {
-        self.sign(folder, &self.subject(Kind::Admin, FIRST_ADMIN)?, &[], Authority::SIGNS_FOR)?;
+        self.sign(
+            folder,
+            &self.subject(Kind::Admin, FIRST_ADMIN)?,
+            &[],
+            Authority::SIGNS_FOR,
+            None,
+        )?;
         Ok(())
     }
 
@@ -69,14 +75,15 @@ impl Signer {
         Ok(Subject::new(&self.cluster, kind, name)?)
     }
 
-    /// Gives a folder a certificate, or renews the one that it has. The key stays, so that whoever
-    /// reads the folder meanwhile finds a pair that fits.
+    /// Gives a folder a certificate, or renews the one that it has. Without `new_key` the key stays,
+    /// so that whoever reads the folder meanwhile finds a pair that fits.
     pub(crate) fn sign(
         &self,
         folder: &Folder,
         subject: &Subject,
         hosts: &[String],
         valid_for: Duration,
+        new_key: Option<&Key>,
     ) -> Result<Certificate> {
         let mut hosts = hosts.to_vec();
         if folder.has(Folder::CHAIN) {
@@ -91,13 +98,17 @@ impl Signer {
                 hosts = earlier.hosts;
             }
         }
-        let public_key = folder.own_key()?.public();
+        let public_key = match new_key {
+            Some(key) => key.public(),
+            None => folder.own_key()?.public(),
+        };
         let certificate = self.authority.sign(subject, &public_key, &hosts, valid_for)?;
         // A folder that trusts the authority keeps its list: that may be on its way to a new one.
         let trusted = folder.certificates(Folder::AUTHORITIES).unwrap_or_default();
         if !trusted.contains(self.authority.certificate()) {
             folder.write_certificates(Folder::AUTHORITIES, &self.trusted)?;
         }
+        new_key.map(|key| folder.write_key(key)).transpose()?;
         folder.write_certificates(Folder::CHAIN, std::slice::from_ref(&certificate))?;
         Ok(certificate)
     }
@@ -108,7 +119,13 @@ impl Signer {
         if store == StoreId(1) {
             folder.write_authority_key(&self.authority)?;
         }
-        self.sign(&folder, &self.subject(Kind::Store(store), "")?, hosts, Authority::SIGNS_FOR)?;
+        self.sign(
+            &folder,
+            &self.subject(Kind::Store(store), "")?,
+            hosts,
+            Authority::SIGNS_FOR,
+            None,
+        )?;
         Ok(())
     }
 }

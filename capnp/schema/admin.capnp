@@ -762,7 +762,7 @@ struct AccessTable {
   tokens @3 :List(Token);
 
   revoked @4 :List(Data);
-  # The hash of the TBSCertificate of each certificate that is refused.
+  # The hash of the subjectPublicKey of each key whose certificates are refused.
 
   lastStoreId @5 :UInt64;
   # The highest id that a join token was spent for.

@@ -99,6 +99,7 @@ interface Link {
   features @16 (agreed :UInt64) -> (known :UInt64, agreed :UInt64);
   # Asks which features a store knows, one bit each. `agreed` has those that all stores were found
   # to know, by the sender or by the receiver. Bit 0: transactional values of more than 64 KiB.
+  # Bit 1: the record of users.
 
   readIndexAt @17 ReadIndexAt -> ReadIndexAnswer;
   # Asks a region's leader on this core what a replica must apply before it answers reads of

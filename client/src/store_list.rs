@@ -59,6 +59,8 @@ impl StoreList {
     pub(crate) fn note(&mut self, record: StoreRecord) {
         let known = self.0.entry(record.id).or_default();
         let is_as_new = known.record.version == record.version;
+        // The removal of a store that has left does not change its record's version.
+        known.record.is_removed |= record.is_removed;
         if (known.addresses.is_empty() && is_as_new) || known.record.version < record.version {
             let parsed = record.addresses.iter().map(|text| text.parse()).collect();
             known.lookup_at = None;
@@ -104,7 +106,8 @@ impl StoreList {
 
     /// The core whose turn it is. The next turn is that of another store.
     pub(crate) fn in_turn(&self, turn: u64) -> (StoreId, CoreId) {
-        let stores = self.stores();
+        let mut stores = self.stores();
+        stores.retain(|store| !self.0[store].record.addresses.is_empty());
         let pick = |turn: u64, count: usize| turn.checked_rem(count as u64).unwrap_or(0);
         let store = usize::try_from(pick(turn, stores.len())).ok().and_then(|at| stores.get(at));
         let store = store.copied().unwrap_or_default();

@@ -16,6 +16,7 @@ use holding::Holdings;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::hosted::{Answer, Begin, Host, Promise, Reply, Single, Source, Transaction};
 use pinion_capnp::txn::{Failure, ScanKeys};
+use pinion_client::security::Rights;
 use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now, spawn};
@@ -53,9 +54,9 @@ impl Session {
 }
 
 impl Host for Session {
-    fn begin(&self, options: Begin) -> (Rc<dyn Transaction>, Promise) {
+    fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise) {
         let (responder, begun) = Responder::new();
-        (Rc::new(transaction::start(self.0.clone(), options, responder)), begun)
+        (Rc::new(transaction::start(self.0.clone(), options, rights, responder)), begun)
     }
 
     fn call(&self, call: Single, timeout: Option<Duration>) -> Promise {

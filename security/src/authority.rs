@@ -97,8 +97,8 @@ impl Authority {
         hosts: &[String],
         valid_for: Duration,
     ) -> Result<Certificate, Error> {
-        let expired = |error| Error::Invalid(format!("the authority {error}"));
-        self.certificate.check_time().map_err(expired)?;
+        let refused = |error| Error::Invalid(format!("the authority {error}"));
+        self.certificate.check_time().map_err(refused)?;
         let is_store = matches!(subject.kind, Kind::Store(_));
         let expires = self.certificate.expires.min(wall_clock() + valid_for.min(VALID_MAX));
         let mut params = params(if is_store { store_hosts(hosts)? } else { Vec::new() }, expires)?;

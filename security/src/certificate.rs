@@ -26,9 +26,9 @@ pub struct Certificate {
     pub expires: Duration,
     /// The hash of its encoding, as OpenSSL shows it.
     pub fingerprint: Digest,
-    /// The hash of its signed part. A revocation goes by this: anybody can turn an ECDSA signature
-    /// into another valid one, and so change the fingerprint.
-    pub content: Digest,
+    /// The hash of its public key. A revocation goes by this: certificates are public, so whoever
+    /// has the key can use each one that was ever signed for it.
+    pub key_id: Digest,
     pub(crate) public_key: Vec<u8>,
     pub(crate) der: CertificateDer<'static>,
 }
@@ -64,7 +64,7 @@ impl Certificate {
             begins: time(validity.not_before.timestamp()),
             expires: time(validity.not_after.timestamp()),
             fingerprint: Digest::of(der),
-            content: Digest::of(parsed.tbs_certificate.as_ref()),
+            key_id: Digest::of(&parsed.public_key().subject_public_key.data),
             public_key: parsed.public_key().subject_public_key.data.to_vec(),
             der: der.clone().into_owned(),
         })

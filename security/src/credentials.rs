@@ -3,14 +3,15 @@
 //! The present state is an immutable value that all threads share. A reload replaces it without a
 //! lock, and open connections keep the one that they began with.
 
-use crate::stream::Layer;
+use crate::stream::{Layer, Reached};
 use crate::tls::records::Records;
 use crate::tls::{self, HANDSHAKE, ServerConnection, Tls};
 use crate::{Authority, Certificate, Digest, Error, Folder, Proof, Secret, Stream, Subject};
-use crate::{gate, simulated};
+use crate::{ShutOut, gate, simulated};
 use arc_swap::ArcSwap;
-use futures_util::AsyncReadExt as _;
+use futures_util::{AsyncReadExt as _, AsyncWriteExt as _};
 use pinion_runtime::net::TcpStream;
+use pinion_runtime::time::timeout;
 use pinion_types::StoreId;
 use rustls::{ClientConfig, ClientConnection};
 use std::future::poll_fn;
@@ -19,6 +20,11 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
+
+/// How long, and for how many bytes, a refused client is heard out.
+const LINGER_MAX: Duration = Duration::from_secs(1);
+const LINGER_BYTES_MAX: u64 = 32 << 10;
 
 /// Which connections are made and taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -48,6 +54,8 @@ struct Shared {
     /// The store that the certificate must be for, once that is known.
     bound: OnceLock<StoreId>,
     state: ArcSwap<State>,
+    /// Only a store knows of any.
+    shut_out: ArcSwap<ShutOut>,
     /// It grows with each change of the state.
     generation: AtomicU64,
 }
@@ -152,6 +160,20 @@ impl Credentials {
         self.shared.state.load_full()
     }
 
+    /// Returns whether any of these is new.
+    pub(crate) fn shut_out(&self, more: &ShutOut) -> bool {
+        let all = self.shared.shut_out.load().with(more);
+        all.map(|all| self.shared.shut_out.store(Arc::new(all))).is_some()
+    }
+
+    pub(crate) fn all_shut_out(&self) -> Arc<ShutOut> {
+        self.shared.shut_out.load_full()
+    }
+
+    pub(crate) fn is_revoked(&self, key_id: &Digest) -> bool {
+        self.shared.shut_out.load().keys.contains(key_id)
+    }
+
     pub(crate) fn generation(&self) -> u64 {
         self.shared.generation.load(Ordering::Acquire)
     }
@@ -194,7 +216,7 @@ impl Credentials {
         if state.mode() == Mode::Plain {
             return Ok(Stream::plain(socket, None));
         }
-        let error = match Box::pin(state.begin(socket, address)).await {
+        let error = match Box::pin(state.begin(socket, address, self)).await {
             Ok(stream) => return Ok(stream),
             Err(error) => error,
         };
@@ -223,7 +245,10 @@ impl Credentials {
             return Ok((Stream::plain(socket, None), gate::simulated_proof(other)));
         }
         let mut records = Box::new(Records::new(self.server()?.into(), vec![first]));
-        poll_fn(|context| records.poll_handshake(&mut socket, context)).await?;
+        if let Err(error) = poll_fn(|context| records.poll_handshake(&mut socket, context)).await {
+            drop(timeout(LINGER_MAX, Box::pin(linger(socket))).await);
+            return Err(error);
+        }
         let proof = Proof::of(&records.tls)?;
         Ok((Stream { socket, layer: Layer::Tls(records), store: None }, proof))
     }
@@ -239,6 +264,13 @@ impl std::fmt::Debug for Credentials {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Credentials").field("folder", &self.shared.folder).finish_non_exhaustive()
     }
+}
+
+/// Closes a socket after the other end. With unread bytes it would reset the connection, which
+/// could overtake the alert that says why the handshake has failed.
+async fn linger(mut socket: TcpStream) -> io::Result<u64> {
+    socket.close().await?;
+    futures_util::io::copy(socket.take(LINGER_BYTES_MAX), &mut futures_util::io::sink()).await
 }
 
 async fn first_byte(socket: &mut TcpStream) -> io::Result<u8> {
@@ -269,7 +301,13 @@ impl State {
     }
 
     /// The client's part of a handshake.
-    async fn begin(&self, mut socket: TcpStream, address: SocketAddr) -> io::Result<Stream> {
+    async fn begin(
+        &self,
+        mut socket: TcpStream,
+        address: SocketAddr,
+        by: &Credentials,
+    ) -> io::Result<Stream> {
+        let reached = |key_id, subject| Box::new(Reached { subject, key_id, by: by.clone() });
         let config = match self {
             Self::Plain => return Ok(Stream::plain(socket, None)),
             Self::Tls(tls) => tls.client.clone(),
@@ -278,6 +316,7 @@ impl State {
                 simulated::greet(&mut socket, own.as_ref()).await?;
                 let first = first_byte(&mut socket).await?;
                 let store = simulated::hear(&mut socket, first).await?;
+                let store = store.map(|subject| reached(simulated::key_id(&subject), subject));
                 return Ok(Stream { store, ..Stream::plain(socket, None) });
             }
         };
@@ -286,7 +325,8 @@ impl State {
         let mut records = Box::new(Records::new(tls.into(), Vec::new()));
         poll_fn(|context| records.poll_handshake(&mut socket, context)).await?;
         let first = records.tls.peer_certificates().and_then(<[_]>::first);
-        let store = first.map(Certificate::parse).transpose()?.and_then(|it| it.subject);
+        let first = first.map(Certificate::parse).transpose()?;
+        let store = first.and_then(|it| Some(reached(it.key_id, it.subject?)));
         Ok(Stream { socket, layer: Layer::Tls(records), store })
     }
 }

@@ -74,27 +74,32 @@ impl Folder {
             return self.parse(Self::KEY, Some(&pem), Key::from_pem);
         }
         let key = Key::generate()?;
-        self.write(Self::KEY, &key.pem()).map(|()| key)
+        self.write_key(&key).map(|()| key)
+    }
+
+    /// Replaces the own key.
+    pub fn write_key(&self, key: &Key) -> Result<(), Error> {
+        self.write(Self::KEY, key.pem())
     }
 
     /// Replaces [`Self::AUTHORITIES`] or [`Self::CHAIN`].
     pub fn write_certificates(&self, name: &str, all: &[Certificate]) -> Result<(), Error> {
-        self.write(name, &all.iter().map(Certificate::pem).collect::<String>())
+        self.write(name, all.iter().map(Certificate::pem).collect::<String>())
     }
 
     /// Keeps an authority's key here.
     pub fn write_authority_key(&self, authority: &Authority) -> Result<(), Error> {
-        self.write(Self::AUTHORITY_KEY, &authority.key_pem())
+        self.write(Self::AUTHORITY_KEY, authority.key_pem())
     }
 
     /// Replaces a file, durably and at once. Only the owner can read it, and the folder if that is
     /// new.
-    pub fn write(&self, name: &str, text: &str) -> Result<(), Error> {
+    pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) -> Result<(), Error> {
         let path = self.0.join(name);
         let write = || {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
             let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
-            file.write_all(text.as_bytes())?;
+            file.write_all(bytes.as_ref())?;
             file.as_file().sync_all()?;
             file.persist(&path)?;
             open(&self.0)?.sync_all()
@@ -130,7 +135,8 @@ impl Folder {
         Error::File { path: self.0.join(name), why: why.to_string() }
     }
 
-    fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
+    /// The bytes of a file, if it is there.
+    pub fn read(&self, name: &str) -> Result<Option<Vec<u8>>, Error> {
         let (path, mut bytes) = (self.0.join(name), Vec::new());
         match open(&path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes)) {
             Ok(count) if count as u64 > FILE_BYTES_MAX => Err(self.wrong(name, "is over 1 MiB")),

@@ -1,17 +1,15 @@
 //! Decides what a proof of identity is worth on this store.
 //!
-//! All cores and the status port share one gate. It holds immutable copies of the table and of the
-//! list of removed stores, and replaces them without a lock.
+//! All cores and the status port share one gate. It holds an immutable copy of the table, and
+//! replaces it without a lock.
 
 use crate::audit::Audit;
 use crate::tls::explain;
 use crate::{Certificate, Credentials, Digest, Error, Kind, Mode, Prefixes, Rights, Secret};
-use crate::{Subject, Table, simulated};
+use crate::{ShutOut, Subject, Table, simulated};
 use arc_swap::{ArcSwap, ArcSwapOption};
 use pinion_runtime::{Instant, now, wall_clock};
-use pinion_types::StoreId;
 use rustls::pki_types::CertificateDer;
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -31,7 +29,7 @@ pub struct Proof {
 #[derive(Debug)]
 struct Shown {
     subject: Result<Subject, String>,
-    content: Digest,
+    key_id: Digest,
     /// When the first certificate of the chain expires.
     expires: Duration,
     chain: Vec<CertificateDer<'static>>,
@@ -63,7 +61,6 @@ struct Inner {
     table: ArcSwap<Table>,
     /// When the leader was asked whose answer has confirmed the table last.
     confirmed: ArcSwapOption<Instant>,
-    removed: ArcSwap<BTreeSet<StoreId>>,
     generation: AtomicU64,
     plain_connections: AtomicU64,
     audit: Audit,
@@ -83,7 +80,7 @@ impl Proof {
         let all = chain.iter().map(Certificate::parse).collect::<Result<Vec<_>, _>>()?;
         let shown = all.first().map(|first| Shown {
             subject: first.owner().cloned().map_err(|why| format!("the certificate {why}")),
-            content: first.content,
+            key_id: first.key_id,
             expires: all.iter().map(|it| it.expires).min().unwrap_or_default(),
             chain: chain.to_vec(),
         });
@@ -105,7 +102,7 @@ impl Proof {
     pub fn describe(&self) -> String {
         match (&self.token, &self.certificate) {
             (Some(hash), _) => format!("token {:016x}", hash.id()),
-            (None, Some(shown)) => format!("certificate {}", shown.content),
+            (None, Some(shown)) => format!("certificate {}", shown.key_id),
             (None, None) => if self.is_plain { "no TLS" } else { "no certificate" }.to_owned(),
         }
     }
@@ -113,7 +110,7 @@ impl Proof {
 
 pub(crate) fn simulated_proof(subject: Option<Subject>) -> Proof {
     let shown = subject.map(|subject| Shown {
-        content: Digest::of(simulated::text(&subject).as_bytes()),
+        key_id: simulated::key_id(&subject),
         subject: Ok(subject),
         expires: Duration::MAX,
         chain: Vec::new(),
@@ -161,18 +158,23 @@ impl Gate {
     /// that equals the copy. One task at a time may do this.
     pub fn confirm(&self, table: Option<Table>, asked: Instant) {
         if let Some(table) = table {
+            self.shut_out(&ShutOut { keys: table.revoked.clone(), ..ShutOut::default() });
             self.0.table.store(Arc::new(table));
             self.0.generation.fetch_add(1, Ordering::Release);
         }
         self.0.confirmed.store(Some(Arc::new(asked)));
     }
 
-    /// Notes which stores were removed from the cluster.
-    pub fn shut_out(&self, stores: BTreeSet<StoreId>) {
-        if **self.0.removed.load() != stores {
-            self.0.removed.store(Arc::new(stores));
+    /// Refuses these keys and stores from now on. One task at a time may do this.
+    pub fn shut_out(&self, more: &ShutOut) {
+        if self.0.credentials.shut_out(more) {
             self.0.generation.fetch_add(1, Ordering::Release);
         }
+    }
+
+    /// All that are refused for good.
+    pub fn all_shut_out(&self) -> Arc<ShutOut> {
+        self.0.credentials.all_shut_out()
     }
 
     /// It grows with each change that may alter a verdict, except the passing of time.
@@ -218,10 +220,10 @@ impl Gate {
         let Some(shown) = &proof.certificate else {
             return Ok(("a client that has not logged in".to_owned(), Rights::Anonymous));
         };
-        let subject = self.owner_of(shown, &table)?;
+        let subject = self.owner_of(shown)?;
         let rights = match subject.kind {
             Kind::Client => return of_user(&subject.name),
-            Kind::Store(id) if self.0.removed.load().contains(&id) => Rights::Removed,
+            Kind::Store(id) if self.all_shut_out().stores.contains(&id) => Rights::Removed,
             Kind::Store(id) => Rights::Store(id),
             Kind::Admin => Rights::Admin,
             Kind::Monitor => Rights::User { is_monitor: true, keys: Prefixes::default() },
@@ -229,7 +231,7 @@ impl Gate {
         Ok((subject.to_string(), rights))
     }
 
-    fn owner_of<'a>(&self, shown: &'a Shown, table: &Table) -> Result<&'a Subject, Barred> {
+    fn owner_of<'a>(&self, shown: &'a Shown) -> Result<&'a Subject, Barred> {
         let subject = shown.subject.as_ref().map_err(|why| Barred::Refused(why.clone()))?;
         let state = self.0.credentials.state();
         let ours = state.subject().map(|own| own.cluster.as_str());
@@ -240,8 +242,10 @@ impl Gate {
                 ours.unwrap_or_default()
             ));
         }
-        if table.revoked.contains(&shown.content) {
-            return refused(format!("this certificate of {subject} was revoked"));
+        if self.0.credentials.is_revoked(&shown.key_id) {
+            return refused(format!(
+                "this key of {subject} was revoked: `pinion cert` with --new-key makes another"
+            ));
         }
         match wall_clock() > shown.expires {
             true => Err(Barred::Outdated(format!("the certificate of {subject} has expired"))),

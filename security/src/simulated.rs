@@ -5,12 +5,16 @@
 //! simulated credentials read one.
 
 use crate::tls::HANDSHAKE;
-use crate::{Error, Subject};
+use crate::{Digest, Error, Subject};
 use futures_util::{AsyncReadExt as _, AsyncWriteExt as _};
 use pinion_runtime::net::TcpStream;
 use std::io;
 
-pub(crate) fn text(subject: &Subject) -> String {
+pub(crate) fn key_id(subject: &Subject) -> Digest {
+    Digest::of(text(subject).as_bytes())
+}
+
+fn text(subject: &Subject) -> String {
     format!("{} {} {}", subject.cluster, subject.kind.unit(), subject.name)
 }
 

@@ -1,7 +1,7 @@
 //! A connection, with TLS or without.
 
-use crate::Subject;
 use crate::tls::records::Records;
+use crate::{Credentials, Digest, Error, Subject};
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::net::TcpStream;
 use std::io;
@@ -15,7 +15,14 @@ pub struct Stream {
     pub(crate) socket: TcpStream,
     pub(crate) layer: Layer,
     /// The store at the other end, if this end has connected and that one has proved it.
-    pub(crate) store: Option<Subject>,
+    pub(crate) store: Option<Box<Reached>>,
+}
+
+/// A store that was connected to. Nothing is sent to it once its key is known to be revoked.
+pub(crate) struct Reached {
+    pub(crate) subject: Subject,
+    pub(crate) key_id: Digest,
+    pub(crate) by: Credentials,
 }
 
 pub(crate) enum Layer {
@@ -31,7 +38,7 @@ impl Stream {
 
     /// The store that this end has connected to, if it has shown a certificate.
     pub fn store(&self) -> Option<&Subject> {
-        self.store.as_ref()
+        self.store.as_ref().map(|store| &store.subject)
     }
 }
 
@@ -67,7 +74,11 @@ impl AsyncWrite for Stream {
         context: &mut Context<'_>,
         bytes: &[u8],
     ) -> Poll<io::Result<usize>> {
-        let Self { socket, layer, .. } = self.get_mut();
+        let Self { socket, layer, store } = self.get_mut();
+        if let Some(store) = store.as_ref().filter(|store| store.by.is_revoked(&store.key_id)) {
+            let why = format!("the key of {} was revoked", store.subject);
+            return Poll::Ready(Err(Error::Tls(why).into()));
+        }
         match layer {
             Layer::Plain(_) => Pin::new(socket).poll_write(context, bytes),
             Layer::Tls(records) => records.poll_write(socket, context, bytes),

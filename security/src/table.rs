@@ -34,7 +34,7 @@ pub struct Table {
     pub users: BTreeMap<String, BTreeSet<String>>,
     /// The tokens, by their hashes.
     pub tokens: BTreeMap<Digest, Token>,
-    /// The [content](crate::Certificate::content) of each certificate that is revoked.
+    /// The [keys](crate::Certificate::key_id) whose certificates are revoked.
     pub revoked: BTreeSet<Digest>,
     /// The highest id that a join token was spent for.
     pub last_store: StoreId,
@@ -78,7 +78,7 @@ pub enum Change {
     },
     /// Removes the token with this [id](Digest::id).
     RemoveToken(u64),
-    /// Refuses the certificate with this content from now on.
+    /// Refuses all certificates for the key with this id from now on.
     Revoke(Digest),
 }
 
@@ -160,7 +160,7 @@ impl Table {
                 let hash = self.tokens.keys().find(|hash| hash.id() == *id).copied();
                 self.tokens.remove(&hash.ok_or_else(|| unknown("token", &format!("{id:016x}")))?);
             }
-            Change::Revoke(content) => drop(self.revoked.insert(*content)),
+            Change::Revoke(key) => drop(self.revoked.insert(*key)),
         }
         Ok(())
     }
@@ -173,6 +173,9 @@ impl Table {
         last: StoreId,
         now: Duration,
     ) -> Result<StoreId, Error> {
+        if self.revoked.contains(&key) {
+            return invalid("the store's key was revoked: begin with an empty data directory");
+        }
         let store = StoreId(self.last_store.max(last).0 + 1);
         let why = match self.tokens.get_mut(&token).filter(|token| token.user.is_none()) {
             None => "is unknown, or has expired".to_owned(),

@@ -7,6 +7,9 @@ use clap::{Args, Subcommand, ValueEnum};
 use pinion_types::ColumnFamily;
 use std::time::Duration;
 
+/// The heading of the options that say where a command connects, and as whom.
+pub(super) const CONNECTION: &str = "Connection";
+
 /// Which cluster must answer.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct ClusterId {
@@ -16,7 +19,8 @@ pub(crate) struct ClusterId {
         global = true,
         env = "PINION_CLUSTER_ID",
         value_parser = super::cluster_id,
-        value_name = "ID"
+        value_name = "ID",
+        help_heading = CONNECTION
     )]
     pub(crate) id: Option<u64>,
 }
@@ -31,7 +35,8 @@ pub(crate) struct ConnectArguments {
         global = true,
         env = "PINION_CONNECT",
         default_value = "127.0.0.1:20160",
-        value_name = "ADDRESS,..."
+        value_name = "ADDRESS,...",
+        help_heading = CONNECTION
     )]
     pub(crate) connect: String,
     /// How long to wait for an answer.
@@ -41,7 +46,8 @@ pub(crate) struct ConnectArguments {
         env = "PINION_TIMEOUT",
         default_value = "10s",
         value_parser = super::duration,
-        value_name = "TIME"
+        value_name = "TIME",
+        help_heading = CONNECTION
     )]
     pub(crate) timeout: Duration,
     /// How to print.

@@ -1,7 +1,7 @@
 //! Options about certificates, users, roles and tokens.
 
 use super::duration;
-use super::raw::ConnectArguments;
+use super::raw::{CONNECTION, ConnectArguments};
 use clap::{ArgGroup, Args, Subcommand};
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -12,7 +12,7 @@ use std::time::Duration;
 pub(crate) struct IdentityArguments {
     /// A folder of certificates: ca.crt, and tls.crt with tls.key. In place of these two, the file
     /// `token` or the variable PINION_TOKEN may have a token. Without a folder there is no TLS.
-    #[arg(long, global = true, env = "PINION_CERTS", value_name = "DIR")]
+    #[arg(long, global = true, env = "PINION_CERTS", value_name = "DIR", help_heading = CONNECTION)]
     pub(crate) certs: Option<PathBuf>,
 }
 
@@ -69,7 +69,7 @@ pub(crate) enum CertCommand {
         #[arg(value_name = "DIR")]
         folder: Option<PathBuf>,
     },
-    /// Makes all stores refuse a certificate, for good.
+    /// Makes all stores refuse a certificate and all others for its key, for good.
     Revoke {
         /// Its file, its folder, or its id as `show` and the audit log have it.
         certificate: PathBuf,
@@ -115,6 +115,9 @@ pub(crate) struct SignArguments {
     /// How long the certificate is valid. It expires with its authority at the latest.
     #[arg(long, default_value = "365d", value_parser = duration, value_name = "TIME")]
     pub(crate) valid_for: Duration,
+    /// Replaces the folder's key too, as is needed after a revocation.
+    #[arg(long)]
+    pub(crate) new_key: bool,
     /// Adds the file `allow-plain`: while it is there, connections without TLS work too.
     #[arg(long)]
     pub(crate) allow_plain: bool,

@@ -88,9 +88,12 @@ pub(crate) struct InitArguments {
     /// then takes only TLS.
     #[arg(long)]
     pub(crate) secure: bool,
-    /// With --secure: the administrator's folder. If it has an authority already, that is used.
+    /// With --secure: the administrator's folder.
     #[arg(long, env = "PINION_CERTS", default_value = "pinion-admin", value_name = "DIR")]
     pub(crate) certs: PathBuf,
+    /// With --secure: uses the authority that is in that folder, and makes no new one.
+    #[arg(long, requires = "secure")]
+    pub(crate) use_authority: bool,
     /// With --secure: a name or an IP address under which browsers and clients in other languages
     /// reach the store. It may be repeated.
     #[arg(long = "host", requires = "secure", value_name = "HOST")]

@@ -141,7 +141,7 @@ fn list_users<'a>(
     output: Output,
 ) -> Result<()> {
     let row = |(name, roles): (&String, &BTreeSet<String>)| {
-        let listed = Vec::from_iter(roles.iter().map(String::as_str)).join(", ");
+        let listed = roles.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
         (vec![name.clone(), listed], json!({ "user": name, "roles": roles }))
     };
     list(&["user", "roles"], users.map(row), output)
@@ -159,7 +159,7 @@ fn keys_row(what: &str, name: &str, keys: &Prefixes) -> (Vec<String>, Value) {
         keys.list(access).iter().map(|prefix| Escaped(prefix).to_string()).collect::<Vec<_>>()
     });
     let quoted =
-        |list: &[String]| Vec::from_iter(list.iter().map(|it| format!("\"{it}\""))).join(" ");
+        |list: &[String]| list.iter().map(|it| format!("\"{it}\"")).collect::<Vec<_>>().join(" ");
     let fields = vec![text::name(name), quoted(&read), quoted(&write)];
     (fields, json!({ what: name, "read": read, "write": write }))
 }

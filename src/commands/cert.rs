@@ -11,7 +11,7 @@ use crate::cli::security::{
 use crate::failure::Failure;
 use anyhow::{Context as _, Result, ensure};
 use pinion_security::table::Change;
-use pinion_security::{Certificate, Credentials, Digest, Folder, Kind, utc};
+use pinion_security::{Certificate, Credentials, Digest, Folder, Key, Kind, utc};
 use pinion_types::StoreId;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -76,7 +76,8 @@ fn sign(
     let folder = Folder::new(&output.out);
     // A store that runs must not see its certificate before this file.
     allow_plain(&folder, output.allow_plain && !folder.has(Folder::CHAIN))?;
-    signer.sign(&folder, &subject, hosts, output.valid_for)?;
+    let new_key = output.new_key.then(Key::generate).transpose()?;
+    signer.sign(&folder, &subject, hosts, output.valid_for, new_key.as_ref())?;
     allow_plain(&folder, output.allow_plain)
 }
 
@@ -113,7 +114,7 @@ fn show(folder: &Folder, output: Output) -> Result<()> {
     for name in names.filter(|name| *name == Folder::AUTHORITIES || folder.has(name)) {
         let file = folder.path().join(name).display().to_string();
         for it in folder.certificates(name)? {
-            let (expires, id) = (utc(it.expires), it.content.to_string());
+            let (expires, id) = (utc(it.expires), it.key_id.to_string());
             let owner = it.subject.as_ref().map_or_else(|| it.name.clone(), ToString::to_string);
             if output == Output::Json {
                 json_line(&json!({
@@ -139,27 +140,27 @@ fn show(folder: &Folder, output: Output) -> Result<()> {
 }
 
 fn revoke(connection: ConnectArguments, named: &Path) -> Result<()> {
-    let content = content_of(named)?;
+    let key_id = key_id_of(named)?;
     let own = connection.identity.credentials()?.certificate();
     ensure!(
-        own.is_none_or(|own| own.content != content),
+        own.is_none_or(|own| own.key_id != key_id),
         "this command connects with that certificate: use another administrator's"
     );
     block_on(async move {
-        connection.open().await?.change_access(Change::Revoke(content)).await?;
+        connection.open().await?.change_access(Change::Revoke(key_id)).await?;
         match connection.output {
-            Output::Json => json_line(&json!({ "revoked": content.to_string() })),
-            Output::Plain => line(format!("revoked {content}").as_bytes()),
+            Output::Json => json_line(&json!({ "revoked": key_id.to_string() })),
+            Output::Plain => line(format!("revoked {key_id}").as_bytes()),
         }
     })
 }
 
-fn content_of(named: &Path) -> Result<Digest> {
-    if let Some(content) = named.to_str().and_then(|id| id.parse().ok()) {
-        return Ok(content);
+fn key_id_of(named: &Path) -> Result<Digest> {
+    if let Some(key_id) = named.to_str().and_then(|id| id.parse().ok()) {
+        return Ok(key_id);
     }
     let file = if named.is_dir() { named.join(Folder::CHAIN) } else { named.to_owned() };
     let all = Certificate::all_of(crate::lines::read_text(&file)?.as_bytes());
-    let content = all.and_then(|all| all[0].owner().map(|_| all[0].content));
-    content.with_context(|| file.display().to_string())
+    let key_id = all.and_then(|all| all[0].owner().map(|_| all[0].key_id));
+    key_id.with_context(|| file.display().to_string())
 }

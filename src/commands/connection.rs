@@ -48,9 +48,14 @@ pub(crate) async fn connect(
 impl IdentityArguments {
     /// Reads the certificates and the token.
     pub(crate) fn credentials(&self) -> anyhow::Result<Credentials> {
-        let Some(folder) = &self.certs else { return Ok(Credentials::default()) };
+        let token = std::env::var("PINION_TOKEN").ok().filter(|token| !token.is_empty());
+        let Some(folder) = &self.certs else {
+            let why = "PINION_TOKEN is sent only over TLS: give a folder with ca.crt as --certs";
+            anyhow::ensure!(token.is_none(), why);
+            return Ok(Credentials::default());
+        };
         let credentials = Credentials::open(folder)?;
-        Ok(match std::env::var("PINION_TOKEN").ok().filter(|token| !token.is_empty()) {
+        Ok(match token {
             Some(token) => credentials.with_token(Secret::new(&token)),
             None => credentials,
         })

@@ -5,7 +5,7 @@ use crate::cli::exit;
 use crate::cli::server::{InitArguments, ServerArguments};
 use crate::config::Config;
 use crate::server;
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use pinion_security::Folder;
 use pinion_types::StoreId;
 use std::process::ExitCode;
@@ -48,11 +48,20 @@ fn found_securely(arguments: &InitArguments, config: &Config) -> anyhow::Result<
         "{} is a data directory already: docs/security.md says how a cluster changes to TLS",
         config.data_dir.display()
     );
-    let signer = Signer::open_or_create(&Folder::new(&arguments.certs))?;
+    let (admin, folder) = (Folder::new(&arguments.certs), arguments.certs.display());
+    match (admin.has(Folder::AUTHORITY_KEY), arguments.use_authority) {
+        (true, false) => bail!(
+            "{folder} has an authority already, and two clusters with the same one would let each \
+             other's users in: name a new folder with --certs, or pass --use-authority"
+        ),
+        (false, true) => bail!("{folder} has no {}", Folder::AUTHORITY_KEY),
+        _ => {}
+    }
+    let signer = Signer::open_or_create(&admin)?;
     let hosts = [arguments.hosts.clone(), server::security::hosts(config)].concat();
     signer.secure(&config.data_dir, StoreId(1), &hosts)?;
     let id = server::found(config)?;
-    let folder = arguments.certs.display();
+    server::security::mark(&config.data_dir)?;
     eprintln!("pinion: the administrator's certificates are in {folder}: use --certs {folder}");
     Ok(id)
 }

@@ -382,7 +382,13 @@ impl Call {
             }
         };
         let SafePointsReport { txn, gc, barriers } = report;
-        let now_ms = self.client.timestamp().await?.physical_ms();
+        let now_ms = match self.client.timestamp().await {
+            // A monitor gets no timestamps.
+            Err(pinion_client::Error::Denied(_)) => {
+                pinion_runtime::wall_clock().as_millis().try_into()?
+            }
+            now => now?.physical_ms(),
+        };
         let age =
             |ts: Timestamp| Duration::from_secs(now_ms.saturating_sub(ts.physical_ms()) / 1000);
         match self.printer.output {

@@ -5,8 +5,11 @@
 //! | offset | bytes | what |
 //! | --- | --- | --- |
 //! | 0 | 8 | magic `PINIONKV` |
-//! | 8 | 4 | format version of the directory, 1, little-endian |
+//! | 8 | 4 | format version of the directory, 1 or 2, little-endian |
 //! | 12 | 4 | crc32 of the bytes before, little-endian |
+//!
+//! Version 2 is that of a store that takes only TLS. It differs in nothing else: it keeps releases
+//! without TLS from serving the data to everybody.
 //!
 //! The file `RESERVE` has no content. It keeps room for starts on a full disk.
 
@@ -16,8 +19,9 @@ use std::io;
 use std::path::Path;
 
 const MAGIC: &[u8; 8] = b"PINIONKV";
-const VERSION: u32 = 1;
-const FORMAT_FILE: &str = "PINION";
+pub(super) const VERSION: u32 = 1;
+pub(super) const SECURE_VERSION: u32 = 2;
+pub(super) const FORMAT_FILE: &str = "PINION";
 const LOCK_FILE: &str = "LOCK";
 const RESERVE_FILE: &str = "RESERVE";
 /// Bytes of the reserve. Too small: fewer starts on a disk that another program has filled.
@@ -37,6 +41,12 @@ pub(crate) async fn is_used(path: &Path) -> Result<bool> {
         true => is_of_this_format(path).await,
         false => Ok(false),
     }
+}
+
+/// Whether the store has joined or founded a cluster: it has regions, or knows other stores.
+pub(super) async fn is_of_a_member(path: &Path) -> bool {
+    fs::exists(&path.join("stores")).await.unwrap_or(false)
+        || fs::read_dir(&path.join("regions")).await.is_ok_and(|regions| !regions.is_empty())
 }
 
 /// Takes the directory for this process. Makes it if it does not exist, and refuses one that is not
@@ -120,7 +130,7 @@ async fn make_format(path: &Path) -> Result<()> {
     }
     sync_ancestors(path).await?;
     let file = path.join(FORMAT_FILE);
-    fs::write_atomically(&file, &format_file())
+    fs::write_atomically(&file, &format_file(VERSION))
         .await
         .with_context(|| format!("cannot write {}", file.display()))
 }
@@ -174,9 +184,9 @@ async fn check_file(file: &Path) -> Result<()> {
     check(&bytes).with_context(|| format!("{}", file.display()))
 }
 
-fn format_file() -> Vec<u8> {
+pub(super) fn format_file(version: u32) -> Vec<u8> {
     let mut bytes = MAGIC.to_vec();
-    bytes.extend_from_slice(&VERSION.to_le_bytes());
+    bytes.extend_from_slice(&version.to_le_bytes());
     bytes.extend_from_slice(&crc32fast::hash(&bytes).to_le_bytes());
     bytes
 }
@@ -199,10 +209,10 @@ fn check(bytes: &[u8]) -> Result<()> {
     if checksum != crc32fast::hash(&bytes[..12]) {
         bail!("the checksum does not match: the file is damaged");
     }
-    if version != VERSION {
+    if ![VERSION, SECURE_VERSION].contains(&version) {
         bail!(
-            "the directory is of format {version}, and this program knows format {VERSION}: use \
-             the program that made it"
+            "the directory is of format {version}, and this program knows formats {VERSION} and \
+             {SECURE_VERSION}: use the program that made it"
         );
     }
     Ok(())
@@ -245,7 +255,7 @@ mod tests {
 
     #[test]
     fn a_format_file_is_checked_to_the_byte() {
-        let whole = format_file();
+        let whole = format_file(VERSION);
         check(&whole).unwrap();
         for position in 0..whole.len() {
             let mut changed = whole.clone();

@@ -2,6 +2,7 @@
 //! them again and writes the audit log.
 
 use super::audit_log::AuditLog;
+use super::data_dir::{self, FORMAT_FILE, SECURE_VERSION, VERSION, format_file};
 use crate::certs::IN_DATA_DIR;
 use crate::config::Config;
 use anyhow::{Context as _, Result, anyhow, bail, ensure};
@@ -10,7 +11,7 @@ use pinion_capnp::{Client, ClientError};
 use pinion_runtime::net::resolve;
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
-use pinion_security::{Certificate, Credentials, Folder, Gate, JoinToken, Mode};
+use pinion_security::{Certificate, Credentials, Folder, Gate, JoinToken, Mode, ShutOut};
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -19,6 +20,8 @@ use std::time::Duration;
 
 /// A store that has taken only TLS has this file, and does not start without certificates.
 const MARK: &str = "SECURE";
+/// The file with the revoked keys and the removed stores.
+const SHUT_OUT: &str = "shut-out";
 /// How often the folder is read.
 const RELOAD_EVERY: Duration = Duration::from_secs(1);
 /// Rounds through the stores of `--join` at most, the pause between two, and the time for one store.
@@ -82,13 +85,34 @@ pub(super) async fn open_gate(config: Config) -> Result<Gate> {
             config.listen
         );
     }
-    Ok(Gate::new(credentials, is_exposed))
+    let (data_dir, gate) = (Folder::new(&config.data_dir), Gate::new(credentials, is_exposed));
+    if mode == Mode::Plain && data_dir.read(FORMAT_FILE)? == Some(format_file(SECURE_VERSION)) {
+        data_dir.write(FORMAT_FILE, format_file(VERSION))?;
+    }
+    let listed = String::from_utf8_lossy(&data_dir.read(SHUT_OUT)?.unwrap_or_default()).parse();
+    let path = config.data_dir.join(SHUT_OUT);
+    gate.shut_out(&listed.map_err(|why| anyhow!("{} {why}", path.display()))?);
+    Ok(gate)
+}
+
+/// Notes that a store takes only TLS. Neither this release nor an earlier one then serves its data
+/// without.
+pub(crate) fn mark(data_dir: &Path) -> Result<()> {
+    let data_dir = Folder::new(data_dir);
+    data_dir.write(FORMAT_FILE, format_file(SECURE_VERSION))?;
+    let text = "This store takes only TLS, and does not start without its certificates.\n";
+    Ok(data_dir.write(MARK, text)?)
 }
 
 /// Gets the store's certificate. The key is durable before the token is spent, so the store can ask
 /// again after a crash.
 async fn enroll(config: &Config, folder: &Folder, token: &JoinToken) -> Result<()> {
     ensure!(!config.join.is_empty(), "--join-token needs --join");
+    ensure!(
+        !data_dir::is_of_a_member(&config.data_dir).await,
+        "--join-token is for a new store, and this one belongs to a cluster: give it its \
+         certificate with `pinion cert store`"
+    );
     let public_key = folder.own_key()?.public();
     let call = Enroll { token: token.secret.clone(), public_key, hosts: hosts(config) };
     let answer = ask_all(&config.join.0, &call, &Credentials::pinned(token.authority)).await;
@@ -138,7 +162,8 @@ async fn ask(
     Err(last)
 }
 
-/// The thread that reads the certificates again and writes the audit log, until this is dropped.
+/// The thread that reads the certificates again, and writes the audit log and the list of those who
+/// are shut out, until this is dropped.
 pub(super) struct Keeper {
     stop: Option<flume::Sender<()>>,
     thread: Option<JoinHandle<()>>,
@@ -167,7 +192,7 @@ fn keep(gate: &Gate, data_dir: &Path, stopped: &flume::Receiver<()>) {
     /// How long entries gather after the first one.
     const GATHER: Duration = Duration::from_millis(100);
     let (mut log, entries) = (AuditLog::new(data_dir), gate.audit().entries());
-    let (mut reload_at, mut failure) = (now(), None);
+    let (mut reload_at, mut failure, mut kept) = (now(), None, ShutOut::default());
     while !stopped.is_disconnected() {
         if now() >= reload_at {
             failure = reload(gate.credentials(), data_dir, failure);
@@ -178,6 +203,13 @@ fn keep(gate: &Gate, data_dir: &Path, stopped: &flume::Receiver<()>) {
         // The wait ends early when the store stops.
         let _ = stopped.recv_timeout(if is_plain { RELOAD_EVERY } else { GATHER });
         log.write(entries.try_iter());
+        let all = gate.all_shut_out();
+        if !is_plain
+            && *all != kept
+            && Folder::new(data_dir).write(SHUT_OUT, all.to_string()).is_ok()
+        {
+            kept.clone_from(&all);
+        }
     }
 }
 
@@ -188,11 +220,10 @@ fn reload(
     earlier: Option<(String, bool)>,
 ) -> Option<(String, bool)> {
     let reloaded = credentials.reload();
-    let (data_dir, mode) = (Folder::new(data_dir), credentials.mode());
-    if mode == Mode::Tls && !data_dir.has(MARK) {
-        let text = "This store takes only TLS, and does not start without its certificates.\n";
+    let mode = credentials.mode();
+    if mode == Mode::Tls && !data_dir.join(MARK).exists() {
         // A full disk is reported elsewhere, and the next round tries again.
-        drop(data_dir.write(MARK, text));
+        drop(mark(data_dir));
     }
     match reloaded.map_err(|error| error.to_string()) {
         Ok(has_changed) => {

@@ -33,6 +33,7 @@ mod process;
 mod report;
 mod rolling;
 mod scheduler;
+mod security;
 mod shell;
 mod shortages;
 mod sockets;

@@ -9,6 +9,7 @@ use pinion_engine::{EngineOptions, Statistics};
 use pinion_runtime::fs;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Host, Simulation};
+use pinion_security::Gate;
 use pinion_shard::{
     AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, Shard, ShardLimits, ports,
     testing,
@@ -17,6 +18,7 @@ use pinion_types::{CoreId, StoreId};
 use pinion_workload::store::{Answer, Store, conclude};
 use std::cell::{Cell, RefCell};
 use std::future::Future;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -88,6 +90,21 @@ thread_local! {
     pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
+    /// If it is set, each store gets a gate when it starts: those of the stores, in their order.
+    pub(crate) static GATES: RefCell<Option<Vec<(SocketAddr, Gate)>>> = const { RefCell::new(None) };
+}
+
+/// A new gate for the store at an address, with the credentials of its last life.
+fn new_gate(address: SocketAddr) -> Option<Gate> {
+    GATES.with_borrow_mut(|gates| {
+        let gates = gates.as_mut()?;
+        if gates.iter().all(|(there, _)| *there != address) {
+            gates.push((address, Gate::default()));
+        }
+        let (_, gate) = gates.iter_mut().find(|(there, _)| *there == address)?;
+        *gate = Gate::new(gate.credentials().clone(), false);
+        Some(gate.clone())
+    })
 }
 
 /// How a store accepts connections.
@@ -131,7 +148,9 @@ impl Life {
         limits: ShardLimits,
     ) -> Self {
         let started: Rc<RefCell<Vec<_>>> = Rc::default();
+        let gate = new_gate(host.address(first_port));
         for (core, port) in (0..cores).zip(ports(usize::from(cores))) {
+            let port = gate.iter().cloned().fold(port, CorePort::with_gate);
             let (started, address) = (started.clone(), host.address(first_port + core));
             let (join, listen) = (join.clone(), addresses_from(host, first_port, cores));
             // Nobody waits for a core: it ends with the host.

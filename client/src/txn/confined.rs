@@ -6,10 +6,11 @@ use crate::Error;
 use crate::hosted::Hosted;
 use crate::retry::Retry;
 use pinion_capnp::txn::{Found, ScanKeys, TxnPage};
-use pinion_security::Access;
+use pinion_security::{Access, Rights};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Key, Mutation};
 use pinion_types::Timestamp;
+use std::rc::Rc;
 
 impl Snapshot {
     /// Whether a store does its reads.
@@ -47,9 +48,17 @@ impl Transaction {
         Ok(())
     }
 
-    /// Those of the keys that the client may lock.
-    pub(super) fn writable(&self, mut keys: Vec<Key>) -> Vec<Key> {
-        if let Some(prefixes) = &*self.snapshot.cluster().known.dialer.prefixes.borrow() {
+    /// Runs the transaction for somebody else, as a store does. It then takes no lock by itself on
+    /// a key that these rights may not write.
+    pub fn act_for(&self, rights: Rc<Rights>) {
+        self.locking.for_whom.replace(Some(rights));
+    }
+
+    /// Those of the keys that the transaction may lock.
+    pub fn writable(&self, mut keys: Vec<Key>) -> Vec<Key> {
+        let own = self.snapshot.cluster().known.dialer.prefixes.borrow();
+        let other = self.locking.for_whom.borrow();
+        for prefixes in own.iter().chain(other.as_deref().and_then(Rights::prefixes)) {
             keys.retain(|key| prefixes.has_key(Access::Write, &key.caller_key_inline()));
         }
         keys

@@ -15,6 +15,7 @@ use bytes::Bytes;
 use futures_util::lock::Mutex;
 use pinion_capnp::txn::{Cycle, Found, LockOutcome};
 use pinion_runtime::{Instant, now};
+use pinion_security::Rights;
 use pinion_txn::command::{LockKeys, Newest};
 use pinion_txn::deadlock::{Deadlock, Wait};
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
@@ -23,6 +24,7 @@ use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// How long a call waits in line for a transaction that has no locks, and so is in no deadlock.
@@ -41,6 +43,8 @@ const KEPT_BYTES_MAX: usize = 1 << 20;
 #[derive(Default)]
 pub(super) struct Locking {
     is_pessimistic: Cell<bool>,
+    /// The rights of the caller for whom a store runs it.
+    pub(super) for_whom: RefCell<Option<Rc<Rights>>>,
     /// `None` until it asks for a lock.
     state: RefCell<Option<Box<State>>>,
     /// A transaction waits for one key at a time.

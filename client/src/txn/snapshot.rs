@@ -225,6 +225,10 @@ impl Snapshot {
         if let [only] = keys {
             return Ok(vec![self.find_one(&Key::new(only)).await?]);
         }
+        self.find_in_regions(keys).await
+    }
+
+    async fn find_in_regions(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
         let mut retry = self.retry();
         let mut found = vec![Found::default(); keys.len()];
         let mut left: Vec<(usize, Key)> =

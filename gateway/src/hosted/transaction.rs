@@ -16,9 +16,11 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::hosted::{self, Answer, Begin, Promise, Reply, Step};
+use pinion_client::security::Rights;
 use pinion_client::{Error, Footprint, Refusal, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_shard::core::forwarding;
+use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -59,7 +61,12 @@ struct Ended {
 }
 
 /// Starts the task. `begun` gets its answer when the transaction has its snapshot, or has failed.
-pub(super) fn start(session: Rc<Shared>, options: Begin, begun: Responder) -> Handle {
+pub(super) fn start(
+    session: Rc<Shared>,
+    options: Begin,
+    rights: Rc<Rights>,
+    begun: Responder,
+) -> Handle {
     let (queue, mut steps) = unbounded();
     drop(spawn(async move {
         let _charge = session.room.charge(TASK_BYTES);
@@ -67,10 +74,11 @@ pub(super) fn start(session: Rc<Shared>, options: Begin, begun: Responder) -> Ha
         let mut next = Some((begun, None));
         while let Some((begun, footprint)) = next {
             let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
-            let ended = match Open::begin(&session, options, deadline, begun, footprint).await {
-                Ok(open) => open.run(&mut steps).await,
-                Err(ended) => ended,
-            };
+            let ended =
+                match Open::begin(&session, (options, &rights), deadline, begun, footprint).await {
+                    Ok(open) => open.run(&mut steps).await,
+                    Err(ended) => ended,
+                };
             next = ended.answer_until_restart(&session, &mut steps).await;
         }
     }));
@@ -127,7 +135,7 @@ impl<'a> Open<'a> {
     /// Begins a try. All but the first have a footprint, and wait in line for its keys.
     async fn begin(
         session: &'a Shared,
-        options: Begin,
+        (options, rights): (Begin, &Rc<Rights>),
         deadline: Instant,
         mut begun: Responder,
         footprint: Option<Footprint>,
@@ -142,6 +150,7 @@ impl<'a> Open<'a> {
                 let new = transaction.insert(new.with_deadline(deadline));
                 new.set_serializable(options.is_serializable);
                 new.set_pessimistic(options.is_pessimistic);
+                new.act_for(rights.clone());
                 new.set_from_replicas(options.from_replica);
                 let Some(footprint) = footprint else { return Ok(()) };
                 boxed(|| new.follow(footprint)).await?;
@@ -180,12 +189,10 @@ impl<'a> Open<'a> {
                 }
                 Step::Write(mutations) => edits_of(mutations),
                 Step::Edit(edits) => edits,
-                Step::Get(keys) | Step::Lock(keys) => {
-                    match boxed(|| self.read(Step::Lock(keys), responder)).await {
-                        Some(end) => return self.end(end),
-                        None => continue,
-                    }
-                }
+                Step::Get(_) | Step::Lock(_) => match boxed(|| self.read(step, responder)).await {
+                    Some(end) => return self.end(end),
+                    None => continue,
+                },
                 Step::Commit | Step::CommitSerializable => {
                     if step == Step::CommitSerializable {
                         self.transaction.set_serializable(true);
@@ -249,12 +256,20 @@ impl<'a> Open<'a> {
         matches!(step, Step::Scan(_)) || (matches!(step, Step::Get(_)) && !self.is_pessimistic)
     }
 
+    fn keys_to_lock(&self, step: &Step) -> Option<Vec<Key>> {
+        match step {
+            Step::Lock(keys) => Some(keys.clone()),
+            Step::Get(keys) if self.is_pessimistic => Some(self.transaction.writable(keys.clone())),
+            _ => None,
+        }
+    }
+
     /// Answers a read or a lock request, and returns its error.
     async fn read(&self, step: Step, mut responder: Responder) -> Option<Failure> {
         let bytes = match &step {
-            Step::Get(keys) => holding::of_keys(keys),
+            Step::Get(keys) if !self.is_pessimistic => holding::of_keys(keys),
             // The transaction keeps a lock and a check for each key.
-            Step::Lock(keys) => 3 * holding::of_keys(keys),
+            Step::Get(keys) | Step::Lock(keys) => 3 * holding::of_keys(keys),
             Step::Scan(scan) => holding::of_range(scan),
             _ => unreachable!("the step is a read"),
         };
@@ -263,10 +278,10 @@ impl<'a> Open<'a> {
             return Some(refusal.into());
         }
         // Without room for the answer: the key's owner may need that to go on.
-        if let Step::Lock(keys) = &step {
+        if let Some(keys) = self.keys_to_lock(&step) {
             let locked = boxed(|| async {
                 let before = self.transaction.kept_bytes();
-                self.transaction.wait_for_locks(keys.clone()).await?;
+                self.transaction.wait_for_locks(keys).await?;
                 self.holding.add(self.transaction.kept_bytes() - before).map_err(Error::Txn)
             });
             let locked = self.session.while_wanted(&mut responder, self.deadline, locked).await;

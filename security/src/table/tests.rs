@@ -56,6 +56,9 @@ fn a_join_token_is_good_for_one_key_until_it_expires() {
     assert_eq!([spend(b"a", HOUR), spend(b"a", HOUR)], [Ok(StoreId(4)), Ok(StoreId(4))]);
     assert!(spend(b"b", HOUR).unwrap_err().contains("spent for store 4"));
     assert!(spend(b"a", 2 * HOUR).unwrap_err().contains("has expired"));
+    let mut table = table.changed(&Change::Revoke(Digest::of(b"a")), HOUR).unwrap();
+    let again = table.spend((Digest::of(b"t"), Digest::of(b"a")), StoreId(3), HOUR);
+    assert!(again.unwrap_err().to_string().contains("was revoked"));
     let mut table = after(&[user(&[]), token(Some("app"))]).unwrap();
     assert!(table.spend((Digest::of(b"t"), Digest::default()), StoreId(1), HOUR).is_err());
 }

@@ -5,7 +5,7 @@ use crate::core::Shard;
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::link::{AccessReply, AccessRequest};
 use pinion_security::audit::Event;
-use pinion_security::{Authority, Certificate, Digest, Gate, Kind, Subject};
+use pinion_security::{Authority, Certificate, Gate, Kind, Subject};
 use pinion_types::{Refusal, StoreId};
 
 pub(super) async fn enroll(shard: &Shard, call: Enroll) -> Result<Enrolled, Refusal> {
@@ -15,7 +15,7 @@ pub(super) async fn enroll(shard: &Shard, call: Enroll) -> Result<Enrolled, Refu
     let (store, certificate) = signed.inspect_err(|why| {
         gate.audit().record(Event::LoginFailed, "", None, &format!("{token}: {why}"));
     })?;
-    let detail = format!("{token} is spent for certificate {}", certificate.content);
+    let detail = format!("{token} is spent for certificate {}", certificate.key_id);
     gate.audit().record(Event::Admin, &format!("store {store}"), None, &detail);
     let authorities = gate.credentials().authorities().iter().map(Certificate::pem).collect();
     Ok(Enrolled { certificate: certificate.pem(), authorities })
@@ -46,8 +46,8 @@ async fn spend_and_sign(
     };
     let refused = |error: pinion_security::Error| Refusal::invalid(error.to_string());
     // A wrong key or host must not spend the token.
-    sign(shard.store()).map_err(refused)?;
-    let spend = ClusterCall::Access(AccessRequest::Spend(hash, Digest::of(&call.public_key)));
+    let key_id = sign(shard.store()).map_err(refused)?.key_id;
+    let spend = ClusterCall::Access(AccessRequest::Spend(hash, key_id));
     match shard.ask_system_region(spend).await?.access()? {
         AccessReply::Spent(store) => Ok((store, sign(store).map_err(refused)?)),
         _ => Err(Refusal::Internal("a join token was answered with something else".to_owned())),

@@ -4,19 +4,19 @@
 //! After a change the leader also tells all stores to ask at once.
 
 use super::oracle::damaged;
-use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterCall, RETRY_AFTER, TRIES_MAX};
+use crate::cluster::{features, metadata};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::replica::Peer;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
-use pinion_capnp::link::{AccessReply, AccessRequest};
+use pinion_capnp::link::{AccessReply, AccessRequest, Features};
 use pinion_capnp::system_records::{decode_table, encode_table};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, pause, wall_clock};
 use pinion_security::table::Change;
-use pinion_security::{Gate, Mode, Table};
+use pinion_security::{Gate, Mode, ShutOut, Table};
 use pinion_types::{CoreId, Refusal};
 use std::rc::Rc;
 use std::time::Duration;
@@ -73,6 +73,20 @@ impl AccessRecord<'_> {
         Ok((there, table))
     }
 
+    /// Fails if a store of an earlier release could lead the system region. It would not tell the
+    /// others who the users are.
+    async fn check_all_know_it(&self) -> Result<(), Refusal> {
+        if self.shard.0.security.credentials().mode() == Mode::Tls {
+            return Ok(());
+        }
+        features::require(self.shard, Features::USERS).await.map_err(|store| {
+            Refusal::invalid(format!(
+                "store {store} is of a release without users, or does not answer: upgrade or start \
+                 it first"
+            ))
+        })
+    }
+
     async fn update<T>(
         &self,
         change: impl Fn(&mut Table) -> Result<T, pinion_security::Error>,
@@ -83,6 +97,9 @@ impl AccessRecord<'_> {
             let result = change(&mut table).map_err(|error| Refusal::invalid(error.to_string()))?;
             if table.version == version {
                 return Ok(result);
+            }
+            if there.is_none() {
+                self.check_all_know_it().await?;
             }
             let new = encode_table(&table, there.as_deref()).map_err(|error| damaged(&error))?;
             if self.shard.swap(self.system, metadata::access_key(), there, new).await? {
@@ -97,7 +114,7 @@ impl AccessRecord<'_> {
 pub(crate) async fn keep_gate_current(shard: Shard, gate: Gate) {
     loop {
         let records = shard.0.links.records().into_iter();
-        gate.shut_out(records.filter(|record| record.is_removed).map(|it| it.id).collect());
+        gate.shut_out(&ShutOut::of_stores(records.filter(|it| it.is_removed).map(|it| it.id)));
         let has_asked = gate.credentials().mode() == Mode::Plain || ask(&shard).await.is_ok();
         pause(if has_asked { ASK_EVERY } else { RETRY_AFTER }).await;
     }

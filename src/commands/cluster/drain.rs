@@ -120,7 +120,13 @@ impl Call {
         self.check_is_empty(store, lost).await?;
         // Afterwards the store has no address, and cannot be asked for its regions.
         let regions = self.cluster.regions().await?;
+        let signs = self.cluster.security(store).await.is_ok_and(|state| state.signs);
         self.cluster.remove_store(store).await?;
+        if signs {
+            warn(&format!(
+                "store {store} has the authority's key: delete its ca.key, or replace the authority"
+            ));
+        }
         let left = on_store(&regions, store).count();
         if left > 0 {
             warn(&format!(

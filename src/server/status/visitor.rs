@@ -4,8 +4,27 @@
 use super::http::{BAD_REQUEST, FORBIDDEN, Request, Response, UNAUTHORIZED, UNAVAILABLE};
 use super::pages::Page;
 use super::socket::Socket;
+use pinion_runtime::{Instant, now};
 use pinion_security::audit::Event;
 use pinion_security::{Barred, Gate, Rights};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The audit log has one login of a visitor in this time. The live view asks every second.
+const VISIT: Duration = Duration::from_mins(10);
+
+thread_local! {
+    /// When each certificate or token was last put in the audit log by the status port's thread.
+    static VISITS: RefCell<BTreeMap<String, Instant>> = const { RefCell::new(BTreeMap::new()) };
+}
+
+fn is_new_visit(proof: &str) -> bool {
+    VISITS.with_borrow_mut(|visits| {
+        visits.retain(|_, begun| begun.elapsed() < VISIT);
+        !visits.contains_key(proof) && visits.insert(proof.to_owned(), now()).is_none()
+    })
+}
 
 /// The response to a request that is refused.
 pub(super) fn refusal(gate: &Gate, socket: &Socket, request: &Request) -> Option<Response> {
@@ -21,7 +40,13 @@ pub(super) fn refusal(gate: &Gate, socket: &Socket, request: &Request) -> Option
         proof = proof.with_token(token);
     }
     match gate.judge_by_last_copy(&proof) {
-        Ok((_, rights)) if rights.is_monitor() => None,
+        Ok((who, rights)) if rights.is_monitor() => {
+            let detail = format!("{}, at the status port", proof.describe());
+            if is_new_visit(&detail) {
+                gate.audit().record(Event::Login, &who, socket.address(), &detail);
+            }
+            None
+        }
         Ok((_, Rights::Anonymous)) => {
             refuse(UNAUTHORIZED, "give a monitor's certificate, or its token as the password")
         }

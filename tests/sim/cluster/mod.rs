@@ -28,6 +28,7 @@
 //! - `quiet`: idle regions, and the messages that busy ones share;
 //! - `load`: the load of regions, and the splits and moves that follow from it;
 //! - `room`: the room of deleted keys, and room for a snapshot;
+//! - `security`: who may do what;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
 //!   trouble has ended;
@@ -75,6 +76,7 @@ mod room;
 mod route;
 mod scheduler_refusals;
 mod scheduler_rows;
+mod security;
 mod serializable;
 mod shared_calls;
 mod shared_gets;

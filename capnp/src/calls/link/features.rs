@@ -25,6 +25,8 @@ pub struct Features {
 impl Features {
     /// Transactional values of more than 64 KiB.
     pub const LARGE_TXN_VALUES: u64 = 1;
+    /// The record of users, roles and tokens.
+    pub const USERS: u64 = 2;
 }
 
 impl Call for AskFeatures {

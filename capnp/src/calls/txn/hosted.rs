@@ -5,6 +5,7 @@ pub(crate) mod wire;
 
 use super::{Failure, Found, ScanKeys, TxnPage};
 use futures_util::future::LocalBoxFuture;
+use pinion_security::Rights;
 use pinion_txn::compute::Edit;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
@@ -112,8 +113,9 @@ pub type Promise = LocalBoxFuture<'static, Answer>;
 
 /// Runs the hosted transactions of one connection.
 pub trait Host {
-    /// Begins a transaction. The promise ends when it has its snapshot, or has failed.
-    fn begin(&self, options: Begin) -> (Rc<dyn Transaction>, Promise);
+    /// Begins a transaction. The promise ends when it has its snapshot, or has failed. Of the keys
+    /// that it reads, it locks only those that `rights` may write.
+    fn begin(&self, options: Begin, rights: Rc<Rights>) -> (Rc<dyn Transaction>, Promise);
 
     /// Does a call within `timeout`, or within the store's default.
     fn call(&self, call: Single, timeout: Option<Duration>) -> Promise;

@@ -266,7 +266,7 @@ where
             // Its results have the layout of those of `Pinion.txnKv`.
             (Target::Host(_), (TXN, REGIONS)) => return self.hand_out(id, PINION_TXN, params),
             (Target::Host(host), (TXN, BEGIN)) => {
-                hosted::begin(&**host, &mut self.exports, id, params)?
+                hosted::begin(&**host, &self.guard, &mut self.exports, id, params)?
             }
             (Target::Host(host), (TXN, method)) => {
                 hosted::single(&**host, &self.guard, id, method, params, limits)?

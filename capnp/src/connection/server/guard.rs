@@ -35,6 +35,7 @@ const FAILURE_PAUSE: Duration = Duration::from_secs(1);
 /// How long a connection that is ending may finish its work.
 pub(super) const ENDING_MAX: Duration = Duration::from_secs(5);
 
+/// Clients in other languages look for its last two words.
 const ENDING: &str = "the rights of this connection have changed: connect again";
 
 pub(super) struct Guard {
@@ -66,6 +67,10 @@ impl Guard {
             self.rights.clone_from(session.rights());
             sight::lend(&self.rights);
         }
+    }
+
+    pub(super) fn rights(&self) -> Rc<Rights> {
+        self.rights.clone()
     }
 
     pub(super) fn is_anonymous(&self) -> bool {

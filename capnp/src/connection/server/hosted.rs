@@ -23,6 +23,7 @@ pub(super) type Started = Result<(Task, usize), Message>;
 /// The capability exists at once, so that calls may be pipelined on it.
 pub(super) fn begin(
     host: &dyn Host,
+    guard: &Guard,
     exports: &mut Exports,
     question: u32,
     params: Reader<'_>,
@@ -32,7 +33,7 @@ pub(super) fn begin(
         let reason = format!("this connection holds {TRANSACTIONS_MAX} transactions: drop some");
         return Err(rpc::exception(question, exception::Type::Overloaded, &reason));
     }
-    let (transaction, begun) = host.begin(options);
+    let (transaction, begun) = host.begin(options, guard.rights());
     let grant = exports.open_transaction(question, transaction);
     Ok((Task::Hosted(Box::pin(begun.map(move |_| grant_message(question, grant)))), 0))
 }

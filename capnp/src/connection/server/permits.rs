@@ -80,15 +80,15 @@ fn need((interface, method): (u64, u16)) -> Need {
         (PINION, PINION_ADMIN) => Need::Login,
         (PINION, PINION_TXN) => Need::Monitor,
         (PINION, PINION_LINK) | (Link::ID, _) => Need::Store,
-        (PINION, PINION_RAW | PINION_HOST | PINION_WATCH)
-        | (RAW, RAW_EACH)
-        | (TXN, BEGIN | TXN_GET | TXN_SCAN)
-        | (Watch::ID, <Next as Method<Watch>>::NUMBER) => Need::SomeKey(Read),
         (RAW, BULK_LOAD | RAW_OUTCOME)
         | (LOADER, LOADER_PUT | LOADER_DONE)
         | (TXN, ATOMIC_WRITE | DELETE_RANGE)
         | (TRANSACTION, LOCK) => Need::SomeKey(Write),
-        (TRANSACTION, GET..=RESTART) => Need::SomeKey(Read),
+        (PINION, PINION_RAW | PINION_HOST | PINION_WATCH)
+        | (RAW, RAW_EACH)
+        | (TXN, BEGIN | TXN_GET | TXN_SCAN)
+        | (TRANSACTION, GET..=RESTART)
+        | (Watch::ID, <Next as Method<Watch>>::NUMBER) => Need::SomeKey(Read),
         (RAW, method) => match RawMethod::of(method) {
             Some(Get | BatchGet | Scan | GetTtl | Batch) => Need::SomeKey(Read),
             Some(_) => Need::SomeKey(Write),
@@ -224,10 +224,11 @@ pub(super) fn step(keys: &Prefixes, step: &Step) -> Permit {
 /// Checks the calls of `Admin` whose parameters decide who may make them.
 pub(super) fn admin(rights: &Rights, call: &AdminCall) -> Permit {
     match (rights, call) {
-        (Rights::Unchecked | Rights::Admin, _) => Ok(()),
+        (Rights::Unchecked | Rights::Admin, _) | (Rights::Store(_), AdminCall::JoinRequest(_)) => {
+            Ok(())
+        }
         (Rights::Store(own), AdminCall::Announce(call)) => own_name(*own, call.store),
         (Rights::Store(own), AdminCall::Introduce(call)) => own_name(*own, call.store),
-        (Rights::Store(_), AdminCall::JoinRequest(_)) => Ok(()),
         _ => change_of(call).map_or(Ok(()), |_| Err("change settings or rules".to_owned())),
     }
 }

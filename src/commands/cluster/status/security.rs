@@ -95,7 +95,8 @@ impl Security {
                 "authorities": state.authorities,
             })
         };
-        json!({ "stores": Vec::from_iter(self.0.iter().map(store)), "warnings": self.warnings() })
+        let stores: Vec<_> = self.0.iter().map(store).collect();
+        json!({ "stores": stores, "warnings": self.warnings() })
     }
 }
 

@@ -1,0 +1,33 @@
+//! Those who are shut out stay out.
+
+use super::{Home, wait_for};
+use std::fs;
+
+#[test]
+fn a_revoked_key_stays_out_after_a_renewal_and_without_the_system_region() {
+    let (mut home, first) = Home::secure();
+    let tokens = home.done("token create --join --count 2 --certs admin");
+    let join = |(name, token)| home.start(name, &["--join", &first.address, "--join-token", token]);
+    let others: Vec<_> = ["s2", "s3"].into_iter().zip(tokens.lines()).map(join).collect();
+    home.done("cluster status --wait --timeout 60s --certs admin");
+    home.done("cert admin eve --out eve --certs admin");
+    fs::create_dir(home.path().join("copy")).unwrap();
+    for file in ["ca.crt", "tls.crt", "tls.key"] {
+        fs::copy(home.path().join("eve").join(file), home.path().join("copy").join(file)).unwrap();
+    }
+    home.done("cert admin eve --out eve --certs admin");
+    home.done("cert revoke eve --certs admin");
+    home.done("cert admin eve --out eve --certs admin");
+    for folder in ["copy", "eve"] {
+        home.refused(&format!("user whoami --certs {folder}"), &["was revoked", "--new-key"]);
+    }
+    home.done("cert admin eve --out eve --new-key --certs admin");
+    home.done("user whoami --certs eve");
+
+    wait_for(|| home.read("s1/shut-out").starts_with("key "));
+    drop((others, first));
+    let alone = home.start("s1", &[]);
+    home.address.clone_from(&alone.address);
+    home.done("user whoami --certs eve");
+    home.refused("user whoami --certs copy", &["was revoked"]);
+}
