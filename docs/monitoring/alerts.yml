@@ -164,3 +164,13 @@ groups:
           summary: "{{ $labels.instance }} refuses {{ $value | humanize }} calls a second as busy"
           description: >-
             More calls arrive than the store can do. Clients come back later by themselves.
+      - alert: PinionCertificateExpires
+        expr: min by (instance) (pinion_certificate_expiry_seconds) < 30 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "a certificate of {{ $labels.instance }} expires within 30 days"
+          description: >-
+            `pinion cluster status` says which. Renew a store's with `pinion cert store`;
+            docs/security.md says how an authority is replaced.

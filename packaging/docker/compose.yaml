@@ -26,7 +26,7 @@ x-store: &store
   ulimits:
     memlock: -1
 
-# There is no authentication, so the ports are published to this machine alone.
+# These stores have no certificates, so the ports are published to this machine alone.
 services:
   store-1:
     <<: *store

@@ -250,3 +250,16 @@ tests:
         exp_samples:
           - labels: '{alertname="PinionRegionsUnreported", job="pinion"}'
             value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_certificate_expiry_seconds{job="pinion", instance="a", certificate="store"}
+        values: 2592060-60x20
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 6m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 7m
+        exp_samples:
+          - labels: '{alertname="PinionCertificateExpires", instance="a"}'
+            value: 1
