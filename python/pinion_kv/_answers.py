@@ -24,6 +24,9 @@ class Effect(enum.Enum):
 
 
 _STOPPING = "the store is stopping; unanswered calls were not executed"
+# The library puts this before the reason of an exception or an `Abort` of the store.
+_REMOTE = "remote exception: "
+_DENIED = f"{_REMOTE}permission denied: "
 
 _CLASSES: dict[str, type[errors.PinionError]] = {
     "batchSpansRegions": errors.BatchSpansRegionsError,
@@ -72,11 +75,13 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
 
 def from_exception(kind: str, reason: str, message: str, effect: Effect) -> errors.PinionError:
     """Converts an exception of Cap'n Proto, whose type is `kind` and whose text is `reason`."""
+    if reason.startswith(_DENIED):
+        return errors.PermissionDeniedError(reason.removeprefix(_REMOTE))
     if kind == "DISCONNECTED" and reason.endswith(_STOPPING):
         return errors.UnavailableError(f"{message}: {_STOPPING}")
     if kind == "UNIMPLEMENTED":
         return errors.StoreError(f"the store is too old for this call: {message}")
-    if kind == "OVERLOADED" and effect is Effect.COMMIT:
+    if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(_REMOTE)):
         return errors.UnavailableError(message)
     cause = errors.StoreError if kind == "FAILED" else errors.UnavailableError
     return unanswered(cause(message), effect)

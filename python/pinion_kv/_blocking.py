@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterat
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient
+from ._credentials import Folder
 from ._operations import Data, Family
 from ._thread import run_blocking
 from ._transaction import AsyncTransaction
@@ -121,9 +122,16 @@ class Client:
         timeout: float = TIMEOUT_SECONDS,
         failover_after: float = FAILOVER_SECONDS,
         family: Family = "default",
+        certs: Folder | None = None,
+        token: str | None = None,
     ) -> None:
         self._inner = AsyncClient(
-            addresses, timeout=timeout, failover_after=failover_after, family=family
+            addresses,
+            timeout=timeout,
+            failover_after=failover_after,
+            family=family,
+            certs=certs,
+            token=token,
         )
         self._inner._run = run_blocking
 

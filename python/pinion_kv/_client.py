@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from typing import TYPE_CHECKING, TypeVar
 
 from ._answers import Effect, Struct
+from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
 from ._errors import InvalidArgumentError, PinionError, UndeterminedError, WatchLostError
 from ._operations import (
@@ -50,6 +51,9 @@ class AsyncClient:
     time for a call or a transaction with all its retries. The client leaves a store that answers
     nothing for `failover_after`. Times are in seconds. `family` is the column family of raw keys.
 
+    `certs` is a folder of certificates, by default PINION_CERTS. Without one there is no TLS.
+    `token` is a user's token, by default PINION_TOKEN or else the folder's file `token`.
+
     `transact`, `begin`, `atomic_write` and the methods with `txn` in their names use transactional
     keys, and the other methods raw keys. These are different keys, even if their bytes are equal.
     """
@@ -61,8 +65,10 @@ class AsyncClient:
         timeout: float = TIMEOUT_SECONDS,
         failover_after: float = FAILOVER_SECONDS,
         family: Family = "default",
+        certs: Folder | None = None,
+        token: str | None = None,
     ) -> None:
-        self._stores = Stores(addresses, failover_after)
+        self._stores = Stores(addresses, failover_after, Credentials(certs, token))
         self._timeout = positive_seconds("timeout", timeout)
         self._family = to_family(family)
         self._run: Runner = run_async

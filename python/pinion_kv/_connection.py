@@ -17,9 +17,11 @@ from typing import Any
 import capnp
 
 from ._answers import Effect, Struct, from_error, from_exception, unanswered
+from ._credentials import Credentials
 from ._deadline import Deadline
 from ._errors import (
     InvalidArgumentError,
+    PermissionDeniedError,
     PinionError,
     TimedOutError,
     TooLargeError,
@@ -27,6 +29,7 @@ from ._errors import (
     UndeterminedError,
 )
 from ._thread import spawn
+from ._tls import Dialer
 
 SCHEMA_DIR = Path(__file__).parent / "schema"
 """The folder of Pinion's schemas. Their import path is its subfolder `include`."""
@@ -40,6 +43,8 @@ _SILENT_TICKS_MAX = 4
 _SILENT_TICKS_BEFORE_PROBE = 2
 # A store that answers so is stopping, or may be cut off from the others.
 _RETIRING_KINDS = ("shuttingDown", "notLeader", "timedOut", "undetermined")
+# How the reason of an `overloaded` ends if the connection will take no new call.
+_RIGHTS_CHANGED = "connect again"
 
 
 @functools.cache
@@ -52,7 +57,10 @@ def _schema() -> Any:
 class Connection:
     """Sends calls to capabilities by name: "raw", "txn", "watch", or what `begin` has returned."""
 
-    def __init__(self, host: str, port: int, failover_after: float) -> None:
+    def __init__(
+        self, host: str, port: int, failover_after: float, credentials: Credentials
+    ) -> None:
+        self._credentials = credentials
         self._address = (host, port)
         self._name = f"{host}:{port}"
         self._failover_after = failover_after
@@ -71,17 +79,24 @@ class Connection:
 
     async def open(self) -> None:
         """Connects, and waits for the store's first answer. Must not be cancelled."""
+        identity = self._credentials.reload()
+        dialer = Dialer(*self._address, identity)
         try:
-            connecting = capnp.AsyncIoStream.create_connection(*self._address)
-            self._stream = await asyncio.wait_for(connecting, self._failover_after)
+            self._stream = await asyncio.wait_for(dialer.connect(), self._failover_after)
         except (OSError, UnicodeError, asyncio.TimeoutError) as error:
             raise UnavailableError(f"{self._name}: {str(error) or 'no answer'}") from None
         self._bootstrap()
         limits = await self.send("pinion", "limits", {}, Effect.READ)
         if isinstance(limits, PinionError):
             self.close()
-            raise UnavailableError(str(limits))
+            # A store may have changed to TLS since the client fell back to a plain connection.
+            if isinstance(limits, PermissionDeniedError) and (dialer.has_tls or not identity):
+                advice = "" if identity else ", or with `certs` in Python"
+                raise PermissionDeniedError(f"{self._name}: {limits}{advice}")
+            raise dialer.refusal() or UnavailableError(str(limits))
         self._message_bytes_max = limits["messageBytesMax"]
+        if dialer.token:
+            await self._log_in(dialer.token)
         self._is_established = True
 
     def is_usable(self) -> bool:
@@ -152,6 +167,14 @@ class Connection:
         self._capabilities = {"pinion": pinion}
         spawn(self._watch(rpc))
 
+    async def _log_in(self, token: str) -> None:
+        answer = await self.send("pinion", "login", {"token": token}, Effect.READ)
+        if isinstance(answer, PinionError):
+            self.close()
+            if isinstance(answer, PermissionDeniedError):
+                raise PermissionDeniedError(f"{self._name}: {answer}")
+            raise UnavailableError(str(answer))
+
     def _capability(self, name: str) -> Any:
         if name not in self._capabilities:
             # The methods `raw`, `txn` and `watch` have a result of their own name.
@@ -178,6 +201,8 @@ class Connection:
         except capnp.KjException as error:
             if error.type == "DISCONNECTED":
                 self.close("the connection was lost")
+            if error.type == "OVERLOADED" and error.description.endswith(_RIGHTS_CHANGED):
+                self._is_retired = True
             message = f"{self._name}: {self._end_reason or error.description}"
             return from_exception(error.type, error.description, message, effect)
         finally:
@@ -193,10 +218,10 @@ class Connection:
 
     async def _probe(self) -> bool:
         """Returns whether the store answers on a second connection."""
-        second = Connection(*self._address, self._failover_after)
+        second = Connection(*self._address, self._failover_after, self._credentials)
         try:
             await second.open()
-        except UnavailableError:
+        except PinionError:
             return False
         second.close()
         return True

@@ -62,6 +62,14 @@ class BatchSpansRegionsError(InvalidArgumentError):
     """An atomic raw batch has keys of several regions, and nothing was written."""
 
 
+class PermissionDeniedError(PinionError):
+    """The store refuses the client's identity, or the call lacks a right. Nothing was changed."""
+
+
+class TlsError(PinionError):
+    """The folder of certificates is wrong, or no store agrees on TLS. Nothing was sent."""
+
+
 class ClosedError(PinionError):
     """The client is closed, or the transaction has ended."""
 

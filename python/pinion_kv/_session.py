@@ -5,13 +5,21 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections import deque
 
 from ._answers import Effect, Struct
 from ._connection import Connection
 from ._deadline import Deadline
-from ._errors import ClosedError, ConflictError, PinionError, UndeterminedError
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PinionError,
+    UndeterminedError,
+)
 from ._stores import Stores
 
 # The store's limits for a transaction's life and for one `get`.
@@ -43,6 +51,7 @@ class Session:
         self._read_ts = 0
         self._has_written = False
         self._is_released = False
+        self._denial = ""
 
     async def read(self, method: str, request: Struct) -> Struct:
         answer = await self._call(method, request, Effect.READ)
@@ -106,7 +115,13 @@ class Session:
             self._connection = connection
         while self.unsent:
             self._write(self._connection)
-        return await self._connection.call(self._name, method, request, effect, self._deadline)
+        try:
+            return await self._connection.call(self._name, method, request, effect, self._deadline)
+        except InvalidArgumentError:
+            # Only the answer to a denied write says why the later calls are refused.
+            if self._denial:
+                raise PermissionDeniedError(self._denial) from None
+            raise
 
     def _write(self, connection: Connection) -> None:
         """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""
@@ -116,9 +131,14 @@ class Session:
             mutations.append(self.unsent.popleft())
             size += sum(len(mutations[-1].get(part, b"")) for part in ("key", "put", "append"))
         try:
-            connection.send(self._name, "write", {"mutations": mutations}, Effect.READ)
+            sent = connection.send(self._name, "write", {"mutations": mutations}, Effect.READ)
         except Exception:
             # A caller who ignores the error must not commit without these.
             self.unsent.extendleft(reversed(mutations))
             raise
+        sent.add_done_callback(self._note_denial)
         self._has_written = True
+
+    def _note_denial(self, write: asyncio.Task[Struct | PinionError]) -> None:
+        if isinstance(answer := write.result(), PermissionDeniedError):
+            self._denial = self._denial or str(answer)

@@ -8,15 +8,26 @@ from collections.abc import Iterable
 
 from ._answers import Effect, Struct, from_error
 from ._connection import Connection
+from ._credentials import Credentials
 from ._deadline import Deadline, positive_seconds
-from ._errors import ClosedError, InvalidArgumentError, PinionError, UnavailableError
+from ._errors import (
+    ClosedError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PinionError,
+    TlsError,
+    UnavailableError,
+)
 from ._thread import spawn
 
 
 class Stores:
     """Uses one store until it fails, and then the next one of the list."""
 
-    def __init__(self, addresses: str | Iterable[str], failover_after: float) -> None:
+    def __init__(
+        self, addresses: str | Iterable[str], failover_after: float, credentials: Credentials
+    ) -> None:
+        self._credentials = credentials
         listed = addresses.split(",") if isinstance(addresses, str) else addresses
         self._addresses = [_parse(address) for address in listed]
         if not self._addresses:
@@ -25,7 +36,7 @@ class Stores:
         self._current: Connection | None = None
         self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._connecting: asyncio.Task[None] | None = None
-        self._failures: dict[tuple[str, int], str] = {}
+        self._failures: dict[tuple[str, int], PinionError] = {}
         self._is_closed = False
 
     def close(self) -> None:
@@ -39,8 +50,10 @@ class Stores:
         while not self._is_closed:
             if self._current and self._current.is_usable():
                 return self._current
+            if is_retry and (refusal := self._refusal()):
+                raise refusal
             if is_retry and not await deadline.back_off():
-                failures = "; ".join(self._failures.values()) or "no answer in time"
+                failures = "; ".join(map(str, self._failures.values())) or "no answer in time"
                 raise UnavailableError(f"cannot reach a store: {failures}")
             task = self._connecting
             # After a fork the task belongs to the parent's loop.
@@ -96,16 +109,30 @@ class Stores:
                 break
         return list(results.values())
 
+    def _refusal(self) -> PinionError | None:
+        """Returns the error of the latest attempt to connect, if another one would not help."""
+        failures = [self._failures.get(address) for address in self._addresses]
+        for failure in failures:
+            if isinstance(failure, PermissionDeniedError):
+                return PermissionDeniedError(str(failure))
+        if all(isinstance(failure, TlsError) for failure in failures):
+            return TlsError("; ".join(dict.fromkeys(map(str, failures))))
+        return None
+
     async def _connect(self) -> None:
         """Tries each address once."""
+        self._failures = {
+            address: failure for address, failure in self._failures.items() if failure.retryable
+        }
         for address in list(self._addresses):
             self._addresses.append(self._addresses.pop(0))
-            connection = Connection(*address, self._failover_after)
+            connection = Connection(*address, self._failover_after, self._credentials)
             self._connections.add(connection)
             try:
                 await connection.open()
-            except UnavailableError as error:
-                self._failures[address] = str(error)
+            except (UnavailableError, PermissionDeniedError, TlsError) as error:
+                # A copy, because the traceback would keep objects of pycapnp.
+                self._failures[address] = type(error)(str(error))
             if self._is_closed:
                 connection.close()
                 return
