@@ -2,14 +2,14 @@
 SCHEMAS ?= ../../capnp/schema
 OUT ?= ../../target/cpp
 CXXFLAGS ?= -O2 -DNDEBUG
-LDLIBS = -lcapnp-rpc -lcapnp -lkj-async -lkj
+LDLIBS = -lcapnp-rpc -lcapnp -lkj-tls -lkj-async -lkj
 COMPILE = $(CXX) -std=c++17 -pthread $(CXXFLAGS) -I$(OUT)
 # Otherwise capnp warns after `make -C`.
 export PWD = $(CURDIR)
 
 all: $(OUT)/greeting $(OUT)/transfer $(OUT)/load
 
-$(OUT)/%: %.cpp store.h $(OUT)/schemas.o
+$(OUT)/%: %.cpp store.h tls.h $(OUT)/schemas.o
 	$(COMPILE) -include $(OUT)/all.h $< $(OUT)/schemas.o -o $@ $(LDFLAGS) $(LDLIBS)
 
 # To save time, the headers are precompiled and the generated sources are one translation unit.

@@ -2,6 +2,7 @@
 #pragma once
 
 #include "pinion.capnp.h"
+#include "tls.h"
 
 #include <capnp/rpc-twoparty.h>
 #include <kj/async-io.h>
@@ -11,12 +12,16 @@
 #include <string>
 
 struct Store {
-  explicit Store(kj::StringPtr address)
-      : stream(network.parseAddress(address).wait(scope)->connect().wait(scope)) {}
+  explicit Store(kj::StringPtr address) : stream(credentials.connect(io, address.cStr())) {
+    if (credentials.token.empty()) return;
+    auto login = pinion.loginRequest();
+    login.setToken(credentials.token.c_str());
+    login.send().wait(scope);
+  }
 
   kj::AsyncIoContext io = kj::setupAsyncIo();
   kj::WaitScope& scope = io.waitScope;
-  kj::Network& network = io.provider->getNetwork();
+  Credentials credentials;
   kj::Own<kj::AsyncIoStream> stream;
   capnp::TwoPartyClient rpc{*stream};
   Pinion::Client pinion = rpc.bootstrap().castAs<Pinion>();
