@@ -79,6 +79,8 @@ def from_exception(kind: str, reason: str, message: str, effect: Effect) -> erro
         return errors.PermissionDeniedError(reason.removeprefix(_REMOTE))
     if kind == "DISCONNECTED" and reason.endswith(_STOPPING):
         return errors.UnavailableError(f"{message}: {_STOPPING}")
+    if kind == "DISCONNECTED" and reason.startswith(_REMOTE):
+        message += f": {reason.removeprefix(_REMOTE)}"
     if kind == "UNIMPLEMENTED":
         return errors.StoreError(f"the store is too old for this call: {message}")
     if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(_REMOTE)):

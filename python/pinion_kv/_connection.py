@@ -93,7 +93,7 @@ class Connection:
             if isinstance(limits, PermissionDeniedError) and (dialer.has_tls or not identity):
                 advice = "" if identity else ", or with `certs` in Python"
                 raise PermissionDeniedError(f"{self._name}: {limits}{advice}")
-            raise dialer.refusal() or UnavailableError(str(limits))
+            raise dialer.explain_loss(str(limits))
         self._message_bytes_max = limits["messageBytesMax"]
         if dialer.token:
             await self._log_in(dialer.token)

@@ -53,10 +53,14 @@ class Dialer:
                 return stream
         return await connect(self._host, self._port)
 
-    def refusal(self) -> TlsError | None:
-        """Says whether the store has refused the certificate. TLS 1.3 does so after `connect`."""
+    def explain_loss(self, message: str) -> PinionError:
+        """Says why no first answer came. In TLS 1.3 a store refuses a certificate only then."""
         if not self._alerts:
-            return None
+            # A reset of the connection can overtake the alert.
+            has_shown_one = self.has_tls and self._identity and self._identity.certificate
+            if has_shown_one and message.endswith("was lost"):
+                message += " (if this persists, check that the store trusts this certificate)"
+            return UnavailableError(message)
         alert = self._alerts[0]
         if alert.endswith("EXPIRED"):
             why = "it has expired, or the clocks differ. Renew it with `pinion cert`"
