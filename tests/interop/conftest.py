@@ -14,6 +14,7 @@ import subprocess
 import capnp
 import pytest
 from cluster import Cluster
+from secure import Home, found_cluster
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 SCHEMAS = pathlib.Path(os.environ.get("PINION_SCHEMAS", ROOT / "capnp" / "schema"))
@@ -103,3 +104,18 @@ def cpp(tmp_path_factory):
     make = ["make", "-j2", f"OUT={out}", f"SCHEMAS={SCHEMAS}", "CXXFLAGS=-O0"]
     subprocess.run(make, cwd=ROOT / "examples" / "cpp", check=True)
     return out
+
+
+@pytest.fixture(scope="session")
+def secure(tmp_path_factory):
+    """Three stores with TLS that tests share. `app` writes the prefix app/, `reader` reads it."""
+    with Home(tmp_path_factory.mktemp("secure"), os.environ["PINION_SERVER"]) as home:
+        found_cluster(home)
+        yield home
+
+
+@pytest.fixture
+def home(tmp_path):
+    """An empty folder for the stores of one test."""
+    with Home(tmp_path, os.environ["PINION_SERVER"]) as home:
+        yield home
