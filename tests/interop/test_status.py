@@ -105,10 +105,14 @@ def test_metrics_count_what_was_done(store):
     promtool("check", "metrics", input=text)
 
 
-def test_rules_and_dashboard_ask_for_metrics_that_exist(store):
+def test_rules_and_dashboard_ask_for_metrics_that_exist(store, secure):
     _, status = store
     promtool("check", "rules", str(MONITORING / "alerts.yml"))
     there = page(f"{status}/metrics")
+    # Only a store with certificates has their metrics.
+    address, context = f"https://{secure.status_address('1')}/metrics", secure.context("admin")
+    with urllib.request.urlopen(address, context=context, timeout=30) as answer:
+        there += answer.read().decode()
     dashboard = json.loads((MONITORING / "grafana.json").read_text())
     expressions = [
         target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", [])

@@ -3,6 +3,7 @@
 import json
 import pathlib
 import socket
+import ssl
 import struct
 
 import pinion_kv as kv
@@ -129,3 +130,15 @@ def test_a_link_that_was_not_handed_out_is_denied(secure, facts, caller):
             exception = answer.abort if caller == "plain" else getattr(answer, "return").exception
             assert exception.reason.startswith("permission denied: ")
             assert CALLERS[caller] in exception.reason
+
+
+def test_the_alert_of_a_refused_handshake_outlives_what_the_client_sends(secure):
+    secure.run("cert authority successor --replaces admin")
+    host, port = secure.addresses[0].rsplit(":", 1)
+    for _ in range(10):
+        stream = socket.create_connection((host, port), PATIENCE_SECONDS)
+        with secure.context("successor").wrap_socket(stream, server_hostname=host) as tls:
+            for _ in range(100):
+                tls.send(bytes(8))
+            with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
+                tls.recv(1)
