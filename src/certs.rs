@@ -75,8 +75,8 @@ impl Signer {
         Ok(Subject::new(&self.cluster, kind, name)?)
     }
 
-    /// Gives a folder a certificate, or renews the one that it has. Without `new_key` the key stays,
-    /// so that whoever reads the folder meanwhile finds a pair that fits.
+    /// Gives a folder a certificate, or renews the one that it has. Without `new_key` the key
+    /// stays, so that whoever reads the folder meanwhile finds a pair that fits.
     pub(crate) fn sign(
         &self,
         folder: &Folder,

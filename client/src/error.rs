@@ -106,7 +106,8 @@ pub enum Error {
     Deadlock(Deadlock),
     /// The logs no longer have the raw changes after a watch's position.
     #[error(
-        "the stores no longer have the changes after this position: begin a new watch, and scan the range again"
+        "the stores no longer have the changes after this position: begin a new watch, and scan \
+         the range again"
     )]
     WatchLost,
     /// The client lacks a right, or the cluster refuses its identity.

@@ -1,5 +1,5 @@
-//! `pinion backup`: creates, follows, lists, verifies and prunes backups. The crate `pinion-backup` does the
-//! work; this module chooses the destination, and prints.
+//! `pinion backup`: creates, follows, lists, verifies and prunes backups. The crate `pinion-backup`
+//! does the work; this module chooses the destination, and prints.
 
 mod destination;
 mod follow;

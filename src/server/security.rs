@@ -24,7 +24,8 @@ const MARK: &str = "SECURE";
 const SHUT_OUT: &str = "shut-out";
 /// How often the folder is read.
 const RELOAD_EVERY: Duration = Duration::from_secs(1);
-/// Rounds through the stores of `--join` at most, the pause between two, and the time for one store.
+/// Rounds through the stores of `--join` at most, the pause between two, and the time for one
+/// store.
 const ENROLL_ROUNDS_MAX: usize = 10;
 const ENROLL_PAUSE: Duration = Duration::from_millis(500);
 const ENROLL_MAX: Duration = Duration::from_secs(8);

@@ -91,7 +91,8 @@ thread_local! {
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
     /// If it is set, each store gets a gate when it starts: those of the stores, in their order.
-    pub(crate) static GATES: RefCell<Option<Vec<(SocketAddr, Gate)>>> = const { RefCell::new(None) };
+    pub(crate) static GATES: RefCell<Option<Vec<(SocketAddr, Gate)>>> =
+        const { RefCell::new(None) };
 }
 
 /// A new gate for the store at an address, with the credentials of its last life.

@@ -1,8 +1,8 @@
 //! Time for a two-phase commit that readers keep pushing to a later timestamp.
 //!
 //! A serializable transaction validates its reads again after each push. If that takes longer than
-//! readers wait, it never commits. So a commit that was refused for a push gets a *grace period*, in
-//! which readers wait before they push again. Each further refusal doubles it.
+//! readers wait, it never commits. So a commit that was refused for a push gets a *grace period*,
+//! in which readers wait before they push again. Each further refusal doubles it.
 //!
 //! Times are milliseconds of the driver's monotonic clock.
 
@@ -11,7 +11,8 @@ use std::collections::VecDeque;
 
 /// The first grace period: a few round trips.
 const FIRST_MS: u64 = 20;
-/// The longest one. Readers wait so long for a client that has died, as they do for its other locks.
+/// The longest one. Readers wait so long for a client that has died, as they do for its other
+/// locks.
 const LONGEST_MS: u64 = 2560;
 /// Transactions that are remembered at most. One that is forgotten begins with the first period.
 const REMEMBERED_MAX: usize = 64;

@@ -1,3 +1,5 @@
+//! Tests of changes of the table.
+
 use super::*;
 use crate::Access;
 

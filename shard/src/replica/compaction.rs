@@ -111,8 +111,8 @@ impl Peer {
         self.compaction_through(first, through)
     }
 
-    /// The index through which watches allow a compaction. If the log is too long, they keep at most
-    /// its later half.
+    /// The index through which watches allow a compaction. If the log is too long, they keep at
+    /// most its later half.
     fn unread(&self, first_index: LogIndex, is_too_long: bool) -> LogIndex {
         let middle = LogIndex(first_index.0.midpoint(self.applied.get().0.0));
         self.feed.compactable_through().max(if is_too_long { middle } else { LogIndex(0) })

@@ -122,7 +122,8 @@ impl Feed {
         merges.push_back(Merged { source, version, entry });
     }
 
-    /// The entry after which this log continues that of another region, if that was read to its end.
+    /// The entry after which this log continues that of another region, if that was read to its
+    /// end.
     pub(crate) fn continuation_of(&self, place: &LogPlace) -> Option<(LogIndex, Term)> {
         let is_it = |it: &&Merged| (it.source, it.version) == (place.region, place.version);
         self.merges.borrow().iter().find(is_it).map(|merged| merged.entry)

@@ -57,7 +57,8 @@ impl Peer {
     }
 
     /// The last entry that need not move. A leader takes along what its followers lack, as far as
-    /// that fits into `bytes_max`; they would otherwise need snapshots. It does the same for watches.
+    /// that fits into `bytes_max`; they would otherwise need snapshots. It does the same for
+    /// watches.
     pub(crate) fn left_behind_through(&self, log: &Log, bytes_max: u64) -> LogIndex {
         let (first, applied) = (log.first_index(self.id), self.applied().0);
         let fits = |matched: &LogIndex| {

@@ -83,7 +83,8 @@ impl Watches {
     }
 }
 
-/// The leader that a piece is meant for. The error is the piece's outcome if it is not on this core.
+/// The leader that a piece is meant for. The error is the piece's outcome if it is not on this
+/// core.
 fn leader_of(shard: &Shard, region: RegionId, piece: &Piece) -> Result<Rc<Peer>, Box<Outcome>> {
     let refused = |refusal: Refusal| Box::new(Err(refusal.into()));
     let Some(peer) = shard.peer(region).filter(|peer| !peer.is_gone()) else {

@@ -73,7 +73,7 @@ async fn create(
         let id = format!("{:016x}", hash.id());
         if let Some(folder) = &folder {
             folder.write_certificates(Folder::AUTHORITIES, &authorities)?;
-            folder.write(Folder::TOKEN, &format!("{}\n", token.reveal()))?;
+            folder.write(Folder::TOKEN, format!("{}\n", token.reveal()))?;
         }
         let shown = folder.is_none().then(|| token.reveal());
         match (connection.output, shown) {

@@ -296,8 +296,8 @@ impl Side {
     }
 }
 
-/// Runs a client. The servers' processor time includes the warm-up, and so do the operations that it
-/// is divided by.
+/// Runs a client. The servers' processor time includes the warm-up, and so do the operations that
+/// it is divided by.
 fn play(mut client: Command, servers: &[Server]) -> Result<Figure> {
     let spent = || servers.iter().map(Server::processor_seconds).sum::<Result<f64>>();
     let before = spent()?;

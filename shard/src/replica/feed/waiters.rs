@@ -1,7 +1,7 @@
 //! Readers that have read a region's log to its end, and wait for a write to their keys.
 //!
-//! Each key of a range begins with the bytes that the range's bounds have in common. The waiters are
-//! grouped by that prefix. So a write costs one lookup for each length of prefix, however many
+//! Each key of a range begins with the bytes that the range's bounds have in common. The waiters
+//! are grouped by that prefix. So a write costs one lookup for each length of prefix, however many
 //! readers wait for other keys.
 
 use crate::replica::Peer;
