@@ -29,7 +29,7 @@ pub struct Authority {
 impl Key {
     /// A new key.
     pub fn generate() -> Result<Self, Error> {
-        Ok(Self(KeyPair::generate()?))
+        Ok(Self(KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256)?))
     }
 
     pub(crate) fn from_pem(pem: &[u8]) -> Result<Self, Error> {
@@ -64,7 +64,7 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, format!("Pinion authority {tag}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        let key = KeyPair::generate()?;
+        let Key(key) = Key::generate()?;
         let certificate = Certificate::parse(params.self_signed(&key)?.der())?;
         Ok(Self { certificate, issuer: Issuer::new(params, key) })
     }

@@ -14,7 +14,7 @@ pub(crate) use explain::explain;
 use crate::folder::Files;
 use crate::{Authority, Certificate, Digest, Error, Folder, Key, Secret};
 use rustls::crypto::CryptoProvider;
-use rustls::crypto::ring::cipher_suite;
+use rustls::crypto::ring::{cipher_suite, kx_group};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -28,7 +28,8 @@ use verifier::StoreVerifier;
 /// The first byte of every TLS connection. No first message of Cap'n Proto or HTTP has it.
 pub const HANDSHAKE: u8 = 0x16;
 
-/// AES-128 comes first: it is the fastest on processors with AES instructions.
+/// The fastest algorithms come first. A handshake runs on a core's thread, and P-384 would hold up
+/// its calls for milliseconds.
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let cipher_suites = vec![
         cipher_suite::TLS13_AES_128_GCM_SHA256,
@@ -40,7 +41,8 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         reason = "ring lacks post-quantum key exchange, but builds with gcc alone"
     )]
     let ring = rustls::crypto::ring::default_provider();
-    Arc::new(CryptoProvider { cipher_suites, ..ring })
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring })
 });
 
 /// What the files of a folder come to.

@@ -42,7 +42,12 @@ pub(crate) fn run(arguments: &RegionArguments) -> anyhow::Result<ExitCode> {
 /// All regions that stores in reach have. Warns if the list is not complete.
 pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<RegionInfo>> {
     let regions = cluster.regions().await?;
-    for (start, end) in missing_ranges(&regions) {
+    let missing = missing_ranges(&regions);
+    // A user with prefixes is shown only a part.
+    if !missing.is_empty() && cluster.identity().await.is_ok_and(|it| !it.rights.is_monitor()) {
+        return Ok(regions);
+    }
+    for (start, end) in missing {
         eprintln!("pinion: warning: no store that answers has the keys from {start} to {end}");
     }
     Ok(regions)

@@ -107,6 +107,7 @@ fn eight_commands_give_three_secure_stores_and_a_client_with_a_prefix() {
         "raw put other 1 --certs app",
         &["user app may not read or write the key \"other\""],
     );
+    assert_eq!(text(&home.attempt("cluster regions --certs app").stderr), "");
     home.refused("cluster split m --certs app", &["user app may not"]);
     home.refused("backup create b --certs app", &["permission denied"]);
     home.done("token create app --out by-token --certs admin");

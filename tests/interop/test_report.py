@@ -90,14 +90,14 @@ class Tables(html.parser.HTMLParser):
             self.tables[-1][-1][-1] += data
 
 
-def open_page(page, profile):
+def open_page(page, profile, *flags):
     """The page's elements after its script has run, and what the browser said of it."""
     browser = os.environ.get("PINION_BROWSER") or shutil.which("chromium")
     assert browser, "no browser: install chromium, or name one in PINION_BROWSER"
     command = [browser, "--headless", "--disable-gpu", "--no-first-run", "--disable-quic"]
     command += ["--disable-background-networking", "--disable-component-update"]
     command += ["--disable-sync", f"--user-data-dir={profile}", "--enable-logging=stderr"]
-    command += ["--virtual-time-budget=2000", "--dump-dom"]
+    command += ["--virtual-time-budget=2000", "--dump-dom", *flags]
     if os.geteuid() == 0:
         # It does not start as root otherwise.
         command.append("--no-sandbox")

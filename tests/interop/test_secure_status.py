@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from cluster import PATIENCE_SECONDS, wait_until
 from prometheus_client.parser import text_string_to_metric_families
+from test_report import open_page
 
 GUARDED = ["/metrics", "/", "/view.json", "/assets/page.js"]
 PROBES = ["/healthz", "/readyz", "/readyz?cluster"]
@@ -50,6 +51,12 @@ def test_a_token_is_a_bearer_or_a_password(secure, fetch):
     for login in f"Bearer {token}", f"Basic {base64.b64encode(f'any:{token}'.encode()).decode()}":
         assert fetch("/metrics", secure.context(), login)[0] == 200
         assert fetch("/metrics", None, login)[0] == 400
+
+
+def test_a_browser_shows_the_view_with_a_token_in_its_address(secure, fetch, tmp_path):
+    address = f"https://viewer:{secure.token('viewer')}@{secure.status_address('1')}/"
+    # The browser's profile does not have the cluster's authority.
+    wait_until(lambda: "Store 3" in open_page(address, tmp_path, "--ignore-certificate-errors")[0])
 
 
 def test_others_are_refused(secure, fetch):

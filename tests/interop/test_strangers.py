@@ -5,6 +5,7 @@ import pathlib
 import socket
 import ssl
 import struct
+import subprocess
 
 import pinion_kv as kv
 import pytest
@@ -142,3 +143,11 @@ def test_the_alert_of_a_refused_handshake_outlives_what_the_client_sends(secure)
                 tls.send(bytes(8))
             with pytest.raises(ssl.SSLError, match="UNKNOWN_CA"):
                 tls.recv(1)
+
+
+def test_openssl_sees_tls_1_3_with_the_fast_curves(secure):
+    command = ["openssl", "s_client", "-brief", "-connect", secure.addresses[0]]
+    command += ["-CAfile", secure / "admin/ca.crt"]
+    said = subprocess.run(command, input="", capture_output=True, text=True, check=False).stderr
+    for line in "version: TLSv1.3", "Verification: OK", "X25519", "Hash used: SHA256":
+        assert line in said

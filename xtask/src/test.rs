@@ -279,7 +279,9 @@ pub(crate) fn raft_goldens(paths: &[PathBuf]) -> Result<()> {
 /// `cargo xtask interop`: tests/interop by pytest, against a server built here.
 pub(crate) fn interop(tested: bool) -> Result<()> {
     // A browser opens the pages of reports; Prometheus' own tool checks metrics and alert rules.
-    setup::debian(&[&["chromium", "prometheus", "make", "libseccomp2"], CPP_PACKAGES].concat())?;
+    setup::debian(
+        &[&["chromium", "prometheus", "make", "libseccomp2", "openssl"], CPP_PACKAGES].concat(),
+    )?;
     let python = setup::python("tests/interop/requirements.txt")?;
     let server = match tested {
         true => workspace::build_tested("pinion")?,

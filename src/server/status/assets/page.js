@@ -27,7 +27,9 @@ async function poll() {
 
 async function receive() {
   try {
-    const answer = await fetch("view.json", { signal: AbortSignal.timeout(ANSWER_MAX_MS) });
+    // A relative address would inherit a password from that of the page, which `fetch` refuses.
+    const address = new URL("view.json", location.origin + location.pathname);
+    const answer = await fetch(address, { signal: AbortSignal.timeout(ANSWER_MAX_MS) });
     if (answer.ok) [view, receivedAt, failure] = [await answer.json(), new Date(), null];
     else failure = `This store has no view of the cluster: ${(await answer.text()).trim()}.`;
   } catch {
