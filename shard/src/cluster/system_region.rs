@@ -218,7 +218,7 @@ impl Shard {
                 // The first ids were given out when the cluster was founded.
                 None => metadata::FIRST_IDS_END + 1,
             };
-            let first = first.max(self.0.ids_from.get());
+            let first = first.max(self.0.ids.floor());
             let next = first
                 .checked_add(count)
                 .ok_or_else(|| Refusal::invalid("there are no such ids"))?;

@@ -2,6 +2,7 @@
 
 use crate::core::admission::Admission;
 use crate::core::backlog::Backlog;
+use crate::core::cluster_ids::ClusterIds;
 use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
 use crate::core::expected_keys::ExpectedKeys;
@@ -27,7 +28,7 @@ use pinion_capnp::server::Pool;
 use pinion_engine::Engine;
 use pinion_runtime::{Watch, mailbox};
 use pinion_types::{CoreId, RegionId, StoreId};
-use std::cell::{Cell, OnceCell, Ref};
+use std::cell::{OnceCell, Ref};
 use std::rc::Rc;
 
 /// One core of a store: its regions, and its ways to the other cores and stores.
@@ -37,11 +38,7 @@ pub struct Shard(pub(crate) Rc<Inner>);
 pub(crate) struct Inner {
     pub(crate) core: CoreId,
     pub(crate) store: StoreId,
-    /// The cluster's id. It changes if the cluster goes on without stores that are lost.
-    pub(crate) cluster: Cell<u64>,
-    /// No id below this one is given out. It is not 0 if the cluster has gone on without a majority
-    /// since this store began: the cluster metadata may lack what was written last.
-    pub(crate) ids_from: Cell<u64>,
+    pub(crate) ids: ClusterIds,
     pub(crate) engine: Engine,
 
     pub(crate) limits: ShardLimits,
@@ -81,8 +78,7 @@ impl Shard {
         Self(Rc::new(Inner {
             core: parts.core,
             store: parts.store,
-            cluster: Cell::new(parts.cluster),
-            ids_from: Cell::default(),
+            ids: ClusterIds::new(parts.cluster),
             engine: parts.engine,
 
             limits: parts.limits,
@@ -130,7 +126,7 @@ impl Shard {
 
     /// The cluster's id.
     pub fn cluster(&self) -> u64 {
-        self.0.cluster.get()
+        self.0.ids.cluster()
     }
 
     /// The core's storage engine.

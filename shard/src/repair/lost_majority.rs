@@ -68,8 +68,7 @@ impl Shard {
         }
         for core in self.all_cores() {
             let take = async move |shard: Self| {
-                shard.0.ids_from.set(shard.0.ids_from.get().max(ids_from));
-                if shard.0.cluster.replace(cluster) != cluster {
+                if shard.0.ids.renew(cluster, ids_from) {
                     // The links say which cluster they are of.
                     shard.0.links.senders.borrow_mut().clear();
                 }

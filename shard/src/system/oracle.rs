@@ -121,7 +121,7 @@ impl Shard {
                 let mut keeper = Timekeeper::new(stored.time, &oracle, now);
                 // The first oracle of a cluster has nothing else to go by. Where the cluster has
                 // gone on without a majority, the bound may be an old one.
-                let is_alone = stored.bound_ms == 0 || self.0.ids_from.get() > 0;
+                let is_alone = stored.bound_ms == 0 || self.0.ids.floor() > 0;
                 if let Some(ms) = self.agreed_ms().or_else(|| is_alone.then(wall_ms)) {
                     keeper.read_clocks(&mut oracle, ms, now);
                 }

@@ -141,7 +141,7 @@ impl Shard {
             let mut entry = match &there {
                 Some(bytes) => StoreEntry::decode(bytes).map_err(|error| damaged(&error))?,
                 // The first store has founded the cluster, and has no entry yet.
-                None if store == StoreId(1) || self.0.ids_from.get() > 0 => StoreEntry::default(),
+                None if store == StoreId(1) || self.0.ids.floor() > 0 => StoreEntry::default(),
                 None => {
                     return Err(Refusal::invalid(format!("store {store} is not of this cluster")));
                 }
@@ -154,7 +154,7 @@ impl Shard {
                     "store {store} was removed from the cluster, and its replicas were replaced"
                 )));
             }
-            if there.is_none() && self.0.ids_from.get() == 0 {
+            if there.is_none() && self.0.ids.floor() == 0 {
                 super::settings::note_founding(self, peer).await?;
             }
             entry.version += 1;
