@@ -1,6 +1,7 @@
 //! A server and its clients over real sockets, with a store in memory behind them.
 
 use crate::capnp_rpc::until;
+use crate::garbage::play::greeting;
 use crate::memory::Memory;
 use futures_util::future::join_all;
 use futures_util::io::{AsyncRead, AsyncWrite};
@@ -484,6 +485,7 @@ fn a_peer_that_does_not_read_is_closed() {
         // What another client would send for its first calls, and then gets of the large value
         // without end.
         let mut stream = TcpStream::connect(store.address).await.unwrap();
+        write_all(&mut stream, &greeting()).await;
         for _ in 0..8 {
             write_all(&mut stream, &raw_calls()).await;
         }
@@ -513,7 +515,7 @@ fn a_question_in_use_is_not_asked_again() {
         store.memory.set_delay(Duration::from_mins(1));
         let mut stream = TcpStream::connect(store.address).await.unwrap();
         let call = raw_calls();
-        write_all(&mut stream, &[&call[..], &call[..]].concat()).await;
+        write_all(&mut stream, &[&greeting(), &call[..], &call[..]].concat()).await;
         let end = store.end().await;
         assert!(matches!(end, Err(ConnectionError::Protocol(text)) if text.contains("in use")));
     });

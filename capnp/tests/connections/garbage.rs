@@ -6,7 +6,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "the corpus is files of the tree, read by no core")]
 
-mod play;
+pub(crate) mod play;
 
 use crate::memory::Memory;
 use crate::receiver::{CLUSTER, RECEIVER, Receiver};
