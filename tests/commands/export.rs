@@ -206,3 +206,19 @@ fn a_failed_import_says_what_is_written_and_can_be_continued() {
     }
     assert_eq!(place.told("txn locks"), "");
 }
+
+#[test]
+fn a_header_below_a_caption_is_not_imported_as_a_pair() {
+    let place = Place::new();
+    for (name, options, content) in [
+        ("hex.tsv", "", "Report\t\nkey_hex\tvalue_hex\n61\t31\n"),
+        ("swapped.tsv", "", "Report\t\nvalue\tkey\n2\tb\n"),
+        ("caption.csv", " --header", "Report,May\nkey,value\nc,3\n"),
+    ] {
+        place.write(name, content);
+        let line = format!("import raw {name}{options}");
+        assert_refused(&place.run(&line), 2, &["line 2", "--skip-lines 1"]);
+        assert!(place.run(&format!("{line} --skip-lines 1")).status.success());
+    }
+    assert_eq!(place.told("raw scan"), "a\t1\nb\t2\nc\t3\n");
+}

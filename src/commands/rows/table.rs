@@ -16,6 +16,8 @@ const SEPARATORS: &[u8] = b"\t,;|";
 pub(crate) struct Table {
     rows: Rows,
     columns: Option<Columns>,
+    /// There was no header, and no row with a value yet: the rows so far may be a caption.
+    awaits_header: bool,
 }
 
 /// What a header says.
@@ -61,13 +63,30 @@ impl Table {
                 rows.unread = Some(line);
             }
         }
-        Ok(Self { rows, columns })
+        Ok(Self { rows, columns, awaits_header: !options.no_header })
+    }
+
+    /// Refuses a header below a caption. As data, it would not say how its columns are read.
+    fn record_without_header(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
+        let row = self.rows.record()?;
+        if let Some((line, record)) = row.as_ref().filter(|_| self.awaits_header) {
+            self.awaits_header = record.value.is_empty();
+            let titles = [&record.key, &record.value].map(|cell| unquoted(cell));
+            ensure!(
+                Columns::new(titles.into()).is_none(),
+                "{}: this looks like the header; pass --skip-lines {} to skip the text above it, \
+                 or --no-header if it is data",
+                self.rows.lines.place(*line),
+                line - 1
+            );
+        }
+        Ok(row)
     }
 }
 
 impl Records for Table {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
-        let Some(columns) = &self.columns else { return self.rows.record() };
+        let Some(columns) = &self.columns else { return self.record_without_header() };
         let separator = self.rows.separator;
         let record = self.rows.read(
             |line| super::is_comment(line, separator),
@@ -100,7 +119,6 @@ impl Rows {
     fn read_header(&mut self, line: &[u8], given: Option<u8>) -> anyhow::Result<Option<Columns>> {
         for &separator in given.as_ref().map_or(SEPARATORS, std::slice::from_ref) {
             let cells = || line.split(|byte| *byte == separator);
-            let unquoted = |cell: &[u8]| quotes::content(cell.trim_ascii()).unwrap_or(cell.into());
             let Some(columns) = Columns::new(cells().map(unquoted).collect()) else { continue };
             if self.format.extra_cells != Some(ExtraCells::Ignore) {
                 columns.refuse_others()?;
@@ -118,6 +136,10 @@ impl Rows {
         }
         Ok(None)
     }
+}
+
+fn unquoted(cell: &[u8]) -> Vec<u8> {
+    quotes::content(cell.trim_ascii()).unwrap_or(cell.into())
 }
 
 /// Refuses a first row that is not the usual header, unless the options say what it is.
