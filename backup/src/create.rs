@@ -190,8 +190,16 @@ impl<'a> Backup<'a> {
         let is_same = |it: &Start| !options.fresh && it.cluster == cluster.id() && it.base == base;
         if let Some(start) = unfinished.filter(is_same) {
             let (id, timestamp) = (start.id, Timestamp(start.timestamp));
+            match destination.check_room(&id.to_string(), writer::DATA_BYTES_MAX).await {
+                // Another command has finished this backup, and has removed the file.
+                Err(error) if error.is_not_found() => {}
+                checked => checked?,
+            }
             if let Some(barrier) = Barrier::resume(cluster, timestamp, options.hold).await? {
-                observer(Event::Notice(format!("continuing the unfinished backup {id}")));
+                observer(Event::Notice(format!(
+                    "continuing the unfinished backup {id}, which lacks the commits after {}",
+                    crate::time_of(timestamp)
+                )));
                 return Ok((start, barrier));
             }
             observer(Event::Notice(format!("the hold of the unfinished backup {id} has ended")));

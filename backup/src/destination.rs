@@ -8,6 +8,7 @@ mod threads;
 pub use s3::S3Options;
 
 use crate::format::manifest::Record;
+use crate::format::names::TEMPORARY_SUFFIX;
 use crate::{BackupId, Error, FormatError};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
@@ -97,6 +98,14 @@ impl Destination {
 
     pub(crate) async fn put(&self, path: &str, bytes: impl Into<Bytes>) -> Result<(), Error> {
         self.0.put(path.to_owned(), bytes.into()).await.map_err(failed("write", self.locate(path)))
+    }
+
+    /// Fails unless a folder takes a file of this size. A command checks that before it renews an
+    /// old GC barrier: restarted on a full destination, it would keep old versions for ever.
+    pub(crate) async fn check_room(&self, folder: &str, bytes: usize) -> Result<(), Error> {
+        let path = format!("{folder}/{:016x}{TEMPORARY_SUFFIX}", pinion_runtime::random_u64());
+        self.put(&path, vec![0; bytes]).await?;
+        self.delete_path(&path).await
     }
 
     pub(crate) async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {

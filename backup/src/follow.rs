@@ -3,7 +3,7 @@
 //! The follower watches all those keys, and writes what the marks complete. A GC barrier stands at
 //! the end of the last file, so that a follower which starts again finds the versions after it.
 
-use crate::format::changes::{Change, ChangeFile, Span};
+use crate::format::changes::{Change, ChangeFile, FOLDER, Span};
 use crate::format::manifest::Start;
 use crate::format::names::START;
 use crate::history::{History, time_of};
@@ -147,6 +147,7 @@ impl<'a> Follower<'a> {
         if let Some(end) = end.filter(|end| *end > present) {
             return Err(Error::WentBack { destination: destination.locate(""), end: time_of(end) });
         }
+        destination.check_room(FOLDER, FILE_BYTES).await?;
         let mut times = times.into_iter().map(|(_, time)| time).filter(|time| Some(*time) >= end);
         let hold = options.hold.max(3 * options.every).max(3 * AFTER_FAILURE);
         let (zero, plain) = (Timestamp::ZERO, Vec::new());

@@ -24,7 +24,9 @@ pub(crate) fn run(arguments: &WatchArguments) -> anyhow::Result<ExitCode> {
     let file = arguments.position_file.as_deref().map(|path| PositionFile::new(path, &range));
     let saved = file.as_ref().map(PositionFile::read).transpose().map_err(usage)?.flatten();
     let arguments = arguments.clone();
-    block_on(async move { watch(&arguments, &range, file, saved).await.map_err(explain) })
+    block_on(async move {
+        watch(&arguments, &range, file, saved).await.map_err(|error| explain(error, &arguments))
+    })
 }
 
 fn range_of(arguments: &WatchArguments) -> anyhow::Result<WatchRange> {
@@ -90,7 +92,7 @@ async fn watch(
 }
 
 /// Gives an error of a watch its exit status.
-fn explain(error: anyhow::Error) -> anyhow::Error {
+fn explain(error: anyhow::Error, arguments: &WatchArguments) -> anyhow::Error {
     let (status, advice) = match error.downcast_ref::<Error>() {
         Some(Error::WatchLost) => (exit::AGAIN, ""),
         Some(Error::Txn(TxnRefusal::TooOld(_))) => {
@@ -101,5 +103,7 @@ fn explain(error: anyhow::Error) -> anyhow::Error {
         ) => (exit::USAGE, ""),
         _ => return error,
     };
-    Failure::new(status, format!("{error:#}{advice}")).into()
+    let file = arguments.position_file.as_ref().filter(|it| status == exit::AGAIN && it.exists());
+    let removal = file.map(|it| format!("; remove {} first", it.display())).unwrap_or_default();
+    Failure::new(status, format!("{error:#}{advice}{removal}")).into()
 }

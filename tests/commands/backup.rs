@@ -1,6 +1,7 @@
 //! `pinion backup` and `pinion restore` with real stores, directories and pipes.
 
 mod bad_input;
+mod follow;
 
 use super::cluster::{cluster, three};
 use super::process::{PINION, Server, assert_refused, scratch, text};

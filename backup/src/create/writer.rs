@@ -13,7 +13,7 @@ use crate::{BackupId, Destination, Error};
 use pinion_runtime::random_u64;
 
 /// A data file has this size at most, unless its only chunk is larger. It is written from memory.
-const DATA_BYTES_MAX: usize = 4 << 20;
+pub(super) const DATA_BYTES_MAX: usize = 4 << 20;
 /// An index of this size takes no further chunk. With short keys it lists about 80 MiB.
 const INDEX_BYTES_MAX: usize = 256 << 10;
 

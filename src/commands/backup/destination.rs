@@ -4,7 +4,7 @@ use super::failure;
 use crate::cli::backup::DestinationArguments;
 use pinion_backup::{Destination, Error, S3Options};
 use std::io::IsTerminal as _;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 impl DestinationArguments {
     /// Whether it is standard input or output.
@@ -22,6 +22,18 @@ pub(super) fn for_writing(arguments: &DestinationArguments) -> anyhow::Result<De
         true => Destination::standard_output(),
         false => open(arguments, Destination::directory),
     };
+    opened.map_err(|error| failure(&error, ""))
+}
+
+/// Opens a destination for changes. A follower's hold is named after it, so its path is absolute.
+pub(super) fn for_following(arguments: &DestinationArguments) -> anyhow::Result<Destination> {
+    if arguments.is_standard() {
+        return for_writing(arguments);
+    }
+    let opened = open(arguments, |path| {
+        let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
+        Destination::directory(&absolute.components().collect::<PathBuf>())
+    });
     opened.map_err(|error| failure(&error, ""))
 }
 

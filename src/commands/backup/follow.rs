@@ -15,7 +15,7 @@ pub(super) async fn run(
     connection: &ConnectArguments,
     arguments: &FollowArguments,
 ) -> anyhow::Result<()> {
-    let destination = destination::for_writing(&arguments.destination)?;
+    let destination = destination::for_following(&arguments.destination)?;
     let cluster = connection.open().await?;
     let options = FollowOptions::default().every(arguments.every).hold(arguments.hold);
     let signals = Signals::catch(&[SIGINT, SIGTERM])?;
@@ -29,6 +29,9 @@ pub(super) async fn run(
     let kept = kept.map_err(|error| match error {
         Error::Storage { .. } | Error::Cluster(_) => {
             failure(&error, "the same command goes on after the last file")
+        }
+        Error::Format { .. } => {
+            failure(&error, "if the file is damaged, move it away, start again, and make a backup")
         }
         _ => failure(&error, ""),
     })?;

@@ -7,9 +7,10 @@ use crate::cli::exit;
 use crate::cli::raw::Output;
 use crate::commands::connection::block_on;
 use crate::commands::printer::{json_line, line};
+use crate::commands::rows::counted;
 use crate::commands::text::Notation;
 use crate::failure::{Failure, warn};
-use pinion_backup::{Error, RestoreOptions, Restored, time_of};
+use pinion_backup::{Error, RestoreOptions, Restored, Until, time_of};
 use pinion_client::Zone;
 use serde_json::json;
 use std::process::ExitCode;
@@ -32,9 +33,16 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
     if prefix.is_some() && !continues && keys + expired + changes == 0 {
         warn("warning: the backup has no key with this prefix");
     }
-    let left_out =
-        if expired > 0 { format!(", and left out {expired} expired ones") } else { String::new() };
-    let later = until.map(|_| format!("; then {changes} changes until {}", time_of(timestamp)));
+    if matches!(until, Some(Until::Latest)) && timestamp == backup.timestamp {
+        warn("warning: `pinion backup follow` has kept no time after this backup");
+    }
+    let left_out = if expired > 0 {
+        format!(", and left out {}", counted(expired, "expired key"))
+    } else {
+        String::new()
+    };
+    let later = until
+        .map(|_| format!("; then {} until {}", counted(changes, "change"), time_of(timestamp)));
     let later = later.unwrap_or_default();
     match output {
         Output::Json => {
@@ -91,8 +99,8 @@ fn options(arguments: &RestoreArguments) -> Result<RestoreOptions, Failure> {
 fn advice(error: &Error, has_begun: bool) -> &'static str {
     match error {
         Error::Occupied { .. } => {
-            "restore into an empty cluster or an empty --prefix, or pass --continue if a restore \
-             was interrupted"
+            "restore into an empty cluster or a --prefix without keys (--only names their kind), \
+             or pass --continue if a restore was interrupted"
         }
         Error::Configuration { .. } => {
             "no key was written; give the cluster the stores and labels that it needs, or pass \

@@ -135,6 +135,9 @@ fn too_old_names_the_retention_and_the_hold() {
         Some(server.txn(&["get", "k", "--at", "5"])).filter(|read| read.status.code() != Some(1))
     });
     assert_refused(&refusal.unwrap(), 3, &["too old", "txn.retention_seconds", "--hold"]);
+    let mut watch = command(&server.address, "watch --txn --after 5 --limit 1 --position-file");
+    let lost = watch.arg(home.path().join("position")).output().unwrap();
+    assert_refused(&lost, 4, &["position first"]);
     let script = home.path().join("script");
     std::fs::write(&script, "begin\nget k --at 5\ncommit\n").unwrap();
     let shell = command(&server.address, "shell").arg(script).output().unwrap();
