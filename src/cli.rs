@@ -181,6 +181,23 @@ mod tests {
         spelling::lenient(Cli::command()).debug_assert();
     }
 
+    /// clap gives both the same value, and panics if their types differ.
+    #[test]
+    fn no_argument_has_the_id_of_another_one_that_is_global() {
+        fn check(command: &clap::Command, globals: &[&clap::Arg]) {
+            for own in command.get_arguments() {
+                let clashes = |global: &&clap::Arg| {
+                    global.get_id() == own.get_id() && global.get_long() != own.get_long()
+                };
+                assert!(!globals.iter().any(clashes), "{} of {command}", own.get_id());
+            }
+            let own = command.get_arguments().filter(|own| own.is_global_set());
+            let globals: Vec<_> = own.chain(globals.iter().copied()).collect();
+            command.get_subcommands().for_each(|command| check(command, &globals));
+        }
+        check(&Cli::command(), &[]);
+    }
+
     #[test]
     fn options_may_stand_before_and_after_the_command() {
         for line in [

@@ -15,6 +15,7 @@ pub(super) const CONNECTION: &str = "Connection";
 pub(crate) struct ClusterId {
     /// The cluster's id, as `pinion init` printed it. A store of another cluster is refused.
     #[arg(
+        id = "cluster_id",
         long = "cluster-id",
         global = true,
         env = "PINION_CLUSTER_ID",

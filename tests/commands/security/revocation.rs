@@ -31,3 +31,16 @@ fn a_revoked_key_stays_out_after_a_renewal_and_without_the_system_region() {
     home.done("user whoami --certs eve");
     home.refused("user whoami --certs copy", &["was revoked"]);
 }
+
+#[test]
+fn a_revoked_token_is_refused() {
+    let (home, _store) = Home::secure();
+    home.done("user add ada --write a --certs admin");
+    let written = home.done("token create ada --out ada --certs admin");
+    let id = written.split_whitespace().last().unwrap();
+    home.done("raw put a 1 --certs ada");
+    assert!(home.done("token list --certs admin").contains(id));
+    home.done(&format!("token revoke {id} --certs admin"));
+    home.refused("raw get a --certs ada", &["was revoked"]);
+    assert!(!home.done("token list --certs admin").contains(id));
+}
