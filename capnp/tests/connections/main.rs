@@ -19,5 +19,6 @@ mod finish;
 mod garbage;
 mod link;
 mod link_sender;
+mod login;
 mod memory;
 mod receiver;

@@ -308,7 +308,10 @@ where
 
     /// Starts a call that is charged `bytes` bytes.
     pub(super) fn start(&mut self, question: u32, bytes: usize, task: Task) {
-        self.membership.called(self.watch.received);
+        // A wrong token must not keep a place that a caller with an identity needs.
+        if !self.guard.is_anonymous() {
+            self.membership.called(self.watch.received);
+        }
         for _ in 0..task.callers() {
             self.usage.add_call(matches!(
                 task,

@@ -122,7 +122,7 @@ fn play_as(bytes: &[u8], is_anonymous: bool) -> usize {
     })
 }
 
-fn anonymous() -> Session {
+pub(crate) fn anonymous() -> Session {
     let gate = Gate::default();
     gate.credentials().simulate(None, Mode::Tls);
     gate.confirm(None, pinion_runtime::now());
