@@ -8,7 +8,7 @@ use pinion_capnp::identity::Identify;
 use pinion_capnp::server::check_range;
 use pinion_capnp::{Client as Connection, ClientError};
 use pinion_security::table::Change;
-use pinion_security::{Access, Table};
+use pinion_security::{Access, Certificate, Table};
 
 handles! {
     /// Changes users, roles or tokens; see [`Cluster::change_access`].
@@ -53,9 +53,25 @@ impl Cluster {
         ask.await.map_err(Error::from_failed)
     }
 
+    /// Fails if the client had no right to read the cluster's state when it last connected. It asks
+    /// no store, so it also works while stores are away.
+    pub fn check_is_monitor(&self) -> Result<(), Error> {
+        match &*self.known.dialer.identity.borrow() {
+            Some(Identity { name, rights }) if !rights.is_monitor() => Err(Error::Denied(format!(
+                "{name} may not read the cluster's state, which needs the role monitor"
+            ))),
+            _ => Ok(()),
+        }
+    }
+
+    /// The client's own certificate, if it has one.
+    pub fn certificate(&self) -> Option<Certificate> {
+        self.known.dialer.credentials.certificate()
+    }
+
     /// Whether the client has the right to only some prefixes.
     pub(crate) fn is_confined(&self) -> bool {
-        self.known.dialer.prefixes.borrow().is_some()
+        self.known.dialer.prefixes().is_some()
     }
 
     /// Refuses a range that the client has no right to. It sends ranges in parts, and the stores
@@ -67,7 +83,7 @@ impl Cluster {
         end: &[u8],
     ) -> Result<(), Error> {
         let check = || {
-            let keys = self.known.dialer.prefixes.borrow();
+            let keys = self.known.dialer.prefixes();
             keys.as_ref().map_or(Ok(()), |keys| check_range(keys, access, start, end))
         };
         if check().is_ok() {

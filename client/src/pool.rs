@@ -8,7 +8,7 @@ use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo};
 use pinion_runtime::{Watch, now, spawn};
 use pinion_security::{Credentials, Prefixes};
 use pinion_types::StoreId;
-use std::cell::RefCell;
+use std::cell::{Ref, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -36,8 +36,8 @@ enum Slot {
 #[derive(Clone, Default)]
 pub(crate) struct Dialer {
     pub(crate) credentials: Credentials,
-    /// The client's keys, as its latest connection has learned them. `None` if it has all.
-    pub(crate) prefixes: Rc<RefCell<Option<Prefixes>>>,
+    /// Who the client is, as its latest connection has learned it. `None` without TLS.
+    pub(crate) identity: Rc<RefCell<Option<Identity>>>,
     pub(crate) watch: Watch,
 }
 
@@ -48,7 +48,12 @@ impl Dialer {
     }
 
     pub(crate) fn note(&self, identity: Option<&Identity>) {
-        self.prefixes.replace(identity.and_then(|it| it.rights.prefixes()).cloned());
+        self.identity.replace(identity.cloned());
+    }
+
+    /// The client's keys. `None` if it has all.
+    pub(crate) fn prefixes(&self) -> Option<Ref<'_, Prefixes>> {
+        Ref::filter_map(self.identity.borrow(), |it| it.as_ref()?.rights.prefixes()).ok()
     }
 }
 

@@ -238,6 +238,7 @@ impl Cluster {
                     elsewhere.push((store, actual));
                     missing.push(store);
                 }
+                Err(ClientError::Denied(why)) => return Err(Error::Denied(why)),
                 Err(_) => missing.push(store),
             }
         }
@@ -265,6 +266,7 @@ impl Cluster {
         // Whoever is there says quickly who it is.
         self.store(store).await.map_err(|error| match error {
             Error::Failed(error) => error,
+            Error::Denied(why) => ClientError::Denied(why),
             error => ClientError::Closed(error.to_string()),
         })?;
         let asked = async {
@@ -356,7 +358,10 @@ impl Cluster {
         let mut last = ClientError::Closed(format!("no address of store {} is known", step.to));
         for address in addresses {
             let asked = async {
-                Connection::connect(address).await?.with_timeout(LIST_MAX).ask(&step).await
+                let credentials = &self.known.dialer.credentials;
+                let connection = Connection::connect_with(address, credentials).await?;
+                connection.check_is_store(step.to)?;
+                connection.with_timeout(LIST_MAX).ask(&step).await
             };
             match self.known.watch.until(now() + LIST_MAX, asked).await {
                 Some(Ok(())) => return Ok(()),

@@ -90,6 +90,9 @@ impl Tls {
         // The key of a replaced authority must not keep the store from its new certificates.
         let signer = signer.and_then(|read| read.inspect_err(|error| log::warn!("{error}")).ok());
         let token = files.token.as_deref().map(|text| Secret::new(&String::from_utf8_lossy(text)));
+        if token.as_ref().is_some_and(|token| token.reveal().is_empty()) {
+            return Err(folder.wrong(Folder::TOKEN, "is empty: put a token there, or remove it"));
+        }
         let (client, signer) = (client_config(verifier, key), signer.map(Arc::new));
         Ok(Self { files, authorities, own, token, signer, client, server, clients })
     }

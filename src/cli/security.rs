@@ -14,6 +14,9 @@ pub(crate) struct IdentityArguments {
     /// `token` or the variable PINION_TOKEN may have a token. Without a folder there is no TLS.
     #[arg(long, global = true, env = "PINION_CERTS", value_name = "DIR", help_heading = CONNECTION)]
     pub(crate) certs: Option<PathBuf>,
+    /// The stores are the command's own, and have no TLS, whatever the environment says.
+    #[arg(skip)]
+    pub(crate) is_unused: bool,
 }
 
 /// Options of `pinion cert`.

@@ -104,7 +104,7 @@ fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Res
     };
     if let Some(own) = &own {
         arguments.connect = Some(own.address.clone());
-        arguments.identity.certs = None;
+        arguments.identity.is_unused = true;
         // Nobody reads them again.
         arguments.keep = true;
     }

@@ -48,6 +48,9 @@ pub(crate) async fn connect(
 impl IdentityArguments {
     /// Reads the certificates and the token.
     pub(crate) fn credentials(&self) -> anyhow::Result<Credentials> {
+        if self.is_unused {
+            return Ok(Credentials::default());
+        }
         let token = std::env::var("PINION_TOKEN").ok().filter(|token| !token.is_empty());
         let Some(folder) = &self.certs else {
             let why = "PINION_TOKEN is sent only over TLS: give a folder with ca.crt as --certs";

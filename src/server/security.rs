@@ -51,7 +51,8 @@ fn folder(config: &Config) -> Folder {
     let own = Folder::new(config.data_dir.join(IN_DATA_DIR));
     let Some(given) = config.certs.as_ref().map(Folder::new) else { return own };
     let subject = given.certificates(Folder::CHAIN).ok().and_then(|mut it| it.remove(0).subject);
-    let is_no_stores = subject.is_some_and(|subject| subject.store().is_none());
+    let is_no_stores =
+        subject.map_or_else(|| given.has(Folder::TOKEN), |subject| subject.store().is_none());
     if is_no_stores && (own.has(Folder::CHAIN) || config.join_token.is_some()) {
         own
     } else {

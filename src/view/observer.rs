@@ -27,6 +27,7 @@ pub(crate) struct Observer {
 impl Observer {
     /// Takes the first readings.
     pub(crate) async fn new(cluster: Cluster, keys: Keys) -> Result<Self> {
+        cluster.check_is_monitor()?;
         let survey = Survey::new(&cluster, keys).await?;
         let round = Round::ask(&cluster, &survey.summary).await;
         Ok(Self { cluster, keys, survey, round })

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod changes;
+mod operating;
 mod revocation;
 
 use super::process::{PINION, Server, assert_refused, scratch, server, text};

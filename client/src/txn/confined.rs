@@ -56,9 +56,11 @@ impl Transaction {
 
     /// Those of the keys that the transaction may lock.
     pub fn writable(&self, mut keys: Vec<Key>) -> Vec<Key> {
-        let own = self.snapshot.cluster().known.dialer.prefixes.borrow();
+        let own = self.snapshot.cluster().known.dialer.prefixes();
         let other = self.locking.for_whom.borrow();
-        for prefixes in own.iter().chain(other.as_deref().and_then(Rights::prefixes)) {
+        for prefixes in
+            own.as_deref().into_iter().chain(other.as_deref().and_then(Rights::prefixes))
+        {
             keys.retain(|key| prefixes.has_key(Access::Write, &key.caller_key_inline()));
         }
         keys

@@ -42,7 +42,8 @@ impl OwnCluster {
             .spawn(move || lines.for_each(drop))?;
         let wait = ["cluster", "--connect", &own.address, "--timeout", "60s", "status", "--wait"];
         let mut status = Command::new(&program);
-        let status = status.args(wait).env_remove("PINION_CERTS").stdout(Stdio::null()).status()?;
+        status.env_remove("PINION_CERTS").env_remove("PINION_TOKEN");
+        let status = status.args(wait).stdout(Stdio::null()).status()?;
         ensure!(status.success() || super::interrupt::has_arrived(), "the stores do not serve");
         Ok(own)
     }

@@ -97,6 +97,7 @@ impl Health {
 impl Call {
     /// Says how the cluster is, and waits until it is well if that is asked for.
     pub(super) async fn status(&self, wait: bool) -> anyhow::Result<ExitCode> {
+        self.cluster.check_is_monitor()?;
         let begun = pinion_runtime::now();
         let mut health = self.health(self.timeout).await?;
         while wait && !health.is_well() && begun.elapsed() < self.timeout {

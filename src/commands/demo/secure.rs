@@ -6,7 +6,9 @@ use pinion_client::Client;
 use pinion_security::table::{Change, MONITOR};
 use pinion_security::{Credentials, Folder, Secret};
 use pinion_types::StoreId;
+use std::fs::Permissions;
 use std::net::SocketAddr;
+use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use tempfile::TempDir;
 
@@ -19,7 +21,9 @@ pub(super) struct Certs {
 
 impl Certs {
     pub(super) fn new() -> Result<Self> {
-        let folder = TempDir::with_prefix(format!("pinion-demo-{}-admin-", std::process::id()))?;
+        let prefix = format!("pinion-demo-{}-admin-", std::process::id());
+        let private = Permissions::from_mode(0o700);
+        let folder = tempfile::Builder::new().prefix(&prefix).permissions(private).tempdir()?;
         let signer = Signer::open_or_create(&Folder::new(folder.path()))?;
         Ok(Self { credentials: Credentials::open(folder.path())?, folder, signer })
     }

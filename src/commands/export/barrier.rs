@@ -34,6 +34,10 @@ impl<'a> Barrier<'a> {
         self.is_set.set(true);
         if let Err(error) = self.set(TTL_MS).await {
             self.is_set.set(false);
+            // A user with prefixes can set no barrier. Its export must end within the retention.
+            if matches!(error, Error::Denied(_)) {
+                return work.await;
+            }
             warn(format_args!("warning: no GC barrier keeps the snapshot: {error}"));
         }
         let renew = async {

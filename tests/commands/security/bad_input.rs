@@ -31,6 +31,8 @@ fn a_client_is_told_what_is_wrong_with_its_certificates() {
     refused("misfit", &["misfit/tls.key does not fit tls.crt"]);
     fs::remove_file(home.path().join("bare/tls.crt")).unwrap();
     refused("bare", &["give a certificate or a token"]);
+    fs::write(home.path().join("bare/token"), "\n").unwrap();
+    refused("bare", &["bare/token is empty"]);
     fs::write(home.path().join("bare/token"), "pinion_wrong\r\n").unwrap();
     refused("bare", &["the token is unknown"]);
     fs::write(home.path().join("bare/ca.crt"), "-----BEGIN CERTIFICATE-----\nAAAA\n").unwrap();

@@ -263,6 +263,8 @@ fn a_store_speaks_only_for_itself_and_not_after_its_removal() {
         assert!(cluster.stores[2].failure().unwrap().contains("removed"));
         assert_denied(LinkClient::connect_with(address, &hello(3), &third).await, "open a link");
         assert_denied(connect(cluster, third).await.unwrap().get(FAMILY, b"m/1").await, "store 3");
+        let removed = connect(cluster, of(Kind::Store(StoreId(3)), "")).await.unwrap();
+        assert_denied(removed.get(FAMILY, b"m/1").await, "it was removed");
     });
 }
 

@@ -8,6 +8,8 @@ use pinion_security::Rights;
 use pinion_types::RegionId;
 
 fn seen(rights: &Rights, mut info: RegionInfo) -> Option<RegionInfo> {
+    // The region may have the keys of others too.
+    (info.approximate_size_bytes, info.approximate_keys) = (0, 0);
     clip(rights.prefixes()?, &mut info.region).then_some(info)
 }
 

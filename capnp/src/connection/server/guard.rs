@@ -166,7 +166,7 @@ impl Guard {
             (AdminCall::FindRegion(call), it) if !it.is_monitor() => {
                 self.check_keys(question, |keys| match Zone::Raw.caller_key(&call.stored_key) {
                     Some(key) => permits::located(keys, key),
-                    None => Err("do this: it is for administrators or monitors".to_owned()),
+                    None => Err("make calls that concern the whole cluster".to_owned()),
                 })?;
                 Guarded::Region(rights(), call)
             }

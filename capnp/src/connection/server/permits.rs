@@ -67,6 +67,7 @@ pub(super) fn method(rights: &Rights, method: (u64, u16)) -> Permit {
         _ if is_met => Ok(()),
         Rights::Unchecked => Ok(()),
         Rights::Anonymous => Err("do anything: give a certificate or a token".to_owned()),
+        Rights::Removed => Err(format!("{}: it was removed from the cluster", described(method))),
         _ => Err(described(method)),
     }
 }

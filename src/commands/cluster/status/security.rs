@@ -13,8 +13,12 @@ use std::time::Duration;
 /// From how long before its expiry a certificate is warned of.
 const WARN_WITHIN: Duration = Duration::from_hours(30 * 24);
 
-/// The stores that have answered, by their ids.
-pub(super) struct Security(Vec<(u64, SecurityState)>);
+pub(super) struct Security {
+    /// The stores that have answered, by their ids.
+    stores: Vec<(u64, SecurityState)>,
+    /// When the caller's certificate expires.
+    own_expires: Option<Duration>,
+}
 
 impl Security {
     pub(super) async fn of(cluster: &Cluster, stores: &[Seen]) -> Self {
@@ -31,16 +35,21 @@ impl Security {
             Some((record.id.0, state))
         };
         let answers = join_all(stores.iter().filter(|seen| seen.info.is_some()).map(ask)).await;
-        Self(answers.into_iter().flatten().collect())
+        let own_expires = cluster.certificate().map(|certificate| certificate.expires);
+        Self { stores: answers.into_iter().flatten().collect(), own_expires }
     }
 
     fn has_any_tls(&self) -> bool {
-        self.0.iter().any(|(_, state)| state.mode != Mode::Plain)
+        self.stores.iter().any(|(_, state)| state.mode != Mode::Plain)
     }
 
     fn warnings(&self) -> Vec<String> {
+        let is_soon = |time: &Duration| *time < wall_clock() + WARN_WITHIN;
         let mut warnings = Vec::new();
-        for (id, state) in &self.0 {
+        if let Some(expires) = self.own_expires.filter(is_soon).map(utc) {
+            warnings.push(format!("your certificate expires at {expires}: see pinion cert"));
+        }
+        for (id, state) in &self.stores {
             let mut warn = |what: String| warnings.push(format!("store {id} {what}"));
             match state.mode {
                 Mode::Plain if state.is_exposed => warn(
@@ -60,7 +69,7 @@ impl Security {
                 ("an authority", state.authority_expires),
             ];
             for (what, expires) in times {
-                if let Some(expires) = expires.filter(|it| *it < wall_clock() + WARN_WITHIN) {
+                if let Some(expires) = expires.filter(is_soon) {
                     warn(format!("has {what} that expires at {}: see pinion cert", utc(expires)));
                 }
             }
@@ -71,10 +80,10 @@ impl Security {
     /// The lines for people.
     pub(super) fn lines(&self) -> Vec<String> {
         let mut lines = Vec::new();
-        if self.has_any_tls() && self.0.iter().all(|(_, state)| state.mode == Mode::Tls) {
+        if self.has_any_tls() && self.stores.iter().all(|(_, state)| state.mode == Mode::Tls) {
             lines.push("security only TLS".to_owned());
         }
-        for (id, state) in self.0.iter().filter(|(_, state)| state.authorities > 1) {
+        for (id, state) in self.stores.iter().filter(|(_, state)| state.authorities > 1) {
             let (count, issuer) = (state.authorities, text::name(&state.issuer));
             lines.push(format!("store {id} trusts {count} authorities, and is signed by {issuer}"));
         }
@@ -95,7 +104,7 @@ impl Security {
                 "authorities": state.authorities,
             })
         };
-        let stores: Vec<_> = self.0.iter().map(store).collect();
+        let stores: Vec<_> = self.stores.iter().map(store).collect();
         json!({ "stores": stores, "warnings": self.warnings() })
     }
 }
@@ -103,4 +112,21 @@ impl Security {
 fn is_loopback(address: &str) -> bool {
     address.starts_with("localhost:")
         || address.parse().is_ok_and(|it: SocketAddr| it.ip().is_loopback())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_beyond_loopback_is_named_unless_it_has_tls() {
+        for (is_exposed, mode, is_named) in
+            [(true, Mode::Plain, true), (false, Mode::Plain, false), (true, Mode::Tls, false)]
+        {
+            let mut state = SecurityState::default();
+            (state.is_exposed, state.mode) = (is_exposed, mode);
+            let said = Security { stores: vec![(7, state)], own_expires: None }.lines().concat();
+            assert_eq!(said.contains("warning: store 7 listens beyond loopback"), is_named);
+        }
+    }
 }
