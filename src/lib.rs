@@ -5,6 +5,7 @@
 //!
 //! A program that only talks to a cluster needs just the crate `pinion-client`.
 
+mod allocator;
 mod certs;
 mod cli;
 mod commands;
@@ -18,6 +19,8 @@ mod reports;
 mod server;
 mod view;
 
+#[doc(hidden)]
+pub use allocator::Allocator;
 pub use config::Io;
 pub use embedded::{Builder, Embedded, Error};
 pub use pinion_client as client;

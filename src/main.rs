@@ -1,6 +1,6 @@
 //! The `pinion` binary: the program of the library, with the allocator that suits it.
 
-use mimalloc::MiMalloc;
+use pinion::Allocator;
 use pinion_runtime::CoreCached;
 use std::process::ExitCode;
 
@@ -8,7 +8,7 @@ use std::process::ExitCode;
 /// with the C library's allocator.
 #[global_allocator]
 // SAFETY: this is the global allocator.
-static ALLOCATOR: CoreCached<MiMalloc> = unsafe { CoreCached::new(MiMalloc) };
+static ALLOCATOR: CoreCached<Allocator> = unsafe { CoreCached::new(Allocator) };
 
 fn main() -> ExitCode {
     // The allocator asks for huge pages, and each core would hold several that are almost empty. If

@@ -8,6 +8,7 @@
 
 mod barrier;
 mod base;
+mod packer;
 mod source;
 mod writer;
 

@@ -25,7 +25,7 @@ use std::process::ExitCode;
 /// Runs a command of `pinion backup`.
 pub(crate) fn run(arguments: BackupArguments) -> anyhow::Result<ExitCode> {
     let BackupArguments { connection, command } = arguments;
-    crate::server::purger::purge_at_once();
+    crate::allocator::begin_streaming();
     block_on(async move {
         match command {
             BackupCommand::Create(arguments) => create(&connection, &arguments).await,

@@ -35,8 +35,7 @@ unsafe extern "C" {
     safe fn mi_option_set(option: c_int, value: c_long);
 }
 
-/// Makes a command return freed pages at once. One that streams large buffers would otherwise keep
-/// twice what it uses, and more the longer it runs. The price is a page fault for each new page.
+/// Makes a command return freed pages at once. The price is a page fault for each new page.
 pub(crate) fn purge_at_once() {
     mi_option_set(PURGE_DELAY, 0);
 }

@@ -4,7 +4,8 @@
 //! that exists.
 
 use super::base::{Base, Loaded};
-use crate::format::chunk::{self, Pair};
+use super::packer::Packer;
+use crate::format::chunk::Pair;
 use crate::format::index::Chunk;
 use crate::format::manifest::{IndexEntry, Part, Record as _};
 use crate::format::names::{DataFile, IndexName, PART_SUFFIX};
@@ -27,7 +28,7 @@ pub(super) struct PartWriter<'a> {
     plain: Vec<u8>,
     first_key: Vec<u8>,
     keys: u64,
-    compressed: Vec<u8>,
+    packer: Packer,
     /// The data file that is being filled. It has no header until its first chunk.
     file: DataFile,
     data: Vec<u8>,
@@ -51,7 +52,7 @@ impl<'a> PartWriter<'a> {
             plain: Vec::new(),
             first_key: Vec::new(),
             keys: 0,
-            compressed: Vec::new(),
+            packer: Packer::default(),
             file: DataFile { backup, number: random_u64() },
             data: Vec::new(),
             index: None,
@@ -126,7 +127,7 @@ impl<'a> PartWriter<'a> {
             self.data.reserve_exact(DATA_BYTES_MAX);
             self.data.extend(Kind::Data.header());
         }
-        let (offset, stored) = (self.data.len(), chunk::pack(&self.plain, &mut self.compressed));
+        let (offset, stored) = (self.data.len(), self.packer.pack(&self.plain));
         self.data.extend_from_slice(stored);
         Ok(Chunk {
             file: self.file,

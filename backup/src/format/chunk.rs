@@ -8,7 +8,7 @@
 //! | 8, if it expires | expiry | milliseconds since the Unix epoch |
 //! | … | key, value | |
 //!
-//! A chunk is stored as one LZ4 block if that is shorter, and otherwise as it is.
+//! A chunk is stored as it is, or as one LZ4 block that is shorter.
 
 use super::index::Chunk;
 use super::{Fields, FormatError, length};

@@ -17,7 +17,7 @@ use std::process::ExitCode;
 
 /// Restores a backup, and prints how many keys were written.
 pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
-    crate::server::purger::purge_at_once();
+    crate::allocator::begin_streaming();
     let options = options(&arguments)?;
     let destination = destination::for_reading(&arguments.destination)?;
     let RestoreArguments { connection, prefix, continues, until, .. } = arguments;

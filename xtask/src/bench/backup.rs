@@ -140,7 +140,16 @@ impl Bench<'_> {
     fn start(&self, directory: &Path) -> Result<(Server, String)> {
         found(&self.program, directory)?;
         let mut command = Command::new(&self.program);
-        command.args(["server", "--cpus", "none", "--cores", "1", "--memory"]);
+        command.args([
+            "server",
+            "--log-level",
+            "error",
+            "--cpus",
+            "none",
+            "--cores",
+            "1",
+            "--memory",
+        ]);
         Server::start(command.arg(&self.arguments.memory).arg("--data-dir").arg(directory))
     }
 }
