@@ -27,7 +27,7 @@ unsafe extern "C" {
     fn mi_free(block: *mut c_void);
 }
 
-/// Keeps the memory of this command the same for any amount of data.
+/// Makes this command return freed pages at once, except for its spare buffers.
 pub(crate) fn begin_streaming() {
     crate::server::purger::purge_at_once();
     IS_STREAMING.store(true, Ordering::Relaxed);

@@ -36,7 +36,7 @@ enum Slot {
 #[derive(Clone, Default)]
 pub(crate) struct Dialer {
     pub(crate) credentials: Credentials,
-    /// Who the client is, as its latest connection has learned it. `None` without TLS.
+    /// The client's name and rights, as a store last reported them.
     pub(crate) identity: Rc<RefCell<Option<Identity>>>,
     pub(crate) watch: Watch,
 }

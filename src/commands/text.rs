@@ -61,7 +61,7 @@ impl Notation {
     /// The bytes as text that `field` reads back.
     pub(crate) fn show(self, bytes: &[u8]) -> String {
         match self {
-            Self::Plain | Self::Escaped => escape(bytes),
+            Self::Plain | Self::Escaped => Escaped(bytes).to_string(),
             Self::Hex => {
                 let digits = bytes.iter().flat_map(|byte| [byte >> 4, byte & 15]);
                 digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
@@ -141,21 +141,6 @@ fn from_hex(text: &[u8]) -> anyhow::Result<Vec<u8>> {
         .collect::<Result<_, _>>()?)
 }
 
-/// What `Escaped` prints. That formats each byte by itself, which would be most of a scan's time.
-fn escape(bytes: &[u8]) -> String {
-    static ESCAPES: LazyLock<Vec<String>> =
-        LazyLock::new(|| (0..=u8::MAX).map(|byte| Escaped(&[byte]).to_string()).collect());
-    let is_special = |byte: &u8| !matches!(byte, b' '..=b'~') || *byte == b'\\';
-    let (mut text, mut rest) = (String::with_capacity(bytes.len()), bytes);
-    loop {
-        let (plain, after) = rest.split_at(rest.iter().position(is_special).unwrap_or(rest.len()));
-        text += str::from_utf8(plain).expect("it is ASCII");
-        let Some((special, after)) = after.split_first() else { return text };
-        text += &ESCAPES[usize::from(*special)];
-        rest = after;
-    }
-}
-
 /// Reads what `Escaped` prints.
 fn unescape(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     if !text.contains(&b'\\') {
@@ -193,7 +178,8 @@ mod tests {
     #[test]
     fn every_byte_is_read_back_in_both_notations() {
         let bytes: Vec<u8> = (0..=255).collect();
-        assert_eq!(escape(&bytes), Escaped(&bytes).to_string());
+        let singly: String = bytes.chunks(1).map(|byte| Escaped(byte).to_string()).collect();
+        assert_eq!(singly, Escaped(&bytes).to_string());
         for notation in [Notation::Plain, Notation::Hex] {
             let shown = notation.show(&bytes);
             assert!(!shown.contains(['\t', '\n']));

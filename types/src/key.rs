@@ -87,14 +87,20 @@ pub struct Escaped<'a>(pub &'a [u8]);
 
 impl fmt::Display for Escaped<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for &byte in self.0 {
+        let is_special = |byte: &u8| !matches!(byte, 0x20..=0x7e) || *byte == b'\\';
+        let mut rest = self.0;
+        // A write for each printable byte would be most of a scan's time.
+        loop {
+            let (run, after) =
+                rest.split_at(rest.iter().position(is_special).unwrap_or(rest.len()));
+            f.write_str(str::from_utf8(run).map_err(|_| fmt::Error)?)?;
+            let Some((&byte, after)) = after.split_first() else { return Ok(()) };
             match byte {
                 b'\\' => f.write_str("\\\\")?,
-                0x20..=0x7e => write!(f, "{}", char::from(byte))?,
                 _ => write!(f, "\\x{byte:02x}")?,
             }
+            rest = after;
         }
-        Ok(())
     }
 }
 

@@ -6,6 +6,8 @@ use crate::format::chunk;
 /// Chunks that are stored as they are before the next try, at most. Larger: more chunks stay
 /// uncompressed where the kind of values changes.
 const SKIPS_MAX: u32 = 15;
+/// A try fails unless it saves more than one byte in so many.
+const SAVES_ONE_IN: usize = 16;
 
 #[derive(Default)]
 pub(super) struct Packer {
@@ -17,14 +19,14 @@ pub(super) struct Packer {
 }
 
 impl Packer {
-    /// The stored form of the next chunk. A try fails if it saves less than a sixteenth.
+    /// The stored form of the next chunk.
     pub(super) fn pack<'a>(&'a mut self, plain: &'a [u8]) -> &'a [u8] {
         if self.skips > 0 {
             self.skips -= 1;
             return plain;
         }
         let stored = chunk::pack(plain, &mut self.buffer);
-        (self.skips, self.backoff) = match plain.len() - stored.len() > plain.len() / 16 {
+        (self.skips, self.backoff) = match plain.len() - stored.len() > plain.len() / SAVES_ONE_IN {
             true => (0, 0),
             false => (self.backoff, SKIPS_MAX.min(2 * self.backoff + 1)),
         };

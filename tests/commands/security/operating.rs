@@ -1,6 +1,6 @@
 //! An operator's commands on a secure cluster, with the right identity and with a wrong one.
 
-use super::Home;
+use super::{Home, wait_for};
 use crate::process::{PINION, assert_refused, text};
 use serde_json::Value;
 use std::process::Command;
@@ -36,6 +36,11 @@ fn a_missing_right_is_not_reported_as_an_outage() {
     assert!(status.contains("warning: your certificate expires"), "{status}");
 
     home.done("raw put other 1 --certs admin");
+    wait_for(|| {
+        let regions = home.done("cluster regions --output json --certs admin");
+        let raw: Value = regions.lines().nth(1).unwrap().parse().unwrap();
+        raw["approximate_keys"].as_u64().unwrap() > 0
+    });
     let region: Value = home.done("cluster regions --output json --certs app").parse().unwrap();
     assert_eq!(region["approximate_keys"], 0, "{region}");
 }
