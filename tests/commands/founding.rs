@@ -3,6 +3,7 @@
 
 use super::cluster::{cluster, wait_until};
 use super::process::{Server, assert_refused, found, run, scratch, server, text};
+use super::scheduler::wait_for;
 use std::path::Path;
 
 /// Addresses of the loopback network that no other process uses. `life` changes all of them.
@@ -229,8 +230,11 @@ fn a_lost_disk_and_a_store_that_leaves_are_replaced() {
     std::fs::remove_dir_all(home.path().join("2")).unwrap();
     stores.push(Server::start_at(&home.path().join("2"), &listen[2], &joins));
     wait_until(&stores[0].address, is_whole);
-    let shown = text(&cluster(&stores[0], "stores").stdout);
-    assert_eq!(shown.lines().filter(|line| line.contains(" left ")).count(), 1, "{shown}");
+    // The lost store is shown as left only until the scheduler sees that it has no replicas.
+    wait_for("the lost store is not removed", || {
+        let shown = text(&cluster(&stores[0], "stores").stdout);
+        (shown.matches(" removed ").count(), shown.matches(" up ").count()) == (1, 3)
+    });
     assert_eq!(text(&stores[2].raw(&["get", "key"]).stdout), "value\n");
 
     // The first store leaves while it runs; it leads regions.

@@ -171,4 +171,6 @@ fn keys_whose_only_store_is_dead_are_named() {
     assert_says(&done(&first, "regions").1, "no store that answers has the keys from txn: to +");
     assert_says(&done(&first, "remove 2 --lost").1, "pinion cluster recover");
     assert_eq!(listed(&first, "status")[0]["missing_ranges"], json!([["txn:", "+"]]));
+    // Its replica cannot be replaced, so it is never shown as removed.
+    wait_for("store 2 has not left", || done(&first, "stores").0.matches(" left ").count() == 1);
 }
