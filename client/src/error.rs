@@ -136,6 +136,11 @@ impl Error {
         )
     }
 
+    /// Replaces a try's timeout by the error that has left it too little time, if there is one.
+    pub(crate) fn unless_late_for(self, cause: Option<Self>) -> Self {
+        cause.filter(|_| matches!(self, Self::TimedOut { .. })).unwrap_or(self)
+    }
+
     /// The failure of a call that is not tried again.
     pub(crate) fn from_failed(error: ClientError) -> Self {
         match error {

@@ -151,11 +151,16 @@ impl Retry {
     fn cause_of(&self, last: ClientError) -> ClientError {
         let is_late =
             matches!(last, ClientError::TimedOut(_) | ClientError::Refused(Refusal::TimedOut));
-        let little = DOUBT_AFTER.min(self.timeout / 2);
         match self.cause.as_deref() {
-            Some((cause, at)) if is_late && self.deadline.since(*at) < little => cause.clone(),
+            Some((cause, _)) if is_late && self.had_little_time() => cause.clone(),
             _ => last,
         }
+    }
+
+    /// Whether the call was last held up shortly before its deadline.
+    pub(crate) fn had_little_time(&self) -> bool {
+        let little = DOUBT_AFTER.min(self.timeout / 2);
+        self.cause.as_deref().is_some_and(|(_, at)| self.deadline.since(*at) < little)
     }
 
     /// The next pause: twice the one before, up to a bound, and then between half of that and all

@@ -190,14 +190,18 @@ impl<'a> Tries<'a> {
 
     /// Begins the transaction of the next try.
     pub(super) async fn begin(&mut self) -> Result<SendTransaction, Error> {
+        // The error of the last wait in line, if it has left little time for the present one.
+        let mut cause = None;
         loop {
-            let transaction = self.begin_without_locks().await?;
+            let begun = self.begin_without_locks().await;
+            let transaction = begun.map_err(|error| error.unless_late_for(cause.take()))?;
             let Some(footprint) = self.footprint.take() else { return Ok(transaction) };
             let follow = async move |transaction: &Transaction| transaction.follow(footprint).await;
             let Err(error) = transaction.read(follow).await else { return Ok(transaction) };
-            if let Some(Err(error)) = self.finish::<(), Error>(transaction, Err(error)).await {
-                return Err(error);
+            if self.finish::<(), Error>(transaction, Err(error.clone())).await.is_some() {
+                return Err(error.unless_late_for(cause));
             }
+            cause = self.retry.as_ref().is_some_and(Retry::had_little_time).then_some(error);
         }
     }
 

@@ -73,6 +73,8 @@ struct Waiting<'a> {
     wait: Duration,
     /// The transaction whose prewritten lock is in the way, and since when.
     behind: Option<(Timestamp, Instant)>,
+    /// The lock that the last answer has named.
+    in_the_way: Option<LockInfo>,
 }
 
 impl Locking {
@@ -164,8 +166,9 @@ impl Transaction {
     /// them between then and the commit, or else the commit fails.
     ///
     /// # Errors
-    /// [`Error::Deadlock`], and [`TxnRefusal::RefreshFailed`] if a key that the transaction has
-    /// read before has changed. Each error ends the transaction and its locks.
+    /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in line, and
+    /// [`TxnRefusal::RefreshFailed`] if a key that the transaction has read before has changed.
+    /// Each error ends the transaction and its locks.
     pub async fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = keys.iter().map(|key| Key::new(key.as_ref())).collect();
         Ok(self.lock_versions(keys).await?.into_iter().map(|found| found.value).collect())
@@ -257,7 +260,15 @@ impl<'a> Waiting<'a> {
         let newest_ts = transaction.locking.state.borrow().as_ref().map(|state| state.newest_ts);
         let read_ts = transaction.read_ts().max(newest_ts.unwrap_or_default());
         let retry = transaction.snapshot.retry();
-        Self { transaction, retry, read_ts, keys_only, wait: REPORT_AFTER, behind: None }
+        Self {
+            transaction,
+            retry,
+            read_ts,
+            keys_only,
+            wait: REPORT_AFTER,
+            behind: None,
+            in_the_way: None,
+        }
     }
 
     /// Locks the keys that the transaction does not have, in their order.
@@ -290,6 +301,7 @@ impl<'a> Waiting<'a> {
             let (header, sent) = (cluster.txn_header(&entry, &self.retry, wait), now());
             match cluster.try_txn(&entry, &self.retry, header, request).await {
                 Ok(Ok(LockOutcome::Locked(newest))) => {
+                    self.in_the_way = None;
                     self.read_ts = self.read_ts.max(newest.read_ts);
                     locking.note_locked(part, newest);
                     (rest, self.wait) = (&rest[part.len()..], REPORT_AFTER);
@@ -308,7 +320,7 @@ impl<'a> Waiting<'a> {
                 Err(Failure::Final(Error::Refused(Refusal::TooLarge { .. }))) if part.len() > 1 => {
                     at_once = part.len() / 2;
                 }
-                Err(failure) => self.retry.after(failure).await?,
+                Err(failure) => self.pause_after(failure).await?,
             }
         }
         Ok(())
@@ -351,9 +363,20 @@ impl<'a> Waiting<'a> {
         }
         if pauses || now() + self.wait >= self.retry.deadline {
             let why = ClientError::Refused(Refusal::invalid(lock.to_string()));
-            self.retry.after(Failure::Again(why, Pause::Growing)).await?;
+            if self.retry.after(Failure::Again(why, Pause::Growing)).await.is_err() {
+                return Err(Error::Txn(TxnRefusal::Locked(lock)));
+            }
         }
+        self.in_the_way = Some(lock);
         Ok(())
+    }
+
+    /// Waits until the next call is due. If the lock has left a call too little time, the error
+    /// names the lock.
+    async fn pause_after(&mut self, failure: Failure) -> Result<(), Error> {
+        let lock = self.in_the_way.take().filter(|_| self.retry.had_little_time());
+        let cause = lock.map(|lock| Error::Txn(TxnRefusal::Locked(lock)));
+        self.retry.after(failure).await.map_err(|error| error.unless_late_for(cause))
     }
 }
 

@@ -106,12 +106,15 @@ impl Cluster {
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<(T, Timestamp), Error> {
         let (mut retry, mut footprint) = (Retry::new(options.timeout), None);
+        // The error of the last try, if it has left little time for the present one.
+        let mut cause = None;
         loop {
             let begun = self.known.watch.until(retry.deadline, self.begin(options.clone())).await;
             let transaction = begun.unwrap_or_else(|| {
                 let (after, last) = (options.timeout, ClientError::TimedOut(options.timeout));
                 Err(Error::TimedOut { after, last })
-            })?;
+            });
+            let transaction = transaction.map_err(|error| error.unless_late_for(cause.take()))?;
             let transaction =
                 Transaction { waits_until, ..transaction.with_deadline(retry.deadline) };
             let done = async {
@@ -125,13 +128,14 @@ impl Cluster {
             let error = match done {
                 Err(Error::Txn(TxnRefusal::Locked(_))) if has_passed(waits_until) => return done,
                 Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,
-                done => return done,
+                done => return done.map_err(|error| error.unless_late_for(cause)),
             };
             footprint = Some(transaction.into_footprint());
             let why = ClientError::Refused(Refusal::invalid(error.to_string()));
             if retry.after(Failure::Again(why, Pause::None)).await.is_err() {
                 return Err(error);
             }
+            cause = retry.had_little_time().then_some(error);
         }
     }
 }

@@ -394,3 +394,17 @@ fn a_wait_that_runs_out_of_time_names_the_lock() {
         }
     });
 }
+
+#[test]
+fn tries_that_run_out_of_time_behind_a_lock_end_with_that_lock() {
+    with_two_regions(async |_, client| {
+        let owner = begin(client).await;
+        owner.lock(&[b"a"]).await.unwrap();
+        for timeout in (200..216).map(Duration::from_millis) {
+            let options = TxnOptions { timeout, ..TxnOptions::default() };
+            let ended = client.transact(options, async |it| increment(it, b"a").await).await;
+            let Err(Error::Txn(TxnRefusal::Locked(lock))) = ended else { panic!("{ended:?}") };
+            assert_eq!(lock.start_ts, owner.start_ts());
+        }
+    });
+}
