@@ -777,6 +777,8 @@ struct HeldLocksRequest {
 struct WaitReport {
   startTs @0 :UInt64;
   ownerTs @1 :UInt64;
+  # The transaction that has the key. With its own `startTs`, a transaction withdraws its report.
+
   firstTs @2 :UInt64;
   # The `startTs` of the transaction's first try. It decides which one is the youngest.
 }

@@ -36,6 +36,7 @@ mod refresh;
 mod region;
 mod relay;
 mod replicas;
+mod reported_wait;
 mod resolve;
 mod shared_gets;
 mod snapshot;

@@ -1,8 +1,9 @@
 //! Finds transactions that wait for each other's pessimistic locks in a cycle.
 //!
 //! A transaction waits for one key at a time, so each has one edge. Waiting transactions repeat
-//! their reports, so a new detector may begin empty. A transaction keeps its locks until it ends:
-//! an edge that is out of date leads to one that waits no more, and closes no cycle.
+//! their reports, so a new detector may begin empty. A transaction keeps its locks until it ends,
+//! so the edge of one that has got its key leads to one that has ended. A transaction that gives up
+//! its wait withdraws its edge. If that message is lost, a cycle may be reported that is none.
 
 use pinion_types::Timestamp;
 use pinion_types::key::Escaped;
@@ -40,6 +41,13 @@ pub struct Wait {
     pub first_ts: Timestamp,
 }
 
+impl Wait {
+    /// Says that a transaction waits no more.
+    pub fn withdrawal(start_ts: Timestamp) -> Self {
+        Self { start_ts, owner_ts: start_ts, first_ts: start_ts }
+    }
+}
+
 /// Keeps the waits that transactions report, and finds cycles among them.
 #[derive(Debug, Default)]
 pub struct Detector {
@@ -56,6 +64,9 @@ impl Detector {
             self.next_sweep_ms = now_ms + REPORT_MS;
         }
         self.waits.remove(&wait.start_ts);
+        if wait.owner_ts == wait.start_ts {
+            return None;
+        }
         let cycle = self.cycle_of(wait, now_ms);
         if cycle.is_none() && self.waits.len() < WAITS_MAX {
             self.waits.insert(wait.start_ts, (wait, now_ms + REPORT_MS));

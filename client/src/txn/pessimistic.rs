@@ -8,12 +8,13 @@
 use super::commit::KEYS_AT_ONCE_MAX;
 use super::held::Held;
 use super::refresh::{AtLock, Refresh};
+use super::reported_wait::ReportedWait;
 use super::{Transaction, has_passed, is_alive};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
-use pinion_capnp::txn::{Cycle, Found, LockOutcome};
+use pinion_capnp::txn::{Found, LockOutcome};
 use pinion_runtime::{Instant, now};
 use pinion_security::Rights;
 use pinion_txn::command::{LockKeys, Newest};
@@ -75,6 +76,7 @@ struct Waiting<'a> {
     behind: Option<(Timestamp, Instant)>,
     /// The lock that the last answer has named.
     in_the_way: Option<LockInfo>,
+    reported: ReportedWait,
 }
 
 impl Locking {
@@ -268,6 +270,7 @@ impl<'a> Waiting<'a> {
             wait: REPORT_AFTER,
             behind: None,
             in_the_way: None,
+            reported: ReportedWait::default(),
         }
     }
 
@@ -302,6 +305,7 @@ impl<'a> Waiting<'a> {
             match cluster.try_txn(&entry, &self.retry, header, request).await {
                 Ok(Ok(LockOutcome::Locked(newest))) => {
                     self.in_the_way = None;
+                    self.reported.forget();
                     self.read_ts = self.read_ts.max(newest.read_ts);
                     locking.note_locked(part, newest);
                     (rest, self.wait) = (&rest[part.len()..], REPORT_AFTER);
@@ -328,16 +332,13 @@ impl<'a> Waiting<'a> {
 
     /// Asks the deadlock detector whether the transaction must give way. Without an answer it waits
     /// on.
-    async fn report(&self, key: &Key, owner_ts: Timestamp) -> Result<(), Error> {
+    async fn report(&mut self, key: &Key, owner_ts: Timestamp) -> Result<(), Error> {
         let Transaction { snapshot, start_ts, footprint, .. } = self.transaction;
         let first_ts = footprint.borrow().first_ts().unwrap_or(*start_ts);
-        let (cluster, wait) =
-            (snapshot.cluster(), Wait { start_ts: *start_ts, owner_ts, first_ts });
-        match cluster.known.watch.until(now() + REPORT_EVERY, cluster.ask_scheduler(&wait)).await {
-            Some(Ok(Cycle(cycle))) if !cycle.is_empty() => {
-                Err(Error::Deadlock(Deadlock { key: key.caller_key(), cycle }))
-            }
-            _ => Ok(()),
+        let wait = Wait { start_ts: *start_ts, owner_ts, first_ts };
+        match self.reported.report(snapshot.cluster(), wait).await {
+            Some(cycle) => Err(Error::Deadlock(Deadlock { key: key.caller_key(), cycle })),
+            None => Ok(()),
         }
     }
 

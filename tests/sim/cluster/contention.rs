@@ -408,3 +408,23 @@ fn tries_that_run_out_of_time_behind_a_lock_end_with_that_lock() {
         }
     });
 }
+
+#[test]
+fn a_transaction_that_has_given_up_is_in_no_cycle() {
+    with_two_regions(async |_, client| {
+        let (gone, middle, youngest) =
+            (begin(client).await, begin(client).await, begin(client).await);
+        for (transaction, key) in [(&gone, b"a"), (&middle, b"b"), (&youngest, b"c")] {
+            transaction.lock(&[key]).await.unwrap();
+        }
+        let give_up = async move {
+            assert!(timeout(6 * SHORT, gone.lock(&[b"c"])).await.is_none());
+        };
+        join!(give_up, middle.lock(&[b"a"])).1.unwrap();
+        let release = async move {
+            sleep(6 * SHORT).await;
+            drop(middle);
+        };
+        assert_eq!(join!(release, youngest.lock(&[b"b"])).1, Ok(vec![None]));
+    });
+}
