@@ -495,7 +495,7 @@ impl<'a> Committing<'a> {
         let start_ts = self.transaction.start_ts;
         let mut retry = Retry::new(Duration::from_secs(1));
         let refused = refused_key(&refusal).filter(|key| keys.contains(key));
-        self.transaction.footprint.borrow_mut().keys.extend(keys.iter().cloned());
+        self.transaction.footprint.borrow_mut().of_commit = keys.to_vec();
         // Every copy of the prewrite would have the same conflict.
         if !self.is_doubtful && matches!(refusal, TxnRefusal::Conflict { .. }) {
             if self.may_have_locks.get() {

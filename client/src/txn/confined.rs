@@ -73,7 +73,7 @@ impl Transaction {
         if self.locking.is_pessimistic() {
             unasked(self.lock_at_host(host, self.writable(written.clone())).await)?;
         }
-        self.footprint.borrow_mut().keys.extend(written);
+        self.footprint.borrow_mut().of_commit = written;
         let (mut computed, mut edits) = (self.computed.take(), Vec::new());
         for mutation in self.take_mutations() {
             let Some(operations) = computed.remove(&mutation.key) else {

@@ -15,12 +15,17 @@ use std::collections::BTreeSet;
 /// Bytes of the keys that a try takes from the ranges of the one before, at most.
 const RANGE_KEY_BYTES_MAX: usize = 2 << 20;
 
+/// Bytes of earlier tries' keys beyond which a try that has used keys replaces them.
+const EARLIER_BYTES_MAX: usize = 16 << 20;
+
 /// What the failed tries of a transaction have read and written.
 #[derive(Debug, Default)]
 pub struct Footprint {
     /// The start of the first try.
     first_ts: Option<Timestamp>,
-    pub(super) keys: BTreeSet<Key>,
+    keys: BTreeSet<Key>,
+    /// The keys that the commit of the present try has taken from its transaction.
+    pub(super) of_commit: Vec<Key>,
     /// The ranges that the last try has scanned, if it was serializable.
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
     /// Bytes of the keys that the present try has taken from those ranges.
@@ -34,6 +39,15 @@ impl Footprint {
         keys.chain(self.ranges.iter().map(|(start, end)| start.len() + end.len())).sum()
     }
 
+    /// Adds the keys of a try.
+    fn add(&mut self, used: impl Iterator<Item = Key>) {
+        let mut used = used.peekable();
+        if used.peek().is_some() && self.byte_len() > EARLIER_BYTES_MAX {
+            self.keys.clear();
+        }
+        self.keys.extend(used.take(KEYS_MAX.saturating_sub(self.keys.len())));
+    }
+
     pub(super) fn first_ts(&self) -> Option<Timestamp> {
         self.first_ts
     }
@@ -44,8 +58,8 @@ impl Transaction {
     pub fn into_footprint(self) -> Footprint {
         let (mut footprint, seen) = (self.footprint.take(), self.seen.take());
         footprint.first_ts.get_or_insert(self.start_ts);
-        let used = self.writes.take().into_keys().chain(seen.keys);
-        footprint.keys.extend(used.take(KEYS_MAX.saturating_sub(footprint.keys.len())));
+        let written = std::mem::take(&mut footprint.of_commit).into_iter();
+        footprint.add(written.chain(self.writes.take().into_keys()).chain(seen.keys));
         footprint.ranges = if self.is_serializable.get() { seen.ranges } else { Vec::new() };
         footprint
     }
@@ -136,6 +150,24 @@ impl Cluster {
                 return Err(error);
             }
             cause = retry.had_little_time().then_some(error);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tries_with_ever_new_keys_keep_a_bounded_footprint() {
+        let mut footprint = Footprint::default();
+        let key = |number: u32| Key::new(format!("{number:04000}").as_bytes());
+        for first in (0..20_000).step_by(2000) {
+            footprint.add((first..first + 2000).map(key));
+            // A try that fails in line has used no keys.
+            footprint.add(std::iter::empty());
+            assert!(footprint.keys.contains(&key(first)));
+            assert!(footprint.byte_len() < 2 * EARLIER_BYTES_MAX);
         }
     }
 }
