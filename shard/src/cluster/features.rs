@@ -2,10 +2,12 @@
 //!
 //! The first store that needs the feature asks all others, and then tells them the result. So a
 //! store that is down later holds nobody up. The result is kept in memory: a store that has
-//! restarted is told again when it opens its links.
+//! restarted is told again when it opens its links. It is asked then too, and that answer counts
+//! if it is down when a feature is first needed.
 
 use crate::core::Shard;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
+use pinion_capnp::ClientError;
 use pinion_capnp::link::{AskFeatures, Features};
 use pinion_runtime::time::timeout;
 use pinion_types::{CoreId, StoreId};
@@ -28,7 +30,8 @@ pub(crate) async fn require(shard: &Shard, feature: u64) -> Result<(), StoreId> 
     if answers.is_empty() {
         return Ok(());
     }
-    while let Some((store, Features { known, agreed })) = answers.next().await {
+    while let Some((store, answer)) = answers.next().await {
+        let Features { known, agreed } = answer.unwrap_or_else(|| last_answer(shard, store));
         if agreed & feature != 0 {
             agree(shard, agreed);
             return Ok(());
@@ -52,15 +55,16 @@ pub(crate) fn answer(shard: &Shard, AskFeatures { agreed }: AskFeatures) -> Feat
     Features { known: KNOWN, agreed: shard.0.links.agreed_features.get() }
 }
 
-/// Tells a store that has opened a link what all stores know. It may have restarted.
+/// Tells a store that has opened a link what all stores know, and learns what it knows. It may have
+/// restarted.
 pub(crate) fn remind(shard: &Shard, store: StoreId) {
-    if shard.0.links.agreed_features.get() == 0 {
+    if shard.0.links.agreed_features.get() == 0 && shard.core() != CoreId(0) {
         return;
     }
     let shard = shard.clone();
     pinion_runtime::spawn(async move {
         for _ in 0..REMINDERS_MAX {
-            if ask(&shard, store).await.agreed != 0 {
+            if ask(&shard, store).await.is_some() {
                 return;
             }
             pinion_runtime::sleep(ANSWER_MAX).await;
@@ -68,17 +72,35 @@ pub(crate) fn remind(shard: &Shard, store: StoreId) {
     });
 }
 
-fn ask_all(shard: &Shard) -> FuturesUnordered<impl Future<Output = (StoreId, Features)>> {
+fn ask_all(shard: &Shard) -> FuturesUnordered<impl Future<Output = (StoreId, Option<Features>)>> {
     let links = &shard.0.links;
     let stores = links.stores().into_iter().filter(|store| !links.has_left(*store));
     stores.map(|store| async move { (store, ask(shard, store).await) }).collect()
 }
 
-/// A store that does not answer counts as one without features.
-async fn ask(shard: &Shard, store: StoreId) -> Features {
-    let Some(link) = shard.link(store, CoreId(0)) else { return Features::default() };
+/// Asks a store, and notes its features on every core. `None` if it does not answer.
+async fn ask(shard: &Shard, store: StoreId) -> Option<Features> {
+    let link = shard.link(store, CoreId(0))?;
     let question = AskFeatures { agreed: shard.0.links.agreed_features.get() };
-    timeout(ANSWER_MAX, link.ask(&question)).await.and_then(Result::ok).unwrap_or_default()
+    let answer = match timeout(ANSWER_MAX, link.ask(&question)).await? {
+        Err(ClientError::Unimplemented(_)) => Features::default(),
+        answer => answer.ok()?,
+    };
+    let known = answer.known;
+    if known != last_answer(shard, store).known {
+        let note = move |shard: &Shard| {
+            shard.0.links.known_features.borrow_mut().insert(store, known);
+        };
+        note(shard);
+        shard.tell_others(note);
+    }
+    Some(answer)
+}
+
+/// A store that has never answered counts as one without features.
+fn last_answer(shard: &Shard, store: StoreId) -> Features {
+    let known = shard.0.links.known_features.borrow().get(&store).copied().unwrap_or_default();
+    Features { known, agreed: 0 }
 }
 
 /// Notes on every core that all stores know these features.

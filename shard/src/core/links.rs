@@ -36,6 +36,8 @@ pub(crate) struct Links {
     pub(crate) lacks_frames: Cell<bool>,
     /// The features that all stores know, as far as this core has found out.
     pub(crate) agreed_features: Cell<u64>,
+    /// The features that each other store has named last.
+    pub(crate) known_features: RefCell<BTreeMap<StoreId, u64>>,
     /// What is known of the other stores.
     pub(crate) known: Rc<RefCell<BTreeMap<StoreId, Listed>>>,
     pub(crate) senders: RefCell<BTreeMap<(StoreId, CoreId), LinkSender>>,

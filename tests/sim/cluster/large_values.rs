@@ -50,6 +50,17 @@ fn large_values_are_replaced_and_scanned_while_any_store_is_down() {
 }
 
 #[test]
+fn the_first_large_value_is_written_while_a_store_is_down() {
+    for place in 0..3 {
+        with_client_of(limits(), async |cluster, client| {
+            sleep(Duration::from_secs(2)).await;
+            cluster.cut_power(place);
+            write(client, b"a", &vec![9; LARGE]).await.unwrap();
+        });
+    }
+}
+
+#[test]
 fn large_values_are_refused_until_all_stores_know_them() {
     with_client_of(limits(), async |cluster, client| {
         let olds = || cluster.stores[1..].iter().flat_map(Store::shards);
