@@ -878,8 +878,9 @@ interface Transaction {
 
   lock @5 (keys :List(Data)) -> GetAnswer;
   # Waits in line for up to 256 keys, and reads their newest values. Nobody else changes them before
-  # the commit. The snapshot moves forward if it must; the answer is `refreshFailed` if what was
-  # read before has changed by then. An error ends the transaction.
+  # the commit, or else it fails; a commit without writes checks no locks. The snapshot moves
+  # forward if it must; the answer is `refreshFailed` if what was read before has changed by then.
+  # An error ends the transaction.
 
   restart @6 () -> DoneAnswer;
   # Begins the next try of a transaction that has ended with a `retryable` error. It first waits in

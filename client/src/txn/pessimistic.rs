@@ -165,7 +165,8 @@ impl Transaction {
     }
 
     /// Waits in line for keys, and returns their newest values, in their order. Nobody else changes
-    /// them between then and the commit, or else the commit fails.
+    /// them between then and the commit, or else the commit fails. A commit without writes
+    /// checks no locks.
     ///
     /// # Errors
     /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in line, and

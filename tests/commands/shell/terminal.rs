@@ -161,7 +161,9 @@ fn a_get_that_cannot_lock_its_key_ends_a_pessimistic_transaction() {
     // A condition that does not hold ends nothing, and the key stays locked.
     owner.expect("cas a 1 --expect 0\r", "pinion (txn)> ");
     let mut waiter = Terminal::with_timeout(&server, Path::new("none"), "2s");
-    waiter.enter("begin --pessimistic\r");
+    // The short timeout holds for `begin` too.
+    let begun = (0..30).any(|_| waiter.enter("begin --pessimistic\r").ends_with("(txn)> "));
+    assert!(begun);
     waiter.expect("get a\r", "pinion (txn failed)> ");
 }
 
