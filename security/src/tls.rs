@@ -28,8 +28,8 @@ use verifier::StoreVerifier;
 /// The first byte of every TLS connection. No first message of Cap'n Proto or HTTP has it.
 pub const HANDSHAKE: u8 = 0x16;
 
-/// The fastest algorithms come first. A handshake runs on a core's thread, and P-384 would hold up
-/// its calls for milliseconds.
+/// The fastest algorithms come first. A handshake runs on a core's thread, and a key exchange with
+/// P-384 would hold up its calls for milliseconds. rustls prefers that curve wherever it is listed.
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
     let cipher_suites = vec![
         cipher_suite::TLS13_AES_128_GCM_SHA256,
@@ -41,7 +41,7 @@ static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(|| {
         reason = "ring lacks post-quantum key exchange, but builds with gcc alone"
     )]
     let ring = rustls::crypto::ring::default_provider();
-    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1, kx_group::SECP384R1];
+    let kx_groups = vec![kx_group::X25519, kx_group::SECP256R1];
     Arc::new(CryptoProvider { cipher_suites, kx_groups, ..ring })
 });
 

@@ -147,7 +147,7 @@ def test_the_alert_of_a_refused_handshake_outlives_what_the_client_sends(secure)
 
 def test_openssl_sees_tls_1_3_with_the_fast_curves(secure):
     command = ["openssl", "s_client", "-brief", "-connect", secure.addresses[0]]
-    command += ["-CAfile", secure / "admin/ca.crt"]
+    command += ["-CAfile", secure / "admin/ca.crt", "-groups", "P-384:X25519"]
     said = subprocess.run(command, input="", capture_output=True, text=True, check=False).stderr
     for line in "version: TLSv1.3", "Verification: OK", "X25519", "Hash used: SHA256":
         assert line in said
