@@ -65,6 +65,18 @@ impl Home {
         assert_refused(&self.attempt(line), 3, said);
     }
 
+    /// A change of users reaches a busy store only after its command has returned.
+    #[track_caller]
+    fn soon_done(&self, line: &str) {
+        wait_for(|| self.attempt(line).status.success());
+    }
+
+    #[track_caller]
+    fn soon_refused(&self, line: &str, said: &[&str]) {
+        wait_for(|| !self.attempt(line).status.success());
+        self.refused(line, said);
+    }
+
     fn read(&self, file: &str) -> String {
         fs::read_to_string(self.path().join(file)).unwrap_or_default()
     }
@@ -100,7 +112,7 @@ fn eight_commands_give_three_secure_stores_and_a_client_with_a_prefix() {
     let third = home.start("s3", &[&join(tokens[1])[..], &["--cores", "2"]].concat());
     home.done("user add app --write app/ --certs admin");
     home.done("cert client app --out app --certs admin");
-    home.done("raw put app/1 plum --certs app");
+    home.soon_done("raw put app/1 plum --certs app");
 
     let status = home.done("cluster status --wait --timeout 60s --certs admin");
     assert!(status.contains("stores   3") && status.contains("security only TLS"), "{status}");
@@ -112,7 +124,7 @@ fn eight_commands_give_three_secure_stores_and_a_client_with_a_prefix() {
     home.refused("cluster split m --certs app", &["user app may not"]);
     home.refused("backup create b --certs app", &["permission denied"]);
     home.done("token create app --out by-token --certs admin");
-    home.done("txn put app/2 pear --certs by-token");
+    home.soon_done("txn put app/2 pear --certs by-token");
     assert_eq!(home.done("txn scan --prefix app/ --certs app"), "app/2\tpear\n");
     assert_eq!(
         home.done("export raw - --prefix app/ --format tsv --certs app"),
@@ -135,7 +147,7 @@ fn eight_commands_give_three_secure_stores_and_a_client_with_a_prefix() {
     assert!(home.done("cluster stores --certs admin").lines().last().unwrap().starts_with("7 "));
 
     home.done("cert revoke app --certs admin");
-    home.refused("raw get app/1 --certs app", &["was revoked"]);
+    home.soon_refused("raw get app/1 --certs app", &["was revoked"]);
     let logs = || ["s1", "s2", "s3", "s7"].map(|it| home.read(&format!("{it}/audit.log"))).concat();
     wait_for(|| logs().contains("was revoked"));
     for (said, is_there) in [
@@ -161,6 +173,7 @@ fn large_values_and_the_benchmark_go_through_tls() {
     let (home, _store) = Home::secure();
     home.done("user add bench --write user --certs admin");
     home.done("cert client bench --out bench --certs admin");
+    home.soon_done("user whoami --certs bench");
     for options in [
         "raw --workload a --value-size 3M --records 4 --depth 2",
         "raw --workload e --records 100",

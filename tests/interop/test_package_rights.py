@@ -228,7 +228,7 @@ def test_rights_change_under_a_client(secure):
         secure.run("cert revoke mover")
         wait_until(lambda: is_denied(client, "kept/key"))
         # The next connection finds the new certificate.
-        secure.run("cert client mover --out mover")
+        secure.run("cert client mover --out mover --new-key")
         wait_until(lambda: not is_denied(client, "kept/key"))
 
 

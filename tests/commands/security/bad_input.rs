@@ -40,8 +40,12 @@ fn a_client_is_told_what_is_wrong_with_its_certificates() {
     home.refused("cert admin other --out brief --certs admin", &["has one identity"]);
     home.refused("cert authority admin", &["has ca.crt already"]);
 
-    home.done("cert admin short --out short --valid-for 5s --certs admin");
-    let credentials = Credentials::open(home.path().join("short")).unwrap();
+    // A busy machine may need all of the certificate's time to write it.
+    let credentials = (0..10).find_map(|_| {
+        home.done("cert admin short --out short --valid-for 5s --certs admin");
+        Credentials::open(home.path().join("short")).ok()
+    });
+    let credentials = credentials.unwrap();
     wait_for(|| !home.attempt("cert show short").status.success());
     refused("short", &["short/tls.crt has expired"]);
     let connected = Client::builder([&home.address]).credentials(credentials).connect_blocking();

@@ -13,7 +13,7 @@ fn a_secure_cluster_goes_on_without_its_majority() {
     let others: Vec<_> = ["s2", "s3"].into_iter().zip(tokens.lines()).map(join).collect();
     home.done("user add app --write app/ --certs admin");
     home.done("cert client app --out app --certs admin");
-    home.done("raw put app/1 plum --certs app");
+    home.soon_done("raw put app/1 plum --certs app");
     home.done("cluster status --wait --timeout 60s --certs admin");
     drop(others);
     home.done("cluster recover --lost 2,3 --yes --timeout 60s --certs admin");

@@ -19,7 +19,7 @@ fn a_revoked_key_stays_out_after_a_renewal_and_without_the_system_region() {
     home.done("cert revoke eve --certs admin");
     home.done("cert admin eve --out eve --certs admin");
     for folder in ["copy", "eve"] {
-        home.refused(&format!("user whoami --certs {folder}"), &["was revoked", "--new-key"]);
+        home.soon_refused(&format!("user whoami --certs {folder}"), &["was revoked", "--new-key"]);
     }
     home.done("cert admin eve --out eve --new-key --certs admin");
     home.done("user whoami --certs eve");
@@ -38,9 +38,9 @@ fn a_revoked_token_is_refused() {
     home.done("user add ada --write a --certs admin");
     let written = home.done("token create ada --out ada --certs admin");
     let id = written.split_whitespace().last().unwrap();
-    home.done("raw put a 1 --certs ada");
+    home.soon_done("raw put a 1 --certs ada");
     assert!(home.done("token list --certs admin").contains(id));
     home.done(&format!("token revoke {id} --certs admin"));
-    home.refused("raw get a --certs ada", &["was revoked"]);
+    home.soon_refused("raw get a --certs ada", &["was revoked"]);
     assert!(!home.done("token list --certs admin").contains(id));
 }
