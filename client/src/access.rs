@@ -69,9 +69,9 @@ impl Cluster {
         self.known.dialer.credentials.certificate()
     }
 
-    /// Whether the client has the right to only some prefixes.
+    /// Whether the client has the right to only some prefixes, or is a user without TLS so far.
     pub(crate) fn is_confined(&self) -> bool {
-        self.known.dialer.prefixes().is_some()
+        self.known.dialer.is_confined.get()
     }
 
     /// Refuses a range that the client has no right to. It sends ranges in parts, and the stores

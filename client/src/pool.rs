@@ -6,9 +6,9 @@ use pinion_capnp::admin;
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo};
 use pinion_runtime::{Watch, now, spawn};
-use pinion_security::{Credentials, Prefixes};
+use pinion_security::{Credentials, Prefixes, Rights};
 use pinion_types::StoreId;
-use std::cell::{Ref, RefCell};
+use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::rc::Rc;
@@ -38,6 +38,8 @@ pub(crate) struct Dialer {
     pub(crate) credentials: Credentials,
     /// The client's name and rights, as a store last reported them.
     pub(crate) identity: Rc<RefCell<Option<Identity>>>,
+    /// Whether stores run the client's transactions and watches.
+    pub(crate) is_confined: Rc<Cell<bool>>,
     pub(crate) watch: Watch,
 }
 
@@ -49,6 +51,11 @@ impl Dialer {
 
     pub(crate) fn note(&self, identity: Option<&Identity>) {
         self.identity.replace(identity.cloned());
+        self.is_confined.set(match identity.map(|identity| &identity.rights) {
+            // The cluster may change to TLS while a transaction or a watch is under way.
+            None | Some(Rights::Unchecked) => self.credentials.is_of_user(),
+            Some(rights) => rights.prefixes().is_some(),
+        });
     }
 
     /// The client's keys. `None` if it has all.

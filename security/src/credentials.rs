@@ -7,7 +7,7 @@ use crate::stream::{Layer, Reached};
 use crate::tls::records::Records;
 use crate::tls::{self, HANDSHAKE, ServerConnection, Tls};
 use crate::{Authority, Certificate, Digest, Error, Folder, Proof, Secret, Stream, Subject};
-use crate::{ShutOut, gate, simulated};
+use crate::{Kind, ShutOut, gate, simulated};
 use arc_swap::ArcSwap;
 use futures_util::{AsyncReadExt as _, AsyncWriteExt as _};
 use pinion_runtime::net::TcpStream;
@@ -202,6 +202,11 @@ impl Credentials {
     pub fn token(&self) -> Option<Secret> {
         let of_folder = || self.state().tls()?.token.clone().filter(|_| !self.shared.is_store);
         self.token.clone().or_else(of_folder)
+    }
+
+    /// Whether they are a user's, whose rights only a secure store can tell.
+    pub fn is_of_user(&self) -> bool {
+        self.token().is_some() || self.state().subject().is_some_and(|own| own.kind == Kind::Client)
     }
 
     /// Connects to a store. [`Error::within`] finds the failures of TLS.

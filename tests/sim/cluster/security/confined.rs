@@ -1,15 +1,16 @@
 //! The Rust client of a user with prefixes, whose transactions and watches a store runs.
 
-use super::{FAMILY, SECOND, connect, of, with_secure};
+use super::{FAMILY, SECOND, add_user, connect, of, set_mode, subject, with_plain, with_secure};
 use futures_util::future::join_all;
 use futures_util::join;
 use pinion_client::{
-    At, Changes, Error, Operation, Scan, Transaction, TxnOptions, TxnScan, WatchFrom, WatchRange,
-    Zone,
+    At, Changes, Error, EventKind, Operation, Scan, Transaction, TxnOptions, TxnScan, WatchFrom,
+    WatchRange, Zone,
 };
-use pinion_runtime::{random_u64, sleep};
-use pinion_security::Kind;
+use pinion_runtime::{now, random_u64, sleep};
+use pinion_security::{Credentials, Kind, Mode};
 use std::cell::Cell;
+use std::collections::BTreeSet;
 
 fn account(number: u64) -> Vec<u8> {
     format!("m/{}", number % 5).into_bytes()
@@ -149,4 +150,56 @@ fn a_reader_locks_no_key_by_reading_it() {
             write.atomic_write(Changes::default().put(b"m/a", b"1")).await.unwrap();
         }
     });
+}
+
+#[test]
+fn a_user_that_has_connected_without_tls_goes_on_when_the_cluster_changes() {
+    for seed in 1..=3 {
+        with_plain(seed, 3, async |cluster| {
+            let anybody = connect(cluster, Credentials::default()).await.unwrap();
+            add_user(&anybody, "app", &["p/"], &["m/"]).await;
+            anybody.split_in(Zone::Transactional, &[account(2)]).await.unwrap();
+            let (own, ends, done) = (Credentials::default(), Cell::new(false), Cell::new(0));
+            own.simulate(Some(subject(Kind::Client, "app")), Mode::Both);
+            let app = connect(cluster, own).await.unwrap();
+            let range = WatchRange::txn(b"m/count", b"m/d");
+            let mut watcher = app.watch(&range, WatchFrom::Now).await.unwrap();
+            let caller = async |_| {
+                while !ends.get() {
+                    app.transact(TxnOptions::default(), transfer).await.unwrap();
+                    done.update(|count| count + 1);
+                    sleep(SECOND / 10).await;
+                }
+            };
+            let change = async {
+                for mode in [Mode::Both, Mode::Tls] {
+                    for place in 0..3 {
+                        sleep(SECOND).await;
+                        set_mode(place, mode);
+                    }
+                }
+                sleep(11 * SECOND).await;
+                ends.set(true);
+            };
+            let mut counts = BTreeSet::new();
+            let mut read = async || {
+                for event in watcher.next().await.unwrap().events {
+                    let EventKind::Put(value) = event.kind else { panic!("{event:?}") };
+                    counts.insert(number(&value));
+                }
+                i64::try_from(counts.len()).unwrap()
+            };
+            let watch = async {
+                while !ends.get() {
+                    read().await;
+                }
+            };
+            join!(join_all((0..4).map(caller)), change, watch);
+            let deadline = now() + 10 * SECOND;
+            while read().await < done.get() {
+                assert!(now() < deadline, "the watch has lost a change");
+            }
+            assert!(counts.into_iter().eq(1..=done.get()));
+        });
+    }
 }
