@@ -184,8 +184,13 @@ impl Gate {
 
     /// The name and the rights of whoever has shown this proof.
     pub fn judge(&self, proof: &Proof) -> Result<(String, Rights), Barred> {
+        self.judge_by(proof, self.is_confirmed())
+    }
+
+    /// Whether the system region has confirmed the copy of the table recently.
+    pub fn is_confirmed(&self) -> bool {
         let is_recent = |asked: &Arc<Instant>| now().since(**asked) < CONFIRMED_MAX;
-        self.judge_by(proof, self.0.confirmed.load().as_ref().is_some_and(is_recent))
+        self.0.confirmed.load().as_ref().is_some_and(is_recent)
     }
 
     /// Like [`Self::judge`], however old the copy of the table is. The status port must answer

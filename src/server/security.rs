@@ -145,7 +145,13 @@ async fn ask_all(stores: &[String], call: &Enroll, credentials: &Credentials) ->
         }
         sleep(ENROLL_PAUSE).await;
     }
-    let failures: Vec<_> = failures.iter().map(|(name, why)| format!("{name}: {why}")).collect();
+    let explain = |(name, why): &(&String, ClientError)| match why {
+        ClientError::Overloaded(_) => format!(
+            "{name} cannot check the token now: start a majority of the stores, and try again"
+        ),
+        why => format!("{name}: {why}"),
+    };
+    let failures: Vec<_> = failures.iter().map(explain).collect();
     bail!(failures.join("; "))
 }
 

@@ -7,6 +7,10 @@ use pinion_capnp::link::{AccessReply, AccessRequest};
 use pinion_security::audit::Event;
 use pinion_security::{Authority, Certificate, Gate, Kind, Subject};
 use pinion_types::{Refusal, StoreId};
+use std::time::Duration;
+
+/// When a new store should ask again at one that does not know the tokens yet.
+const UNCONFIRMED_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) async fn enroll(shard: &Shard, call: Enroll) -> Result<Enrolled, Refusal> {
     let gate = shard.0.security.gate.get().ok_or_else(|| Refusal::invalid("there is no TLS"))?;
@@ -29,6 +33,9 @@ async fn spend_and_sign(
     let hash = call.token.hash();
     // A stranger must not cause work for the system region.
     if !gate.table().tokens.contains_key(&hash) {
+        if !gate.is_confirmed() {
+            return Err(Refusal::ServerBusy { retry_after: UNCONFIRMED_PAUSE });
+        }
         return Err(Refusal::invalid(
             "the join token is unknown, or has expired: `pinion token create --join` makes one",
         ));

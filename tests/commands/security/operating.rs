@@ -61,3 +61,17 @@ fn a_users_token_in_the_environment_is_not_for_new_stores() {
     bench.args(line.split(' ')).current_dir(home.path()).env("TMPDIR", home.path());
     assert_refused(&bench.env("PINION_TOKEN", home.read("ada/token")).output().unwrap(), 0, &[]);
 }
+
+#[test]
+fn a_store_without_its_majority_does_not_call_a_join_token_unknown() {
+    let (home, first) = Home::secure();
+    let tokens = home.done("token create --join --count 3 --certs admin");
+    let join = |(name, token)| home.start(name, &["--join", &first.address, "--join-token", token]);
+    let others: Vec<_> = ["s2", "s3"].into_iter().zip(tokens.lines()).map(join).collect();
+    home.done("cluster status --wait --timeout 60s --certs admin");
+    drop((others, first));
+    let alone = home.start("s1", &[]);
+    let joins = ["--join", &alone.address, "--join-token", tokens.lines().last().unwrap()];
+    let refused = home.server("s4", &joins).output().unwrap();
+    assert_refused(&refused, 3, &["cannot check the token now", "a majority"]);
+}
