@@ -1,8 +1,8 @@
 //! The identity of one connection over its life.
 //!
 //! A session is judged again whenever the gate has changed, and once a second. Rights that are
-//! gained hold at once. A session that loses any is ending: its client connects anew, and so
-//! nothing that it has begun under the old rights lives on.
+//! gained hold at once. A session that loses any is ending: its client connects anew, and
+//! what it has begun under the old rights has some seconds to finish.
 
 use crate::audit::Event;
 use crate::{Access, Barred, Gate, Proof, Rights, Secret};
