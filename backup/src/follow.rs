@@ -15,12 +15,14 @@ use pinion_client::{
     Cluster, Commit, Commits, Error as ClientError, EventKind, GcBarrier, Refusal, Timestamp,
     WatchFrom, WatchRange,
 };
-use pinion_runtime::{now, sleep};
+use pinion_runtime::{now, random_u64, sleep};
 use std::pin::pin;
 use std::time::Duration;
 
 /// A file ends with the commit timestamp at which its changes reach so many bytes.
 const FILE_BYTES: usize = 8 << 20;
+/// The end of the name of the empty file that tells destinations apart.
+const ID_SUFFIX: &str = ".id";
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// How often a follower says that its files do not get further.
 const STALL_TELL: Duration = Duration::from_mins(1);
@@ -109,6 +111,8 @@ pub async fn follow(
 struct Follower<'a> {
     cluster: &'a Cluster,
     destination: &'a Destination,
+    /// The name of its GC barrier.
+    owner: String,
     hold: Duration,
     /// The files reach so far.
     written: Timestamp,
@@ -151,8 +155,17 @@ impl<'a> Follower<'a> {
         let mut times = times.into_iter().map(|(_, time)| time).filter(|time| Some(*time) >= end);
         let hold = options.hold.max(3 * options.every).max(3 * AFTER_FAILURE);
         let (zero, plain) = (Timestamp::ZERO, Vec::new());
-        let mut new =
-            Self { cluster, destination, hold, written: zero, complete: zero, plain, empty: None };
+        let owner = barrier_name(destination).await?;
+        let mut new = Self {
+            cluster,
+            destination,
+            owner,
+            hold,
+            written: zero,
+            complete: zero,
+            plain,
+            empty: None,
+        };
         let is_known = loop {
             let known = times.next();
             new.written = match known {
@@ -211,9 +224,23 @@ impl<'a> Follower<'a> {
     }
 
     async fn renew_barrier(&self) -> Result<(), ClientError> {
-        let owner =
-            format!("follow-{:08x}", crc32fast::hash(self.destination.locate("").as_bytes()));
+        let owner = self.owner.clone();
         let ttl_ms = u64::try_from(self.hold.as_millis()).unwrap_or(u64::MAX);
         self.cluster.set_gc_barrier(GcBarrier { owner, ts: self.written, ttl_ms }).await.map(drop)
     }
+}
+
+/// A name that stays over restarts. Two machines may have destinations of the same path, so a
+/// random id in the destination is part of it. A copy of a destination differs by its path.
+async fn barrier_name(destination: &Destination) -> Result<String, Error> {
+    let names = destination.list_folder(FOLDER).await?;
+    let id = match names.into_iter().filter(|name| name.ends_with(ID_SUFFIX)).min() {
+        Some(id) => id,
+        None => {
+            let id = format!("{:016x}{ID_SUFFIX}", random_u64());
+            destination.put(&format!("{FOLDER}/{id}"), Vec::new()).await?;
+            id
+        }
+    };
+    Ok(format!("follow-{:08x}", crc32fast::hash(destination.locate(&id).as_bytes())))
 }

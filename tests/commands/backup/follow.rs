@@ -31,6 +31,10 @@ fn each_destination_has_one_hold() {
         follow_a_commit(folder, &server, place);
         assert_eq!(holds(home, &server), count);
     }
+    // Another machine has another destination at the same path.
+    fs::rename(home.join("b"), home.join("away")).unwrap();
+    follow_a_commit(home, &server, "b");
+    assert_eq!(holds(home, &server), 3);
 }
 
 #[test]

@@ -100,7 +100,8 @@ fn with_a_gap() -> (Files, Vec<Timestamp>) {
 fn changes_go_on_after_a_stop_and_nothing_is_restored_across_a_gap_or_damage() {
     let (mut files, times) = with_a_gap();
     assert!(
-        files.keys().filter(|path| path.starts_with("changes/")).count() < 9,
+        files.keys().filter(|path| path.starts_with("changes/") && !path.contains(".id")).count()
+            < 9,
         "{:?}",
         files.keys()
     );
