@@ -96,8 +96,8 @@ fn a_bank_on_three_stores_of_which_one_is_killed_is_restored_on_one() {
             wait_for(|| transfers.load(Ordering::Relaxed) > 10);
             let mut create = command(home, first, "backup create b --rate 500 --output json");
             let child = create.spawn().unwrap();
-            let parts = || files_of(&home.join("b"), "").pop().map(|it| files_of(&it, ".part"));
-            wait_for(|| parts().is_some_and(|parts| !parts.is_empty()));
+            let indexes = || files_of(&home.join("b"), "").pop().map(|it| files_of(&it, ".index"));
+            wait_for(|| indexes().is_some_and(|indexes| !indexes.is_empty()));
             drop(victim);
             let output = child.wait_with_output().unwrap();
             ends.store(true, Ordering::Relaxed);

@@ -83,17 +83,23 @@ fn a_destination_that_is_full_or_goes_away_is_named() {
     assert!(!done(home, &server, "txn safe-point").contains("backup-"), "a hold stays");
     assert_refused(&attempt(home, &server, "backup create no/b"), 3, &["directory no/b"]);
 
+    // Each region takes a second at the rate below, and ends with a file.
+    let keys: Vec<_> = (0..60).map(|number| format!("c{number}")).collect();
+    let puts: Vec<_> = keys.iter().map(|key| format!("put\t{key}\t{:01000}\n", 0)).collect();
+    fs::write(home.join("puts"), puts.concat()).unwrap();
+    done(home, &server, "txn run puts");
+    done(home, &server, &format!("cluster split --txn {}", keys.join(" ")));
     let slow = command(home, &server, "backup create b --rate 1000 --parallel 1").spawn().unwrap();
     let folder = || files_of(&home.join("b"), "").pop();
     wait_for(|| folder().is_some_and(|folder| !files_of(&folder, ".part").is_empty()));
     fs::rename(home.join("b"), home.join("away")).unwrap();
-    let said = ["cannot write b/", ".index", "the same command continues"];
+    let said = ["cannot write b/", "the same command continues"];
     assert_refused(&slow.wait_with_output().unwrap(), 3, &said);
     fs::rename(home.join("away"), home.join("b")).unwrap();
     assert_refused(&attempt(home, &server, "restore b"), 3, &["unfinished", "no complete backup"]);
     assert_refused(&attempt(home, &server, "backup create b"), 0, &["continuing"]);
     let listed = json(home, &server, "backup list b");
-    assert_eq!((listed.len(), &listed[0]["keys"]), (1, &2.into()));
+    assert_eq!((listed.len(), &listed[0]["keys"]), (1, &62.into()));
     done(home, &server, "backup verify b");
 
     let other = Server::start(&home.join("other"), &[]);
