@@ -49,6 +49,8 @@ pub(crate) fn run(program: Option<PathBuf>) -> Result<()> {
     for scan in ["raw scan --limit 100000", "txn scan"] {
         ensure!(run(&source, scan)? == run(&target, scan)?, "`{scan}` differs after the restore");
     }
+    let (_third, third) = setting.store("c")?;
+    setting.undo_a_deletion(&source, &third)?;
 
     let mut wrong = setting.command(&source, &format!("backup create {URL}"));
     let refused = wrong.env("AWS_SECRET_ACCESS_KEY", format!("{SECRET}-wrong")).output()?;
@@ -60,6 +62,27 @@ pub(crate) fn run(program: Option<PathBuf>) -> Result<()> {
 }
 
 impl Setting {
+    /// Follows a change and a deletion, and restores the state between them.
+    fn undo_a_deletion(&self, source: &str, target: &str) -> Result<()> {
+        let run = |store: &str, line: &str| shell::output(&mut self.command(store, line));
+        let follow = format!("backup follow {URL} --every 200ms");
+        let _follower = Server::spawn(&mut self.command(source, &follow))?;
+        run(source, "txn put account 90")?;
+        let versions = run(source, "txn history account --output json")?;
+        let put: serde_json::Value = versions.lines().next().unwrap_or_default().parse()?;
+        run(source, "txn delete account")?;
+        let (restore, begun) =
+            (format!("restore {URL} --until {}", put["commit_ts"]), Instant::now());
+        // It is refused, and writes nothing, until the changes reach that time.
+        while let Err(error) = run(target, &restore) {
+            ensure!(begun.elapsed() < START_MAX, error);
+            std::thread::sleep(Duration::from_millis(500));
+        }
+        ensure!(run(target, "txn get account")?.trim() == "90", "`{restore}` gave another state");
+        println!("`{restore}` has undone a deletion");
+        Ok(())
+    }
+
     fn store(&self, name: &str) -> Result<(Server, String)> {
         let directory = self.home.join(name);
         found(&self.pinion, &directory)?;
