@@ -76,23 +76,32 @@ pub(crate) fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
 
 /// Runs `command`, passes both of its streams through line by line, and shows each line to `each`.
 /// The answer is whether it succeeded.
-pub(crate) fn watch(command: &mut Command, mut each: impl FnMut(&str)) -> Result<bool> {
+pub(crate) fn watch(command: &mut Command, each: impl FnMut(&str)) -> Result<bool> {
+    watch_beside(command, None, each)
+}
+
+/// Like [`watch`], and waits for another program too. The answer is whether both succeeded.
+pub(crate) fn watch_beside(
+    command: &mut Command,
+    other: Option<Child>,
+    mut each: impl FnMut(&str),
+) -> Result<bool> {
     let line = show(command);
     eprintln!("$ {line}");
     let (mut child, output) = spawn(command)?;
     let end = thread::spawn(move || {
         let status = child.wait();
+        let others = other.map(|mut other| other.wait()).transpose();
         // The output ends with the last process that may write to it.
         orphans::kill();
-        status
+        std::io::Result::Ok(status?.success() && others?.is_none_or(|it| it.success()))
     });
     for text in BufReader::new(output).split(b'\n') {
         let text = String::from_utf8_lossy(&text?).into_owned();
         println!("{text}");
         each(&text);
     }
-    let status = end.join().map_err(|_| anyhow!("waiting for `{line}` failed"))??;
-    Ok(status.success())
+    Ok(end.join().map_err(|_| anyhow!("waiting for `{line}` failed"))??)
 }
 
 /// The command as one would type it.

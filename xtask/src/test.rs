@@ -1,5 +1,6 @@
 //! Tests: the workspace's own, the simulator's campaigns, golden scripts, and other languages.
 
+mod overlap;
 mod results;
 
 use crate::{setup, shell, workspace};
@@ -17,7 +18,10 @@ pub(crate) fn workspace(arguments: &[String]) -> Result<()> {
     let is_whole = arguments.is_empty();
     setup::debian(&[&packages[..], if is_whole { CPP_PACKAGES } else { &[] }].concat())?;
     let mut results = Results::default();
-    let passed = shell::watch(&mut cargo_test(arguments), |line| results.add_cargo(line))?;
+    let passed = match is_whole {
+        true => overlap::run_all(&mut results)?,
+        false => shell::watch(&mut cargo_test(arguments), |line| results.add_cargo(line))?,
+    };
     if !passed && results.failed() == 0 {
         results.fail("cargo failed, but not in a test", "cargo test --workspace");
     }
