@@ -10,6 +10,12 @@ use std::thread;
 pub(crate) fn command<const N: usize>(program: &str, arguments: [&str; N]) -> Command {
     let mut command = Command::new(program);
     command.args(arguments);
+    // Cargo sets these for this program. The build script of `ring` watches them, so a build by a
+    // task and one by hand would each compile all that depends on it again.
+    let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
+        command.env_remove(name);
+    }
     command
 }
 
