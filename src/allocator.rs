@@ -3,7 +3,7 @@
 //! A backup or a restore passes its data through buffers of megabytes. If mimalloc keeps their
 //! freed pages, the command's memory grows with its running time. If it returns them at once, page
 //! faults take half of the command's time. So it returns them at once, except for the few buffers
-//! that were freed last.
+//! that were freed last. Each buffer has its own page, because mimalloc returns only whole pages.
 #![expect(clippy::disallowed_types, reason = "no store takes the lock, and nobody waits for it")]
 
 use mimalloc::MiMalloc;
@@ -13,11 +13,13 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-/// Smaller blocks share their pages, which are rarely freed.
-const BUFFER_BYTES_MIN: usize = 128 << 10;
+/// Smaller blocks share small pages. Larger ones would share pages of 4 MiB, one for each size.
+const BUFFER_BYTES_MIN: usize = 80 << 10;
+/// The smallest block to which mimalloc gives a page of its own.
+const OWN_PAGE_BYTES_MIN: usize = (512 << 10) + 1;
 /// Bytes of the spare buffers. Too small: more page faults. Too large: a command takes more memory.
 const SPARE_BYTES_MAX: usize = 16 << 20;
-const SPARES_MAX: usize = SPARE_BYTES_MAX / BUFFER_BYTES_MIN;
+const SPARES_MAX: usize = SPARE_BYTES_MAX / OWN_PAGE_BYTES_MIN;
 
 static IS_STREAMING: AtomicBool = AtomicBool::new(false);
 static SPARES: Mutex<Spares> = Mutex::new(Spares::new());
@@ -41,17 +43,28 @@ pub struct Allocator;
 unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is the same.
+        if !is_buffer(layout) {
+            // SAFETY: the caller's promise is the same.
+            return unsafe { MiMalloc.alloc(layout) };
+        }
+        let layout = with_own_page(layout);
+        // SAFETY: the layout is not empty.
         spare(layout).unwrap_or_else(|| unsafe { MiMalloc.alloc(layout) })
     }
 
     #[inline]
     unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
-        // SAFETY: the caller's promise is the same.
-        let Some(block) = spare(layout) else { return unsafe { MiMalloc.alloc_zeroed(layout) } };
-        // SAFETY: the block has at least so many bytes.
-        unsafe { block.write_bytes(0, layout.size()) };
-        block
+        // SAFETY: the caller's promise is the same, and the block has at least so many bytes.
+        unsafe {
+            if !is_buffer(layout) {
+                return MiMalloc.alloc_zeroed(layout);
+            }
+            let block = self.alloc(layout);
+            if !block.is_null() {
+                block.write_bytes(0, layout.size());
+            }
+            block
+        }
     }
 
     #[inline]
@@ -88,6 +101,11 @@ unsafe impl GlobalAlloc for Allocator {
 fn is_buffer(layout: Layout) -> bool {
     (BUFFER_BYTES_MIN..=SPARE_BYTES_MAX).contains(&layout.size())
         && IS_STREAMING.load(Ordering::Relaxed)
+}
+
+/// The bytes that are added are not resident until another user of the block writes them.
+fn with_own_page(layout: Layout) -> Layout {
+    Layout::from_size_align(layout.size().max(OWN_PAGE_BYTES_MIN), layout.align()).unwrap_or(layout)
 }
 
 #[inline]
