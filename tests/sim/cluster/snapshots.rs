@@ -134,6 +134,9 @@ fn a_new_peer_is_filled_while_more_is_written_than_the_log_may_keep_for_it() {
         story.lead_from(0).await;
         story.remove(new).await;
         story.fill(300).await;
+        let shards = story.cluster.stores[new].shards();
+        let installed = || shards[0].engine().statistics().snapshots_installed;
+        let before = installed();
         let (is_filled, written, most) = (Cell::new(false), Cell::new(0), Cell::new(0));
         let traffic = async {
             while !is_filled.get() {
@@ -141,7 +144,9 @@ fn a_new_peer_is_filled_while_more_is_written_than_the_log_may_keep_for_it() {
                 story.put(key.as_bytes(), &noise(2 << 10)).await;
                 written.set(written.get() + 1);
                 most.set(most.get().max(story.log_bytes_on(0)));
-                pinion_runtime::sleep(LOOK_EVERY).await;
+                // A put takes 8 KiB of the core's log. At this rate that log passes its bound, but
+                // by less than twice the snapshot's bytes.
+                pinion_runtime::sleep(Duration::from_millis(30)).await;
             }
         };
         let add = async {
@@ -149,6 +154,7 @@ fn a_new_peer_is_filled_while_more_is_written_than_the_log_may_keep_for_it() {
             is_filled.set(true);
         };
         futures_util::join!(traffic, add);
+        assert_eq!(installed(), before + 1);
         assert!(
             most.get() > 6 * SHORT_LOG_BYTES,
             "the log was to grow past what it keeps for a slow peer"
