@@ -8,12 +8,14 @@ pub(crate) mod file;
 pub(crate) mod raw;
 pub(crate) mod security;
 pub(crate) mod server;
+mod settings;
 pub(crate) mod shell;
 pub(crate) mod spelling;
 pub(crate) mod txn;
 mod units;
 pub(crate) mod watch;
 
+pub(crate) use crate::exit;
 pub(crate) use units::{cluster_id, duration, size};
 
 use backup::{BackupArguments, RestoreArguments};
@@ -27,20 +29,6 @@ use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, Se
 use shell::ShellArguments;
 use std::path::PathBuf;
 use txn::TxnArguments;
-
-/// What a process of `pinion` answers to its caller.
-pub(crate) mod exit {
-    /// Not found, or not swapped.
-    pub(crate) const NOT_FOUND: u8 = 1;
-    /// Wrong usage.
-    pub(crate) const USAGE: u8 = 2;
-    /// An error from the server, or of this process.
-    pub(crate) const ERROR: u8 = 3;
-    /// Another transaction was in the way, and nothing was changed.
-    pub(crate) const AGAIN: u8 = 4;
-    /// Nobody knows whether a write was done.
-    pub(crate) const UNKNOWN: u8 = 5;
-}
 
 /// A thread-per-core, distributed, transactional key-value store.
 #[derive(Debug, Parser)]

@@ -4,7 +4,7 @@
 mod problems;
 pub(crate) mod size;
 mod sources;
-mod spelling;
+pub(crate) mod spelling;
 mod store_list;
 
 use pinion_runtime::machine;

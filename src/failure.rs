@@ -1,6 +1,6 @@
 //! Turns the error of a command into a message and an exit status.
 
-use crate::cli::exit;
+use crate::exit;
 use std::fmt;
 use std::io::{self, Write as _};
 use std::process::ExitCode;

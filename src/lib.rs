@@ -11,12 +11,15 @@ mod cli;
 mod commands;
 mod config;
 mod embedded;
+mod exit;
 mod failure;
+mod health;
 mod lines;
 mod logging;
 mod program;
 mod reports;
 mod server;
+mod text;
 mod view;
 
 #[doc(hidden)]

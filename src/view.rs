@@ -3,6 +3,7 @@
 //! - [`model`]: what a view holds;
 //! - [`observer`]: asks the stores, and makes a view each second;
 //! - [`round`]: the question for load, and [`survey`]: the slower ones about regions and health;
+//! - [`summary`]: the answers of a survey;
 //! - [`layout`]: stores and regions from their answers;
 //! - [`calls`]: rates and percentiles from the stores' counters;
 //! - [`history`], [`heat`]: the last minutes;
@@ -16,6 +17,7 @@ mod layout;
 pub(crate) mod model;
 mod observer;
 mod round;
+mod summary;
 mod survey;
 
 pub(crate) use history::{History, WINDOW};

@@ -8,8 +8,9 @@ use super::text::{self, Notation};
 use crate::cli::cluster::{ClusterArguments, ClusterCommand, ClusterOutput};
 use crate::cli::exit;
 use crate::cli::raw::Output;
+use crate::health::Seen;
+use crate::text::named;
 use anyhow::Context as _;
-use futures_util::future::join_all;
 use pinion_client::{
     Cluster, DrainStore, Error, PeerChange, PeerChangeKind, Refusal, RegionId, RegionInfo, Scatter,
     StoreClock, StoreId, StoreInfo, StoreRecord,
@@ -35,8 +36,6 @@ mod scatter;
 mod scheduler;
 mod status;
 mod warnings;
-
-pub(crate) use {scheduler::placement, status::summary::Summary};
 
 /// How long `status --wait` waits if nothing else is said.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -148,27 +147,6 @@ struct Call {
     dry_run: bool,
 }
 
-/// A store as the cluster's list has it, and what it says itself if it can be reached.
-struct Seen {
-    record: StoreRecord,
-    info: Option<StoreInfo>,
-}
-
-impl Seen {
-    fn has_left(&self) -> bool {
-        self.record.addresses.is_empty()
-    }
-
-    fn state(&self) -> &'static str {
-        match self.info {
-            Some(_) => "up",
-            None if self.record.is_removed => "removed",
-            None if self.has_left() => "left",
-            None => "down",
-        }
-    }
-}
-
 impl Call {
     async fn run(&self, command: &ClusterCommand, keys: Vec<Vec<u8>>) -> anyhow::Result<ExitCode> {
         self.check(command).await?;
@@ -254,23 +232,10 @@ impl Call {
         Watch::default().until(end, Box::pin(answer)).await?.ok()
     }
 
-    /// Every store, each asked whether it is there.
-    async fn seen(&self) -> anyhow::Result<Vec<Seen>> {
-        let records = self.cluster.stores().await?;
-        let asked = records.into_iter().map(async |record| {
-            let info = match record.addresses.is_empty() {
-                true => None,
-                false => self.cluster.store(record.id).await.ok(),
-            };
-            Seen { record, info }
-        });
-        Ok(join_all(asked).await)
-    }
-
     async fn stores(&self) -> anyhow::Result<()> {
         let scheduler = self.briefly(self.cluster.scheduler());
         let (stores, regions, scheduler) =
-            futures_util::join!(self.seen(), self.cluster.regions(), scheduler);
+            futures_util::join!(Seen::all(&self.cluster), self.cluster.regions(), scheduler);
         let placed = scheduler.map(|state| state.stores).unwrap_or_default();
         let (stores, regions) = (stores?, regions?);
         let mut table = Table::new(&[
@@ -426,15 +391,6 @@ fn peers(info: &RegionInfo) -> String {
     let mut peers: Vec<_> = info.region.peers.iter().collect();
     peers.sort_by_key(|peer| peer.store);
     peers.into_iter().map(peer).collect::<Vec<_>>().join(",")
-}
-
-/// `, 2 down: 3, 4`, or nothing when there are none.
-fn named(what: &str, ids: &[u64]) -> String {
-    if ids.is_empty() {
-        return String::new();
-    }
-    let listed: Vec<_> = ids.iter().map(u64::to_string).collect();
-    format!(", {} {what}: {}", ids.len(), listed.join(" "))
 }
 
 fn uptime(time: Duration) -> String {

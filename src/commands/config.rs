@@ -3,7 +3,6 @@
 use super::printer;
 use crate::cli::exit;
 use crate::cli::server::{ConfigArguments, ConfigCommand};
-use crate::config::Config;
 use std::process::ExitCode;
 
 /// Runs the mode.
@@ -12,7 +11,7 @@ pub(crate) fn run(arguments: &ConfigArguments) -> anyhow::Result<ExitCode> {
         ConfigCommand::Print(arguments) => (arguments, true),
         ConfigCommand::Check(arguments) => (arguments, false),
     };
-    let config = match Config::from_arguments(arguments) {
+    let config = match arguments.settings() {
         Ok(config) => config,
         Err(error) => {
             eprintln!("pinion: {error:#}");

@@ -18,7 +18,7 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         io: arguments.io,
         ..ServerArguments::default()
     };
-    let config = match Config::from_arguments(&settings).and_then(Config::checked) {
+    let config = match settings.settings().and_then(Config::checked) {
         Ok(config) => config,
         Err(error) => {
             eprintln!("pinion: {error:#}");

@@ -5,9 +5,9 @@ use super::printer::{Printer, json_line, line};
 use super::text::Notation;
 use crate::cli::exit;
 use crate::cli::raw::{Output, RegionArguments, RegionCommand};
-use pinion_client::{Cluster, RegionInfo, uncovered_ranges};
-use pinion_types::key::Zone;
-use pinion_types::{PeerRole, memcomparable};
+use crate::text::{bound_with, missing_ranges};
+use pinion_client::{Cluster, RegionInfo};
+use pinion_types::PeerRole;
 use serde_json::json;
 use std::process::ExitCode;
 
@@ -53,12 +53,6 @@ pub(crate) async fn list(cluster: &Cluster) -> anyhow::Result<Vec<RegionInfo>> {
     Ok(regions)
 }
 
-/// The bounds, for people, of the ranges that none of these regions has.
-pub(crate) fn missing_ranges(regions: &[RegionInfo]) -> Vec<(String, String)> {
-    let ranges = uncovered_ranges(regions).into_iter();
-    ranges.map(|(start, end)| (bound(&start, "-"), bound(&end, "+"))).collect()
-}
-
 fn print(regions: &[RegionInfo], output: Output) -> anyhow::Result<()> {
     if output == Output::Plain {
         line(b"id\tstart\tend\tepoch\tcore\tleader\tbytes\tkeys")?;
@@ -85,24 +79,10 @@ fn plain(info: &RegionInfo) -> String {
     )
 }
 
-/// A bound for people: the zone's letter, a colon, the caller's key. `open` stands for a bound that
-/// is none.
-pub(crate) fn bound(stored: &[u8], open: &str) -> String {
-    bound_for(Output::Json, stored, open)
-}
-
-/// The same for one output: plain output on a terminal keeps printable characters beyond ASCII.
+/// A bound for one output: plain output on a terminal keeps printable characters beyond ASCII.
 pub(crate) fn bound_for(output: Output, stored: &[u8], open: &str) -> String {
     let printer = Printer { notation: Notation::Plain, output };
-    for (zone, name) in [(Zone::System, "system"), (Zone::Raw, "raw"), (Zone::Transactional, "txn")]
-    {
-        if let Some(key) = zone.caller_key(stored) {
-            let decoded = (zone == Zone::Transactional).then(|| memcomparable::decode(key));
-            let key = decoded.flatten().unwrap_or_else(|| key.to_vec());
-            return format!("{name}:{}", printer.show(&key));
-        }
-    }
-    if stored.is_empty() { open.into() } else { printer.show(stored) }
+    bound_with(stored, open, |key| printer.show(key))
 }
 
 /// A region as JSON.
@@ -142,14 +122,6 @@ pub(crate) fn role(role: PeerRole) -> &'static str {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn bounds_show_the_zone_and_the_callers_key() {
-        assert_eq!(bound(b"", "+"), "+");
-        assert_eq!(bound(b"ruser\x00", "+"), "raw:user\\x00");
-        assert_eq!(bound(b"s", "+"), "s");
-        assert_eq!(bound(b"x", "+"), "txn:");
-    }
 
     #[test]
     fn what_programs_read_names_the_role_of_each_peer() {

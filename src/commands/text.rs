@@ -1,5 +1,7 @@
 //! Keys and values as text: escaped or hexadecimal, both ways.
 
+pub(crate) use crate::text::{name, readable};
+
 use crate::cli::raw::RangeArguments;
 use anyhow::{Context as _, bail};
 use pinion_types::key::Escaped;
@@ -94,40 +96,6 @@ pub(crate) fn printable(text: &[u8]) -> String {
     text.split(|byte| *byte == b'\\').map(readable).collect::<Vec<_>>().join("\\")
 }
 
-/// A name that a user chose, made safe for a terminal. Backslashes, control characters and
-/// invisible ones, such as bidirectional overrides, are escaped as they are in keys.
-pub(crate) fn name(name: &str) -> String {
-    readable(name.as_bytes())
-}
-
-/// Escapes like `Escaped`, but keeps printable characters beyond ASCII.
-pub(crate) fn readable(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            // Emoji and several scripts need the zero-width joiners between their characters.
-            let joins = matches!(character, '\u{200c}' | '\u{200d}')
-                && text.ends_with(|last: char| !last.is_ascii());
-            if character != '\\' && (joins || is_printable(character)) {
-                text.push(character);
-            } else {
-                text += &Escaped(character.encode_utf8(&mut [0; 4]).as_bytes()).to_string();
-            }
-        }
-        text += &Escaped(chunk.invalid()).to_string();
-    }
-    text
-}
-
-fn is_printable(character: char) -> bool {
-    if character.is_ascii() {
-        return !character.is_ascii_control();
-    }
-    // The standard library offers its table of printable characters only through `escape_debug`,
-    // which keeps a combining mark only after another character.
-    String::from_iter(['a', character]).escape_debug().nth(1) == Some(character)
-}
-
 fn from_hex(text: &[u8]) -> anyhow::Result<Vec<u8>> {
     let digits =
         str::from_utf8(text).ok().filter(|text| text.bytes().all(|byte| byte.is_ascii_hexdigit()));
@@ -185,14 +153,6 @@ mod tests {
             assert!(!shown.contains(['\t', '\n']));
             assert_eq!(notation.field(shown.as_bytes()).unwrap(), bytes);
         }
-    }
-
-    #[test]
-    fn names_keep_their_letters_and_cannot_steer_a_terminal() {
-        for kept in ["it's \"Köln\"", "東京 🦀", "e\u{301}", "👩\u{200d}🔧"] {
-            assert_eq!(name(kept), kept);
-        }
-        assert_eq!(name("\x1b[2J\n\\\u{9b}\u{202e}"), r"\x1b[2J\x0a\\\xc2\x9b\xe2\x80\xae");
     }
 
     #[test]

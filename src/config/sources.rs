@@ -1,67 +1,14 @@
 //! Where settings come from, and how they are printed.
 
-use super::{Config, Cpus, spelling};
-use crate::cli::server::ServerArguments;
+use super::Config;
 use anyhow::{Context, Result, bail};
 use std::path::Path;
-use std::str::FromStr;
 
 /// All settings with their documentation and their defaults.
 const TEMPLATE: &str = include_str!("template.toml");
 
 impl Config {
-    /// The settings that flags, environment and file make together. They are not checked yet.
-    pub(crate) fn from_arguments(arguments: &ServerArguments) -> Result<Self> {
-        let mut config = match &arguments.config {
-            Some(path) => Self::from_file(path)?,
-            None => Self::default(),
-        };
-        if let Some(data_dir) = &arguments.data_dir {
-            config.data_dir.clone_from(data_dir);
-        }
-        if let Some(listen) = &arguments.listen {
-            config.listen = spelling::resolve(listen)?;
-        }
-        if let Some(host) = &arguments.advertise {
-            config.advertise = Some(host.clone());
-        }
-        if let Some(status) = &arguments.status {
-            config.status = Some(spelling::resolve(status)?);
-        }
-        config.status_keys = arguments.status_keys.unwrap_or(config.status_keys);
-        config.certs = arguments.certs.clone().or(config.certs);
-        if let Some(token) = &arguments.join_token {
-            config.join_token = Some(token.parse().context("--join-token")?);
-        }
-        if let Some(join) = &arguments.join {
-            config.join = join.parse().map_err(anyhow::Error::msg).context("--join")?;
-        }
-        if let Some(cores) = arguments.cores {
-            if cores == 0 {
-                bail!("--cores 0: a store has at least one core");
-            }
-            config.cores = usize::from(cores);
-        }
-        if let Some(cpus) = &arguments.cpus {
-            config.cpus = Cpus::from_str(cpus).map_err(anyhow::Error::msg).context("--cpus")?;
-        }
-        if let Some(io) = arguments.io {
-            config.io = io;
-        }
-        if let Some(memory) = &arguments.memory {
-            config.memory = memory.parse().map_err(anyhow::Error::msg).context("--memory")?;
-        }
-        if let Some(level) = &arguments.log_level {
-            config.log_level =
-                spelling::choose(level).map_err(anyhow::Error::msg).context("--log-level")?;
-        }
-        if let Some(format) = arguments.log_format {
-            config.log_format = format;
-        }
-        Ok(config)
-    }
-
-    fn from_file(path: &Path) -> Result<Self> {
+    pub(crate) fn from_file(path: &Path) -> Result<Self> {
         let text = crate::lines::read_text(path)?;
         Self::from_toml(&text).with_context(|| format!("{}", path.display()))
     }
@@ -152,17 +99,5 @@ mod tests {
         for wrong in ["memory = -1", "memory = 1.5", "log_level = 'loud'", "listen = 'localhost'"] {
             assert!(Config::from_toml(wrong).unwrap_err().to_string().contains("line 1"));
         }
-    }
-
-    #[test]
-    fn flags_win_over_the_default() {
-        let arguments =
-            ServerArguments { cores: Some(4), memory: Some("2G".into()), ..Default::default() };
-        let config = Config::from_arguments(&arguments).unwrap();
-        assert_eq!((config.cores, config.memory.to_string().as_str()), (4, "2G"));
-        assert!(
-            Config::from_arguments(&ServerArguments { cores: Some(0), ..Default::default() })
-                .is_err()
-        );
     }
 }

@@ -6,7 +6,7 @@ use serde::de::{Deserialize as _, Deserializer, Error as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
 
 /// The first address that `HOST:PORT` stands for.
-pub(super) fn resolve(text: &str) -> anyhow::Result<SocketAddr> {
+pub(crate) fn resolve(text: &str) -> anyhow::Result<SocketAddr> {
     let mut addresses = text
         .trim()
         .to_socket_addrs()
@@ -15,7 +15,7 @@ pub(super) fn resolve(text: &str) -> anyhow::Result<SocketAddr> {
 }
 
 /// The choice of this name, in any letter case.
-pub(super) fn choose<T: ValueEnum>(name: &str) -> Result<T, String> {
+pub(crate) fn choose<T: ValueEnum>(name: &str) -> Result<T, String> {
     T::from_str(name.trim(), true).map_err(|_| {
         let choices = T::value_variants().iter().filter_map(T::to_possible_value);
         let names: Vec<_> = choices.map(|choice| choice.get_name().to_owned()).collect();

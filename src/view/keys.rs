@@ -1,6 +1,6 @@
 //! Keys as a view shows them.
 
-use crate::commands::region::bound;
+use crate::text::bound;
 use pinion_types::key::Zone;
 
 /// Characters of a key that are shown. A view has two keys for each region.

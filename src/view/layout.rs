@@ -3,8 +3,8 @@
 use super::keys::{Keys, zone};
 use super::model::{Core, Load, Operator, Region, Store, View, float};
 use super::round::{Round, share};
-use crate::commands::cluster::{Summary, placement};
-use crate::commands::text;
+use super::summary::Summary;
+use crate::text::{self, placement};
 use pinion_client::{
     OperatorInfo, RegionInfo, ReplicaLoad, SchedulerState, StoreId, StoreInfo, StoreRecord,
 };

@@ -8,7 +8,7 @@ use super::layout;
 use super::model::{Kind, Region, Store, View};
 use super::round::Round;
 use super::survey::Survey;
-use crate::commands::text;
+use crate::text;
 use anyhow::{Result, ensure};
 use pinion_client::{Cluster, RegionInfo, StoreId, uncovered_ranges};
 use pinion_runtime::{now, sleep};

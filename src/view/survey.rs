@@ -4,7 +4,7 @@
 //! beside the questions for load, and less often in a large cluster.
 
 use super::keys::Keys;
-use crate::commands::cluster::Summary;
+use super::summary::Summary;
 use anyhow::{Result, anyhow};
 use pinion_client::Cluster;
 use pinion_runtime::mailbox::oneshot;

@@ -5,6 +5,7 @@ use crate::cli::cluster::{BalanceChange, ClusterOutput, ConfigChange};
 use crate::cli::{duration, exit};
 use crate::commands::table::Table;
 use crate::commands::text;
+use crate::text::placement;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeSetting, OperatorInfo, Placement, RegionId, SettingState, SettingUnit,
     StoreId,
@@ -148,16 +149,6 @@ impl Call {
 /// Rounds up, so that a short pause does not become none.
 pub(super) fn whole_seconds(time: Duration) -> u64 {
     time.as_secs().saturating_add(u64::from(time.subsec_nanos() > 0))
-}
-
-/// A placement such as `1* 2 3(learner)`: the star marks the leader.
-pub(crate) fn placement(placement: &Placement) -> String {
-    let voters = placement.voters().map(|store| match placement.leader() == Some(store) {
-        true => format!("{store}*"),
-        false => store.to_string(),
-    });
-    let learners = placement.learners().map(|store| format!("{store}(learner)"));
-    voters.chain(learners).collect::<Vec<_>>().join(",")
 }
 
 fn placement_json(placement: &Placement) -> Value {

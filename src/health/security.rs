@@ -1,7 +1,7 @@
 //! How the stores are secured, and what to warn of. None of it makes a cluster unwell.
 
-use crate::commands::cluster::Seen;
-use crate::commands::text;
+use super::Seen;
+use crate::text;
 use futures_util::future::join_all;
 use pinion_client::{ClientError, Cluster, Error, SecurityState};
 use pinion_runtime::wall_clock;
@@ -13,7 +13,7 @@ use std::time::Duration;
 /// From how long before its expiry a certificate is warned of.
 const WARN_WITHIN: Duration = Duration::from_hours(30 * 24);
 
-pub(super) struct Security {
+pub(crate) struct Security {
     /// The stores that have answered, by their ids.
     stores: Vec<(u64, SecurityState)>,
     /// When the caller's certificate expires.
@@ -91,7 +91,7 @@ impl Security {
         lines
     }
 
-    pub(super) fn json(&self) -> Value {
+    pub(crate) fn json(&self) -> Value {
         let store = |(id, state): &(u64, SecurityState)| {
             json!({
                 "store": id,
