@@ -2,10 +2,12 @@
 
 mod archive;
 mod directory;
+#[cfg(feature = "s3")]
 mod s3;
+mod s3_options;
 mod threads;
 
-pub use s3::S3Options;
+pub use s3_options::S3Options;
 
 use crate::format::manifest::Record;
 use crate::format::names::TEMPORARY_SUFFIX;
@@ -83,9 +85,15 @@ impl Destination {
         archive::standard_input()
     }
 
-    /// The prefix of a bucket, from a URL such as `s3://BUCKET/PREFIX`.
+    /// The prefix of a bucket, from a URL such as `s3://BUCKET/PREFIX`. It needs the feature `s3`.
     pub fn s3(url: &str, options: &S3Options) -> Result<Self, Error> {
-        s3::open(url, options)
+        #[cfg(feature = "s3")]
+        return s3::open(url, options);
+        #[cfg(not(feature = "s3"))]
+        {
+            let _ = (url, options);
+            Err(Error::Destination("this program is built without the feature `s3`".to_owned()))
+        }
     }
 
     pub(crate) fn is_stream(&self) -> bool {

@@ -1,14 +1,13 @@
 //! A prefix of an S3 bucket as a destination. `object_store` needs tokio, which runs on one thread
 //! of this destination and nowhere else.
 
-use super::{Destination, Pending, Storage, failed};
+use super::{Destination, Pending, S3Options, Storage, failed};
 use crate::Error;
 use bytes::Bytes;
 use futures_channel::oneshot;
 use object_store::aws::{AmazonS3, AmazonS3Builder};
 use object_store::path::Path;
 use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode, RetryConfig};
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
 use std::time::Duration;
@@ -22,29 +21,7 @@ const RETRY_MAX: Duration = Duration::from_mins(1);
 /// Characters of a server's message that are shown at most.
 const MESSAGE_CHARS_MAX: usize = 600;
 
-/// How to reach S3. It has secrets, so it cannot be printed.
-#[derive(Clone)]
-#[must_use]
-pub struct S3Options {
-    variables: BTreeMap<String, String>,
-    instance_credentials: bool,
-}
-
 impl S3Options {
-    /// The options in the variables that begin with `AWS_`, as the crate `object_store` reads them.
-    pub fn from_environment() -> Self {
-        let variables = std::env::vars_os()
-            .filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
-            .filter(|(name, value)| name.starts_with("AWS_") && !value.is_empty());
-        Self { variables: variables.collect(), instance_credentials: false }
-    }
-
-    /// Whether to ask the machine's cloud for credentials if the variables have none. By default
-    /// that is an error, and no request is sent.
-    pub fn instance_credentials(self, instance_credentials: bool) -> Self {
-        Self { instance_credentials, ..self }
-    }
-
     fn builder(&self) -> Result<AmazonS3Builder, String> {
         let has = |name| self.variables.contains_key(name);
         if !(self.instance_credentials || has(KEY_ID) && has(SECRET_KEY)) {
