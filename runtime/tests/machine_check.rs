@@ -12,7 +12,7 @@ const REFUSAL: &str = "PINION_TEST_REFUSAL";
 /// Runs the test `name` again in a process of its own; what it printed between the marks.
 fn in_child(name: &str) -> String {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--nocapture"])
+        .args(["--exact", name, "--include-ignored", "--nocapture"])
         .env(REFUSAL, "1")
         .output()
         .unwrap();
@@ -67,6 +67,7 @@ fn refuse_io_uring() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn this_machine_starts() {
     machine::check().unwrap();
 }
@@ -125,6 +126,7 @@ fn cores_run_on_the_portable_machine_where_io_uring_is_refused() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn io_uring_is_chosen_where_it_is_allowed() {
     let choice = Io::Auto.check(&MachineConfig::unpinned(1));
     assert!(matches!(choice, Ok(Choice::Uring { .. })), "{choice:?}");
@@ -165,6 +167,7 @@ fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
 }
 
 #[test]
+#[ignore = "needs root and io_uring"]
 fn cores_register_as_much_as_they_may_lock() {
     if is_child() {
         return report_with_locked_memory(1 << 20, 2);
@@ -174,6 +177,7 @@ fn cores_register_as_much_as_they_may_lock() {
 }
 
 #[test]
+#[ignore = "needs root and io_uring"]
 fn cores_start_without_registered_buffers() {
     if is_child() {
         return report_with_locked_memory(600 << 10, 4);

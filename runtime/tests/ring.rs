@@ -30,6 +30,7 @@ async fn connections(count: usize) -> Vec<(TcpStream, TcpStream)> {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn more_operations_complete_at_once_than_a_ring_has_room_for() {
     machine::raise_open_files().unwrap();
     let read = machine::block_on(async {
@@ -57,6 +58,7 @@ fn more_operations_complete_at_once_than_a_ring_has_room_for() {
 /// glommio gives the number of an operation that is over to the next one, and may cancel the old
 /// one afterwards.
 #[test]
+#[ignore = "needs io_uring"]
 fn operations_that_nobody_waits_for_leave_others_alone() {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("cancelled");
     machine::block_on(async move {
@@ -87,6 +89,7 @@ fn operations_that_nobody_waits_for_leave_others_alone() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn tasks_that_wake_each_other_for_ever_let_others_go_on() {
     machine::block_on(async {
         let is_over = Rc::new(Cell::new(false));
@@ -109,6 +112,7 @@ fn tasks_that_wake_each_other_for_ever_let_others_go_on() {
 
 /// The core sleeps with an operation that the kernel has not heard of yet.
 #[test]
+#[ignore = "needs io_uring"]
 fn a_timer_beside_a_new_connection_fires_once_its_time_is_over() {
     let took = machine::block_on(async {
         let mut open = Vec::new();
@@ -126,6 +130,7 @@ fn a_timer_beside_a_new_connection_fires_once_its_time_is_over() {
 
 /// With glommio's own rings a timer wakes an idle core every 5 ms.
 #[test]
+#[ignore = "needs io_uring"]
 fn an_idle_core_sleeps() {
     let wakes = || {
         let status = std::fs::read_to_string("/proc/thread-self/status").unwrap();
@@ -142,6 +147,7 @@ fn an_idle_core_sleeps() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_large_write_goes_in_pieces_while_small_ones_are_favoured() {
     let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join("pieces");
     machine::block_on(async move {
@@ -175,6 +181,7 @@ async fn pattern_file(len: usize) -> File {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn more_reads_than_the_ring_has_room_for_bring_their_own_bytes() {
     machine::block_on(async {
         let (file, bytes) = (pattern_file(300_000).await, pattern(300_000));
@@ -190,6 +197,7 @@ fn more_reads_than_the_ring_has_room_for_bring_their_own_bytes() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn reads_that_nobody_waits_for_leave_later_ones_alone() {
     machine::block_on(async {
         let (file, bytes) = (pattern_file(1 << 16).await, pattern(1 << 16));
@@ -210,6 +218,7 @@ fn reads_that_nobody_waits_for_leave_later_ones_alone() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_read_reaches_an_idle_disk_before_the_next_task_runs() {
     let bytes_asked = || {
         let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap();
@@ -228,6 +237,7 @@ fn a_read_reaches_an_idle_disk_before_the_next_task_runs() {
 
 /// Many connections at once share reads and writes, whose buffers have 1,024 bytes.
 #[test]
+#[ignore = "needs io_uring"]
 fn connections_that_are_served_together_keep_their_bytes_in_order() {
     const SIZES: [usize; 10] = [1, 90, 1023, 7, 1024, 3, 1025, 500, 5000, 2];
     machine::block_on(async {
@@ -255,6 +265,7 @@ fn connections_that_are_served_together_keep_their_bytes_in_order() {
 
 /// The last bytes and the end arrive together, and the kernel reports them once.
 #[test]
+#[ignore = "needs io_uring"]
 fn a_reader_gets_the_last_write_of_a_dropped_socket_and_then_its_end() {
     machine::block_on(async {
         let (mut near, far): (Vec<_>, Vec<_>) = connections(5).await.into_iter().unzip();
@@ -281,6 +292,7 @@ fn a_reader_gets_the_last_write_of_a_dropped_socket_and_then_its_end() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn small_writes_wait_for_room_in_a_full_socket_and_lose_nothing() {
     machine::block_on(async {
         let (mut near, mut far) = connections(1).await.pop().unwrap();
@@ -303,6 +315,7 @@ fn small_writes_wait_for_room_in_a_full_socket_and_lose_nothing() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_write_that_failed_on_the_ring_fails_a_later_one() {
     machine::block_on(async {
         let (mut near, far) = connections(1).await.pop().unwrap();
@@ -323,6 +336,7 @@ fn a_write_that_failed_on_the_ring_fails_a_later_one() {
 
 /// The alarm of the far timer is set first, and stays.
 #[test]
+#[ignore = "needs io_uring"]
 fn near_timers_do_not_wait_for_the_alarm_of_a_far_one() {
     machine::block_on(async {
         let begun = pinion_runtime::now();
@@ -340,6 +354,7 @@ fn near_timers_do_not_wait_for_the_alarm_of_a_far_one() {
 
 /// The writer may get an error or wait, as the kernel allows.
 #[test]
+#[ignore = "needs io_uring"]
 fn a_writer_does_not_spin_if_its_peer_shuts_down_and_reads_nothing() {
     for piece in [1000, 100_000] {
         let polls = machine::block_on(async move {
@@ -382,6 +397,7 @@ fn second_write_is_prompt(prepare: fn(pinion_runtime::Instant)) -> bool {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn writes_share_a_system_call_unless_they_must_be_prompt() {
     assert!(!second_write_is_prompt(|_| {}));
     assert!(!second_write_is_prompt(pinion_runtime::fs::favour_small_io), "that is about the disk");

@@ -5,7 +5,7 @@ mod example;
 
 use crate::process::{scratch, text};
 use crate::shortages::until;
-use crate::start::disks::{may_mount, mount};
+use crate::start::disks::mount;
 use crate::start::portable::without_io_uring;
 use pinion::client::{Client, ColumnFamily, Options};
 use pinion::{Builder, Embedded, Error, Io};
@@ -59,7 +59,7 @@ fn a_cluster_starts_replicated_and_a_drop_removes_it() {
 
 #[test]
 fn stores_that_start_at_once_are_independent() {
-    let starts = [Io::Uring, Io::Portable].map(|io| {
+    let starts = [Io::Auto, Io::Portable].map(|io| {
         let builder = Embedded::builder().io(io).cores(2).memory_bytes(128 << 20);
         std::thread::spawn(move || start(&builder.temp_dir(env!("CARGO_TARGET_TMPDIR"))))
     });
@@ -104,8 +104,9 @@ fn wrong_settings_are_named() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_store_needs_no_direct_io() {
-    let Some(home) = may_mount().then(scratch) else { return };
+    let home = scratch();
     let memory = mount("ramfs", "none", &home.path().join("memory"));
     start(&Embedded::builder().temp_dir(&memory.0)).stop().unwrap();
 }

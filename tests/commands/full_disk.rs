@@ -14,13 +14,7 @@ use std::process::Command;
 pub(super) struct Mounted(pub(super) PathBuf);
 
 impl Mounted {
-    /// `None`, and a line that says so, for a user who may not mount anything.
-    pub(super) fn new(home: &Path, mebibytes: u64) -> Option<Self> {
-        // SAFETY: it has no preconditions.
-        if unsafe { libc::geteuid() } != 0 {
-            eprintln!("skipped: mounting a small file system takes root");
-            return None;
-        }
+    pub(super) fn new(home: &Path, mebibytes: u64) -> Self {
         let (image, directory) = (home.join("image"), home.join("mounted"));
         std::fs::File::create(&image).unwrap().set_len(mebibytes << 20).unwrap();
         std::fs::create_dir(&directory).unwrap();
@@ -28,7 +22,7 @@ impl Mounted {
             |command: &mut Command| assert!(command.status().unwrap().success(), "{command:?}");
         run(Command::new("mkfs.ext4").args(["-q", "-m", "0"]).arg(&image));
         run(Command::new("mount").args(["-o", "loop"]).arg(&image).arg(&directory));
-        Some(Self(directory))
+        Self(directory)
     }
 }
 
@@ -39,9 +33,10 @@ impl Drop for Mounted {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_full_disk_refuses_writes_until_there_is_room() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 600) else { return };
+    let mounted = Mounted::new(home.path(), 600);
     let ballast = mounted.0.join("ballast");
     std::fs::write(&ballast, vec![1; 128 << 20]).unwrap();
     let server = Server::start(&mounted.0.join("store"), &[]);
@@ -83,9 +78,10 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 160) else { return };
+    let mounted = Mounted::new(home.path(), 160);
     let settings = small_segments(home.path());
     let server = Server::start(&mounted.0.join("store"), &["--config", &settings]);
     let put = |number: usize| put_large(&server, number).status.success();
@@ -97,9 +93,10 @@ fn what_is_deleted_on_a_full_disk_gives_its_room_back() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn single_keys_that_are_deleted_give_their_room_back() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 160) else { return };
+    let mounted = Mounted::new(home.path(), 160);
     let settings = small_segments(home.path());
     let server = Server::start(&mounted.0.join("store"), &["--config", &settings]);
     let taken = (0..300).find(|number| !put_large(&server, *number).status.success());
@@ -128,9 +125,10 @@ fn free_mebibytes(mounted: &Mounted) -> usize {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn stores_that_join_a_full_one_get_its_regions() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 160) else { return };
+    let mounted = Mounted::new(home.path(), 160);
     let full = Server::start(&mounted.0.join("store"), &["--config", &small_segments(home.path())]);
     assert!(put_large(&full, 0).status.success());
     // Less than the store keeps for itself.
@@ -160,9 +158,10 @@ fn fill_up(mounted: &Mounted, left: u64) -> std::fs::File {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_store_starts_again_and_again_without_a_free_byte() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 200) else { return };
+    let mounted = Mounted::new(home.path(), 200);
     let directory = mounted.0.join("store");
     let server = Server::start(&directory, &["--config", &small_segments(home.path())]);
     assert!((0..12).all(|number| put_large(&server, number).status.success()));

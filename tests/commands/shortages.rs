@@ -145,9 +145,10 @@ fn fail_disk(mounted: &Mounted) {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_core_whose_disk_fails_ends_the_process_and_says_why() {
     let home = scratch();
-    let Some(mounted) = Mounted::new(home.path(), 800) else { return };
+    let mounted = Mounted::new(home.path(), 800);
     let directory = mounted.0.join("store");
     found(&directory);
     let said = home.path().join("stderr");

@@ -191,6 +191,7 @@ fn io_uring_that_is_refused_says_what_to_allow() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn a_refused_registration_says_what_to_allow() {
     let home = scratch();
     let mut refused = server(&home.path().join("store"), "127.0.0.1:0", &[]);

@@ -157,6 +157,7 @@ fn seed_of_clock() -> u64 {
 macro_rules! row {
     ($name:ident: $row:expr) => {
         #[test]
+        #[ignore = "needs namespaces"]
         fn $name() {
             stage(stringify!($name), |work| run(stringify!($name), &$row, work));
         }

@@ -3,7 +3,9 @@
 //! and packets that nftables drops. The simulator plays the same rows by the same names over many
 //! seeds (tests/sim/cluster).
 //!
-//! They need root, iproute2 and nftables. With `--nocapture` a row says what it came to, and the
+//! They need root, iproute2 and nftables: `cargo xtask test --test realtime` sets them up.
+//!
+//! With `--nocapture` a row says what it came to, and the
 //! seed by which it is played again (`PINION_REALTIME_SEED`), as far as real time allows. A row
 //! that failed keeps its stores' files and logs and says where. Rows mostly wait: more of them fit
 //! at the same time (`--test-threads`) than there are processors.

@@ -27,6 +27,7 @@ impl Story {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn test_basic_conf_change_3b() {
     tell("test_basic_conf_change_3b", 0, "", async |story| {
         story.lead_from(1).await;
@@ -72,6 +73,7 @@ fn test_basic_conf_change_3b() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn test_conf_change_remove_leader_3b() {
     tell("test_conf_change_remove_leader_3b", 0, "", async |story| {
         story.lead_from(1).await;

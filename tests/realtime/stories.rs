@@ -21,6 +21,7 @@ const LARGE_PUTS: usize = 128;
 const LARGE_VALUE_BYTES: usize = 16 << 10;
 
 #[test]
+#[ignore = "needs namespaces"]
 fn test_transfer_leader_3b() {
     tell("test_transfer_leader_3b", REPLICAS, "", async |story| {
         for store in 1..=STORES {
@@ -32,6 +33,7 @@ fn test_transfer_leader_3b() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn test_one_partition_2b() {
     tell("test_one_partition_2b", REPLICAS, "", async |story| {
         story.put(b"k1", b"v1").await;
@@ -75,6 +77,7 @@ fn test_one_partition_2b() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn test_one_snapshot_2c() {
     let settings = format!("[raft]\nlog_entries_max = {LOG_ENTRIES_MAX}\n");
     tell("test_one_snapshot_2c", REPLICAS, &settings, async |story| {
@@ -109,6 +112,7 @@ fn test_one_snapshot_2c() {
 }
 
 #[test]
+#[ignore = "needs namespaces"]
 fn test_one_split_3b() {
     // With fewer replicas the scheduler may take a new region off the store that was alone.
     tell("test_one_split_3b", STORES.into(), "[region]\nsplit_size = \"1M\"\n", async |story| {

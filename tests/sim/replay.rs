@@ -28,19 +28,10 @@ fn account(hash: u64, reached: impl std::fmt::Display) -> String {
     format!("trace {hash:016x}\n{reached}end of trace\n")
 }
 
-/// Not a test of its own: the other process plays one seed here and prints its account.
-#[test]
-fn prints_the_account_of_a_seed_when_asked() {
-    let Some(seed) = from_environment(SEED) else { return };
-    let name = std::env::var(PLAY).unwrap();
-    let (_, play) = [POWER, CLUSTER].into_iter().find(|(there, _)| *there == name).unwrap();
-    println!("\n{}", play(seed));
-}
-
 /// Demands that another process gives this account of a seed.
 fn demand_elsewhere(name: &str, seed: u64, here: &str) {
     let mut other = Command::new(std::env::current_exe().unwrap());
-    other.args(["--exact", "replay::prints_the_account_of_a_seed_when_asked", "--nocapture"]);
+    other.args(["--exact", "replay::two_processes_agree_on_every_event", "--nocapture"]);
     let output = other.env(SEED, seed.to_string()).env(PLAY, name).output().unwrap();
     let printed = String::from_utf8_lossy(&output.stdout);
     assert!(
@@ -61,9 +52,17 @@ fn agree((name, play): Play) {
     }
 }
 
+/// The other process runs this test too: it plays one seed and prints its account.
 #[test]
 fn two_processes_agree_on_every_event() {
-    agree(POWER);
+    match from_environment(SEED) {
+        None => agree(POWER),
+        Some(seed) => {
+            let name = std::env::var(PLAY).unwrap();
+            let (_, play) = [POWER, CLUSTER].into_iter().find(|(there, _)| *there == name).unwrap();
+            println!("\n{}", play(seed));
+        }
+    }
 }
 
 #[test]

@@ -3,10 +3,11 @@
 //! - A Rust file begins with documentation of its module, and is no longer than [`LINES_MAX`]
 //!   lines.
 //! - Code and comments have at most [`COLUMNS_MAX`] columns; only a row of a table may be longer.
-//! - No test is ignored.
+//! - No test is ignored, except for a need that `cargo xtask test` knows, and then meets.
 //! - No trailing blanks, no tabs in Rust, every file ends with one newline.
 //! - Links in Markdown lead to a file, and to a heading if they name one.
 
+use crate::test::needs;
 use crate::{docs, workspace};
 use anyhow::{Context, Result};
 use std::fmt;
@@ -109,7 +110,7 @@ fn check_rust(path: &Path, text: &str, faults: &mut Vec<Fault>) {
         if line.contains('\t') {
             fault(index + 1, "a tab".to_owned());
         }
-        if code.starts_with("#[ignore") {
+        if code.starts_with("#[ignore") && !needs::are_named_by(code) {
             fault(index + 1, "an ignored test tests nothing: make it run, or remove it".to_owned());
         }
     }
@@ -145,6 +146,8 @@ mod tests {
         assert_eq!(faults_of_rust("//! Doc.\nfn f() {} \n"), [2]);
         assert_eq!(faults_of_rust("//! Doc.\n\n"), [2]);
         assert_eq!(faults_of_rust("//! Doc.\n#[ignore]\n"), [2]);
+        let reasons = "//! Doc.\n#[ignore = \"needs root\"]\n#[ignore = \"needs time\"]\n";
+        assert_eq!(faults_of_rust(reasons), [3]);
     }
 
     #[test]

@@ -48,12 +48,8 @@ enum Task {
     Check,
     /// Lint the Python files with ruff, and check the types of those that are not tests with mypy
     Python,
-    /// Every test of the workspace and of tests/released, with all the set-up that they need
-    Test {
-        /// Passed on to cargo test
-        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
-        arguments: Vec<String>,
-    },
+    /// Every test that this machine allows, with its set-up; ends with a list of the others
+    Test(test::suite::TestArguments),
     /// Check that the commands, schemas and clients of earlier releases still work
     Released(test::ReleasedArguments),
     /// Build the program for production, with profile-guided optimization: target/dist/pinion
@@ -143,7 +139,7 @@ fn run(task: Task) -> Result<()> {
     match task {
         Task::Check => check::run(),
         Task::Python => python::check(),
-        Task::Test { arguments } => test::workspace(&arguments),
+        Task::Test(arguments) => test::suite::run(&arguments),
         Task::Released(arguments) => test::released(&arguments),
         Task::Dist => dist::run(),
         Task::Package(arguments) => package::run(&arguments),

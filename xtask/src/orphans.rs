@@ -16,9 +16,15 @@ pub(crate) fn adopt() {
 /// Kills every child of this process, and says which. To be called when no program that it has
 /// started itself is running.
 pub(crate) fn kill() {
+    kill_except(None);
+}
+
+/// The same while the process `spared` goes on.
+pub(crate) fn kill_except(spared: Option<u32>) {
     loop {
         // A child's own children become orphans when it dies.
-        let children = children();
+        let mut children = children();
+        children.retain(|(process, _)| Some(process.as_raw_pid().unsigned_abs()) != spared);
         if children.is_empty() {
             return;
         }

@@ -5,7 +5,26 @@ use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Makes sure that these Debian packages are installed.
+/// Debian's packages, each with a script that succeeds if the machine has what it brings.
+const PROBES: &[(&str, &str)] = &[
+    ("binutils", "command -v strip"),
+    ("capnproto", "command -v capnp"),
+    ("e2fsprogs", "command -v mkfs.ext4"),
+    ("etcd-server", "command -v etcd"),
+    ("fuse3", "command -v fusermount3"),
+    ("iproute2", "command -v ip"),
+    ("libcapnp-dev", "echo '#include <capnp/rpc.h>' | g++ -E -x c++ -"),
+    ("libnbd-bin", "command -v nbdfuse"),
+    ("libseccomp2", "/sbin/ldconfig -p | grep libseccomp.so.2"),
+    ("mount", "command -v mount && command -v losetup"),
+    ("nftables", "command -v nft"),
+    ("prometheus", "command -v promtool"),
+    ("python3-venv", "python3 -c 'import venv, ensurepip'"),
+    ("redis-tools", "command -v redis-benchmark"),
+    ("xfsprogs", "command -v mkfs.xfs"),
+];
+
+/// Makes sure that the machine has what these packages of Debian bring, from whatever source.
 pub(crate) fn debian(packages: &[&str]) -> Result<()> {
     let mut missing: Vec<&str> =
         packages.iter().copied().filter(|package| !installed(package)).collect();
@@ -16,12 +35,9 @@ pub(crate) fn debian(packages: &[&str]) -> Result<()> {
     }
     let list = missing.join(" ");
     if !shell::succeeds(&mut shell::command("apt-get", ["--version"])) {
-        bail!(
-            "this task needs Debian's packages {list}, and there is no apt-get here: install them \
-             by hand"
-        );
+        bail!("there is no apt-get here: install what Debian has in {list}");
     }
-    let mut update = privileged("apt-get")?;
+    let mut update = privileged("apt-get").with_context(|| format!("cannot install {list}"))?;
     shell::run(update.args(["update", "-qq"]))?;
     let mut install = privileged("apt-get")?;
     install.args(["install", "-y", "-qq", "--no-install-recommends"]).args(&missing);
@@ -61,9 +77,11 @@ fn version_number(printed: &str) -> Option<&str> {
     printed.split([' ', '=', '\n']).find(is_number)
 }
 
+/// A package without a probe has a program of its own name, or only dpkg knows it.
 fn installed(package: &str) -> bool {
-    shell::output(&mut shell::command("dpkg-query", ["-W", "-f", "${db:Status-Status}", package]))
-        .is_ok_and(|status| status == "installed")
+    let usual = r#"command -v "$0" || dpkg-query -Wf '${db:Status-Status}' "$0" | grep ^installed"#;
+    let probe = PROBES.iter().find(|(name, _)| *name == package).map_or(usual, |(_, probe)| probe);
+    shell::succeeds(&mut shell::command("sh", ["-c", probe, package]))
 }
 
 /// `program` as root: directly, or through sudo.
@@ -74,10 +92,7 @@ fn privileged(program: &str) -> Result<Command> {
     if shell::succeeds(&mut shell::command("sudo", ["-n", "true"])) {
         return Ok(shell::command("sudo", [program]));
     }
-    bail!(
-        "`{program}` needs root, and there is no sudo without a password here: run this task as \
-         root"
-    )
+    bail!("`{program}` needs root, and there is no sudo without a password here")
 }
 
 /// Whether this process is root.
@@ -98,9 +113,7 @@ pub(crate) fn python(requirements: &str) -> Result<PathBuf> {
     if std::fs::read_to_string(&stamp).is_ok_and(|made| made == wanted) {
         return Ok(interpreter);
     }
-    if !shell::succeeds(&mut shell::command("python3", ["-c", "import venv, ensurepip"])) {
-        debian(&["python3", "python3-venv"])?;
-    }
+    debian(&["python3-venv"])?;
     let mut venv = shell::command("python3", ["-m", "venv", "--clear"]);
     shell::run(venv.arg(&folder))?;
     let mut pip = Command::new(&interpreter);
@@ -113,6 +126,11 @@ pub(crate) fn python(requirements: &str) -> Result<PathBuf> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_program_counts_whoever_has_installed_it() {
+        assert!(installed("sh") && !installed("pinion-has-no-such-package"));
+    }
 
     #[test]
     fn the_version_is_the_first_number() {

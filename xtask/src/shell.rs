@@ -81,15 +81,10 @@ pub(crate) fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
 }
 
 /// Runs `command`, passes both of its streams through line by line, and shows each line to `each`.
-/// The answer is whether it succeeded.
-pub(crate) fn watch(command: &mut Command, each: impl FnMut(&str)) -> Result<bool> {
-    watch_beside(command, None, each)
-}
-
-/// Like [`watch`], and waits for another program too. The answer is whether both succeeded.
+/// The answer is whether it succeeded. The process `other` goes on meanwhile.
 pub(crate) fn watch_beside(
     command: &mut Command,
-    other: Option<Child>,
+    other: Option<u32>,
     mut each: impl FnMut(&str),
 ) -> Result<bool> {
     let line = show(command);
@@ -97,10 +92,9 @@ pub(crate) fn watch_beside(
     let (mut child, output) = spawn(command)?;
     let end = thread::spawn(move || {
         let status = child.wait();
-        let others = other.map(|mut other| other.wait()).transpose();
         // The output ends with the last process that may write to it.
-        orphans::kill();
-        std::io::Result::Ok(status?.success() && others?.is_none_or(|it| it.success()))
+        orphans::kill_except(other);
+        status.map(|status| status.success())
     });
     for text in BufReader::new(output).split(b'\n') {
         let text = String::from_utf8_lossy(&text?).into_owned();

@@ -1,101 +1,20 @@
 //! Tests: the workspace's own, the simulator's campaigns, golden scripts, and other languages.
 
-mod overlap;
+pub(crate) mod needs;
+mod released;
 mod results;
+pub(crate) mod suite;
+
+pub(crate) use released::{ReleasedArguments, released};
 
 use crate::{setup, shell, workspace};
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::{Args, ValueEnum};
-use results::Results;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
-
-/// `cargo xtask test`: every test of the workspace and, unless `arguments` select some, those of
-/// tests/released. A failure does not end the run.
-pub(crate) fn workspace(arguments: &[String]) -> Result<()> {
-    // Tests run the schema compiler, make networks, and mount file systems.
-    let packages = ["capnproto", "iproute2", "nftables", "e2fsprogs", "mount"];
-    let is_whole = arguments.is_empty();
-    setup::debian(&[&packages[..], if is_whole { CPP_PACKAGES } else { &[] }].concat())?;
-    let mut results = Results::default();
-    let passed = match is_whole {
-        true => overlap::run_all(&mut results)?,
-        false => shell::watch(&mut cargo_test(arguments), |line| results.add_cargo(line))?,
-    };
-    if !passed && results.failed() == 0 {
-        results.fail("cargo failed, but not in a test", "cargo test --workspace");
-    }
-    // Cargo has built the program if it has run a test.
-    if is_whole && results.passed > 0 {
-        let (server, failed) = (workspace::target().join("debug/pinion"), results.failed());
-        if let Err(error) = run_released(&server, &mut results)
-            && results.failed() == failed
-        {
-            results.fail(&format!("{error:#}"), "cargo xtask released");
-        }
-    }
-    println!("{results}");
-    ensure!(results.failed() == 0, "tests failed");
-    ensure!(results.passed > 0, "no test ran");
-    Ok(())
-}
-
-/// `cargo test` with the output that [`Results`] reads.
-fn cargo_test(arguments: &[String]) -> Command {
-    let mut cargo = shell::cargo(["test", "--workspace", "--no-fail-fast"]);
-    // Cargo refuses a flag that is given twice.
-    cargo.args(arguments.iter().filter(|argument| *argument != "--no-fail-fast"));
-    cargo.env("CARGO_TERM_COLOR", "never");
-    cargo
-}
 
 /// Debian's packages for a C++ client.
 const CPP_PACKAGES: &[&str] = &["capnproto", "g++", "libcapnp-dev"];
-
-/// Which program `cargo xtask released` examines.
-#[derive(Args)]
-pub(crate) struct ReleasedArguments {
-    /// Do not test: record what the program offers, as the new folder tests/released/NAME
-    #[arg(long, value_name = "NAME")]
-    record: Option<String>,
-    /// Use this program, and not the one that the tests build
-    #[arg(long, value_name = "FILE")]
-    program: Option<PathBuf>,
-}
-
-/// `cargo xtask released`: the tests of tests/released that are not written in Rust.
-pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
-    setup::debian(CPP_PACKAGES)?;
-    let program = match &arguments.program {
-        Some(program) => std::path::absolute(program)?,
-        None => workspace::build_tested("pinion")?,
-    };
-    match &arguments.record {
-        Some(name) => {
-            shell::run(released_python(&program)?.args(["tests/released/record.py", name]))
-        }
-        None => run_released(&program, &mut Results::default()),
-    }
-}
-
-fn run_released(program: &Path, results: &mut Results) -> Result<()> {
-    let mut pytest = released_python(program)?;
-    pytest.args(["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", "tests/released"]);
-    let passed = shell::watch(&mut pytest, |line| results.add_pytest(line))?;
-    ensure!(passed, "the tests of tests/released failed");
-    Ok(())
-}
-
-fn released_python(program: &Path) -> Result<Command> {
-    let mut python = Command::new(setup::python("tests/released/requirements.txt")?);
-    python.current_dir(workspace::root());
-    python.env("PINION_SERVER", program).env("PYTHONDONTWRITEBYTECODE", "1");
-    // The stores need direct I/O, which the system's temporary folder may not have.
-    let scratch = workspace::target().join("tmp");
-    std::fs::create_dir_all(&scratch)?;
-    python.env("TMPDIR", scratch);
-    Ok(python)
-}
 
 /// Which seeds the simulator runs.
 #[derive(Args)]
@@ -143,8 +62,16 @@ pub(crate) fn sim(arguments: &SimArguments) -> Result<()> {
 
 /// The tests of the simulator that `filter` lets through.
 fn campaigns(arguments: &SimArguments, filter: &[&str]) -> Command {
-    let mut cargo =
-        shell::cargo(["test", "--release", "--package", "pinion", "--test", "sim", "--"]);
+    let mut cargo = shell::cargo([
+        "test",
+        "--profile",
+        "sim",
+        "--package",
+        "pinion-sim",
+        "--test",
+        "sim",
+        "--",
+    ]);
     cargo.args(filter).args(["--nocapture", "--test-threads", "2"]);
     cargo.env("PINION_SIM_SEEDS", arguments.seeds.to_string());
     cargo.env("PINION_SIM_FROM", arguments.from.to_string());
@@ -255,7 +182,7 @@ fn explore_raft(arguments: &ExploreArguments) -> Result<()> {
 pub(crate) fn upgrade(commit: &str) -> Result<()> {
     let earlier = workspace::Tree::at(commit)?.build_release("pinion", "pinion", &[])?;
     let test = "no_caller_gets_an_error_while_each_store_is_restarted";
-    let mut cargo = shell::cargo(["test", "--workspace", "--test", "commands", "--", test]);
+    let mut cargo = suite::cargo_test(&["--test", "commands", "--", test]);
     shell::run(cargo.env("PINION_EARLIER", earlier))
 }
 
@@ -271,6 +198,9 @@ pub(crate) fn raft_goldens(paths: &[PathBuf]) -> Result<()> {
         "--",
         "--nocapture",
     ]);
+    if !paths.is_empty() || needs::goldens().is_ok() {
+        cargo.arg("--include-ignored");
+    }
     if !paths.is_empty() {
         // The test runs in its package's folder.
         let paths: std::io::Result<Vec<PathBuf>> =

@@ -4,6 +4,9 @@ use crate::shell;
 use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
+/// The profile of Cargo.toml in which `cargo xtask test` builds.
+pub(crate) const TESTED_PROFILE: &str = "ci";
+
 /// The folder with the workspace's Cargo.toml.
 pub(crate) fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
@@ -31,8 +34,14 @@ pub(crate) fn build_release(package: &str, binary: &str, features: &[&str]) -> R
 /// Builds all tests, and gives the path of a program that is built with them. After `cargo xtask
 /// test` nothing is left to build. It is less optimised than that of [`build_release`].
 pub(crate) fn build_tested(binary: &str) -> Result<PathBuf> {
-    shell::run(&mut shell::cargo(["test", "--workspace", "--no-run", "--quiet"]))?;
-    let path = target().join("debug").join(binary);
+    shell::run(&mut shell::cargo([
+        "test",
+        "--workspace",
+        "--no-run",
+        "--profile",
+        TESTED_PROFILE,
+    ]))?;
+    let path = target().join(TESTED_PROFILE).join(binary);
     if !path.exists() {
         bail!("cargo built the tests, but no {binary} at {}", path.display());
     }

@@ -25,5 +25,4 @@ impl S3Options {
     pub fn instance_credentials(self, instance_credentials: bool) -> Self {
         Self { instance_credentials, ..self }
     }
-
 }

@@ -187,11 +187,9 @@ fn own_transcripts_are_exact() {
 }
 
 #[test]
+#[ignore = "needs goldens"]
 fn golden_transcripts_are_exact() {
-    let Some(paths) = std::env::var_os("PINION_RAFT_GOLDENS") else {
-        println!("skipped: PINION_RAFT_GOLDENS is not set");
-        return;
-    };
+    let paths = std::env::var_os("PINION_RAFT_GOLDENS").expect("PINION_RAFT_GOLDENS is set");
     let failed: Vec<String> =
         std::env::split_paths(&paths).flat_map(|path| replay_all(&path)).collect();
     assert!(failed.is_empty(), "{}", failed.join("\n"));

@@ -54,9 +54,6 @@ impl Drop for Disk {
 
 /// Ends a core during a write, and asserts that the buffer is not freed while the disk stalls.
 fn end_during_a_write(panics: bool) {
-    if !rustix::process::geteuid().is_root() {
-        return eprintln!("skipped: mounting a file system takes root");
-    }
     let disk = std::rc::Rc::new(std::cell::RefCell::new(Disk::new()));
     let (stalling, path) = (disk.clone(), disk.borrow().file.clone());
     let core = async move {
@@ -76,11 +73,13 @@ fn end_during_a_write(panics: bool) {
 }
 
 #[test]
+#[ignore = "needs mounts and io_uring"]
 fn a_stop_that_times_out_frees_no_buffer_of_the_disk() {
     end_during_a_write(false);
 }
 
 #[test]
+#[ignore = "needs mounts and io_uring"]
 fn a_panic_frees_no_buffer_of_the_disk() {
     end_during_a_write(true);
 }

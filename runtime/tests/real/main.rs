@@ -7,6 +7,7 @@ macro_rules! on_both_machines {
     ($($name:ident,)*) => {
         $(mod $name {
             #[test]
+            #[ignore = "needs io_uring"]
             fn uring() {
                 super::$name(super::Io::Uring);
             }
@@ -184,6 +185,7 @@ fn a_panic_of_a_later_core_does_not_wait_for_the_first(io: Io) {
 
 /// glommio's helper thread panics if its core has ended before it has answered.
 #[test]
+#[ignore = "needs io_uring"]
 fn a_core_ends_after_its_helper_thread_has_answered() {
     let panics = std::sync::Arc::new(std::sync::atomic::AtomicUsize::new(0));
     let (counted, usual) = (panics.clone(), std::panic::take_hook());

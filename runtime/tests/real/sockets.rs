@@ -8,6 +8,7 @@ use pinion_runtime::{sleep, spawn};
 use std::time::Duration;
 
 on_both_machines! {
+    a_connection_to_a_closed_port_is_refused,
     a_full_socket_loses_nothing,
     the_last_bytes_and_the_end_may_arrive_together,
     a_reset_connection_is_an_error,
@@ -88,13 +89,10 @@ fn each_task_that_accepts_gets_a_connection(io: Io) {
 }
 
 /// The socket holds its port but does not listen, so no other test can take the port.
-#[test]
-fn a_connection_to_a_closed_port_is_refused() {
+fn a_connection_to_a_closed_port_is_refused(io: Io) {
     let closed = socket2::Socket::new(socket2::Domain::IPV4, socket2::Type::STREAM, None).unwrap();
     closed.bind(&std::net::SocketAddr::from(([127, 0, 0, 1], 0)).into()).unwrap();
     let address = closed.local_addr().unwrap().as_socket().unwrap();
-    for io in [Io::Uring, Io::Portable] {
-        let connected = io.block_on(async move { TcpStream::connect(address).await.map(drop) });
-        assert_eq!(connected.unwrap().unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
-    }
+    let connected = io.block_on(async move { TcpStream::connect(address).await.map(drop) });
+    assert_eq!(connected.unwrap().unwrap_err().kind(), std::io::ErrorKind::ConnectionRefused);
 }

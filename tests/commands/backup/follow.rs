@@ -2,7 +2,7 @@
 
 use super::{attempt, command, create, done, files_of, wait_for};
 use crate::process::{Server, assert_refused, scratch};
-use crate::start::disks::{may_mount, mount};
+use crate::start::disks::mount;
 use std::fs;
 use std::path::Path;
 use std::process::Command;
@@ -38,10 +38,8 @@ fn each_destination_has_one_hold() {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_follower_of_a_full_destination_holds_no_old_versions() {
-    if !may_mount() {
-        return;
-    }
     let scratch = scratch();
     let (home, server) = (scratch.path(), Server::start(&scratch.path().join("store"), &[]));
     let disk = home.join("b");

@@ -14,15 +14,6 @@ fn tool(program: &str, arguments: &[&str]) -> String {
     text(&output.stdout).trim().to_owned()
 }
 
-/// Whether this user may mount. If not, it says that the test is skipped.
-pub(crate) fn may_mount() -> bool {
-    let is_root = rustix::process::geteuid().is_root();
-    if !is_root {
-        eprintln!("skipped: mounting a file system takes root");
-    }
-    is_root
-}
-
 pub(crate) fn mount(kind: &str, device: &str, directory: &Path) -> Mounted {
     fs::create_dir(directory).unwrap();
     tool("mount", &["-t", kind, device, directory.to_str().unwrap()]);
@@ -101,8 +92,9 @@ fn assert_holds(directory: &Path, expected: &str) {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_store_runs_at_the_root_of_a_fresh_ext4_with_sectors_of_4096_bytes() {
-    let Some(home) = may_mount().then(scratch) else { return };
+    let home = scratch();
     let disk = Disk::new(&home.path().join("image"), "4096");
     let root = fresh_ext4(&disk.0, &home.path().join("root"));
     found(&root.0);
@@ -112,8 +104,9 @@ fn a_store_runs_at_the_root_of_a_fresh_ext4_with_sectors_of_4096_bytes() {
 
 /// On a machine without NVMe the partition is the device 259:0, which has no queue in sysfs.
 #[test]
+#[ignore = "needs mounts"]
 fn a_directory_from_sectors_of_512_bytes_runs_on_a_partition_with_sectors_of_4096() {
-    let Some(home) = may_mount().then(scratch) else { return };
+    let home = scratch();
     let small = Disk::new(&home.path().join("small"), "512");
     let old = fresh_ext4(&small.0, &home.path().join("old"));
     found(&old.0);
@@ -128,9 +121,10 @@ fn a_directory_from_sectors_of_512_bytes_runs_on_a_partition_with_sectors_of_409
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_store_on_tmpfs_serves_and_warns() {
     const WARNING: &str = "nothing there survives a power cut";
-    let Some(home) = may_mount().then(scratch) else { return };
+    let home = scratch();
     let memory = mount("tmpfs", "none", &home.path().join("memory"));
     for (directory, warns) in [(&memory.0, true), (&home.path().join("disk"), false)] {
         let init = run(&["init", "--data-dir", directory.to_str().unwrap()]);
@@ -145,8 +139,9 @@ fn a_store_on_tmpfs_serves_and_warns() {
 }
 
 #[test]
+#[ignore = "needs mounts and io_uring"]
 fn a_file_system_without_direct_io_is_refused_with_the_reason() {
-    let Some(home) = may_mount().then(scratch) else { return };
+    let home = scratch();
     let memory = mount("ramfs", "none", &home.path().join("memory"));
     let shown = memory.0.to_str().unwrap();
     assert_refused(&run(&["init", "--data-dir", shown]), 3, &[shown, "refuses direct I/O"]);
@@ -154,8 +149,9 @@ fn a_file_system_without_direct_io_is_refused_with_the_reason() {
 
 /// ramfs also reserves no space, and reports no size.
 #[test]
+#[ignore = "needs mounts"]
 fn the_portable_machine_serves_from_a_file_system_without_direct_io() {
-    let Some(home) = may_mount().then(scratch) else { return };
+    let home = scratch();
     let memory = mount("ramfs", "none", &home.path().join("memory"));
     let shown = memory.0.to_str().unwrap();
     let init = run(&["init", "--io", "portable", "--data-dir", shown]);

@@ -1,6 +1,5 @@
 //! The memory that an idle store keeps, and the limits of containers.
 
-use super::disks::may_mount;
 use crate::process::{PINION, Server, run, scratch, text};
 use crate::shortages::{small_segments, until};
 use std::fs::{self, File};
@@ -84,10 +83,8 @@ fn processors(status: &str) -> String {
 }
 
 #[test]
+#[ignore = "needs mounts"]
 fn a_store_under_a_quota_is_not_pinned_and_knows_its_memory() {
-    if !may_mount() {
-        return;
-    }
     let (pinned, log) = start_with("echo max 100000 > cpu.max; echo max > memory.high");
     assert_eq!(pinned, pinion_runtime::machine::allowed_processors()[0].to_string());
     assert!(!log.contains("allows only"), "{log}");

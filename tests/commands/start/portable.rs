@@ -43,7 +43,8 @@ fn a_store_and_the_command_line_work_without_io_uring() {
     assert_eq!(printed(&["txn", "--connect", &second.address, "get", "alice"]), "100\n");
     assert!(second.stop().success());
 
-    let on_io_uring = Server::start(&store, &["--cores", "2", "--io", "uring"]);
+    // It takes io_uring wherever the machine allows that.
+    let on_io_uring = Server::start(&store, &["--cores", "2", "--io", "auto"]);
     assert_eq!(text(&on_io_uring.raw(&["get", "greeting"]).stdout), "hello\n");
 }
 

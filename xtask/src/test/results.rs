@@ -1,5 +1,6 @@
 //! The results of a test run, read from the output of cargo and pytest.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 /// The passed tests are counted, and the failures are kept for a list at the end of the run.
@@ -7,6 +8,12 @@ use std::fmt;
 pub(super) struct Results {
     pub(super) passed: u64,
     failures: Vec<Failure>,
+    /// The tests that libtest has ignored, each with its reason.
+    ignored: Vec<(String, String)>,
+    /// How many they are by libtest's summaries.
+    ignored_count: u64,
+    /// The tests that did not run, by the cause.
+    left_out: BTreeMap<String, Vec<String>>,
     /// The failed tests of the binary that is running.
     pending: Vec<String>,
     /// Whether the lines being read are libtest's list of failed tests.
@@ -33,8 +40,15 @@ impl Results {
             if !self.pending.contains(&name) {
                 self.pending.push(name);
             }
+        } else if let Some((test, reason)) = line.split_once(" ... ignored") {
+            let name = test.trim_start_matches("test ").to_owned();
+            self.ignored.push((name, reason.trim_start_matches(", ").to_owned()));
+        } else if line == "Success" {
+            // Criterion has run a benchmark once.
+            self.passed += 1;
         } else if let Some(result) = line.strip_prefix("test result: ") {
-            self.passed += count_passed(result);
+            self.passed += count(result, " passed");
+            self.ignored_count += count(result, " ignored");
             self.has_reported = result.starts_with("FAILED");
         } else if let Some((_, target)) = line.split_once("test failed, to rerun pass ") {
             // After a crash, cargo's message may continue a line that the binary has begun.
@@ -47,12 +61,41 @@ impl Results {
         if let Some(test) = line.strip_prefix("FAILED ").or_else(|| line.strip_prefix("ERROR ")) {
             self.fail(test, "cargo xtask released");
         } else if line.starts_with('=') {
-            self.passed += count_passed(line);
+            self.passed += count(line, " passed");
+            if count(line, " skipped") > 0 {
+                self.leave_out(line, "skipped by pytest".to_owned());
+            }
+        }
+    }
+
+    /// Removes and returns the ignored tests, each with its reason.
+    pub(super) fn take_ignored(&mut self) -> Vec<(String, String)> {
+        let ignored = std::mem::take(&mut self.ignored);
+        let unnamed = std::mem::take(&mut self.ignored_count).saturating_sub(ignored.len() as u64);
+        if unnamed > 0 {
+            let why = "ignored, and not named in libtest's output".to_owned();
+            self.leave_out(&format!("{unnamed} tests"), why);
+        }
+        ignored
+    }
+
+    pub(super) fn leave_out(&mut self, test: &str, why: String) {
+        self.left_out.entry(why).or_default().push(test.to_owned());
+    }
+
+    pub(super) fn is_complete(&self) -> bool {
+        self.left_out.is_empty()
+    }
+
+    /// A step that has failed counts as a failure, unless it has added one to `failed_before`.
+    pub(super) fn end_step(&mut self, has_passed: bool, failed_before: usize, command: &str) {
+        if !has_passed && self.failed() == failed_before {
+            self.fail("a step failed, but not in a test", command);
         }
     }
 
     /// Adds a failure.
-    pub(super) fn fail(&mut self, what: &str, command: &str) {
+    fn fail(&mut self, what: &str, command: &str) {
         self.failures.push(Failure { what: what.to_owned(), command: command.to_owned() });
     }
 
@@ -66,30 +109,37 @@ impl Results {
         for name in std::mem::take(&mut self.pending) {
             // The name of a documentation test begins with its file, which serves as a filter.
             let filter = name.split(' ').next().unwrap_or_default();
-            self.fail(&name, &format!("cargo test {target} {filter}"));
+            self.fail(&name, &format!("cargo xtask test {target} {filter}"));
         }
         if !std::mem::take(&mut self.has_reported) {
             let what = "a test binary crashed, so some of its tests may not have run";
-            self.fail(what, &format!("cargo test {target}"));
+            self.fail(what, &format!("cargo xtask test {target}"));
         }
     }
 }
 
 impl fmt::Display for Results {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (why, tests) in &self.left_out {
+            writeln!(f, "\nLeft out ({}):\n  {}", why.trim_end(), tests.join("\n  "))?;
+        }
         if !self.failures.is_empty() {
             writeln!(f, "\nAll failures, with the commands that repeat them; details are above:")?;
         }
         for Failure { what, command } in &self.failures {
             writeln!(f, "  {what}\n      {command}")?;
         }
-        write!(f, "{} passed, {} failed", self.passed, self.failed())
+        write!(f, "{} passed, {} failed", self.passed, self.failed())?;
+        match self.left_out.values().flatten().count() {
+            0 => Ok(()),
+            count => write!(f, ", {count} skipped"),
+        }
     }
 }
 
-/// The number before ` passed` in a summary line.
-fn count_passed(line: &str) -> u64 {
-    let count = line.split_once(" passed").and_then(|(before, _)| before.rsplit(' ').next());
+/// The number before `word` in a summary line.
+fn count(line: &str, word: &str) -> u64 {
+    let count = line.split_once(word).and_then(|(before, _)| before.rsplit(' ').next());
     count.and_then(|count| count.parse().ok()).unwrap_or(0)
 }
 
@@ -111,10 +161,11 @@ mod tests {
                 "#[test] fn early() { panic!() } #[test] fn late() { std::process::abort() }",
             ),
             ("tests/c.rs", "#[test] fn one() {} #[test] fn two() {}"),
+            ("tests/d.rs", r#"#[test] #[ignore = "needs root"] fn mounts() {}"#),
         ] {
             fs::write(package.path().join(path), text).unwrap();
         }
-        let mut cargo = crate::test::cargo_test(&[]);
+        let mut cargo = crate::test::suite::cargo_test(&["--profile=dev", "--quiet"]);
         cargo.arg("--manifest-path").arg(package.path().join("Cargo.toml"));
         cargo.arg("--target-dir").arg(package.path().join("target"));
         let (mut child, output) = shell::spawn(cargo.env("RUST_TEST_THREADS", "1")).unwrap();
@@ -124,11 +175,29 @@ mod tests {
         let mut results = Results::default();
         output.lines().for_each(|line| results.add_cargo(line));
         let commands: Vec<_> = results.failures.iter().map(|failure| &failure.command).collect();
-        let expected =
-            ["cargo test --test a bad", "cargo test --test b early", "cargo test --test b"];
+        let expected = [
+            "cargo xtask test --test a bad",
+            "cargo xtask test --test b early",
+            "cargo xtask test --test b",
+        ];
         assert_eq!(commands, expected, "{output}");
         assert!(results.failures[2].what.contains("crashed"));
         assert!(results.to_string().ends_with("\n3 passed, 3 failed"), "{results}");
+        assert_eq!(results.take_ignored(), [("mounts".to_owned(), "needs root".to_owned())]);
+        assert!(results.is_complete());
+    }
+
+    #[test]
+    fn no_test_is_left_out_in_silence() {
+        for add in [
+            |it: &mut Results| it.add_cargo("test result: ok. 1 passed; 0 failed; 1 ignored"),
+            |it: &mut Results| it.add_pytest("=== 1 passed, 1 skipped in 3.21s ==="),
+        ] {
+            let mut results = Results::default();
+            add(&mut results);
+            assert!(results.take_ignored().is_empty() && !results.is_complete());
+            assert!(results.to_string().ends_with("1 passed, 0 failed, 1 skipped"), "{results}");
+        }
     }
 
     #[test]

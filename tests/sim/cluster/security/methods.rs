@@ -65,7 +65,8 @@ fn is_due(who: &str, method: &str) -> bool {
 #[expect(clippy::disallowed_methods, reason = "the schemas are files of the tree")]
 fn methods() -> Vec<(String, u64, u32, u16)> {
     let mut methods = Vec::new();
-    let files = std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../capnp/schema")).unwrap();
+    let files =
+        std::fs::read_dir(concat!(env!("CARGO_MANIFEST_DIR"), "/../../capnp/schema")).unwrap();
     let mut texts: Vec<_> =
         files.flat_map(|it| std::fs::read_to_string(it.unwrap().path())).collect();
     texts.sort();

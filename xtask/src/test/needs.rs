@@ -1,0 +1,98 @@
+//! What a test may need of the machine. Such a test has `#[ignore = "needs mounts and io_uring"]`,
+//! so plain `cargo test` lists it as ignored, and `cargo xtask test` runs it where it can.
+
+use crate::{setup, shell};
+use anyhow::{Context, Result, ensure};
+use std::collections::BTreeMap;
+use std::os::fd::{FromRawFd as _, OwnedFd};
+
+/// A need's name, and the function that sets it up or says why that is not possible.
+type Need = (&'static str, fn() -> Result<()>);
+
+const NEEDS: [Need; 8] = [
+    ("io_uring", io_uring),
+    ("root", root),
+    ("mounts", mounts),
+    ("namespaces", namespaces),
+    ("goldens", goldens),
+    ("Python", || setup::python(super::released::REQUIREMENTS).map(drop)),
+    ("capnp", || setup::debian(&["capnproto"])),
+    ("C++", || setup::debian(super::CPP_PACKAGES)),
+];
+
+/// What the machine has answered so far: for each need, why it is not met.
+#[derive(Default)]
+pub(super) struct Machine(BTreeMap<&'static str, Option<String>>);
+
+impl Machine {
+    /// Sets up what a test with this reason needs. Returns why the test cannot run, if it cannot.
+    pub(super) fn lacks(&mut self, reason: &str) -> Option<String> {
+        let Some(needs) = parse(reason) else {
+            return Some(format!("ignored for no known need: {reason:?}"));
+        };
+        needs.into_iter().find_map(|(name, set_up)| {
+            let why = || set_up().err().map(|error| format!("no {name}: {error:#}"));
+            self.0.entry(name).or_insert_with(why).clone()
+        })
+    }
+}
+
+/// Whether an attribute `#[ignore …]` names only known needs.
+pub(crate) fn are_named_by(attribute: &str) -> bool {
+    attribute.split('"').nth(1).and_then(parse).is_some()
+}
+
+fn parse(reason: &str) -> Option<Vec<Need>> {
+    let names = reason.strip_prefix("needs ")?.split(" and ");
+    names.map(|name| NEEDS.into_iter().find(|(known, _)| *known == name)).collect()
+}
+
+fn io_uring() -> Result<()> {
+    let mut parameters = [0_u64; 15];
+    // SAFETY: the array has the size of `io_uring_params`, and lives through the call.
+    let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 1, parameters.as_mut_ptr()) };
+    ensure!(ring >= 0, "the kernel refuses it: {}", std::io::Error::last_os_error());
+    // SAFETY: the descriptor is new, and has no other owner.
+    drop(unsafe { OwnedFd::from_raw_fd(ring.try_into()?) });
+    Ok(())
+}
+
+fn root() -> Result<()> {
+    ensure!(setup::is_root()?, "this user is not root");
+    Ok(())
+}
+
+/// Root in a container may not be allowed to mount, so this tries.
+fn mounts() -> Result<()> {
+    root()?;
+    setup::debian(&["e2fsprogs", "mount"])?;
+    let script = r#"test -w "$(losetup --find)""#;
+    shell::quietly(&mut shell::command("unshare", ["--mount", "sh", "-c", script]))
+}
+
+fn namespaces() -> Result<()> {
+    root()?;
+    setup::debian(&["iproute2", "nftables"])?;
+    let script = "ip link add a type veth peer name b && nft add table inet probe";
+    shell::quietly(&mut shell::command("unshare", ["--net", "--mount", "sh", "-c", script]))
+}
+
+pub(super) fn goldens() -> Result<()> {
+    let paths = std::env::var_os("PINION_RAFT_GOLDENS");
+    paths.map(drop).context("PINION_RAFT_GOLDENS does not name the test scripts of etcd's raft")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_test_runs_only_if_all_its_needs_are_known_and_met() {
+        let mut machine = Machine([("root", None), ("mounts", Some("no".to_owned()))].into());
+        assert_eq!(machine.lacks("needs root"), None);
+        assert_eq!(machine.lacks("needs root and mounts").as_deref(), Some("no"));
+        for reason in ["", "slow", "needs ", "needs root and luck"] {
+            assert!(machine.lacks(reason).unwrap().contains("no known need"));
+        }
+    }
+}

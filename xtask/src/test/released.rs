@@ -1,0 +1,81 @@
+//! The tests of tests/released that pytest drives.
+
+use super::CPP_PACKAGES;
+use super::needs::Machine;
+use super::results::Results;
+use crate::{setup, shell, workspace};
+use anyhow::Result;
+use clap::Args;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+pub(super) const REQUIREMENTS: &str = "tests/released/requirements.txt";
+const PYTEST: [&str; 7] =
+    ["-m", "pytest", "-rfE", "--color=no", "-p", "no:cacheprovider", "tests/released"];
+/// The tests that need more than Python, by the beginning of their names.
+const NEEDS: [(&str, &str); 2] = [
+    ("tests/released/test_schemas.py", "needs capnp"),
+    ("tests/released/test_clients.py::test_cpp_client", "needs C++"),
+];
+
+/// Which program `cargo xtask released` examines.
+#[derive(Args)]
+pub(crate) struct ReleasedArguments {
+    /// Do not test: record what the program offers, as the new folder tests/released/NAME
+    #[arg(long, value_name = "NAME")]
+    record: Option<String>,
+    /// Use this program, and not the one that the tests build
+    #[arg(long, value_name = "FILE")]
+    program: Option<PathBuf>,
+}
+
+/// `cargo xtask released`: the tests of tests/released that are not written in Rust.
+pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
+    setup::debian(CPP_PACKAGES)?;
+    let program = match &arguments.program {
+        Some(program) => std::path::absolute(program)?,
+        None => workspace::build_tested("pinion")?,
+    };
+    match &arguments.record {
+        Some(name) => {
+            shell::run(released_python(&program)?.args(["tests/released/record.py", name]))
+        }
+        None => shell::run(released_python(&program)?.args(PYTEST)),
+    }
+}
+
+/// Runs those that the machine allows, while the process `beside` goes on.
+pub(super) fn run_allowed(
+    program: &Path,
+    machine: &mut Machine,
+    beside: Option<u32>,
+    results: &mut Results,
+) -> Result<()> {
+    if let Some(why) = machine.lacks("needs Python") {
+        results.leave_out("tests/released/test_*.py", why);
+        return Ok(());
+    }
+    let mut pytest = released_python(program)?;
+    pytest.args(PYTEST).args(["--rootdir", "."]);
+    for (tests, reason) in NEEDS {
+        if let Some(why) = machine.lacks(reason) {
+            results.leave_out(tests, why);
+            pytest.args(["--deselect", tests]);
+        }
+    }
+    let failed = results.failed();
+    let has_passed = shell::watch_beside(&mut pytest, beside, |line| results.add_pytest(line))?;
+    results.end_step(has_passed, failed, "cargo xtask released");
+    Ok(())
+}
+
+fn released_python(program: &Path) -> Result<Command> {
+    let mut python = Command::new(setup::python(REQUIREMENTS)?);
+    python.current_dir(workspace::root());
+    python.env("PINION_SERVER", program).env("PYTHONDONTWRITEBYTECODE", "1");
+    // The stores need direct I/O, which the system's temporary folder may not have.
+    let scratch = workspace::target().join("tmp");
+    std::fs::create_dir_all(&scratch)?;
+    python.env("TMPDIR", scratch);
+    Ok(python)
+}
