@@ -11,7 +11,7 @@
 //!   remembers its entry, and finds its place in the order again when the leaf has changed;
 //! - `allocated_bytes` is what was taken from the allocator.
 //!
-//! Cost with 500,000 entries of 120 bytes in random order: see docs/performance.md; an insert
+//! Cost with 500,000 entries of 120 bytes in random order: see `cargo bench memtable`; an insert
 //! touches no other entry unless key prefixes tie, a lookup one.
 
 mod arena;
