@@ -1,12 +1,15 @@
 //! How long a durable put takes in a cluster of three stores within this process.
 
-use criterion::{Criterion, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use pinion::client::ColumnFamily;
+use std::cell::LazyCell;
 
 fn put(criterion: &mut Criterion) {
-    let cluster = pinion::Embedded::cluster(3).expect("the stores start");
-    let client = cluster.client().blocking();
-    criterion.bench_function("embedded/put", |bencher| {
+    // The stores start only if the filter selects this benchmark.
+    let cluster = LazyCell::new(|| pinion::Embedded::cluster(3).expect("the stores start"));
+    let mut group = criterion.benchmark_group("embedded");
+    group.throughput(Throughput::Elements(1)).bench_function("put", |bencher| {
+        let client = cluster.client().blocking();
         bencher.iter(|| client.put(ColumnFamily::Default, b"key", b"value", None).expect("a put"));
     });
 }

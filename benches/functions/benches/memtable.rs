@@ -4,7 +4,9 @@
 
 mod shared;
 
-use criterion::{BenchmarkId, Criterion, Throughput, criterion_group, criterion_main};
+use criterion::{
+    BatchSize, BenchmarkId, Criterion, SamplingMode, Throughput, criterion_group, criterion_main,
+};
 use futures_util::future::LocalBoxFuture;
 use pinion_engine::Error;
 use pinion_engine::batch::WriteBatch;
@@ -13,9 +15,9 @@ use pinion_engine::manifest::{ManifestEdit, TreeState};
 use pinion_engine::tree::{EditSink, IterOptions, Tree, TreeEnv, TreeOptions};
 use pinion_runtime::machine;
 use pinion_types::{ColumnFamily, LogIndex, Term};
-use shared::{ProcessorTime, key, scattered, value};
+use shared::{ProcessorTime, key, scattered, scratch, settings, value};
+use std::cell::LazyCell;
 use std::hint::black_box;
-use std::path::Path;
 use std::rc::Rc;
 
 const PROBES: u64 = 1 << 16;
@@ -29,29 +31,28 @@ impl EditSink for NoManifest {
     }
 }
 
-/// A tree of `keys` keys, each written `versions` times in scattered order. It outlives its
-/// executor, so it is never dropped.
-fn tree(keys: u64, versions: u64) -> Tree {
-    let tree = machine::block_on(async {
-        let directory = Path::new(env!("CARGO_TARGET_TMPDIR")).join("bench-memtable");
-        pinion_runtime::fs::create_dir_all(&directory).await.unwrap();
+/// A tree without tables needs its executor and its directory only while it opens.
+fn empty_tree() -> Tree {
+    let scratch = scratch();
+    let directory = scratch.path().to_owned();
+    machine::block_on(async {
         let options = TreeOptions { memtable_bytes: 1 << 30, ..TreeOptions::default() };
         let env = Rc::new(TreeEnv::new(options, BlockCache::new(1 << 20)));
         Tree::open(env, Rc::new(NoManifest), directory, TreeState::default()).await.unwrap()
     })
-    .unwrap();
-    std::mem::forget(tree.clone());
-    fill(&tree, keys, versions);
-    tree
+    .unwrap()
 }
 
-fn fill(tree: &Tree, keys: u64, versions: u64) {
+/// Writes `keys` keys, each `versions` times in scattered order.
+fn fill(tree: Tree, keys: u64, versions: u64) -> Tree {
     let mut batch = WriteBatch::new();
     for number in 0..keys * versions {
         batch.clear();
         batch.put(ColumnFamily::Default, &name(scattered(number) % keys), &value(number));
         tree.write(&batch, (LogIndex(number + 1), Term(1)));
     }
+    assert_eq!(tree.last_sequence(), keys * versions);
+    tree
 }
 
 /// A stored raw key.
@@ -65,18 +66,23 @@ fn name(number: u64) -> [u8; 20] {
 fn lookups(criterion: &mut Criterion<ProcessorTime>) {
     let mut group = criterion.benchmark_group("memtable");
     for (keys, versions) in [(100_000, 1), (100_000, 5), (500_000, 1)] {
-        let tree = tree(keys, versions);
-        let probes: Vec<_> = (0..PROBES).map(|number| name(scattered(number) % keys)).collect();
-        let mut next = probes.iter().cycle();
+        let tree = LazyCell::new(|| fill(empty_tree(), keys, versions));
+        let probes = LazyCell::new(|| {
+            (0..PROBES).map(|number| name(scattered(number) % keys)).collect::<Vec<_>>()
+        });
+        let mut next = None;
         let id = format!("{keys}x{versions}");
+        group.throughput(Throughput::Elements(1));
         group.bench_function(BenchmarkId::new("get", &id), |bencher| {
+            let (tree, next) = (&*tree, next.get_or_insert_with(|| probes.iter().cycle()));
             bencher.iter(|| {
                 let found = tree.get_cached(ColumnFamily::Default, next.next().unwrap()).unwrap();
-                black_box(found.is_some_and(|value| value[1] == 0))
+                black_box(found.expect("the key was written")[1])
             });
         });
-        let mut next = probes.iter().cycle();
+        group.throughput(Throughput::Elements(100));
         group.bench_function(BenchmarkId::new("scan-100", &id), |bencher| {
+            let (tree, next) = (&*tree, next.get_or_insert_with(|| probes.iter().cycle()));
             bencher.iter(|| {
                 let mut iterator = tree.iter(
                     ColumnFamily::Default,
@@ -88,6 +94,7 @@ fn lookups(criterion: &mut Criterion<ProcessorTime>) {
                 let mut there = futures_util::FutureExt::now_or_never(iterator.seek_to_first())
                     .unwrap()
                     .unwrap();
+                assert!(there, "the first key was written");
                 for _ in 0..100 {
                     if !there {
                         break;
@@ -98,23 +105,29 @@ fn lookups(criterion: &mut Criterion<ProcessorTime>) {
                 black_box(bytes)
             });
         });
-        std::mem::forget(tree);
     }
 }
 
 fn writes(criterion: &mut Criterion<ProcessorTime>) {
     let mut group = criterion.benchmark_group("memtable");
-    group.sample_size(10).throughput(Throughput::Elements(500_000));
+    group
+        .sample_size(10)
+        .sampling_mode(SamplingMode::Flat)
+        .throughput(Throughput::Elements(500_000));
     for (keys, versions) in [(100_000, 5), (500_000, 1)] {
         group.bench_function(BenchmarkId::new("write", format!("{keys}x{versions}")), |bencher| {
-            bencher.iter_with_large_drop(|| std::mem::forget(tree(keys, versions)));
+            bencher.iter_batched(
+                empty_tree,
+                |tree| fill(tree, keys, versions),
+                BatchSize::PerIteration,
+            );
         });
     }
 }
 
 criterion_group!(
     name = benches;
-    config = Criterion::default().with_measurement(ProcessorTime);
+    config = settings().with_measurement(ProcessorTime);
     targets = lookups, writes
 );
 criterion_main!(benches);

@@ -1,6 +1,6 @@
 //! What it costs a call that the core counts it.
 
-use criterion::{Criterion, criterion_group, criterion_main};
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
 use futures_util::FutureExt as _;
 use pinion_capnp::server::Pool;
 use pinion_shard::core::metrics::{CallKind, Metrics};
@@ -11,7 +11,8 @@ use std::pin::pin;
 fn call(criterion: &mut Criterion) {
     let metrics = Metrics::default();
     metrics.accepts(Pool::new(0));
-    criterion.bench_function("metrics/call", |bencher| {
+    let mut group = criterion.benchmark_group("metrics");
+    group.throughput(Throughput::Elements(1)).bench_function("call", |bencher| {
         bencher.iter(|| {
             let begun = black_box(metrics.arrived());
             let call = pin!(black_box(ready(())));

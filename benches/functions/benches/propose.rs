@@ -99,9 +99,10 @@ fn propose(criterion: &mut Criterion) {
     for size in [1, 3] {
         let mut benches = criterion.benchmark_group(format!("propose/voters={size}"));
         for batch in [1_u64, 16, 256] {
-            let mut group = Group::elected(size);
+            let mut group = None;
             benches.throughput(Throughput::Elements(batch));
             benches.bench_function(format!("batch={batch}"), |bencher| {
+                let group = group.get_or_insert_with(|| Group::elected(size));
                 bencher.iter(|| group.propose(&data, batch));
             });
         }

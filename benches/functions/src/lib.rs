@@ -1,1 +1,1 @@
-//! Benchmarks of single functions, in the folder benches: `cargo xtask bench criterion`.
+//! The benchmarks of `cargo bench` are in the folder benches. docs/performance.md lists them.

@@ -1,6 +1,26 @@
-//! Keys, values and the clock of the engine's benchmarks.
+//! Settings, directories, keys, values and the clock that several benchmarks share.
 
+use criterion::Criterion;
 use criterion::measurement::{Measurement, ValueFormatter, WallTime};
+use std::time::Duration;
+use tempfile::TempDir;
+
+/// Half of criterion's default time, so that all benchmarks together take a few minutes. The
+/// command line overrides it.
+pub(crate) fn settings() -> Criterion {
+    Criterion::default()
+        .warm_up_time(Duration::from_secs(1))
+        .measurement_time(Duration::from_secs(3))
+        .sample_size(50)
+}
+
+/// Where benchmarks keep their files. `/tmp` may be in memory, where a sync costs nothing.
+pub(crate) const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
+
+/// A new directory, which is removed when this is dropped.
+pub(crate) fn scratch() -> TempDir {
+    TempDir::with_prefix_in("bench-", SCRATCH).unwrap()
+}
 
 pub(crate) fn key(number: u64) -> [u8; 18] {
     let mut key = *b"\0rk000000000000000";
@@ -34,12 +54,8 @@ impl Measurement for ProcessorTime {
     type Intermediate = u64;
     type Value = u64;
 
-    #[expect(clippy::disallowed_methods, reason = "it measures the real machine")]
     fn start(&self) -> u64 {
-        // The kernel brings the figure up to date when the thread offers its processor.
-        std::thread::yield_now();
-        let schedstat = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
-        schedstat.split(' ').next().unwrap().parse().unwrap()
+        u64::try_from(pinion_runtime::processor_time().as_nanos()).unwrap()
     }
 
     fn end(&self, start: u64) -> u64 {
