@@ -6,5 +6,7 @@ mod uses;
 
 #[path = "4adc09a/client.rs"]
 mod release_4adc09a;
+#[path = "8dab5aec/rust/mod.rs"]
+mod release_8dab5aec;
 #[path = "dee9144e/rust/mod.rs"]
 mod release_dee9144e;

@@ -5,6 +5,7 @@ import json
 import re
 import urllib.request
 
+import python_api
 import sessions
 from program import SCHEMAS, Store, printed
 
@@ -71,7 +72,7 @@ def metrics(home):
         yield from (f"log {field}" for field in sessions.fields(json.loads(log.splitlines()[0])))
         origin = re.search(r"(http://\S+)/metrics", log)[1]
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
-        for page in ("/healthz", "/readyz"):
+        for page in ("/healthz", "/readyz", "/"):
             yield f"page {page} {direct.open(origin + page).status}"
         text = direct.open(origin + "/metrics").read().decode()
     yield from re.findall(r"^# TYPE (.*)", text, flags=re.MULTILINE)
@@ -97,4 +98,8 @@ LISTS = {
     "output-store": sessions.single_store,
     "output-cluster": sessions.cluster,
     "output-inspect": sessions.stopped_store,
+    "output-data": sessions.data,
+    "output-regions": sessions.regions,
+    "output-security": sessions.security,
+    "python": python_api.facts,
 }

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from offers import LISTS
 from program import RELEASES, SCHEMAS
+from python_api import PACKAGE
 
 RUNS = 3
 
@@ -28,6 +29,9 @@ def main(release):
         sys.exit(f"{folder} exists: a release is recorded once")
     lists = {name: steady_facts(observe) for name, observe in LISTS.items()}
     shutil.copytree(SCHEMAS, folder / "schema")
+    package = folder / "python" / PACKAGE.name
+    shutil.copytree(PACKAGE, package, ignore=shutil.ignore_patterns("schema", "__pycache__"))
+    (package / "schema").symlink_to("../../schema")
     (folder / "offers").mkdir()
     for name, facts in lists.items():
         (folder / f"offers/{name}.txt").write_text("".join(f"{fact}\n" for fact in facts))

@@ -10,28 +10,31 @@ import struct
 import subprocess
 import sys
 
-from program import ROOT, SCHEMAS, Store, run, wait_for
+from program import ENVIRONMENT, PINION, ROOT, SCHEMAS, Store, printed, run, wait_for
 
 TYPES = {bool: "boolean", int: "number", float: "number", str: "string"}
 TYPES |= {list: "array", dict: "object"}
 # Timing or the machine decides whether these are null or empty, so only their presence is noted.
 UNSTEADY = {"leader_store", "learners", "operator", "peers_pending", "shortages"}
 UNSTEADY |= {"processor", "system"}
+# The same in the views of the load.
+UNSTEADY_LOAD = {"busy", "columns", "hot_key", "hot_key_percent", "kinds", "latency_us"}
+UNSTEADY_LOAD |= {"load", "notices", "operators", "rate", "scheduler", "timeline"}
 
 
-def fields(value, path=""):
+def fields(value, path="", unsteady=UNSTEADY):
     """Each path into a JSON value, with its type unless it is null."""
-    if path.rpartition(".")[2] in UNSTEADY or value is None:
+    if path.rpartition(".")[2] in unsteady or value is None:
         yield from [] if path.endswith("[]") else [path]
         return
     if path:
         yield f"{path} {TYPES[type(value)]}"
     if isinstance(value, dict):
         for name, inner in value.items():
-            yield from fields(inner, f"{path}.{name}")
+            yield from fields(inner, f"{path}.{name}", unsteady)
     elif isinstance(value, list):
         for inner in value:
-            yield from fields(inner, f"{path}[]")
+            yield from fields(inner, f"{path}[]", unsteady)
 
 
 class Session:
@@ -42,6 +45,7 @@ class Session:
         self.connect = ["--connect", store.address] if store else []
         self.names = {}
         self.facts = set()
+        self.unsteady = UNSTEADY
 
     def run(self, line, stdin=""):
         result = run(
@@ -71,7 +75,7 @@ class Session:
         return objects
 
     def note(self, source, value):
-        self.facts.update(f"{source}: {field}" for field in fields(value))
+        self.facts.update(f"{source}: {field}" for field in fields(value, "", self.unsteady))
 
 
 def use_keys(session):
@@ -193,6 +197,152 @@ def move_replicas(session):
     session.json("cluster remove-peer {region} 3 --dry-run")
     session.json("cluster remove-store 4 --dry-run")
     preview_and_run(session, "remove 4")
+
+
+def data(home):
+    """Computed changes, `shell`, `watch`, `export`, `import`, `backup` and `restore`."""
+    with Store(home / "store") as store, Store(home / "new") as new:
+        session = Session(home, store)
+        compute(session)
+        use_shell(session)
+        export_and_import(session)
+        watch(session)
+        back_up(session)
+        session.json("restore backups")
+        session.connect = ["--connect", new.address]
+        session.json("restore backups --until latest")
+        session.plain("txn scan")
+    return session.facts
+
+
+def compute(session):
+    session.plain("raw batch-put - --separator , --header --quotes", 'key,value\na,"1,2"\nb,=3\n')
+    session.plain("txn run -", "add\tn\t5\nmax\tn\t6\nmin\tn\t4\nappend\ts\tx\nput\tx\t1\n")
+    lines = ["add n -1", "add n 9 --max 5", "add s 1", "append s y", "max n 7", "min n 6"]
+    lines += ["get n --replica", "scan --reverse", "delete-range --prefix x"]
+    for line in lines:
+        session.plain(f"txn {line}")
+        session.json(f"txn {line}")
+    for line in ["txn get s --exact", "raw get a --exact", "raw scan --prefix b"]:
+        session.plain(line)
+
+
+def use_shell(session):
+    scripts = {
+        "reads": "get n\nget none\nraw get a\nscan --prefix s # comment\nexit\n",
+        "rolls-back": "begin --pessimistic\nlock n\nput n 'a b\\x00'\nget n\nrollback\nget n\n",
+        "fails": "cas n 1 --absent\n",
+        "unfinished": "begin\n",
+        "commits": "begin --serializable\ncheck s\nadd n 1\ndelete x\ncommit\n",
+    }
+    for name, script in scripts.items():
+        (session.home / name).write_text(script)
+        session.json(f"shell {name}")
+    session.plain("shell", scripts["reads"])
+    session.plain("shell rolls-back")
+
+
+def export_and_import(session):
+    for mode in ("raw", "txn"):
+        session.plain(f"{mode} put odd -", '"\\\t\n')
+        for flags in ("jsonl", "csv", "tsv --no-header", "csv --hex"):
+            session.plain(f"export {mode} - --format {flags}")
+        session.json(f"export {mode} {mode}.csv")
+        session.json(f"export {mode} {mode}.csv --prefix exists")
+        session.json(f"import {mode} {mode}.csv --existing keep")
+        session.plain(f"import {mode} -", "no JSON\n")
+    session.plain("raw put t v --ttl 1h")
+    exported = session.run("export raw - --prefix t --with-ttl").stdout
+    session.note("export raw --with-ttl", json.loads(exported))
+
+
+def watch(session):
+    raw = "watch --prefix w --position-file"
+    for file in ("plain", "json"):
+        session.plain(f"{raw} {file} --limit 0")
+    session.names["before"] = session.json("txn timestamp")[0]["timestamp"]
+    for line in ["raw put w 1 --ttl 1h", "raw delete w", "raw delete-range --prefix w"]:
+        session.plain(line)
+    session.plain(f"{raw} plain --limit 3")
+    session.json(f"{raw} json --limit 3")
+    session.plain("watch other --position-file plain")
+    session.plain("txn put w 1")
+    session.json("watch w --txn --marks --after {before} --limit 1")
+
+
+def back_up(session):
+    session.json("backup create backups")
+    follow = "backup follow backups --every 100ms"
+    command = [PINION, *follow.split(), "--output", "json", *session.connect]
+    follower = subprocess.Popen(command, cwd=session.home, env=ENVIRONMENT, stdout=subprocess.PIPE)
+    try:
+        session.json("backup create backups --incremental")
+        session.json("backup list backups", until=lambda found: found[-1]["changes_until"])
+    finally:
+        follower.terminate()
+    session.note(follow, json.loads(follower.communicate()[0]))
+    session.facts.add(f"{follow}: exit {follower.returncode}")
+    session.json("backup verify backups")
+    session.json("backup verify nowhere")
+    session.json("backup create backups --fresh")
+    session.json("backup prune backups --keep 1 --dry-run")
+    session.json("backup prune backups --keep 1")
+
+
+def regions(home):
+    """Merges, moves between cores, and the views of the load."""
+    with Store(home / "store") as store:
+        session = Session(home, store)
+        session.json("cluster split m")
+        for name, key in [("left", "a"), ("right", "z")]:
+            session.names[name] = session.json(f"cluster region {key}")[0]["id"]
+        session.names["txn"] = session.json("cluster regions")[-1]["id"]
+        preview_and_run(session, "merge {left} {right}", "merge {left} {txn}")
+        preview_and_run(session, "move-core {left} 1 0", "move-core {left} 1 9")
+        preview_and_run(session, "rules set whole --replicas 1 --no-split-by-load")
+        (home / "reads").write_text("raw get a\n" * 500)
+        session.unsteady = UNSTEADY | UNSTEADY_LOAD
+        wait_for("load", lambda: session.run("shell reads") and session.json("cluster hot"))
+        session.json("top")
+    return session.facts
+
+
+def secure_store(home):
+    """A store that takes only TLS. The folder `admin` has its authority."""
+    admin, certs = home / "admin", home / "certs"
+    printed("cert", "authority", admin)
+    printed("cert", "store", "1", "--with-authority", "--out", certs, "--certs", admin)
+    return Store(home / "store", "--certs", certs)
+
+
+def security(home):
+    """`cert`, `user`, `role` and `token`."""
+    with secure_store(home) as store:
+        session = Session(home, store)
+
+        def administer(*lines):
+            return [session.json(f"{line} --certs admin") for line in lines][-1]
+
+        administer("role set readers --read a --write b", "user add app --write app/")
+        administer("user set app --role app --role readers", "user list", "role list")
+        administer("cert client app --out app", "cert monitor monitor --out monitor")
+        administer("cert admin second --out second", "cert store 2 --out 2 --host localhost")
+        administer("token create --join", "token create app --valid-for 1h")
+        session.names["token"] = administer("token create app --out token")[0]["id"]
+        administer("token list", "cert show 2")
+        session.json("cluster status --certs monitor", until=lambda found: found[0]["well"])
+        for folder in ("admin", "app", "token", "monitor"):
+            session.facts.update(f"{folder}: file {it.name}" for it in (home / folder).iterdir())
+            for line in ("user whoami", "raw put app/k v", "txn put a v"):
+                session.json(f"{line} --certs {folder}")
+        administer("token revoke {token}", "cert revoke app/tls.crt")
+        administer("user remove app", "role remove readers", "user remove nobody")
+        session.json("cert authority new --replaces admin")
+        session.json("cert trust second --certs new")
+        audit = home / "store/audit.log"
+        wait_for("the audit log", lambda: audit.exists() and "\n" in audit.read_text())
+        session.note("audit.log", json.loads(audit.read_text().splitlines()[0]))
+    return session.facts
 
 
 def stopped_store(home):

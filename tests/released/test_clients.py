@@ -4,7 +4,8 @@ import subprocess
 import sys
 
 import pytest
-from program import PATIENCE_SECONDS, RELEASES, SCHEMAS, Store
+from program import PATIENCE_SECONDS, RELEASES, ROOT, SCHEMAS, Store, printed
+from sessions import secure_store
 
 
 def each_client(name):
@@ -23,6 +24,18 @@ def test_python_client_runs(client, schemas, tmp_path):
     folder = SCHEMAS if schemas == "current" else client.parent / "schema"
     with Store(tmp_path / "store") as store:
         assert_runs(sys.executable, client, store.address, folder)
+
+
+@each_client("package_client.py")
+@pytest.mark.parametrize("package", ["released", "current"])
+def test_client_of_the_python_package_runs(client, package, tmp_path, monkeypatch):
+    tree = ROOT if package == "current" else client.parent
+    monkeypatch.setenv("PYTHONPATH", str(tree / "python"))
+    with secure_store(tmp_path) as store:
+        admin = ["--connect", store.address, "--certs", tmp_path / "admin"]
+        printed("user", "add", "app", "--write", "app/", *admin)
+        printed("token", "create", "app", "--out", tmp_path / "app", *admin)
+        assert_runs(sys.executable, client, store.address, tmp_path / "admin", tmp_path / "app")
 
 
 @each_client("client.cpp")

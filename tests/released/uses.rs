@@ -10,15 +10,24 @@ macro_rules! structs {
     };
 }
 
+/// Reads each field. The struct may have more.
+macro_rules! fields {
+    ($($name:ty { $($field:ident: $type:ty),* $(,)? })*) => {
+        $(const _: fn(&$name) = |value| {
+            $(returns::<*const $type>(&raw const value.$field);)*
+        };)*
+    };
+}
+
 /// Builds each variant. The enum may have more.
 macro_rules! variants {
     ($name:ident {
-        $($variant:ident $(($inner:ty))? $({ $($field:ident: $type:ty),* })?),* $(,)?
+        $($variant:ident $(($($inner:ty),*))? $({ $($field:ident: $type:ty),* })?),* $(,)?
     }) => {
         $(const _: () = {
             let _ = || -> $name {
                 $name::$variant
-                    $((some::<$inner>()))?
+                    $(($(some::<$inner>()),*))?
                     $({ $($field: some::<$type>()),* })?
             };
         };)*

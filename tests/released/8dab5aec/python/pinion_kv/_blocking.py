@@ -1,0 +1,237 @@
+"""The blocking client: the methods of the asyncio client, with a `Runner` that blocks."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
+from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
+
+from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient
+from ._credentials import Folder
+from ._operations import Data, Family
+from ._thread import run_blocking
+from ._transaction import AsyncTransaction
+from ._watch import AsyncWatch, Batch
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+P = ParamSpec("P")
+T = TypeVar("T")
+
+
+def _finish(work: Awaitable[T]) -> T:
+    """Runs a coroutine that never suspends, and so needs no event loop."""
+    try:
+        next(work.__await__())
+    except StopIteration as end:
+        return cast(T, end.value)
+    raise AssertionError("the blocking client has suspended")
+
+
+def _plain(method: Callable[Concatenate[Any, P], T]) -> Callable[Concatenate[Any, P], T]:
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return method(self._inner, *args, **kwargs)
+
+    return call
+
+
+def _blocking(
+    method: Callable[Concatenate[Any, P], Awaitable[T]],
+) -> Callable[Concatenate[Any, P], T]:
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return _finish(method(self._inner, *args, **kwargs))
+
+    return call
+
+
+def _iterating(
+    method: Callable[Concatenate[Any, P], AsyncIterator[T]],
+) -> Callable[Concatenate[Any, P], Iterator[T]]:
+    @functools.wraps(method)
+    def call(self: Any, /, *args: P.args, **kwargs: P.kwargs) -> Iterator[T]:
+        items = method(self._inner, *args, **kwargs)
+        try:
+            while True:
+                yield _finish(anext(items))
+        except StopAsyncIteration:
+            return
+
+    return call
+
+
+class Transaction:
+    """The blocking form of `AsyncTransaction`, from `Client.transact` or `Client.begin`."""
+
+    def __init__(self, inner: AsyncTransaction) -> None:
+        self._inner = inner
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        _finish(self._inner.__aexit__(kind))
+
+    get = _blocking(AsyncTransaction.get)
+    batch_get = _blocking(AsyncTransaction.batch_get)
+    lock = _blocking(AsyncTransaction.lock)
+    scan = _iterating(AsyncTransaction.scan)
+    put = _plain(AsyncTransaction.put)
+    delete = _plain(AsyncTransaction.delete)
+    check = _plain(AsyncTransaction.check)
+    compute = _plain(AsyncTransaction.compute)
+    commit = _blocking(AsyncTransaction.commit)
+    rollback = _plain(AsyncTransaction.rollback)
+
+
+class Watch:
+    """The blocking form of `AsyncWatch`, from `Client.watch` or `Client.txn_watch`."""
+
+    def __init__(self, inner: AsyncWatch) -> None:
+        self._inner = inner
+
+    def __iter__(self) -> Self:
+        return self
+
+    def __next__(self) -> Batch:
+        return _finish(anext(self._inner))
+
+    @property
+    def position(self) -> bytes:
+        """Where another watch of the same raw keys can go on."""
+        return self._inner.position
+
+    @property
+    def mark(self) -> int:
+        """Where another watch of the same transactional keys can go on."""
+        return self._inner.mark
+
+    poll = _blocking(AsyncWatch.poll)
+
+
+class Client:
+    """The blocking form of `AsyncClient`, with the same arguments. Threads may share it."""
+
+    def __init__(
+        self,
+        addresses: str | Iterable[str],
+        *,
+        timeout: float = TIMEOUT_SECONDS,
+        failover_after: float = FAILOVER_SECONDS,
+        family: Family = "default",
+        certs: Folder | None = None,
+        token: str | None = None,
+    ) -> None:
+        self._inner = AsyncClient(
+            addresses,
+            timeout=timeout,
+            failover_after=failover_after,
+            family=family,
+            certs=certs,
+            token=token,
+        )
+        self._inner._run = run_blocking
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    close = _blocking(AsyncClient.close)
+    get = _blocking(AsyncClient.get)
+    put = _blocking(AsyncClient.put)
+    delete = _blocking(AsyncClient.delete)
+    delete_range = _blocking(AsyncClient.delete_range)
+    compare_and_swap = _blocking(AsyncClient.compare_and_swap)
+    batch = _blocking(AsyncClient.batch)
+    batch_get = _blocking(AsyncClient.batch_get)
+    batch_put = _blocking(AsyncClient.batch_put)
+    batch_delete = _blocking(AsyncClient.batch_delete)
+    scan = _iterating(AsyncClient.scan)
+    atomic_write = _blocking(AsyncClient.atomic_write)
+    txn_get = _blocking(AsyncClient.txn_get)
+    txn_delete_range = _blocking(AsyncClient.txn_delete_range)
+
+    def watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        position: bytes | None = None,
+        timeout: float | None = None,
+    ) -> Watch:
+        """Begins to watch raw keys. See `AsyncClient.watch`."""
+        begun = self._inner.watch(
+            key, start=start, end=end, prefix=prefix, position=position, timeout=timeout
+        )
+        return Watch(_finish(begun))
+
+    def txn_watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        after: int | None = None,
+        timeout: float | None = None,
+    ) -> Watch:
+        """Begins to watch transactional keys. See `AsyncClient.txn_watch`."""
+        begun = self._inner.txn_watch(
+            key, start=start, end=end, prefix=prefix, after=after, timeout=timeout
+        )
+        return Watch(_finish(begun))
+
+    def begin(
+        self,
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> Transaction:
+        """Begins a transaction that is not retried. The options are those of `transact`."""
+        inner = self._inner.begin(
+            strict=strict,
+            serializable=serializable,
+            pessimistic=pessimistic,
+            from_replicas=from_replicas,
+            timeout=timeout,
+        )
+        return Transaction(inner)
+
+    def transact(
+        self,
+        function: Callable[[Transaction], T],
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> T:
+        """Runs `function` in a transaction on the caller's thread. See `AsyncClient.transact`."""
+
+        async def attempt(transaction: AsyncTransaction) -> T:
+            result = function(Transaction(transaction))
+            if inspect.iscoroutine(result):
+                result.close()
+                raise TypeError("an async function needs AsyncClient.transact")
+            return result
+
+        tries = self._inner.transact(
+            attempt,
+            strict=strict,
+            serializable=serializable,
+            pessimistic=pessimistic,
+            from_replicas=from_replicas,
+            timeout=timeout,
+        )
+        return _finish(tries)

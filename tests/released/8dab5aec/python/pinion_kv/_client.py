@@ -1,0 +1,387 @@
+"""The client's methods. They wait only through a `Runner`, so the blocking client shares them."""
+
+from __future__ import annotations
+
+import math
+import weakref
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
+from typing import TYPE_CHECKING, TypeVar
+
+from ._answers import Effect, Struct
+from ._credentials import Credentials, Folder
+from ._deadline import Deadline, positive_seconds
+from ._errors import InvalidArgumentError, PinionError, UndeterminedError, WatchLostError
+from ._operations import (
+    Check,
+    Computed,
+    Data,
+    Delete,
+    Family,
+    Get,
+    Put,
+    to_bytes,
+    to_family,
+    to_keys,
+    to_mutation,
+    to_operation,
+    to_ttl_ms,
+)
+from ._scan import scan_pages, to_bounds
+from ._session import Session
+from ._stores import Stores
+from ._thread import Runner, call_soon, run_async
+from ._transaction import AsyncTransaction
+from ._watch import AsyncWatch
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+T = TypeVar("T")
+Key = TypeVar("Key", bound=Data)
+
+TIMEOUT_SECONDS = 10.0
+FAILOVER_SECONDS = 3.0
+_WAIT_MS_MAX = 1000
+
+
+class AsyncClient:
+    """A client of a cluster, for asyncio. It connects at its first call.
+
+    `addresses` are stores as HOST:PORT, in a list or separated by commas. `timeout` is the default
+    time for a call or a transaction with all its retries. The client leaves a store that answers
+    nothing for `failover_after`. Times are in seconds. `family` is the column family of raw keys.
+
+    `certs` is a folder of certificates, by default PINION_CERTS. Without one there is no TLS.
+    `token` is a user's token, by default PINION_TOKEN or else the folder's file `token`.
+
+    `transact`, `begin`, `atomic_write` and the methods with `txn` in their names use transactional
+    keys, and the other methods raw keys. These are different keys, even if their bytes are equal.
+    """
+
+    def __init__(
+        self,
+        addresses: str | Iterable[str],
+        *,
+        timeout: float = TIMEOUT_SECONDS,
+        failover_after: float = FAILOVER_SECONDS,
+        family: Family = "default",
+        certs: Folder | None = None,
+        token: str | None = None,
+    ) -> None:
+        self._stores = Stores(addresses, failover_after, Credentials(certs, token))
+        self._timeout = positive_seconds("timeout", timeout)
+        self._family = to_family(family)
+        self._run: Runner = run_async
+        weakref.finalize(self, call_soon, self._stores.close).atexit = False
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
+    async def close(self) -> None:
+        """Closes the connections. Calls in flight fail, and open transactions are rolled back."""
+
+        async def close_stores() -> None:
+            self._stores.close()
+
+        await self._run(close_stores())
+
+    async def get(self, key: Data, *, timeout: float | None = None) -> bytes | None:
+        """Returns a raw key's value, or None."""
+        return (await self._raw("get", {"key": to_bytes(key)}, Effect.READ, timeout)).get("value")
+
+    async def put(
+        self, key: Data, value: Data, *, ttl: float | None = None, timeout: float | None = None
+    ) -> None:
+        """Writes a raw key durably. With `ttl` the key expires after so many seconds."""
+        request = {"key": to_bytes(key), "value": to_bytes(value), "ttlMs": to_ttl_ms(ttl)}
+        await self._raw("put", request, Effect.RAW_WRITE, timeout)
+
+    async def delete(self, key: Data, *, timeout: float | None = None) -> None:
+        """Removes a raw key, if it is there."""
+        await self._raw("delete", {"key": to_bytes(key)}, Effect.RAW_WRITE, timeout)
+
+    async def delete_range(self, start: Data, end: Data, *, timeout: float | None = None) -> None:
+        """Removes the raw keys of `[start, end)`, region by region. An empty `end` is no end."""
+        request = {"start": to_bytes(start), "end": to_bytes(end)}
+        await self._raw("deleteRange", request, Effect.RANGE_WRITE, timeout)
+
+    async def compare_and_swap(
+        self,
+        key: Data,
+        expected: Data | None,
+        value: Data,
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> bool:
+        """Writes a raw key if its value is `expected` (None: absent). Returns whether it did."""
+        request = {
+            "key": to_bytes(key),
+            "expected": {"absent": None} if expected is None else {"value": to_bytes(expected)},
+            "value": to_bytes(value),
+            "ttlMs": to_ttl_ms(ttl),
+        }
+        answer = await self._raw("compareAndSwap", request, Effect.RAW_WRITE, timeout)
+        return bool(answer["outcome"]["swapped"])
+
+    async def batch(
+        self,
+        operations: Iterable[Get | Put | Delete],
+        *,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> list[bytes | PinionError | None]:
+        """Runs operations on raw keys. Returns a value, None or an exception for each of them.
+
+        A region's reads come before its writes, which are atomic. Regions fail independently.
+        """
+        shared = {"family": self._family, "ttlMs": to_ttl_ms(ttl)}
+        encoded = [{**to_operation(operation), **shared} for operation in operations]
+        return await self._run(self._stores.batch(encoded, self._deadline(timeout)))
+
+    async def batch_get(
+        self, keys: Iterable[Data], *, timeout: float | None = None
+    ) -> list[bytes | None]:
+        """Returns the values of raw keys in their order, from one snapshot for each region."""
+        return _values(await self.batch(map(Get, to_keys(keys)), timeout=timeout))
+
+    async def batch_put(
+        self,
+        pairs: Mapping[Key, Data] | Iterable[tuple[Data, Data]],
+        *,
+        per_region: bool = False,
+        ttl: float | None = None,
+        timeout: float | None = None,
+    ) -> None:
+        """Writes raw keys of one region atomically.
+
+        With `per_region` the keys may be in any regions, and some may be written despite an error.
+        """
+        items = pairs.items() if isinstance(pairs, Mapping) else pairs
+        if per_region:
+            puts = [Put(key, value) for key, value in items]
+            _check_writes(await self.batch(puts, ttl=ttl, timeout=timeout))
+        elif encoded := [{"key": to_bytes(key), "value": to_bytes(value)} for key, value in items]:
+            request = {"pairs": encoded, "ttlMs": to_ttl_ms(ttl)}
+            await self._raw("batchPut", request, Effect.RAW_WRITE, timeout)
+
+    async def batch_delete(
+        self, keys: Iterable[Data], *, per_region: bool = False, timeout: float | None = None
+    ) -> None:
+        """Removes raw keys of one region atomically. `per_region` is as in `batch_put`."""
+        if per_region:
+            _check_writes(await self.batch(map(Delete, to_keys(keys)), timeout=timeout))
+        elif encoded := to_keys(keys):
+            await self._raw("batchDelete", {"keys": encoded}, Effect.RAW_WRITE, timeout)
+
+    def scan(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Iterates over the raw keys of `[start, end)` that begin with `prefix`, with their values.
+
+        An empty `end` is no end. `keys_only` leaves the values empty. Pages are read as they are
+        needed, each with its own snapshot and its own `timeout`.
+        """
+
+        async def read_page(request: Struct) -> Struct:
+            return await self._raw("scan", request, Effect.READ, timeout)
+
+        return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+
+    async def atomic_write(
+        self, changes: Iterable[Put | Delete | Check | Computed], *, timeout: float | None = None
+    ) -> int:
+        """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
+        request = {"mutations": [to_mutation(change) for change in changes]}
+        deadline = self._deadline(timeout)
+        call = self._stores.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
+        return int((await self._run(call))["committedTs"])
+
+    async def txn_get(
+        self,
+        keys: Iterable[Data],
+        *,
+        age_max: float | None = None,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> list[bytes | None]:
+        """Reads up to 256 transactional keys from one snapshot, which may be `age_max` old."""
+        age_ms = 0 if age_max is None else math.floor(positive_seconds("age_max", age_max) * 1000)
+        request = {"keys": to_keys(keys), "ageMaxMs": age_ms, "fromReplica": bool(from_replicas)}
+        call = self._stores.call("txn", "get", request, Effect.READ, self._deadline(timeout))
+        return [found.get("value") for found in (await self._run(call))["results"]]
+
+    async def txn_delete_range(
+        self, start: Data, end: Data, *, timeout: float | None = None
+    ) -> int:
+        """Removes the transactional keys of `[start, end)`, and returns how many there were.
+
+        This is not atomic. Each page is one transaction, with its own `timeout`, and earlier pages
+        stay removed after an error. An empty `end` is no end.
+        """
+        request, deleted = {"start": to_bytes(start), "end": to_bytes(end)}, 0
+        while True:
+            deadline = self._deadline(timeout)
+            call = self._stores.call("txn", "deleteRange", request, Effect.COMMIT, deadline)
+            page = (await self._run(call))["page"]
+            deleted += int(page["deleted"])
+            if not page.get("resumeKey"):
+                return deleted
+            request["start"] = page["resumeKey"]
+
+    async def watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        position: bytes | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch:
+        """Begins to watch a raw key, or those of `[start, end)` that begin with `prefix`.
+
+        The watch delivers all changes after this call, or after an earlier watch's `position`.
+        """
+        keys = {"keys": {"raw": self._family}, **_watched(key, start, end, prefix)}
+        begin = {"now": None} if position is None else {"position": position}
+        return await self._watch(keys, begin, timeout)
+
+    async def txn_watch(
+        self,
+        key: Data | None = None,
+        *,
+        start: Data = b"",
+        end: Data = b"",
+        prefix: Data = b"",
+        after: int | None = None,
+        timeout: float | None = None,
+    ) -> AsyncWatch:
+        """Like `watch` for transactional keys. `after` is a timestamp within the retention."""
+        keys = {"keys": {"transactional": None}, **_watched(key, start, end, prefix)}
+        return await self._watch(
+            keys, {"now": None} if after is None else {"afterTs": after}, timeout
+        )
+
+    async def _watch(self, keys: Struct, begin: Struct, timeout: float | None) -> AsyncWatch:
+        async def ask(place: Struct) -> Struct:
+            deadline = self._deadline(timeout)
+            request = {**keys, **place, "waitMs": min(deadline.timeout_ms() // 2, _WAIT_MS_MAX)}
+            try:
+                return await self._run(
+                    self._stores.call("watch", "next", request, Effect.READ, deadline)
+                )
+            except PinionError as error:
+                if error.kind != "tooOld":
+                    raise
+                raise WatchLostError(str(error)) from None
+
+        if "position" in begin:
+            return AsyncWatch(ask, {"batch": {**begin, "mark": 0}})
+        return AsyncWatch(ask, await ask(begin))
+
+    def begin(
+        self,
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> AsyncTransaction:
+        """Begins a transaction that is not retried. The options are those of `transact`."""
+        options = _begin_options(strict, serializable, pessimistic, from_replicas)
+        session = Session(self._stores, self._deadline(timeout), options)
+        return AsyncTransaction(session, self._run, self)
+
+    async def transact(
+        self,
+        function: Callable[[AsyncTransaction], Awaitable[T]],
+        *,
+        strict: bool = False,
+        serializable: bool = False,
+        pessimistic: bool = False,
+        from_replicas: bool = False,
+        timeout: float | None = None,
+    ) -> T:
+        """Runs `function` in a transaction, commits, and returns the function's result.
+
+        The function runs again after a conflict or the loss of a store, so it should have no other
+        effects. It never runs again after a commit that may have succeeded. After a conflict the
+        store first waits in line for the keys that were used.
+
+        With `strict` the commit's timestamp is above those of all commits that ended before it
+        began. With `serializable` the commit fails if anything that was read has changed. With
+        `pessimistic` each get locks its keys. With `from_replicas` followers answer the reads.
+        """
+        options = _begin_options(strict, serializable, pessimistic, from_replicas)
+        session = Session(self._stores, self._deadline(timeout), options, may_restart=True)
+        try:
+            while True:
+                try:
+                    async with AsyncTransaction(session, self._run, self) as transaction:
+                        return await function(transaction)
+                except PinionError as error:
+                    # The function may have committed by itself, and failed in another call.
+                    may_retry = error.retryable and not session.may_be_committed
+                    if not (may_retry and (following := await self._run(session.next_try(error)))):
+                        raise
+                    session = following
+        finally:
+            call_soon(session.close)
+
+    def _deadline(self, timeout: float | None) -> Deadline:
+        return Deadline(self._timeout if timeout is None else timeout)
+
+    async def _raw(
+        self, method: str, request: Struct, effect: Effect, timeout: float | None
+    ) -> Struct:
+        request, deadline = {**request, "family": self._family}, self._deadline(timeout)
+        return await self._run(self._stores.call("raw", method, request, effect, deadline))
+
+
+def _watched(key: Data | None, start: Data, end: Data, prefix: Data) -> Struct:
+    """Returns the bounds of a watch."""
+    if key is not None and (start or end or prefix or not key):
+        raise InvalidArgumentError("a watch needs a key that is not empty, or else a range")
+    if key is not None:
+        return {"start": to_bytes(key), "end": to_bytes(key) + b"\0"}
+    if (bounds := to_bounds(start, end, prefix)) is None:
+        raise InvalidArgumentError("the range to watch is empty")
+    return bounds
+
+
+def _begin_options(strict: bool, serializable: bool, pessimistic: bool, replicas: bool) -> Struct:
+    return {
+        "strict": bool(strict),
+        "serializable": bool(serializable),
+        "pessimistic": bool(pessimistic),
+        "fromReplica": bool(replicas),
+    }
+
+
+def _check_writes(results: list[bytes | PinionError | None]) -> None:
+    """Raises one of the errors of a batch of writes. It is not retryable if a part was written."""
+    try:
+        _values(results)
+    except PinionError as error:
+        error.retryable &= None not in results
+        raise
+
+
+def _values(results: list[bytes | PinionError | None]) -> list[bytes | None]:
+    """Returns a batch's values, or raises one of its errors: an unknown outcome first."""
+    if errors := [result for result in results if isinstance(result, PinionError)]:
+        raise max(errors, key=lambda error: isinstance(error, UndeterminedError))
+    return [result for result in results if not isinstance(result, PinionError)]

@@ -1,0 +1,144 @@
+"""The calls of one transaction. The methods run on the I/O thread.
+
+`begin` is pipelined with the first call, and buffered writes with the next read or the commit.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections import deque
+
+from ._answers import Effect, Struct
+from ._connection import Connection
+from ._deadline import Deadline
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PinionError,
+    UndeterminedError,
+)
+from ._stores import Stores
+
+# The store's limits for a transaction's life and for one `get`.
+_TIMEOUT_MS_MAX = 600_000
+_GET_KEYS_MAX = 256
+# A `write` ends with the mutation that reaches one of these.
+_WRITE_MUTATIONS_MAX = 1024
+_WRITE_BYTES_MAX = 512 * 1024
+
+
+class Session:
+    """One try of a transaction at one store. The caller's thread appends mutations to `unsent`.
+
+    `options` are fields of a `BeginRequest`. If it `may_restart`, the store keeps the transaction
+    until `close`.
+    """
+
+    def __init__(
+        self, stores: Stores, deadline: Deadline, options: Struct, may_restart: bool = False
+    ) -> None:
+        self.unsent: deque[Struct] = deque()
+        self.may_be_committed = False
+        self._stores = stores
+        self._deadline = deadline
+        self._options = options
+        self._may_restart = may_restart
+        self._connection: Connection | None = None
+        self._name = ""
+        self._read_ts = 0
+        self._has_written = False
+        self._is_released = False
+        self._denial = ""
+
+    async def read(self, method: str, request: Struct) -> Struct:
+        answer = await self._call(method, request, Effect.READ)
+        self._read_ts = answer["readTs"]
+        return answer
+
+    async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
+        values: list[bytes | None] = []
+        for first in range(0, len(keys), _GET_KEYS_MAX):
+            answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
+            values += [found.get("value") for found in answer["results"]]
+        return values
+
+    async def lock(self, keys: list[bytes]) -> list[bytes | None]:
+        # In key order, so that two such calls cannot deadlock.
+        ordered = sorted(set(keys))
+        values = dict(zip(ordered, await self.get(ordered, "lock"), strict=True))
+        return [values[key] for key in keys]
+
+    async def commit(self) -> int:
+        effect = Effect.COMMIT if self._has_written or self.unsent else Effect.READ
+        if effect is Effect.READ and self._read_ts:
+            return self._read_ts
+        self.may_be_committed = True
+        try:
+            return int((await self._call("commit", {}, effect))["committedTs"])
+        except PinionError as error:
+            self.may_be_committed = isinstance(error, UndeterminedError)
+            raise
+
+    def release(self) -> None:
+        self._is_released = True
+        if not self._may_restart:
+            self.close()
+
+    def close(self) -> None:
+        if self._connection:
+            self._connection.release(self._name)
+
+    async def next_try(self, after: PinionError) -> Session | None:
+        """Returns the session of the next try, or None if there is no time for one."""
+        session = Session(self._stores, self._deadline, self._options, may_restart=True)
+        if self._connection and isinstance(after, ConflictError) and not self._deadline.is_near():
+            # The store may be too old for this, or the wait for the keys may fail.
+            with contextlib.suppress(PinionError):
+                await self._connection.call(self._name, "restart", {}, Effect.READ, self._deadline)
+                session._connection, session._name = self._connection, self._name
+                self._connection = None
+                return session
+        self.close()
+        return session if await self._deadline.back_off() else None
+
+    async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
+        connection = self._connection or await self._stores.connection(self._deadline)
+        if self._is_released:
+            raise ClosedError("the transaction has ended")
+        # A concurrent read may have begun the transaction in the meantime.
+        if not self._connection:
+            timeout_ms = min(self._deadline.timeout_ms(), _TIMEOUT_MS_MAX)
+            self._name = connection.begin({"timeoutMs": timeout_ms, **self._options})
+            self._connection = connection
+        while self.unsent:
+            self._write(self._connection)
+        try:
+            return await self._connection.call(self._name, method, request, effect, self._deadline)
+        except InvalidArgumentError:
+            # Only the answer to a denied write says why the later calls are refused.
+            if self._denial:
+                raise PermissionDeniedError(self._denial) from None
+            raise
+
+    def _write(self, connection: Connection) -> None:
+        """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""
+        mutations: list[Struct] = []
+        size = 0
+        while self.unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
+            mutations.append(self.unsent.popleft())
+            size += sum(len(mutations[-1].get(part, b"")) for part in ("key", "put", "append"))
+        try:
+            sent = connection.send(self._name, "write", {"mutations": mutations}, Effect.READ)
+        except Exception:
+            # A caller who ignores the error must not commit without these.
+            self.unsent.extendleft(reversed(mutations))
+            raise
+        sent.add_done_callback(self._note_denial)
+        self._has_written = True
+
+    def _note_denial(self, write: asyncio.Task[Struct | PinionError]) -> None:
+        if isinstance(answer := write.result(), PermissionDeniedError):
+            self._denial = self._denial or str(answer)

@@ -1,0 +1,153 @@
+"""Fail-over between a client's stores, and retries. The methods run on the I/O thread."""
+
+from __future__ import annotations
+
+import asyncio
+import weakref
+from collections.abc import Iterable
+
+from ._answers import Effect, Struct, from_error
+from ._connection import Connection
+from ._credentials import Credentials
+from ._deadline import Deadline, positive_seconds
+from ._errors import (
+    ClosedError,
+    InvalidArgumentError,
+    PermissionDeniedError,
+    PinionError,
+    TlsError,
+    UnavailableError,
+)
+from ._thread import spawn
+
+
+class Stores:
+    """Uses one store until it fails, and then the next one of the list."""
+
+    def __init__(
+        self, addresses: str | Iterable[str], failover_after: float, credentials: Credentials
+    ) -> None:
+        self._credentials = credentials
+        listed = addresses.split(",") if isinstance(addresses, str) else addresses
+        self._addresses = [_parse(address) for address in listed]
+        if not self._addresses:
+            raise InvalidArgumentError("a client needs the address of at least one store")
+        self._failover_after = positive_seconds("failover_after", failover_after)
+        self._current: Connection | None = None
+        self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
+        self._connecting: asyncio.Task[None] | None = None
+        self._failures: dict[tuple[str, int], PinionError] = {}
+        self._is_closed = False
+
+    def close(self) -> None:
+        self._is_closed = True
+        for connection in self._connections:
+            connection.close("the client is closed")
+
+    async def connection(self, deadline: Deadline) -> Connection:
+        """Returns a usable connection. Concurrent callers share one attempt to connect."""
+        is_retry = False
+        while not self._is_closed:
+            if self._current and self._current.is_usable():
+                return self._current
+            if is_retry and (refusal := self._refusal()):
+                raise refusal
+            if is_retry and not await deadline.back_off():
+                failures = "; ".join(map(str, self._failures.values())) or "no answer in time"
+                raise UnavailableError(f"cannot reach a store: {failures}")
+            task = self._connecting
+            # After a fork the task belongs to the parent's loop.
+            if not task or task.done() or task.get_loop() is not asyncio.get_running_loop():
+                task = self._connecting = spawn(self._connect())
+            await asyncio.wait([task], timeout=deadline.seconds_left())
+            if task.done():
+                task.result()
+            is_retry = True
+        raise ClosedError("the client is closed")
+
+    async def call(
+        self, target: str, method: str, request: Struct, effect: Effect, deadline: Deadline
+    ) -> Struct:
+        """Makes a call, and repeats it only after errors that say that nothing was changed."""
+        while True:
+            connection = await self.connection(deadline)
+            timeout = {"timeoutMs": deadline.timeout_ms()}
+            timed = {**request, **timeout} if target != "txn" else {**request, "header": timeout}
+            try:
+                return await connection.call(target, method, timed, effect, deadline)
+            except PinionError as error:
+                if not (error.retryable and await deadline.back_off()):
+                    raise
+
+    async def batch(
+        self, operations: list[Struct], deadline: Deadline
+    ) -> list[bytes | PinionError | None]:
+        """Runs a raw batch, and repeats only the operations that were refused."""
+        results: dict[int, bytes | PinionError | None] = {}
+        pending = dict(enumerate(operations))
+        while pending:
+            request = {"operations": list(pending.values())}
+            only_reads = all("get" in operation for operation in pending.values())
+            effect = Effect.READ if only_reads else Effect.BATCH_WRITE
+            try:
+                answer = await self.call("raw", "batch", request, effect, deadline)
+            except PinionError as error:
+                if not results:
+                    raise
+                results.update(dict.fromkeys(pending, error))
+                break
+            for index, result in zip(list(pending), answer["results"], strict=True):
+                if "error" in result:
+                    refusal = from_error(result["error"], _effect(pending[index]))
+                    results[index] = refusal
+                    if refusal.retryable:
+                        continue
+                else:
+                    results[index] = result.get("value")
+                del pending[index]
+            if pending and not await deadline.back_off():
+                break
+        return list(results.values())
+
+    def _refusal(self) -> PinionError | None:
+        """Returns the error of the latest attempt to connect, if another one would not help."""
+        failures = [self._failures.get(address) for address in self._addresses]
+        for failure in failures:
+            if isinstance(failure, PermissionDeniedError):
+                return PermissionDeniedError(str(failure))
+        if all(isinstance(failure, TlsError) for failure in failures):
+            return TlsError("; ".join(dict.fromkeys(map(str, failures))))
+        return None
+
+    async def _connect(self) -> None:
+        """Tries each address once."""
+        self._failures = {
+            address: failure for address, failure in self._failures.items() if failure.retryable
+        }
+        for address in list(self._addresses):
+            self._addresses.append(self._addresses.pop(0))
+            connection = Connection(*address, self._failover_after, self._credentials)
+            self._connections.add(connection)
+            try:
+                await connection.open()
+            except (UnavailableError, PermissionDeniedError, TlsError) as error:
+                # A copy, because the traceback would keep objects of pycapnp.
+                self._failures[address] = type(error)(str(error))
+            if self._is_closed:
+                connection.close()
+                return
+            if connection.is_usable():
+                self._current = connection
+                self._failures.clear()
+                return
+
+
+def _effect(operation: Struct) -> Effect:
+    return Effect.READ if "get" in operation else Effect.RAW_WRITE
+
+
+def _parse(address: str) -> tuple[str, int]:
+    host, _, port = str(address).strip().rpartition(":")
+    if not host or "/" in host or not port.isdecimal() or not 0 < int(port) < 2**16:
+        raise InvalidArgumentError(f"{address!r} is not an address of the form HOST:PORT")
+    return host.strip("[]"), int(port)

@@ -1,0 +1,107 @@
+"""A transaction as its caller sees it."""
+
+from __future__ import annotations
+
+import weakref
+from collections.abc import AsyncIterator, Iterable
+from typing import TYPE_CHECKING
+
+from ._answers import Struct
+from ._errors import ClosedError
+from ._operations import Check, Computed, Condition, Data, Delete, Put, to_keys, to_mutation
+from ._scan import scan_pages, to_bounds
+from ._session import Session
+from ._thread import Runner, call_soon
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+
+class AsyncTransaction:
+    """A transaction, from `AsyncClient.transact` or `AsyncClient.begin`.
+
+    Its first read takes the snapshot. Reads see the transaction's own writes. As a context manager
+    it commits at the end of the block, or rolls back after an exception.
+    """
+
+    def __init__(self, session: Session, run: Runner, client: object) -> None:
+        self._session = session
+        self._run = run
+        # A client closes its connections when it is freed.
+        self._client = client
+        self._has_ended = False
+        self._release = weakref.finalize(self, call_soon, session.release)
+        self._release.atexit = False
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is None and not self._has_ended:
+            await self.commit()
+        else:
+            self.rollback()
+
+    async def get(self, key: Data) -> bytes | None:
+        """Returns a key's value, or None."""
+        return (await self.batch_get([key]))[0]
+
+    async def batch_get(self, keys: Iterable[Data]) -> list[bytes | None]:
+        """Returns the values in the order of the keys, with one round trip for 256 keys."""
+        return await self._run(self._active().get(to_keys(keys)))
+
+    async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
+        """Waits in line for keys, and returns their newest values. An error ends the try."""
+        return await self._run(self._active().lock(to_keys(keys)))
+
+    def scan(
+        self,
+        start: Data = b"",
+        end: Data = b"",
+        *,
+        prefix: Data = b"",
+        limit: int | None = None,
+        reverse: bool = False,
+        keys_only: bool = False,
+    ) -> AsyncIterator[tuple[bytes, bytes]]:
+        """Iterates over a range, like the client's `scan`. Use it before the transaction ends."""
+        return scan_pages(self._page, to_bounds(start, end, prefix), limit, reverse, keys_only)
+
+    def put(self, key: Data, value: Data, condition: Condition | None = None) -> None:
+        """Buffers a write. The commit checks the condition against what others have committed."""
+        self._active().unsent.append(to_mutation(Put(key, value, condition)))
+
+    def delete(self, key: Data, condition: Condition | None = None) -> None:
+        """Buffers the removal of a key."""
+        self._active().unsent.append(to_mutation(Delete(key, condition)))
+
+    def check(self, key: Data, condition: Condition | None = None) -> None:
+        """Makes the commit fail if another transaction changes a key that this one has read."""
+        self._active().unsent.append(to_mutation(Check(key, condition)))
+
+    def compute(self, change: Computed) -> None:
+        """Buffers an `Add`, `Append`, `Max` or `Min`. A key that is not read causes no conflict."""
+        self._active().unsent.append(to_mutation(change))
+
+    async def commit(self) -> int:
+        """Commits, and returns the timestamp. The transaction ends even if this fails."""
+        session = self._active()
+        self._has_ended = True
+        try:
+            return await self._run(session.commit())
+        finally:
+            self._release()
+
+    def rollback(self) -> None:
+        """Gives the transaction up, without waiting. Does nothing if it has ended."""
+        if not self._has_ended:
+            self._has_ended = True
+            self._release()
+
+    async def _page(self, request: Struct) -> Struct:
+        return await self._run(self._active().read("scan", request))
+
+    def _active(self) -> Session:
+        if self._has_ended:
+            raise ClosedError("the transaction has ended")
+        return self._session
