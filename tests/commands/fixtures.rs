@@ -1,6 +1,7 @@
 //! Data directories that earlier versions wrote, and this one: every one is opened, and everything
 //! in it is found. `cargo xtask fixture` made them.
 
+mod secure;
 mod state;
 mod unpack;
 
@@ -12,6 +13,9 @@ use std::io::BufReader;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+
+/// The fixtures of versions that had no merges.
+const BEFORE_MERGES: [&str; 4] = ["format-1", "before-scheduler", "dee9144e", "uptime"];
 
 fn folder() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures")
@@ -127,11 +131,16 @@ fn demand_variety(home: &Path, has_merges: bool) {
     }
 }
 
-fn open(fixture: &Path) {
+fn unpacked(fixture: &Path) -> tempfile::TempDir {
     let home = scratch();
     let mut packed = BufReader::new(File::open(fixture).unwrap());
     unpack::unpack(&mut packed, home.path()).unwrap();
-    let has_merges = fixture.ends_with("merges.fixture");
+    home
+}
+
+fn open(fixture: &Path) {
+    let home = unpacked(fixture);
+    let has_merges = !BEFORE_MERGES.iter().any(|name| fixture.file_stem().unwrap() == *name);
     demand_variety(home.path(), has_merges);
     let expected = listed(&fixture.with_extension("txt"));
     assert!(expected.len() > 300, "{} keys", expected.len());
@@ -159,18 +168,22 @@ fn open(fixture: &Path) {
     }
 }
 
-#[test]
-fn every_fixture_is_opened_and_holds_what_it_held() {
+fn fixtures_in(folder: &Path) -> Vec<PathBuf> {
     let mut fixtures: Vec<_> =
-        fs::read_dir(folder()).unwrap().map(|entry| entry.unwrap().path()).collect();
+        fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
     fixtures.retain(|path| path.extension().is_some_and(|extension| extension == "fixture"));
     fixtures.sort();
     assert!(!fixtures.is_empty());
+    fixtures
+}
+
+#[test]
+fn every_fixture_is_opened_and_holds_what_it_held() {
     // The stores' addresses are in what they hold: one run at a time on a machine, whatever folder
     // it is of.
     let alone = File::open(std::env::temp_dir()).unwrap();
     alone.lock().unwrap();
-    for fixture in fixtures {
+    for fixture in fixtures_in(&folder()) {
         println!("{}", fixture.display());
         open(&fixture);
     }

@@ -7,8 +7,11 @@
 //! network that nothing else uses, so that they find each other wherever they are unpacked; who
 //! uses these addresses has a lock on the machine's temporary folder. A test opens every fixture
 //! there is with the program of the day.
+//!
+//! A program that has TLS also writes the fixture of [`secure`].
 
 mod pack;
+mod secure;
 mod state;
 
 use crate::server::Server;
@@ -21,7 +24,7 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::fs::{self, File};
 use std::io::Write as _;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -71,7 +74,7 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
         bail!("{} is there: what a version wrote is never written anew", packed.display());
     }
     let program = match (&arguments.program, &arguments.at) {
-        (Some(program), _) => program.clone(),
+        (Some(program), _) => std::path::absolute(program)?,
         (None, Some(commit)) => Tree::at(commit)?.build_release("pinion", "pinion", &[])?,
         (None, None) => workspace::build_release("pinion", "pinion", &[])?,
     };
@@ -85,10 +88,26 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     let state = maker.work()?;
     // The third store is not needed: two of three are most.
     fs::remove_dir_all(home.join("3"))?;
-    let mut bytes = Vec::new();
-    pack::pack(&home, &["LOCK"], &mut bytes)?;
-    fs::write(&packed, &bytes)?;
+    if shell::succeeds(Command::new(&maker.program).args(["cert", "--help"])) {
+        let home = workspace::target().join("fixture-secure");
+        crate::server::fresh(&home)?;
+        let checks = secure::work(&maker.program, &home)?;
+        save(&home, &fixtures.join(format!("secure/{}.fixture", arguments.name)), &checks)?;
+    }
     fs::write(&listed, maker.listing())?;
+    save(&home, &packed, &state)
+}
+
+/// The settings of the stores.
+fn config() -> PathBuf {
+    workspace::root().join("tests/fixtures/config.toml")
+}
+
+/// Packs `home`, and writes its `NAME.json`.
+fn save(home: &Path, packed: &Path, state: &str) -> Result<()> {
+    let mut bytes = Vec::new();
+    pack::pack(home, &["LOCK", "audit.log"], &mut bytes)?;
+    fs::write(packed, &bytes)?;
     fs::write(packed.with_extension("json"), state)?;
     println!("{}: {} KiB", packed.display(), bytes.len() >> 10);
     Ok(())
@@ -150,7 +169,7 @@ impl Maker {
     }
 
     fn start(&self, number: u32) -> Result<Server> {
-        let config = workspace::root().join("tests/fixtures/config.toml");
+        let config = config();
         if number == 1 {
             // The first segment of the log is made here, with the size that the settings give.
             let mut init = Command::new(&self.program);
