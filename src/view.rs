@@ -23,3 +23,4 @@ mod survey;
 pub(crate) use history::{History, WINDOW};
 pub(crate) use keys::Keys;
 pub(crate) use observer::Observer;
+pub(crate) use summary::Summary;

@@ -139,7 +139,7 @@ mod tests {
             "pinion_call_seconds_sum{call=\"raw_get\"} 0.003",
             "pinion_regions{core=\"1\"} 2",
             "pinion_core_up{core=\"2\"} 0",
-            "pinion_store_info{store=\"7\",version=\"0.1.0\"} 1",
+            concat!("pinion_store_info{store=\"7\",version=\"", env!("CARGO_PKG_VERSION"), "\"} 1"),
         ] {
             assert!(text.lines().any(|there| there == line), "{line} is not in\n{text}");
         }

@@ -1,9 +1,9 @@
 //! The part of a view that needs no history: stores, regions, operators and the status.
 
+use super::Summary;
 use super::keys::{Keys, zone};
 use super::model::{Core, Load, Operator, Region, Store, View, float};
 use super::round::{Round, share};
-use super::summary::Summary;
 use crate::text::{self, placement};
 use pinion_client::{
     OperatorInfo, RegionInfo, ReplicaLoad, SchedulerState, StoreId, StoreInfo, StoreRecord,

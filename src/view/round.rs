@@ -1,6 +1,6 @@
 //! One question to every store for its load, and the answers.
 
-use super::summary::Summary;
+use super::Summary;
 use futures_util::future::join_all;
 use pinion_client::{ClientError, Cluster, Error, RegionId, ReplicaLoad, StoreId, StoreLoad};
 use pinion_runtime::{Instant, now};

@@ -3,8 +3,8 @@
 //! A survey lists every replica, and takes seconds if a store or the scheduler is away. So it runs
 //! beside the questions for load, and less often in a large cluster.
 
+use super::Summary;
 use super::keys::Keys;
-use super::summary::Summary;
 use anyhow::{Result, anyhow};
 use pinion_client::Cluster;
 use pinion_runtime::mailbox::oneshot;

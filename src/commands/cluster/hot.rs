@@ -3,8 +3,9 @@
 use super::{Call, say, warn};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::raw::Output;
-use crate::commands::region::{bound, bound_for};
+use crate::commands::region::bound_for;
 use crate::commands::table::Table;
+use crate::text::bound;
 use anyhow::ensure;
 use futures_util::future::join_all;
 use pinion_client::{ReplicaLoad, StoreId};

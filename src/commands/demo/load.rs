@@ -1,8 +1,7 @@
 //! The load of `pinion demo --load`: raw gets and puts, and transfers between accounts. Most calls
 //! go to a hot range, which moves back and forth over the keys.
 
-use crate::commands::cluster::Summary;
-use crate::view::Keys;
+use crate::view::{Keys, Summary};
 use futures_util::future::{join, join_all};
 use pinion_client::{
     Cluster, ColumnFamily, Credentials, Error, Options, Transaction, TxnOptions, Zone,
