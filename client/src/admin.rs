@@ -15,6 +15,7 @@ use pinion_capnp::admin::{
     StoreLoad,
 };
 use pinion_capnp::interface::Method;
+use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::key::Zone;
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,6 +120,7 @@ impl Cluster {
     }
 
     /// Every region that any store in reach has.
+    #[compiled_once(?Send)]
     pub(crate) async fn every_region(&self) -> Result<Vec<RegionInfo>, Failure> {
         let ask = async |connection: &Connection| regions_of(connection).await;
         let answers = self.ask_around(ask, |_| false).await;
@@ -211,6 +213,7 @@ impl Cluster {
 
     /// Splits the region of the first key, at all of the keys that are in it. How many they are,
     /// and the regions.
+    #[compiled_once(?Send)]
     async fn split_region(
         &self,
         zone: Zone,
@@ -436,6 +439,7 @@ impl Cluster {
         }
     }
 
+    #[compiled_once(?Send)]
     async fn entry_of(&self, region: RegionId) -> Result<Result<Rc<Entry>, Failure>, Error> {
         let found = self.known.cache.borrow().of(region);
         if let Some(entry) = found {

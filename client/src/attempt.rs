@@ -6,6 +6,7 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::{Error, Refusal};
 use pinion_capnp::admin;
 use pinion_capnp::{Client as Connection, ClientError, RawReply, RawRequest, RegionInfo};
+use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::{CoreId, Region, StoreId};
 use std::net::SocketAddr;
@@ -217,6 +218,7 @@ impl Cluster {
 }
 
 /// Every region of a store, page by page.
+#[compiled_once(?Send)]
 pub(crate) async fn regions_of(connection: &Connection) -> Result<Vec<RegionInfo>, ClientError> {
     let (mut regions, mut start) = (Vec::new(), Some(Vec::new()));
     while let Some(from) = start {

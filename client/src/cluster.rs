@@ -14,7 +14,7 @@ use futures_util::stream::FuturesUnordered;
 use pinion_capnp::admin;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
 use pinion_runtime::net::resolve_all;
-use pinion_runtime::{Instant, Watch, now, spawn};
+use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
 use pinion_security::Credentials;
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
@@ -254,10 +254,11 @@ impl Cluster {
         match address.and_then(|address| Some((address, self.pool.ready(store, address)?))) {
             Some(open) => Ok(open),
             // This future is large, and would be part of every call's.
-            None => Box::pin(self.open_connection(store, region)).await,
+            None => self.open_connection(store, region).await,
         }
     }
 
+    #[compiled_once(?Send)]
     async fn open_connection(
         &self,
         store: StoreId,
@@ -298,6 +299,7 @@ impl Cluster {
     }
 
     /// A connection to a store, for what concerns all of it.
+    #[compiled_once(?Send)]
     pub(crate) async fn store_connection(&self, store: StoreId) -> Result<Connection, ClientError> {
         self.connection(store, RegionId(0)).await.map(|(_, connection)| connection)
     }
@@ -338,6 +340,7 @@ impl Cluster {
     }
 
     /// Asks for the list of stores, unless that was done just now.
+    #[compiled_once(?Send)]
     pub(crate) async fn learn_stores(&self) {
         if self.known.stores_asked.get().is_some_and(|asked| asked.elapsed() < STORES_EVERY) {
             return;

@@ -154,6 +154,8 @@ macro_rules! handles {
 
         impl $crate::Blocking<'_> {
             $($(#[$doc])*
+            // So only the programs that call it compile it.
+            #[inline]
             pub fn $name(&self, $($argument: $given),*) -> Result<$answer, $crate::Error> {
                 $crate::handle::block_on(self.0.$name($($argument),*))
             })*

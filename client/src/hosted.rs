@@ -14,7 +14,7 @@ use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::txn::hosted::{Reply, Single, Source};
 use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
-use pinion_runtime::{now, random_u64};
+use pinion_runtime::{compiled_once, now, random_u64};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use pinion_types::TxnRefusal;
@@ -83,6 +83,7 @@ impl Cluster {
         })
     }
 
+    #[compiled_once(?Send)]
     async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
         let is_write = !matches!(call, Single::Get(..) | Single::Scan(..));
         let ask = async |connection: Connection, time| {

@@ -5,7 +5,7 @@ use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::admin;
 use pinion_capnp::identity::Identity;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, StoreInfo};
-use pinion_runtime::{Watch, now, spawn};
+use pinion_runtime::{Watch, compiled_once, now, spawn};
 use pinion_security::{Credentials, Prefixes, Rights};
 use pinion_types::StoreId;
 use std::cell::{Cell, Ref, RefCell};
@@ -132,6 +132,7 @@ impl Pool {
 }
 
 /// Connects, and asks who is there.
+#[compiled_once(?Send)]
 pub(crate) async fn connect(
     address: SocketAddr,
     timeout: Duration,

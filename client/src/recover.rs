@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
+use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Peer, PeerId, Region};
@@ -249,6 +250,7 @@ impl Cluster {
 
     /// Notes who listens at the addresses that this client was given. The list of stores has no
     /// address of one that is leaving.
+    #[compiled_once(?Send)]
     async fn find_given(&self) {
         let asked = self.known.given.iter().map(async |address| {
             let found = pool::connect(*address, pool::CONNECT_MAX, &self.known.dialer).await;
@@ -262,6 +264,7 @@ impl Cluster {
     }
 
     /// How the peers of a store stand.
+    #[compiled_once(?Send)]
     async fn standings(&self, store: StoreId) -> Result<Vec<Standing>, ClientError> {
         // Whoever is there says quickly who it is.
         self.store(store).await.map_err(|error| match error {
@@ -334,6 +337,7 @@ impl Cluster {
         self.plan_recovery(lost).await.map(drop)
     }
 
+    #[compiled_once(?Send)]
     async fn plan_recovery(&self, lost: &[StoreId]) -> Result<Recovery, Error> {
         let mut remains = self.remains().await?;
         let id = self.id();
@@ -373,6 +377,7 @@ impl Cluster {
     }
 
     /// Lets all regions go on from what these stores have.
+    #[compiled_once(?Send)]
     async fn go_on(&self, stores: &[StoreId]) -> Result<(), Error> {
         let begun = now();
         // Since when a step fails again and again.

@@ -3,7 +3,7 @@
 use crate::Error;
 use crate::txn::Sweeps;
 use pinion_capnp::{ClientError, Refusal};
-use pinion_runtime::{Instant, now, random_u64, sleep};
+use pinion_runtime::{Instant, compiled_once, now, random_u64, sleep};
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -120,6 +120,7 @@ impl Retry {
     }
 
     /// Waits until the next try is due; an error ends the call.
+    #[compiled_once(?Send)]
     pub(crate) async fn after(&mut self, failure: Failure) -> Result<(), Error> {
         let (why, pause) = match failure {
             Failure::Final(error) => return Err(error),

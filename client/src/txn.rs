@@ -238,7 +238,7 @@ impl Cluster {
     /// Begins a transaction. Dropping it leaves nothing behind.
     pub async fn begin(&self, options: TxnOptions) -> Result<Transaction, Error> {
         let (hosted, start_ts) = match self.is_confined() {
-            true => Box::pin(Hosted::begin(self, &options)).await.map(|(it, ts)| (Some(it), ts))?,
+            true => Hosted::begin(self, &options).await.map(|(it, ts)| (Some(it), ts))?,
             false => (None, self.timestamp().await?),
         };
         let mut snapshot = Snapshot::new(self.clone(), start_ts, &options);

@@ -16,6 +16,7 @@ pub use commits::{Commit, Commits};
 use crate::retry::{Failure, Pause};
 use crate::{Cluster, Error};
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
+use pinion_runtime::compiled_once;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use round::{FENCED, Round};
 use std::time::Duration;
@@ -46,9 +47,9 @@ impl Cluster {
         let hosted = self.is_confined().then(|| (range.clone(), Duration::ZERO));
         let position = match from {
             WatchFrom::Now | WatchFrom::After(_) if hosted.is_some() => {
-                Box::pin(confined::next(&cluster, range, from, Duration::ZERO)).await?.0
+                confined::next(&cluster, range, from, Duration::ZERO).await?.0
             }
-            WatchFrom::Now => Box::pin(place(&cluster, after(Timestamp::ZERO))).await?,
+            WatchFrom::Now => place(&cluster, after(Timestamp::ZERO)).await?,
             WatchFrom::After(mark) if range.keys == Keys::Transactional => {
                 let issued = self.timestamp().await?;
                 if mark > issued {
@@ -67,6 +68,7 @@ impl Cluster {
 }
 
 /// Gives all pieces of a new watch the present ends of their logs, and their first mark.
+#[compiled_once(?Send)]
 async fn place(cluster: &Cluster, position: Position) -> Result<Position, Error> {
     let mut position = read_while(cluster, position, false, |piece| piece.log.is_none()).await?;
     if position.keys == Keys::Transactional {
@@ -160,8 +162,7 @@ impl Watcher {
         if let Some((range, wait)) = &mut self.hosted {
             let (from, wait) = (WatchFrom::Position(self.position.encode()), std::mem::take(wait));
             let batch;
-            (self.position, batch) =
-                Box::pin(confined::next(&self.cluster, range, from, wait)).await?;
+            (self.position, batch) = confined::next(&self.cluster, range, from, wait).await?;
             return Ok(batch);
         }
         let mut retry = self.cluster.retry();

@@ -32,6 +32,7 @@ use crate::table::ReadOptions;
 use crate::tree::{
     LAST_LEVEL, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
 };
+use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
@@ -186,6 +187,7 @@ impl Tree {
         }
     }
 
+    #[compiled_once(?Send)]
     async fn begin(
         &self,
         plan: Plan,
@@ -200,6 +202,7 @@ impl Tree {
         self.go_on(Box::new(Job { plan, merge }), budget).await
     }
 
+    #[compiled_once(?Send)]
     async fn go_on(&self, mut job: Box<Job>, budget: u64) -> Result<CompactionStep, Error> {
         let before = job.merge.read_bytes();
         let is_done = job.merge.run(budget).await?;
@@ -291,6 +294,7 @@ impl Tree {
 
     /// Writes one family of `memtables` to level 0; the tables, and the pass that still owns their
     /// files.
+    #[compiled_once(?Send)]
     pub(crate) async fn write_level0(
         &self,
         family: ColumnFamily,

@@ -55,6 +55,7 @@ pub(crate) use self::turn::Turn;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
 pub(crate) use self::waste::Waste;
 pub(crate) use self::watch::Changed;
+use pinion_runtime::compiled_once;
 
 use crate::Error;
 use crate::batch::BatchView;
@@ -188,6 +189,7 @@ impl Tree {
         Ok(tree)
     }
 
+    #[compiled_once(?Send)]
     async fn open_with(
         env: Rc<TreeEnv>,
         sink: Rc<dyn EditSink>,
@@ -500,6 +502,7 @@ impl Tree {
     }
 
     /// Makes a step of the manifest durable, then lets readers see it.
+    #[compiled_once(?Send)]
     pub(crate) async fn commit(
         &self,
         removed: &[u64],

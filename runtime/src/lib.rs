@@ -39,6 +39,13 @@ pub mod usage;
 mod watch;
 
 pub use allocator::CoreCached;
+/// `#[compiled_once(?Send)]` makes a private `async fn` return a boxed `dyn Future`.
+///
+/// rustc compiles an `async fn`, with all that it awaits, again in each crate and each code
+/// generation unit that awaits it. The box ends that, and costs an allocation for each call. The
+/// future holds only the arguments that the body uses, so do not pass it an unused guard.
+#[doc(hidden)]
+pub use async_recursion::async_recursion as compiled_once;
 pub use boxed::boxed;
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;

@@ -62,16 +62,8 @@ pub(crate) fn sim(arguments: &SimArguments) -> Result<()> {
 
 /// The tests of the simulator that `filter` lets through.
 fn campaigns(arguments: &SimArguments, filter: &[&str]) -> Command {
-    let mut cargo = shell::cargo([
-        "test",
-        "--profile",
-        "sim",
-        "--package",
-        "pinion-sim",
-        "--test",
-        "sim",
-        "--",
-    ]);
+    let mut cargo =
+        shell::cargo(["test", "--release", "--package", "pinion-sim", "--test", "sim", "--"]);
     cargo.args(filter).args(["--nocapture", "--test-threads", "2"]);
     cargo.env("PINION_SIM_SEEDS", arguments.seeds.to_string());
     cargo.env("PINION_SIM_FROM", arguments.from.to_string());

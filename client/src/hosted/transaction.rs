@@ -13,6 +13,7 @@ use pinion_capnp::client::RemoteTransaction;
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Step};
 use pinion_capnp::txn::{Failure, Found, ScanKeys};
 use pinion_runtime::Watch;
+use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
 use std::time::Duration;
@@ -29,6 +30,7 @@ pub(crate) struct Hosted {
 
 impl Hosted {
     /// Begins a transaction, and returns the timestamp of its snapshot too.
+    #[compiled_once(?Send)]
     pub(crate) async fn begin(
         cluster: &Cluster,
         options: &TxnOptions,
@@ -74,6 +76,7 @@ impl Hosted {
     }
 
     /// Sends the changes and the commit, in one round trip.
+    #[compiled_once(?Send)]
     pub(crate) async fn commit(
         &self,
         edits: Vec<Edit>,
@@ -107,6 +110,7 @@ impl Hosted {
         }
     }
 
+    #[compiled_once(?Send)]
     async fn step(&self, step: &Step, retry: &Retry) -> Result<Reply, Error> {
         let after = retry.timeout;
         let answer = self.watch.until(retry.deadline, self.remote.call(step)).await;

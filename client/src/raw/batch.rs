@@ -8,6 +8,7 @@ use crate::raw::mismatch;
 use crate::retry::{Failure, Retry};
 use crate::{Atomicity, ColumnFamily, Error, Operations, Refusal, Results};
 use pinion_capnp::{ClientError, OperationKind, RawCall, RawReply, RawRequest};
+use pinion_runtime::compiled_once;
 use pinion_types::RegionId;
 use pinion_types::key::Zone;
 use pinion_types::map::HashMap;
@@ -124,6 +125,7 @@ impl Cluster {
     }
 
     /// Runs the parts of a list side by side, those that were not done again until the deadline.
+    #[compiled_once(?Send)]
     async fn run_parts(
         &self,
         operations: &Operations,

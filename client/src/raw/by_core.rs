@@ -14,6 +14,7 @@ use futures_util::future::join_all;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
 use pinion_capnp::server::Ticket;
 use pinion_capnp::{Client as Connection, ClientError, RawCall, RawReply, RawRequest};
+use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::{CoreId, StoreId};
 use std::cell::RefCell;
@@ -89,6 +90,7 @@ impl<'a, 'p> Round<'a, 'p> {
         groups
     }
 
+    #[compiled_once(?Send)]
     async fn run_group(&self, group: &Group<'p>) {
         let (Some((store, _)), [(first, _), _, ..]) = (group.core, &group.parts[..]) else {
             return self.run_alone(group.parts[0]).await;

@@ -6,6 +6,7 @@ use crate::raw::mismatch;
 use crate::retry::Failure;
 use crate::{ColumnFamily, Error, Page, Refusal, Scan};
 use pinion_capnp::{RawCall, RawReply, RawRequest};
+use pinion_runtime::compiled_once;
 use pinion_security::Access;
 use pinion_types::Region;
 use pinion_types::key::Zone;
@@ -73,6 +74,7 @@ impl Cluster {
     }
 
     /// Scans the first region of the range, or the last when it goes backwards.
+    #[compiled_once(?Send)]
     async fn scan_region(
         &self,
         scan: &Scan,
@@ -96,6 +98,7 @@ impl Cluster {
 
     /// The region of the keys just before a stored key. Stores find regions by the keys in them, so
     /// that all are asked for where it is not known.
+    #[compiled_once(?Send)]
     pub(crate) async fn locate_before(
         &self,
         stored: &[u8],
@@ -133,6 +136,7 @@ impl Cluster {
     }
 
     /// Removes the range's keys of its first region. Where the next one begins.
+    #[compiled_once(?Send)]
     async fn delete_in_region(
         &self,
         range: &Scan,

@@ -28,7 +28,7 @@ use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::InRegion;
-use pinion_runtime::{Instant, boxed, now};
+use pinion_runtime::{Instant, boxed, compiled_once, now};
 use pinion_txn::command::{
     self, BatchRollback, CheckTxnStatus, CommitPath, ComputedPrewrite, Prewritten, TxnStatus,
 };
@@ -112,7 +112,7 @@ impl Transaction {
             return boxed(|| self.commit_at_host(host)).await;
         }
         let locked = match self.reads_slowly() {
-            true => Box::pin(self.prepare_commit()).await?,
+            true => self.prepare_commit().await?,
             false => Vec::new(),
         };
         if self.writes.borrow().is_empty() {
@@ -147,6 +147,7 @@ impl Transaction {
 
     /// Computes the values of keys that were read. A transaction that has pessimistic locks gets
     /// those of all keys that it writes, and they are returned.
+    #[compiled_once(?Send)]
     async fn prepare_commit(&self) -> Result<Vec<Key>, Error> {
         self.locking.check()?;
         self.compute_here(self.computed_and_seen()).await?;

@@ -5,6 +5,7 @@
 
 use super::{BYTES_MAX, Transaction, VALUE_BYTES_MAX, check_size};
 use crate::Error;
+use pinion_runtime::compiled_once;
 use pinion_txn::compute::{self, Edit, Operation};
 use pinion_txn::{Change, Key, Mutation};
 use std::collections::BTreeMap;
@@ -47,6 +48,7 @@ impl Transaction {
     }
 
     /// Turns the computed changes of these keys into puts.
+    #[compiled_once(?Send)]
     pub(super) async fn compute_here(&self, keys: Vec<Key>) -> Result<(), Error> {
         if keys.is_empty() {
             return Ok(());

@@ -6,6 +6,7 @@ use crate::Error;
 use crate::hosted::Hosted;
 use crate::retry::Retry;
 use pinion_capnp::txn::{Found, ScanKeys, TxnPage};
+use pinion_runtime::compiled_once;
 use pinion_security::{Access, Rights};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Key, Mutation};
@@ -18,6 +19,7 @@ impl Snapshot {
         self.hosted.is_some() || self.cluster().is_confined()
     }
 
+    #[compiled_once(?Send)]
     pub(super) async fn find_at_host(&self, keys: &[Key]) -> Result<Vec<Found>, Error> {
         let mut retry = self.retry();
         let (found, read_ts) = match &self.hosted {
@@ -28,6 +30,7 @@ impl Snapshot {
         Ok(found)
     }
 
+    #[compiled_once(?Send)]
     pub(super) async fn page_at_host(
         &self,
         range: &TxnRange,
@@ -42,6 +45,7 @@ impl Snapshot {
 }
 
 impl Transaction {
+    #[compiled_once(?Send)]
     pub(super) async fn lock_at_host(&self, host: &Hosted, keys: Vec<Key>) -> Result<(), Error> {
         let moved = host.lock(keys, &self.snapshot.retry()).await?;
         self.snapshot.read_ts.update(|known| known.max(moved.unwrap_or_default()));
@@ -66,6 +70,7 @@ impl Transaction {
         keys
     }
 
+    #[compiled_once(?Send)]
     pub(super) async fn commit_at_host(&self, host: &Hosted) -> Result<Timestamp, Error> {
         self.compute_here(self.computed_and_seen()).await?;
         // The footprint needs the keys after a failure.

@@ -4,6 +4,7 @@ use super::{BYTES_MAX, Snapshot, Transaction, TxnOptions, VALUE_BYTES_MAX, check
 use crate::{Cluster, Error};
 use futures_util::future::try_join_all;
 use pinion_capnp::txn::Found;
+use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
@@ -35,7 +36,7 @@ impl Transaction {
         read: impl AsyncFn(&[Key]) -> Result<Vec<Found>, Error>,
     ) -> Result<Vec<Found>, Error> {
         if self.reads_slowly() {
-            Box::pin(self.prepare_read(&keys)).await?;
+            self.prepare_read(&keys).await?;
         }
         self.own_or_read(keys, read).await
     }
@@ -74,6 +75,7 @@ impl Transaction {
         self.locking.is_in_use() || !self.computed.borrow().is_empty()
     }
 
+    #[compiled_once(?Send)]
     async fn prepare_read(&self, keys: &[Key]) -> Result<(), Error> {
         self.locking.check()?;
         if self.locking.is_pessimistic() {

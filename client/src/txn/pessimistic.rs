@@ -15,7 +15,7 @@ use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
 use pinion_capnp::txn::{Found, LockOutcome};
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, compiled_once, now};
 use pinion_security::Rights;
 use pinion_txn::command::{LockKeys, Newest};
 use pinion_txn::deadlock::{Deadlock, Wait};
@@ -207,10 +207,11 @@ impl Transaction {
     }
 
     /// Locks keys, and moves the snapshot to where it has their newest versions.
+    #[compiled_once(?Send)]
     pub(super) async fn lock_and_move(&self, keys: Vec<Key>) -> Result<(), Error> {
         let _turn = self.locking.one_at_a_time.lock().await;
         if let Some(host) = &self.snapshot.hosted {
-            return Box::pin(self.lock_at_host(host, keys)).await;
+            return self.lock_at_host(host, keys).await;
         }
         let mut waiting = Waiting::new(self, false);
         let locked = waiting.lock(keys).await;
@@ -231,6 +232,7 @@ impl Transaction {
     }
 
     /// Waits in line for keys that the transaction is about to write.
+    #[compiled_once(?Send)]
     pub(super) async fn lock_for_writing(&self, keys: Vec<Key>) -> Result<(), Error> {
         unasked(Waiting::new(self, true).lock(keys).await)
     }
@@ -276,6 +278,7 @@ impl<'a> Waiting<'a> {
     }
 
     /// Locks the keys that the transaction does not have, in their order.
+    #[compiled_once(?Send)]
     async fn lock(&mut self, mut keys: Vec<Key>) -> Result<(), Error> {
         let Transaction { locking, snapshot, start_ts, .. } = self.transaction;
         let cluster = snapshot.cluster();

@@ -6,6 +6,7 @@ use crate::Error;
 use crate::retry::Retry;
 use bytes::Bytes;
 use pinion_capnp::txn::{ScanKeys, TxnCommand as _, TxnPage, TxnPair};
+use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_txn::{Change, Key};
 use pinion_types::Timestamp;
@@ -155,6 +156,7 @@ impl Snapshot {
         self.page(range, &mut self.retry()).await
     }
 
+    #[compiled_once(?Send)]
     pub(super) async fn page(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
         let (mut page, mut bytes, begun) = (TxnPage::default(), 0, now());
         let first = range.clone().limit(range.0.limit.min(PAGE_PAIRS_MAX));
@@ -177,7 +179,7 @@ impl Snapshot {
 
     async fn page_of_region(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
         if self.is_hosted() {
-            return Box::pin(self.page_at_host(range, retry)).await;
+            return self.page_at_host(range, retry).await;
         }
         let place = range.0.place().expect("each scan begins somewhere");
         loop {
@@ -203,6 +205,7 @@ impl Transaction {
         self.page(range, &mut self.snapshot.retry()).await
     }
 
+    #[compiled_once(?Send)]
     pub(super) async fn page(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
         if range.is_empty() {
             return Ok(TxnPage::default());
@@ -210,7 +213,7 @@ impl Transaction {
         if self.reads_slowly() {
             self.locking.check()?;
             let computed = within(&self.computed.borrow(), &range.0.start, &range.0.end);
-            Box::pin(self.compute_here(computed)).await?;
+            self.compute_here(computed).await?;
         }
         // Each own change may hide a pair.
         let hidden = range.changes(&self.writes.borrow()).take(PAGE_PAIRS_MAX).count();

@@ -8,6 +8,7 @@ use crate::cache::Entry;
 use crate::retry::Retry;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::RefreshKeys;
+use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_types::key::Zone;
@@ -98,6 +99,7 @@ impl<'a> Refresh<'a> {
     }
 
     /// Takes all of `left`, and divides it into calls.
+    #[compiled_once(?Send)]
     async fn divide(&self, left: &mut Seen, retry: &mut Retry) -> Result<Vec<Piece>, Error> {
         let cluster = self.transaction.snapshot.cluster();
         let mut pieces = Vec::new();

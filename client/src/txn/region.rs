@@ -33,7 +33,7 @@ impl Cluster {
     pub(super) async fn locate_place(&self, place: &Place) -> Result<Rc<Entry>, Failure> {
         match place {
             Place::Of(stored) => self.locate(stored).await,
-            Place::Before(stored) => Box::pin(self.locate_before(stored)).await,
+            Place::Before(stored) => self.locate_before(stored).await,
         }
     }
 

@@ -9,6 +9,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::{InRegion, ResolveLocks};
+use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::command::{
     BatchRollback, BlockedReader, CheckSecondaryLocks, CheckTxnStatus, SecondaryLocks, TxnStatus,
@@ -99,6 +100,7 @@ impl Cluster {
     }
 
     /// Asks what becomes of a lock's transaction.
+    #[compiled_once(?Send)]
     pub(super) async fn fate_of(
         &self,
         lock: &LockInfo,

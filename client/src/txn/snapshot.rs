@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{Found, GetKeys, Header, InRegion, TxnKv};
-use pinion_runtime::{Instant, boxed};
+use pinion_runtime::{Instant, boxed, compiled_once};
 use pinion_txn::Key;
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
@@ -198,7 +198,7 @@ impl Snapshot {
             };
             match answer {
                 Ok(Ok(found)) => return Ok(found.into_iter().next().unwrap_or_default()),
-                Ok(Err(refusal)) => Box::pin(self.go_on_after(refusal, &mut retry)).await?,
+                Ok(Err(refusal)) => self.go_on_after(refusal, &mut retry).await?,
                 Err(failure) => retry.after(failure).await?,
             }
         }
@@ -228,6 +228,7 @@ impl Snapshot {
         self.find_in_regions(keys).await
     }
 
+    #[compiled_once(?Send)]
     async fn find_in_regions(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
         let mut retry = self.retry();
         let mut found = vec![Found::default(); keys.len()];
@@ -302,6 +303,7 @@ impl Snapshot {
     }
 
     /// Finds a way past the lock that is in the way, or fails.
+    #[compiled_once(?Send)]
     pub(super) async fn go_on_after(
         &self,
         refusal: TxnRefusal,

@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::retry::Retry;
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::{ResolveLocks, ScanLocks};
+use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_txn::Key;
 use pinion_txn::command::BlockedReader;
@@ -61,6 +62,7 @@ impl Cluster {
     /// Resolves expired locks in the region of `met`, a lock whose transaction is over, if the call
     /// has met such locks before. Returns the number of transactions that it has resolved. Failures
     /// are ignored: the call meets those locks that are in its way again.
+    #[compiled_once(?Send)]
     pub(super) async fn sweep(&self, met: &LockInfo, retry: &mut Retry) -> usize {
         let Some(limit) = retry.sweeps.next() else { return 0 };
         let deadline = retry.recovery_deadline().min(now() + SWEEP_TIME_MAX);

@@ -8,11 +8,13 @@ use crate::retry::Retry;
 use crate::{Cluster, Error};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::watch::{Next, Position, Stop, WatchBatch, WatchFrom, WatchRange};
+use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::RegionId;
 use std::time::Duration;
 
 /// Lets a store read the next changes.
+#[compiled_once(?Send)]
 pub(super) async fn next(
     cluster: &Cluster,
     range: &WatchRange,

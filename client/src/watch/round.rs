@@ -13,6 +13,7 @@ use pinion_capnp::watch::{
     Advanced, Event, PIECES_MAX, Piece, PieceResults, Pieces, Position, ReadPieces, Stop,
     WaitForPieces, Watch,
 };
+use pinion_runtime::compiled_once;
 use pinion_runtime::random_u64;
 use pinion_runtime::time::timeout;
 use pinion_types::{CoreId, LockInfo, Refusal, StoreId, Timestamp, TxnRefusal};
@@ -105,6 +106,7 @@ impl<'a> Round<'a> {
     }
 
     /// Waits until a piece has something to read, for `time` at most. A read meets any error again.
+    #[compiled_once(?Send)]
     pub(super) async fn wait(&mut self, time: Duration) {
         let groups = self.groups(|_| true).await;
         let (cluster, keys, patience) = (self.cluster, self.position.keys, self.patience + time);

@@ -10,6 +10,7 @@ use crate::table::{
     EntryKind, EntryRef, RangeTombstone, Table, TableId, TableOptions, TableWriter,
 };
 use crate::tree::{TableHandle, Tables, Tree};
+use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
 
@@ -154,6 +155,7 @@ impl Output {
         }
     }
 
+    #[compiled_once(?Send)]
     async fn begin_table(&mut self) -> Result<(), Error> {
         let file = self.tree.0.files.allocate();
         self.files.push(file);
@@ -163,6 +165,7 @@ impl Output {
     }
 
     /// Ends the current table before `border`, the first key of the next one.
+    #[compiled_once(?Send)]
     async fn end_table(&mut self, border: Option<&[u8]>) -> Result<(), Error> {
         let tombstones = clip(&self.tombstones, &self.lower, border);
         if self.writer.is_none() && !tombstones.is_empty() {

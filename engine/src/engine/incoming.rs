@@ -12,7 +12,7 @@ use crate::manifest::{TableRef, table_file_name};
 use crate::table::{Table, TableId};
 use bytes::Bytes;
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, File, OpenOptions};
-use pinion_runtime::{Instant, JoinHandle, Lane, spawn_in};
+use pinion_runtime::{Instant, JoinHandle, Lane, compiled_once, spawn_in};
 use pinion_types::RegionId;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -168,6 +168,7 @@ impl Engine {
 
     /// Removes what was received of a snapshot of a region that is no more. Who receives one at the
     /// moment has to discard it.
+    #[compiled_once(?Send)]
     pub(super) async fn remove_incoming(&self, region: RegionId) {
         if self.0.receiving.borrow().contains(&region) {
             return;
@@ -329,6 +330,7 @@ impl IncomingSnapshot {
         verified
     }
 
+    #[compiled_once(?Send)]
     async fn verify(&mut self) -> Result<(), Error> {
         let numbers: Vec<u64> = self.files.iter().map(|receiving| receiving.file.number).collect();
         for number in numbers {

@@ -16,6 +16,7 @@ use crate::Error;
 use crate::log::Durability;
 use crate::manifest::{TreeState, table_file_name};
 use crate::tree::Tree;
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use pinion_types::{LogIndex, Term};
 use std::rc::Rc;
@@ -75,6 +76,7 @@ impl Engine {
         Ok(installed)
     }
 
+    #[compiled_once(?Send)]
     async fn install_held(
         &self,
         incoming: &IncomingSnapshot,

@@ -21,7 +21,7 @@ use crate::Error;
 use crate::compaction::CompactionStep;
 use crate::patience::WaitingStep;
 use futures_util::future::select;
-use pinion_runtime::{Instant, Lane, fs, now, spawn_in};
+use pinion_runtime::{Instant, Lane, compiled_once, fs, now, spawn_in};
 use pinion_types::{LogIndex, RegionId};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -327,6 +327,7 @@ impl Engine {
     }
 
     /// Flushes a region that the caller holds or occupies.
+    #[compiled_once(?Send)]
     pub(crate) async fn flush_now(&self, region: &OpenRegion) -> Result<(), Error> {
         // What the memtable holds is durable in the log before a table may hold it.
         self.0.log.sync().await?;

@@ -23,6 +23,7 @@ use crate::Error;
 use crate::log::damaged_bytes;
 use crate::manifest::TreeState;
 use bytes::Bytes;
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use std::path::Path;
 
@@ -48,6 +49,7 @@ pub(crate) struct ManifestFile {
 
 impl ManifestFile {
     /// Reads the manifest file of the region in `directory`; `None` when there is none.
+    #[compiled_once(?Send)]
     pub(crate) async fn read(directory: &Path) -> Result<Option<Self>, Error> {
         let path = directory.join(FILE_NAME);
         if !fs::exists(&path).await.map_err(|source| Error::io(&path, source))? {
@@ -91,6 +93,7 @@ impl ManifestFile {
     }
 
     /// Replaces the manifest file of the region in `directory`; durable when it returns.
+    #[compiled_once(?Send)]
     pub(crate) async fn write(&self, directory: &Path) -> Result<(), Error> {
         let path = directory.join(FILE_NAME);
         fs::write_atomically(&path, &self.encode()).await.map_err(|source| Error::io(&path, source))

@@ -16,6 +16,7 @@ use crate::manifest::{ManifestEdit, TreeState};
 use crate::patience::Patience;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
 use bytes::Bytes;
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use pinion_types::{LogIndex, RegionId, Term};
 use std::cell::{Cell, RefCell};
@@ -125,6 +126,7 @@ impl Opening {
 }
 
 impl Engine {
+    #[compiled_once(?Send)]
     async fn recover_region(
         &self,
         id: RegionId,

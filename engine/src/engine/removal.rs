@@ -14,7 +14,7 @@ use crate::Error;
 use crate::log::{Durability, Record};
 use crate::tree::Files;
 use bytes::Bytes;
-use pinion_runtime::{Lane, fs, spawn_in};
+use pinion_runtime::{Lane, compiled_once, fs, spawn_in};
 use pinion_types::RegionId;
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
@@ -134,6 +134,7 @@ fn error_place(directory: Option<PathBuf>) -> String {
 
 /// Removes a directory and the files in it, which nobody has open, the large ones a part at a time.
 /// One that is not there is removed already.
+#[compiled_once(?Send)]
 pub(crate) async fn remove_directory(directory: &Path) -> Result<(), Error> {
     let failed = |source| Error::io(directory, source);
     let entries = match fs::read_dir(directory).await {

@@ -15,6 +15,7 @@ use crate::log::{Durability, LogEntry, Record};
 use crate::manifest::TreeState;
 use crate::tree::Tree;
 use bytes::Bytes;
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use pinion_types::region::INITIAL_POSITION;
 use pinion_types::{LogIndex, Region, RegionId, Term};
@@ -347,6 +348,7 @@ impl Engine {
     }
 
     /// Makes a region's directory, empty and durable.
+    #[compiled_once(?Send)]
     pub(super) async fn make_directory(&self, id: RegionId) -> Result<std::path::PathBuf, Error> {
         if self.region(id).is_some() {
             return Err(Error::RegionExists { region: id });
@@ -413,6 +415,7 @@ impl Engine {
     }
 
     /// Opens the tree of a region whose stream is in this core's log.
+    #[compiled_once(?Send)]
     pub(crate) async fn open_region(
         &self,
         id: RegionId,

@@ -6,6 +6,7 @@ use super::{Log, LogEntry, State};
 use crate::Error;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{File, ReadBuffer};
 use pinion_types::{LogIndex, RegionId};
 use std::path::PathBuf;
@@ -151,6 +152,7 @@ impl Log {
 
     /// Entries of which those that are not cached come with one read, if nothing changes meanwhile
     /// and all can be read.
+    #[compiled_once(?Send)]
     async fn read_piece(
         &self,
         stream: RegionId,

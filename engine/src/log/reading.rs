@@ -7,6 +7,7 @@ use super::format::{
 use super::mend::{Mended, mend, mend_header};
 use super::segments::PROVISIONAL;
 use crate::Error;
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, File, OpenOptions};
 use pinion_types::CoreId;
 use std::path::{Path, PathBuf};
@@ -73,6 +74,7 @@ pub(super) struct Scanned {
 
 /// Reads the directory. A file that was made ready is used if it has `segment_bytes`, or if nothing
 /// is given.
+#[compiled_once(?Send)]
 pub(super) async fn scan(
     directory: &Path,
     core: CoreId,

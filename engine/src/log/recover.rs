@@ -19,6 +19,7 @@ use super::writer::Writer;
 use super::{Inner, Log, LogConfig, LogEntry, State};
 use crate::Error;
 use bytes::Bytes;
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, File, OpenOptions};
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
 use std::cell::{Cell, RefCell};
@@ -111,6 +112,7 @@ pub async fn examine(directory: &Path, core: CoreId) -> Result<Examined, Error> 
 }
 
 /// Opens the log in `directory`.
+#[compiled_once(?Send)]
 pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Recovered), Error> {
     let failed = |source| Error::io(directory, source);
     let Scanned { live, ready, useless } =

@@ -10,7 +10,7 @@ use super::{Log, LogConfig};
 use crate::Error;
 use futures_util::future::select;
 use pinion_runtime::fs::{self, Buffer, File, OpenOptions};
-use pinion_runtime::{now, sleep};
+use pinion_runtime::{compiled_once, now, sleep};
 use std::collections::VecDeque;
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
@@ -384,6 +384,7 @@ impl Log {
 
     /// Makes the next segment ready. What fails for want of room can be tried again, from whatever
     /// step on: a dead segment is dead until all of it is done.
+    #[compiled_once(?Send)]
     async fn make_spare(&self, bytes: u64) -> Result<(), Error> {
         let (directory, number, dead, options) = {
             let segments = self.0.segments.borrow();

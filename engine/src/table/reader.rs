@@ -19,6 +19,7 @@ use super::iterator::{ReadOptions, TableIterator};
 use super::{Block, EntryKind, Found, Lookup, RangeTombstone, TableId, TableMeta, Value};
 use crate::cache::{BlockCache, BlockKey, Home, Reservation};
 use crate::error::{Error, Result};
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{File, ReadBuffer};
 use std::borrow::Cow;
 use std::cell::Cell;
@@ -317,6 +318,7 @@ impl Table {
         Ok(Block::new(part.into()))
     }
 
+    #[compiled_once(?Send)]
     async fn read_partition(&self, section: Section) -> Result<(Block, Layout)> {
         let frame = self.read(section).await?;
         let part = self.unseal(&frame, section.offset)?;

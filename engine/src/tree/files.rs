@@ -4,6 +4,7 @@ use super::Tree;
 use super::watch::Watch;
 use crate::Error;
 use crate::manifest::{TreeState, table_file_name, table_file_number};
+use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -86,6 +87,7 @@ impl Files {
     }
 
     /// Removes what nobody reads any more. What cannot be removed is tried again the next time.
+    #[compiled_once(?Send)]
     pub(crate) async fn purge(&self) -> Result<(), Error> {
         let mut purged = Ok(());
         let count = self.obsolete.borrow().len();
@@ -96,6 +98,7 @@ impl Files {
     }
 
     /// The same for the file that has waited longest.
+    #[compiled_once(?Send)]
     pub(crate) async fn purge_next(&self) -> Result<(), Error> {
         let Some(file) = self.obsolete.borrow_mut().pop_front() else { return Ok(()) };
         self.watch.notify();
@@ -146,6 +149,7 @@ impl Tree {
     ///
     /// # Errors
     /// As [`purge_obsolete`](Self::purge_obsolete).
+    #[compiled_once(?Send)]
     pub(crate) async fn purge_next(&self) -> Result<(), Error> {
         self.0.files.purge_next().await
     }

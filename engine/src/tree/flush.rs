@@ -4,6 +4,7 @@ use super::{Tree, View};
 use crate::Error;
 use crate::compaction::FlushedFiles;
 use crate::memtable::Memtable;
+use pinion_runtime::compiled_once;
 use pinion_types::{ColumnFamily, LogIndex, Term};
 use std::rc::Rc;
 
@@ -61,6 +62,7 @@ impl Tree {
         flushed
     }
 
+    #[compiled_once(?Send)]
     async fn flush_memtables(&self, flushed: &Flushed) -> Result<(), Error> {
         self.0.gaps.forget_unused();
         let mut added = Vec::new();

@@ -1,6 +1,7 @@
 //! Files by direct input and output; metadata work on the executor's helper thread.
 
 use super::ring;
+use crate::compiled_once;
 use crate::fs::{ALIGNMENT, OpenOptions};
 use crate::os::device;
 use crate::os::fs::{planted_no_data_sync, remove_file};
@@ -55,6 +56,7 @@ impl Deref for ReadBuffer {
 }
 
 /// Opens the file at `path` for direct input and output.
+#[compiled_once(?Send)]
 pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> {
     let is_synced = options.data_sync;
     let options = OpenOptions { data_sync: is_synced && !planted_no_data_sync(), ..options };
@@ -246,6 +248,7 @@ impl File {
         Ok(Rc::try_unwrap(shared).expect("a completed write gives its buffer back"))
     }
 
+    #[compiled_once(?Send)]
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
         self.inner.fdatasync().await.map_err(plain)
     }
@@ -256,6 +259,7 @@ impl File {
         u64::try_from(fstat(descriptor(&self.inner))?.st_size).map_err(io::Error::other)
     }
 
+    #[compiled_once(?Send)]
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         // A duplicate crosses to the helper thread: the number itself may name another file by
         // then, when this future is dropped.
@@ -263,6 +267,7 @@ impl File {
         blocking(move || std::fs::File::from(file).set_len(len)).await
     }
 
+    #[compiled_once(?Send)]
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
         self.inner.pre_allocate(len, false).await.map_err(plain)
     }

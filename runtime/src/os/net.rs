@@ -1,5 +1,6 @@
 //! Listening sockets, and names of hosts through the system's resolver.
 
+use crate::compiled_once;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
@@ -12,6 +13,7 @@ static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 
 /// Asks the system's resolver, which blocks its thread: neither the core's nor the one helper
 /// thread that the core's files need.
+#[compiled_once(?Send)]
 pub(crate) async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     let (answer, answered) = futures_channel::oneshot::channel();
     if LOOKUPS.fetch_add(1, Ordering::Relaxed) >= LOOKUPS_MAX {

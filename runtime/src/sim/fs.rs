@@ -2,6 +2,7 @@
 
 use super::disk::{Answer, Operation, cover};
 use super::world::{Here, current};
+use crate::compiled_once;
 use crate::fs::{ALIGNMENT, DirEntry, OpenOptions};
 use std::io;
 use std::ops::{Deref, DerefMut};
@@ -100,6 +101,7 @@ pub(crate) struct DirLock {
 }
 
 /// Opens a file.
+#[compiled_once(?Send)]
 pub(crate) async fn open(here: Here, options: OpenOptions, path: &Path) -> io::Result<File> {
     if (options.create || options.create_new || options.truncate) && !options.write {
         return Err(io::ErrorKind::InvalidInput.into());
@@ -122,6 +124,7 @@ pub(crate) async fn open(here: Here, options: OpenOptions, path: &Path) -> io::R
 }
 
 impl File {
+    #[compiled_once(?Send)]
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> io::Result<ReadBuffer> {
         if !self.can_read {
             return Err(bad_descriptor());
@@ -136,6 +139,7 @@ impl File {
         }
     }
 
+    #[compiled_once(?Send)]
     pub(crate) async fn write_at(&self, buffer: &Buffer, offset: u64) -> io::Result<()> {
         if !self.can_write {
             return Err(bad_descriptor());
@@ -171,6 +175,7 @@ impl File {
         self.done(Operation::Allocate { file: self.handle.inode, len }).await
     }
 
+    #[compiled_once(?Send)]
     async fn done(&self, operation: Operation) -> io::Result<()> {
         self.submit(operation).await.map(|_| ())
     }
@@ -180,6 +185,7 @@ impl File {
     }
 }
 
+#[compiled_once(?Send)]
 pub(crate) async fn read_dir(here: Here, path: &Path) -> io::Result<Vec<DirEntry>> {
     match here.submit(Operation::ReadDir { path: path.to_owned() }).await? {
         Answer::Entries(entries) => Ok(entries),
@@ -232,6 +238,7 @@ pub(crate) async fn lock(here: Here, path: &Path) -> io::Result<DirLock> {
     }
 }
 
+#[compiled_once(?Send)]
 async fn done(here: Here, operation: Operation) -> io::Result<()> {
     here.submit(operation).await.map(|_| ())
 }

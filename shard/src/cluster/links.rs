@@ -9,6 +9,7 @@ use pinion_capnp::link::{
     AllocateIds, FirstId, HoldRegion, LinkHello, LinkTimestamps, RegionMessage,
 };
 use pinion_capnp::{ClientError, LinkLimits, LinkSender, StoreRecord};
+use pinion_runtime::compiled_once;
 use pinion_runtime::net::resolve_all;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::{Directions, StoreReport};
@@ -154,6 +155,7 @@ impl Shard {
     }
 
     /// Does a cluster call over the link to another store, if links have it.
+    #[compiled_once(?Send)]
     pub(crate) async fn ask_by_link(&self, store: StoreId, call: &ClusterCall) -> ClusterAnswer {
         let link = self.link(store, CoreId(0)).ok_or_else(|| unreachable_store(store))?;
         let reply = match call {

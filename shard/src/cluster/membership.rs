@@ -10,6 +10,7 @@ use crate::core::Shard;
 use crate::error::ShardError;
 use crate::replica::{Applying, Change, Peer, Proposal};
 use pinion_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, ConfChangeTransition};
+use pinion_runtime::compiled_once;
 use pinion_types::{CoreId, Outcome, PeerId, PeerRole, Refusal, Region, RegionId, StoreId};
 use pinion_types::{PeerChange, PeerChangeKind};
 use std::rc::Rc;
@@ -176,6 +177,7 @@ impl Shard {
     }
 
     /// Proposes those changes that are not made yet as one change, and waits until it is applied.
+    #[compiled_once(?Send)]
     async fn change_once(&self, peer: &Rc<Peer>, wishes: &[PeerChange]) -> Result<(), Refusal> {
         let (basis, mut changes, mut seats) = (peer.basis(), Vec::new(), Vec::new());
         for PeerChange { store, kind } in wishes {

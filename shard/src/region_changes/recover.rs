@@ -5,6 +5,7 @@ use crate::error::ShardError;
 use crate::replica::locks::read_locks;
 use crate::replica::{Past, Peer};
 use pinion_engine::RecoveredRegion;
+use pinion_runtime::compiled_once;
 use std::rc::Rc;
 
 /// The damaged entries of a region's log that its tables lack.
@@ -19,6 +20,7 @@ enum Lost {
 impl Shard {
     /// Opens the peer of a region that the engine has found or made. Applies the committed entries
     /// that its tree lacks.
+    #[compiled_once(?Send)]
     pub(crate) async fn recover_peer(
         &self,
         found: RecoveredRegion,

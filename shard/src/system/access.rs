@@ -130,7 +130,7 @@ async fn ask(shard: &Shard) -> Result<(), Refusal> {
     let Some(gate) = shard.0.security.gate.get() else { return Ok(()) };
     let _turn = shard.0.security.asking.lock().await;
     let (asked, call) = (now(), ClusterCall::Access(AccessRequest::Read(gate.table().version)));
-    let answer = timeout(ASK_EVERY, Box::pin(shard.ask_system_region(call))).await;
+    let answer = timeout(ASK_EVERY, shard.ask_system_region(call)).await;
     match answer.ok_or(Refusal::TimedOut)??.access()? {
         AccessReply::Table(table) => gate.confirm(Some(*table), asked),
         _ => gate.confirm(None, asked),

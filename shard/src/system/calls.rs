@@ -7,12 +7,14 @@ use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::txn::GetTimestamps;
+use pinion_runtime::compiled_once;
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, RegionId};
 
 impl Shard {
     /// Does a call that stores may make over their links, on whichever store leads the system
     /// region. Tries again while nobody leads.
+    #[compiled_once(?Send)]
     pub(crate) async fn ask_system_region(&self, call: ClusterCall) -> ClusterAnswer {
         let here = async |call: &mut ClusterCall| {
             if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = call {

@@ -10,7 +10,7 @@ use crate::table::frame::{FRAME_LEN_MAX, Salt, TRAILER_LEN, unseal};
 use crate::table::index::Node;
 use crate::table::{Block, RangeTombstone, TableId, TableMeta, tombstones};
 use pinion_runtime::fs::{File, OpenOptions, ReadBuffer};
-use pinion_runtime::{should_yield, yield_now};
+use pinion_runtime::{compiled_once, should_yield, yield_now};
 use std::borrow::Cow;
 use std::cell::Cell;
 use std::ops::Range;
@@ -36,6 +36,7 @@ struct Source<'a> {
     tail: ReadBuffer,
 }
 
+#[compiled_once(?Send)]
 pub(super) async fn open(path: &Path, id: TableId, cache: &Rc<BlockCache>) -> Result<Inner> {
     let file = OpenOptions::read().open(path).await.map_err(|source| Error::io(path, source))?;
     let (source, footer) = read_footer(path, file).await?;

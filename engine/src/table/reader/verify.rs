@@ -9,7 +9,7 @@ use crate::table::frame::unseal;
 use crate::table::index::{self, Node};
 use crate::table::iterator::{Ahead, ReadOptions};
 use crate::table::{Block, KEY_LEN_MAX, RangeTombstone};
-use pinion_runtime::{should_yield, yield_now};
+use pinion_runtime::{compiled_once, should_yield, yield_now};
 use std::time::Duration;
 
 /// The shortest pause of a check that is spread over time.
@@ -43,6 +43,7 @@ impl Table {
     }
 
     /// The same, with the reads spread evenly over `time`.
+    #[compiled_once(?Send)]
     pub(crate) async fn verify_over(&self, time: Duration) -> Result<Verified> {
         let begun = pinion_runtime::now();
         self.verify_frame().await?;
