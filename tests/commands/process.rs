@@ -3,9 +3,10 @@
 mod log;
 
 pub(crate) use log::Log;
-use std::io::{BufRead as _, BufReader, Write as _};
+use pinion_harness::server::{self as harness, PATIENCE};
+use std::io::Write as _;
 use std::path::Path;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 pub(crate) const PINION: &str = env!("CARGO_BIN_EXE_pinion");
 /// The settings of a store whose test gives no `--config`.
@@ -13,7 +14,7 @@ const SETTINGS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/commands/proc
 
 /// A server of one core on a free port, killed when it is dropped.
 pub(crate) struct Server {
-    child: Child,
+    process: harness::Server,
     /// Where it listens.
     pub(crate) address: String,
     /// Where each of its cores listens.
@@ -38,12 +39,10 @@ impl Server {
     /// Runs a server's command and waits until it is ready.
     pub(crate) fn begin(mut command: Command) -> Self {
         let log = Log::capture(&mut command);
-        let mut child = command.stdout(Stdio::piped()).spawn().unwrap();
-        let mut ready = String::new();
-        BufReader::new(child.stdout.take().unwrap()).read_line(&mut ready).unwrap();
-        let addresses = ready.trim().rsplit_once("listen=").expect(&ready).1;
-        let cores: Vec<_> = addresses.split(',').map(str::to_owned).collect();
-        Self { child, address: cores[0].clone(), cores, _log: log }
+        let mut process = harness::Server::launch(&mut command).unwrap();
+        process.wait_until_ready(PATIENCE).unwrap();
+        let cores = process.addresses().to_vec();
+        Self { process, address: cores[0].clone(), cores, _log: log }
     }
 
     /// `pinion raw` with these arguments.
@@ -68,49 +67,29 @@ impl Server {
 
     /// How the process has ended, if it has.
     pub(crate) fn ended(&mut self) -> Option<std::process::ExitStatus> {
-        self.child.try_wait().unwrap()
+        self.process.ended().unwrap()
     }
 
     /// The bytes that the server has in memory.
     pub(crate) fn resident_kib(&self) -> u64 {
-        let status = std::fs::read_to_string(format!("/proc/{}/status", self.child.id())).unwrap();
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).unwrap();
-        line.split_whitespace().next().unwrap().parse().unwrap()
+        harness::memory_kib(self.process.id(), "VmRSS:").unwrap()
     }
-}
 
-impl Server {
     /// Waits until the process ends by itself.
     pub(crate) fn wait_for_end(mut self, within: std::time::Duration) -> std::process::ExitStatus {
-        let begun = std::time::Instant::now();
-        while self.child.try_wait().unwrap().is_none() {
-            assert!(begun.elapsed() < within, "the store runs on");
-            std::thread::sleep(std::time::Duration::from_millis(20));
-        }
-        self.child.wait().unwrap()
+        self.process.wait_for_end(within).unwrap()
     }
 
     /// Stops it with SIGTERM, and gives how it ended.
-    pub(crate) fn stop(mut self) -> std::process::ExitStatus {
-        let pid = rustix::process::Pid::from_child(&self.child);
-        rustix::process::kill_process(pid, rustix::process::Signal::TERM).unwrap();
-        self.child.wait().unwrap()
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // kill -9; the test looks at what is left.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+    pub(crate) fn stop(self) -> std::process::ExitStatus {
+        self.process.signal(rustix::process::Signal::TERM).unwrap();
+        self.wait_for_end(PATIENCE)
     }
 }
 
 /// Founds a cluster whose first store is to have this directory, and gives its id.
 pub(crate) fn found(directory: &Path) -> String {
-    let output = run(&["init", "--config", SETTINGS, "--data-dir", directory.to_str().unwrap()]);
-    assert!(output.status.success(), "{}", text(&output.stderr));
-    text(&output.stdout).trim().to_owned()
+    harness::found_with(PINION.as_ref(), directory, SETTINGS.as_ref()).unwrap()
 }
 
 /// The command of a server, of one core unless it is said otherwise.

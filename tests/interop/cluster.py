@@ -6,6 +6,8 @@ import os
 import subprocess
 import time
 
+from launcher import Server
+
 PATIENCE_SECONDS = 60
 
 
@@ -20,12 +22,6 @@ def wait_until(holds):
     while not holds():
         assert time.monotonic() < end, "the condition did not come true"
         time.sleep(0.02)
-
-
-def read_address(server):
-    line = server.stdout.readline()
-    assert line.startswith("ready "), f"the store did not start: {line!r}"
-    return line.strip().split("listen=")[1]
 
 
 class Cluster(contextlib.ExitStack):
@@ -54,15 +50,10 @@ class Cluster(contextlib.ExitStack):
         return [json.loads(line) for line in self.command("regions").splitlines()]
 
     def _start(self, data):
-        command = [self.program, "server", "--data-dir", data, "--listen", "127.0.0.1:0"]
-        command += ["--cores", "1", "--cpus", "none", "--memory", "1G"]
-        command += ["--join", self.addresses[0]] if self.addresses else []
-        with data.with_suffix(".log").open("w") as log:
-            server = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
-        self.enter_context(server)
-        self.callback(server.kill)
-        self.servers.append(server)
-        self.addresses.append(read_address(server))
+        join = ["--join", self.addresses[0]] if self.addresses else []
+        server = Server(self.program, data, data.with_suffix(".log"), "--memory", "1G", *join)
+        self.servers.append(self.enter_context(server))
+        self.addresses.append(server.address)
 
     def _spread_regions(self):
         self.command("status", "--wait")

@@ -14,6 +14,7 @@ import subprocess
 import capnp
 import pytest
 from cluster import Cluster
+from launcher import Server
 from secure import Home, found_cluster
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
@@ -25,12 +26,6 @@ IMPORTS = [str(SCHEMAS / "include")]
 PINION = capnp.load(str(SCHEMAS / "pinion.capnp"), imports=IMPORTS)
 
 
-def ready_address(line):
-    """The first address of the line that a server prints when it serves."""
-    fields = dict(field.split("=", 1) for field in line.split()[1:])
-    return fields["listen"].split(",")[0]
-
-
 @pytest.fixture(scope="session")
 def address(tmp_path_factory):
     """HOST:PORT of a running store."""
@@ -38,23 +33,12 @@ def address(tmp_path_factory):
         yield os.environ["PINION_CONNECT"]
         return
     directory = tmp_path_factory.mktemp("store")
-    data = ["--data-dir", str(directory / "data")]
-    subprocess.run([os.environ["PINION_SERVER"], "init", *data], check=True)
-    command = [os.environ["PINION_SERVER"], "server", *data]
-    command += ["--listen", "127.0.0.1:0", "--cores", "1", "--cpus", "none"]
-    log = open(directory / "log", "w+")
-    server = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=log, text=True)
-    try:
-        line = server.stdout.readline()
-        if not line.startswith("ready "):
-            log.seek(0)
-            pytest.fail(f"the server did not start: {line!r}\n{log.read()}")
-        yield ready_address(line)
+    program, data = os.environ["PINION_SERVER"], directory / "data"
+    subprocess.run([program, "init", "--data-dir", data], check=True)
+    with Server(program, data, directory / "log") as server:
+        yield server.address
         server.send_signal(signal.SIGTERM)
         assert server.wait(timeout=READY_SECONDS) == 0
-    finally:
-        server.kill()
-        log.close()
 
 
 class Store:

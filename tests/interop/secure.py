@@ -9,7 +9,8 @@ import ssl
 import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
-from cluster import PATIENCE_SECONDS, output, read_address, wait_until
+from cluster import PATIENCE_SECONDS, output, wait_until
+from launcher import Server
 
 
 class Home(contextlib.ExitStack):
@@ -32,15 +33,10 @@ class Home(contextlib.ExitStack):
 
     def start(self, name, *options):
         """Starts a store, which joins the earlier ones. Returns its process."""
-        command = [self.program, "server", "--data-dir", name, "--listen", "127.0.0.1:0"]
-        command += ["--cores", "1", "--cpus", "none", "--memory", "1G", "--status", "127.0.0.1:0"]
-        command += ["--join", self.addresses[0]] if self.addresses else []
-        with (self / f"{name}.log").open("w") as log:
-            pipes = {"stdout": subprocess.PIPE, "stderr": log, "text": True}
-            server = subprocess.Popen([*command, *options], cwd=self.path, env={}, **pipes)
-        self.enter_context(server)
-        self.callback(server.kill)
-        self.addresses.append(read_address(server))
+        flags = ["--memory", "1G", "--status", "127.0.0.1:0", *options]
+        flags += ["--join", self.addresses[0]] if self.addresses else []
+        server = Server(self.program, name, self / f"{name}.log", *flags, cwd=self.path, env={})
+        self.addresses.append(self.enter_context(server).address)
         return server
 
     def status_address(self, name):

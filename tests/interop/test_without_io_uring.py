@@ -4,8 +4,9 @@ import os
 import subprocess
 import sys
 
-from cluster import PATIENCE_SECONDS, output, read_address
+from cluster import PATIENCE_SECONDS, output
 from conftest import ROOT
+from launcher import read_address
 
 FILTER_AND_EXEC = """
 import errno, os, sys, pyseccomp

@@ -2,8 +2,12 @@
 
 import os
 import subprocess
+import sys
 import time
 from pathlib import Path
+
+sys.path.append(str(Path(__file__).resolve().parents[1] / "harness"))
+from launcher import Server
 
 RELEASES = Path(__file__).resolve().parent
 ROOT = RELEASES.parents[1]
@@ -51,16 +55,10 @@ class Store:
             flags += ("--join", join.address)
         else:
             printed("init", "--data-dir", directory)
-        command = [PINION, "server", "--data-dir", directory, "--listen", "127.0.0.1:0"]
-        command += ["--cores", "1", "--cpus", "none", "--memory", "256M", *flags]
+        flags += ("--memory", "256M")
         self.log = directory.with_suffix(".log")
-        with self.log.open("w") as log:
-            self.process = subprocess.Popen(
-                command, env=ENVIRONMENT, stdout=subprocess.PIPE, stderr=log, text=True
-            )
-        ready = self.process.stdout.readline()
-        assert ready.startswith("ready store="), self.log.read_text()
-        self.address = dict(field.split("=") for field in ready.split()[1:])["listen"]
+        self.process = Server(PINION, directory, self.log, *flags, env=ENVIRONMENT)
+        self.address = self.process.address
 
     def kill(self):
         self.process.kill()

@@ -18,17 +18,16 @@ mod package;
 mod planted;
 mod python;
 mod s3;
-mod server;
 mod setup;
 mod shell;
 mod shortages;
-mod stores;
 mod test;
 mod torture;
 mod workspace;
 
 use anyhow::Result;
 use clap::{Parser, Subcommand};
+use pinion_harness::{server, stores};
 use std::path::PathBuf;
 use std::process::ExitCode;
 

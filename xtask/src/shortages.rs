@@ -10,10 +10,11 @@ mod abuse;
 mod files;
 mod rows;
 
-use crate::server::{figure, fresh, median, memory_kib};
+use crate::server::{fresh, memory_kib};
 use crate::{setup, shell, stores, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use pinion_harness::figures::{figure, median};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

@@ -5,8 +5,9 @@
 //! start-up.
 
 use crate::medium::{Medium, run};
-use crate::server::{Launch, Server};
+use crate::server::{Launch, STOP_MAX};
 use anyhow::{Context, Result, bail};
+use pinion_harness::server::{Server, found};
 use pinion_workload::{Connection, Model, Random, Session, session};
 use std::rc::Rc;
 use std::time::Duration;
@@ -91,8 +92,8 @@ fn rounds(
     random: Random,
     tally: &mut Tally,
 ) -> Result<u64> {
-    plan.launch.found(&medium.data_dir())?;
-    let server = plan.launch.start(&medium.data_dir())?.ready()?;
+    found(&plan.launch.program, &medium.data_dir())?;
+    let server = plan.launch.ready(&medium.data_dir())?;
     split(plan, &server)?;
     let mut round = Round { server, medium, model: Model::new(session::keys(WRITERS)), random };
     for number in 1..=plan.rounds {
@@ -109,15 +110,15 @@ fn rounds(
         if number.is_multiple_of(START_EVERY) {
             fail_start(plan, &mut round, tally)?;
         }
-        round.server = plan.launch.start(&round.medium.data_dir())?.ready()?;
+        round.server = plan.launch.ready(&round.medium.data_dir())?;
         tally.slowest_start = tally.slowest_start.max(round.server.start_took());
     }
     // A clean stop must keep everything, too.
     round = look(round)?;
-    round.server.stop()?;
-    round.server = plan.launch.start(&round.medium.data_dir())?.ready()?;
+    round.server.stop_within(STOP_MAX)?;
+    round.server = plan.launch.ready(&round.medium.data_dir())?;
     round = look(round)?;
-    round.server.stop()?;
+    round.server.stop_within(STOP_MAX)?;
     Ok(round.model.acknowledged())
 }
 
@@ -138,9 +139,9 @@ fn split(plan: &Plan, server: &Server) -> Result<()> {
 fn fail_start(plan: &Plan, round: &mut Round, tally: &mut Tally) -> Result<()> {
     let mut window = u64::try_from(round.server.start_took().as_micros())?.max(1000);
     for _ in 0..START_TRIES_MAX {
-        let starting = plan.launch.start(&round.medium.data_dir())?;
+        let mut starting = plan.launch.start(&round.medium.data_dir())?;
         let after = Duration::from_micros(round.random.below(window));
-        let hit = starting.still_starting_after(after)?;
+        let hit = !starting.is_ready_within(after).with_context(|| plan.launch.see_log())?;
         if hit {
             round.medium.fail(&mut round.random)?;
         }
@@ -220,7 +221,7 @@ async fn wait_for_writes(session: &Session, wanted: u64, round: &mut Round) -> R
 /// meanwhile, so that it may hit anything.
 async fn fail(round: Round) -> Result<Round> {
     let Round { mut server, mut medium, model, mut random } = round;
-    let pid = server.pid();
+    let pid = server.id().to_string();
     let failing = std::thread::spawn(move || {
         std::thread::sleep(Duration::from_micros(random.below(DELAY_US_MAX)));
         medium.fail(&mut random)?;

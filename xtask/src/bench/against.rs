@@ -3,10 +3,10 @@
 //! Each round measures the earlier program twice and the present one once. How far the earlier one
 //! differs from itself shows how noisy the machine is.
 
-use crate::server::median;
 use crate::workspace::Tree;
 use anyhow::{Result, ensure};
 use clap::Args;
+use pinion_harness::figures::median;
 use std::path::{Path, PathBuf};
 
 /// The part by which a row may be slower than before, whatever the noise is.

@@ -7,9 +7,10 @@
 use super::bounds::{Bound, Verdicts, print_header};
 use super::usage::processor_time;
 use super::{data_folder, rounds};
-use crate::server::{Server, found, median, memory_kib};
+use crate::server::{Server, found, memory_kib};
 use anyhow::{Context, Result, ensure};
 use clap::{Args, value_parser};
+use pinion_harness::figures::median;
 use std::fs::File;
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};

@@ -9,11 +9,12 @@ use super::load::{Interface, VALUE_BYTES, WARMUP};
 use super::postgres_server::{Database, Postgres, USER};
 use super::regions::Filled;
 use super::rounds::{RoundsArguments, existing};
-use crate::server::{Server, figure, median};
+use crate::server::Server;
 use crate::shell;
 use crate::workspace::Tree;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
+use pinion_harness::figures::{figure, median};
 use rustix::process::Signal;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -151,7 +152,7 @@ struct Figure {
 /// Servers, and the way to call them.
 enum Side {
     Pinion { program: PathBuf, cluster: Cluster, flags: &'static str },
-    Postgres { client: PathBuf, database: Database },
+    Postgres { client: PathBuf, database: Box<Database> },
 }
 
 /// What all rows share.
@@ -235,7 +236,7 @@ impl Bench<'_> {
         // A temporary folder is for its owner alone.
         let parent = directory.parent().context("the folder has no parent")?;
         shell::run(shell::command("chmod", ["a+x"]).arg(parent))?;
-        Ok(Side::Postgres { client, database: postgres.start(directory, ACCOUNTS)? })
+        Ok(Side::Postgres { client, database: postgres.start(directory, ACCOUNTS)?.into() })
     }
 
     /// The client of one round.

@@ -1,11 +1,12 @@
 //! `cargo xtask bench join`: what callers notice while two stores join one that has data, and get
 //! their share of it without a command.
 
-use crate::server::{Server, figure, fresh};
+use crate::server::{Server, fresh};
 use crate::stores::{self, Store};
 use crate::{shell, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use pinion_harness::figures::figure;
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};

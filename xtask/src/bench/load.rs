@@ -1,9 +1,10 @@
 //! Loads in a closed loop, with uniform keys, and their cost in processor time.
 
 use super::usage::processor_time;
-use crate::server::{Server, figure, operations_per_second, pinned};
+use crate::server::{Server, pinned};
 use crate::shell;
 use anyhow::{Result, ensure};
+use pinion_harness::figures::{figure, operations_per_second};
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::thread::sleep;

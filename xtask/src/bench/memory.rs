@@ -2,10 +2,11 @@
 //! is loaded, and what an empty one does.
 
 use super::reports;
-use crate::server::{Server, found, fresh, memory_kib, operations_per_second};
+use crate::server::{Server, found, fresh, memory_kib};
 use crate::{shell, workspace};
 use anyhow::{Result, ensure};
 use clap::Args;
+use pinion_harness::figures::operations_per_second;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;

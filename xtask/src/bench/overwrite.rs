@@ -12,11 +12,12 @@
 
 use super::reports;
 use super::usage::Counters;
-use crate::server::{Server, figure, fresh, median, pinned};
+use crate::server::{Server, fresh, pinned};
 use crate::workspace::{self, Tree};
 use crate::{shell, stores};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use pinion_harness::figures::{figure, median};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 

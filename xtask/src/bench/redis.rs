@@ -12,11 +12,12 @@ use super::against::AgainstArguments;
 use super::reports;
 use super::resp::{Installed, Product};
 use crate::dist::ProgramArguments;
-use crate::server::{Server, figure, found, fresh, median, operations_per_second, pinned};
+use crate::server::{Server, found, fresh, pinned};
 use crate::workspace::{self, Tree};
 use crate::{setup, shell, stores};
 use anyhow::{Context, Result};
 use clap::{Args, ValueEnum};
+use pinion_harness::figures::{figure, median, operations_per_second};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 

@@ -1,10 +1,11 @@
 //! `cargo xtask bench restart`: how soon a store serves again that was killed under load.
 
 use super::reports;
-use crate::server::{fresh, median};
+use crate::server::fresh;
 use crate::{shell, stores, workspace};
 use anyhow::{Result, ensure};
 use clap::Args;
+use pinion_harness::figures::median;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

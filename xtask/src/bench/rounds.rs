@@ -6,10 +6,11 @@
 use super::bounds::{Bound, Verdicts, print_header};
 use super::load::{Cost, Load, Operation, with_retries};
 use super::usage::Ticks;
-use crate::server::{Server, median};
+use crate::server::Server;
 use crate::workspace::{self, Tree};
 use anyhow::{Context, Result};
 use clap::{Args, value_parser};
+use pinion_harness::figures::median;
 use rustix::process::Signal;
 use std::path::{Path, PathBuf};
 use std::time::Duration;

@@ -2,11 +2,12 @@
 //! of it.
 
 use super::{reports, rounds};
-use crate::server::{figure, fresh, median};
+use crate::server::fresh;
 use crate::stores::{self, Store};
 use crate::{shell, workspace};
 use anyhow::{Context, Result, ensure};
 use clap::Args;
+use pinion_harness::figures::{figure, median};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};

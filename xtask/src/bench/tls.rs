@@ -3,10 +3,11 @@
 use super::bounds::{Bound, Verdicts, print_header};
 use super::load::{Client, Load, Operation};
 use super::rounds::named_or_release;
-use crate::server::{Server, median};
+use crate::server::Server;
 use crate::shell;
 use anyhow::Result;
 use clap::Args;
+use pinion_harness::figures::median;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;

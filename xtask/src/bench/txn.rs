@@ -4,11 +4,12 @@
 use super::reports;
 use super::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks};
 use crate::dist::ProgramArguments;
-use crate::server::{figure, fresh, median, operations_per_second};
+use crate::server::fresh;
 use crate::workspace;
 use crate::{shell, stores};
 use anyhow::Result;
 use clap::Args;
+use pinion_harness::figures::{figure, median, operations_per_second};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;

@@ -1,8 +1,9 @@
 //! Callers that do harm, at the lowest priority.
 
-use crate::server::{Server, operations_per_second};
+use crate::server::Server;
 use crate::shell;
 use anyhow::{Context, Result, ensure};
+use pinion_harness::figures::operations_per_second;
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;

@@ -1,7 +1,6 @@
 //! Clusters of real stores on this machine, each a process, mostly of one core.
 
-use crate::server::{Server, found, fresh, pinned};
-use crate::shell;
+use crate::server::{Server, found, fresh, output, pinned};
 use anyhow::{Result, ensure};
 use serde_json::Value;
 use std::path::Path;
@@ -12,16 +11,16 @@ const WAIT_MAX: Duration = Duration::from_mins(1);
 const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// A server process and its address.
-pub(crate) type Store = (Server, String);
+pub type Store = (Server, String);
 
 /// Starts so many stores in folders of `directory`, and waits until every region has its leader and
 /// as many voters as there are stores, up to three.
-pub(crate) fn start(pinion: &Path, directory: &Path, count: usize) -> Result<Vec<Store>> {
+pub fn start(pinion: &Path, directory: &Path, count: usize) -> Result<Vec<Store>> {
     start_with(pinion, directory, count, &[])
 }
 
 /// The same with more arguments for each store.
-pub(crate) fn start_with(
+pub fn start_with(
     pinion: &Path,
     directory: &Path,
     count: usize,
@@ -37,13 +36,13 @@ pub(crate) fn start_with(
 }
 
 /// Waits until every region of a cluster of `count` stores has its leader and all its voters.
-pub(crate) fn wait_until_whole(pinion: &Path, address: &str, count: usize) -> Result<()> {
+pub fn wait_until_whole(pinion: &Path, address: &str, count: usize) -> Result<()> {
     wait("the stores are a whole cluster", || is_whole(pinion, address, count))
 }
 
 /// Starts a store. A new one joins the cluster of the store at `join`, or founds one, which
 /// splits no region by load.
-pub(crate) fn start_one(
+pub fn start_one(
     pinion: &Path,
     directory: &Path,
     join: Option<&str>,
@@ -53,7 +52,7 @@ pub(crate) fn start_one(
 }
 
 /// The same with so many cores.
-pub(crate) fn start_with_cores(
+pub fn start_with_cores(
     pinion: &Path,
     cores: &str,
     directory: &Path,
@@ -79,7 +78,7 @@ pub(crate) fn start_with_cores(
 }
 
 /// Starts a new store of one core, with all of its threads on one processor.
-pub(crate) fn start_pinned(pinion: &Path, cpu: usize, directory: &Path) -> Result<Store> {
+pub fn start_pinned(pinion: &Path, cpu: usize, directory: &Path) -> Result<Store> {
     fresh(directory)?;
     found(pinion, directory)?;
     let mut command = pinned(cpu, pinion);
@@ -88,36 +87,30 @@ pub(crate) fn start_pinned(pinion: &Path, cpu: usize, directory: &Path) -> Resul
 }
 
 /// What `pinion cluster` prints of every region, as JSON.
-pub(crate) fn regions(pinion: &Path, address: &str) -> Result<Vec<Value>> {
+pub fn regions(pinion: &Path, address: &str) -> Result<Vec<Value>> {
     let mut command = Command::new(pinion);
-    let printed = shell::output(command.args([
-        "cluster",
-        "--connect",
-        address,
-        "--output",
-        "json",
-        "regions",
-    ]))?;
+    let printed =
+        output(command.args(["cluster", "--connect", address, "--output", "json", "regions"]))?;
     Ok(printed.lines().map(serde_json::from_str).collect::<Result<_, _>>()?)
 }
 
 /// Switches splits by load off, for a benchmark of a given number of regions. A program of an
 /// earlier commit makes none.
 fn keep_regions(pinion: &Path, address: &str) -> Result<()> {
-    if !shell::succeeds(Command::new(pinion).args(["cluster", "hot", "--help"])) {
+    if output(Command::new(pinion).args(["cluster", "hot", "--help"])).is_err() {
         return Ok(());
     }
     let set = ["cluster", "--connect", address, "config", "set", "split_by_load", "off"];
-    shell::output(Command::new(pinion).args(set)).map(drop)
+    output(Command::new(pinion).args(set)).map(drop)
 }
 
 /// Splits the transactional keys of `pinion bench txn` at these first digits.
-pub(crate) fn split(pinion: &Path, address: &str, digits: &str) -> Result<()> {
+pub fn split(pinion: &Path, address: &str, digits: &str) -> Result<()> {
     split_with(pinion, address, digits, &["--txn"])
 }
 
 /// The same for the raw keys of `pinion bench raw`.
-pub(crate) fn split_raw(pinion: &Path, address: &str, digits: &str) -> Result<()> {
+pub fn split_raw(pinion: &Path, address: &str, digits: &str) -> Result<()> {
     split_with(pinion, address, digits, &[])
 }
 
@@ -125,7 +118,7 @@ fn split_with(pinion: &Path, address: &str, digits: &str, options: &[&str]) -> R
     let mut command = Command::new(pinion);
     command.args(["cluster", "--connect", address, "split"]).args(options);
     command.args(digits.chars().map(|digit| format!("user{digit}")));
-    shell::output(&mut command).map(drop)
+    output(&mut command).map(drop)
 }
 
 fn is_whole(pinion: &Path, address: &str, count: usize) -> bool {
@@ -134,7 +127,7 @@ fn is_whole(pinion: &Path, address: &str, count: usize) -> bool {
 }
 
 /// Whether a region has a leader and so many peers, all of which have its data.
-pub(crate) fn has_voters(region: &Value, count: usize) -> bool {
+pub fn has_voters(region: &Value, count: usize) -> bool {
     let number = |name: &str| region[name].as_array().map(Vec::len);
     region["has_leader"] == true
         && number("peers") == Some(count)
@@ -142,7 +135,7 @@ pub(crate) fn has_voters(region: &Value, count: usize) -> bool {
 }
 
 /// Waits until something holds; an error if that takes long.
-pub(crate) fn wait(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
+pub fn wait(what: &str, mut holds: impl FnMut() -> bool) -> Result<()> {
     let deadline = Instant::now() + WAIT_MAX;
     while !holds() {
         ensure!(Instant::now() < deadline, "it took too long until {what}");
