@@ -4,7 +4,6 @@
 //! Whatever a task needs beyond Rust and gcc it installs itself, and says so. Every campaign prints
 //! its seed, and the command that plays it again.
 
-mod bench;
 mod campaign;
 mod check;
 mod codegen;
@@ -13,21 +12,20 @@ mod docs;
 mod fixture;
 mod fuzz;
 mod hygiene;
-mod orphans;
 mod package;
 mod planted;
 mod python;
 mod s3;
-mod setup;
-mod shell;
 mod shortages;
 mod test;
 mod torture;
-mod workspace;
 
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{Parser, Subcommand};
 use pinion_harness::{server, stores};
+use pinion_xtask::{orphans, setup, shell, workspace};
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt as _;
 use std::path::PathBuf;
 use std::process::ExitCode;
 
@@ -111,13 +109,22 @@ enum Task {
         names: Vec<String>,
     },
     /// Measure
-    Bench(bench::BenchArguments),
+    #[command(disable_help_flag = true)]
+    Bench {
+        /// Passed on to benches/systems; --help lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Run a program that counts its branches under all loads; `dist` runs this
     #[command(hide = true)]
     Train { pinion: PathBuf, directory: PathBuf },
     /// Send single puts to Redis; `bench redis` runs this as its client
-    #[command(hide = true)]
-    RedisClient(bench::redis::client::ClientArguments),
+    #[command(hide = true, disable_help_flag = true)]
+    RedisClient {
+        /// Passed on to benches/systems; --help lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
 }
 
 fn main() -> ExitCode {
@@ -156,8 +163,15 @@ fn run(task: Task) -> Result<()> {
         Task::Interop { tested } => test::interop(tested),
         Task::S3 { program } => s3::run(program),
         Task::Planted { names } => planted::run(&names),
-        Task::Bench(arguments) => bench::run(&arguments),
+        Task::Bench { arguments } => bench(None, &arguments),
         Task::Train { pinion, directory } => dist::training::run(&pinion, &directory),
-        Task::RedisClient(arguments) => bench::redis::client::run(&arguments),
+        Task::RedisClient { arguments } => bench(Some("redis-client"), &arguments),
     }
+}
+
+/// Replaces this process with the program of benches/systems, in the caller's folder.
+fn bench(name: Option<&str>, arguments: &[OsString]) -> Result<()> {
+    let mut cargo = shell::command("cargo", ["run", "--quiet", "--manifest-path"]);
+    cargo.arg(workspace::root().join("benches/systems/Cargo.toml"));
+    Err(cargo.arg("--").args(name).args(arguments).exec()).context("cannot run cargo")
 }

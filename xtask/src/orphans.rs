@@ -7,7 +7,7 @@ use rustix::process::{
 use std::fs;
 
 /// From now on, orphans of this process's programs become its own children.
-pub(crate) fn adopt() {
+pub fn adopt() {
     if let Err(error) = set_child_subreaper(Some(getpid())) {
         eprintln!("xtask: servers of tests that fail may go on running: {error}");
     }
@@ -15,12 +15,12 @@ pub(crate) fn adopt() {
 
 /// Kills every child of this process, and says which. To be called when no program that it has
 /// started itself is running.
-pub(crate) fn kill() {
+pub fn kill() {
     kill_except(None);
 }
 
 /// The same while the process `spared` goes on.
-pub(crate) fn kill_except(spared: Option<u32>) {
+pub fn kill_except(spared: Option<u32>) {
     loop {
         // A child's own children become orphans when it dies.
         let mut children = children();

@@ -25,7 +25,7 @@ const PROBES: &[(&str, &str)] = &[
 ];
 
 /// Makes sure that the machine has what these packages of Debian bring, from whatever source.
-pub(crate) fn debian(packages: &[&str]) -> Result<()> {
+pub fn debian(packages: &[&str]) -> Result<()> {
     let mut missing: Vec<&str> =
         packages.iter().copied().filter(|package| !installed(package)).collect();
     missing.sort_unstable();
@@ -47,7 +47,7 @@ pub(crate) fn debian(packages: &[&str]) -> Result<()> {
 
 /// Installs the newest version of a package of conda-forge, once, in a folder of its own under
 /// target/conda. Returns that folder, or says why it cannot be had.
-pub(crate) fn conda(package: &str) -> Option<PathBuf> {
+pub fn conda(package: &str) -> Option<PathBuf> {
     let install = || {
         let prefix = std::path::absolute(workspace::target().join("conda").join(package))?;
         let stamp = prefix.join("installed");
@@ -66,7 +66,7 @@ pub(crate) fn conda(package: &str) -> Option<PathBuf> {
 }
 
 /// The version number that a program prints for `--version`.
-pub(crate) fn version(program: &Path) -> Result<String> {
+pub fn version(program: &Path) -> Result<String> {
     let printed = shell::output(Command::new(program).arg("--version"))?;
     let number = version_number(&printed).map(str::to_owned);
     number.with_context(|| format!("{} printed no version: {printed}", program.display()))
@@ -96,13 +96,13 @@ fn privileged(program: &str) -> Result<Command> {
 }
 
 /// Whether this process is root.
-pub(crate) fn is_root() -> Result<bool> {
+pub fn is_root() -> Result<bool> {
     Ok(shell::output(&mut shell::command("id", ["-u"]))?.trim() == "0")
 }
 
 /// A Python of our own with the packages of `requirements`, made once; gives the path of its
 /// interpreter.
-pub(crate) fn python(requirements: &str) -> Result<PathBuf> {
+pub fn python(requirements: &str) -> Result<PathBuf> {
     let owner = Path::new(requirements).parent().unwrap_or(Path::new(""));
     let folder = workspace::target().join("venv").join(owner);
     let requirements = workspace::root().join(requirements);

@@ -7,7 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 
 /// A command with its program and arguments.
-pub(crate) fn command<const N: usize>(program: &str, arguments: [&str; N]) -> Command {
+pub fn command<const N: usize>(program: &str, arguments: [&str; N]) -> Command {
     let mut command = Command::new(program);
     command.args(arguments);
     // Cargo sets these for this program. The build script of `ring` watches them, so a build by a
@@ -21,14 +21,14 @@ pub(crate) fn command<const N: usize>(program: &str, arguments: [&str; N]) -> Co
 
 /// `cargo` with these arguments, at the root of the workspace, with the toolchain and the settings
 /// that the tree pins.
-pub(crate) fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
+pub fn cargo<const N: usize>(arguments: [&str; N]) -> Command {
     let mut command = command("cargo", arguments);
     command.current_dir(crate::workspace::root());
     command
 }
 
 /// Runs `command` and fails unless it succeeds.
-pub(crate) fn run(command: &mut Command) -> Result<()> {
+pub fn run(command: &mut Command) -> Result<()> {
     let line = show(command);
     eprintln!("$ {line}");
     let status = command.status().with_context(|| format!("cannot run `{line}`"))?;
@@ -39,7 +39,7 @@ pub(crate) fn run(command: &mut Command) -> Result<()> {
 }
 
 /// Whether `command` succeeds; its output is not shown.
-pub(crate) fn succeeds(command: &mut Command) -> bool {
+pub fn succeeds(command: &mut Command) -> bool {
     command
         .stdout(Stdio::null())
         .stderr(Stdio::null())
@@ -48,7 +48,7 @@ pub(crate) fn succeeds(command: &mut Command) -> bool {
 }
 
 /// Runs `command`, and shows its standard error only if it fails.
-pub(crate) fn quietly(command: &mut Command) -> Result<()> {
+pub fn quietly(command: &mut Command) -> Result<()> {
     let line = show(command);
     let output = command.output().with_context(|| format!("cannot run `{line}`"))?;
     if !output.status.success() {
@@ -58,7 +58,7 @@ pub(crate) fn quietly(command: &mut Command) -> Result<()> {
 }
 
 /// What `command` prints; fails unless it succeeds.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
+pub fn output(command: &mut Command) -> Result<String> {
     let line = show(command);
     let output = command
         .stderr(Stdio::inherit())
@@ -72,7 +72,7 @@ pub(crate) fn output(command: &mut Command) -> Result<String> {
 
 /// Starts `command` with its standard output and standard error in one pipe, which keeps their
 /// order.
-pub(crate) fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
+pub fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
     let (reader, writer) = std::io::pipe()?;
     let child = command.stdout(writer.try_clone()?).stderr(writer).spawn();
     // The reader sees the end only when `command` has dropped its copies of the writer.
@@ -82,7 +82,7 @@ pub(crate) fn spawn(command: &mut Command) -> Result<(Child, PipeReader)> {
 
 /// Runs `command`, passes both of its streams through line by line, and shows each line to `each`.
 /// The answer is whether it succeeded. The process `other` goes on meanwhile.
-pub(crate) fn watch_beside(
+pub fn watch_beside(
     command: &mut Command,
     other: Option<u32>,
     mut each: impl FnMut(&str),

@@ -5,15 +5,15 @@ use anyhow::{Context, Result, bail};
 use std::path::{Path, PathBuf};
 
 /// The profile of Cargo.toml in which `cargo xtask test` builds.
-pub(crate) const TESTED_PROFILE: &str = "ci";
+pub const TESTED_PROFILE: &str = "ci";
 
 /// The folder with the workspace's Cargo.toml.
-pub(crate) fn root() -> &'static Path {
+pub fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap_or(Path::new("."))
 }
 
 /// The files under `root` that exist and that git does not ignore, relative to `root`.
-pub(crate) fn files(root: &Path) -> Result<Vec<PathBuf>> {
+pub fn files(root: &Path) -> Result<Vec<PathBuf>> {
     let listed = shell::output(
         shell::command("git", ["ls-files", "--cached", "--others", "--exclude-standard"])
             .current_dir(root),
@@ -22,18 +22,18 @@ pub(crate) fn files(root: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Cargo's target folder, wherever the environment puts it.
-pub(crate) fn target() -> PathBuf {
+pub fn target() -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root().join("target"), PathBuf::from)
 }
 
 /// Builds the program `binary` of `package` optimised, and gives its path.
-pub(crate) fn build_release(package: &str, binary: &str, features: &[&str]) -> Result<PathBuf> {
+pub fn build_release(package: &str, binary: &str, features: &[&str]) -> Result<PathBuf> {
     Tree::here().build_release(package, binary, features)
 }
 
 /// Builds all tests, and gives the path of a program that is built with them. After `cargo xtask
 /// test` nothing is left to build. It is less optimised than that of [`build_release`].
-pub(crate) fn build_tested(binary: &str) -> Result<PathBuf> {
+pub fn build_tested(binary: &str) -> Result<PathBuf> {
     shell::run(&mut shell::cargo([
         "test",
         "--workspace",
@@ -49,19 +49,19 @@ pub(crate) fn build_tested(binary: &str) -> Result<PathBuf> {
 }
 
 /// The files of one commit, or those that are worked on, and where they are built.
-pub(crate) struct Tree {
+pub struct Tree {
     root: PathBuf,
     target: PathBuf,
 }
 
 impl Tree {
     /// The files that are worked on.
-    pub(crate) fn here() -> Self {
+    pub fn here() -> Self {
         Self { root: root().to_owned(), target: target() }
     }
 
     /// The files of a commit, in a folder of their own.
-    pub(crate) fn at(commit: &str) -> Result<Self> {
+    pub fn at(commit: &str) -> Result<Self> {
         let folder = target().join("against");
         let root = folder.join("tree");
         checkout(commit, &root)?;
@@ -69,7 +69,7 @@ impl Tree {
     }
 
     /// Builds the program `binary` of `package` optimised, and gives its path.
-    pub(crate) fn build_release(
+    pub fn build_release(
         &self,
         package: &str,
         binary: &str,
@@ -82,12 +82,12 @@ impl Tree {
 
     /// Builds a program of benches/peers, a workspace of its own, and gives its path. A package
     /// there has the name of its program.
-    pub(crate) fn build_peers(&self, package: &str) -> Result<PathBuf> {
+    pub fn build_peers(&self, package: &str) -> Result<PathBuf> {
         self.build_peers_with(package, &[])
     }
 
     /// The same with more variables in cargo's environment.
-    pub(crate) fn build_peers_with(
+    pub fn build_peers_with(
         &self,
         package: &str,
         environment: &[(&str, PathBuf)],
@@ -125,7 +125,7 @@ fn build(
 
 /// Puts the files of a commit into `folder`. Those that are there already, and are the same, keep
 /// their time, so that cargo builds only what differs.
-pub(crate) fn checkout(commit: &str, folder: &Path) -> Result<()> {
+pub fn checkout(commit: &str, folder: &Path) -> Result<()> {
     let mut parse =
         shell::command("git", ["rev-parse", "--verify", &format!("{commit}^{{commit}}")]);
     let commit = shell::output(parse.current_dir(root()))?;

@@ -7,6 +7,7 @@ mod bounds;
 mod busy;
 mod cluster;
 mod contention;
+mod dist;
 mod etcd;
 mod gateway;
 mod idle_regions;
@@ -16,7 +17,7 @@ mod memory;
 mod overwrite;
 mod postgres;
 mod postgres_server;
-pub(crate) mod redis;
+mod redis;
 mod regions;
 mod reports;
 mod resp;
@@ -29,18 +30,20 @@ mod usage;
 mod valkey;
 mod watch;
 
-use crate::workspace::{self, Tree};
-use crate::{setup, shell};
 use against::AgainstArguments;
 use anyhow::{Context, Result, ensure};
-use clap::{Args, Subcommand};
+use clap::{Parser, Subcommand};
+use pinion_harness::{server, stores};
+use pinion_xtask::workspace::{self, Tree};
+use pinion_xtask::{orphans, setup, shell};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use tempfile::TempDir;
 
 /// What is measured, and for whom.
-#[derive(Args)]
-pub(crate) struct BenchArguments {
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask bench", about = "Measure")]
+struct BenchArguments {
     #[command(subcommand)]
     bench: Bench,
     /// Puts the page with the latencies of all rows into docs/reports, where docs/performance.md
@@ -51,7 +54,7 @@ pub(crate) struct BenchArguments {
 
 /// What is measured.
 #[derive(Subcommand)]
-pub(crate) enum Bench {
+enum Bench {
     /// The engine beside RocksDB and fjall, one run, every workload
     Peers {
         #[command(flatten)]
@@ -110,12 +113,15 @@ pub(crate) enum Bench {
     Watch(watch::WatchArguments),
     /// What TLS and a role with a prefix add to a store's processor time
     Tls(tls::TlsArguments),
-    /// The micro-benchmarks of the workspace
+    /// The micro-benchmarks of the workspace: the same as `cargo bench`
     Criterion {
         /// Passed on to cargo bench
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
+    /// Send single puts to Redis; `bench redis` runs this as its client
+    #[command(hide = true)]
+    RedisClient(redis::client::ClientArguments),
 }
 
 impl Bench {
@@ -144,8 +150,15 @@ impl Bench {
     }
 }
 
+fn main() -> Result<()> {
+    orphans::adopt();
+    let outcome = run(&BenchArguments::parse());
+    orphans::kill();
+    outcome
+}
+
 /// Measures, and puts the reports of all rows on one page.
-pub(crate) fn run(arguments: &BenchArguments) -> Result<()> {
+fn run(arguments: &BenchArguments) -> Result<()> {
     let Some(measurement) = arguments.bench.reports() else {
         ensure!(!arguments.publish, "this benchmark has no page to publish");
         return measure(&arguments.bench);
@@ -184,9 +197,8 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Idle(arguments) => memory::idle(arguments),
         Bench::Watch(arguments) => watch::run(arguments),
         Bench::Tls(arguments) => tls::run(arguments),
-        Bench::Criterion { arguments } => {
-            shell::run(shell::cargo(["bench", "--package", "pinion-benches"]).args(arguments))
-        }
+        Bench::RedisClient(arguments) => redis::client::run(arguments),
+        Bench::Criterion { arguments } => shell::run(shell::cargo(["bench"]).args(arguments)),
     }
 }
 

@@ -6,10 +6,10 @@
 
 use super::slow_disk::SlowDisk;
 use super::{HALF_LOAD_DEPTH, RedisArguments, Table, add_bench};
-use crate::bench::reports;
-use crate::bench::resp::Installed;
-use crate::bench::usage::{Counters, QUIET_STOLEN_PERCENT_MAX, Usage};
+use crate::reports;
+use crate::resp::Installed;
 use crate::server::{Server, pinned};
+use crate::usage::{Counters, QUIET_STOLEN_PERCENT_MAX, Usage};
 use crate::{shell, stores};
 use anyhow::{Result, ensure};
 use pinion_harness::figures::{figure, median, operations_per_second};
