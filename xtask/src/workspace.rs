@@ -69,12 +69,7 @@ impl Tree {
     }
 
     /// Builds the program `binary` of `package` optimised, and gives its path.
-    pub fn build_release(
-        &self,
-        package: &str,
-        binary: &str,
-        features: &[&str],
-    ) -> Result<PathBuf> {
+    pub fn build_release(&self, package: &str, binary: &str, features: &[&str]) -> Result<PathBuf> {
         let features = features.join(",");
         let more = if features.is_empty() { vec![] } else { vec!["--features", &features] };
         build(&self.root, &self.target, package, binary, &more, &[])

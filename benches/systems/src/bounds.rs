@@ -11,36 +11,43 @@ const TOLERANCE: f64 = 1.1;
 pub(super) struct Bound {
     pub(super) floor: Option<f64>,
     pub(super) aim: Option<f64>,
-    is_of_rate: bool,
+    /// Compares a figure with a limit.
+    meets: fn(&f64, &f64) -> bool,
+    tolerance: f64,
 }
 
 impl Bound {
-    pub(super) const NONE: Self = Self { floor: None, aim: None, is_of_rate: false };
+    pub(super) const NONE: Self =
+        Self { floor: None, aim: None, meets: f64::le, tolerance: TOLERANCE };
 
     pub(super) const fn new(floor: f64, aim: f64) -> Self {
-        Self { floor: Some(floor), aim: Some(aim), is_of_rate: false }
+        Self { floor: Some(floor), aim: Some(aim), ..Self::NONE }
     }
 
     pub(super) const fn floor(floor: f64) -> Self {
-        Self { floor: Some(floor), aim: None, is_of_rate: false }
+        Self { floor: Some(floor), aim: None, ..Self::NONE }
     }
 
     pub(super) const fn aim(aim: f64) -> Self {
-        Self { floor: None, aim: Some(aim), is_of_rate: false }
+        Self { floor: None, aim: Some(aim), ..Self::NONE }
+    }
+
+    /// An aim that a figure misses if it is equal.
+    pub(super) const fn under(aim: f64) -> Self {
+        Self { meets: f64::lt, ..Self::aim(aim) }
     }
 
     /// The same limits for a figure of which more is better.
     pub(super) const fn of_rate(self) -> Self {
-        Self { is_of_rate: true, ..self }
+        Self { meets: f64::ge, tolerance: 2.0 - TOLERANCE, ..self }
     }
 
     fn meets(self, figure: f64, limit: f64) -> bool {
-        if self.is_of_rate { figure >= limit } else { figure <= limit }
+        (self.meets)(&figure, &limit)
     }
 
     fn holds(self, figure: f64) -> bool {
-        let tolerance = if self.is_of_rate { 2.0 - TOLERANCE } else { TOLERANCE };
-        self.floor.is_none_or(|floor| self.meets(figure, floor * tolerance))
+        self.floor.is_none_or(|floor| self.meets(figure, floor * self.tolerance))
     }
 
     fn verdict(self, figure: f64) -> &'static str {
@@ -62,6 +69,12 @@ pub(super) struct Verdicts(Vec<(String, f64, Bound)>);
 impl Verdicts {
     pub(super) fn add(&mut self, name: String, figure: f64, bound: Bound) {
         self.0.push((name, figure, bound));
+    }
+
+    /// Whether each figure meets its aim.
+    #[cfg(test)]
+    pub(super) fn met(&self) -> Vec<bool> {
+        self.0.iter().map(|(_, figure, bound)| bound.verdict(*figure) == "aim met").collect()
     }
 
     /// Prints the table, and fails if a figure misses its floor.

@@ -3,24 +3,26 @@
 //! Each row compares the rates of two sides, which run in turn. Both have servers of their own, and
 //! get the same sequence of keys in a round.
 
-use super::bounds::{Bound, Verdicts, print_header};
+use super::bounds::{Bound, Verdicts};
 use super::cluster::Cluster;
+use super::cost::{Cost, P99, RATE, TIME};
 use super::load::{Interface, VALUE_BYTES, WARMUP};
 use super::postgres_server::{Database, Postgres, USER};
 use super::regions::Filled;
-use super::rounds::{RoundsArguments, existing};
+use super::rounds::{Results, RoundsArguments, existing};
 use crate::server::Server;
 use crate::shell;
 use crate::workspace::Tree;
 use anyhow::{Context as _, Result, ensure};
 use clap::{Args, ValueEnum};
-use pinion_harness::figures::{figure, median};
+use pinion_harness::figures::figure;
 use rustix::process::Signal;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 const ACCOUNTS: u64 = 100_000;
+const SIDES: [&str; 2] = ["ours", "the other"];
 const CALLERS: &str = "64";
 /// Operations that PostgreSQL is given for each second of a round: more than it can play.
 const OPERATIONS_A_SECOND: u64 = 100_000;
@@ -139,16 +141,6 @@ impl RowName {
     }
 }
 
-/// One round of one side.
-struct Figure {
-    rate: f64,
-    /// Processor time of the servers for an operation.
-    server_us: f64,
-    p99_ms: f64,
-    /// Operations whose callers gave up.
-    errors: f64,
-}
-
 /// Servers, and the way to call them.
 enum Side {
     Pinion { program: PathBuf, cluster: Cluster, flags: &'static str },
@@ -168,62 +160,38 @@ pub(super) fn run(arguments: &ContentionArguments) -> Result<()> {
     let needs_earlier = rows.iter().any(|row| matches!(row.other, Other::Earlier));
     ensure!(earlier.is_some() || !needs_earlier, "give --against, or choose other --rows");
     let bench = Bench { arguments, pinion, earlier };
-    let measured = rows.iter().map(|row| bench.measure(row)).collect::<Result<Vec<_>>>()?;
-    println!("Medians of {} rounds; ± is half their range.", arguments.rounds.rounds);
-    let first = "a second; processor time of the servers for one; p99; callers that gave up";
-    print_header(first, &["ours", "the other"]);
-    let mut verdicts = Verdicts::default();
-    for (row, [ours, other]) in rows.iter().zip(&measured) {
-        println!("| {} | {} | {} |", row.name, cell(ours), cell(other));
-        let rate = |figures| middle(figures, |figure| figure.rate);
-        verdicts.add(row.name.to_owned(), rate(ours) / rate(other), row.bound.of_rate());
+    let mut results = Results::new(arguments.rounds.rounds as usize, &[RATE, TIME, P99])?;
+    rows.iter().try_for_each(|row| bench.measure(row, &mut results))?;
+    results.print()?;
+    let (mut verdicts, mut has_errors) = (Verdicts::default(), false);
+    for Row { name, bound, .. } in rows {
+        results.judge_by(&mut verdicts, name, SIDES, (RATE, bound.of_rate()));
+        let errors = |side| results.costs(name, side).iter().map(|cost| cost.errors).sum::<f64>();
+        let [ours, other] = SIDES.map(errors);
+        if ours + other > 0.0 {
+            println!("\n{name}: {ours} of our callers gave up, and {other} of the other side.");
+        }
+        has_errors |= ours > 0.0;
     }
-    verdicts.finish("ratio of rates")?;
-    let has_errors = measured.iter().flat_map(|[ours, _]| ours).any(|figure| figure.errors > 0.0);
+    verdicts.finish("ratio")?;
     ensure!(!has_errors, "some of our callers gave up");
     Ok(())
 }
 
-fn middle(figures: &[Figure], of: fn(&Figure) -> f64) -> f64 {
-    median(&figures.iter().map(of).collect::<Vec<_>>()).unwrap_or_default()
-}
-
-fn cell(figures: &[Figure]) -> String {
-    let (rate, rates) = (middle(figures, |figure| figure.rate), figures.iter().map(|it| it.rate));
-    let range = rates.clone().fold(0.0, f64::max) - rates.fold(f64::INFINITY, f64::min);
-    format!(
-        "{rate:.0} ± {:.0} %; {:.1} us; {:.0} ms; {}",
-        range / 2.0 / rate * 100.0,
-        middle(figures, |figure| figure.server_us),
-        middle(figures, |figure| figure.p99_ms),
-        figures.iter().map(|figure| figure.errors).sum::<f64>(),
-    )
-}
-
 impl Bench<'_> {
-    /// The figures of our side and of the other, for each round.
-    fn measure(&self, row: &Row) -> Result<[Vec<Figure>; 2]> {
+    fn measure(&self, row: &Row, results: &mut Results) -> Result<()> {
         let folder = super::data_folder(self.arguments.directory.as_deref())?;
         let (ours, other) = (folder.path().join("ours"), folder.path().join("other"));
         let earlier = self.earlier.as_ref().unwrap_or(&self.pinion);
-        let sides = [
-            Side::pinion(&self.pinion, &ours, row, row.own_flags)?,
-            match row.other {
-                Other::Postgres => self.postgres(&other)?,
-                Other::Earlier => Side::pinion(earlier, &other, row, row.own_flags)?,
-                Other::Flags(flags) => Side::pinion(&self.pinion, &other, row, flags)?,
-            },
-        ];
-        let mut figures = [Vec::new(), Vec::new()];
-        for round in 1..=self.arguments.rounds.rounds {
-            eprintln!("{}: round {round}", row.name);
-            for (side, figures) in sides.iter().zip(&mut figures) {
-                let figure = side.measure(self.command(side, row, round, folder.path())?)?;
-                eprintln!("  {:8.0} a second, {:7.1} us", figure.rate, figure.server_us);
-                figures.push(figure);
-            }
-        }
-        Ok(figures)
+        let ours = Side::pinion(&self.pinion, &ours, row, row.own_flags)?;
+        let other = match row.other {
+            Other::Postgres => self.postgres(&other)?,
+            Other::Earlier => Side::pinion(earlier, &other, row, row.own_flags)?,
+            Other::Flags(flags) => Side::pinion(&self.pinion, &other, row, flags)?,
+        };
+        results.compare(row.name, &[(SIDES[0], ours), (SIDES[1], other)], |side, round| {
+            side.measure(self.command(side, row, round, folder.path())?)
+        })
     }
 
     fn postgres(&self, directory: &Path) -> Result<Side> {
@@ -233,14 +201,11 @@ impl Bench<'_> {
         };
         let postgres = Postgres::install()?;
         eprintln!("The peer is PostgreSQL {}.", postgres.version()?);
-        // A temporary folder is for its owner alone.
-        let parent = directory.parent().context("the folder has no parent")?;
-        shell::run(shell::command("chmod", ["a+x"]).arg(parent))?;
         Ok(Side::Postgres { client, database: postgres.start(directory, ACCOUNTS)?.into() })
     }
 
     /// The client of one round.
-    fn command(&self, side: &Side, row: &Row, round: u32, folder: &Path) -> Result<Command> {
+    fn command(&self, side: &Side, row: &Row, round: usize, folder: &Path) -> Result<Command> {
         let (seconds, warmup_ms) = (self.arguments.rounds.seconds, WARMUP.as_millis());
         let bench = |program: &Path, flags: String| {
             let mut command = Command::new(program);
@@ -283,7 +248,7 @@ impl Side {
         Ok(Self::Pinion { program: program.to_owned(), cluster, flags })
     }
 
-    fn measure(&self, client: Command) -> Result<Figure> {
+    fn measure(&self, client: Command) -> Result<Cost> {
         match self {
             Self::Postgres { database, .. } => play(client, std::slice::from_ref(&database.server)),
             Self::Pinion { cluster, .. } => {
@@ -299,18 +264,15 @@ impl Side {
 
 /// Runs a client. The servers' processor time includes the warm-up, and so do the operations that
 /// it is divided by.
-fn play(mut client: Command, servers: &[Server]) -> Result<Figure> {
+fn play(mut client: Command, servers: &[Server]) -> Result<Cost> {
     let spent = || servers.iter().map(Server::processor_seconds).sum::<Result<f64>>();
     let before = spent()?;
     // A client whose callers give up prints its figures too.
     let output = client.stderr(Stdio::inherit()).output()?;
     let spent = spent()? - before;
     let printed = String::from_utf8_lossy(&output.stdout);
-    let rate = figure(&printed, "/operations_per_second").with_context(|| format!("{client:?}"))?;
-    let operations = figure(&printed, "/operations")? + rate * WARMUP.as_secs_f64();
-    let summary: serde_json::Value = serde_json::from_str(&printed)?;
-    let kinds = summary["latency_us"].as_object().into_iter().flat_map(|kinds| kinds.values());
-    let p99_us = kinds.filter_map(|kind| kind["p99"].as_f64()).fold(0.0, f64::max);
-    let errors = figure(&printed, "/errors")?;
-    Ok(Figure { rate, server_us: spent * 1e6 / operations, p99_ms: p99_us / 1000.0, errors })
+    let mut cost = Cost::parse(&printed).with_context(|| format!("{client:?}"))?;
+    let operations = figure(&printed, "/operations")? + cost.rate * WARMUP.as_secs_f64();
+    cost.usage.server_us = spent * 1e6 / operations;
+    Ok(cost)
 }

@@ -9,24 +9,25 @@
 //! quorum. conda-forge has no newer etcd than Debian.
 
 use super::against::AgainstArguments;
+use super::bounds::{Bound, Verdicts};
 use super::cluster::{Cluster, label};
-use super::load::{Interface, Load, Operation};
-use super::reports;
-use super::rounds::existing;
+use super::cost::{Cost, P99, RATE};
+use super::load::{Client, Interface, Load, Operation};
+use super::rounds::{Results, existing};
 use crate::dist::ProgramArguments;
 use crate::server::{Server, free_port, fresh};
-use crate::workspace::{self, Tree};
+use crate::workspace::Tree;
 use crate::{setup, shell, stores};
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use pinion_harness::figures::{figure, median, operations_per_second};
-use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const MEMBERS: usize = 3;
+const ALL: &str = "etcd";
+const LEADER: &str = "etcd, leader alone";
 
 /// What is run, and where.
 #[derive(Args)]
@@ -34,7 +35,7 @@ const MEMBERS: usize = 3;
 pub(crate) struct EtcdArguments {
     /// The loads, with commas between them
     #[arg(long, value_delimiter = ',', default_value = "put,put64,batch-put,get,transfer")]
-    rows: Vec<RowName>,
+    rows: Vec<Row>,
     /// Our numbers of regions, with commas between them
     #[arg(long, value_delimiter = ',', default_value = "1,64", conflicts_with = "against")]
     regions: Vec<NonZeroUsize>,
@@ -52,7 +53,7 @@ pub(crate) struct EtcdArguments {
     keys: u64,
     /// Bytes of a value
     #[arg(long, default_value_t = 256)]
-    value_size: u64,
+    value_size: usize,
     /// Folder on a real disk for the data of both
     #[arg(long)]
     directory: Option<PathBuf>,
@@ -62,20 +63,9 @@ pub(crate) struct EtcdArguments {
     against: AgainstArguments,
 }
 
-/// One row of the table: the same work for both clusters, by 64 clients with one call each.
-struct Row {
-    name: &'static str,
-    /// The workload of pinion-bench-etcd.
-    etcd: &'static str,
-    load: Load,
-    /// Under which name both print its latency.
-    kind: &'static str,
-    /// What the ratio must at least be with one region.
-    wanted: f64,
-}
-
+/// The same work for both clusters, by 64 clients with one call each.
 #[derive(Clone, Copy, ValueEnum)]
-enum RowName {
+enum Row {
     Put,
     Put64,
     BatchPut,
@@ -83,97 +73,64 @@ enum RowName {
     Transfer,
 }
 
-impl RowName {
-    fn row(self) -> Row {
+impl Row {
+    /// The load, and the aim for the ratio of rates with one region.
+    fn load_and_aim(self) -> (Load, f64) {
         // 16 clients share a connection, as etcd's own clients do.
         let shared = |operation| Load::single(operation, 4, 16);
-        let load = shared(Operation::Put);
-        let put = Row { name: "put, 64 clients", etcd: "put", load, kind: "update", wanted: 4.0 };
         match self {
-            Self::Put => put,
-            Self::Put64 => Row {
-                name: "put, 64 clients, a connection each",
-                load: Load::single(Operation::Put, 64, 1),
-                ..put
-            },
-            Self::BatchPut => Row {
-                name: "put, 64 clients, 32 in a batch or transaction",
-                etcd: "txn",
-                load: Load { batch: 32, ..load },
-                kind: "batch",
-                ..put
-            },
-            Self::Get => Row {
-                name: "linearizable get, 64 clients",
-                etcd: "get",
-                load: shared(Operation::Get),
-                kind: "read",
-                wanted: 5.0,
-            },
-            Self::Transfer => Row {
-                name: "transfer, 64 clients: two reads, two writes",
-                etcd: "transfer",
-                load: shared(Operation::Transfer),
-                kind: "transfer",
-                wanted: 3.0,
-            },
+            Self::Put => (shared(Operation::Put), 4.0),
+            Self::Put64 => (Load::single(Operation::Put, 64, 1), 4.0),
+            Self::BatchPut => (Load { batch: 32, ..shared(Operation::Put) }, 4.0),
+            Self::Get => (shared(Operation::Get), 5.0),
+            Self::Transfer => (shared(Operation::Transfer), 3.0),
         }
     }
 }
 
-/// One measurement.
-#[derive(Clone, Copy)]
-struct Figure {
-    operations_a_second: f64,
-    p99_us: f64,
-}
-
-/// What was measured of one row, a figure for each run.
-#[derive(Default)]
-struct Figures {
-    etcd_all: Vec<Figure>,
-    etcd_leader: Vec<Figure>,
-    /// For each number of regions.
-    pinion: BTreeMap<NonZeroUsize, Vec<Figure>>,
-}
-
 pub(crate) fn run(arguments: &EtcdArguments) -> Result<()> {
-    let directory =
-        arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-etcd"));
-    let build = |tree: &Tree| tree.build_release("pinion", "pinion", &[]);
-    let measure = |pinion: &Path, rows: &[Row], regions| {
-        measure_pinion(arguments, pinion, &directory.join("pinion"), rows, regions)
-    };
-    let chosen = || arguments.rows.iter().map(|name| name.row());
+    let folder = super::data_folder(arguments.directory.as_deref())?;
+    let (loads, aims): (Vec<_>, Vec<_>) = arguments.rows.iter().map(|it| it.load_and_aim()).unzip();
     let rates = |pinion: &Path| {
         // Earlier versions have no transactions.
-        let rows: Vec<_> = chosen().filter(|row| row.load.interface() == Interface::Raw).collect();
-        let rate = |figure: Figure| figure.operations_a_second;
-        let names = rows.iter().map(|row| row.name.to_owned());
-        Ok(names.zip(measure(pinion, &rows, NonZeroUsize::MIN)?.into_iter().map(rate)).collect())
+        let mut loads = loads.clone();
+        loads.retain(|load| load.interface() == Interface::Raw);
+        let costs = measure_pinion(arguments, pinion, folder.path(), &loads, NonZeroUsize::MIN)?;
+        Ok(costs.iter().map(|(load, cost)| (load.to_string(), cost.rate)).collect())
     };
-    if arguments.against.run(build, rates)? {
-        return Ok(std::fs::remove_dir_all(&directory)?);
+    if arguments.against.run(|tree| tree.build_release("pinion", "pinion", &[]), rates)? {
+        return Ok(());
     }
     setup::debian(&["etcd-server"])?;
     let pinion = arguments.program.path()?;
     let client = arguments.etcd_client.as_deref().map_or_else(build_client, existing)?;
-    let rows: Vec<_> = chosen().collect();
-    let mut figures: Vec<_> = rows.iter().map(|_| Figures::default()).collect();
-    for run in 1..=arguments.runs {
-        eprintln!("run {run} of {}", arguments.runs);
-        measure_etcd(arguments, &client, &directory.join("etcd"), &rows, &mut figures)?;
-        for &regions in &arguments.regions {
-            for (figures, figure) in figures.iter_mut().zip(measure(&pinion, &rows, regions)?) {
-                figures.pinion.entry(regions).or_default().push(figure);
-            }
+    let sides: Vec<_> = [None].into_iter().chain(arguments.regions.iter().map(Some)).collect();
+    let mut results = Results::new(arguments.runs, &[RATE, P99])?;
+    results.take_turns(&sides, |results, &side, _| {
+        let Some(&regions) = side else {
+            return measure_etcd(arguments, &client, folder.path(), &loads, results);
+        };
+        for (load, cost) in measure_pinion(arguments, &pinion, folder.path(), &loads, regions)? {
+            results.add(load, &label(regions.get()), cost);
+        }
+        Ok(())
+    })?;
+    let version = setup::version(Path::new("etcd"))?;
+    println!("The peer is etcd {version}. Its gets ask a quorum; Pinion's use a lease.");
+    results.print()?;
+    let mut verdicts = Verdicts::default();
+    for (load, aim) in loads.into_iter().zip(aims) {
+        for regions in &arguments.regions {
+            let bound = if regions.get() == 1 { Bound::aim(aim).of_rate() } else { Bound::NONE };
+            let of = [&label(regions.get()), faster_way(&results, load)];
+            results.judge_by(&mut verdicts, load, of, (RATE, bound));
         }
     }
-    std::fs::remove_dir_all(&directory)?;
-    let version = setup::version(Path::new("etcd"))?;
-    println!("The peer is etcd {version}. Its gets ask a quorum; Pinion's use a lease.\n");
-    print_table(&rows, &figures);
-    Ok(())
+    verdicts.finish("ratio")
+}
+
+fn faster_way(results: &Results, load: Load) -> &'static str {
+    if results.median(load, LEADER, RATE) > results.median(load, ALL, RATE) { LEADER } else { ALL }
 }
 
 fn build_client() -> Result<PathBuf> {
@@ -186,8 +143,8 @@ fn measure_etcd(
     arguments: &EtcdArguments,
     client: &Path,
     directory: &Path,
-    rows: &[Row],
-    figures: &mut [Figures],
+    loads: &[Load],
+    results: &mut Results,
 ) -> Result<()> {
     fresh(directory)?;
     let (_members, endpoints) = start_etcd(directory)?;
@@ -199,11 +156,12 @@ fn measure_etcd(
         shell::output(command.args(["--seconds", &arguments.seconds.to_string()]))
     };
     call("load", &[])?;
-    for (row, figures) in rows.iter().zip(figures) {
-        let sharing = ["--clients-per-connection", &row.load.depth.to_string()];
-        figures.etcd_all.push(parse("etcd", row, &call(row.etcd, &sharing)?)?);
+    for load in loads {
+        let workload = if load.batch > 1 { "txn" } else { load.operation.name() };
+        let sharing = ["--clients-per-connection", &load.depth.to_string()];
+        results.add(load, ALL, Cost::parse(&call(workload, &sharing)?)?);
         let leader = [&sharing[..], &["--leader-only"]].concat();
-        figures.etcd_leader.push(parse("etcd, leader", row, &call(row.etcd, &leader)?)?);
+        results.add(load, LEADER, Cost::parse(&call(workload, &leader)?)?);
     }
     Ok(())
 }
@@ -253,95 +211,29 @@ fn is_healthy(endpoint: &str) -> bool {
     ask().unwrap_or(false)
 }
 
-/// A figure for each row.
 fn measure_pinion(
     arguments: &EtcdArguments,
     pinion: &Path,
     directory: &Path,
-    rows: &[Row],
+    loads: &[Load],
     regions: NonZeroUsize,
-) -> Result<Vec<Figure>> {
+) -> Result<Vec<(Load, Cost)>> {
     let cluster = Cluster::start(pinion, directory, MEMBERS)?;
-    let (address, label) = (&cluster.addresses[0], label(regions.get()));
-    let bench = |row: &[&str]| {
-        let mut command = Command::new(pinion);
-        reports::record(&mut command, "etcd", &[row, &["in", &label]].concat())?;
-        command.args(["bench", row[0], "--connect", address, "--output", "json"]);
-        command.args(["--distribution", "uniform", "--records", &arguments.keys.to_string()]);
-        command.args(["--value-size", &arguments.value_size.to_string(), "--warmup", "1s"]);
-        shell::output(
-            command.args(["--duration", &format!("{}s", arguments.seconds)]).args(&row[1..]),
-        )
-    };
+    let mut client = Client::new(pinion, &cluster.addresses[0], arguments.keys)
+        .reporting("etcd", format!("in {}", label(regions.get())));
+    client.value_bytes = arguments.value_size;
     for interface in [Interface::Raw, Interface::Txn] {
-        if rows.iter().any(|row| row.load.interface() == interface) {
+        if loads.iter().any(|load| load.interface() == interface) {
             cluster.split(interface, regions)?;
-            bench(&[interface.name(), "--workload", "load", "--batch", "100"])?;
+            client.fill(interface)?;
         }
     }
     // One region is also measured with earlier versions, which may never spread their leaders.
     if regions > NonZeroUsize::MIN {
         cluster.settle()?;
     }
-    let measure = |row: &Row| {
-        let line = format!("{} {} --no-load", row.load.interface().name(), row.load.arguments());
-        parse(&label, row, &bench(&line.split(' ').collect::<Vec<_>>())?)
-    };
-    rows.iter().map(measure).collect()
-}
-
-fn parse(who: &str, row: &Row, printed: &str) -> Result<Figure> {
-    let figure = Figure {
-        operations_a_second: operations_per_second(printed)?,
-        p99_us: figure(printed, &format!("/latency_us/{}/p99", row.kind))?,
-    };
-    let (rate, p99) = (figure.operations_a_second, figure.p99_us / 1000.0);
-    eprintln!("  {who:12} {:45} {rate:8.0} a second, p99 {p99:5.1} ms", row.name);
-    Ok(figure)
-}
-
-impl Figures {
-    /// What etcd does by whichever way is faster.
-    fn etcd(&self) -> &[Figure] {
-        let (all, leader) = (rate(&self.etcd_all), rate(&self.etcd_leader));
-        if leader > all { &self.etcd_leader } else { &self.etcd_all }
-    }
-}
-
-/// The median.
-fn rate(figures: &[Figure]) -> f64 {
-    let rates: Vec<f64> = figures.iter().map(|figure| figure.operations_a_second).collect();
-    median(&rates).unwrap_or(0.0)
-}
-
-/// The median.
-fn p99_ms(figures: &[Figure]) -> f64 {
-    let latencies: Vec<f64> = figures.iter().map(|figure| figure.p99_us / 1000.0).collect();
-    median(&latencies).unwrap_or(0.0)
-}
-
-fn print_table(rows: &[Row], figures: &[Figures]) {
-    println!(
-        "| row | regions | etcd, a second | etcd, leader alone | Pinion | ratio | wanted | \
-         etcd, p99 | Pinion, p99 |"
-    );
-    println!("| --- |{}", " ---: |".repeat(8));
-    for (row, figures) in rows.iter().zip(figures) {
-        let etcd = figures.etcd();
-        for (regions, pinion) in &figures.pinion {
-            println!(
-                "| {} | {regions} | {:.0} | {:.0} | {:.0} | {:.1} | {} | {:.1} ms | {:.1} ms |",
-                row.name,
-                rate(&figures.etcd_all),
-                rate(&figures.etcd_leader),
-                rate(pinion),
-                rate(pinion) / rate(etcd),
-                if regions.get() == 1 { row.wanted.to_string() } else { String::new() },
-                p99_ms(etcd),
-                p99_ms(pinion),
-            );
-        }
-    }
+    let time = Duration::from_secs(arguments.seconds);
+    loads.iter().map(|&load| Ok((load, client.measure(load, time, &cluster.servers)?))).collect()
 }
 
 #[cfg(test)]
@@ -350,12 +242,10 @@ mod tests {
 
     #[test]
     fn etcd_is_taken_at_its_faster_way() {
-        let figure = |rate| Figure { operations_a_second: rate, p99_us: 1000.0 };
-        let figures = Figures {
-            etcd_all: vec![figure(1.0), figure(3.0), figure(2.0)],
-            etcd_leader: vec![figure(5.0)],
-            pinion: BTreeMap::new(),
-        };
-        assert_eq!(rate(figures.etcd()).to_string(), "5");
+        let (mut results, load) = (Results::new(3, &[]).unwrap(), Row::Put.load_and_aim().0);
+        for (way, rate) in [(ALL, 1.0), (ALL, 3.0), (ALL, 2.0), (LEADER, 5.0)] {
+            results.add(load, way, Cost::new(rate, 1.0));
+        }
+        assert_eq!(faster_way(&results, load), LEADER);
     }
 }

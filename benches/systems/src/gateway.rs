@@ -3,9 +3,10 @@
 
 use super::bounds::{Bound, Verdicts};
 use super::cluster::Cluster;
-use super::load::{Cost, Interface, Load, Operation, VALUE_BYTES, WARMUP, processor_shares};
+use super::cost::Cost;
+use super::load::{Interface, Load, Operation, VALUE_BYTES, WARMUP, processor_shares};
 use super::regions::Filled;
-use super::rounds::{Results, RoundsArguments, System, Systems};
+use super::rounds::{RoundsArguments, System, Systems};
 use crate::server::Server;
 use crate::{setup, shell, workspace};
 use anyhow::{Result, ensure};
@@ -38,7 +39,7 @@ pub(super) fn run(arguments: &GatewayArguments) -> Result<()> {
     let [get, put] = [Operation::Get, Operation::Put].map(|it| Load::single(it, 4, 64));
     let (batch, transfer) =
         (Load::batched(Operation::Get), Load::single(Operation::Transfer, 4, 16));
-    let mut results = Results::new()?;
+    let mut results = arguments.rounds.results()?;
     for (interface, loads, columns) in [
         (Interface::Raw, vec![get, put], &[DIRECT, THROUGH, PORTABLE, CPP][..]),
         (Interface::Raw, vec![batch], &[DIRECT, THROUGH]),
@@ -51,15 +52,15 @@ pub(super) fn run(arguments: &GatewayArguments) -> Result<()> {
             let data = directory.path().join(index.to_string());
             let cluster = Cluster::start_with(&pinion, &data, 3, &io)?;
             let mut filled = Filled::new(&pinion, cluster, interface, REGIONS, KEYS)?;
-            filled.client_flags = if name == THROUGH { &["--through-store"] } else { &[] };
+            filled.client.flags.extend((name == THROUGH).then(|| "--through-store".into()));
             match name {
                 CPP => systems.add(name, CppClient { program: cpp.clone(), filled })?,
                 _ => systems.add(name, filled)?,
             }
         }
-        systems.measure(loads, &arguments.rounds, &mut results)?;
+        systems.measure(loads, arguments.rounds.seconds, &mut results)?;
     }
-    results.print(&[get, batch, put, transfer], &arguments.rounds)?;
+    results.print()?;
     let mut verdicts = Verdicts::default();
     for load in [put, batch, transfer] {
         results.judge(&mut verdicts, load, [THROUGH, DIRECT], Bound::new(2.2, 1.4));
@@ -67,7 +68,7 @@ pub(super) fn run(arguments: &GatewayArguments) -> Result<()> {
     for load in [put, get] {
         results.judge(&mut verdicts, load, [PORTABLE, DIRECT], Bound::new(2.5, 1.3));
     }
-    verdicts.finish("ratio of processor times")
+    verdicts.finish("ratio")
 }
 
 /// examples/cpp/load.cpp as the client of a cluster. It has all its calls on one connection.
@@ -95,7 +96,7 @@ impl System for CppClient {
         ensure!(output.status.success(), "{command:?} failed: {}", output.status);
         let printed = String::from_utf8_lossy(&output.stdout);
         let rate = figure(&printed, "/operations")? / figure(&printed, "/seconds")?;
-        Ok(Cost { rate, server_us: shares?.iter().sum::<f64>() * 1e6 / rate })
+        Ok(Cost::new(rate, shares?.iter().sum::<f64>() * 1e6 / rate))
     }
 }
 

@@ -1,18 +1,21 @@
-//! Loads in a closed loop, with uniform keys, and their cost in processor time.
+//! Loads with uniform keys, and `pinion bench` as their client.
 
+use super::cost::Cost;
+use super::reports;
 use super::usage::processor_time;
 use crate::server::{Server, pinned};
 use crate::shell;
-use anyhow::{Result, ensure};
-use pinion_harness::figures::{figure, operations_per_second};
-use std::path::PathBuf;
-use std::process::{Command, Stdio};
+use anyhow::Result;
+use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 pub(super) const VALUE_BYTES: usize = 100;
 /// In this time a client connects and finds the leaders.
 pub(super) const WARMUP: Duration = Duration::from_millis(500);
+/// The warm-up before latencies are measured.
+pub(super) const LONG_WARMUP: Duration = Duration::from_secs(1);
 const RETRIES_MAX: usize = 2;
 
 /// The raw or the transactional keys. No region has both.
@@ -58,111 +61,110 @@ pub(super) struct Load {
     pub(super) depth: u32,
     /// Operations in one call.
     pub(super) batch: u32,
+    /// Operations a second of an open loop.
+    pub(super) rate: Option<u32>,
 }
 
 impl Load {
     pub(super) fn single(operation: Operation, connections: u32, depth: u32) -> Self {
-        Self { operation, connections, depth, batch: 1 }
+        Self { operation, connections, depth, batch: 1, rate: None }
     }
 
     pub(super) fn batched(operation: Operation) -> Self {
-        Self { operation, connections: 16, depth: 1, batch: 32 }
+        Self { operation, connections: 16, depth: 1, batch: 32, rate: None }
     }
 
     pub(super) fn interface(self) -> Interface {
         if self.operation == Operation::Transfer { Interface::Txn } else { Interface::Raw }
     }
 
-    /// Arguments of `pinion bench`, after the interface.
-    pub(super) fn arguments(self) -> String {
-        let Self { operation, connections, depth, batch } = self;
-        let name = operation.name();
-        format!("--workload {name} --connections {connections} --depth {depth} --batch {batch}")
+    /// The flags of a client that say how many calls it makes.
+    pub(super) fn callers(self) -> String {
+        let rate = self.rate.map(|rate| format!(" --rate {rate}")).unwrap_or_default();
+        format!("--connections {} --depth {}{rate}", self.connections, self.depth)
     }
 }
 
 impl std::fmt::Display for Load {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{}, {} connections", self.operation.name(), self.connections)?;
+        let plural = if self.connections == 1 { "" } else { "s" };
+        write!(f, "{}, {} connection{plural}", self.operation.name(), self.connections)?;
         if self.depth > 1 {
             write!(f, ", {} in flight each", self.depth)?;
         }
         if self.batch > 1 {
             write!(f, ", batches of {}", self.batch)?;
         }
-        Ok(())
+        self.rate.map_or(Ok(()), |rate| write!(f, ", open loop of {rate} a second"))
     }
 }
 
-/// One measurement. Each key of a batch counts as an operation.
-#[derive(Clone, Copy)]
-pub(super) struct Cost {
-    /// Operations a second.
-    pub(super) rate: f64,
-    /// Processor time of all servers for an operation.
-    pub(super) server_us: f64,
-}
-
 /// `pinion bench` as the client of a cluster.
+#[derive(Default)]
 pub(super) struct Client {
     pub(super) pinion: PathBuf,
     pub(super) address: String,
     pub(super) keys: u64,
     /// The processor that the client is bound to.
     pub(super) cpu: Option<usize>,
+    pub(super) value_bytes: usize,
+    pub(super) warmup: Duration,
+    /// More flags for `pinion bench`.
+    pub(super) flags: Vec<String>,
+    /// The benchmark that gets a report of each load, and the last words of the report's name.
+    pub(super) reports: Option<(&'static str, String)>,
+    /// A folder on the device whose requests are counted.
+    pub(super) data: Option<PathBuf>,
 }
 
 impl Client {
+    pub(super) fn new(pinion: &Path, address: &str, keys: u64) -> Self {
+        let (pinion, address) = (pinion.to_owned(), address.to_owned());
+        Self { pinion, address, keys, value_bytes: VALUE_BYTES, warmup: WARMUP, ..Self::default() }
+    }
+
+    /// The same client for latencies, with reports.
+    pub(super) fn reporting(self, benchmark: &'static str, label: String) -> Self {
+        Self { warmup: LONG_WARMUP, reports: Some((benchmark, label)), ..self }
+    }
+
     /// Writes every key once.
     pub(super) fn fill(&self, interface: Interface) -> Result<()> {
-        let load = ["--workload", "load", "--batch", "100", "--connections", "8"];
-        with_retries(|| shell::output(self.command(interface).args(load)).map(drop))
+        let line = format!("{} --workload load --batch 100 --connections 8", interface.name());
+        with_retries(|| shell::output(&mut self.command(&line)?).map(drop))
     }
 
-    /// Runs a load. The servers' clocks are read while it runs, so the cost excludes the client's
-    /// start and its warm-up.
-    pub(super) fn measure(
-        &self,
-        load: Load,
-        duration: Duration,
-        servers: &[Server],
-    ) -> Result<Cost> {
-        self.measure_with(&[], load, duration, servers)
+    pub(super) fn measure(&self, load: Load, time: Duration, servers: &[Server]) -> Result<Cost> {
+        let (keys, name) = (load.interface().name(), load.operation.name());
+        let line = format!("{keys} --workload {name} {} --batch {}", load.callers(), load.batch);
+        self.run(&line, time, servers)
     }
 
-    /// The same with more flags for `pinion bench`.
-    pub(super) fn measure_with(
-        &self,
-        flags: &[&str],
-        load: Load,
-        duration: Duration,
-        servers: &[Server],
-    ) -> Result<Cost> {
-        let mut command = self.command(load.interface());
-        command.args(load.arguments().split(' ')).args(["--no-load", "--keep"]).args(flags);
+    /// Measures the load that these arguments of `pinion bench` make.
+    pub(super) fn run(&self, line: &str, time: Duration, servers: &[Server]) -> Result<Cost> {
+        let mut command = self.command(line)?;
         // With one seed, each round would ask for the keys that the last one left in the caches.
-        command.args(["--seed", &fastrand::u32(..).to_string()]);
-        command.args(["--warmup", &format!("{}ms", WARMUP.as_millis())]);
-        command.args(["--duration", &format!("{}ms", duration.as_millis())]);
-        let child = command.stdout(Stdio::piped()).spawn()?;
-        sleep(WARMUP);
-        let shares = processor_shares(servers, duration);
-        let output = child.wait_with_output()?;
-        let printed = String::from_utf8_lossy(&output.stdout);
-        ensure!(output.status.success(), "{command:?} failed: {}\n{printed}", output.status);
-        ensure!(figure(&printed, "/not_found")? == 0.0, "some keys were missing: {printed}");
-        let rate = operations_per_second(&printed)?;
-        Ok(Cost { rate, server_us: shares?.iter().sum::<f64>() * 1e6 / rate })
+        command.args(["--no-load", "--seed", &fastrand::u32(..).to_string()]);
+        command.args(["--warmup", &format!("{}ms", self.warmup.as_millis())]);
+        command.args(["--duration", &format!("{}ms", time.as_millis())]);
+        Cost::of(&mut command, [self.warmup, time], servers, self.data.as_deref())
     }
 
-    fn command(&self, interface: Interface) -> Command {
+    pub(super) fn command(&self, line: &str) -> Result<Command> {
         let mut command =
             self.cpu.map_or_else(|| Command::new(&self.pinion), |cpu| pinned(cpu, &self.pinion));
-        command.args(["bench", interface.name(), "--connect", &self.address]);
-        command.args(["--output", "json", "--reports", "none", "--distribution", "uniform"]);
+        let words: Vec<_> = line.split(' ').collect();
+        command.arg("bench").args(&words).args(&self.flags).args(["--connect", &self.address]);
+        command.args(["--output", "json", "--distribution", "uniform"]);
         command.args(["--records", &self.keys.to_string()]);
-        command.args(["--value-size", &VALUE_BYTES.to_string()]);
-        command
+        command.args(["--value-size", &self.value_bytes.to_string()]);
+        if let Some((benchmark, label)) = &self.reports {
+            reports::record(&mut command, benchmark, &[&words[..], &[label]].concat())?;
+        } else {
+            // Unlike flags, these do not disturb an earlier version that lacks them.
+            command.env("PINION_REPORTS", "none").env("PINION_BENCH_KEEP", "true");
+        }
+        Ok(command)
     }
 }
 

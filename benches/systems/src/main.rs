@@ -7,6 +7,7 @@ mod bounds;
 mod busy;
 mod cluster;
 mod contention;
+mod cost;
 mod dist;
 mod etcd;
 mod gateway;
@@ -36,8 +37,9 @@ use clap::{Parser, Subcommand};
 use pinion_harness::{server, stores};
 use pinion_xtask::workspace::{self, Tree};
 use pinion_xtask::{orphans, setup, shell};
+use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::process::{Command, ExitCode};
 use tempfile::TempDir;
 
 /// What is measured, and for whom.
@@ -150,11 +152,13 @@ impl Bench {
     }
 }
 
-fn main() -> Result<()> {
+fn main() -> ExitCode {
     orphans::adopt();
     let outcome = run(&BenchArguments::parse());
     orphans::kill();
-    outcome
+    let Err(error) = outcome else { return ExitCode::SUCCESS };
+    eprintln!("xtask: {error:#}");
+    ExitCode::FAILURE
 }
 
 /// Measures, and puts the reports of all rows on one page.
@@ -206,7 +210,10 @@ fn measure(bench: &Bench) -> Result<()> {
 fn data_folder(parent: Option<&Path>) -> Result<TempDir> {
     let parent = parent.map_or_else(workspace::target, Path::to_owned);
     std::fs::create_dir_all(&parent).with_context(|| parent.display().to_string())?;
-    Ok(TempDir::with_prefix_in("bench-", parent)?)
+    let folder = TempDir::with_prefix_in("bench-", parent)?;
+    // PostgreSQL may run as another user.
+    std::fs::set_permissions(&folder, PermissionsExt::from_mode(0o755))?;
+    Ok(folder)
 }
 
 fn peers(

@@ -76,7 +76,7 @@ pub(crate) struct IdleArguments {
     /// Cores of the store; the machine may have fewer
     #[arg(long, default_value_t = 32)]
     cores: usize,
-    /// What it may keep resident, MB
+    /// What it may keep resident, MB. The bound for one core is 31
     #[arg(long, default_value_t = 150)]
     resident_max: u64,
     /// Folder on a real disk for the data

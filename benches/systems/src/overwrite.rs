@@ -93,7 +93,8 @@ impl Store<'_> {
 
     /// What a read costs, before it is compared with the control store.
     fn read(&self, workload: &str, kind: &str) -> Result<Cost> {
-        let counters = || Counters::read(self.server.id(), std::process::id(), self.pinion);
+        let counters =
+            || Counters::read(std::slice::from_ref(&self.server), std::process::id(), None);
         let before = counters()?;
         let printed = self.bench(workload, &["--depth", "4", "--duration", READ_TIME])?;
         let latency = |name: &str| figure(&printed, &format!("/latency_us/{kind}/{name}"));

@@ -8,20 +8,24 @@
 //! times, and the medians count. What decides is how many transfers a second of the server's
 //! processor time makes: on a small machine the clients take the rest.
 
+use super::bounds::{Bound, Verdicts};
 use super::cluster::{Cluster, label};
+use super::cost::{Cost, Figure, P99, RATE};
 use super::load::Interface;
 use super::postgres_server::{Database, Postgres, USER};
-use super::reports;
+use super::regions::Filled;
+use super::rounds::Results;
 use crate::dist::ProgramArguments;
-use crate::{shell, workspace};
+use crate::shell;
 use anyhow::Result;
 use clap::{Args, ValueEnum};
-use pinion_harness::figures::{figure, median};
-use std::collections::BTreeMap;
+use pinion_harness::figures::figure;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::process::Command;
 use std::time::Duration;
+
+const PEER: &str = "PostgreSQL";
+const BY_PROCESSOR: Figure = Figure("transfers a CPU second", 0, |it| 1e6 / it.usage.server_us);
 
 /// What is run, and where.
 #[derive(Args)]
@@ -71,11 +75,11 @@ struct Row {
     /// The transfer, in the language of pgbench.
     script: &'static str,
     /// Arguments of `pinion bench txn`.
-    pinion: &'static [&'static str],
+    pinion: &'static str,
     /// Under which name that prints its latency.
     kind: &'static str,
     /// What the ratio must at least be with one region.
-    wanted: f64,
+    wanted: Bound,
 }
 
 const ROWS: [Row; 2] = [
@@ -90,17 +94,17 @@ UPDATE accounts SET balance = balance - 1 WHERE id = :from;
 UPDATE accounts SET balance = balance + 1 WHERE id = :to;
 COMMIT;
 ",
-        pinion: &["--workload", "transfer"],
+        pinion: "--workload transfer",
         kind: "transfer",
-        wanted: 5.0,
+        wanted: Bound::aim(5.0).of_rate(),
     },
     Row {
         id: RowName::OneCall,
         name: "one call: a function that changes two balances; `atomicWrite` of two values",
         script: "SELECT transfer(:from, :to);\n",
-        pinion: &["--workload", "put", "--batch", "2", "--one-call"],
+        pinion: "--workload put --batch 2 --one-call",
         kind: "batch",
-        wanted: 0.0,
+        wanted: Bound::NONE,
     },
 ];
 /// Which accounts a transfer is between: two different ones.
@@ -110,58 +114,38 @@ const CHOICE: &str = "\
 \\set to (:from + :step - 1) % :accounts + 1
 ";
 
-/// One measurement.
-#[derive(Clone, Copy)]
-struct Figure {
-    a_cpu_second: f64,
-    a_second: f64,
-    p99_ms: f64,
-}
-
-/// What was measured of one row, a figure for each run.
-#[derive(Default)]
-struct Figures {
-    postgres: Vec<Figure>,
-    /// For each number of regions.
-    pinion: BTreeMap<NonZeroUsize, Vec<Figure>>,
-}
-
 pub(crate) fn run(arguments: &PostgresArguments) -> Result<()> {
     let postgres = Postgres::install()?;
-    let directory =
-        arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-postgres"));
     let pinion = arguments.program.path()?;
-    let mut figures: [Figures; ROWS.len()] = Default::default();
-    for run in 1..=arguments.runs {
-        eprintln!("run {run} of {}", arguments.runs);
-        let theirs = measure_postgres(arguments, &postgres, &directory.join("postgres"))?;
-        for (figures, figure) in figures.iter_mut().zip(theirs) {
-            figures.postgres.push(figure);
-        }
-        for &regions in &arguments.regions {
-            let ours = measure_pinion(arguments, &pinion, &directory.join("pinion"), regions)?;
-            for (figures, figure) in figures.iter_mut().zip(ours) {
-                if let Some(figure) = figure {
-                    figures.pinion.entry(regions).or_default().push(figure);
-                }
-            }
+    let folder = super::data_folder(arguments.directory.as_deref())?;
+    let sides: Vec<_> = [None].into_iter().chain(arguments.regions.iter().map(Some)).collect();
+    let mut results = Results::new(arguments.runs, &[BY_PROCESSOR, RATE, P99])?;
+    results.take_turns(&sides, |results, &side, _| match side {
+        None => measure_postgres(arguments, &postgres, folder.path(), results),
+        Some(&regions) => measure_pinion(arguments, &pinion, folder.path(), regions, results),
+    })?;
+    println!("The peer is PostgreSQL {}.", postgres.version()?);
+    results.print()?;
+    let mut verdicts = Verdicts::default();
+    for row in arguments.rows() {
+        for regions in &arguments.regions {
+            let by = (BY_PROCESSOR, if regions.get() == 1 { row.wanted } else { Bound::NONE });
+            results.judge_by(&mut verdicts, row.name, [&label(regions.get()), PEER], by);
         }
     }
-    std::fs::remove_dir_all(&directory)?;
-    println!("The peer is PostgreSQL {}.\n", postgres.version()?);
-    print_table(arguments, &figures);
-    Ok(())
+    verdicts.finish("ratio")
 }
 
 fn measure_postgres(
     arguments: &PostgresArguments,
     postgres: &Postgres,
     directory: &Path,
-) -> Result<Vec<Figure>> {
+    results: &mut Results,
+) -> Result<()> {
     let count = arguments.accounts;
     let database = postgres.start(directory, count)?;
     let Database { server, port, .. } = &database;
-    let measure = |row: &Row| {
+    for row in arguments.rows() {
         let script = directory.join("script.sql");
         std::fs::write(&script, format!("{CHOICE}{}", row.script))?;
         let log = directory.join("log");
@@ -178,9 +162,9 @@ fn measure_postgres(
         let spent = server.processor_seconds()? - before;
         let latencies = latencies_ms(&log)?;
         let transfers = f64::from(u32::try_from(latencies.len())?);
-        Ok(report("postgres", row, arguments, transfers, spent, p99(latencies)))
-    };
-    arguments.rows().map(measure).collect()
+        results.add(row.name, PEER, cost(arguments, transfers, spent, p99(latencies) * 1000.0));
+    }
+    Ok(())
 }
 
 /// The latency of each transfer that pgbench has logged.
@@ -203,91 +187,38 @@ fn p99(mut latencies: Vec<f64>) -> f64 {
     latencies.get(latencies.len() * 99 / 100).copied().unwrap_or_default()
 }
 
-/// A figure for each row that is possible with so many regions.
+/// Measures each row that is possible with so many regions.
 fn measure_pinion(
     arguments: &PostgresArguments,
     pinion: &Path,
     directory: &Path,
     regions: NonZeroUsize,
-) -> Result<Vec<Option<Figure>>> {
+    results: &mut Results,
+) -> Result<()> {
     let cluster = Cluster::start(pinion, directory, 1)?;
-    cluster.split(Interface::Txn, regions)?;
-    cluster.settle()?;
-    let (server, address) = (&cluster.servers[0], &cluster.addresses[0]);
-    let label = label(regions.get());
-    let bench = |row: &[&str]| {
-        let mut command = Command::new(pinion);
-        reports::record(&mut command, "postgres", &[row, &["in", &label]].concat())?;
-        command.args(["bench", "txn", "--connect", address, "--output", "json"]);
-        command.args(["--distribution", "uniform", "--value-size", "100"]);
-        command.args(["--records", &arguments.accounts.to_string()]);
-        command.args(["--connections", &arguments.clients.to_string()]);
-        command.args(["--duration", &format!("{}s", arguments.seconds)]);
-        shell::output(command.args(row))
-    };
-    bench(&["--workload", "load", "--batch", "100"])?;
-    let measure = |row: &Row| {
+    let filled = Filled::new(pinion, cluster, Interface::Txn, regions, arguments.accounts)?;
+    let (server, label) = (&filled.cluster.servers[0], label(regions.get()));
+    let client = filled.client.reporting("postgres", format!("in {label}"));
+    for row in arguments.rows() {
         // `atomicWrite` cannot span regions.
         if row.id == RowName::OneCall && regions > NonZeroUsize::MIN {
-            return Ok(None);
+            continue;
         }
+        let mut bench = client.command(&format!("txn {} --no-load", row.pinion))?;
+        bench.args(["--connections", &arguments.clients.to_string()]);
+        bench.args(["--duration", &format!("{}s", arguments.seconds)]);
         let before = server.processor_seconds()?;
-        let printed = bench(&[row.pinion, &["--no-load"]].concat())?;
+        let printed = shell::output(&mut bench)?;
         let spent = server.processor_seconds()? - before;
         let latency = |name: &str| figure(&printed, &format!("/latency_us/{}/{name}", row.kind));
-        let transfers = latency("calls")?;
-        Ok(Some(report(&label, row, arguments, transfers, spent, latency("p99")? / 1000.0)))
-    };
-    arguments.rows().map(measure).collect()
-}
-
-fn report(
-    who: &str,
-    row: &Row,
-    arguments: &PostgresArguments,
-    transfers: f64,
-    cpu_seconds: f64,
-    p99_ms: f64,
-) -> Figure {
-    let a_second = transfers / Duration::from_secs(arguments.seconds).as_secs_f64();
-    let a_cpu_second = transfers / cpu_seconds.max(0.01);
-    eprintln!(
-        "  {who:10} {:50} {a_second:7.0} a second, {a_cpu_second:7.0} a CPU second, \
-         p99 {p99_ms:5.1} ms",
-        row.name
-    );
-    Figure { a_cpu_second, a_second, p99_ms }
-}
-
-fn print_table(arguments: &PostgresArguments, figures: &[Figures; ROWS.len()]) {
-    println!(
-        "| transfer | regions | PostgreSQL, a CPU second | Pinion | ratio | wanted | \
-         PostgreSQL, a second | Pinion | PostgreSQL, p99 | Pinion, p99 |"
-    );
-    println!("| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: | ---: |");
-    for (row, Figures { postgres, pinion }) in arguments.rows().zip(figures) {
-        let middle = |figures: &[Figure], of: fn(&Figure) -> f64| {
-            median(&figures.iter().map(of).collect::<Vec<_>>()).unwrap_or_default()
-        };
-        let by_cpu = |figures: &[Figure]| middle(figures, |figure| figure.a_cpu_second);
-        let by_time = |figures: &[Figure]| middle(figures, |figure| figure.a_second);
-        let p99 = |figures: &[Figure]| middle(figures, |figure| figure.p99_ms);
-        for (regions, pinion) in pinion {
-            println!(
-                "| {} | {} | {:.0} | {:.0} | {:.1} | {} | {:.0} | {:.0} | {:.1} ms | {:.1} ms |",
-                row.name,
-                regions,
-                by_cpu(postgres),
-                by_cpu(pinion),
-                by_cpu(pinion) / by_cpu(postgres),
-                if regions.get() == 1 { row.wanted.to_string() } else { String::new() },
-                by_time(postgres),
-                by_time(pinion),
-                p99(postgres),
-                p99(pinion),
-            );
-        }
+        results.add(row.name, &label, cost(arguments, latency("calls")?, spent, latency("p99")?));
     }
+    Ok(())
+}
+
+fn cost(arguments: &PostgresArguments, transfers: f64, cpu_seconds: f64, p99_us: f64) -> Cost {
+    let rate = transfers / Duration::from_secs(arguments.seconds).as_secs_f64();
+    Cost { p99_us, ..Cost::new(rate, cpu_seconds.max(0.01) * 1e6 / transfers) }
 }
 
 #[cfg(test)]

@@ -1,28 +1,39 @@
 //! `cargo xtask bench redis`: the server beside Redis with `appendfsync always`.
 //!
-//! One processor belongs to the server under test, another to the client. The two servers run in
-//! turn, several times, and the medians count, so that a slow minute of the machine falls on both.
-//! This file has the mixed table; [`single`] has the tables of single puts.
+//! These are more rows for the servers of [`super::valkey`]. Each table gets new servers.
 
 pub(crate) mod client;
-mod single;
 mod slow_disk;
 
 use super::against::AgainstArguments;
-use super::reports;
-use super::resp::{Installed, Product};
+use super::bounds::{Bound, Verdicts};
+use super::cluster::Cluster;
+use super::cost::{Figure, P50, P99, P999, RATE, STOLEN, TIME};
+use super::load::Operation::{Get, Put};
+use super::load::{Client, Load};
+use super::resp::{Caller, Installed, Product};
+use super::rounds::{Results, System, Systems};
+use super::valkey::{OURS, Peer, Place, Store};
 use crate::dist::ProgramArguments;
-use crate::server::{Server, found, fresh, pinned};
-use crate::workspace::{self, Tree};
-use crate::{setup, shell, stores};
-use anyhow::{Context, Result};
+use crate::setup;
+use anyhow::Result;
 use clap::{Args, ValueEnum};
-use pinion_harness::figures::{figure, median, operations_per_second};
-use std::path::{Path, PathBuf};
-use std::process::Command;
+use slow_disk::SlowDisk;
+use std::path::Path;
+use std::time::Duration;
 
-/// How many times more commands a row gets that sends them in batches.
-const BATCHED_TIMES: u64 = 8;
+const PEER: &str = "Redis";
+/// Calls that may be in flight on each connection of an open loop: so many that a pause delays no
+/// later call on the client's side.
+const OPEN_DEPTH: u32 = 8;
+/// Our p99 in an open loop, in the runs without stolen time.
+const OPEN_P99_US: Bound = Bound::under(2000.0);
+
+const CLIENT: Figure = Figure("the client's", 1, |it| it.usage.client_us);
+const WRITES: Figure = Figure("writes a put", 3, |it| it.usage.writes);
+const FLUSHES: Figure = Figure("flushes a put", 3, |it| it.usage.flushes);
+const MAX: Figure = Figure("max in us", 0, |it| it.max_us);
+const SINGLE_PUTS: &[Figure] = &[RATE, P50, P99, P999, TIME, CLIENT, WRITES, FLUSHES, STOLEN];
 
 /// What is run, and where.
 #[derive(Args)]
@@ -43,28 +54,21 @@ pub(crate) struct RedisArguments {
     runs: usize,
     /// Commands of each Redis row of the mixed table; eight times as many where they go in batches
     #[arg(long, default_value_t = 300_000)]
-    requests: u64,
+    requests: u32,
     /// Different keys
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
     /// Seconds of every other row
     #[arg(long, default_value_t = 5)]
     seconds: u64,
-    /// The server's processor
-    #[arg(long, default_value_t = 0)]
-    server_cpu: usize,
-    /// The client's processor
-    #[arg(long, default_value_t = 1)]
-    client_cpu: usize,
-    /// Folder on a real disk for the data of both
-    #[arg(long)]
-    directory: Option<PathBuf>,
+    #[command(flatten)]
+    place: Place,
     #[command(flatten)]
     against: AgainstArguments,
 }
 
 /// A group of rows.
-#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 enum Table {
     /// Puts and gets, alone and in batches
     Mixed,
@@ -76,257 +80,164 @@ enum Table {
     SlowDisk,
 }
 
-/// One row of the mixed table: the same work for both servers.
-struct Row {
-    name: &'static str,
-    /// Arguments of redis-benchmark; empty where Redis has no such row.
-    redis: &'static [&'static str],
-    /// Arguments of `pinion bench raw`.
-    pinion: &'static [&'static str],
-    /// What the ratio must at least be.
-    wanted: f64,
-}
+impl Table {
+    /// Each load, with the aims for our figures relative to those of Redis.
+    fn rows(self) -> Vec<(Load, Vec<(Figure, Bound)>)> {
+        let rate = |aim| (RATE, Bound::aim(aim).of_rate());
+        let [p99, p999, time] = [P99, P999, TIME].map(|figure| (figure, Bound::aim(1.0)));
+        let puts = |clients| Load::single(Put, clients, 1);
+        let open = |rate| Load { depth: OPEN_DEPTH, rate: Some(rate), ..puts(50) };
+        match self {
+            // Gets come first, so that two of our programs read the same data. After the puts, the
+            // one that writes faster would have more versions to search and more to flush.
+            Self::Mixed => vec![
+                (Load::single(Get, 50, 1), vec![rate(0.8)]),
+                (Load { connections: 50, ..Load::batched(Get) }, vec![rate(1.0)]),
+                (Load::single(Get, 4, 16), vec![]),
+                (puts(50), vec![rate(1.0)]),
+                (Load { connections: 50, ..Load::batched(Put) }, vec![rate(1.0)]),
+                (Load::single(Put, 4, 16), vec![]),
+            ],
+            Self::Closed => {
+                [1, 4, 16, 50].map(|it| (puts(it), vec![rate(1.1), p99, p999, time])).into()
+            }
+            Self::Open => [6_000, 18_000].map(|it| (open(it), vec![p99])).into(),
+            Self::SlowDisk => [50, 500].map(|it| (puts(it), vec![rate(1.0)])).into(),
+        }
+    }
 
-const ROWS: [Row; 6] = [
-    Row {
-        name: "put, 50 connections, one call each",
-        redis: &["-t", "set", "-c", "50"],
-        pinion: &["--workload", "put", "--no-load", "--connections", "50", "--depth", "1"],
-        wanted: 1.0,
-    },
-    Row {
-        name: "get, 50 connections, one call each",
-        redis: &["-t", "get", "-c", "50"],
-        pinion: &["--workload", "get", "--connections", "50", "--depth", "1"],
-        wanted: 0.8,
-    },
-    Row {
-        name: "put, 50 connections, batches of 32",
-        redis: &["-t", "set", "-c", "50", "-P", "32"],
-        pinion: &[
-            "--workload",
-            "put",
-            "--no-load",
-            "--connections",
-            "50",
-            "--depth",
-            "1",
-            "--batch",
-            "32",
-        ],
-        wanted: 1.0,
-    },
-    Row {
-        name: "get, 50 connections, batches of 32",
-        redis: &["-t", "get", "-c", "50", "-P", "32"],
-        pinion: &["--workload", "get", "--connections", "50", "--depth", "1", "--batch", "32"],
-        wanted: 1.0,
-    },
-    Row {
-        name: "put, 4 connections, 64 calls in flight",
-        redis: &[],
-        pinion: &["--workload", "put", "--no-load", "--connections", "4", "--depth", "16"],
-        wanted: 0.0,
-    },
-    Row {
-        name: "get, 4 connections, 64 calls in flight",
-        redis: &[],
-        pinion: &["--workload", "get", "--connections", "4", "--depth", "16"],
-        wanted: 0.0,
-    },
-];
+    fn loads(self) -> Vec<Load> {
+        self.rows().into_iter().map(|(load, _)| load).collect()
+    }
 
-/// A server of one core; the folder of its data comes last.
-const SERVER: [&str; 6] = ["server", "--cores", "1", "--cpus", "none", "--data-dir"];
-/// Calls that may be in flight on each connection at half load: so many that a pause delays no
-/// later call on the client's side.
-const HALF_LOAD_DEPTH: &str = "8";
-/// The latencies that are shown of single puts at half of the rate that they reach.
-const HALF_LOAD: [&str; 4] = ["p50", "p99", "p99.9", "max"];
-
-/// What was measured, a figure for each run.
-struct Figures {
-    /// Operations a second of Redis and of ours, for each of [`ROWS`].
-    rows: Vec<(Vec<f64>, Vec<f64>)>,
-    /// Microseconds.
-    half_load: [(&'static str, Vec<f64>); HALF_LOAD.len()],
+    fn judge(self, results: &Results) -> Verdicts {
+        let mut verdicts = Verdicts::default();
+        for (load, aims) in self.rows() {
+            for aim in aims {
+                results.judge_by(&mut verdicts, load, [OURS, PEER], aim);
+            }
+            if self == Self::Open {
+                results.judge_quiet(&mut verdicts, &load.to_string(), OURS, OPEN_P99_US);
+            }
+        }
+        verdicts
+    }
 }
 
 pub(crate) fn run(arguments: &RedisArguments) -> Result<()> {
     setup::debian(&["util-linux"])?;
-    let directory =
-        arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-redis"));
-    let build = |tree: &Tree| tree.build_release("pinion", "pinion", &[]);
-    // Gets come first, so that both programs read the same data. After the puts, the program that
-    // writes faster would have more versions to search and more to flush.
-    let mut rows = ROWS;
-    rows.sort_by_key(|row| row.pinion.contains(&"put"));
-    let measure =
-        |pinion: &Path| measure_pinion(arguments, pinion, &directory.join("pinion"), &rows);
-    let names = || rows.iter().map(|row| row.name.to_owned());
-    if arguments.against.run(build, |pinion| Ok(names().zip(measure(pinion)?).collect()))? {
-        return Ok(std::fs::remove_dir_all(&directory)?);
-    }
-    let pinion = arguments.program.path()?;
-    let peer = Product::Redis.install()?;
-    println!("The peer is {}.\n", peer.name);
-    if arguments.tables.contains(&Table::Mixed) {
-        print_table(&measure_mixed(arguments, &peer, &pinion, &directory)?);
-    }
-    single::run(arguments, &peer, &pinion, &directory)?;
-    Ok(std::fs::remove_dir_all(&directory)?)
-}
-
-fn measure_mixed(
-    arguments: &RedisArguments,
-    peer: &Installed,
-    pinion: &Path,
-    directory: &Path,
-) -> Result<Figures> {
-    let mut figures = Figures {
-        rows: ROWS.iter().map(|_| (Vec::new(), Vec::new())).collect(),
-        half_load: HALF_LOAD.map(|name| (name, Vec::new())),
+    let folder = super::data_folder(arguments.place.directory.as_deref())?;
+    let rates = |pinion: &Path| {
+        let store = arguments.store(Table::Mixed, pinion, folder.path())?;
+        let time = Duration::from_secs(arguments.seconds);
+        let rate = |load: Load| Ok((load.to_string(), store.measure(load, time)?.rate));
+        Table::Mixed.loads().into_iter().map(rate).collect()
     };
-    for run in 1..=arguments.runs {
-        eprintln!("run {run} of {}", arguments.runs);
-        measure_redis(arguments, peer, &directory.join("redis"), &mut figures)?;
-        let rates = measure_pinion(arguments, pinion, &directory.join("pinion"), &ROWS)?;
-        for ((_, ours), rate) in figures.rows.iter_mut().zip(rates) {
-            ours.push(rate);
-        }
-        measure_half_load(arguments, pinion, &directory.join("pinion"), &mut figures)?;
+    if arguments.against.run(|tree| tree.build_release("pinion", "pinion", &[]), rates)? {
+        return Ok(());
     }
-    Ok(figures)
-}
-
-fn measure_redis(
-    arguments: &RedisArguments,
-    peer: &Installed,
-    directory: &Path,
-    figures: &mut Figures,
-) -> Result<()> {
-    let (_server, port) = peer.start(arguments.server_cpu, directory)?;
-    for (row, (redis, _)) in
-        ROWS.iter().zip(&mut figures.rows).filter(|(row, _)| !row.redis.is_empty())
-    {
-        // It counts commands; batched rows get more of them, so that every row lasts some seconds.
-        let commands =
-            arguments.requests * if row.redis.contains(&"-P") { BATCHED_TIMES } else { 1 };
-        let mut client = pinned(arguments.client_cpu, &peer.tool("redis-benchmark"));
-        client.args(["-p", &port, "-n", &commands.to_string(), "-d", "100", "--csv"]);
-        client.args(["-r", &arguments.keys.to_string()]).args(row.redis);
-        let printed = shell::output(&mut client)?;
-        let rate =
-            redis_rate(&printed).with_context(|| format!("redis-benchmark printed: {printed}"))?;
-        eprintln!("  redis   {:40} {rate:10.0} a second", row.name);
-        redis.push(rate);
+    let (pinion, peer) = (arguments.program.path()?, Product::Redis.install()?);
+    println!("The peer is {}.", peer.name);
+    for &table in &arguments.tables {
+        let disk = (table == Table::SlowDisk).then(|| SlowDisk::make(folder.path())).transpose()?;
+        let data = disk.as_ref().map_or(folder.path(), |disk| &disk.mounted);
+        let results = arguments.measure(table, &pinion, &peer, data)?;
+        if let Some(disk) = &disk {
+            println!("\n{}", disk.speed);
+        }
+        results.print()?;
+        table.judge(&results).finish("figure")?;
+        let single_puts = results.median(Load::single(Put, 50, 1), OURS, RATE);
+        if let (Table::Mixed, Some(rate)) = (table, single_puts) {
+            arguments.half_load(&pinion, data, rate / 2.0)?;
+        }
     }
     Ok(())
 }
 
-/// Operations a second of each row.
-fn measure_pinion(
-    arguments: &RedisArguments,
-    pinion: &Path,
-    directory: &Path,
-    rows: &[Row],
-) -> Result<Vec<f64>> {
-    let (_server, address) = stores::start_pinned(pinion, arguments.server_cpu, directory)?;
-    let measure = |row: &Row| {
-        let client = pinned(arguments.client_cpu, pinion);
-        let rate = operations_per_second(&bench(arguments, client, &address, row.pinion)?)?;
-        eprintln!("  pinion  {:40} {rate:10.0} a second", row.name);
-        Ok(rate)
-    };
-    rows.iter().map(measure).collect()
-}
-
-/// What a user feels is what a store does that is not driven as fast as it goes. Here both run
-/// where they like: a processor that the kernel keeps for some milliseconds would be most of what
-/// is measured.
-fn measure_half_load(
-    arguments: &RedisArguments,
-    pinion: &Path,
-    directory: &Path,
-    figures: &mut Figures,
-) -> Result<()> {
-    fresh(directory)?;
-    found(pinion, directory)?;
-    let (_server, address) = Server::start(Command::new(pinion).args(SERVER).arg(directory))?;
-    let single_puts = figures.rows[0].1.last().copied().unwrap_or_default();
-    let half = format!("{:.0}", single_puts / 2.0);
-    let row = ["--workload", "put", "--no-load", "--connections", "50", "--depth", HALF_LOAD_DEPTH];
-    let row = [&row[..], &["--warmup", "1s", "--rate", &half]].concat();
-    let printed = bench(arguments, Command::new(pinion), &address, &row)?;
-    let mut shown = Vec::new();
-    for (name, values) in &mut figures.half_load {
-        let latency = figure(&printed, &format!("/latency_us/update/{name}"))?;
-        shown.push(format!("{name} {latency:.0} us"));
-        values.push(latency);
+impl RedisArguments {
+    fn store(&self, table: Table, pinion: &Path, data: &Path) -> Result<Store> {
+        let mut store = Store::start(&self.place, self.keys, pinion, &data.join("pinion"))?;
+        store.client = store.client.reporting("redis", format!("{table:?}").to_lowercase());
+        Ok(store)
     }
-    eprintln!("  pinion  put at half of that, {half} a second: {}", shown.join(", "));
-    Ok(())
-}
 
-/// What `pinion bench raw` prints.
-fn bench(
-    arguments: &RedisArguments,
-    mut client: Command,
-    address: &str,
-    row: &[&str],
-) -> Result<String> {
-    reports::record(&mut client, "redis", row)?;
-    add_bench(arguments, &mut client, address);
-    shell::output(client.args(row))
-}
-
-/// Adds `bench raw` and the arguments that all rows share.
-fn add_bench(arguments: &RedisArguments, client: &mut Command, address: &str) {
-    client.args(["bench", "raw", "--connect", address, "--value-size", "100", "--output", "json"]);
-    client.args(["--distribution", "uniform", "--records", &arguments.keys.to_string()]);
-    client.args(["--duration", &format!("{}s", arguments.seconds)]);
-}
-
-fn print_table(figures: &Figures) {
-    println!("| row | Redis, a second | Pinion, a second | ratio | wanted |");
-    println!("| --- | ---: | ---: | ---: | ---: |");
-    for (row, (redis, ours)) in ROWS.iter().zip(&figures.rows) {
-        let (redis, ours) = (median(redis), median(ours));
-        match redis {
-            Some(redis) => {
-                let ours = ours.unwrap_or(0.0);
-                println!(
-                    "| {} | {redis:.0} | {ours:.0} | {:.2} | {:.1} |",
-                    row.name,
-                    ours / redis,
-                    row.wanted
-                );
-            }
-            None => println!("| {} | | {:.0} | | |", row.name, ours.unwrap_or(0.0)),
-        }
+    fn measure(&self, of: Table, pinion: &Path, peer: &Installed, data: &Path) -> Result<Results> {
+        let (caller, columns) = match of {
+            Table::Mixed => (Caller::Counted(self.requests), &[RATE, TIME][..]),
+            _ => (Caller::Single, SINGLE_PUTS),
+        };
+        let mut systems = Systems::default();
+        systems.add(OURS, self.store(of, pinion, data)?)?;
+        let mut peer = Peer::start(&self.place, self.keys, peer, &data.join("redis"))?;
+        peer.client.caller = caller;
+        systems.add(PEER, peer)?;
+        // These servers must not pay for the removal of the previous servers' files.
+        rustix::fs::syncfs(std::fs::File::open(data)?)?;
+        let mut results = Results::new(self.runs, columns)?;
+        systems.measure(of.loads(), self.seconds, &mut results).map(|()| results)
     }
-    let half_load = figures.half_load.iter();
-    let medians: Vec<_> = half_load
-        .map(|(name, values)| format!("{name} {:.0} us", median(values).unwrap_or(0.0)))
-        .collect();
-    println!("\nSingle puts at half of their rate, 50 connections: {}.", medians.join(", "));
-}
 
-/// The rate in redis-benchmark's CSV: the second field of the line that is not the header.
-fn redis_rate(printed: &str) -> Option<f64> {
-    let line =
-        printed.lines().find(|line| line.starts_with("\"SET\"") || line.starts_with("\"GET\""))?;
-    line.split(',').nth(1)?.trim_matches('"').parse().ok()
+    /// What a user feels is what a store does that is not driven as fast as it goes. Here both run
+    /// where they like: a processor that the kernel keeps for some milliseconds would be most of
+    /// what is measured.
+    fn half_load(&self, pinion: &Path, data: &Path, rate: f64) -> Result<()> {
+        let line =
+            format!("raw --workload put --connections 50 --depth {OPEN_DEPTH} --rate {rate:.0}");
+        let mut results = Results::new(self.runs, &[RATE, P50, P99, P999, MAX])?;
+        results.compare("single puts at half of their rate", &[(OURS, pinion)], |pinion, _| {
+            let cluster = Cluster::start(pinion, &data.join("pinion"), 1)?;
+            let client = Client::new(pinion, &cluster.addresses[0], self.keys);
+            let time = Duration::from_secs(self.seconds);
+            client.reporting("redis", "unpinned".into()).run(&line, time, &cluster.servers)
+        })?;
+        results.print()
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cost::Cost;
+
+    fn redis() -> Cost {
+        Cost { p99_us: 3000.0, p999_us: 5000.0, ..Cost::new(1000.0, 50.0) }
+    }
+
+    fn kept(table: Table, ours: &[Cost]) -> Vec<bool> {
+        let (mut results, load) = (Results::new(1, &[]).unwrap(), table.loads()[0]);
+        results.add(load, PEER, redis());
+        for &cost in ours {
+            results.add(load, OURS, cost);
+        }
+        table.judge(&results).met()
+    }
 
     #[test]
-    fn rates_are_found_in_what_the_clients_print() {
-        let csv = "\"test\",\"rps\",\"avg_latency_ms\"\n\"SET\",\"62500.00\",\"0.5\"\n";
-        assert_eq!(redis_rate(csv), Some(62500.0));
-        assert_eq!(redis_rate("nothing"), None);
+    fn a_closed_loop_has_four_bounds() {
+        let mut good = Cost { rate: 1100.0, ..redis() };
+        let kept = |run| kept(Table::Closed, &[run]);
+        assert_eq!(kept(Cost { rate: 1099.0, ..good }), [false, true, true, true]);
+        assert_eq!(kept(Cost { p99_us: 3001.0, ..good }), [true, false, true, true]);
+        assert_eq!(kept(Cost { p999_us: 5001.0, ..good }), [true, true, false, true]);
+        good.usage.server_us = 51.0;
+        assert_eq!(kept(good), [true, true, true, false]);
+    }
+
+    #[test]
+    fn stolen_time_excuses_only_the_absolute_bound() {
+        let quiet = |p99_us| Cost { p99_us, ..redis() };
+        let mut stolen = quiet(9000.0);
+        stolen.usage.stolen_percent = 5.0;
+        assert_eq!(kept(Table::Open, &[quiet(2000.0)]), [true, false]);
+        assert_eq!(kept(Table::Open, &[stolen]), [false]);
+        assert_eq!(kept(Table::Open, &[stolen, stolen, quiet(1999.0)]), [false, true]);
+    }
+
+    #[test]
+    fn the_median_rate_decides_on_the_slow_disk() {
+        let kept = |rates: [f64; 3]| kept(Table::SlowDisk, &rates.map(|it| Cost::new(it, 1.0)));
+        assert_eq!(kept([1.0, 1000.0, 1000.0]), [true]);
+        assert_eq!(kept([9000.0, 999.0, 999.0]), [false]);
     }
 }

@@ -5,7 +5,8 @@
 
 use super::bounds::{Bound, Verdicts};
 use super::cluster::{Cluster, label};
-use super::load::{Client, Cost, Interface, Load, Operation};
+use super::cost::Cost;
+use super::load::{Client, Interface, Load, Operation};
 use super::rounds::{Results, RoundsArguments, System, Systems};
 use crate::server::Server;
 use anyhow::Result;
@@ -73,7 +74,7 @@ pub(super) fn run(arguments: &RegionsArguments) -> Result<()> {
         earlier.iter().map(|earlier| (EARLIER.to_owned(), earlier, NonZeroUsize::MIN)).collect();
     columns.extend(arguments.regions.iter().map(|&count| (label(count.get()), &pinion, count)));
     let loads: Vec<_> = arguments.rows.iter().map(|row| row.load()).collect();
-    let mut results = Results::new()?;
+    let mut results = arguments.rounds.results()?;
     for interface in [Interface::Raw, Interface::Txn] {
         let loads: Vec<_> =
             loads.iter().copied().filter(|load| load.interface() == interface).collect();
@@ -87,9 +88,9 @@ pub(super) fn run(arguments: &RegionsArguments) -> Result<()> {
             let cluster = Cluster::start(pinion, &data, 3)?;
             systems.add(name, Filled::new(pinion, cluster, interface, *count, arguments.keys)?)?;
         }
-        systems.measure(loads, &arguments.rounds, &mut results)?;
+        systems.measure(loads, arguments.rounds.seconds, &mut results)?;
     }
-    results.print(&loads, &arguments.rounds)?;
+    results.print()?;
     judge(&arguments.rows, &results, earlier.is_some())
 }
 
@@ -104,15 +105,13 @@ fn judge(rows: &[Row], results: &Results, has_earlier: bool) -> Result<()> {
     compare([&many, if has_earlier { EARLIER } else { &one }], |row| row.bounds().0);
     compare([&most, &many], |row| row.bounds().1);
     compare([&one, EARLIER], |_| Bound::floor(1.0));
-    verdicts.finish("ratio of processor times")
+    verdicts.finish("ratio")
 }
 
 /// A cluster that holds all keys.
 pub(super) struct Filled {
     pub(super) cluster: Cluster,
-    /// Flags of `pinion bench` for the measurements.
-    pub(super) client_flags: &'static [&'static str],
-    client: Client,
+    pub(super) client: Client,
 }
 
 impl Filled {
@@ -126,10 +125,9 @@ impl Filled {
         // The split comes before the keys, so that it does not change how they are stored.
         cluster.split(interface, regions)?;
         cluster.settle()?;
-        let address = cluster.addresses.join(",");
-        let client = Client { pinion: pinion.to_owned(), address, keys, cpu: None };
+        let client = Client::new(pinion, &cluster.addresses.join(","), keys);
         client.fill(interface)?;
-        Ok(Self { cluster, client_flags: &[], client })
+        Ok(Self { cluster, client })
     }
 }
 
@@ -141,6 +139,6 @@ impl System for Filled {
     fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
         // The stores were stopped, which may have caused elections.
         self.cluster.settle()?;
-        self.client.measure_with(self.client_flags, load, duration, self.servers())
+        self.client.measure(load, duration, self.servers())
     }
 }

@@ -1,9 +1,10 @@
 //! Servers that speak the protocol of Redis, set up to sync each write before they answer.
 
-use super::load::{Cost, Load, Operation, VALUE_BYTES, WARMUP};
+use super::cost::Cost;
+use super::load::{LONG_WARMUP, Load, Operation, VALUE_BYTES, WARMUP};
 use super::usage::processor_time;
-use crate::server::{Server, free_port, fresh, pinned};
-use crate::{setup, shell, stores};
+use crate::server::{Server, free_port, fresh, output, pinned};
+use crate::{setup, stores};
 use anyhow::{Context, Result, ensure};
 use clap::ValueEnum;
 use std::io::{BufRead, BufReader, Write};
@@ -16,6 +17,8 @@ use std::time::{Duration, Instant};
 const KEY_PREFIX: &str = "user0000";
 /// Pairs in one command while the keys are written first.
 const FILL_BATCH: u64 = 1000;
+/// How many times more commands a counted load gets that sends them in batches.
+const BATCHED_TIMES: u32 = 8;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub(super) enum Product {
@@ -83,12 +86,26 @@ fn connect(port: &str) -> std::io::Result<TcpStream> {
     TcpStream::connect(format!("127.0.0.1:{port}"))
 }
 
-/// redis-benchmark as the client of a server.
+/// How a server is called.
+#[derive(Clone, Copy)]
+pub(super) enum Caller {
+    /// By redis-benchmark for a time. A batch is one command.
+    Timed,
+    /// By redis-benchmark with so many commands. A batch is a pipeline.
+    Counted(u32),
+    /// By [`super::redis::client`], which measures the latencies of single puts.
+    Single,
+}
+
+/// The client of a server.
 pub(super) struct Client {
     pub(super) benchmark: PathBuf,
     pub(super) port: String,
     pub(super) keys: u64,
     pub(super) cpu: usize,
+    pub(super) caller: Caller,
+    /// The server's folder.
+    pub(super) data: PathBuf,
 }
 
 impl Client {
@@ -111,39 +128,61 @@ impl Client {
         Ok(())
     }
 
-    /// Runs a load for about `duration`. redis-benchmark takes only a number of commands, so the
-    /// warm-up finds the rate first.
     pub(super) fn measure(&self, load: Load, duration: Duration, server: &Server) -> Result<Cost> {
-        let mut turns = 8;
-        let elapsed = loop {
-            let elapsed = self.run(load, turns)?;
-            if elapsed >= WARMUP / 2 {
-                break elapsed;
+        match self.caller {
+            Caller::Timed => self.run(load, self.turns_in(duration, load, server)?, server),
+            Caller::Counted(commands) => {
+                let times = if load.batch > 1 { BATCHED_TIMES } else { 1 };
+                let load = Load { depth: load.depth * load.batch, batch: 1, ..load };
+                self.run(load, commands.div_ceil(load.connections * load.depth) * times, server)
             }
-            turns *= 3;
-        };
-        let turns = u32::try_from((duration * turns).as_micros().div_ceil(elapsed.as_micros()))?;
-        let operations = f64::from(turns) * f64::from(load.connections * load.depth * load.batch);
-        let before = processor_time(server.id())?;
-        let elapsed = self.run(load, turns)?;
-        let spent = processor_time(server.id())?.saturating_sub(before);
-        Ok(Cost {
-            rate: operations / elapsed.as_secs_f64(),
-            server_us: spent.as_secs_f64() * 1e6 / operations,
-        })
+            Caller::Single => {
+                // Unlike the program's path, this link stays valid if the program is rebuilt.
+                let own = format!("/proc/{}/exe", std::process::id());
+                let mut client = pinned(self.cpu, Path::new(&own));
+                client.args(["redis-client", "--connect", &format!("127.0.0.1:{}", self.port)]);
+                client.args(["--records", &self.keys.to_string()]).args(load.callers().split(' '));
+                client.args(["--warmup-ms", &LONG_WARMUP.as_millis().to_string()]);
+                client.args(["--duration-ms", &duration.as_millis().to_string()]);
+                let servers = std::slice::from_ref(server);
+                Cost::of(&mut client, [LONG_WARMUP, duration], servers, Some(&self.data))
+            }
+        }
     }
 
-    /// Fills the pipeline of each connection `turns` times, and returns how long that took.
-    fn run(&self, load: Load, turns: u32) -> Result<Duration> {
+    /// redis-benchmark takes only a number of commands, so the warm-up finds the rate first.
+    fn turns_in(&self, duration: Duration, load: Load, server: &Server) -> Result<u32> {
+        let mut turns = 8;
+        loop {
+            let start = Instant::now();
+            self.run(load, turns, server)?;
+            let took = start.elapsed();
+            if took >= WARMUP / 2 {
+                return Ok((duration * turns).as_micros().div_ceil(took.as_micros()).try_into()?);
+            }
+            turns *= 3;
+        }
+    }
+
+    /// Fills the pipeline of each connection `turns` times.
+    fn run(&self, load: Load, turns: u32, server: &Server) -> Result<Cost> {
         let mut command = pinned(self.cpu, &self.benchmark);
         command.args(["-h", "127.0.0.1", "-p", &self.port, "-r", &self.keys.to_string(), "--csv"]);
         command.args(["-c", &load.connections.to_string(), "-P", &load.depth.to_string()]);
         command.args(["-n", &(turns * load.connections * load.depth).to_string()]);
         command.args(words(load).context("the protocol has no such command")?);
-        let start = Instant::now();
-        shell::quietly(&mut command)?;
-        Ok(start.elapsed())
+        let before = processor_time(server.id())?;
+        let printed = output(&mut command)?;
+        let spent = processor_time(server.id())?.saturating_sub(before);
+        let rate = redis_rate(&printed).context(format!("redis-benchmark printed: {printed}"))?;
+        let operations = f64::from(turns) * f64::from(load.connections * load.depth * load.batch);
+        Ok(Cost::new(rate * f64::from(load.batch), spent.as_secs_f64() * 1e6 / operations))
     }
+}
+
+/// The rate in redis-benchmark's CSV: the second field of the last line.
+fn redis_rate(printed: &str) -> Option<f64> {
+    printed.lines().last()?.split(',').nth(1)?.trim_matches('"').parse().ok()
 }
 
 /// The command of a load. redis-benchmark replaces each `__rand_int__` with another number.
@@ -178,5 +217,12 @@ mod tests {
         assert_eq!(put[1..].iter().map(String::len).collect::<Vec<_>>(), [20, 100, 20, 100]);
         let get = words(Load::single(Operation::Get, 4, 64)).unwrap();
         assert_eq!(get, ["GET", "user0000__rand_int__"]);
+    }
+
+    #[test]
+    fn rates_are_found_in_what_the_clients_print() {
+        let csv = "\"test\",\"rps\",\"avg_latency_ms\"\n\"SET\",\"62500.00\",\"0.5\"\n";
+        assert_eq!(redis_rate(csv), Some(62500.0));
+        assert_eq!(redis_rate("nothing"), None);
     }
 }

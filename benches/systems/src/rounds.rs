@@ -1,17 +1,16 @@
 //! Measures several systems in turn, so that a slow minute of the machine affects all of them.
-//!
-//! All systems are started once. Only the measured one runs: the others are stopped with SIGSTOP,
-//! so that their heartbeats and compactions take neither processor nor disk.
 
 use super::bounds::{Bound, Verdicts, print_header};
-use super::load::{Cost, Load, Operation, with_retries};
-use super::usage::Ticks;
+use super::cost::{Cost, Figure, P99, RATE, TIME};
+use super::load::{Load, Operation, with_retries};
+use super::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks};
 use crate::server::Server;
 use crate::workspace::{self, Tree};
 use anyhow::{Context, Result};
 use clap::{Args, value_parser};
 use pinion_harness::figures::median;
 use rustix::process::Signal;
+use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -36,6 +35,10 @@ pub(super) struct RoundsArguments {
 }
 
 impl RoundsArguments {
+    pub(super) fn results(&self) -> Result<Results> {
+        Results::new(self.rounds as usize, &[TIME, RATE])
+    }
+
     pub(super) fn program(&self) -> Result<PathBuf> {
         named_or_release(self.program.as_deref())
     }
@@ -66,7 +69,8 @@ pub(super) trait System {
     fn measure(&self, load: Load, duration: Duration) -> Result<Cost>;
 }
 
-/// Stopped systems, each with the name of its column.
+/// Named systems that are started once. Only the measured one runs: the others are stopped with
+/// SIGSTOP, so that their heartbeats and compactions take neither processor nor disk.
 #[derive(Default)]
 pub(super) struct Systems(Vec<(String, Box<dyn System>)>);
 
@@ -83,24 +87,19 @@ impl Systems {
     pub(super) fn measure(
         &self,
         mut loads: Vec<Load>,
-        arguments: &RoundsArguments,
+        seconds: u64,
         results: &mut Results,
     ) -> Result<()> {
         // Gets come first, so that all systems read the same data. Batches come last, because they
         // leave the most compactions behind.
         loads.sort_by_key(|load| (load.operation != Operation::Get, load.batch, load.depth));
-        let duration = Duration::from_secs(arguments.seconds);
+        let duration = Duration::from_secs(seconds);
         for load in loads {
-            for round in 1..=arguments.rounds {
-                eprintln!("{load}: round {round} of {}", arguments.rounds);
-                for (name, system) in &self.0 {
-                    signal(system.as_ref(), Signal::CONT)?;
-                    let cost = with_retries(|| system.measure(load, duration))?;
-                    signal(system.as_ref(), Signal::STOP)?;
-                    eprintln!("  {name:18} {:8.2} us, {:8.0} a second", cost.server_us, cost.rate);
-                    results.costs.push((load, name.clone(), cost));
-                }
-            }
+            results.compare(load, &self.0, |system, _| {
+                signal(system.as_ref(), Signal::CONT)?;
+                let cost = with_retries(|| system.measure(load, duration))?;
+                signal(system.as_ref(), Signal::STOP).map(|()| cost)
+            })?;
         }
         Ok(())
     }
@@ -110,63 +109,128 @@ fn signal(system: &dyn System, signal: Signal) -> Result<()> {
     system.servers().iter().try_for_each(|server| server.signal(signal))
 }
 
-/// The cost of each load on each system, in every round.
+/// The cost of each row on each system, in every round.
 pub(super) struct Results {
-    costs: Vec<(Load, String, Cost)>,
+    rounds: usize,
+    /// The figures that are shown.
+    columns: &'static [Figure],
+    costs: Vec<(String, String, Vec<Cost>)>,
     start: Ticks,
 }
 
 impl Results {
-    pub(super) fn new() -> Result<Self> {
-        Ok(Self { costs: Vec::new(), start: Ticks::read()? })
+    pub(super) fn new(rounds: usize, columns: &'static [Figure]) -> Result<Self> {
+        Ok(Self { rounds, columns, costs: Vec::new(), start: Ticks::read()? })
     }
 
-    /// The median processor time, if the load was measured on that system.
-    pub(super) fn server_us(&self, load: Load, system: &str) -> Option<f64> {
-        median(&self.figures(load, system, |cost| cost.server_us))
-    }
-
-    /// Adds the ratio of two systems' processor times to `verdicts`, if both were measured.
-    pub(super) fn judge(&self, verdicts: &mut Verdicts, load: Load, of: [&str; 2], bound: Bound) {
-        if let [Some(cost), Some(base)] = of.map(|system| self.server_us(load, system)) {
-            verdicts.add(format!("{}: {load}", of.join(" / ")), cost / base, bound);
-        }
-    }
-
-    pub(super) fn print(&self, loads: &[Load], arguments: &RoundsArguments) -> Result<()> {
-        let mut systems = Vec::new();
-        for (_, system, _) in &self.costs {
-            if !systems.contains(&system.as_str()) {
-                systems.push(system);
+    /// Gives each side a turn in each round, with the round's number from 1. The sides take turns
+    /// at being first.
+    pub(super) fn take_turns<Side>(
+        &mut self,
+        sides: &[Side],
+        mut turn: impl FnMut(&mut Self, &Side, usize) -> Result<()>,
+    ) -> Result<()> {
+        for round in 1..=self.rounds {
+            eprintln!("round {round} of {}", self.rounds);
+            for side in sides.iter().cycle().skip(round - 1).take(sides.len()) {
+                turn(self, side, round)?;
             }
-        }
-        println!(
-            "Medians of {} rounds of {} s; ± is half their range. Stolen time: {:.1} %.",
-            arguments.rounds,
-            arguments.seconds,
-            Ticks::read()?.stolen_percent_since(self.start)
-        );
-        print_header("processor time of an operation; operations a second", &systems);
-        for &load in loads {
-            let cells = systems.iter().map(|system| self.cell(load, system).unwrap_or_default());
-            println!("| {load} | {} |", cells.collect::<Vec<_>>().join(" | "));
         }
         Ok(())
     }
 
-    fn cell(&self, load: Load, system: &str) -> Option<String> {
-        let mut times = self.figures(load, system, |cost| cost.server_us);
-        times.sort_by(f64::total_cmp);
-        let time = median(&times)?;
-        let spread = (times.last()? - times.first()?) / 2.0 / time * 100.0;
-        let rate = median(&self.figures(load, system, |cost| cost.rate))?;
-        Some(format!("{time:.2} us ± {spread:.0} %; {rate:.0}"))
+    /// The same for named sides whose turn is one measurement of `row`.
+    pub(super) fn compare<Side>(
+        &mut self,
+        row: impl Display,
+        sides: &[(impl AsRef<str>, Side)],
+        mut measure: impl FnMut(&Side, usize) -> Result<Cost>,
+    ) -> Result<()> {
+        self.take_turns(sides, |results, (name, side), round| {
+            measure(side, round).map(|cost| results.add(&row, name.as_ref(), cost))
+        })
     }
 
-    fn figures(&self, load: Load, system: &str, figure: fn(&Cost) -> f64) -> Vec<f64> {
-        let rounds = self.costs.iter().filter(|(of, on, _)| *of == load && on == system);
-        rounds.map(|(.., cost)| figure(cost)).collect()
+    pub(super) fn add(&mut self, row: impl Display, system: &str, cost: Cost) {
+        let row = row.to_string();
+        eprintln!("  {row} | {system} | {}", self.cells(&[cost]));
+        if let Some((.., costs)) = self.costs.iter_mut().find(|it| it.0 == row && it.1 == system) {
+            return costs.push(cost);
+        }
+        let last = self.costs.iter().rposition(|it| it.0 == row);
+        let place = last.map_or(self.costs.len(), |last| last + 1);
+        self.costs.insert(place, (row, system.to_owned(), vec![cost]));
     }
+
+    pub(super) fn rows(&self) -> impl Iterator<Item = &str> {
+        self.costs.chunk_by(|a, b| a.0 == b.0).map(|systems| systems[0].0.as_str())
+    }
+
+    pub(super) fn costs(&self, row: impl Display, system: &str) -> &[Cost] {
+        let row = row.to_string();
+        self.costs.iter().find(|it| it.0 == row && it.1 == system).map_or(&[], |it| &it.2)
+    }
+
+    /// The median, if the row was measured on that system.
+    pub(super) fn median(&self, row: impl Display, system: &str, figure: Figure) -> Option<f64> {
+        median_of(self.costs(row, system), figure)
+    }
+
+    /// Adds the ratio of two systems' processor times to `verdicts`, if both were measured.
+    pub(super) fn judge(&self, verdicts: &mut Verdicts, load: Load, of: [&str; 2], bound: Bound) {
+        self.judge_by(verdicts, load, of, (TIME, bound));
+    }
+
+    /// The same for any figure.
+    pub(super) fn judge_by(
+        &self,
+        verdicts: &mut Verdicts,
+        row: impl Display,
+        of: [&str; 2],
+        (figure, bound): (Figure, Bound),
+    ) {
+        if let [Some(ours), Some(base)] = of.map(|system| self.median(&row, system, figure)) {
+            verdicts.add(format!("{row}: {}, {}", figure.0, of.join(" / ")), ours / base, bound);
+        }
+    }
+
+    /// Judges the median p99 of the rounds without stolen time, if there were any.
+    pub(super) fn judge_quiet(&self, verdicts: &mut Verdicts, row: &str, of: &str, bound: Bound) {
+        let all = self.costs(row, of);
+        let mut quiet = all.to_vec();
+        quiet.retain(|cost| cost.usage.stolen_percent < QUIET_STOLEN_PERCENT_MAX);
+        let rounds = format!("{} of {} rounds without stolen time", quiet.len(), all.len());
+        match median_of(&quiet, P99) {
+            Some(p99_us) => verdicts.add(format!("{row}: {}, {rounds}", P99.0), p99_us, bound),
+            None if all.is_empty() => {}
+            None => println!("\n{row}: the p99 in us is not judged, with {rounds}."),
+        }
+    }
+
+    pub(super) fn print(&self) -> Result<()> {
+        let stolen = Ticks::read()?.stolen_percent_since(self.start);
+        println!("\nMedians of the rounds; ± is half their range. Stolen time: {stolen:.1} %.");
+        let names = ["system", "rounds"].into_iter().chain(self.columns.iter().map(|it| it.0));
+        print_header("row", &names.collect::<Vec<_>>());
+        for (row, system, costs) in &self.costs {
+            println!("| {row} | {system} | {} | {} |", costs.len(), self.cells(costs));
+        }
+        Ok(())
+    }
+
+    fn cells(&self, costs: &[Cost]) -> String {
+        let cell = |&figure: &Figure| {
+            let (middle, all) = (median_of(costs, figure)?, || costs.iter().map(figure.2));
+            let spread = (all().reduce(f64::max)? - all().reduce(f64::min)?) / middle * 50.0;
+            let spread = spread.is_normal().then(|| format!(" ± {spread:.0} %"));
+            Some(format!("{middle:.*}{}", figure.1, spread.unwrap_or_default()))
+        };
+        self.columns.iter().filter_map(cell).collect::<Vec<_>>().join(" | ")
+    }
+}
+
+fn median_of(costs: &[Cost], figure: Figure) -> Option<f64> {
+    median(&costs.iter().map(figure.2).collect::<Vec<_>>())
 }
 
 #[cfg(test)]
@@ -176,13 +240,24 @@ mod tests {
     #[test]
     fn a_cell_has_the_medians_of_its_own_rounds() {
         let [get, put] = [Operation::Get, Operation::Put].map(Load::batched);
-        let mut results = Results::new().unwrap();
+        let mut results = Results::new(3, &[TIME, RATE]).unwrap();
         for (load, system, server_us) in
             [(get, "a", 5.0), (get, "b", 9.0), (get, "a", 1.0), (put, "a", 9.0), (get, "a", 4.0)]
         {
-            results.costs.push((load, system.into(), Cost { rate: 100.0 / server_us, server_us }));
+            results.add(load, system, Cost::new(100.0 / server_us, server_us));
         }
-        assert_eq!(results.cell(get, "a").unwrap(), "4.00 us ± 50 %; 25");
-        assert_eq!(results.cell(put, "b"), None);
+        assert_eq!(results.cells(results.costs(get, "a")), "4.00 ± 50 % | 25 ± 160 %");
+        assert_eq!(results.median(put, "b", TIME), None);
+    }
+
+    #[test]
+    fn the_sides_take_turns_at_being_first() {
+        let (mut results, mut order) = (Results::new(3, &[]).unwrap(), String::new());
+        let turn = |_: &mut Results, side: &char, _| {
+            order.push(*side);
+            Ok(())
+        };
+        results.take_turns(&['a', 'b', 'c'], turn).unwrap();
+        assert_eq!(order, "abcbcacab");
     }
 }

@@ -1,18 +1,19 @@
 //! `cargo xtask bench txn`: what a transaction costs beside the raw calls that do the same, over
 //! three stores of one core each.
 
-use super::reports;
-use super::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks};
+use super::bounds::{Bound, Verdicts};
+use super::cluster::Cluster;
+use super::cost::{Cost, Figure, P50, P99, RATE, STOLEN};
+use super::load::{Client, Interface};
+use super::rounds::Results;
 use crate::dist::ProgramArguments;
-use crate::server::fresh;
-use crate::workspace;
-use crate::{shell, stores};
+use crate::server::Server;
+use crate::stores;
 use anyhow::Result;
 use clap::Args;
-use pinion_harness::figures::{figure, median, operations_per_second};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+use std::time::Duration;
 
 /// What is run, and where.
 #[derive(Args)]
@@ -35,32 +36,12 @@ pub(crate) struct TxnArguments {
     keys: u64,
     /// Bytes of a value
     #[arg(long, default_value_t = 100)]
-    value_size: u64,
+    value_size: usize,
     /// Folder on a real disk for the data
     #[arg(long)]
     directory: Option<PathBuf>,
     #[command(flatten)]
     pub(crate) program: ProgramArguments,
-}
-
-/// What two measurements are compared by.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum By {
-    /// Operations a second.
-    Rate,
-    /// The median latency, in microseconds, under these two names.
-    Latency(&'static str, &'static str),
-}
-
-impl By {
-    /// The figure of raw calls and that of transactions, from what the two runs printed.
-    fn figures(self, raw: &str, txn: &str) -> Result<(f64, f64)> {
-        let p50 = |printed, kind| figure(printed, &format!("/latency_us/{kind}/p50"));
-        match self {
-            Self::Rate => Ok((operations_per_second(raw)?, operations_per_second(txn)?)),
-            Self::Latency(of_raw, of_txn) => Ok((p50(raw, of_raw)?, p50(txn, of_txn)?)),
-        }
-    }
 }
 
 /// What happens to the cluster before a row is measured.
@@ -78,106 +59,83 @@ enum Before {
 struct Row {
     name: &'static str,
     before: Before,
-    raw: &'static [&'static str],
-    txn: &'static [&'static str],
-    clients: [&'static str; 4],
-    by: By,
-    /// What transactions / raw must be: at least for rates, at most for latencies.
-    wanted: f64,
+    /// The workloads of the two, each with its flags.
+    workloads: [&'static str; 2],
+    clients: &'static str,
+    /// The figure that is compared, and the aim for transactions / raw.
+    by: (Figure, Bound),
 }
 
 /// 64 calls under way: what the processors do decides.
-const BUSY: [&str; 4] = ["--connections", "4", "--depth", "16"];
+const BUSY: &str = "--connections 4 --depth 16";
 /// 1,024 calls under way: timestamps are asked for together.
-const MANY: [&str; 4] = ["--connections", "4", "--depth", "256"];
+const MANY: &str = "--connections 4 --depth 256";
 /// 8 calls under way: more would often have some of their 100 keys in common.
-const FEW: [&str; 4] = ["--connections", "4", "--depth", "2"];
+const FEW: &str = "--connections 4 --depth 2";
 /// 4 calls under way: how long one takes decides.
-const ALONE: [&str; 4] = ["--connections", "4", "--depth", "1"];
-const ONE: [&str; 4] = ["--connections", "1", "--depth", "1"];
+const ALONE: &str = "--connections 4 --depth 1";
+const ONE: &str = "--connections 1 --depth 1";
+const OVERWRITES: Row = Row {
+    name: "100 overwrites in a transaction / in a batch",
+    before: Before::Nothing,
+    workloads: ["put --batch 100"; 2],
+    clients: FEW,
+    by: (RATE, Bound::aim(0.5).of_rate()),
+};
+const TRANSFERS: Row = Row {
+    name: "transfer over two regions / put, 4 clients",
+    before: Before::Nothing,
+    workloads: ["put", "transfer --across"],
+    clients: ALONE,
+    by: (P50, Bound::aim(3.0)),
+};
 const ROWS: [Row; 9] = [
     Row {
         name: "begin, get, put, commit / put",
-        before: Before::Nothing,
-        raw: &["--workload", "put"],
-        txn: &["--workload", "rmw"],
+        workloads: ["put", "rmw"],
         clients: BUSY,
-        by: By::Rate,
-        wanted: 0.5,
+        ..OVERWRITES
     },
-    Row {
-        name: "100 overwrites in a transaction / in a batch",
-        before: Before::Nothing,
-        raw: &["--workload", "put", "--batch", "100"],
-        txn: &["--workload", "put", "--batch", "100"],
-        clients: FEW,
-        by: By::Rate,
-        wanted: 0.5,
-    },
+    OVERWRITES,
     Row {
         name: "get from a snapshot / get",
         before: Before::Nothing,
-        raw: &["--workload", "get"],
-        txn: &["--workload", "get", "--snapshot"],
+        workloads: ["get", "get --snapshot"],
         clients: BUSY,
-        by: By::Rate,
-        wanted: 0.8,
+        by: (RATE, Bound::aim(0.8).of_rate()),
     },
     Row {
         name: "timestamp / get",
         before: Before::Nothing,
-        raw: &["--workload", "get"],
-        txn: &["--workload", "timestamp"],
+        workloads: ["get", "timestamp"],
         clients: MANY,
-        by: By::Rate,
-        wanted: 5.0,
+        by: (RATE, Bound::aim(5.0).of_rate()),
     },
     Row {
-        name: "p50 of a transfer over two regions / of a put, 1 client",
+        name: "transfer over two regions / put, 1 client",
         before: Before::SplitTransactionalKeys("8"),
-        raw: &["--workload", "put"],
-        txn: &["--workload", "transfer", "--across"],
         clients: ONE,
-        by: By::Latency("update", "transfer"),
-        wanted: 3.0,
+        ..TRANSFERS
     },
-    Row {
-        name: "the same, 4 clients",
-        before: Before::Nothing,
-        raw: &["--workload", "put"],
-        txn: &["--workload", "transfer", "--across"],
-        clients: ALONE,
-        by: By::Latency("update", "transfer"),
-        wanted: 3.0,
-    },
+    TRANSFERS,
     Row {
         name: "the same, over two of 16 regions",
         before: Before::SplitTransactionalKeys("12345679abcdef"),
-        raw: &["--workload", "put"],
-        txn: &["--workload", "transfer", "--across"],
-        clients: ALONE,
-        by: By::Latency("update", "transfer"),
-        wanted: 3.0,
+        ..TRANSFERS
     },
     Row {
         name: "the same, with the puts in 16 regions too",
         before: Before::SplitRawKeys,
-        raw: &["--workload", "put"],
-        txn: &["--workload", "transfer", "--across"],
-        clients: ALONE,
-        by: By::Latency("update", "transfer"),
-        wanted: 3.0,
+        ..TRANSFERS
     },
     Row {
         name: "100 new keys in a transaction / in a batch",
         before: Before::EmptyCluster,
-        raw: &["--workload", "put", "--batch", "100"],
-        txn: &["--workload", "put", "--batch", "100"],
-        clients: FEW,
-        by: By::Rate,
-        wanted: 0.5,
+        ..OVERWRITES
     },
 ];
+const HALF_LOAD: &str = "timestamps at half of their highest rate";
+const HALF_LOAD_P99_US: Bound = Bound::under(1000.0);
 /// How long a new cluster takes puts before the first row.
 const WARMUP_SECONDS: u64 = 15;
 /// Measurements of the timestamps' latency in each run, so that some may find the machine quiet.
@@ -187,166 +145,85 @@ const ENDLESS_KEYS: u64 = 1 << 40;
 /// The borders of 16 regions.
 const BORDERS: &str = "123456789abcdef";
 
-/// What was measured of one row, a figure for each turn of each run.
-#[derive(Default)]
-struct Figures {
-    raw: Vec<f64>,
-    txn: Vec<f64>,
-    stolen_percent: Vec<f64>,
-}
-
-/// One measurement of timestamps in an open loop.
-#[derive(Clone, Copy)]
-struct HalfLoad {
-    p99_ms: f64,
-    stolen_percent: f64,
-}
-
 /// Measures all rows, and how long a timestamp takes at half of the highest rate.
 pub(crate) fn run(arguments: &TxnArguments) -> Result<()> {
-    let directory =
-        arguments.directory.clone().unwrap_or_else(|| workspace::target().join("bench-txn"));
     let pinion = arguments.program.path()?;
-    let rows = ROWS.iter().take(arguments.rows.map_or(ROWS.len(), NonZeroUsize::get));
-    let mut figures: Vec<_> = rows.map(|_| Figures::default()).collect();
-    let mut half_loads = Vec::new();
+    let folder = super::data_folder(arguments.directory.as_deref())?;
+    let mut results = Results::new(arguments.turns.get(), &[RATE, P50, P99, STOLEN])?;
     for run in 1..=arguments.runs {
-        eprintln!("run {run} of {}", arguments.runs);
-        let start = |keys| Bench::start(arguments, &pinion, &directory, keys);
-        let mut bench = start(arguments.keys)?;
-        for interface in ["raw", "txn"] {
-            bench.run(interface, &["--workload", "load", "--batch", "100"])?;
-        }
-        // A new store writes its first log segments with zeros, from the third second of load on.
-        // Only the second side of the first row would pay for that.
-        for _ in 0..WARMUP_SECONDS.div_ceil(arguments.seconds + 1) {
-            bench.run("raw", &[&["--workload", "put"], &BUSY[..]].concat())?;
-        }
-        for (row, figures) in ROWS.iter().zip(&mut figures) {
-            match row.before {
-                Before::SplitTransactionalKeys(borders) => {
-                    stores::split(&pinion, bench.address(), borders)?;
-                    // A split flushes the memtable. Gets bring the accounts into the cache.
-                    bench.run("txn", &[&["--workload", "get"], &BUSY[..]].concat())?;
-                }
-                Before::SplitRawKeys => stores::split_raw(&pinion, bench.address(), BORDERS)?,
-                Before::Nothing | Before::EmptyCluster => {}
-            }
-            let mut measure = |interface, workload| {
-                if row.before == Before::EmptyCluster {
-                    bench.stores.clear();
-                    bench = start(ENDLESS_KEYS)?;
-                }
-                bench.run(interface, &[workload, &row.clients[..]].concat())
-            };
-            for _ in 0..arguments.turns.get() {
-                let before = Ticks::read()?;
-                let (raw, txn) =
-                    row.by.figures(&measure("raw", row.raw)?, &measure("txn", row.txn)?)?;
-                eprintln!("  {:56} raw {raw:8.0}, transactions {txn:8.0}", row.name);
-                figures.raw.push(raw);
-                figures.txn.push(txn);
-                figures.stolen_percent.push(Ticks::read()?.stolen_percent_since(before));
-            }
-            if let Some(rate) = figures.txn.last().filter(|_| row.txn.contains(&"timestamp")) {
-                for _ in 0..HALF_LOADS {
-                    half_loads.push(bench.timestamps_at(rate / 2.0)?);
-                }
-            }
-        }
+        eprintln!("cluster {run} of {}", arguments.runs);
+        measure(arguments, &pinion, folder.path(), &mut results)?;
     }
-    std::fs::remove_dir_all(&directory)?;
-    print_table(&figures);
-    if !half_loads.is_empty() {
-        println!("{}", half_load_line(&half_loads));
+    results.print()?;
+    judge(&results).finish("figure")
+}
+
+fn judge(results: &Results) -> Verdicts {
+    let mut verdicts = Verdicts::default();
+    for row in ROWS {
+        results.judge_by(&mut verdicts, row.name, ["txn", "raw"], row.by);
+    }
+    results.judge_quiet(&mut verdicts, HALF_LOAD, "txn", HALF_LOAD_P99_US);
+    verdicts
+}
+
+/// Measures the rows in a new cluster.
+fn measure(
+    arguments: &TxnArguments,
+    pinion: &Path,
+    data: &Path,
+    results: &mut Results,
+) -> Result<()> {
+    let client = |cluster: &Cluster, keys| Client {
+        value_bytes: arguments.value_size,
+        ..Client::new(pinion, &cluster.addresses[0], keys)
+    };
+    let run = |cluster: &Cluster, keys, line: &str| -> Result<Cost> {
+        // What an earlier row has left to flush and to compact is not this row's work.
+        cluster.servers.iter().try_for_each(Server::wait_until_idle)?;
+        let label = format!("keys {keys} regions {}", cluster.regions()?.len());
+        let time = Duration::from_secs(arguments.seconds);
+        client(cluster, keys).reporting("txn", label).run(line, time, &cluster.servers)
+    };
+    let (mut cluster, mut keys) = (Cluster::start(pinion, data, 3)?, arguments.keys);
+    client(&cluster, keys).fill(Interface::Raw)?;
+    client(&cluster, keys).fill(Interface::Txn)?;
+    // A new store writes its first log segments with zeros, from the third second of load on.
+    // Only the second side of the first row would pay for that.
+    for _ in 0..WARMUP_SECONDS.div_ceil(arguments.seconds + 1) {
+        run(&cluster, keys, &format!("raw --workload put {BUSY}"))?;
+    }
+    for row in ROWS.iter().take(arguments.rows.map_or(ROWS.len(), NonZeroUsize::get)) {
+        match row.before {
+            Before::SplitTransactionalKeys(borders) => {
+                stores::split(pinion, &cluster.addresses[0], borders)?;
+                // A split flushes the memtable. Gets bring the accounts into the cache.
+                run(&cluster, keys, &format!("txn --workload get {BUSY}"))?;
+            }
+            Before::SplitRawKeys => stores::split_raw(pinion, &cluster.addresses[0], BORDERS)?,
+            Before::Nothing | Before::EmptyCluster => {}
+        }
+        let [raw, txn] = row.workloads;
+        let side = |name, workload| (name, format!("{name} --workload {workload} {}", row.clients));
+        results.compare(row.name, &[side("raw", raw), side("txn", txn)], |line, _| {
+            if row.before == Before::EmptyCluster {
+                cluster.servers.clear();
+                (cluster, keys) = (Cluster::start(pinion, data, 3)?, ENDLESS_KEYS);
+            }
+            run(&cluster, keys, line)
+        })?;
+        if let Some(highest) = results.costs(row.name, "txn").last().filter(|_| txn == "timestamp")
+        {
+            // Each worker asks for 16 at once: pacing a million single calls a second would take
+            // the client's whole processor.
+            let rate = highest.rate / 2.0;
+            let line = format!("txn --workload timestamp --batch 16 --rate {rate:.0} {MANY}");
+            for _ in 0..HALF_LOADS {
+                results.add(HALF_LOAD, "txn", run(&cluster, keys, &line)?);
+            }
+        }
     }
     Ok(())
-}
-
-/// The median p99 of all measurements, and that of those on a quiet machine.
-fn half_load_line(all: &[HalfLoad]) -> String {
-    let p99_ms = |stolen_percent_max| {
-        let chosen = all.iter().filter(|load| load.stolen_percent < stolen_percent_max);
-        let chosen: Vec<_> = chosen.map(|load| load.p99_ms).collect();
-        median(&chosen).map(|p99_ms| format!("{p99_ms:.2} ms in {}", chosen.len()))
-    };
-    let quiet = p99_ms(QUIET_STOLEN_PERCENT_MAX).unwrap_or_else(|| "there were none".to_owned());
-    format!(
-        "timestamps at half of their highest rate: p99 {} measurements; without stolen time: \
-         {quiet} (wanted: below 1 ms)",
-        p99_ms(f64::INFINITY).unwrap_or_default()
-    )
-}
-
-/// A cluster that is measured.
-struct Bench<'a> {
-    arguments: &'a TxnArguments,
-    pinion: &'a Path,
-    stores: Vec<stores::Store>,
-    keys: u64,
-}
-
-impl<'a> Bench<'a> {
-    fn start(
-        arguments: &'a TxnArguments,
-        pinion: &'a Path,
-        directory: &Path,
-        keys: u64,
-    ) -> Result<Self> {
-        fresh(directory)?;
-        Ok(Self { arguments, pinion, stores: stores::start(pinion, directory, 3)?, keys })
-    }
-
-    fn address(&self) -> &str {
-        &self.stores[0].1
-    }
-
-    fn run(&self, interface: &str, row: &[&str]) -> Result<String> {
-        let mut command = Command::new(self.pinion);
-        // What an earlier row has left to flush and to compact is not this row's work.
-        self.stores.iter().try_for_each(|(server, _)| server.wait_until_idle())?;
-        let regions = stores::regions(self.pinion, self.address())?.len();
-        let cluster = format!("keys {} regions {regions}", self.keys);
-        reports::record(&mut command, "txn", &[&[interface], row, &[&cluster]].concat())?;
-        command.args(["bench", interface, "--connect", self.address(), "--output", "json"]);
-        command.args(["--distribution", "uniform", "--no-load", "--warmup", "1s"]);
-        command.args(["--records", &self.keys.to_string()]);
-        command.args(["--value-size", &self.arguments.value_size.to_string()]);
-        command.args(["--duration", &format!("{}s", self.arguments.seconds)]);
-        shell::output(command.args(row))
-    }
-
-    /// How long a timestamp takes when they are asked for at this rate. Each worker asks for 16
-    /// at once: pacing a million single calls a second would take the client's whole processor.
-    fn timestamps_at(&self, rate: f64) -> Result<HalfLoad> {
-        let rate = format!("{rate:.0}");
-        let half =
-            [&["--workload", "timestamp", "--batch", "16", "--rate", &rate], &MANY[..]].concat();
-        let before = Ticks::read()?;
-        let p99_ms = figure(&self.run("txn", &half)?, "/latency_us/batch/p99")? / 1000.0;
-        let stolen_percent = Ticks::read()?.stolen_percent_since(before);
-        eprintln!("  {rate} timestamps a second: p99 {p99_ms:.2} ms, {stolen_percent:.1} % stolen");
-        Ok(HalfLoad { p99_ms, stolen_percent })
-    }
-}
-
-fn print_table(figures: &[Figures]) {
-    println!("| row | raw | transactions | ratio | wanted | stolen, % |");
-    println!("| --- | ---: | ---: | ---: | ---: | ---: |");
-    for (row, Figures { raw, txn, stolen_percent }) in ROWS.iter().zip(figures) {
-        let (raw, txn) = (median(raw).unwrap_or_default(), median(txn).unwrap_or_default());
-        let (unit, bound) = match row.by {
-            By::Rate => ("a second", "at least"),
-            By::Latency(..) => ("us", "at most"),
-        };
-        println!(
-            "| {} | {raw:.0} {unit} | {txn:.0} {unit} | {:.2} | {bound} {} | {:.1} |",
-            row.name,
-            txn / raw,
-            row.wanted,
-            median(stolen_percent).unwrap_or_default()
-        );
-    }
 }
 
 #[cfg(test)]
@@ -355,10 +232,14 @@ mod tests {
 
     #[test]
     fn measurements_without_stolen_time_are_shown_apart() {
-        let loads = [(9.0, 12.0), (4.0, 0.5), (0.7, 0.4)];
-        let loads = loads.map(|(p99_ms, stolen_percent)| HalfLoad { p99_ms, stolen_percent });
-        let line = half_load_line(&loads);
-        assert!(line.contains("4.00 ms in 3 measurements; without stolen time: 0.70 ms in 1 "));
-        assert!(half_load_line(&loads[..2]).contains("without stolen time: there were none"));
+        let mut results = Results::new(1, &[]).unwrap();
+        for (p99_us, stolen_percent) in [(9000.0, 12.0), (4000.0, 0.5), (700.0, 0.4)] {
+            assert!(judge(&results).met().is_empty());
+            let mut cost = Cost { p99_us, ..Cost::default() };
+            cost.usage.stolen_percent = stolen_percent;
+            results.add(HALF_LOAD, "txn", cost);
+        }
+        assert_eq!(results.median(HALF_LOAD, "txn", P99), Some(4000.0));
+        assert_eq!(judge(&results).met(), [true]);
     }
 }

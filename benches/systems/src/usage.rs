@@ -1,5 +1,6 @@
 //! The kernel's counters of processor time, device requests and stolen time.
 
+use crate::server::Server;
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{major, minor};
 use std::os::unix::fs::MetadataExt;
@@ -41,7 +42,7 @@ pub(crate) struct Counters {
 }
 
 /// The mean cost of one call, between two readings of the counters.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Usage {
     /// It excludes the kernel's own threads, such as the one that writes the file system's journal.
     pub(crate) server_us: f64,
@@ -54,17 +55,13 @@ pub(crate) struct Usage {
 }
 
 impl Counters {
-    /// Reads the counters of two processes, and of the device that holds `directory`.
-    pub(crate) fn read(server: u32, client: u32, directory: &Path) -> Result<Self> {
-        let mut device = device_folder(directory)?;
-        // The kernel counts flushes only for a whole disk.
-        if device.join("partition").exists() {
-            device.push("..");
-        }
-        let device = std::fs::read_to_string(device.join("stat")).unwrap_or_default();
+    /// Reads the counters of servers and their client, and of the device that holds `directory`.
+    pub(crate) fn read(servers: &[Server], client: u32, directory: Option<&Path>) -> Result<Self> {
+        let device = directory.map(device_stat).transpose()?.unwrap_or_default();
         let (writes, flushes) = writes_and_flushes(&device).unwrap_or((f64::NAN, f64::NAN));
         let ticks = Ticks::read()?;
-        let (server, client) = (processor_time(server)?, processor_time(client)?);
+        let server = servers.iter().map(|it| processor_time(it.id())).sum::<Result<_>>()?;
+        let client = processor_time(client)?;
         Ok(Self { at: Instant::now(), server, client, writes, flushes, ticks })
     }
 
@@ -85,10 +82,13 @@ impl Counters {
     }
 }
 
-/// The folder in sysfs of the device that holds `directory`.
-fn device_folder(directory: &Path) -> Result<PathBuf> {
+/// The counters in sysfs of the device that holds `directory`.
+fn device_stat(directory: &Path) -> Result<String> {
     let device = directory.metadata()?.dev();
-    Ok(format!("/sys/dev/block/{}:{}", major(device), minor(device)).into())
+    let folder = PathBuf::from(format!("/sys/dev/block/{}:{}", major(device), minor(device)));
+    // The kernel counts flushes only for a whole disk.
+    let stat = if folder.join("partition").exists() { "../stat" } else { "stat" };
+    Ok(std::fs::read_to_string(folder.join(stat)).unwrap_or_default())
 }
 
 /// The processor time of all threads of a process, including io_uring's workers and threads that

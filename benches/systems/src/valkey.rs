@@ -2,9 +2,10 @@
 //! pipeline. Server and client have a processor each, and all keys fit in memory.
 
 use super::bounds::{Bound, Verdicts};
-use super::load::{Client, Cost, Interface, Load, Operation};
-use super::resp::{self, Product};
-use super::rounds::{Results, RoundsArguments, System, Systems};
+use super::cost::{Cost, TIME};
+use super::load::{Client, Interface, Load, Operation};
+use super::resp::{self, Caller, Installed, Product};
+use super::rounds::{RoundsArguments, System, Systems};
 use crate::server::Server;
 use crate::stores;
 use anyhow::Result;
@@ -12,7 +13,7 @@ use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const OURS: &str = "Pinion";
+pub(super) const OURS: &str = "Pinion";
 const EARLIER: &str = "Pinion, earlier";
 
 /// The rows and columns to measure.
@@ -29,6 +30,13 @@ pub(crate) struct ValkeyArguments {
     keys: u64,
     #[command(flatten)]
     rounds: RoundsArguments,
+    #[command(flatten)]
+    place: Place,
+}
+
+/// Where a server and its client run.
+#[derive(Args)]
+pub(super) struct Place {
     /// The server's processor
     #[arg(long, default_value_t = 0)]
     server_cpu: usize,
@@ -37,7 +45,7 @@ pub(crate) struct ValkeyArguments {
     client_cpu: usize,
     /// Folder on a real disk, in which the data get a temporary folder
     #[arg(long)]
-    directory: Option<PathBuf>,
+    pub(super) directory: Option<PathBuf>,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -64,19 +72,20 @@ impl Row {
 
 pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
     let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
-    let directory = super::data_folder(arguments.directory.as_deref())?;
+    let (place, keys) = (&arguments.place, arguments.keys);
+    let directory = super::data_folder(place.directory.as_deref())?;
     let mut systems = Systems::default();
-    systems.add(OURS, Store::start(arguments, &pinion, &directory.path().join("pinion"))?)?;
+    systems.add(OURS, Store::start(place, keys, &pinion, &directory.path().join("pinion"))?)?;
     if let Some(earlier) = earlier {
         let data = directory.path().join("earlier");
-        systems.add(EARLIER, Store::start(arguments, &earlier, &data)?)?;
+        systems.add(EARLIER, Store::start(place, keys, &earlier, &data)?)?;
     }
     let mut in_memory = Vec::new();
     for (index, &product) in arguments.peers.iter().enumerate() {
         match product.install() {
             Ok(peer) => {
                 let data = directory.path().join(index.to_string());
-                systems.add(&peer.name, Peer::start(arguments, &peer, &data)?)?;
+                systems.add(&peer.name, Peer::start(place, keys, &peer, &data)?)?;
                 in_memory.extend((product != Product::Kvrocks).then_some(peer.name));
             }
             // Of the three, only Redis is in every release of Debian.
@@ -88,13 +97,13 @@ pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
     }
     let (loads, bounds): (Vec<_>, Vec<_>) =
         arguments.rows.iter().map(|row| row.load_and_bound()).unzip();
-    let mut results = Results::new()?;
-    systems.measure(loads.clone(), &arguments.rounds, &mut results)?;
-    results.print(&loads, &arguments.rounds)?;
+    let mut results = arguments.rounds.results()?;
+    systems.measure(loads.clone(), arguments.rounds.seconds, &mut results)?;
+    results.print()?;
 
     let mut verdicts = Verdicts::default();
     for (&load, bound) in loads.iter().zip(bounds) {
-        let cost = |peer: &str| results.server_us(load, peer).unwrap_or(f64::INFINITY);
+        let cost = |peer: &str| results.median(load, peer, TIME).unwrap_or(f64::INFINITY);
         if let Some(best) = in_memory.iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
             results.judge(&mut verdicts, load, [OURS, best], bound);
         }
@@ -102,20 +111,20 @@ pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
     for load in loads {
         results.judge(&mut verdicts, load, [OURS, EARLIER], Bound::floor(1.0));
     }
-    verdicts.finish("ratio of processor times")
+    verdicts.finish("ratio")
 }
 
 /// One of our stores, with all keys.
-struct Store {
+pub(super) struct Store {
     server: Server,
-    client: Client,
+    pub(super) client: Client,
 }
 
 impl Store {
-    fn start(arguments: &ValkeyArguments, pinion: &Path, directory: &Path) -> Result<Self> {
-        let (server, address) = stores::start_pinned(pinion, arguments.server_cpu, directory)?;
-        let (keys, cpu) = (arguments.keys, Some(arguments.client_cpu));
-        let client = Client { pinion: pinion.to_owned(), address, keys, cpu };
+    pub(super) fn start(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
+        let (server, address) = stores::start_pinned(pinion, place.server_cpu, directory)?;
+        let (cpu, data) = (Some(place.client_cpu), Some(directory.to_owned()));
+        let client = Client { cpu, data, ..Client::new(pinion, &address, keys) };
         client.fill(Interface::Raw)?;
         server.wait_until_idle()?;
         warm(Self { server, client })
@@ -133,21 +142,22 @@ impl System for Store {
 }
 
 /// A server of another product, with all keys.
-struct Peer {
+pub(super) struct Peer {
     server: Server,
-    client: resp::Client,
+    pub(super) client: resp::Client,
 }
 
 impl Peer {
-    fn start(
-        arguments: &ValkeyArguments,
-        peer: &resp::Installed,
+    pub(super) fn start(
+        place: &Place,
+        keys: u64,
+        peer: &Installed,
         directory: &Path,
     ) -> Result<Self> {
         let benchmark = Product::Redis.install()?.tool("redis-benchmark");
-        let (server, port) = peer.start(arguments.server_cpu, directory)?;
-        let client =
-            resp::Client { benchmark, port, keys: arguments.keys, cpu: arguments.client_cpu };
+        let (server, port) = peer.start(place.server_cpu, directory)?;
+        let (cpu, data) = (place.client_cpu, directory.to_owned());
+        let client = resp::Client { benchmark, port, keys, cpu, caller: Caller::Timed, data };
         client.fill()?;
         server.wait_until_idle()?;
         warm(Self { server, client })

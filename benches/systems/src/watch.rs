@@ -1,13 +1,13 @@
 //! `cargo xtask bench watch`: what watchers of other keys add to the cost of a put.
 
-use super::bounds::{Bound, Verdicts, print_header};
+use super::bounds::{Bound, Verdicts};
 use super::cluster::Cluster;
+use super::cost::{RATE, TIME};
 use super::load::{Client, Interface, Load, Operation};
-use super::rounds::named_or_release;
+use super::rounds::{Results, named_or_release};
 use crate::server::Server;
 use anyhow::{Context as _, Result, ensure};
 use clap::Args;
-use pinion_harness::figures::median;
 use std::io::{BufRead as _, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -40,33 +40,28 @@ pub(super) fn run(arguments: &WatchArguments) -> Result<()> {
     let directory = super::data_folder(arguments.directory.as_deref())?;
     let mut cluster = Cluster::start_with(&pinion, directory.path(), 1, &["--memory", "256M"])?;
     let address = cluster.addresses[0].clone();
-    let client = Client { pinion: pinion.clone(), address: address.clone(), keys: KEYS, cpu: None };
+    let client = Client::new(&pinion, &address, KEYS);
     client.fill(Interface::Raw)?;
     let (load, time) =
         (Load::single(Operation::Put, 4, 64), Duration::from_secs(arguments.seconds));
     // A new store writes its first log segments with zeros.
     client.measure(load, 2 * time, &cluster.servers)?;
-    let mut costs = [Vec::new(), Vec::new()];
-    for _ in 0..arguments.rounds {
-        for (count, costs) in [0, arguments.watchers].into_iter().zip(&mut costs) {
-            for _ in 0..count {
-                cluster.servers.push(watcher(&pinion, &address)?);
-            }
-            let cost = client.measure(load, time, &cluster.servers)?;
-            eprintln!("{count} watchers: {:.2} us, {:.0} a second", cost.server_us, cost.rate);
-            costs.push(cost.server_us);
-            for mut watcher in cluster.servers.split_off(1) {
-                ensure!(watcher.is_running()?, "a watcher has ended");
-            }
+    let sides = [("store alone", 0), ("store and watchers", arguments.watchers)];
+    let mut results = Results::new(arguments.rounds, &[TIME, RATE])?;
+    results.compare(load, &sides, |&count, _| {
+        for _ in 0..count {
+            cluster.servers.push(watcher(&pinion, &address)?);
         }
-    }
-    let [without, with] = costs.map(|costs| median(&costs).unwrap_or(f64::NAN));
-    print_header("processor time of store and watchers", &["without watchers", "with them"]);
-    println!("| {load} | {without:.2} us | {with:.2} us |");
+        let cost = client.measure(load, time, &cluster.servers)?;
+        for mut watcher in cluster.servers.split_off(1) {
+            ensure!(watcher.is_running()?, "a watcher has ended");
+        }
+        Ok(cost)
+    })?;
+    results.print()?;
     let mut verdicts = Verdicts::default();
-    let name = format!("a put with {} watchers of other keys / without", arguments.watchers);
-    verdicts.add(name, with / without, Bound::new(1.1, 1.02));
-    verdicts.finish("ratio of processor times")
+    results.judge(&mut verdicts, load, [sides[1].0, sides[0].0], Bound::new(1.1, 1.02));
+    verdicts.finish(&format!("ratio with {} watchers of other keys", arguments.watchers))
 }
 
 /// Watches a key that lies among those of the load, and has their length.

@@ -205,7 +205,7 @@ pub fn found_with(pinion: &Path, directory: &Path, settings: &Path) -> Result<St
 }
 
 /// The output of a command that must succeed. The error has its messages.
-pub(crate) fn output(command: &mut Command) -> Result<String> {
+pub fn output(command: &mut Command) -> Result<String> {
     let output = command.output().with_context(|| format!("cannot run {command:?}"))?;
     let said = String::from_utf8_lossy(&output.stderr);
     ensure!(output.status.success(), "{command:?} failed: {}\n{said}", output.status);

@@ -171,7 +171,7 @@ impl<'a> Client<'a> {
                 break;
             }
             let record = self.random.u64(..self.arguments.records);
-            write!(&mut self.command[BEFORE_KEY.len()..], "{record:0KEY_DIGITS$x}")?;
+            write!(&mut self.command[BEFORE_KEY.len()..], "{record:0KEY_DIGITS$}")?;
             self.connections[index].stream.write_all(&self.command)?;
             self.connections[index].due.push_back(due);
             self.free.pop_front();
