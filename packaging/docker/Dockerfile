@@ -3,7 +3,7 @@
 FROM rust:1.95.0-bookworm AS build
 WORKDIR /src
 COPY . .
-RUN cargo build --release --locked --package pinion && strip --strip-debug target/release/pinion
+RUN cargo build --release --locked --package pinion
 
 FROM debian:bookworm-slim
 RUN groupadd --gid 10001 pinion \

@@ -4,7 +4,7 @@
 //! 2. Run it as stores and as their client ([`training`]).
 //! 3. Build the program again, with the counts.
 //!
-//! Each build has a target folder of its own, so a second call with the same sources does nothing.
+//! Each build has a target folder of its own, so a second call with the same sources builds nothing.
 //! docs/decisions/0017-profile-guided-build.md says what it gains.
 
 pub(crate) mod training;
@@ -42,12 +42,11 @@ pub(crate) fn build() -> Result<PathBuf> {
     }
     let optimized = compiler.build(&folder.join("optimized"), "-Cprofile-use=", &profile)?;
     let program = folder.join("pinion");
-    if !is_newer(&program, &optimized) {
-        // A running program cannot be written to, but it can be replaced.
-        let copy = folder.join("pinion.new");
-        std::fs::copy(&optimized, &copy).with_context(|| copy.display().to_string())?;
-        std::fs::rename(copy, &program)?;
-    }
+    // `cargo build --profile dist` writes to this path too, so a newer file may be another program.
+    // A running program cannot be written to, but it can be replaced.
+    let copy = folder.join("pinion.new");
+    std::fs::copy(&optimized, &copy).with_context(|| copy.display().to_string())?;
+    std::fs::rename(copy, &program)?;
     Ok(program)
 }
 
@@ -108,12 +107,12 @@ impl Compiler {
         let own = std::env::var("RUSTFLAGS").unwrap_or_default();
         let flag = format!("{flag}{}", path.display());
         let flags: Vec<_> = own.split_whitespace().chain([flag.as_str()]).collect();
-        let mut cargo = shell::cargo(["build", "--release", "--package", "pinion", "--bin"]);
+        let mut cargo = shell::cargo(["build", "--profile=dist", "--package", "pinion", "--bin"]);
         // With a named target, build scripts and macros do not get the flag.
         cargo.args(["pinion", "--target", &self.host, "--target-dir"]).arg(target);
         // Unlike RUSTFLAGS, this variable takes a path with blanks.
         shell::run(cargo.env("CARGO_ENCODED_RUSTFLAGS", flags.join("\x1f")))?;
-        Ok(target.join(&self.host).join("release/pinion"))
+        Ok(target.join(&self.host).join("dist/pinion"))
     }
 }
 
