@@ -43,7 +43,8 @@ pub use allocator::CoreCached;
 ///
 /// rustc compiles an `async fn`, with all that it awaits, again in each crate and each code
 /// generation unit that awaits it. The box ends that, and costs an allocation for each call. The
-/// future holds only the arguments that the body uses, so do not pass it an unused guard.
+/// future holds only the arguments that the body uses, so do not pass it an unused guard. A
+/// public future that is `Send` with some choice of features must stay so.
 #[doc(hidden)]
 pub use async_recursion::async_recursion as compiled_once;
 pub use boxed::boxed;

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 #[derive(Args)]
 pub(crate) struct ProgramArguments {
     /// Measure this `pinion` program, as server and as client. By default it is that of `cargo
-    /// xtask dist`, which takes about three times as long to build as target/release/pinion
+    /// xtask dist`, which takes several times as long to build as target/release/pinion
     #[arg(long, value_name = "PATH")]
     program: Option<PathBuf>,
     #[arg(skip)]

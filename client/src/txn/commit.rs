@@ -109,7 +109,7 @@ impl Transaction {
     /// Commits. Afterwards the transaction is only good for its footprint.
     pub(super) async fn try_commit(&self) -> Result<Timestamp, Error> {
         if let Some(host) = &self.snapshot.hosted {
-            return boxed(|| self.commit_at_host(host)).await;
+            return self.commit_at_host(host).await;
         }
         let locked = match self.reads_slowly() {
             true => self.prepare_commit().await?,

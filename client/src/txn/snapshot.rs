@@ -162,7 +162,7 @@ impl Snapshot {
     /// The version of a key.
     pub(super) async fn find_one(&self, key: &Key) -> Result<Found, Error> {
         if self.is_hosted() {
-            return Ok(boxed(|| self.find_at_host(std::slice::from_ref(key))).await?.remove(0));
+            return Ok(self.find_at_host(std::slice::from_ref(key)).await?.remove(0));
         }
         let retry = self.retry();
         let cached = self.cluster.known.cache.borrow().find(key.stored());
@@ -220,7 +220,7 @@ impl Snapshot {
     pub(super) async fn find(&self, keys: &[Vec<u8>]) -> Result<Vec<Found>, Error> {
         if self.is_hosted() {
             let keys: Vec<Key> = keys.iter().map(|key| Key::new(key)).collect();
-            return boxed(|| self.find_at_host(&keys)).await;
+            return self.find_at_host(&keys).await;
         }
         if let [only] = keys {
             return Ok(vec![self.find_one(&Key::new(only)).await?]);

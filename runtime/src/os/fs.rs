@@ -2,7 +2,6 @@
 //! in which it was asked for.
 
 use super::device;
-use crate::compiled_once;
 use crate::dispatch::dispatch;
 use crate::fs::DirEntry;
 use std::io;
@@ -35,7 +34,7 @@ async fn blocking<T: Send + 'static>(
     }
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
     blocking(move || {
         let mut entries = Vec::new();
@@ -60,27 +59,27 @@ pub(crate) async fn read_dir(path: PathBuf) -> io::Result<Vec<DirEntry>> {
     .await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn create_dir_all(path: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::create_dir_all(path)).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn rename(from: PathBuf, to: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::rename(from, to)).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn hard_link(from: PathBuf, to: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::hard_link(from, to)).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn remove_file(path: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::remove_file(path)).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
     let mut opened = None;
     loop {
@@ -115,22 +114,22 @@ fn remove_part(path: &Path, opened: Option<std::fs::File>) -> io::Result<Option<
     Ok(Some(file))
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn remove_dir_all(path: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::remove_dir_all(path)).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn exists(path: PathBuf) -> io::Result<bool> {
     blocking(move || std::fs::exists(path)).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn sync_dir(path: PathBuf) -> io::Result<()> {
     blocking(move || std::fs::File::open(path)?.sync_all()).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
     use std::os::unix::ffi::OsStrExt;
     let path = std::ffi::CString::new(path.as_os_str().as_bytes())?;
@@ -149,12 +148,12 @@ pub(crate) async fn available_bytes(path: &Path) -> io::Result<u64> {
     .await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn is_in_memory(path: PathBuf) -> io::Result<bool> {
     blocking(move || device::is_in_memory(&path)).await
 }
 
-#[compiled_once(?Send)]
+#[cfg_attr(feature = "glommio", crate::compiled_once(?Send))]
 pub(crate) async fn lock(path: PathBuf) -> io::Result<DirLock> {
     blocking(move || {
         let file =

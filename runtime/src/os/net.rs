@@ -13,7 +13,7 @@ static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 
 /// Asks the system's resolver, which blocks its thread: neither the core's nor the one helper
 /// thread that the core's files need.
-#[compiled_once(?Send)]
+#[compiled_once]
 pub(crate) async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     let (answer, answered) = futures_channel::oneshot::channel();
     if LOOKUPS.fetch_add(1, Ordering::Relaxed) >= LOOKUPS_MAX {

@@ -4,7 +4,6 @@
 pub(crate) use super::buffer::{Buffer, buffer};
 use super::executor::{core, try_core};
 use super::file_threads::Kind;
-use crate::compiled_once;
 use crate::fs::OpenOptions;
 use crate::os::device;
 use crate::os::fs::planted_no_data_sync;
@@ -34,7 +33,6 @@ impl Deref for ReadBuffer {
 }
 
 /// Opens the file at `path`.
-#[compiled_once(?Send)]
 pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> {
     let path = path.to_owned();
     let (file, read_alignment) = on_thread(Kind::Read, move || {
@@ -114,7 +112,6 @@ impl File {
         .await
     }
 
-    #[compiled_once(?Send)]
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
         self.with_file(Kind::Write, std::fs::File::sync_data).await
     }
@@ -124,12 +121,10 @@ impl File {
         Ok(self.descriptor.file().metadata()?.len())
     }
 
-    #[compiled_once(?Send)]
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         self.with_file(Kind::Metadata, move |file| file.set_len(len)).await
     }
 
-    #[compiled_once(?Send)]
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
         self.with_file(Kind::Write, move |file| {
             match retry_on_intr(|| fallocate(file, FallocateFlags::empty(), 0, len)) {
