@@ -183,6 +183,7 @@ fn refuse_system_call(command: &mut Command, number: libc::c_long) {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn io_uring_that_is_refused_says_what_to_allow() {
     let home = scratch();
     let mut refused = server(&home.path().join("store"), "127.0.0.1:0", &["--io", "uring"]);

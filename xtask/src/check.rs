@@ -30,6 +30,9 @@ pub(crate) fn run() -> Result<()> {
         "--deny",
         "warnings",
     ]))?;
+    // With the whole workspace, all other crates keep their features and are not checked again.
+    let bare = ["clippy", "--workspace", "--all-targets", "--no-default-features"];
+    shell::run(shell::cargo(bare).args(["--", "--deny", "warnings"]))?;
     shell::run(
         shell::cargo(["doc", "--workspace", "--no-deps", "--document-private-items"])
             .env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links"),

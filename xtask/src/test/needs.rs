@@ -3,6 +3,7 @@
 
 use crate::{setup, shell};
 use anyhow::{Context, Result, ensure};
+use rustix::process::{Resource, getrlimit};
 use std::collections::BTreeMap;
 use std::os::fd::{FromRawFd as _, OwnedFd};
 
@@ -48,6 +49,9 @@ fn parse(reason: &str) -> Option<Vec<Need>> {
 }
 
 fn io_uring() -> Result<()> {
+    // glommio needs so much.
+    let lockable = getrlimit(Resource::Memlock).current;
+    ensure!(lockable.is_none_or(|bytes| bytes >= 512 << 10), "`ulimit -l` is below 512");
     let mut parameters = [0_u64; 15];
     // SAFETY: the array has the size of `io_uring_params`, and lives through the call.
     let ring = unsafe { libc::syscall(libc::SYS_io_uring_setup, 1, parameters.as_mut_ptr()) };

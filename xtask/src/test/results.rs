@@ -83,6 +83,11 @@ impl Results {
         self.left_out.entry(why).or_default().push(test.to_owned());
     }
 
+    /// The number of tests that have passed or failed.
+    pub(super) fn ran(&self) -> u64 {
+        self.passed + self.failed() as u64
+    }
+
     pub(super) fn is_complete(&self) -> bool {
         self.left_out.is_empty()
     }

@@ -99,7 +99,13 @@ impl Suite {
         }
         let mut arguments = [of_cargo, &["--", "--ignored", "--exact"], &allowed].concat();
         arguments.extend(of_libtest.iter().filter(|argument| **argument != "--exact"));
-        self.run_cargo(&arguments)
+        let before = self.results.ran();
+        self.run_cargo(&arguments)?;
+        if self.results.ran() - before < allowed.len() as u64 {
+            self.results
+                .leave_out(&allowed.join(" "), "libtest did not run all of these".to_owned());
+        }
+        Ok(())
     }
 
     fn run_cargo(&mut self, arguments: &[&str]) -> Result<()> {

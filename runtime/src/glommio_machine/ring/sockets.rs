@@ -375,6 +375,7 @@ mod tests {
     use std::io::Read as _;
 
     #[test]
+    #[ignore = "needs io_uring"]
     fn a_write_without_a_completion_keeps_its_bytes_after_the_end() {
         let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let near = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
