@@ -128,6 +128,7 @@ fn a_store_that_logs_little_serves_until_it_is_told_to_stop() {
 }
 
 #[test]
+#[ignore = "needs io_uring"]
 fn too_little_lockable_memory_says_what_to_set() {
     let home = scratch();
     let mut limited = server(&home.path().join("store"), "127.0.0.1:0", &[]);

@@ -137,7 +137,8 @@ fn a_second_signal_does_not_wait_for_the_cluster() {
     let mut bench =
         stage.command("bench raw --records 9 --duration 3m --timeout 3m").spawn().unwrap();
     let mut said = BufReader::new(bench.stderr.take().unwrap()).lines().map(Result::unwrap);
-    assert!(said.next().unwrap().starts_with("loaded"));
+    // Without io_uring, a warning comes first.
+    assert!(said.any(|line| line.starts_with("loaded")));
     drop(stage.server);
     wait(|| {
         kill_process_group(Pid::from_child(&bench), Signal::INT).unwrap();

@@ -12,6 +12,7 @@ fn assert_shrinks_below(server: &Server, kib: u64) {
 }
 
 #[test]
+#[ignore = "needs small code"]
 fn an_idle_core_keeps_under_30_mib_and_returns_the_memory_of_a_load() {
     const IDLE_KIB: u64 = 30 << 10;
     let home = scratch();

@@ -10,12 +10,14 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 8] = [
+const NEEDS: [Need; 9] = [
     ("io_uring", io_uring),
     ("root", root),
     ("mounts", mounts),
     ("namespaces", namespaces),
     ("goldens", goldens),
+    // The profile `dev` has too much for the bound on an idle store's memory.
+    ("small code", || Ok(())),
     ("Python", || setup::python(super::released::REQUIREMENTS).map(drop)),
     ("capnp", || setup::debian(&["capnproto"])),
     ("C++", || setup::debian(super::CPP_PACKAGES)),
