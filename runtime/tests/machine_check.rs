@@ -17,7 +17,8 @@ fn in_child(name: &str) -> String {
         .output()
         .unwrap();
     let text = String::from_utf8(output.stdout).unwrap();
-    let (_, rest) = text.split_once("<<<").unwrap_or_else(|| panic!("no report: {text}"));
+    let said = String::from_utf8_lossy(&output.stderr);
+    let (_, rest) = text.split_once("<<<").unwrap_or_else(|| panic!("no report: {text}{said}"));
     rest.split_once(">>>").unwrap().0.to_owned()
 }
 
@@ -143,6 +144,22 @@ fn too_little_lockable_memory_says_what_to_set() {
     assert!(said.contains("65536") && said.contains("RLIMIT_MEMLOCK"), "{said}");
 }
 
+fn memory_kib(name: &str) -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find_map(|line| line.strip_prefix(name)).unwrap();
+    line.split_whitespace().next().unwrap().parse().unwrap()
+}
+
+async fn assert_a_large_read_leaves_no_memory(path: &std::path::Path) {
+    // The C library returns a block of this size to the kernel at once.
+    const BYTES: usize = 64 << 20;
+    let file = pinion_runtime::fs::OpenOptions::write().open(path).await.unwrap();
+    file.set_len(BYTES as u64).await.unwrap();
+    assert_eq!(file.read_at(0, BYTES).await.unwrap().len(), BYTES);
+    let kept_kib = memory_kib("RssAnon:");
+    assert!(kept_kib < BYTES as u64 >> 10, "{kept_kib} KiB are resident after a read");
+}
+
 /// What cores do that start with little lockable memory.
 fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
     limit_locked_memory(limit_bytes);
@@ -157,12 +174,13 @@ fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
         let path = std::env::temp_dir().join(format!("pinion-{}-{core}", std::process::id()));
         pinion_runtime::fs::write_atomically(&path, b"written").await.unwrap();
         let read = pinion_runtime::fs::read(&path).await.unwrap();
+        if core.0 == 0 {
+            assert_a_large_read_leaves_no_memory(&path).await;
+        }
         pinion_runtime::fs::remove_file(&path).await.unwrap();
         read == b"written"
     });
-    let status = std::fs::read_to_string("/proc/self/status").unwrap();
-    let peak = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    let peak_kib: u64 = peak.split_whitespace().next().unwrap().parse().unwrap();
+    let peak_kib = memory_kib("VmHWM:");
     assert!(peak_kib < 256 << 10, "buffers that are not registered took {peak_kib} KiB");
     println!("\n<<<registered {registered}, ran {:?}>>>", ran.unwrap());
 }

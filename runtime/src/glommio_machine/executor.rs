@@ -46,6 +46,8 @@ const WAKE_AFTER: [Duration; 6] = [
 ];
 /// The largest buffer that is registered: the limit of older kernels, and of our ring.
 pub(super) const BUFFER_BYTES_MAX: usize = 1 << 30;
+/// What a core may use of a pool of buffers that is not registered.
+const POOLED_BYTES_MAX: usize = 512 << 10;
 /// Helper threads of a core, for metadata work.
 const HELPER_THREADS: usize = 1;
 
@@ -62,7 +64,10 @@ pub(crate) fn run(cpu: Option<usize>, io_memory_bytes: usize, work: Work) -> io:
     // With one ring the timer cannot fire before the first task, and nothing has to wake the core.
     let nudge = if ring::is_one() { None } else { Some(Nudge::this_thread()?) };
     let started = nudge.as_ref().map(Nudge::started);
-    executor.0.run(in_lanes(started, work));
+    executor.0.run(async {
+        let _withheld = (io_memory_bytes == 0).then(withhold_buffers);
+        in_lanes(started, work).await;
+    });
     Ok(())
 }
 
@@ -75,6 +80,13 @@ fn io_memory(registered_bytes: usize) -> usize {
         0 => BUFFER_BYTES_MAX + 1,
         bytes => bytes,
     }
+}
+
+/// Takes all large blocks of the pool that [`io_memory`] has inflated, and touches none. The pool
+/// never returns memory, so it would keep whatever reads have once used. They now allocate instead.
+fn withhold_buffers() -> Vec<fs::Buffer> {
+    let powers = POOLED_BYTES_MAX.ilog2()..BUFFER_BYTES_MAX.ilog2();
+    powers.rev().map(|power| glommio::allocate_dma_buffer(1 << power)).collect()
 }
 
 /// An executor owns the buffers of its operations, and glommio frees them without waiting for the
