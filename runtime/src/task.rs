@@ -57,6 +57,10 @@ impl<T> Drop for Finish<T> {
 }
 
 /// The work of a task that runs `future`, and the task's handle.
+///
+/// This and the functions that spawn are inline, so a task is compiled in its own module's unit.
+/// Otherwise all tasks of a crate share one, and an edit of one task compiles them all again.
+#[inline]
 pub(crate) fn with_handle<T: 'static>(
     future: impl Future<Output = T> + 'static,
 ) -> (Work, JoinHandle<T>) {
@@ -110,12 +114,14 @@ impl<T> Future for JoinHandle<T> {
 
 /// Starts a task in the latency lane. It runs on whether or not the handle is kept, as long as its
 /// core's main future runs.
+#[inline]
 pub fn spawn<T: 'static>(future: impl Future<Output = T> + 'static) -> JoinHandle<T> {
     spawn_in(Lane::Latency, future)
 }
 
 /// Starts a task in `lane`. It runs on whether or not the handle is kept, as long as its core's
 /// main future runs.
+#[inline]
 pub fn spawn_in<T: 'static>(
     lane: Lane,
     future: impl Future<Output = T> + 'static,

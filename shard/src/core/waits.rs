@@ -135,8 +135,10 @@ impl Metrics {
     pub async fn watch<T>(
         &self,
         since: Instant,
-        mut call: Pin<&mut impl Future<Output = T>>,
+        call: Pin<&mut impl Future<Output = T>>,
     ) -> (T, Waits) {
+        // Without `dyn`, all calls are compiled in the unit of `poll_fn`, again after each edit.
+        let mut call: Pin<&mut dyn Future<Output = T>> = call;
         let mut waits = Waits { since, ..Waits::default() };
         let answer = poll_fn(|context| {
             let others = self.watching.present.replace(waits);

@@ -10,6 +10,7 @@ use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::system::access;
 use crate::system::merges::MergeScheduler;
+use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;
 use pinion_types::CoreId;
@@ -81,7 +82,7 @@ impl Tasks<'_> {
     }
 
     fn start(&self, name: &'static str, until: Phase, task: impl Future<Output = ()> + 'static) {
-        let (shard, mut task) = (self.0.clone(), Box::pin(task));
+        let (shard, mut task) = (self.0.clone(), task.boxed_local());
         spawn(poll_fn(move |context| {
             let shutdown = &shard.0.shutdown;
             if !shutdown.has_reached(until) {
