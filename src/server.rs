@@ -18,5 +18,7 @@ pub(crate) mod security;
 mod status;
 mod temporary;
 
-pub(crate) use run::{Process, found, run};
+pub(crate) use run::Process;
+#[cfg(feature = "cli")]
+pub(crate) use run::{found, run};
 pub(crate) use temporary::TemporaryStore;

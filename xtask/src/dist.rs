@@ -4,7 +4,7 @@
 //! 2. Run it as stores and as their client ([`training`]).
 //! 3. Build the program again, with the counts.
 //!
-//! Each build has a target folder of its own, so a second call with the same sources builds nothing.
+//! Each build has its own target folder, so a second call with the same sources builds nothing.
 //! docs/decisions/0017-profile-guided-build.md says what it gains.
 
 pub(crate) mod training;
