@@ -79,7 +79,7 @@ fn mounts() -> Result<()> {
 fn namespaces() -> Result<()> {
     root()?;
     setup::debian(&["iproute2", "nftables"])?;
-    let script = "ip link add a type veth peer name b && nft add table inet probe";
+    let script = "ip link add name near type veth peer name far && nft add table inet probe";
     shell::quietly(&mut shell::command("unshare", ["--net", "--mount", "sh", "-c", script]))
 }
 
