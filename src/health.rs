@@ -1,4 +1,4 @@
-//! What is well and what is not: one judgement for `pinion cluster status` and the live view.
+//! Judges the health of a cluster, for `pinion cluster status` and the live view.
 
 pub(crate) mod clocks;
 mod lines;

@@ -23,7 +23,7 @@ const NEEDS: [Need; 9] = [
     ("C++", || setup::debian(super::CPP_PACKAGES)),
 ];
 
-/// What the machine has answered so far: for each need, why it is not met.
+/// The needs that have been tried, each with the reason if it is not met.
 #[derive(Default)]
 pub(super) struct Machine(BTreeMap<&'static str, Option<String>>);
 
