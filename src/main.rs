@@ -1,12 +1,14 @@
 //! The `pinion` binary: the program of the library, with the allocator that suits it.
 
 use pinion::Allocator;
+use pinion_runtime::CoreCached;
 use std::process::ExitCode;
 
 /// Cores allocate and free small things all the time: puts are a tenth faster with mimalloc than
 /// with the C library's allocator.
 #[global_allocator]
-static ALLOCATOR: Allocator = Allocator;
+// SAFETY: this is the global allocator.
+static ALLOCATOR: CoreCached<Allocator> = unsafe { CoreCached::new(Allocator) };
 
 fn main() -> ExitCode {
     // The allocator asks for huge pages, and each core would hold several that are almost empty. If

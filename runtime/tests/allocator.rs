@@ -1,4 +1,4 @@
-//! What cores allocate and free, as the global allocator of this test sees it.
+//! The cores' caches of freed blocks, as the global allocator of this test.
 
 #[path = "allocator/stalled_disk.rs"]
 mod stalled_disk;
@@ -63,12 +63,14 @@ fn block(bytes: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_core_keeps_no_freed_block() {
+fn a_core_gets_its_last_freed_block_again() {
     let reuse = async {
-        let held = HELD.get();
-        drop(block(100));
-        assert_eq!(HELD.get(), held);
-        assert_eq!(std::hint::black_box(vec![0_u8; 100]), [0; 100]);
+        let (first, second) = (block(100), block(100));
+        let (last, held) = (second.as_ptr(), HELD.get());
+        drop((first, second));
+        let zeros = std::hint::black_box(vec![0_u8; 112]);
+        assert_eq!((zeros.as_ptr(), HELD.get()), (last, held));
+        assert_eq!(zeros, [0; 112]);
     };
     machine::block_on(reuse).unwrap();
 }
@@ -112,4 +114,29 @@ fn blocks_may_be_freed_by_other_threads() {
         all_sizes()
     };
     drop(std::thread::spawn(|| machine::block_on(exchange).unwrap()).join().unwrap());
+}
+
+#[test]
+fn only_a_running_core_keeps_blocks_and_at_most_half_a_mebibyte() {
+    let kept_of = |count| {
+        let before = HELD.get();
+        drop((0..count).map(|_| block(1000)).collect::<Vec<_>>());
+        HELD.get() - before
+    };
+    assert_eq!(kept_of(300), 0);
+    let before = HELD.get();
+    let overflow = async move {
+        assert!(kept_of(10_000) <= 512 << 10);
+        // The cache goes on after it was full. It may be emptied once more in the first round.
+        for _ in 0..3 {
+            kept_of(300);
+        }
+        let before = HELD.get();
+        let _blocks = [(); 300].map(|()| block(1000));
+        assert_eq!(HELD.get(), before);
+    };
+    machine::block_on(overflow).unwrap();
+    let left = HELD.get() - before;
+    assert!(left < 100 << 10, "{left} bytes are left after the core's end");
+    assert_eq!(kept_of(300), 0);
 }

@@ -58,6 +58,7 @@ pub(crate) fn run(cpu: Option<usize>, io_memory_bytes: usize, work: Work) -> io:
         .blocking_thread_pool_placement(helper_placement(cpu));
     let _entered = Machine::Glommio.enter();
     ask_for_short_slice();
+    let _caching = crate::allocator::begin();
     let _ring = ring::begin();
     let executor = builder.preempt_timer(PREEMPT_AFTER).make().map_err(io::Error::from)?;
     let executor = Executor(ManuallyDrop::new(executor));

@@ -44,6 +44,7 @@ pub(crate) fn run(cpu: Option<usize>, work: Work) -> io::Result<()> {
     let file_cpus = cpu.map(pin).transpose()?;
     ask_for_short_slice();
     let _entered = Machine::Portable.enter();
+    let _caching = crate::allocator::begin();
     let mut reactor = Reactor::new()?;
     let core = Rc::new(Core {
         tasks: Tasks::new(reactor.waker()?),
