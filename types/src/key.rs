@@ -47,6 +47,7 @@ impl Zone {
     }
 
     /// [`Self::stored`] in `buffer`, whose content is replaced and whose memory is kept.
+    #[inline]
     pub fn stored_in<'a>(self, key: &[u8], buffer: &'a mut Vec<u8>) -> &'a [u8] {
         buffer.clear();
         buffer.push(self.prefix());

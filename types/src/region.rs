@@ -128,6 +128,7 @@ pub struct Region {
 
 impl Region {
     /// Whether a stored key lies in `[start, end)`.
+    #[inline]
     pub fn contains(&self, key: &[u8]) -> bool {
         key >= self.start.as_slice() && self.is_before_end(key)
     }
@@ -143,6 +144,7 @@ impl Region {
         key > self.start.as_slice() && self.is_before_end(key)
     }
 
+    #[inline]
     fn is_before_end(&self, key: &[u8]) -> bool {
         self.end.is_empty() || key < self.end.as_slice()
     }

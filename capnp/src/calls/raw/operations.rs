@@ -82,6 +82,7 @@ impl Operations {
     ///
     /// # Panics
     /// When the list's keys and values come to 4 GiB; what came by wire is far below.
+    #[inline]
     pub fn push(&mut self, operation: Operation<'_>) {
         let Operation { family, key, kind } = operation;
         self.bytes.extend_from_slice(key);
@@ -103,6 +104,7 @@ impl Operations {
         self.items.clear();
     }
 
+    #[inline]
     fn position(&self) -> u32 {
         u32::try_from(self.bytes.len()).expect("a batch is far below 4 GiB")
     }
@@ -126,6 +128,7 @@ impl Operations {
     ///
     /// # Panics
     /// When there are fewer.
+    #[inline]
     pub fn at(&self, index: usize) -> Operation<'_> {
         let start = if index == 0 { 0 } else { self.items[index - 1].end };
         self.operation(start, self.items[index])
@@ -141,6 +144,7 @@ impl Operations {
         })
     }
 
+    #[inline]
     fn operation(&self, start: u32, item: Item) -> Operation<'_> {
         let key = &self.bytes[start as usize..item.key_end as usize];
         let kind = match item.kind {

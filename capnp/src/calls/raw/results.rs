@@ -65,6 +65,7 @@ impl Results {
 
     /// The key at `index` has this value. Copies it. A value that does not fit beside the others is
     /// `TooLarge` instead.
+    #[inline]
     pub fn set_value(&mut self, index: usize, value: &[u8]) {
         let together = self.bytes.len() + value.len();
         if together > VALUES_BYTES_MAX && !self.bytes.is_empty() {
@@ -105,6 +106,7 @@ impl Results {
     ///
     /// # Panics
     /// When there are fewer.
+    #[inline]
     pub fn at(&self, index: usize) -> OperationResult<'_> {
         self.result(&self.items[index])
     }
@@ -122,6 +124,7 @@ impl Results {
         })
     }
 
+    #[inline]
     fn result<'a>(&'a self, item: &'a Item) -> OperationResult<'a> {
         match item {
             Item::Done => OperationResult::Done,

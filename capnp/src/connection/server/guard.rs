@@ -56,6 +56,7 @@ impl Guard {
     }
 
     /// Brings the rights up to date. Until the result is dropped, errors are written for them.
+    #[inline]
     pub(super) fn begin_turn(&mut self, now: Instant) -> Option<sight::Turn> {
         self.session.as_mut()?.review(now);
         self.take_rights();
@@ -73,6 +74,7 @@ impl Guard {
         self.rights.clone()
     }
 
+    #[inline]
     pub(super) fn is_anonymous(&self) -> bool {
         *self.rights == Rights::Anonymous
     }
