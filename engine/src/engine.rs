@@ -2,7 +2,8 @@
 //!
 //! - [`open`]: what the log and the manifests say after a start;
 //! - [`edits`]: manifest edits as records of the log, and manifest files as their checkpoints;
-//! - [`maintenance`]: which tree to flush or compact next; [`needs`]: the figures for that;
+//! - [`maintenance`]: which tree to flush next; [`compactions`]: which to compact;
+//!   [`needs`]: the figures for that; [`throttle`]: slows writers while these are behind;
 //! - [`log_bound`]: the regions that keep the log from shrinking;
 //! - [`reclaimer`]: frees the room of deleted keys where no writes do;
 //! - [`examine()`]: a stopped store as a start would find it;
@@ -21,6 +22,7 @@
 //! point, one group of the log. What a start finds without a record is removed; what it finds with
 //! a record is kept.
 
+mod compactions;
 mod edits;
 mod examine;
 mod incoming;
@@ -38,6 +40,7 @@ mod removal;
 mod snapshot;
 mod statistics;
 mod structure;
+mod throttle;
 
 pub use examine::{ExaminedRegion, ExaminedStore, examine};
 pub use incoming::IncomingSnapshot;
@@ -48,6 +51,7 @@ pub use removal::remove_strays;
 pub use snapshot::{RegionSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotDescription, SnapshotFile};
 pub use statistics::Statistics;
 pub use structure::{NewTree, PackedRegion};
+pub use throttle::{Slowed, WriterPlace};
 
 use crate::Error;
 use crate::cache::BlockCache;

@@ -110,6 +110,7 @@ pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
         0 => (part / 12).min(MEMTABLE_BYTES_MAX),
         set => set.min(part / 6),
     };
+    let compression = if config.tree.compress { Compression::Lz4 } else { Compression::None };
     EngineOptions {
         data_dir: config.data_dir.clone(),
         core,
@@ -126,11 +127,8 @@ pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
             memtable_bytes,
             table_bytes: (memtable_bytes as u64).max(4 << 20),
             block_size_bytes: config.tree.block_size.bytes(),
-            compression_bottom: if config.tree.compress {
-                Compression::Lz4
-            } else {
-                Compression::None
-            },
+            compression,
+            compression_bottom: compression,
             ..TreeOptions::default()
         },
         cache_bytes: part / 5 * 2,

@@ -7,6 +7,7 @@ mod needs;
 mod reclaim;
 mod regions;
 mod snapshots;
+mod writers;
 
 use super::{
     Engine, EngineOptions, NewTree, Opening, RecoveredRegion, regions_directory, remove_strays,

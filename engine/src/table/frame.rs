@@ -64,6 +64,11 @@ impl Skipping {
     /// blocks stay large where the data begins to compress again.
     const BLOCKS_MAX: u8 = 15;
 
+    /// Whether the data has not shrunk for many blocks.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.backoff == Self::BLOCKS_MAX
+    }
+
     /// [`seal`] for the next data block.
     pub(super) fn seal(&mut self, out: &mut Vec<u8>, wanted: Compression, salt: Salt, offset: u64) {
         if let Some(left) = self.left.checked_sub(1) {

@@ -17,6 +17,11 @@ thread_local! {
     pub(crate) static HURRIED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
 }
 
+/// Whether callers wait for the core's background work.
+pub(crate) fn is_hurried() -> bool {
+    crate::now() < HURRIED_UNTIL.get()
+}
+
 /// Whether a write of `bytes` that is not synced, and that begins at `begun`, goes in pieces.
 pub(crate) fn goes_in_pieces(bytes: usize, begun: Instant) -> bool {
     bytes > PIECE_BYTES && (HURRIED_UNTIL.get()..FAVOURED_UNTIL.get()).contains(&begun)

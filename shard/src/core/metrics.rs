@@ -15,6 +15,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
 use pinion_capnp::admin::CallTimes;
 use pinion_capnp::server::Pool;
+use pinion_engine::manifest::LEVELS_MAX;
 use pinion_runtime::{Instant, now};
 use pinion_txn::LockTable;
 use pinion_types::{CoreId, Refusal, StoreId};
@@ -32,7 +33,7 @@ const BUCKETS: usize = 2 * (LAST_POWER - FIRST_POWER) as usize + 2;
 /// Of one in so many calls, the stages are counted.
 const STAGE_SAMPLE: u32 = 16;
 /// The names of a tree's levels.
-const LEVELS: [&str; 7] = ["0", "1", "2", "3", "4", "5", "6"];
+const LEVELS: [&str; LEVELS_MAX as usize] = ["0", "1", "2", "3", "4", "5", "6", "7"];
 /// How long a core may take to say what it has counted.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
@@ -481,6 +482,15 @@ impl Shard {
         let help = "How far flushes and compactions are behind; above 1 writers wait, at 2 they \
                     are refused";
         samples.add("write_pressure", help, pressure);
+        let (flushes, compaction) = engine.slowed_times();
+        for (cause, time) in [("flushes", flushes), ("compaction", compaction)] {
+            samples.0.push(Sample {
+                name: "writes_slowed_seconds_total",
+                help: "Whole seconds in which writers have waited for work that is behind",
+                label: Some(("cause", cause)),
+                value: Measured::Count(time.as_secs()),
+            });
+        }
 
         let cache = engine.cache().stats();
         samples.count("cache_hits_total", "Blocks found in the cache", cache.hits);

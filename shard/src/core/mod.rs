@@ -56,6 +56,7 @@ pub(crate) mod transfers;
 mod turns;
 mod under_way;
 pub mod waits;
+pub(crate) mod writers;
 
 pub use shard::Shard;
 pub(crate) use shard::{Inner, Parts};

@@ -62,7 +62,7 @@ fn a_deleted_range_stays_deleted_and_what_is_put_later_stays() {
 }
 
 async fn filled(directory: PathBuf, keys: u64) -> Fixture {
-    let mut fixture = Fixture::new(directory, tiny()).await;
+    let mut fixture = Fixture::new(directory, deep()).await;
     // An order in which neighbours come far apart, so that tables overlap.
     for number in 0..keys {
         fixture.put(&key(number * 7919 % keys), &number.to_le_bytes());
@@ -629,9 +629,9 @@ fn small_flushes_do_not_rewrite_a_large_tree() {
             fixture.flush().await;
             fixture.compact_all().await;
         }
-        assert_eq!(fixture.shape(), [0, 0, 0, 0, 0, 0, 1, 1]);
+        assert_eq!(fixture.shape(), [5, 0, 0, 0, 0, 0, 0, 1]);
         assert!(fixture.tree.state().tables.contains(&large));
-        // This range has nothing in the small level, and nearly all of the large one.
+        // This range has nothing in the small tables, and nearly all of the large one.
         fixture.delete_range(&key(100), &key(3900));
         fixture.flush().await;
         fixture.compact_all().await;
