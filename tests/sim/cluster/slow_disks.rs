@@ -174,3 +174,27 @@ fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
         }
     });
 }
+
+#[test]
+fn followers_that_compact_slowly_pile_up_no_debt_without_bound() {
+    tell_of(1..2, 0, async |story| {
+        story.lead_from(0).await;
+        for spare in [3, 4] {
+            story.remove(spare).await;
+        }
+        let followers = &story.cluster.stores[1..3];
+        followers.iter().for_each(|store| store.host.set_io_latency(SLOW_DISK));
+        let mut highest = 0.0_f64;
+        let watch = async {
+            loop {
+                let shards = followers.iter().flat_map(|store| store.shards());
+                let trees = shards.filter_map(|shard| shard.engine().tree(story.region));
+                highest = trees.map(|tree| tree.write_pressure()).fold(highest, f64::max);
+                pinion_runtime::sleep(LOOK_EVERY).await;
+            }
+        };
+        select(pin!(story.write_much()), pin!(watch)).await;
+        // Applying stops at 2. What the memtables hold then is still flushed.
+        assert!((2.0..2.2).contains(&highest), "{highest}");
+    });
+}
