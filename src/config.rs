@@ -112,6 +112,8 @@ pub(crate) struct Config {
     pub(crate) region: RegionSection,
     /// Transactions.
     pub(crate) txn: TxnSection,
+    /// The check of all tables in the background.
+    pub(crate) scrub: ScrubSection,
     /// What callers may ask for.
     pub(crate) limits: LimitsSection,
 }
@@ -229,6 +231,18 @@ pub(crate) struct LimitsSection {
     pub(crate) idle_seconds_max: u64,
 }
 
+/// Settings of the scrub, which checks all tables of the store in the background.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ScrubSection {
+    /// Bytes a second that it reads, for the whole store. Default 4M; 0 turns it off, else at least
+    /// 64K. Too small: a pass outlasts the interval. Too large: callers wait for the disk.
+    pub(crate) rate: Size,
+    /// Seconds from the beginning of one pass to that of the next. Default 604800, a week; at least
+    /// one. Too small: the disk never rests. Too large: damage stays hidden for longer.
+    pub(crate) interval_seconds: u64,
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -253,6 +267,7 @@ impl Default for Config {
             raft: RaftSection::default(),
             region: RegionSection::default(),
             txn: TxnSection::default(),
+            scrub: ScrubSection::default(),
             limits: LimitsSection::default(),
         }
     }
@@ -289,6 +304,12 @@ impl Default for RegionSection {
 impl Default for TxnSection {
     fn default() -> Self {
         Self { retention_seconds: 600 }
+    }
+}
+
+impl Default for ScrubSection {
+    fn default() -> Self {
+        Self { rate: Size(4 << 20), interval_seconds: 7 * 24 * 3600 }
     }
 }
 

@@ -9,6 +9,7 @@
 //! - [`examine()`]: a stopped store as a start would find it;
 //! - [`region`]: a region that is open, and who has it;
 //! - [`removal`]: removing regions, and what nobody owns;
+//! - [`scrub`]: the check of one table in the background;
 //! - [`snapshot`]: region snapshots, made to be sent; [`incoming`]: on their way in; [`install`]:
 //!   in place of a region's tree;
 //! - [`Statistics`], counters of all that;
@@ -37,6 +38,7 @@ mod options;
 mod reclaimer;
 mod region;
 mod removal;
+mod scrub;
 mod snapshot;
 mod statistics;
 mod structure;
@@ -48,6 +50,7 @@ pub use merge::StagedMerge;
 pub use open::{Opening, RecoveredRegion};
 pub use options::{EngineOptions, core_directory, cores_directory, regions_directory};
 pub use removal::remove_strays;
+pub use scrub::{Scrubbed, TableScrub};
 pub use snapshot::{RegionSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotDescription, SnapshotFile};
 pub use statistics::Statistics;
 pub use structure::{NewTree, PackedRegion};

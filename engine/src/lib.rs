@@ -20,6 +20,6 @@ pub use engine::{
     regions_directory, remove_strays,
 };
 #[doc(hidden)]
-pub use engine::{Slowed, WriterPlace};
+pub use engine::{Scrubbed, Slowed, TableScrub, WriterPlace};
 pub use error::{Error, Result};
 pub use patience::{Patience, WaitingStep};

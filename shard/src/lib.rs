@@ -44,4 +44,6 @@ pub use lifecycle::found::found;
 pub use lifecycle::join::Join;
 pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, ShardLimits};
 pub use places::Places;
+#[doc(hidden)]
+pub use repair::scrub::ScrubOptions;
 pub use services::admin::StoreAdmin;

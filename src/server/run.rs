@@ -436,6 +436,8 @@ fn accept(
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
     Gateway::attach(shard, &limits.connection);
+    let interval = Duration::from_secs(config.scrub.interval_seconds);
+    pinion_shard::ScrubOptions { bytes_per_second: config.scrub.rate.0, interval }.start(shard);
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);
     if let Some(reporter) = reporter {
         reporter.start(shard);

@@ -11,8 +11,8 @@ use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Host, Simulation};
 use pinion_security::Gate;
 use pinion_shard::{
-    AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, Shard, ShardLimits, ports,
-    testing,
+    AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, ScrubOptions, Shard,
+    ShardLimits, ports, testing,
 };
 use pinion_types::{CoreId, StoreId};
 use pinion_workload::store::{Answer, Store, conclude};
@@ -90,6 +90,8 @@ thread_local! {
     pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
+    /// The scrub of stores, from their next start on.
+    pub(crate) static SCRUB: Cell<Option<ScrubOptions>> = const { Cell::new(None) };
     /// If it is set, each store gets a gate when it starts: those of the stores, in their order.
     pub(crate) static GATES: RefCell<Option<Vec<(SocketAddr, Gate)>>> =
         const { RefCell::new(None) };
@@ -163,6 +165,9 @@ impl Life {
                         }
                         if WITH_GATEWAYS.get() {
                             pinion_gateway::Gateway::attach(&shard, &accept_limits().connection);
+                        }
+                        if let Some(scrub) = SCRUB.get() {
+                            scrub.start(&shard);
                         }
                         let listener = TcpListener::bind(address).unwrap();
                         shard.accept(listener, &listen, "test", accept_limits());

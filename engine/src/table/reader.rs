@@ -8,6 +8,7 @@ mod search;
 mod verify;
 
 pub(crate) use self::search::Search;
+pub(crate) use self::verify::FileCheck;
 pub use self::verify::Verified;
 
 use super::block::{Layout, Target};
@@ -349,7 +350,7 @@ impl Table {
         Error::Corrupt { file: self.0.path.clone(), offset, what }
     }
 
-    fn set_damaged(&self) {
+    pub(crate) fn set_damaged(&self) {
         if !self.0.is_damaged.replace(true) {
             self.0.cache.note_damage();
         }

@@ -330,7 +330,7 @@ impl Samples {
         self.0.push(Sample { name, help, label: None, value });
     }
 
-    fn count(&mut self, name: &'static str, help: &'static str, value: u64) {
+    pub(super) fn count(&mut self, name: &'static str, help: &'static str, value: u64) {
         self.add(name, help, Measured::Count(value));
     }
 
@@ -367,6 +367,9 @@ impl Shard {
         self.add_connections(&mut samples);
         self.add_regions(&mut samples);
         self.add_cluster(&mut samples);
+        if self.0.core == CoreId(0) {
+            self.0.scrub.add_samples(&mut samples);
+        }
         self.add_storage(&mut samples);
         samples.0
     }

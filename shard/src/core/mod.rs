@@ -15,6 +15,7 @@
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `shutdown`, `failure`: the end of a core or a peer;
 //! - [`metrics`]: what the core counts of its work; `load`: the load of cores and regions;
+//! - `scrub`: how far the check of the store's tables is;
 //! - [`health`]: the health of the cluster as this store sees it;
 //! - [`waits`]: what each call waits for, and the log's lines about slow ones;
 //! - [`mailbox`]: calls from one core to another.
@@ -47,6 +48,7 @@ pub(crate) mod propose;
 pub(crate) mod raw_cursors;
 pub(crate) mod regions;
 pub mod router;
+pub(crate) mod scrub;
 pub(crate) mod security;
 pub(crate) mod shard;
 pub(crate) mod shutdown;

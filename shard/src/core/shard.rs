@@ -16,6 +16,7 @@ use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
 use crate::core::regions::Regions;
 use crate::core::router::{Route, Router};
+use crate::core::scrub::ScrubProgress;
 use crate::core::security::Security;
 use crate::core::shutdown::Shutdown;
 use crate::core::timestamps::{OracleState, TimestampQueue};
@@ -53,6 +54,7 @@ pub(crate) struct Inner {
     pub(crate) mailbox: Mailbox,
     pub(crate) shutdown: Shutdown,
     pub(crate) log_loss: LogLoss,
+    pub(crate) scrub: ScrubProgress,
     /// The connections of clients and of other stores, once the core accepts them.
     pub(crate) connections: OnceCell<Rc<Pool>>,
     /// Calls in progress that other cores have sent here, or that this core has forwarded.
@@ -93,6 +95,7 @@ impl Shard {
             mailbox: Mailbox::new(parts.mailbox),
             shutdown: Shutdown::default(),
             log_loss: parts.log_loss,
+            scrub: ScrubProgress::default(),
             connections: OnceCell::new(),
             calls_of_others: UnderWay::default(),
             budgets: ReadBudgets::default(),

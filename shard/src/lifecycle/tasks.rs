@@ -8,6 +8,7 @@ use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
+use crate::repair::scrub::{Scrub, ScrubOptions};
 use crate::system::access;
 use crate::system::merges::MergeScheduler;
 use futures_util::FutureExt as _;
@@ -93,6 +94,16 @@ impl Tasks<'_> {
             }
             Poll::Ready(())
         }));
+    }
+}
+
+impl ScrubOptions {
+    /// Starts the store's scrub, if this is core 0.
+    pub fn start(self, shard: &Shard) {
+        if shard.core() == CoreId(0) {
+            shard.0.scrub.is_on.set(self.bytes_per_second > 0);
+            Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone(), self));
+        }
     }
 }
 

@@ -76,6 +76,7 @@ mod room;
 mod route;
 mod scheduler_refusals;
 mod scheduler_rows;
+mod scrub;
 mod security;
 mod serializable;
 mod shared_calls;
