@@ -71,3 +71,17 @@ fn words(scrub: &ScrubState) -> String {
         (true, false) => last,
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_store_that_slows_writers_is_named_with_the_cause() {
+        let mut state = MaintenanceState::default();
+        state.writers_slowed.push("a cause".to_owned());
+        let all = Maintenance(vec![(1, MaintenanceState::default()), (7, state)]);
+        assert_eq!(all.lines()[1..], ["store 7 slows writers: a cause"]);
+        assert_eq!(all.slowed_json(), json!([{ "store": 7, "why": "a cause" }]));
+    }
+}

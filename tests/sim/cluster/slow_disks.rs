@@ -86,6 +86,30 @@ fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_room() {
 }
 
 #[test]
+fn a_store_says_why_it_slows_writers_for_as_long_as_it_does() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[2]);
+        simulation.block_on(async {
+            let client = cluster.client(0).await.with_timeout(CAUGHT_UP_WITHIN);
+            let causes = async || client.ask(&admin::AskMaintenance).await.unwrap().writers_slowed;
+            assert!(causes().await.is_empty());
+            cluster.stores[0].host.set_io_latency(SLOW_DISK);
+            let value = vec![7; VALUE_BYTES];
+            let write = async |caller: u8| {
+                for number in 0..16 {
+                    client.put(FAMILY, &[caller, number], &value, None).await.unwrap();
+                }
+            };
+            join_all((0..8).map(write)).await;
+            let said = causes().await;
+            assert!(matches!(&said[..], [cause] if cause.ends_with(" behind")), "{said:?}");
+            pinion_runtime::sleep(Duration::from_secs(10)).await;
+            assert!(causes().await.is_empty());
+        });
+    });
+}
+
+#[test]
 fn batches_whose_callers_have_gone_hold_few_large_answers_while_they_write() {
     const BATCHES: u8 = 20;
     /// A batch reads 6 MB, and a core holds two such answers.
