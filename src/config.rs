@@ -170,6 +170,10 @@ pub(crate) struct RaftSection {
     /// use for long. Too large: disk, network and processors are busy with it when callers need
     /// them. Counterpart: TiKV's `snap-io-max-bytes-per-sec`.
     pub(crate) snapshot_rate: Size,
+    /// Bytes a second of all region snapshots that the store sends, over all its cores. Default 0,
+    /// which is 16 times `snapshot_rate`; else at least 1M. Too small: lost replicas are replaced
+    /// late. Too large: snapshots fill the network.
+    pub(crate) store_snapshot_rate: Size,
 }
 
 /// Settings of the regions; to be the same on all stores of a cluster, since a region's leader goes
@@ -291,6 +295,7 @@ impl Default for RaftSection {
             log_entries_max: 16 << 10,
             log_size_max: Size(16 << 20),
             snapshot_rate: Size(25 << 20),
+            store_snapshot_rate: Size(0),
         }
     }
 }

@@ -142,6 +142,10 @@ impl Config {
                 raft.snapshot_rate
             ),
         );
+        demand(
+            raft.store_snapshot_rate.0 == 0 || raft.store_snapshot_rate.0 >= 1 << 20,
+            format!("raft.store_snapshot_rate is {}: 0, or at least 1M", raft.store_snapshot_rate),
+        );
         problems
     }
 

@@ -12,7 +12,9 @@ use pinion_engine::log::LogConfig;
 use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
 use pinion_runtime::machine::{Choice, Io, MachineConfig, MachineError};
-use pinion_shard::{AcceptLimits, AdmissionLimits, Places, RaftTiming, ShardLimits};
+use pinion_shard::{
+    AcceptLimits, AdmissionLimits, Places, RaftTiming, ShardLimits, SharedRate, TransferLimits,
+};
 use pinion_types::CoreId;
 use std::time::Duration;
 
@@ -26,6 +28,9 @@ const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
 const EDITS_MAX: usize = 32;
 /// A connection takes up to so many times the size of a message: its buffer grows by doubling.
 const MESSAGE_FACTOR: usize = 3;
+/// Snapshots that a store sends at their full rate, where no setting says otherwise. At the default
+/// rate they take a third of 10 Gbit/s.
+const FULL_RATE_SNAPSHOTS: u64 = 16;
 
 /// Where the cores run.
 pub(super) fn machine(config: &Config) -> MachineConfig {
@@ -161,6 +166,19 @@ pub(super) fn shard(config: &Config) -> ShardLimits {
         replicas: config.replicas,
         retention: Duration::from_secs(config.txn.retention_seconds),
         raft: RaftTiming::default(),
+    }
+}
+
+/// What the cores send to other stores. Each core gets a clone.
+pub(super) fn transfers(config: &Config) -> TransferLimits {
+    let rate = match config.raft.store_snapshot_rate.0 {
+        0 => config.raft.snapshot_rate.0.saturating_mul(FULL_RATE_SNAPSHOTS),
+        set => set,
+    };
+    TransferLimits {
+        snapshot_rate: SharedRate::new(rate),
+        snapshots_bytes_max: part_of_core(config) / 64,
+        links_bytes_max: part_of_core(config) / 16,
     }
 }
 

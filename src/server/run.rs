@@ -14,7 +14,7 @@ use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{machine, spawn};
-use pinion_shard::{CorePort, Join, Places, Shard, ShardError, ports};
+use pinion_shard::{CorePort, Join, Places, Shard, ShardError, TransferLimits, ports};
 use pinion_types::CoreId;
 use std::future::Future;
 use std::io;
@@ -83,6 +83,7 @@ struct CoreKit {
 /// The ways in which a core is reached once the store has started.
 struct Access {
     places: Places,
+    transfers: TransferLimits,
     /// `None` if the store has no status port.
     reporter: Option<Reporter>,
 }
@@ -135,8 +136,12 @@ pub(crate) fn run(
         source.addresses.get_or_init(|| addresses.to_vec());
         announce(line, addresses, status_address);
     });
-    let access =
-        || Access { places: places.clone(), reporter: status.as_ref().map(StatusPort::reporter) };
+    let transfers = plan::transfers(config);
+    let access = || Access {
+        places: places.clone(),
+        transfers: transfers.clone(),
+        reporter: status.as_ref().map(StatusPort::reporter),
+    };
     let mut first = Some((process, stop, announce));
     let ports = ports(cores).into_iter().map(|port| port.with_gate(gate.clone()));
     let kits = ports.zip(mailbox::mesh(cores, 2 * cores + 2));
@@ -431,10 +436,11 @@ fn accept(
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    Access { places, reporter }: Access,
+    Access { places, transfers, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
+    transfers.attach(shard);
     Gateway::attach(shard, &limits.connection);
     let interval = Duration::from_secs(config.scrub.interval_seconds);
     pinion_shard::ScrubOptions { bytes_per_second: config.scrub.rate.0, interval }.start(shard);

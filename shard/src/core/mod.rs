@@ -54,6 +54,7 @@ pub(crate) mod shard;
 pub(crate) mod shutdown;
 pub(crate) mod survey;
 pub(crate) mod timestamps;
+pub(crate) mod transfer_limits;
 pub(crate) mod transfers;
 mod turns;
 mod under_way;

@@ -140,11 +140,12 @@ impl Shard {
         let free = self.0.engine.available_bytes();
         let cores = u32::try_from(self.all_cores().count()).unwrap_or(u32::MAX);
         let times = |each: usize| cores.saturating_mul(u32::try_from(each).unwrap_or(u32::MAX));
+        let useful_sends = self.0.snapshots.useful_sends(self.0.limits.snapshot_bytes_per_second);
         let status = StoreStatus {
             capacity_bytes: news.bytes + free,
             cores,
             receives_max: times(RECEIVING_MAX),
-            sends_max: times(SENDING_MAX),
+            sends_max: times(SENDING_MAX).min(useful_sends),
             refuses_writes: news.refuses_writes,
             write_time: news.write_time,
             replicas: Some(self.0.limits.replicas),

@@ -11,6 +11,7 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `transfers`: snapshots over a distance, and within the bounds of a store;
 //! - `backups`: backups of such clusters, restored on others;
 //! - `large_values`: transactional values of more than 64 KiB;
 //! - `follower_reads`: snapshots that followers answer, and those of bounded age;
@@ -91,6 +92,7 @@ mod stories;
 mod timestamps;
 mod tombstones;
 mod transactions;
+mod transfers;
 mod trouble;
 mod txn_steps;
 mod watch;
