@@ -111,7 +111,7 @@ pub(crate) fn run(
     let io = plan::io(config, &machine_config)?;
     plan::warn_of_memory(config);
     let lock = io.block_on(take_directory(config.clone()))??;
-    let purger = (process == Process::Own).then(Purger::start);
+    let purger = (process == Process::Own).then(|| Purger::start(config.memory_bytes().0));
     let _purger = purger.transpose().context("cannot start a thread")?;
     let gate = io.block_on(security::open_gate(config.clone()))??;
     let keeper = Keeper::start(gate.clone(), &config.data_dir)?;
