@@ -55,6 +55,7 @@ impl Opening {
         let made = fs::create_dir_durably(&options.data_dir, within).await;
         made.map_err(|source| Error::io(&directory, source))?;
         let (log, recovered) = Log::open(&directory, options.log.clone()).await?;
+        log.set_bounds(options.replay_bytes_max, options.log_index_bytes_max() as u64);
         Ok(Self { options, filter: None, log, recovered })
     }
 

@@ -3,6 +3,7 @@
 
 mod course;
 mod incoming;
+mod log_bounds;
 mod needs;
 mod reclaim;
 mod regions;

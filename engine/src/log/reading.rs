@@ -5,6 +5,7 @@ use super::format::{
     segment_number,
 };
 use super::mend::{Mended, mend, mend_header};
+use super::replay::Replay;
 use super::segments::PROVISIONAL;
 use crate::Error;
 use pinion_runtime::compiled_once;
@@ -30,6 +31,7 @@ pub(super) struct FoundGroup {
     pub(super) number: u64,
     pub(super) offset: u64,
     pub(super) end: u64,
+    /// Empty once the segment is read.
     pub(super) records: Vec<ReadRecord>,
 }
 
@@ -231,6 +233,8 @@ pub(super) struct Reading {
     pub(super) next: u64,
     /// The groups so far, each with its segment's position.
     pub(super) groups: Vec<(usize, FoundGroup)>,
+    /// Their records.
+    pub(super) replay: Replay,
     /// The oldest segment that the last group says is in use.
     pub(super) oldest: u64,
     /// Groups behind the hole.
@@ -252,6 +256,7 @@ impl Reading {
             first,
             next: first,
             groups: Vec::new(),
+            replay: Replay::default(),
             oldest: 0,
             cut: 0,
             durable: 0,
@@ -270,6 +275,16 @@ impl Reading {
             // One segment's bytes are in memory at a time.
             let bytes = self.read_segment(live, position).await?;
             look(self, position, &bytes);
+            drop(bytes);
+            let void_from = live[position + 1..].iter().map(|later| later.header.first_group).min();
+            let from = self.groups.partition_point(|(at, _)| *at < position);
+            for (_, group) in &mut self.groups[from..] {
+                if void_from.is_none_or(|void| group.number < void) {
+                    for record in std::mem::take(&mut group.records) {
+                        self.replay.add(record, group.number);
+                    }
+                }
+            }
         }
         Ok(())
     }
@@ -337,7 +352,8 @@ impl Reading {
         let whole = GroupHeader::decode(rest).filter(|(header, _)| is_due(header));
         let (header, records) = if let Some((header, body)) = whole {
             let corrupt = |what| Error::corrupt(&segment.path, offset as u64, what);
-            let records = decode_records(body).map_err(corrupt)?;
+            let mut records = decode_records(body).map_err(corrupt)?;
+            records.shrink_to_fit();
             if records.len() != header.records as usize {
                 return Err(corrupt("a group has another number of records than it says"));
             }

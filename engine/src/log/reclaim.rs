@@ -6,7 +6,7 @@
 //! flushed and their stream compacted (`oldest_unreleased`, `small_holder`).
 
 use super::format::{GROUP_HEADER, Record};
-use super::stream::{Place, Slot};
+use super::slots::{Place, Slot};
 use super::{Durability, Log, State};
 use crate::Error;
 use bytes::Bytes;
@@ -31,6 +31,7 @@ enum Rewrite {
 impl Log {
     /// Frees what can be freed.
     pub(crate) fn reclaim(&self) {
+        self.make_sums();
         loop {
             self.0.small_holder.set(None);
             if self.0.reclaiming.get() || self.failure().is_some() {
@@ -66,19 +67,6 @@ impl Log {
         self.0.small_holder.get()
     }
 
-    /// The streams with entries in the oldest segment that has any, each after its oldest group.
-    pub(crate) fn oldest_holders(&self) -> Vec<(u64, RegionId)> {
-        let (state, segments) = (self.0.state.borrow(), self.0.segments.borrow());
-        let streams = state.streams.iter();
-        let mut holders: Vec<_> =
-            streams.filter_map(|(id, stream)| Some((stream.oldest_entry_group()?, *id))).collect();
-        let oldest = holders.iter().min().map_or(0, |(group, _)| *group);
-        if let Some(next) = segments.live.iter().find(|segment| segment.first_group > oldest) {
-            holders.retain(|(group, _)| *group < next.first_group);
-        }
-        holders
-    }
-
     /// The largest of the streams that have entries below group `end`, if they are small together.
     /// `None` also if one is damaged: neither a flush nor a compaction would help.
     fn largest_if_all_are_small(&self, end: u64) -> Option<RegionId> {
@@ -88,7 +76,7 @@ impl Log {
         for (id, stream) in &state.streams {
             if stream.oldest_entry_group().is_some_and(|group| group < end) {
                 let before = left;
-                for (_, slot) in stream.entries() {
+                for (_, slot) in stream.slots.iter() {
                     let bytes = u64::from(slot.place.len) + super::RECORD_OVERHEAD_BYTES as u64;
                     left = left.checked_sub(bytes).filter(|_| slot.is_whole)?;
                 }
@@ -127,7 +115,9 @@ impl Log {
             }
             let old_edits = stream.edits.iter().filter(|(_, group, _)| is_old(*group));
             rewrites.extend(old_edits.map(|(sequence, ..)| Rewrite::Edit(*id, *sequence)));
-            for (index, slot) in stream.entries().filter(|(_, slot)| is_old(slot.place.group)) {
+            let newer = stream.slots.end_below(end);
+            let slots = stream.slots.iter().take_while(|(index, _)| *index < newer);
+            for (index, slot) in slots.filter(|(_, slot)| is_old(slot.place.group)) {
                 if !slot.is_whole {
                     return None;
                 }
@@ -148,8 +138,8 @@ impl Log {
     fn note_damaged(&self, stream: RegionId, index: LogIndex, error: &Error) {
         log::error!("region {stream}: entry {index} of the log is damaged: {error}");
         let mut state = self.0.state.borrow_mut();
-        if let Some(slot) = state.streams.get_mut(&stream).and_then(|there| there.slot_mut(index)) {
-            slot.is_whole = false;
+        if let Some(stream) = state.streams.get_mut(&stream) {
+            stream.slots.update(index, |slot| slot.is_whole = false);
         }
     }
 
@@ -254,20 +244,20 @@ impl State {
                 *place = group;
             }
             Rewrite::Entry(_, index, place) => {
-                stream.places_change();
-                let found = stream.slot_mut(*index).filter(|slot| slot.place == *place);
+                let found = stream.slots.get(*index).filter(|slot| slot.place == *place);
                 let (Some(slot), Some(payload)) = (found, payload) else { return false };
-                let Slot { term, kind, sequence, .. } = *slot;
+                let Slot { term, kind, sequence, .. } = slot;
                 Record::Entry { stream: id, index: *index, term, kind, payload }
                     .encode(sequence, body);
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
-                slot.place = Place { group, offset, len: place.len };
+                let place = Place { group, offset, len: place.len };
+                stream.slots.update(*index, |slot| slot.place = place);
                 // The disk does not have it at that place yet.
-                if slot.cached.is_none() {
-                    slot.cached = Some(payload.clone());
-                    self.cache.note(id, *index, sequence, payload.len());
+                if stream.payloads.get(*index).is_none() {
+                    self.cache.note(id, *index, payload.len());
                 }
+                stream.payloads.insert(*index, payload.clone());
             }
             Rewrite::Structure(_) => return false,
         }

@@ -150,6 +150,10 @@ impl Segments {
         self.directory.join(segment_name(number))
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.groups.capacity() * size_of::<(u64, u64)>()
+    }
+
     /// Notes where a group is. Groups come in the order of their numbers.
     pub(super) fn note_group(&mut self, number: u64, segment: u64, offset: u64) {
         assert!(

@@ -194,6 +194,11 @@ impl Writer {
         }
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        let waiting = self.full.iter().chain([&self.pending]).map(|group| group.body.capacity());
+        waiting.chain(self.in_flight.iter().map(|group| group.bytes)).sum()
+    }
+
     /// Makes room in the pending group for records of so many bytes; gives the group's number.
     pub(super) fn pending_group(&mut self, bytes: usize, group_bytes_max: usize) -> u64 {
         if self.pending.records > 0 && self.pending.body.len() + bytes > group_bytes_max {

@@ -150,9 +150,10 @@ impl Shard {
     }
 
     /// Whether the region accepts no more entries for now: it has entries to apply, and the log
-    /// holds too many in memory.
+    /// holds too many in memory, or has held them for too long.
     pub(crate) fn is_behind(&self, peer: &Peer) -> bool {
-        self.holds_too_many_entries() && peer.has_unapplied()
+        peer.has_unapplied()
+            && (self.holds_too_many_entries() || self.0.engine.log().is_overdue(peer.id()))
     }
 
     fn holds_too_many_entries(&self) -> bool {

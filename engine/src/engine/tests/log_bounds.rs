@@ -1,0 +1,44 @@
+//! The bounds of the log, and the flushes that they force.
+
+use super::*;
+
+/// An engine with so many regions, whose logs are compacted when it asks for that.
+async fn with_regions(count: u64, options: EngineOptions) -> Engine {
+    fs::create_dir_durably("/", "store").await.unwrap();
+    let (engine, _) = Opening::open(options).await.unwrap().finish(|_| true).await.unwrap();
+    let trees = (1..=count).map(RegionId).map(new_tree).collect();
+    engine.bootstrap(Bytes::from_static(b"identity"), trees).await.unwrap();
+    let owner = engine.clone();
+    pinion_runtime::spawn(async move {
+        while let Some(id) = owner.log_past_bound().await {
+            compact(&owner, id);
+        }
+    });
+    engine
+}
+
+fn compact(engine: &Engine, id: RegionId) {
+    let (index, term) = engine.tree(id).unwrap().applied();
+    engine.compact_log(id, index, term, new_tree(id).meta);
+}
+
+/// Options with which no memtable is ever full.
+fn with_room(memtables_bytes_max: usize) -> EngineOptions {
+    EngineOptions { tree: TreeOptions::default(), memtables_bytes_max, ..options() }
+}
+
+#[test]
+fn many_small_entries_leave_the_index_within_its_bound() {
+    let test = async || {
+        let options = EngineOptions { replay_bytes_max: u64::MAX, ..with_room(512 << 10) };
+        let bound = options.log_index_bytes_max();
+        let engine = with_regions(8, options).await;
+        for round in 0..1000 {
+            fill(&engine, RegionId(1 + round % 8), 0..10, b"").await;
+            pinion_runtime::sleep(std::time::Duration::from_millis(2)).await;
+            let bytes = engine.log().index_bytes();
+            assert!(bytes < bound * 3 / 2, "{bytes} bytes in round {round}");
+        }
+    };
+    sim::run(sim::Config::new(1), |simulation| simulation.block_on(test()));
+}
