@@ -2,6 +2,7 @@
 //! file over the default.
 
 mod problems;
+mod retention;
 pub(crate) mod size;
 mod sources;
 pub(crate) mod spelling;
@@ -134,6 +135,12 @@ pub(crate) struct LogSection {
     /// is sent a snapshot, up to twice the snapshot's bytes more are kept. Counterpart: RocksDB's
     /// `max_total_wal_size`.
     pub(crate) replay_max: Size,
+    /// Bytes of log that each core keeps for stores that are away or behind, beyond the other
+    /// bounds. Default 8G; 0 keeps none, and writes no archive. If `replay_max`,
+    /// `raft.log_entries_max` or `raft.log_size_max` is changed from its default, it bounds this
+    /// too. Too small: a store that restarts is sent its regions again. Too large: disk, but at
+    /// most half of what is free. Counterpart: PostgreSQL's `max_slot_wal_keep_size`.
+    pub(crate) retain_max: Size,
 }
 
 /// Settings of the trees.
@@ -279,7 +286,12 @@ impl Default for Config {
 
 impl Default for LogSection {
     fn default() -> Self {
-        Self { segment_size: Size(64 << 20), groups_in_flight: 2, replay_max: Size(256 << 20) }
+        Self {
+            segment_size: Size(64 << 20),
+            groups_in_flight: 2,
+            replay_max: Size(256 << 20),
+            retain_max: Size(8 << 30),
+        }
     }
 }
 

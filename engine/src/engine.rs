@@ -47,6 +47,7 @@ mod throttle;
 pub use examine::{ExaminedRegion, ExaminedStore, examine};
 pub use incoming::IncomingSnapshot;
 pub use merge::StagedMerge;
+pub(crate) use open::flushed_by_edits;
 pub use open::{Opening, RecoveredRegion};
 pub use options::{EngineOptions, core_directory, cores_directory, regions_directory};
 pub use removal::remove_strays;

@@ -383,6 +383,7 @@ async fn start_core(
     addresses: &[SocketAddr],
 ) -> Result<Shard> {
     let join = Join { stores: config.join.0.clone(), addresses: advertised(config, addresses) };
+    let port = port.with_retention(config.retention());
     Ok(Shard::start(plan::engine(config, core), plan::shard(config), port, &join).await?)
 }
 

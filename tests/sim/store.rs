@@ -10,6 +10,7 @@ use pinion_runtime::fs;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Host, Simulation};
 use pinion_security::Gate;
+use pinion_shard::options::Retention;
 use pinion_shard::{
     AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, ScrubOptions, Shard,
     ShardLimits, ports, testing,
@@ -85,7 +86,19 @@ pub(crate) fn limits() -> ShardLimits {
     }
 }
 
+/// Only the size of their data limits what stores keep for others with this.
+pub(crate) const AMPLE_RETENTION: Retention =
+    Retention { bytes_max: u64::MAX, region_entries_max: None, region_bytes_max: None };
+
+/// Lets the stores of a campaign keep much for others, little, or nothing, by its seed.
+pub(crate) fn choose_retention(seed: u64) {
+    let bytes_max = [u64::MAX, 16 << 10, 0][(seed % 3) as usize];
+    RETENTION.set(Some(Retention { bytes_max, ..AMPLE_RETENTION }));
+}
+
 thread_local! {
+    /// What stores keep for those that are behind, from their next start on.
+    pub(crate) static RETENTION: Cell<Option<Retention>> = const { Cell::new(None) };
     /// The store that speaks like one of a release without frames, from its next start on.
     pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
     /// Whether stores forward calls without a context, from their next start on.
@@ -154,6 +167,7 @@ impl Life {
         let gate = new_gate(host.address(first_port));
         for (core, port) in (0..cores).zip(ports(usize::from(cores))) {
             let port = gate.iter().cloned().fold(port, CorePort::with_gate);
+            let port = port.with_retention(RETENTION.get());
             let (started, address) = (started.clone(), host.address(first_port + core));
             let (join, listen) = (join.clone(), addresses_from(host, first_port, cores));
             // Nobody waits for a core: it ends with the host.

@@ -32,6 +32,14 @@ impl Engine {
         Vec::new()
     }
 
+    /// Bytes that the log of one of so many cores may keep for other stores: its share of what is
+    /// still free, less twice the reserve at which writes are refused. So they take at most half of
+    /// the room that there would be without them.
+    #[doc(hidden)]
+    pub fn room_for_archive(&self, cores: usize) -> u64 {
+        (self.available_bytes() / cores as u64).saturating_sub(2 * self.reserve_bytes())
+    }
+
     /// Whether some regions should release their part of the log.
     pub(super) fn should_log_shrink(&self) -> bool {
         self.0.log.excess_bytes() > 0 || self.0.log.small_holder().is_some()

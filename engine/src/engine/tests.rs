@@ -7,6 +7,7 @@ mod log_bounds;
 mod needs;
 mod reclaim;
 mod regions;
+mod retention;
 mod snapshots;
 mod writers;
 
@@ -76,8 +77,9 @@ async fn start() -> Started {
 }
 
 async fn replay(engine: &Engine, region: &RecoveredRegion) {
-    let (from, last) = (region.tree.applied().0.next(), engine.log().last_index(region.id));
-    if from <= last {
+    let last = engine.log().last_index(region.id);
+    while region.tree.applied().0 < last {
+        let from = region.tree.applied().0.next();
         for entry in engine.log().entries(region.id, from, last.next(), usize::MAX).await.unwrap() {
             let batch = WriteBatch::decode(&entry.payload).unwrap();
             region.tree.write(batch, (entry.index, entry.term));

@@ -4,7 +4,7 @@
 //! thousand records. So an append does not pay for them.
 
 use super::Log;
-use super::stream::Stream;
+use super::stream::{Stream, UNTOLD};
 use pinion_types::RegionId;
 use std::cmp::Reverse;
 
@@ -20,23 +20,41 @@ const MARGIN_PART: u64 = 32;
 pub(super) struct Bounds {
     pub(super) replay_bytes_max: u64,
     pub(super) index_bytes_max: u64,
-    slots_bytes: u64,
+    pub(super) sums: Sums,
+}
+
+/// Sums over all streams, in bytes.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Sums {
+    /// The memory of the slots that are not released, of the others, and of the runs.
+    slots: u64,
+    pub(super) retained_slots: u64,
+    pub(super) runs: u64,
+    /// What is kept only for others.
+    pub(super) retained: u64,
+    /// What the archive adds to a replay.
+    archived: u64,
+    /// No lower group has an entry that is not released.
+    oldest_group: u64,
     /// Records that were appended since the sums were made.
     records: u64,
 }
 
-impl Bounds {
-    pub(super) const NONE: Self =
-        Self { replay_bytes_max: u64::MAX, index_bytes_max: u64::MAX, slots_bytes: 0, records: 0 };
+impl Default for Bounds {
+    fn default() -> Self {
+        Self { replay_bytes_max: u64::MAX, index_bytes_max: u64::MAX, sums: Sums::default() }
+    }
+}
 
-    pub(super) fn index_excess(&self) -> u64 {
-        self.slots_bytes.saturating_sub(self.index_bytes_max)
+impl Bounds {
+    fn index_excess(&self) -> u64 {
+        self.sums.slots.saturating_sub(self.index_bytes_max)
     }
 }
 
 impl Log {
     pub(crate) fn set_bounds(&self, replay_bytes_max: u64, index_bytes_max: u64) {
-        self.0.bounds.replace(Bounds { replay_bytes_max, index_bytes_max, ..Bounds::NONE });
+        self.0.bounds.replace(Bounds { replay_bytes_max, index_bytes_max, sums: Sums::default() });
     }
 
     /// Bytes of memory that the index takes. It visits all streams.
@@ -49,7 +67,7 @@ impl Log {
     /// Bytes of memory of what is being collected or written.
     #[doc(hidden)]
     pub fn buffer_bytes(&self) -> usize {
-        self.0.writer.borrow().memory_bytes()
+        self.0.writer.borrow().memory_bytes() + self.0.archive.borrow().buffer_bytes
     }
 
     /// By how many bytes the log or its index exceeds its bound.
@@ -59,7 +77,24 @@ impl Log {
     }
 
     pub(super) fn replay_excess(&self) -> u64 {
-        self.live_bytes().saturating_sub(self.0.bounds.borrow().replay_bytes_max)
+        let Bounds { replay_bytes_max, sums, .. } = *self.0.bounds.borrow();
+        if self.live_bytes() + sums.archived <= replay_bytes_max {
+            return 0;
+        }
+        (self.held_bytes() + sums.archived).saturating_sub(replay_bytes_max)
+    }
+
+    /// Bytes of the segments, without those that will go without a flush.
+    fn held_bytes(&self) -> u64 {
+        let archiving = self.0.archive.borrow().job.as_ref().map_or(0, |job| job.end);
+        let oldest = self.0.bounds.borrow().sums.oldest_group.max(archiving);
+        self.live_bytes() - self.0.segments.borrow().bytes_below(oldest)
+    }
+
+    /// Bytes of log that a start would read.
+    #[doc(hidden)]
+    pub fn replay_bytes(&self) -> u64 {
+        self.live_bytes() + self.0.bounds.borrow().sums.archived
     }
 
     /// The streams that should be flushed and compacted, in that order. Within the bounds that is
@@ -71,7 +106,10 @@ impl Log {
         }
         let mut holders = Vec::new();
         if self.replay_excess() > 0 {
-            holders = self.oldest_holders();
+            holders = self.archive_holders(&bounds);
+        }
+        if self.held_bytes() > bounds.replay_bytes_max {
+            holders.extend(self.oldest_holders());
         }
         if bounds.index_excess() > 0 {
             holders.extend(self.largest_indexes(&bounds));
@@ -93,12 +131,24 @@ impl Log {
         holders.into_iter().map(|(_, id)| id).collect()
     }
 
+    /// A few of the streams with the oldest archived entries that are not released. Each flush
+    /// lowers the replay at once, so the others can go on filling their memtables.
+    fn archive_holders(&self, bounds: &Bounds) -> Vec<RegionId> {
+        let state = self.0.state.borrow();
+        let streams = state.streams.iter();
+        let mut holders: Vec<_> =
+            streams.filter_map(|(id, stream)| Some((unreleased_runs(stream)?, *id))).collect();
+        holders.sort_unstable_by_key(|((file, bytes), id)| (*file, Reverse(*bytes), *id));
+        let sizes = holders.into_iter().map(|((_, bytes), id)| (bytes, id));
+        enough(sizes, self.replay_excess() + bounds.replay_bytes_max / MARGIN_PART)
+    }
+
     /// Taking the largest first staggers the flushes, which doubles their size.
     fn largest_indexes(&self, bounds: &Bounds) -> Vec<RegionId> {
         let state = self.0.state.borrow();
         let streams = state.streams.iter().filter(|(_, it)| it.oldest_entry_group().is_some());
         let mut sizes: Vec<_> =
-            streams.map(|(id, stream)| (stream.slots.memory_bytes() as u64, *id)).collect();
+            streams.map(|(id, stream)| (unreleased_slots(stream), *id)).collect();
         sizes.sort_unstable_by_key(|size| Reverse(*size));
         enough(sizes, bounds.index_excess() + bounds.index_bytes_max / MARGIN_PART)
     }
@@ -106,18 +156,56 @@ impl Log {
     /// Counts appended records.
     pub(super) fn count_records(&self, count: usize) {
         let mut bounds = self.0.bounds.borrow_mut();
-        bounds.records += count as u64;
-        if bounds.records >= (bounds.index_bytes_max / INDEX_BYTES_PER_RECORD).max(RECORDS_MIN) {
+        bounds.sums.records += count as u64;
+        if bounds.sums.records >= (bounds.index_bytes_max / INDEX_BYTES_PER_RECORD).max(RECORDS_MIN)
+        {
             drop(bounds);
             self.make_sums();
         }
     }
 
     pub(super) fn make_sums(&self) {
-        let (state, mut bounds) = (self.0.state.borrow(), self.0.bounds.borrow_mut());
-        bounds.slots_bytes = state.streams.values().map(|it| it.slots.memory_bytes() as u64).sum();
-        bounds.records = 0;
+        let mut sums = Sums { oldest_group: self.durable_through(), ..Sums::default() };
+        let mut oldest_file = u64::MAX;
+        for stream in self.0.state.borrow().streams.values() {
+            let slots = unreleased_slots(stream);
+            sums.slots += slots;
+            sums.retained_slots += stream.slots.memory_bytes() as u64 - slots;
+            sums.runs += stream.runs.memory_bytes() as u64;
+            if stream.needed_from != UNTOLD && stream.needed_from <= stream.entries_released {
+                sums.retained +=
+                    stream.bytes(stream.first_retained(), stream.entries_released.next());
+            }
+            sums.oldest_group =
+                sums.oldest_group.min(stream.oldest_entry_group().unwrap_or(u64::MAX));
+            if let Some((file, bytes)) = unreleased_runs(stream) {
+                oldest_file = oldest_file.min(file);
+                sums.archived += bytes;
+            }
+        }
+        // A few entries keep their whole file on the disk.
+        let archive = self.0.archive.borrow();
+        let own_files = archive.bytes_from(oldest_file);
+        sums.archived = sums.archived.max(own_files / 2);
+        sums.retained = sums.retained.max(archive.bytes_from(0) - own_files);
+        self.0.bounds.borrow_mut().sums = sums;
     }
+}
+
+/// The memory of a stream's slots that are not released.
+fn unreleased_slots(stream: &Stream) -> u64 {
+    let (first, end) = (stream.slots.first(), stream.slots.end());
+    let bytes = stream.slots.memory_bytes() as u64;
+    if first > stream.entries_released || first == end {
+        return bytes;
+    }
+    bytes * end.0.saturating_sub(stream.entries_released.next().0) / (end.0 - first.0)
+}
+
+/// The oldest file, and the bytes, of a stream's archived entries that are not released.
+fn unreleased_runs(stream: &Stream) -> Option<(u64, u64)> {
+    let from = stream.entries_released.next();
+    Some((stream.runs.first_from(from)?.file.number, stream.runs.bytes(from, stream.slots.first())))
 }
 
 /// The first streams whose sizes reach `bytes` together.

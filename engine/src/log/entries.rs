@@ -86,7 +86,7 @@ impl Log {
     }
 
     /// The entries in `[low, high)`, as many from the front as are within `bytes_max`, but at least
-    /// one; from disk what is not cached.
+    /// one; from disk what is not cached. Archived entries may come in smaller parts.
     ///
     /// # Errors
     /// When one is not there, or its bytes are damaged.
@@ -115,6 +115,24 @@ impl Log {
     }
 
     async fn read_entries(
+        &self,
+        stream: RegionId,
+        low: LogIndex,
+        high: LogIndex,
+        bytes_max: usize,
+        reads_at_once: usize,
+    ) -> Result<Vec<LogEntry>, Error> {
+        let is_archived = || self.with(stream, |it| it.runs.get(low).is_some()) == Some(true);
+        if !is_archived() {
+            match self.read_slots(stream, low, high, bytes_max, reads_at_once).await {
+                Err(_) if is_archived() => {}
+                read => return read,
+            }
+        }
+        self.archived_entries(stream, low, high, bytes_max).await
+    }
+
+    async fn read_slots(
         &self,
         stream: RegionId,
         low: LogIndex,

@@ -24,6 +24,7 @@
 //! There is one place, or several if the disk is slow or the groups are large. Nothing waits for a
 //! timer but the marker that is written when the log falls idle.
 
+mod archive;
 mod bounds;
 mod cache;
 mod entries;
@@ -34,6 +35,7 @@ mod reading;
 mod reclaim;
 mod recover;
 mod replay;
+mod retention;
 mod segments;
 mod slots;
 mod stream;
@@ -49,6 +51,7 @@ pub use recover::{Examined, Recovered, RecoveredStream, examine};
 pub use writer::Ticket;
 
 use crate::Error;
+use archive::Archive;
 use bounds::Bounds;
 use bytes::Bytes;
 use cache::PayloadCache;
@@ -155,12 +158,19 @@ struct Inner {
     segments: RefCell<Segments>,
     writer: RefCell<Writer>,
     bounds: RefCell<Bounds>,
+    archive: RefCell<Archive>,
+    /// Whether released entries are kept for others.
+    retains: Cell<bool>,
+    /// Retained entries have gone since the last attempt to free something.
+    is_reclaim_due: Cell<bool>,
+    /// Nothing is freed or archived, because the engine starts or the log closes.
+    is_paused: Cell<bool>,
     waiting_for_place: RefCell<Vec<Waker>>,
     waiting_for_failure: RefCell<Option<Waker>>,
     /// How many groups were written since this was last forgotten, and how long that took in all.
     write_times: Cell<(u32, Duration)>,
     failure: RefCell<Option<String>>,
-    /// A rewrite of what is small in the oldest segment is on its way.
+    /// A rewrite of what is small in the oldest segment is on its way, or a file of the archive.
     reclaiming: Cell<bool>,
     /// See [`Log::small_holder`].
     small_holder: Cell<Option<RegionId>>,
@@ -283,6 +293,11 @@ impl Log {
         self.with(stream, Stream::first_index).unwrap_or(LogIndex(1))
     }
 
+    /// The position from which on a stream has all entries, compacted or not.
+    pub(crate) fn first_stored(&self, stream: RegionId) -> LogIndex {
+        self.with(stream, Stream::first_stored).unwrap_or(LogIndex(1))
+    }
+
     /// The position of a stream's last entry; the one before the first when there is none.
     pub fn last_index(&self, stream: RegionId) -> LogIndex {
         self.with(stream, Stream::last_index).unwrap_or_default()
@@ -357,6 +372,7 @@ impl Log {
         stream.slots.update(index, |slot| (slot.place.len, slot.kind) = (0, 0));
         // It is so small that the cache need not count it, and may keep it.
         stream.payloads.insert(index, Bytes::new());
+        stream.give_up(index);
         Some(kind)
     }
 
@@ -373,6 +389,9 @@ impl Log {
     /// free.
     pub fn release(&self, stream: RegionId, released: Released) {
         if let Some(stream) = self.0.state.borrow_mut().streams.get_mut(&stream) {
+            if !self.0.retains.get() {
+                stream.needed_from = LogIndex(u64::MAX);
+            }
             stream.release(released.entries_through, released.edits_through);
         }
         self.reclaim();
@@ -563,7 +582,7 @@ impl State {
                 stream.hard_state = Latest { value: (term, vote, commit), sequence, group };
             }
             Record::Compact { index, term, .. } => {
-                stream.compacted = Latest { value: (index, term), sequence, group };
+                stream.compact(Latest { value: (index, term), sequence, group });
             }
             Record::Edit { payload, .. } => {
                 stream.edits.push_back((sequence, group, Bytes::copy_from_slice(payload)));

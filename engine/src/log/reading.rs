@@ -87,7 +87,7 @@ pub(super) async fn scan(
     let (mut free, mut useless) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(directory).await.map_err(failed)? {
         let path = directory.join(&entry.name);
-        if entry.name == PROVISIONAL {
+        if entry.name == PROVISIONAL || entry.name == super::archive::PROVISIONAL {
             useless.push(path);
             continue;
         }

@@ -23,18 +23,50 @@ enum Rewrite {
     HardState(RegionId),
     Compact(RegionId),
     Adopt(RegionId),
+    /// See [`Stream::anchor`](super::stream::Stream::anchor).
+    Anchor(RegionId),
     Edit(RegionId, u64),
     Structure(u64),
     Entry(RegionId, LogIndex, Place),
 }
 
 impl Log {
-    /// Frees what can be freed.
+    /// Frees what can be freed, and archives what should leave its segment.
     pub(crate) fn reclaim(&self) {
+        if !self.may_reclaim() {
+            return;
+        }
+        self.0.is_reclaim_due.set(false);
         self.make_sums();
+        self.give_up_unarchived();
+        self.remove_unused_files();
+        self.free_segments();
+        if !self.0.reclaiming.get() {
+            self.continue_job();
+        }
+        if self.may_archive() && self.0.archive.borrow().job.is_none() {
+            let job = self.job_for_others();
+            self.0.archive.borrow_mut().job = job;
+            if !self.0.reclaiming.get() {
+                self.continue_job();
+            }
+        }
+    }
+
+    pub(super) fn may_reclaim(&self) -> bool {
+        !self.0.is_paused.get() && self.0.failure.borrow().is_none()
+    }
+
+    /// Lets the log free and archive nothing, or lets it go on.
+    pub(crate) fn pause_reclaiming(&self, is_paused: bool) {
+        self.0.is_paused.set(is_paused);
+        self.reclaim();
+    }
+
+    fn free_segments(&self) {
         loop {
             self.0.small_holder.set(None);
-            if self.0.reclaiming.get() || self.failure().is_some() {
+            if self.0.reclaiming.get() {
                 return;
             }
             let Some(end) = self.end_of_oldest() else { return };
@@ -113,6 +145,9 @@ impl Log {
             if is_old(stream.compacted.group) {
                 rewrites.push(Rewrite::Compact(*id));
             }
+            if stream.anchor().is_some() && stream.anchor_group < end {
+                rewrites.push(Rewrite::Anchor(*id));
+            }
             let old_edits = stream.edits.iter().filter(|(_, group, _)| is_old(*group));
             rewrites.extend(old_edits.map(|(sequence, ..)| Rewrite::Edit(*id, *sequence)));
             let newer = stream.slots.end_below(end);
@@ -135,11 +170,13 @@ impl Log {
 
     /// Leaves a damaged entry where it is. Its segment stays until the log reaches its bound, which
     /// flushes the stream's tree and compacts the entry away.
-    fn note_damaged(&self, stream: RegionId, index: LogIndex, error: &Error) {
+    pub(super) fn note_damaged(&self, stream: RegionId, index: LogIndex, error: &Error) {
         log::error!("region {stream}: entry {index} of the log is damaged: {error}");
         let mut state = self.0.state.borrow_mut();
         if let Some(stream) = state.streams.get_mut(&stream) {
             stream.slots.update(index, |slot| slot.is_whole = false);
+            stream.give_up(index);
+            stream.trim();
         }
     }
 
@@ -176,8 +213,10 @@ impl Log {
             let mut state = self.0.state.borrow_mut();
             let mut records = 0;
             for (rewrite, payload) in rewrites.iter().zip(&payloads) {
-                records +=
-                    usize::from(state.write_again(rewrite, payload.as_ref(), group, writer.body()));
+                records += match rewrite {
+                    Rewrite::Anchor(id) => state.write_anchor(*id, group, writer.body()),
+                    _ => state.write_again(rewrite, payload.as_ref(), group, writer.body()).into(),
+                };
             }
             if records == 0 {
                 // All of it was superseded or released meanwhile. Nobody would write a group
@@ -193,6 +232,17 @@ impl Log {
 }
 
 impl State {
+    /// Encodes a stream's anchor as a compact record, which the present one then supersedes again.
+    /// Returns the number of records.
+    fn write_anchor(&mut self, stream: RegionId, group: u64, body: &mut Vec<u8>) -> usize {
+        let Some(there) = self.streams.get_mut(&stream) else { return 0 };
+        let Some(anchor) = there.anchor() else { return 0 };
+        there.anchor_group = group;
+        let positions = [anchor, there.compacted.value].into_iter();
+        let records = positions.map(|(index, term)| Record::Compact { stream, index, term });
+        records.map(|record| self.append(&record, group, body)).sum()
+    }
+
     /// Encodes a record again with the sequence that it has, unless it was superseded or released
     /// meanwhile.
     fn write_again(
@@ -215,7 +265,7 @@ impl State {
             | Rewrite::Adopt(id)
             | Rewrite::Edit(id, _)
             | Rewrite::Entry(id, ..) => *id,
-            Rewrite::Structure(_) => return false,
+            Rewrite::Structure(_) | Rewrite::Anchor(_) => return false,
         };
         let Some(stream) = self.streams.get_mut(&id) else { return false };
         match rewrite {
@@ -259,7 +309,7 @@ impl State {
                 }
                 stream.payloads.insert(*index, payload.clone());
             }
-            Rewrite::Structure(_) => return false,
+            Rewrite::Structure(_) | Rewrite::Anchor(_) => return false,
         }
         true
     }

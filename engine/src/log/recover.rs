@@ -7,11 +7,11 @@
 //! 3. At the first group that is missing the log ends. If some group behind the hole says that the
 //!    missing one was durable, that is damage. All is read again, and what can be used of that
 //!    group is: see [`mend`](super::mend).
-//! 4. Records are taken in by stream and sequence.
+//! 4. Records are taken in by stream and sequence, and then the runs of the archive.
 //! 5. A new segment with a higher epoch is begun before anything is appended; the last one, if no
 //!    group that counts is in it.
 
-use super::bounds::Bounds;
+use super::archive::{self, MARKER};
 use super::format::{BLOCK, GROUP_HEADER, ReadBody, SegmentHeader};
 use super::reading::{Reading, Scanned, read_all, scan};
 use super::segments::{Segment, Segments, Spare};
@@ -99,15 +99,19 @@ pub async fn examine(directory: &Path, core: CoreId) -> Result<Examined, Error> 
     .await?;
     reading.check_oldest(directory, &live)?;
     let (segments, groups) = (live.len(), reading.groups.len());
-    let (cut, damage) = (reading.cut, reading.mended);
-    let state = reading.replay.finish();
+    let (cut, mut damage) = (reading.cut, reading.mended);
+    let mut state = reading.replay.finish();
+    damage.extend(archive::load(directory, &mut state).await?.1);
     for (id, stream) in &state.streams {
         if let Some(entries) = entries.get_mut(id) {
             entries.retain(|index, entry| stream.term(*index) == Some(entry.term));
         }
     }
     entries.retain(|id, _| state.streams.contains_key(id));
-    Ok(Examined { recovered: state.recovered(cut), segments, groups, damage, entries })
+    let mut examined =
+        Examined { recovered: state.recovered(cut), segments, groups, damage, entries };
+    archive::examine(directory, &state, &mut examined).await?;
+    Ok(examined)
 }
 
 /// Opens the log in `directory`.
@@ -158,7 +162,8 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         segments.spare = Some(Spare { number, file, size: config.segment_bytes });
     }
     let next_group = reading.next;
-    let state = reading.replay.finish();
+    let mut state = reading.replay.finish();
+    let (archive, _) = archive::load(directory, &mut state).await?;
     let recovered = state.recovered(reading.cut);
     let log = Log(Rc::new(Inner {
         directory: directory.to_owned(),
@@ -166,7 +171,11 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         state: RefCell::new(state),
         segments: RefCell::new(segments),
         writer: RefCell::new(Writer::new(next_group)),
-        bounds: RefCell::new(Bounds::NONE),
+        bounds: RefCell::default(),
+        archive: RefCell::new(archive),
+        retains: Cell::new(false),
+        is_reclaim_due: Cell::new(false),
+        is_paused: Cell::new(false),
         waiting_for_place: RefCell::default(),
         waiting_for_failure: RefCell::default(),
         write_times: Cell::default(),
@@ -241,7 +250,8 @@ impl State {
             };
             (*id, recovered)
         });
-        let structures = self.structures.iter().map(|(_, _, payload)| payload.clone()).collect();
+        let structures = self.structures.iter().map(|(_, _, payload)| payload.clone());
+        let structures = structures.filter(|payload| payload != MARKER).collect();
         Recovered { streams: streams.collect(), structures, cut_groups }
     }
 }

@@ -52,9 +52,13 @@ impl Replay {
             others.dedup_by_key(|(sequence, ..)| *sequence);
             entries.sort_by_key(|(_, it)| (it.sequence, !it.is_whole, Reverse(it.place.group)));
             entries.dedup_by_key(|(_, slot)| slot.sequence);
+            let mut compactions = Vec::new();
             for (sequence, group, body) in others {
                 if matches!(body, ReadBody::Adopt { .. } | ReadBody::Remove) {
                     entries.retain(|(_, slot)| slot.sequence > sequence);
+                    compactions.clear();
+                } else if let ReadBody::Compact { index, term } = body {
+                    compactions.push((index, term));
                 }
                 state.replay(id, sequence, group, body);
             }
@@ -62,6 +66,8 @@ impl Replay {
                 let stream = state.streams.entry(id).or_default();
                 stream.sequence = stream.sequence.max(last.sequence);
                 stream.slots = slots_of(entries);
+                let first = stream.slots.first();
+                stream.before_slots = compactions.into_iter().rfind(|it| it.0.next() == first);
             }
         }
         state

@@ -255,6 +255,12 @@ impl Segments {
         full.map(|segment| segment.size).sum::<u64>() + written_to
     }
 
+    /// Bytes of the segments that have only groups below this one, without the last segment.
+    pub(super) fn bytes_below(&self, group: u64) -> u64 {
+        let pairs = self.live.iter().zip(self.live.iter().skip(1));
+        pairs.take_while(|(_, next)| next.first_group <= group).map(|(older, _)| older.size).sum()
+    }
+
     /// Bytes in use from a group on.
     pub(super) fn bytes_from(&self, group: u64) -> u64 {
         let from = self.place_of(group).map_or(0, |(segment, _)| segment.number);

@@ -322,6 +322,7 @@ impl Log {
 
     /// Waits until nothing of the log runs in the background and everything is durable.
     pub async fn close(&self) -> Result<(), Error> {
+        self.pause_reclaiming(true);
         self.append_commits();
         self.sync().await?;
         self.settle().await;
@@ -333,7 +334,10 @@ impl Log {
 
     /// Waits until nothing of the log runs in the background.
     pub(super) async fn settle(&self) {
-        while self.0.segments.borrow().preparing || self.0.reclaiming.get() {
+        while self.0.segments.borrow().preparing
+            || self.0.reclaiming.get()
+            || self.0.archive.borrow().is_removing
+        {
             self.0.segments.borrow_mut().is_awaited = true;
             pinion_runtime::sleep(CLOSE_WAIT).await;
         }

@@ -474,9 +474,13 @@ impl Shard {
         samples.count("snapshots_made_total", "Snapshots made of regions", made);
         samples.count("snapshots_installed_total", "Snapshots installed", installed);
 
-        let live = usize::try_from(log.live_bytes()).unwrap_or(usize::MAX);
+        let live = usize::try_from(log.replay_bytes()).unwrap_or(usize::MAX);
         samples.level("log_bytes", "Log that a start would have to read", live);
         samples.level("log_cached_bytes", "Log entries in memory", log.cached_bytes());
+        let [retained, archive] = [log.retained_bytes(), log.archive_bytes()]
+            .map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        samples.level("log_retained_bytes", "Log kept only for stores that are behind", retained);
+        samples.level("log_archive_bytes", "Files of the log's archive", archive);
         samples.level("memtable_bytes", "Memory of the memtables", engine.memtable_bytes());
         let budget = engine.options().memtables_bytes_max;
         samples.level("memtable_budget_bytes", "Memory that the memtables may have", budget);

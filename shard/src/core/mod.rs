@@ -22,6 +22,7 @@
 
 pub mod admission;
 pub(crate) mod backlog;
+pub(crate) mod catch_up;
 pub mod checks;
 mod cluster_ids;
 mod deferred;

@@ -2,6 +2,7 @@
 
 use crate::core::admission::Admission;
 use crate::core::backlog::Backlog;
+use crate::core::catch_up::CatchUp;
 use crate::core::cluster_ids::ClusterIds;
 use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
@@ -51,6 +52,7 @@ pub(crate) struct Inner {
     pub(crate) gathering: Gathering,
     pub(crate) deferred: Deferred,
     pub(crate) backlog: Backlog,
+    pub(crate) catch_up: CatchUp,
     pub(crate) mailbox: Mailbox,
     pub(crate) shutdown: Shutdown,
     pub(crate) log_loss: LogLoss,
@@ -92,6 +94,7 @@ impl Shard {
             gathering: Gathering::default(),
             deferred: Deferred::default(),
             backlog: Backlog::default(),
+            catch_up: CatchUp::default(),
             mailbox: Mailbox::new(parts.mailbox),
             shutdown: Shutdown::default(),
             log_loss: parts.log_loss,

@@ -12,6 +12,7 @@ use crate::core::Shard;
 use crate::core::backlog::Backlog;
 use crate::replica::{Peer, Slow};
 use pinion_engine::Engine;
+use pinion_raft::Message;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -150,10 +151,16 @@ impl Shard {
     }
 
     /// Whether the region accepts no more entries for now: it has entries to apply, and the log
-    /// holds too many in memory, or has held them for too long.
-    pub(crate) fn is_behind(&self, peer: &Peer) -> bool {
-        peer.has_unapplied()
-            && (self.holds_too_many_entries() || self.0.engine.log().is_overdue(peer.id()))
+    /// holds too many in memory, or has held them for too long. Entries that are committed without
+    /// this store also wait for those of other regions, or a store that was away would take a piece
+    /// for each of its regions.
+    pub(crate) fn is_behind(&self, peer: &Peer, append: &Message) -> bool {
+        if !self.holds_too_many_entries() {
+            return peer.has_unapplied() && self.0.engine.log().is_overdue(peer.id());
+        }
+        let is_old = append.entries.last().is_some_and(|last| last.index <= append.commit);
+        let applies = |peer: &Rc<Peer>| peer.takes_turns() && peer.can_apply();
+        peer.has_unapplied() || (is_old && self.0.regions.awake().iter().any(applies))
     }
 
     fn holds_too_many_entries(&self) -> bool {

@@ -38,6 +38,10 @@ impl Shard {
         if peer.takes_turns() && !self.has_failed() {
             // A follower may have caught up since the last entry was applied.
             self.compact_if_due(peer);
+            // Other leaders do that with their heartbeats.
+            if peer.is_alone() {
+                self.0.catch_up.review(self, peer);
+            }
         }
         peer.tick_quiet(election_ticks);
         let rests = peer.is_asleep() || (peer.is_alone() && peer.is_leader());

@@ -6,6 +6,7 @@
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
+use crate::driver::archive;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::scrub::{Scrub, ScrubOptions};
@@ -53,6 +54,9 @@ impl Tasks<'_> {
         self.start("listener", Phase::Stopped, listener);
         self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
+        if let Some(limits) = self.0.0.catch_up.limits.get() {
+            self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
+        }
         self.repeat("doubted peers", Shard::remove_doubted_peers);
         self.start("merge plans", Phase::Stopping, MergeScheduler::run(shard()));
         self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);

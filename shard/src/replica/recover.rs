@@ -8,6 +8,7 @@ use super::log_loss::Trust;
 use super::members::conf_state;
 use super::propose::{Pending, entry_bytes_max};
 use super::quiet::Quiet;
+use super::retention::Needed;
 use super::roster::Roster;
 use super::states::{Busy, Life};
 use crate::error::ShardError;
@@ -119,6 +120,7 @@ impl Peer {
             compaction: Cell::new(Compaction::None),
             writing: Cell::new(0),
             quiet: Quiet::default(),
+            needed: Needed::default(),
             queued: Cell::new(false),
             life: Cell::new(Life::Active),
             trust: Cell::new(Trust::Whole),

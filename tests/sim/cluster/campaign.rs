@@ -8,10 +8,10 @@ use super::coverage::{Coverage, SIMULATED, SNAPSHOTS};
 use super::observer::Seen;
 use super::reshaper::reshape;
 use super::route::Routes;
-use super::stores::{Cluster, Store};
+use super::stores::{Cluster, RETAINED, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
 use super::{convergence, observer};
-use crate::store::{PORT, WITH_GATEWAYS, WITHOUT_FRAMES, limits};
+use crate::store::{PORT, WITH_GATEWAYS, WITHOUT_FRAMES, choose_retention, limits};
 use crate::{replay, seeds};
 use pinion_linearizability::{Limits, Verdict, check};
 use pinion_runtime::sim::{Config, Host, Simulation, run};
@@ -210,6 +210,9 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     let is_mixed = seed.is_multiple_of(5);
     WITHOUT_FRAMES.set(is_mixed.then(|| Store::id(random.index(cores.len()))));
     WITH_GATEWAYS.set(true);
+    if setting.snapshots_min == 0 {
+        choose_retention(seed);
+    }
     let mut cluster = Cluster::start_with(simulation, &cores, limits);
     cluster.wait_for_voters(3);
     let joins = setting.joins && stores < STORES_MAX && random.below(2) == 0;
@@ -249,6 +252,9 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     }
     reached.add(SIMULATED, simulation.elapsed().saturating_sub(before).as_secs());
     reached.add("restarts", cluster.stores.iter().map(|store| store.lives() - 1).sum());
+    for ((what, _), count) in RETAINED.iter().zip(&cluster.retained) {
+        reached.add(*what, count.get());
+    }
     reached.add_faults(&play.counts);
     reached.add_clients(&play.session);
     reached.add_administrator(&play.done);

@@ -29,6 +29,7 @@
 //! - `quiet`: idle regions, and the messages that busy ones share;
 //! - `load`: the load of regions, and the splits and moves that follow from it;
 //! - `room`: the room of deleted keys, and room for a snapshot;
+//! - `retention`: stores that catch up from what the others have kept for them;
 //! - `security`: who may do what;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
@@ -72,6 +73,7 @@ mod pushed;
 mod quiet;
 mod reads;
 mod reshaper;
+mod retention;
 mod rolling;
 mod room;
 mod route;

@@ -17,13 +17,13 @@ async fn with_regions(count: u64, options: EngineOptions) -> Engine {
     engine
 }
 
-fn compact(engine: &Engine, id: RegionId) {
+pub(super) fn compact(engine: &Engine, id: RegionId) {
     let (index, term) = engine.tree(id).unwrap().applied();
     engine.compact_log(id, index, term, new_tree(id).meta);
 }
 
 /// Options with which no memtable is ever full.
-fn with_room(memtables_bytes_max: usize) -> EngineOptions {
+pub(super) fn with_room(memtables_bytes_max: usize) -> EngineOptions {
     EngineOptions { tree: TreeOptions::default(), memtables_bytes_max, ..options() }
 }
 
