@@ -188,8 +188,7 @@ impl Engine {
 
     /// Tells the log what of a region it need not keep any more.
     pub(crate) fn release(&self, region: &OpenRegion) {
-        let flushed = region.tree.flushed().0;
-        let entries_through = flushed.min(region.compacted.get().0);
+        let entries_through = region.tree.flushed().0;
         let edits_through = region.manifest.checkpointed_through();
         self.0.log.release(region.id, crate::log::Released { entries_through, edits_through });
     }

@@ -35,7 +35,7 @@ pub(super) struct Sums {
     /// What the archive adds to a replay.
     archived: u64,
     /// No lower group has an entry that is not released.
-    oldest_group: u64,
+    pub(super) oldest_group: u64,
     /// Records that were appended since the sums were made.
     records: u64,
 }
@@ -100,6 +100,10 @@ impl Log {
     /// The streams that should be flushed and compacted, in that order. Within the bounds that is
     /// a small one that would let the log grow to them.
     pub(crate) fn holders(&self) -> Vec<RegionId> {
+        if self.replay_excess() > 0 && self.may_archive() {
+            // The archive may spare them that.
+            self.reclaim();
+        }
         let bounds = *self.0.bounds.borrow();
         if self.excess_bytes() == 0 {
             return self.small_holder().into_iter().collect();

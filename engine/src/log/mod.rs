@@ -38,6 +38,7 @@ mod replay;
 mod retention;
 mod segments;
 mod slots;
+mod small_flushes;
 mod stream;
 mod writer;
 
@@ -140,7 +141,7 @@ pub struct LogEntry {
 /// What of a stream the log need not keep.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Released {
-    /// Entries up to here: the stream is compacted to there, and its tree has flushed to there.
+    /// Entries up to here: the stream's tree has flushed to there. They go once it is compacted.
     pub entries_through: LogIndex,
     /// Edits up to this sequence: they are in a manifest file.
     pub edits_through: u64,

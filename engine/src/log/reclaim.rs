@@ -45,7 +45,7 @@ impl Log {
             self.continue_job();
         }
         if self.may_archive() && self.0.archive.borrow().job.is_none() {
-            let job = self.job_for_others();
+            let job = self.job_for_others().or_else(|| self.job_instead_of_flushes());
             self.0.archive.borrow_mut().job = job;
             if !self.0.reclaiming.get() {
                 self.continue_job();

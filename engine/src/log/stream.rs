@@ -45,6 +45,8 @@ pub(super) struct Stream {
     pub(super) payloads: Payloads,
     /// Edits that are not released: sequence, group, payload.
     pub(super) edits: VecDeque<(u64, u64, Bytes)>,
+    /// The tree has the entries up to here.
+    pub(super) flushed: LogIndex,
     /// Entries up to here may go.
     pub(super) entries_released: LogIndex,
 }
@@ -134,6 +136,7 @@ impl Stream {
 
     /// Forgets entries that are released.
     pub(super) fn release(&mut self, entries_through: LogIndex, edits_through: u64) {
+        self.flushed = entries_through;
         let through = entries_through.min(self.compacted.value.0);
         self.entries_released = self.entries_released.max(through);
         self.trim();

@@ -42,3 +42,44 @@ fn many_small_entries_leave_the_index_within_its_bound() {
     };
     sim::run(sim::Config::new(1), |simulation| simulation.block_on(test()));
 }
+
+#[test]
+fn single_puts_over_many_regions_are_flushed_by_their_bytes_and_not_by_their_syncs() {
+    const REGIONS: u64 = 128;
+    const KEYS: u64 = 100;
+    simulated(1, async || {
+        let log = LogConfig { segment_bytes: 512 << 10, cache_bytes: 128 << 10, ..options().log };
+        let bound = 3 << 19;
+        let options =
+            EngineOptions { log, replay_bytes_max: bound, edits_max: 1, ..with_room(64 << 20) };
+        let engine = with_regions(REGIONS, options).await;
+        engine.log().limit_archive(Some(true), u64::MAX);
+        for key in 0..KEYS {
+            for id in (1..=REGIONS).map(RegionId) {
+                retention::commit(&engine, id, key..key + 1).await;
+                assert!(engine.log().replay_bytes() < 2 * bound);
+                assert!(engine.log().archive_bytes() < 2 * bound);
+            }
+        }
+        // The segments alone hold three puts of each region.
+        let flushes = engine.statistics().flushes;
+        assert!((REGIONS..REGIONS * KEYS / 25).contains(&flushes), "{flushes} flushes");
+        engine.close().await.unwrap();
+        for region in start().await.regions {
+            assert_eq!(content(&region.tree).await, pairs(0..KEYS, &[7; 300]));
+        }
+    });
+}
+
+#[test]
+fn compacting_a_log_forces_no_flush() {
+    simulated(1, async || {
+        let engine = with_regions(1, with_room(8 << 20)).await;
+        for round in 0..20 {
+            retention::commit(&engine, FIRST, 10 * round..10 * round + 10).await;
+            compact(&engine, FIRST);
+        }
+        pinion_runtime::sleep(std::time::Duration::from_secs(1)).await;
+        assert_eq!(engine.statistics().flushes, 0);
+    });
+}
