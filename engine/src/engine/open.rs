@@ -16,11 +16,15 @@ use crate::manifest::{ManifestEdit, TreeState};
 use crate::patience::Patience;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
 use bytes::Bytes;
+use futures_util::stream::{self, StreamExt as _};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use pinion_types::{LogIndex, RegionId, Term};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+
+/// Regions that a start opens at the same time. Each opens several tables at a time.
+const OPENING_MAX: usize = 4;
 
 /// A region as a start, or a structural step, found or made it.
 pub struct RecoveredRegion {
@@ -119,14 +123,20 @@ impl Opening {
             receiving: RefCell::default(),
             closing: Cell::new(false),
         }));
-        let mut found = Vec::new();
+        let mut owned = Vec::new();
         for (id, stream) in recovered.streams {
             if owns(id) {
-                found.push(engine.recover_region(id, stream).await?);
+                owned.push((id, stream));
             } else {
                 engine.0.log.remove_stream(id);
             }
         }
+        engine.0.cache.set_starting(true);
+        let opening = stream::iter(owned).map(|(id, stream)| engine.recover_region(id, stream));
+        // A region may write its manifest, so none is dropped when another one fails.
+        let found: Vec<_> = opening.buffered(OPENING_MAX).collect().await;
+        let found = found.into_iter().collect::<Result<_, _>>()?;
+        engine.0.cache.set_starting(false);
         engine.remove_outdated_incoming().await?;
         engine.0.log.pause_reclaiming(false);
         engine.start_maintenance();

@@ -134,6 +134,14 @@ pub(super) fn unseal<'a>(
     }
 }
 
+/// The length that a frame claims for its part. Nothing is checked.
+pub(super) fn claimed_len(frame: &[u8]) -> usize {
+    match (frame.first_chunk(), frame.last_chunk::<TRAILER_LEN>()) {
+        (Some(len), Some([1, ..])) => u32::from_le_bytes(*len) as usize,
+        _ => frame.len(),
+    }
+}
+
 fn decompress(part: &[u8]) -> std::result::Result<Vec<u8>, &'static str> {
     let (len, body) =
         part.split_first_chunk::<LZ4_LEN_BYTES>().ok_or("a compressed block has no length")?;

@@ -53,7 +53,7 @@ impl Table {
     /// The same, with the reads spread evenly over `time`.
     #[compiled_once(?Send)]
     pub(crate) async fn verify_over(&self, time: Duration) -> Result<Verified> {
-        let file = self.0.file.as_ref();
+        let file = self.1.file.as_ref();
         let file = file.ok_or_else(|| self.corrupt(0, "the table could not be opened"))?;
         let (begun, file_len) = (pinion_runtime::now(), u128::from(self.meta().file_len.max(1)));
         let checked = async {
