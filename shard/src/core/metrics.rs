@@ -505,6 +505,13 @@ impl Shard {
         samples.level("cache_bytes", "Memory of the block cache", cache.used_bytes);
         let budget = cache.budget_bytes;
         samples.level("cache_budget_bytes", "Memory that the block cache may have", budget);
+        let help = "Filters and indexes that are not in memory; gets then read more blocks";
+        samples.level("cache_missing_bytes", help, engine.cache().missing_bytes());
+        samples.level(
+            "tables_open",
+            "Tables that have a file descriptor",
+            engine.cache().open_files(),
+        );
 
         let available = usize::try_from(engine.available_bytes()).unwrap_or(usize::MAX);
         samples.level("disk_available_bytes", "Free space of the disk", available);

@@ -53,6 +53,7 @@ pub(crate) mod scrub;
 pub(crate) mod security;
 pub(crate) mod shard;
 pub(crate) mod shutdown;
+pub(crate) mod small_reads;
 pub(crate) mod survey;
 pub(crate) mod timestamps;
 pub(crate) mod transfer_limits;

@@ -190,6 +190,7 @@ impl Shard {
             link: self.clone(),
             txn: self.clone(),
         };
+        Tasks(self).start_table_count(limits.places.clone());
         Tasks(self).start_cluster(self.clone().accept_all(listener, services.into(), limits));
     }
 }

@@ -7,6 +7,7 @@ use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
 use crate::driver::archive;
+use crate::places::Places;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::scrub::{Scrub, ScrubOptions};
@@ -23,7 +24,7 @@ use std::time::Duration;
 /// The pause between two rounds of the tasks that have no schedule of their own.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
-/// The background tasks of a core, in the three groups in which they start.
+/// The background tasks of a core, in the groups in which they start.
 pub(super) struct Tasks<'a>(pub(super) &'a Shard);
 
 impl Tasks<'_> {
@@ -74,6 +75,12 @@ impl Tasks<'_> {
             }
             self.start("events", Phase::Ending, shard().log_events());
         }
+    }
+
+    /// Starts to compare the core's tables with the limit on file descriptors.
+    pub(super) fn start_table_count(&self, places: Places) {
+        let cache = self.0.engine().cache().clone();
+        self.start("descriptors", Phase::Ending, places.watch_tables(move || cache.open_files()));
     }
 
     fn repeat(&self, name: &'static str, round: impl AsyncFn(&Shard) + 'static) {
