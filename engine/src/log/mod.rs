@@ -40,6 +40,7 @@ mod segments;
 mod slots;
 mod small_flushes;
 mod stream;
+mod window;
 mod writer;
 
 #[cfg(test)]

@@ -79,20 +79,13 @@ pub struct RecoveredStream {
 pub async fn examine(directory: &Path, core: CoreId) -> Result<Examined, Error> {
     let Scanned { live, .. } = scan(directory, core, None).await?;
     let mut entries: BTreeMap<RegionId, BTreeMap<LogIndex, LogEntry>> = BTreeMap::new();
-    let reading = read_all(&live, |reading, position, bytes| {
-        if position == 0 {
-            entries.clear();
-        }
-        for (_, group) in reading.groups.iter().filter(|(at, _)| *at == position) {
-            let body = usize::try_from(group.offset).unwrap_or(usize::MAX) + GROUP_HEADER;
-            for record in &group.records {
-                if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } =
-                    record.body
-                {
-                    let payload = Bytes::copy_from_slice(&bytes[body + offset..][..len]);
-                    let entry = LogEntry { index, term, kind, payload };
-                    entries.entry(record.stream).or_default().insert(index, entry);
-                }
+    let reading = read_all(&live, |group, bytes| {
+        for record in &group.records {
+            if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } = record.body
+            {
+                let payload = Bytes::copy_from_slice(&bytes[GROUP_HEADER + offset..][..len]);
+                let entry = LogEntry { index, term, kind, payload };
+                entries.entry(record.stream).or_default().insert(index, entry);
             }
         }
     })
@@ -125,7 +118,7 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
     }
     fs::sync_dir(directory).await.map_err(failed)?;
     let epoch = live.iter().map(|segment| segment.header.epoch).max().unwrap_or(0) + 1;
-    let reading = read_all(&live, |_, _, _| {}).await?;
+    let reading = read_all(&live, |_, _| {}).await?;
     reading.check_oldest(directory, &live)?;
     let mut segments = Segments::new(directory, &config, reading.first);
     for (position, segment) in live.iter().enumerate() {
