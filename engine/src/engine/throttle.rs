@@ -131,6 +131,7 @@ impl WriterPlace {
     /// Waits for `delay`, or until it should be asked for again.
     pub async fn wait(&self, delay: Duration) {
         let time = delay.min(LOOK_EVERY);
+        fs::hurry_large_writes();
         self.engine.0.maintenance.throttle.note_wait(self.cause, time);
         pinion_runtime::sleep(time).await;
     }
@@ -187,7 +188,6 @@ impl Engine {
         if pressure <= 1.0 {
             return None;
         }
-        fs::hurry_large_writes();
         let first_rate = match cause {
             _ if pressure >= PRESSURE_MAX => 0.0,
             Slowed::Flushes => MEMTABLES_RISE * budget,
