@@ -39,6 +39,7 @@ pub mod testing;
 
 pub use core::Shard;
 pub use core::mailbox::{CorePort, mailbox_bytes, ports};
+pub use core::memory::MemoryLimit;
 pub use core::transfer_limits::{NetworkMemory, SharedRate, TransferLimits};
 pub use error::ShardError;
 pub use lifecycle::found::found;

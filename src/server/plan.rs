@@ -1,9 +1,8 @@
 //! Settings made into what each core gets.
 //!
-//! Memory is shared out so that the sum stays within the setting: of a core's part, a sixth is the
-//! memtables' budget (which writers may pass by as much again, ever more slowly), two fifths are
-//! the block cache, an eighth at most is for calls under way, a sixteenth at most for cached log
-//! entries; the rest is for compaction's buffers, connections and the program itself.
+//! Of a core's part of the memory, a sixth is the memtables' budget (which writers may pass by as
+//! much again, ever more slowly), an eighth at most is for calls under way, and a sixteenth at most
+//! for cached log entries. The block cache gets what is left, and two fifths at most.
 
 use crate::config::{Config, Cpus, processors};
 use pinion_capnp::{Limits, RequestLimits};
@@ -13,13 +12,17 @@ use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
 use pinion_runtime::machine::{Choice, Io, MachineConfig, MachineError};
 use pinion_shard::{
-    AcceptLimits, AdmissionLimits, Places, RaftTiming, ShardLimits, SharedRate, TransferLimits,
+    AcceptLimits, AdmissionLimits, MemoryLimit, Places, RaftTiming, ShardLimits, SharedRate,
+    TransferLimits,
 };
 use pinion_types::CoreId;
 use std::time::Duration;
 
 /// Bytes of buffers that each core registers with io_uring.
 const IO_MEMORY_BYTES: usize = 512 << 10;
+/// The resident code of the program, and the stacks, rings and fixed buffers of a core.
+const PROGRAM_BYTES: usize = 16 << 20;
+const CORE_BYTES: usize = 8 << 20;
 /// Bytes of a memtable at most, where no setting says otherwise.
 const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of cached log entries at most.
@@ -106,6 +109,13 @@ fn allowed_processors() -> Vec<usize> {
 fn part_of_core(config: &Config) -> usize {
     let cores = config.core_count();
     config.memory_bytes().bytes().saturating_sub(pinion_shard::mailbox_bytes(cores)) / cores
+}
+
+/// What the counted shares of a core may have together. An eighth of its part is left for the
+/// allocator's free blocks, and for the buffers of flushes, compactions and reads.
+pub(super) fn memory(config: &Config) -> MemoryLimit {
+    let program = PROGRAM_BYTES / config.core_count() + CORE_BYTES;
+    MemoryLimit((part_of_core(config) / 8 * 7).saturating_sub(program))
 }
 
 /// The storage of one core.

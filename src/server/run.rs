@@ -442,6 +442,7 @@ fn accept(
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
     transfers.attach(shard);
+    plan::memory(config).attach(shard);
     Gateway::attach(shard, &limits.connection);
     let interval = Duration::from_secs(config.scrub.interval_seconds);
     pinion_shard::ScrubOptions { bytes_per_second: config.scrub.rate.0, interval }.start(shard);

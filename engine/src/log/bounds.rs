@@ -64,6 +64,14 @@ impl Log {
         streams + self.0.segments.borrow().memory_bytes()
     }
 
+    /// About the same as of a moment ago, without that visit.
+    #[doc(hidden)]
+    pub fn recent_index_bytes(&self) -> usize {
+        let Sums { slots, retained_slots, runs, .. } = self.0.bounds.borrow().sums;
+        let streams = usize::try_from(slots + retained_slots + runs).unwrap_or(usize::MAX);
+        streams.saturating_add(self.0.segments.borrow().memory_bytes())
+    }
+
     /// Bytes of memory of what is being collected or written.
     #[doc(hidden)]
     pub fn buffer_bytes(&self) -> usize {

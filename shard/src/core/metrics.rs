@@ -371,6 +371,7 @@ impl Shard {
             self.0.scrub.add_samples(&mut samples);
         }
         self.add_storage(&mut samples);
+        super::memory::add_shares(self, &mut samples);
         samples.0
     }
 

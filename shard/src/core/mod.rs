@@ -41,6 +41,7 @@ pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod log_loss;
 pub mod mailbox;
+pub(crate) mod memory;
 pub(crate) mod merges;
 pub mod metrics;
 pub(crate) mod operator_log;

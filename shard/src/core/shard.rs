@@ -13,6 +13,7 @@ use crate::core::links::Links;
 use crate::core::liveness::FailureDetector;
 use crate::core::log_loss::LogLoss;
 use crate::core::mailbox::{Mailbox, Message};
+use crate::core::memory::Memory;
 use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
 use crate::core::regions::Regions;
@@ -57,6 +58,7 @@ pub(crate) struct Inner {
     pub(crate) shutdown: Shutdown,
     pub(crate) log_loss: LogLoss,
     pub(crate) scrub: ScrubProgress,
+    pub(crate) memory: Memory,
     /// The connections of clients and of other stores, once the core accepts them.
     pub(crate) connections: OnceCell<Rc<Pool>>,
     /// Calls in progress that other cores have sent here, or that this core has forwarded.
@@ -99,6 +101,7 @@ impl Shard {
             shutdown: Shutdown::default(),
             log_loss: parts.log_loss,
             scrub: ScrubProgress::default(),
+            memory: Memory::default(),
             connections: OnceCell::new(),
             calls_of_others: UnderWay::default(),
             budgets: ReadBudgets::default(),

@@ -16,6 +16,7 @@ impl Shard {
         // After a start all peers are awake. They begin to tick at the rate at which peers wake.
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
             pinion_runtime::pause(self.0.limits.raft.tick).await;
+            self.0.memory.tick(&self);
             let signs = self.0.liveness.tick(&self);
             let awake = self.0.regions.awake();
             for (done, peer) in awake.iter().take(ticked_max).enumerate() {
