@@ -194,7 +194,7 @@ impl Engine {
             return Ok(());
         }
         if first > flushed.next() {
-            let what = "a file of the log's archive is missing or damaged, and its entries are in no table";
+            let what = "a file of the archive is missing or damaged, and no table has its entries";
             return Err(Error::corrupt(&self.0.options.log_directory(), 0, what));
         }
         self.compact_log(id, flushed, term, region.meta.clone());

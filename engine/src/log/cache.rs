@@ -30,6 +30,11 @@ impl Payloads {
         in_tail.or_else(|| self.others.get(&index))
     }
 
+    /// Whether all entries from this one on are cached.
+    pub(super) fn has_all_from(&self, index: LogIndex) -> bool {
+        !self.tail.is_empty() && self.first <= index
+    }
+
     /// Adds the payload of the last entry; whatever was there and behind it is gone.
     pub(super) fn push(&mut self, index: LogIndex, payload: Bytes) {
         self.tail.truncate(self.offset(index).unwrap_or(0));

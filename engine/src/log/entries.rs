@@ -129,7 +129,7 @@ impl Log {
                 read => return read,
             }
         }
-        self.archived_entries(stream, low, high, bytes_max).await
+        self.archived_entries(stream, low, high, bytes_max, reads_at_once).await
     }
 
     async fn read_slots(

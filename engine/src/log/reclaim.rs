@@ -40,16 +40,17 @@ impl Log {
         self.make_sums();
         self.give_up_unarchived();
         self.remove_unused_files();
-        self.free_segments();
-        if !self.0.reclaiming.get() {
-            self.continue_job();
-        }
-        if self.may_archive() && self.0.archive.borrow().job.is_none() {
-            let job = self.job_for_others().or_else(|| self.job_instead_of_flushes());
-            self.0.archive.borrow_mut().job = job;
-            if !self.0.reclaiming.get() {
-                self.continue_job();
+        // The first round may only find that the last job is done.
+        for _ in 0..2 {
+            if self.may_archive() && self.0.archive.borrow().job.is_none() {
+                let job = self.job_for_others().or_else(|| self.job_instead_of_flushes());
+                self.0.archive.borrow_mut().job = job;
             }
+            self.free_segments();
+            if self.0.reclaiming.get() || self.0.archive.borrow().job.is_none() {
+                return;
+            }
+            self.continue_job();
         }
     }
 
@@ -81,7 +82,7 @@ impl Log {
                     log.0.reclaiming.set(false);
                     match rewritten {
                         Ok(()) => log.reclaim(),
-                        Err(error) if error.may_pass() => {}
+                        Err(error) if error.may_pass() => log.0.is_reclaim_due.set(true),
                         Err(error) => log.fail(&error),
                     }
                 });
@@ -129,11 +130,13 @@ impl Log {
     }
 
     /// What must be written again before every group below `end` can go; `None` when that is too
-    /// much, or damaged.
+    /// much, damaged, or about to be archived.
     fn needed_before(&self, end: u64) -> Option<Vec<Rewrite>> {
         let state = self.0.state.borrow();
         let mut rewrites = Vec::new();
         let mut entry_bytes = 0;
+        let archive = self.0.archive.borrow();
+        let job = archive.job.as_ref().filter(|job| job.end >= end);
         for (id, stream) in &state.streams {
             let is_old = |group: u64| group > 0 && group < end;
             if is_old(stream.generation.group) {
@@ -153,7 +156,7 @@ impl Log {
             let newer = stream.slots.end_below(end);
             let slots = stream.slots.iter().take_while(|(index, _)| *index < newer);
             for (index, slot) in slots.filter(|(_, slot)| is_old(slot.place.group)) {
-                if !slot.is_whole {
+                if !slot.is_whole || job.is_some_and(|job| job.streams.contains(id)) {
                     return None;
                 }
                 entry_bytes += slot.place.len as usize + super::RECORD_OVERHEAD_BYTES;

@@ -114,7 +114,7 @@ impl Log {
                     break;
                 }
                 let is_far_behind = |it: &Stream| {
-                    it.needed_from != UNTOLD && it.payloads.get(it.needed_from).is_none()
+                    it.needed_from != UNTOLD && !it.payloads.has_all_from(it.needed_from)
                 };
                 let job = self.job_of_needed(self.durable_through() + 1, is_far_behind);
                 self.0.archive.borrow_mut().job = job;
@@ -126,11 +126,10 @@ impl Log {
     }
 
     fn is_scattered(&self, id: RegionId, low: LogIndex) -> bool {
-        let slot = self.with(id, |stream| stream.slots.get(low)).flatten();
-        slot.is_some_and(|slot| {
+        let group = self.with(id, |it| it.slots.get(low).and(it.slots.oldest_group(low)));
+        group.flatten().is_some_and(|group| {
             self.last_index(id).0 - low.0 > SCATTERED_ENTRIES_MAX
-                && 2 * self.bytes_since(id, low)
-                    < self.0.segments.borrow().bytes_from(slot.place.group)
+                && 2 * self.bytes_since(id, low) < self.0.segments.borrow().bytes_from(group)
         })
     }
 

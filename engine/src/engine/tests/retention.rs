@@ -111,13 +111,13 @@ fn scattered_entries_are_not_read_once_for_each_region() {
     sim::run(sim::Config::new(1), |simulation| {
         simulation.block_on(async {
             let (engine, ids) = (start_retaining(8).await.unwrap(), (1..=8).map(RegionId));
-            engine.log().limit_archive(None, u64::MAX);
+            engine.log().pause_reclaiming(true);
             for key in 0..100 {
                 for id in ids.clone() {
                     commit(&engine, id, key..key + 1).await;
                 }
             }
-            engine.log().limit_archive(Some(true), u64::MAX);
+            engine.log().pause_reclaiming(false);
             let before = simulation.driver().io_counts().reads;
             for id in ids {
                 demand_retained(&engine, id, 100).await;
@@ -164,12 +164,12 @@ fn a_lost_file_stops_a_start_only_if_no_table_has_its_entries() {
 fn a_power_cut_while_entries_are_archived_loses_none() {
     let before = async || {
         let engine = start_retaining(1).await.unwrap();
-        engine.log().limit_archive(None, u64::MAX);
+        engine.log().pause_reclaiming(true);
         commit(&engine, FIRST, 0..90).await;
         Started { engine, regions: Vec::new(), structures: Vec::new() }
     };
     let step = async |engine: Engine, done: Rc<Cell<bool>>| {
-        engine.log().limit_archive(Some(true), u64::MAX);
+        engine.log().pause_reclaiming(false);
         // This writes over the segments that had the entries.
         while engine.log().reuse().0 < 2 {
             let stream = RegionId(9);

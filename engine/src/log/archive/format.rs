@@ -164,7 +164,9 @@ impl Decoder {
         if is_whole {
             return decode(Bytes::copy_from_slice(body), false);
         }
-        let mut mended = damaged_bytes(part, magic).into_iter().filter_map(|(at, was)| {
+        // The checksum does not cover the magic.
+        let suspects = damaged_bytes(part, magic).into_iter().filter(|(at, _)| *at >= magic.len());
+        let mut mended = suspects.filter_map(|(at, was)| {
             let mut part = part.to_vec();
             *part.get_mut(at)? = was;
             decode(Bytes::from(part).split_off(SEAL_BYTES), true)

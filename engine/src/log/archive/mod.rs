@@ -1,4 +1,4 @@
-//! The archive: applied entries that have left their segments, sorted by stream and without padding.
+//! The archive: applied entries that have left their segments, sorted by stream, without padding.
 //!
 //! A stream's log is its runs in the archive, followed without a hole by its slots in the segments.
 //! Decision 0047 says why. The rules:

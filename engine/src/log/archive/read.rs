@@ -91,26 +91,35 @@ impl Log {
         low: LogIndex,
         high: LogIndex,
         bytes_max: usize,
+        reads_at_once: usize,
     ) -> Result<Vec<LogEntry>, Error> {
-        let (mut entries, mut next, mut bytes) = (Vec::new(), low, 0);
+        let (mut runs, mut next, mut bytes) = (Vec::new(), low, 0);
         while let Some(run) = self.with(id, |stream| stream.runs.get(next).cloned()).flatten()
             && next < high
-            && (entries.is_empty() || bytes + run.len as usize <= bytes_max)
+            && (runs.is_empty() || bytes + run.len as usize <= bytes_max)
         {
+            (next, bytes) = (run.end(), bytes + run.len as usize);
+            runs.push(run);
+        }
+        self.0.archive.borrow_mut().runs_read += runs.len() as u64;
+        let reads = runs.into_iter().map(|run| async move {
             let (path, mut decoder) = (run.path(&self.0.directory), Decoder::default());
-            let read = run.read(&path, id, &mut decoder).await?;
-            if decoder.has_mended {
+            let read = run.read(&path, id, &mut decoder).await;
+            if read.is_ok() && decoder.has_mended {
                 log::warn!("{}: {MENDED}", path.display());
             }
-            self.0.archive.borrow_mut().runs_read += 1;
-            for entry in read.into_iter().filter(|entry| (next..high).contains(&entry.index)) {
+            read
+        });
+        let mut reads = stream::iter(reads).buffered(reads_at_once);
+        let (mut entries, mut bytes) = (Vec::new(), 0);
+        while let Some(read) = reads.next().await {
+            for entry in read?.into_iter().filter(|entry| (low..high).contains(&entry.index)) {
                 bytes += entry.payload.len();
                 if bytes > bytes_max && !entries.is_empty() {
                     return Ok(entries);
                 }
                 entries.push(entry);
             }
-            next = run.end();
         }
         Ok(entries)
     }

@@ -52,6 +52,7 @@ fn a_stream_that_applies_nothing_keeps_no_others_in_memory_and_is_overdue() {
         let (stream, index, payload) = (RegionId(2), LogIndex(1), &Bytes::from_static(b"held"));
         let held = Record::Entry { stream, index, term: Term(1), kind: 0, payload };
         log.append(&[held], Durability::Sync).await.unwrap();
+        log.applied(stream, LogIndex(0));
         log.note_commit(stream, index);
         for index in 1..=10 {
             append(&log, index, &[7; 1000]).await;
