@@ -148,7 +148,7 @@ impl Scrub {
             if is_done && end.is_empty() {
                 break;
             } else if is_done {
-                pass.key = end.to_vec();
+                pass.key = end;
                 sleep(REGION_PAUSE).await;
             }
             self.progress().record.borrow_mut().pass = Some(pass.clone());

@@ -100,10 +100,16 @@ fn a_store_says_why_it_slows_writers_for_as_long_as_it_does() {
                     client.put(FAMILY, &[caller, number], &value, None).await.unwrap();
                 }
             };
-            join_all((0..8).map(write)).await;
+            let until_slowed = async {
+                while causes().await.is_empty() {
+                    pinion_runtime::sleep(LOOK_EVERY).await;
+                }
+            };
+            select(join_all((0..8).map(write)), pin!(until_slowed)).await;
             let said = causes().await;
             assert!(matches!(&said[..], [cause] if cause.ends_with(" behind")), "{said:?}");
-            pinion_runtime::sleep(Duration::from_secs(10)).await;
+            cluster.stores[0].host.set_io_latency(USUAL_DISK);
+            pinion_runtime::sleep(Duration::from_secs(15)).await;
             assert!(causes().await.is_empty());
         });
     });
