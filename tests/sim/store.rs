@@ -36,7 +36,7 @@ fn options(core: CoreId) -> EngineOptions {
         core,
         log: LogConfig {
             core,
-            segment_bytes: 512 << 10,
+            segment_bytes: SEGMENT_BYTES.get(),
             cache_bytes: 128 << 10,
             // Core 0 writes as on a slow disk, with several groups on their way.
             overlap_from: if core.0 == 0 {
@@ -97,6 +97,8 @@ pub(crate) fn choose_retention(seed: u64) {
 }
 
 thread_local! {
+    /// The size of new segments of the stores' logs, from their next start on.
+    pub(crate) static SEGMENT_BYTES: Cell<u64> = const { Cell::new(512 << 10) };
     /// What stores keep for those that are behind, from their next start on.
     pub(crate) static RETENTION: Cell<Option<Retention>> = const { Cell::new(None) };
     /// The store that speaks like one of a release without frames, from its next start on.

@@ -68,12 +68,7 @@ impl Peer {
         let hard_state = HardState { term, vote: PeerId(vote), commit };
         let storage = PeerStorage::new(log.clone(), id, hard_state, conf_state(&meta.region));
         let (wanted, snapshots) = (storage.wanted(), storage.snapshots());
-        let history = match past {
-            Past::None => History::New,
-            Past::Unknown => history(&meta.region),
-            Past::Until(end) => History::Promised(end),
-        };
-        let mut config = raft_config(own.id, timing, history);
+        let mut config = raft_config(own.id, timing, history(past, &meta.region));
         config.applied = commit.max(found.tree.applied().0);
         log::debug!(
             "region {id} [{:?}, {:?}) generation {}, flushed {}, commit {commit}, log {} \
@@ -232,11 +227,16 @@ fn raft_error(region: pinion_types::RegionId, error: &RaftError) -> ShardError {
     ShardError::Raft { region, what: error.to_string() }
 }
 
-/// What a peer that has run before may have promised. If the members of its region never changed
+/// What a peer may have promised. If the members of its region never changed
 /// and it is the only one, there was nobody to promise anything to.
-fn history(region: &Region) -> History {
+fn history(past: Past, region: &Region) -> History {
     let is_alone = region.peers.len() == 1 && region.epoch.conf_ver == Epoch::INITIAL.conf_ver;
-    if is_alone { History::Alone } else { History::Member }
+    match past {
+        Past::None => History::New,
+        Past::Unknown if is_alone => History::Alone,
+        Past::Unknown => History::Member,
+        Past::Until(end) => History::Promised(end),
+    }
 }
 
 /// The Raft configuration of every peer.

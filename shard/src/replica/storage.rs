@@ -220,6 +220,12 @@ impl PeerStorage {
         }
     }
 
+    /// Whether an entry that the log was given has left its cache.
+    pub(crate) fn is_only_on_disk(&self, index: LogIndex) -> bool {
+        index <= self.last_index()
+            && self.log.entries_cached(self.region, index, index.next(), 0).is_none()
+    }
+
     /// The list in which this storage records missing entries.
     pub(crate) fn wanted(&self) -> Wanted {
         self.wanted.clone()

@@ -18,15 +18,14 @@ use std::time::Duration;
 
 const AWAY: usize = 2;
 const REGIONS: u64 = 8;
-/// So many puts have twice the bytes of a core's log, and twice the entries of each region's.
-const PUTS: u64 = 2000;
-const VALUE_BYTES: usize = 1000;
+/// So many puts have twice the bytes of a core's log, and more entries than each region's.
+const PUTS: u64 = 1000;
+const VALUE_BYTES: usize = 2000;
 const SOON: Duration = Duration::from_secs(5);
 
 /// Three stores with some regions.
 struct Scene<'a> {
     cluster: &'a Cluster<'a>,
-    client: pinion_client::Cluster,
     snapshots_before: u64,
 }
 
@@ -37,28 +36,32 @@ fn play(cores: u16, retention: Retention, story: impl AsyncFn(Scene<'_>) + Send 
         let cluster = Cluster::start(simulation, &[cores; 3]);
         cluster.wait_for_voters(3);
         simulation.block_on(async {
-            let stores: Vec<_> = cluster.stores.iter().map(Store::address).collect();
-            let client =
-                pinion_client::Cluster::connect(&stores, Options::default()).await.unwrap();
             let borders: Vec<_> = (1..REGIONS).map(|it| format!("k{it}").into_bytes()).collect();
-            client.split(&borders).await.unwrap();
+            connect(&cluster).await.split(&borders).await.unwrap();
             sleep(SOON).await;
             let snapshots_before = cluster.snapshots_installed();
-            story(Scene { cluster: &cluster, client, snapshots_before }).await;
+            story(Scene { cluster: &cluster, snapshots_before }).await;
         });
     });
+}
+
+/// A new client, whose connections no power cut has broken.
+async fn connect(cluster: &Cluster<'_>) -> pinion_client::Cluster {
+    let stores: Vec<_> = cluster.stores.iter().map(Store::address).collect();
+    pinion_client::Cluster::connect(&stores, Options::default()).await.unwrap()
 }
 
 impl Scene<'_> {
     /// Puts values that do not compress, under so many keys of each region.
     async fn write(&self, puts: u64, keys: u64) {
+        let client = connect(self.cluster).await;
         let caller = async |region| {
             for _ in 0..puts / REGIONS {
                 let key = format!("k{region}-{:x}", random_u64() % keys);
                 let words = std::iter::repeat_with(random_u64).flat_map(u64::to_le_bytes);
                 let value: Vec<_> = words.take(VALUE_BYTES).collect();
-                self.client.put(FAMILY, key.as_bytes(), &value, None).await.unwrap();
-                sleep(Duration::from_millis(10)).await;
+                client.put(FAMILY, key.as_bytes(), &value, None).await.unwrap();
+                sleep(Duration::from_millis(20)).await;
             }
         };
         join_all((0..REGIONS).map(caller)).await;
@@ -101,7 +104,7 @@ fn a_store_needs_no_snapshot_though_regions_split_and_the_others_restart() {
         play(cores, AMPLE_RETENTION, async |scene| {
             scene.miss_writes(u64::MAX).await;
             for (place, border) in [(0, b"k3-5"), (1, b"k3-a")] {
-                scene.client.split(&[border.to_vec()]).await.unwrap();
+                connect(scene.cluster).await.split(&[border.to_vec()]).await.unwrap();
                 scene.write(PUTS / 4, u64::MAX).await;
                 scene.cluster.cut_power(place);
                 scene.start(place).await;
@@ -146,12 +149,16 @@ fn a_slow_store_catches_up_under_writes_within_its_bounds() {
 fn past_a_limit_or_the_size_of_the_data_a_store_gets_snapshots() {
     for (retention, keys) in [
         (Retention { bytes_max: 256 << 10, ..AMPLE_RETENTION }, u64::MAX),
-        (Retention { region_entries_max: Some(100), ..AMPLE_RETENTION }, u64::MAX),
+        (Retention { region_entries_max: Some(50), ..AMPLE_RETENTION }, u64::MAX),
         (Retention { region_bytes_max: Some(100_000), ..AMPLE_RETENTION }, u64::MAX),
         (AMPLE_RETENTION, 1),
     ] {
         play(1, retention, async |scene| {
             scene.miss_writes(keys).await;
+            if keys == 1 {
+                // The size of a region includes its superseded values for a while.
+                scene.write(PUTS, keys).await;
+            }
             sleep(SOON).await;
             scene.start(AWAY).await;
             assert!(scene.converge().await >= REGIONS, "{retention:?}");
@@ -164,6 +171,8 @@ fn nothing_is_kept_for_a_store_that_is_down() {
     play(1, AMPLE_RETENTION, async |scene| {
         scene.miss_writes(u64::MAX).await;
         sleep(Duration::from_mins(4)).await;
+        let region = connect(scene.cluster).await.region(b"k1").await.unwrap();
+        assert_eq!(region.peers_pending.len(), 1, "a member so far behind must not be made leader");
         assert!(scene.most(Log::retained_bytes) > 1 << 20);
         scene.until_nothing_is_retained(Duration::from_mins(2)).await;
     });
