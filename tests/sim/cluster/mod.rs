@@ -67,6 +67,8 @@ mod links;
 mod load;
 mod lost_majority;
 mod members;
+mod memory;
+#[cfg(test)]
 mod merges;
 mod observer;
 mod pushed;

@@ -228,3 +228,36 @@ fn followers_that_compact_slowly_pile_up_no_debt_without_bound() {
         assert!((2.0..2.2).contains(&highest), "{highest}");
     });
 }
+
+#[test]
+fn gets_that_wait_for_the_disk_across_a_split_lose_no_key() {
+    const KEYS: usize = 1000;
+    let key = |number: usize| format!("k{:03}", number * 37 % KEYS).into_bytes();
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1]);
+        simulation.block_on(async {
+            let connect = async || cluster.client(0).await.with_timeout(CAUGHT_UP_WITHIN);
+            let client = connect().await;
+            for number in 0..KEYS {
+                client.put(FAMILY, &key(number), &[7; 1000], None).await.unwrap();
+            }
+            pinion_runtime::sleep(Duration::from_secs(5)).await;
+            let read = Duration::from_millis(10);
+            cluster.stores[0].host.set_io_latency(read..read + read / 10);
+            // Far more callers than the core has turns for, until the split is done.
+            let is_split = Cell::new(false);
+            let reader = connect().await;
+            let get = async |caller| {
+                for number in (caller..).take_while(|_| !is_split.get()) {
+                    let found = reader.get(FAMILY, &key(number * 7)).await;
+                    assert!(!matches!(found, Ok(None)), "key {number} is reported absent");
+                }
+            };
+            let split = async {
+                client.ask(&admin::Split::raw(vec![b"k500".to_vec()])).await.unwrap();
+                is_split.set(true);
+            };
+            futures_util::join!(join_all((0..KEYS).map(get)), split);
+        });
+    });
+}
