@@ -299,6 +299,10 @@ impl Shard {
             Some(stored) => peer.opened(stored),
             None => {
                 let _turn = self.0.budgets.turn_to_read(execution, GET_BYTES).await?;
+                // A split may have taken the key while the get waited.
+                if !peer.region().contains(key) {
+                    return Err(peer.epoch_not_match());
+                }
                 self.0.metrics.wait(Stage::Read, peer.get(family, key)).await
             }
         };
