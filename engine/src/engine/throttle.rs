@@ -100,7 +100,7 @@ impl Throttle {
     }
 }
 
-/// A writer's place in a queue. If it is dropped before its turn, those behind it move up.
+/// A writer's place in a queue. The first or last that leaves before its turn costs others no time.
 #[doc(hidden)]
 pub struct WriterPlace {
     engine: Engine,
@@ -139,7 +139,12 @@ impl WriterPlace {
 
 impl Drop for WriterPlace {
     fn drop(&mut self) {
-        self.queue.pass(self.waiting_bytes);
+        let queue = &self.queue;
+        if self.position <= queue.passed.get() {
+            queue.pass(self.waiting_bytes);
+        } else if self.position + self.waiting_bytes >= queue.joined.get() {
+            queue.joined.set(self.position);
+        }
     }
 }
 

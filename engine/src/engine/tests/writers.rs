@@ -85,7 +85,8 @@ fn a_writer_that_gives_up_leaves_its_turn_to_the_next() {
         pile_up(&engine, FIRST, 30, 1).await;
         let queue = |bytes| engine.queue_writer(Slowed::Compaction(FIRST), bytes).unwrap();
         let (large, mut small) = (queue(1 << 20), queue(1));
-        assert!(small.delay() > Some(Duration::from_secs(1)));
+        drop(queue(1 << 20));
+        assert!(small.delay() > Some(Duration::from_secs(1)), "a later writer frees no turn");
         drop(large);
         assert_eq!(small.delay(), None);
     });
