@@ -159,7 +159,9 @@ impl Shard {
             return peer.has_unapplied() && self.0.engine.log().is_overdue(peer.id());
         }
         let is_old = append.entries.last().is_some_and(|last| last.index <= append.commit);
-        let applies = |peer: &Rc<Peer>| peer.takes_turns() && peer.can_apply();
+        let applies = |peer: &Rc<Peer>| {
+            peer.takes_turns() && peer.can_apply() && !waits_for_compaction(&self.0.engine, peer)
+        };
         peer.has_unapplied() || (is_old && self.0.regions.awake().iter().any(applies))
     }
 

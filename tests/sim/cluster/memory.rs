@@ -5,7 +5,7 @@ use super::stories::{FAMILY, LOOK_EVERY};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::sleep;
 use pinion_shard::Shard;
-use pinion_shard::metrics::{CoreReport, Measured};
+use pinion_shard::core::metrics::{CoreReport, Measured};
 
 fn level(shard: &Shard, name: &str, label: &str) -> f64 {
     let mut samples = CoreReport::of(shard).samples.into_iter();

@@ -68,7 +68,6 @@ mod load;
 mod lost_majority;
 mod members;
 mod memory;
-#[cfg(test)]
 mod merges;
 mod observer;
 mod pushed;

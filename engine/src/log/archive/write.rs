@@ -128,7 +128,8 @@ impl Log {
         pinion_runtime::spawn(async move {
             if let Err(error) = log.write_file(plan).await {
                 log::warn!("the log's entries stay in their segments for now: {error}");
-                log.0.archive.borrow_mut().is_allowed = Some(false);
+                // The owner allows it again soon. Until then nothing retained is given up.
+                log.0.archive.borrow_mut().is_allowed = None;
             }
             log.0.archive.borrow_mut().buffer_bytes = 0;
             log.0.reclaiming.set(false);
