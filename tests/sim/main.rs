@@ -20,7 +20,6 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod client;
 mod cluster;
-mod cold_reads;
 mod coverage;
 mod expiry;
 mod io_failures;

@@ -38,12 +38,9 @@ impl Cluster {
         fresh(directory)?;
         // Stores that are stopped or overloaded on purpose would bury the results in warnings.
         let flags = [&["--log-level", "error"], flags].concat();
-        Ok(Self::of(pinion, stores::start_with(pinion, directory, store_count, &flags)?))
-    }
-
-    pub(super) fn of(pinion: &Path, stores: Vec<stores::Store>) -> Self {
+        let stores = stores::start_with(pinion, directory, store_count, &flags)?;
         let (servers, addresses) = stores.into_iter().unzip();
-        Self { pinion: pinion.to_owned(), servers, addresses }
+        Ok(Self { pinion: pinion.to_owned(), servers, addresses })
     }
 
     /// Splits the keys of one interface into `count` regions, and spreads their leaders.

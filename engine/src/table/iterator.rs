@@ -13,7 +13,6 @@ use super::block::{Layout, Target};
 use super::footer::Section;
 use super::reader::{Partition, Table};
 use super::{Block, EntryKind, EntryRef};
-use crate::cache::Home;
 use crate::error::Result;
 use std::ops::Range;
 
@@ -84,7 +83,7 @@ type Step = std::result::Result<(), Need>;
 impl TableIterator {
     pub(super) fn new(table: Table, options: ReadOptions) -> Self {
         Self {
-            ahead: Ahead::new(options, table.meta().file_len),
+            ahead: Ahead::new(options),
             table,
             options,
             partition: None,
@@ -324,13 +323,13 @@ impl TableIterator {
     }
 
     fn blocks_in(&mut self, child: usize) -> std::result::Result<usize, Need> {
-        self.with_partition(child, Partition::len)
+        self.with_partition(child, |partition: &Partition<'_>| partition.len())
     }
 
     fn with_partition<T>(
         &mut self,
         child: usize,
-        look: impl FnOnce(&Partition) -> T,
+        look: impl FnOnce(&Partition<'_>) -> T,
     ) -> std::result::Result<T, Need> {
         if let Some((held, block, layout)) = &self.partition
             && *held == child
@@ -377,8 +376,7 @@ impl TableIterator {
         match self.options {
             ReadOptions::Bulk => self.table.cache().peek(self.table.block_key(section.offset)),
             ReadOptions::Scan => {
-                let frames = self.table.frames(at.child);
-                let home = Home::of(frames.as_ref(), at.index);
+                let home = self.table.home(at.child, at.index);
                 self.table.cache().get(self.table.block_key(section.offset), home)
             }
         }
@@ -389,9 +387,7 @@ impl TableIterator {
         let Some(frame) = self.ahead.frame(section) else { return Ok(None) };
         let block = self.table.unseal_block(frame, section.offset)?;
         if self.options == ReadOptions::Scan {
-            let frames = self.table.frames(at.child);
-            let home = Home::of(frames.as_ref(), at.index);
-            self.table.cache().count_miss();
+            let home = self.table.home(at.child, at.index);
             self.table.cache().insert(self.table.block_key(section.offset), &block, home);
         }
         Ok(Some(block))
@@ -441,10 +437,9 @@ impl TableIterator {
             ReadOptions::Bulk => read().await?,
             ReadOptions::Scan => {
                 let key = self.table.block_key(section.offset);
-                let frames = self.table.frames(at.child);
                 self.table
                     .cache()
-                    .get_or_read(key, Home::of(frames.as_ref(), at.index), read)
+                    .get_or_read(key, self.table.home(at.child, at.index), read)
                     .await?
             }
         };

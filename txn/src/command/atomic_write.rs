@@ -31,10 +31,6 @@ impl Command for AtomicWrite {
         self.mutations.iter().all(|mutation| mutation.change.value().is_none())
     }
 
-    fn value_bytes(&self) -> usize {
-        self.mutations.iter().filter_map(|it| it.change.value()).map(<[u8]>::len).sum()
-    }
-
     fn adds_data(&self) -> bool {
         true
     }

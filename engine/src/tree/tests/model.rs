@@ -365,8 +365,7 @@ impl Run {
 }
 
 async fn run(directory: PathBuf, seed: u64, steps: u64) -> Seen {
-    let options = if seed.is_multiple_of(2) { tiny() } else { deep() };
-    let fixture = Fixture::new(directory, options).await;
+    let fixture = Fixture::new(directory, tiny()).await;
     let mut run = Run {
         numbers: Numbers::new(seed),
         seed,
