@@ -2,6 +2,7 @@
 //! file over the default.
 
 mod problems;
+mod retention;
 pub(crate) mod size;
 mod sources;
 pub(crate) mod spelling;
@@ -112,6 +113,8 @@ pub(crate) struct Config {
     pub(crate) region: RegionSection,
     /// Transactions.
     pub(crate) txn: TxnSection,
+    /// The check of all tables in the background.
+    pub(crate) scrub: ScrubSection,
     /// What callers may ask for.
     pub(crate) limits: LimitsSection,
 }
@@ -132,6 +135,12 @@ pub(crate) struct LogSection {
     /// is sent a snapshot, up to twice the snapshot's bytes more are kept. Counterpart: RocksDB's
     /// `max_total_wal_size`.
     pub(crate) replay_max: Size,
+    /// Bytes of log that each core keeps for stores that are away or behind, beyond the other
+    /// bounds. Default 8G; 0 keeps none, and writes no archive. If `replay_max`,
+    /// `raft.log_entries_max` or `raft.log_size_max` is changed from its default, it bounds this
+    /// too. Too small: a store that restarts is sent its regions again. Too large: disk, but at
+    /// most half of what is free. Counterpart: PostgreSQL's `max_slot_wal_keep_size`.
+    pub(crate) retain_max: Size,
 }
 
 /// Settings of the trees.
@@ -168,6 +177,10 @@ pub(crate) struct RaftSection {
     /// use for long. Too large: disk, network and processors are busy with it when callers need
     /// them. Counterpart: TiKV's `snap-io-max-bytes-per-sec`.
     pub(crate) snapshot_rate: Size,
+    /// Bytes a second of all region snapshots that the store sends, over all its cores. Default 0,
+    /// which is 16 times `snapshot_rate`; else at least 1M. Too small: lost replicas are replaced
+    /// late. Too large: snapshots fill the network.
+    pub(crate) store_snapshot_rate: Size,
 }
 
 /// Settings of the regions; to be the same on all stores of a cluster, since a region's leader goes
@@ -229,6 +242,18 @@ pub(crate) struct LimitsSection {
     pub(crate) idle_seconds_max: u64,
 }
 
+/// Settings of the scrub, which checks all tables of the store in the background.
+#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub(crate) struct ScrubSection {
+    /// Bytes a second that it reads, for the whole store. Default 4M; 0 turns it off, else at least
+    /// 64K. Too small: a pass outlasts the interval. Too large: callers wait for the disk.
+    pub(crate) rate: Size,
+    /// Seconds from the beginning of one pass to that of the next. Default 604800, a week; at least
+    /// one. Too small: the disk never rests. Too large: damage stays hidden for longer.
+    pub(crate) interval_seconds: u64,
+}
+
 impl Default for Config {
     fn default() -> Self {
         Self {
@@ -253,6 +278,7 @@ impl Default for Config {
             raft: RaftSection::default(),
             region: RegionSection::default(),
             txn: TxnSection::default(),
+            scrub: ScrubSection::default(),
             limits: LimitsSection::default(),
         }
     }
@@ -260,7 +286,12 @@ impl Default for Config {
 
 impl Default for LogSection {
     fn default() -> Self {
-        Self { segment_size: Size(64 << 20), groups_in_flight: 2, replay_max: Size(256 << 20) }
+        Self {
+            segment_size: Size(64 << 20),
+            groups_in_flight: 2,
+            replay_max: Size(256 << 20),
+            retain_max: Size(8 << 30),
+        }
     }
 }
 
@@ -276,6 +307,7 @@ impl Default for RaftSection {
             log_entries_max: 16 << 10,
             log_size_max: Size(16 << 20),
             snapshot_rate: Size(25 << 20),
+            store_snapshot_rate: Size(0),
         }
     }
 }
@@ -289,6 +321,12 @@ impl Default for RegionSection {
 impl Default for TxnSection {
     fn default() -> Self {
         Self { retention_seconds: 600 }
+    }
+}
+
+impl Default for ScrubSection {
+    fn default() -> Self {
+        Self { rate: Size(4 << 20), interval_seconds: 7 * 24 * 3600 }
     }
 }
 

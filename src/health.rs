@@ -2,6 +2,7 @@
 
 pub(crate) mod clocks;
 mod lines;
+mod maintenance;
 mod security;
 mod seen;
 
@@ -38,6 +39,7 @@ pub(crate) struct Health {
     pub(crate) missing: Vec<(String, String)>,
     pub(crate) clocks: ClockReport,
     pub(crate) security: security::Security,
+    pub(crate) maintenance: maintenance::Maintenance,
     /// What the scheduler says. `None` if it cannot be reached.
     pub(crate) scheduler: Option<SchedulerState>,
 }
@@ -77,6 +79,10 @@ impl Health {
                 check.rules.iter().filter(|rule| rule.replicas.is_some() || rule.voters.is_some());
             counted.any(|rule| rule.covers(&region.start, &region.end))
         };
+        let (security, maintenance) = futures_util::join!(
+            security::Security::of(cluster, &stores),
+            maintenance::Maintenance::of(cluster, &stores),
+        );
         Ok(Self {
             cluster: cluster.id(),
             stores: stores.len(),
@@ -90,7 +96,8 @@ impl Health {
             unmet_rules: check.unmet_in(&ranges),
             adapting: ids(&|info| is_adapting(&info.region, &check, scheduler.as_ref())),
             missing: if all_answer { Vec::new() } else { text::missing_ranges(&regions) },
-            security: security::Security::of(cluster, &stores).await,
+            security,
+            maintenance,
             clocks: clocks.and_then(Result::ok).unwrap_or_default(),
             scheduler,
             left,

@@ -117,6 +117,12 @@ interface Admin {
 
   security @30 () -> SecurityState;
   # How the store is secured. Each store answers for itself.
+
+  maintenance @31 () -> MaintenanceAnswer;
+  # The state of the store's scrub, and why its writers are slowed. Each store answers for itself.
+
+  scrub @32 () -> Raw.DoneAnswer;
+  # Lets the store begin a pass over its tables: now, or after the pass that is under way.
 }
 
 struct MergeRequest {
@@ -844,4 +850,24 @@ struct SecurityState {
 
   signs @8 :Bool;
   # Whether it has an authority's key, so that new stores can get their certificates from it.
+}
+
+struct MaintenanceAnswer {
+  union {
+    state :group {
+      scrubIsOn @0 :Bool;
+
+      scrubIsRunning @1 :Bool;
+      scrubReadBytes @2 :UInt64;
+      # Whether a pass of the scrub is under way or was asked for, and what it has read so far.
+
+      scrubLastEndedMs @3 :UInt64;
+      scrubDamagedTables @4 :UInt64;
+      # When a pass last ended, since the Unix epoch, or 0; and the damaged tables that it found.
+
+      writersSlowed @5 :List(Text);
+      # Why writers were slowed in the last seconds, for people. At most 8 texts.
+    }
+    error @6 :Common.Error;
+  }
 }

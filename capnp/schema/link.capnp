@@ -223,6 +223,8 @@ struct Directions {
   isHurried @1 :Bool;
   # Steps or their results are expected: the store should report again soon.
   policy @2 :SplitPolicy;
+  down @3 :List(UInt64);
+  # The stores that are declared down. No log is kept for them.
 
   struct SplitPolicy {
     # Which regions the store may split by load.

@@ -61,5 +61,5 @@ pub use error::WireError;
 pub use limits::{
     ENTRY_BYTES_MAX, Limits, RequestLimits, SMALL_TXN_VALUE_BYTES_MAX, TXN_VALUE_BYTES_MAX,
 };
-pub use link_sender::{LinkLimits, LinkSender, LinkStatistics};
+pub use link_sender::{LinkBudget, LinkLimits, LinkSender, LinkStatistics};
 pub use pinion_types::{PeerChange, PeerChangeKind, Refusal, StoreRecord};

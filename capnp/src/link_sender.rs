@@ -5,22 +5,25 @@
 //! send. Invariants:
 //! - Sending never waits and never fails: what there is no room for is dropped, and whoever leads
 //!   the region is told that its peer is unreachable. Consensus sends again.
-//! - What waits and what is under way is bounded, see [`LinkLimits`].
+//! - What waits and what is under way is bounded by [`LinkLimits`] and by the core's budget.
 //! - While the link is down, nothing is kept: it would be stale when the other store is back.
 //! - `lost` is called by the task and with nothing borrowed, never from within
 //!   [`LinkSender::send`]: the caller may be in the midst of what its peer wants done. Losses of
 //!   one turn are told once for each peer.
 //! - Snapshots have a connection of their own, so that they hold up no messages.
 
+mod budget;
 mod limits;
 mod queue;
 mod stream;
 
+pub use budget::LinkBudget;
 pub use limits::LinkLimits;
 
 use crate::calls::link::{Frame, Link, Liveness};
 use crate::interface::Method;
 use crate::{ClientError, LinkClient, LinkHello, RegionMessage};
+use budget::Account;
 use pinion_runtime::{Instant, now, random_u64, sleep, spawn};
 use pinion_security::Credentials;
 use pinion_types::{PeerId, RegionId};
@@ -88,6 +91,9 @@ struct Shared {
 #[derive(Default)]
 struct State {
     queue: Queue,
+    /// Bytes of the messages that are sent and not yet acknowledged.
+    in_flight_bytes: usize,
+    account: Account,
     /// The sign of life that the next frame carries.
     liveness: Option<Liveness>,
     /// After a failure, for a pause: nothing is taken.
@@ -104,6 +110,14 @@ struct State {
 }
 
 impl State {
+    fn held_bytes(&self) -> usize {
+        self.queue.bytes() + self.in_flight_bytes
+    }
+
+    fn update_account(&mut self) {
+        self.account.hold(self.held_bytes());
+    }
+
     fn wake(&mut self) {
         if let Some(task) = self.task.take() {
             task.wake();
@@ -148,6 +162,14 @@ impl LinkSender {
         self
     }
 
+    /// Shares a budget with other links.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_budget(self, budget: &LinkBudget) -> Self {
+        self.0.0.state.borrow_mut().account = budget.join();
+        self
+    }
+
     /// Lets a few urgent messages wait for each of so many regions, even if they exceed
     /// [`LinkLimits::urgent_bytes_max`].
     pub fn make_room_for(&self, regions: usize) {
@@ -177,8 +199,10 @@ impl LinkSender {
         let refused = if state.is_down {
             Err(queue::receiver(&message))
         } else {
+            state.queue.is_over_budget = !state.account.allows_more_than(state.held_bytes());
             state.queue.push(message, &shared.limits)
         };
+        state.update_account();
         if let Err(receiver) = refused {
             state.lost.insert(receiver);
             state.statistics.dropped += 1;
@@ -319,6 +343,8 @@ impl Shared {
     fn go_down(&self, error: ClientError) {
         let mut state = self.state.borrow_mut();
         let waiting = state.queue.clear();
+        state.in_flight_bytes = 0;
+        state.update_account();
         state.statistics.dropped += waiting.len() as u64;
         state.statistics.failures += 1;
         state.lost.extend(waiting);
@@ -329,7 +355,15 @@ impl Shared {
 
     /// What goes as one call, of the queues that may send.
     fn take(&self, may_send_urgent: bool, may_send_large: bool) -> Batch {
-        self.state.borrow_mut().queue.take(may_send_urgent, may_send_large, &self.limits)
+        let mut state = self.state.borrow_mut();
+        let has_budget = state.account.allows_more_than(state.in_flight_bytes);
+        state.queue.take(may_send_urgent, may_send_large && has_budget, &self.limits)
+    }
+
+    fn note_in_flight(&self, bytes: usize) {
+        let mut state = self.state.borrow_mut();
+        state.in_flight_bytes = bytes;
+        state.update_account();
     }
 
     /// Whether there are messages, all of which may wait a little for others.

@@ -11,8 +11,8 @@ use crate::{
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{
     self, ChangeRules, ChangeSetting, CheckChange, Drain, DrainStore, Explained, LabelStore,
-    OracleState, Rule, RuleCheck, RuleOptions, Scatter, SchedulerState, SettingState, Spread,
-    StoreLoad,
+    MaintenanceState, OracleState, Rule, RuleCheck, RuleOptions, Scatter, SchedulerState,
+    SettingState, Spread, StoreLoad,
 };
 use pinion_capnp::interface::Method;
 use pinion_runtime::compiled_once;
@@ -32,6 +32,10 @@ handles! {
     store(store: StoreId => store, store) -> StoreInfo;
     /// Asks a store what its cores and replicas do. Fails if the store cannot be reached.
     store_load(store: StoreId => store, store) -> StoreLoad;
+    /// Asks a store for the state of its scrub, and why its writers are slowed.
+    maintenance(store: StoreId => store, store) -> MaintenanceState;
+    /// Lets a store begin a pass of its scrub: now, or after the pass that is under way.
+    scrub(store: StoreId => store, store) -> ();
     /// Every region of the cluster, in order of the keys.
     regions() -> Vec<RegionInfo>;
     /// The region that a raw key is in, as its leader has it.
@@ -94,6 +98,16 @@ impl Cluster {
     /// Asks a store what its cores and replicas do. Fails if the store cannot be reached.
     pub async fn store_load(&self, store: StoreId) -> Result<StoreLoad, Error> {
         self.ask_store(store, &admin::AskLoad).await
+    }
+
+    /// Asks a store for the state of its scrub, and why its writers are slowed.
+    pub async fn maintenance(&self, store: StoreId) -> Result<MaintenanceState, Error> {
+        self.ask_store(store, &admin::AskMaintenance).await
+    }
+
+    /// Lets a store begin a pass of its scrub: now, or after the pass that is under way.
+    pub async fn scrub(&self, store: StoreId) -> Result<(), Error> {
+        self.ask_store(store, &admin::StartScrub).await
     }
 
     async fn ask_store<C: Method<admin::Admin>>(

@@ -57,7 +57,6 @@ pub use handle::{
 pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;
-pub use pinion_capnp::admin::SecurityState;
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
     DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, MergeRegions, MoveToCore,
@@ -65,6 +64,7 @@ pub use pinion_capnp::admin::{
     SPLIT_BY_LOAD, Scatter, SchedulerState, SettingState, SettingUnit, Share, Spread, StoreClock,
     StoreLoad, StorePlacement, TransferLeader, UnmetRule,
 };
+pub use pinion_capnp::admin::{MaintenanceState, ScrubState, SecurityState};
 pub use pinion_capnp::identity::Identity;
 pub use pinion_capnp::txn::{
     ClockJump, ClockReport, GcBarrier, SafePointsReport, TxnPage, TxnPair,

@@ -6,7 +6,7 @@
 //! come back soon after they left. What is read once, as a scan's blocks are, passes through the
 //! small queue and displaces nothing else. A hit only counts up to three; nothing is moved.
 //!
-//! A table's index has a [frame](Frames) for each block, in which the cache puts a block that it
+//! A decoded index has a [frame](Frames) for each block, in which the cache puts a block that it
 //! holds, and from which it takes it when it evicts it. So a hit follows one pointer and hashes
 //! nothing (as pointer swizzling in LeanStore: Leis et al., ICDE 2018, §3).
 //!
@@ -18,7 +18,7 @@
 //!   filters and indexes are at most the budget. A block that does not fit is not admitted; its
 //!   reader keeps it alone.
 //! - A block that a reader holds stays counted: it is evicted only once nobody else holds it.
-//! - Several readers that miss the same block read it once.
+//! - Several readers that miss the same block in `get_or_read` read it once.
 //!
 //! Cost: a hit is one look at the block's frame; without a frame, a hash and a slot.
 
@@ -32,7 +32,7 @@ pub(crate) use self::rows::{Owner, RowKey, Rows};
 
 use self::state::State;
 use crate::error::Result;
-use crate::table::Block;
+use crate::table::{Block, OpenTables};
 use futures_channel::oneshot;
 use pinion_types::map::HashMap;
 use std::cell::{Cell, RefCell, RefMut};
@@ -73,7 +73,10 @@ pub struct BlockCache {
     state: RefCell<State>,
     rows: RefCell<Rows>,
     reading: RefCell<HashMap<BlockKey, Vec<oneshot::Sender<Block>>>>,
-    tables: Cell<u64>,
+    tables: OpenTables,
+    last_table: Cell<u64>,
+    filter_bytes: Cell<usize>,
+    index_bytes: Cell<usize>,
     hits: Cell<u64>,
     misses: Cell<u64>,
     damage: Cell<u64>,
@@ -86,7 +89,10 @@ impl BlockCache {
             state: RefCell::new(State::new(budget_bytes.max(BUDGET_MIN))),
             rows: RefCell::default(),
             reading: RefCell::default(),
-            tables: Cell::new(0),
+            tables: OpenTables::default(),
+            last_table: Cell::new(0),
+            filter_bytes: Cell::new(0),
+            index_bytes: Cell::new(0),
             hits: Cell::new(0),
             misses: Cell::new(0),
             damage: Cell::new(0),
@@ -103,10 +109,12 @@ impl BlockCache {
         self.damage.get()
     }
 
-    /// Changes the budget; what is over it goes now.
+    /// Changes the budget; blocks and rows that are over it go now, filters and indexes after the
+    /// next read from disk.
     pub fn set_budget(&self, budget_bytes: usize) {
         self.state.borrow_mut().set_budget(budget_bytes.max(BUDGET_MIN));
         self.state_with_room(0).evict_excess();
+        self.tables.note_budget();
     }
 
     /// The cached rows; `None` while another lookup has them.
@@ -133,6 +141,11 @@ impl BlockCache {
         self.hits.update(|hits| hits + count as u64);
     }
 
+    /// Counts a block that a reader needs from disk.
+    pub(crate) fn count_miss(&self) {
+        self.misses.update(|misses| misses + 1);
+    }
+
     /// The state, after rows beyond their own share have made room for `bytes`.
     fn state_with_room(&self, bytes: usize) -> RefMut<'_, State> {
         let mut state = self.state.borrow_mut();
@@ -151,6 +164,46 @@ impl BlockCache {
         }
     }
 
+    /// Bytes of filters. Filters, indexes, rows and blocks add up to the used bytes.
+    #[doc(hidden)]
+    pub fn filter_bytes(&self) -> usize {
+        self.filter_bytes.get()
+    }
+
+    /// Bytes of indexes, and of the rest that an open table keeps.
+    #[doc(hidden)]
+    pub fn index_bytes(&self) -> usize {
+        self.index_bytes.get()
+    }
+
+    /// Bytes of rows.
+    #[doc(hidden)]
+    pub fn row_bytes(&self) -> usize {
+        self.state.borrow().row_bytes()
+    }
+
+    /// Bytes of blocks, with the cache's bookkeeping.
+    #[doc(hidden)]
+    pub fn block_bytes(&self) -> usize {
+        self.stats().used_bytes - self.filter_bytes() - self.index_bytes() - self.row_bytes()
+    }
+
+    /// Bytes of filters and indexes that are not in memory. It looks at every table.
+    #[doc(hidden)]
+    pub fn missing_bytes(&self) -> usize {
+        self.tables.missing_bytes()
+    }
+
+    /// How many files of tables are open. It looks at every table.
+    #[doc(hidden)]
+    pub fn open_files(&self) -> usize {
+        self.tables.files()
+    }
+
+    pub(crate) fn tables(&self) -> &OpenTables {
+        &self.tables
+    }
+
     /// Whether a reader should also bring blocks that nobody has asked for: a quarter of the budget
     /// is unused, so they evict nothing.
     pub(crate) fn is_filling(&self) -> bool {
@@ -160,8 +213,8 @@ impl BlockCache {
 
     /// A number for a table whose blocks are to be cached, never given before.
     pub(crate) fn add_table(&self) -> u64 {
-        self.tables.set(self.tables.get() + 1);
-        self.tables.get()
+        self.last_table.update(|last| last + 1);
+        self.last_table.get()
     }
 
     /// Forgets the blocks of a table, a few with each later insertion.
@@ -183,8 +236,7 @@ impl BlockCache {
             return Some(block);
         }
         let found = self.state.borrow_mut().get(key, home);
-        let counter = if found.is_some() { &self.hits } else { &self.misses };
-        counter.set(counter.get() + 1);
+        self.count_hits(found.is_some().into());
         found
     }
 
@@ -196,7 +248,7 @@ impl BlockCache {
 
     /// Takes a block that was read, if there is room or room can be made; `home` is its frame.
     pub(crate) fn insert(&self, key: BlockKey, block: &Block, home: Option<Home<'_>>) {
-        self.state_with_room(block.bytes().len()).insert(key, block, home);
+        self.state_with_room(block.byte_len()).insert(key, block, home);
     }
 
     /// The block, from the cache, from whoever is reading it just now, or by `read`.
@@ -221,6 +273,7 @@ impl BlockCache {
             }
         }
         let reading = Reading { cache: self, key };
+        self.count_miss();
         let block = read().await?;
         self.insert(key, &block, home);
         for waiter in reading.waiters() {
@@ -242,30 +295,45 @@ impl BlockCache {
         None
     }
 
-    /// Room for `bytes` of an index or a filter, as long as the reservation lives; `None` when that
-    /// would leave less than half of the budget to blocks.
-    pub(crate) fn reserve(self: &Rc<Self>, bytes: usize) -> Option<Reservation> {
-        let reserved = self.state_with_room(bytes).reserve(bytes);
-        reserved.then(|| Reservation { cache: self.clone(), bytes })
+    /// Takes room from blocks and rows, as long as the reservation lives.
+    pub(crate) fn reserve(self: &Rc<Self>, purpose: Purpose, bytes: usize) -> Reservation {
+        self.state_with_room(bytes).reserve(bytes);
+        self.reserved_for(purpose).update(|reserved| reserved + bytes);
+        Reservation { cache: self.clone(), purpose, bytes }
     }
 
-    /// Room for `bytes` without which a table can't be used at all. Passes the half of
-    /// [`reserve`](Self::reserve).
-    pub(crate) fn reserve_always(self: &Rc<Self>, bytes: usize) -> Reservation {
-        self.state_with_room(bytes).reserve_always(bytes);
-        Reservation { cache: self.clone(), bytes }
+    fn reserved_for(&self, purpose: Purpose) -> &Cell<usize> {
+        match purpose {
+            Purpose::Filter => &self.filter_bytes,
+            Purpose::Index => &self.index_bytes,
+        }
     }
+}
+
+/// The memory that an allocation of `bytes` takes. mimalloc has four sizes between two powers of
+/// two, and gives large allocations slices of 64 KiB.
+pub(crate) fn allocated(bytes: usize) -> usize {
+    bytes.next_multiple_of((bytes.next_power_of_two() / 8).clamp(16, 64 << 10))
+}
+
+/// What a reservation is for.
+#[derive(Clone, Copy)]
+pub(crate) enum Purpose {
+    Filter,
+    Index,
 }
 
 /// Bytes of the budget that are taken by what is not a block.
 pub(crate) struct Reservation {
     cache: Rc<BlockCache>,
+    purpose: Purpose,
     bytes: usize,
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
         self.cache.state.borrow_mut().release(self.bytes);
+        self.cache.reserved_for(self.purpose).update(|reserved| reserved - self.bytes);
     }
 }
 

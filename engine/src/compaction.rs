@@ -6,7 +6,7 @@
 //! are pinned, outputs are unknown to the tree until the whole pass is done and one edit of the
 //! manifest exchanges them, so that a pass can be given up at any time.
 //!
-//! - [`levels`]: how large levels should be;
+//! - [`levels`]: how large levels should be; [`tiers`]: when level 0 goes down;
 //! - [`pick`]: what to compact next; [`reclaim`]: what to compact only for its room;
 //! - [`merge`]: the pass, for flushes too;
 //! - [`survivors`]: what is dropped on the way;
@@ -18,8 +18,10 @@ mod output;
 mod pick;
 mod reclaim;
 mod survivors;
+mod tiers;
 
 pub(crate) use self::reclaim::Reclaim;
+pub(crate) use self::tiers::CROWDED_SHARE;
 
 use self::merge::Merge;
 use self::output::Output;
@@ -113,7 +115,17 @@ impl Tree {
     /// # Errors
     /// As [`compact_once`](Self::compact_once).
     pub async fn compact_step(&self, budget: u64) -> Result<CompactionStep, Error> {
-        self.step_by(budget, |version| pick::pick(version, &self.conditions())).await
+        self.compact_step_of_core(budget, false).await
+    }
+
+    /// The same on a core whose upper levels may take too much room.
+    pub(crate) async fn compact_step_of_core(
+        &self,
+        budget: u64,
+        is_crowded: bool,
+    ) -> Result<CompactionStep, Error> {
+        let conditions = || Conditions { is_crowded, ..self.conditions() };
+        self.step_by(budget, |version| pick::pick(version, &conditions())).await
     }
 
     /// The same with another choice of the next compaction.
@@ -184,6 +196,7 @@ impl Tree {
             filter: self.filter(),
             last_room,
             found_no_room,
+            is_crowded: false,
         }
     }
 
@@ -260,7 +273,10 @@ impl Tree {
         let mut older = Older::default();
         if plan.output_level == 0 {
             let tables = levels.level(0);
-            (0..tables.len()).for_each(|index| older.add(tables.clone(), index..index + 1));
+            let is_input = |index: &usize| plan.inputs().any(|it| Rc::ptr_eq(it, &tables[*index]));
+            for index in (0..tables.len()).filter(|index| !is_input(index)) {
+                older.add(tables.clone(), index..index + 1);
+            }
         }
         for level in plan.output_level + 1..=LAST_LEVEL {
             let tables = levels.level(level);
@@ -326,6 +342,9 @@ impl Tree {
             }
         }
         drop(version);
+        let (smallest, largest) = range.unwrap_or_default();
+        // A table that overlaps nothing will move to the last level as it is.
+        let is_last = !older.overlaps(&smallest, &largest);
         let survivors = Survivors::new(family, None, snapshots, tombstones, older);
         let output = Output::new(
             self.clone(),
@@ -334,9 +353,8 @@ impl Tree {
             u64::MAX,
             no_tables(),
             survivors.tombstones(),
-            false,
+            is_last,
         );
-        let (smallest, largest) = range.unwrap_or_default();
         let mut merge = Merge::new(Merging::new(sources, &smallest, &largest), survivors, output);
         merge.run(u64::MAX).await?;
         let tables = merge.finish().await?;

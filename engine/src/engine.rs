@@ -2,12 +2,14 @@
 //!
 //! - [`open`]: what the log and the manifests say after a start;
 //! - [`edits`]: manifest edits as records of the log, and manifest files as their checkpoints;
-//! - [`maintenance`]: which tree to flush or compact next; [`needs`]: the figures for that;
+//! - [`maintenance`]: which tree to flush next; [`compactions`]: which to compact;
+//!   [`needs`]: the figures for that; [`throttle`]: slows writers while these are behind;
 //! - [`log_bound`]: the regions that keep the log from shrinking;
 //! - [`reclaimer`]: frees the room of deleted keys where no writes do;
 //! - [`examine()`]: a stopped store as a start would find it;
 //! - [`region`]: a region that is open, and who has it;
 //! - [`removal`]: removing regions, and what nobody owns;
+//! - [`scrub`]: the check of one table in the background;
 //! - [`snapshot`]: region snapshots, made to be sent; [`incoming`]: on their way in; [`install`]:
 //!   in place of a region's tree;
 //! - [`Statistics`], counters of all that;
@@ -21,6 +23,7 @@
 //! point, one group of the log. What a start finds without a record is removed; what it finds with
 //! a record is kept.
 
+mod compactions;
 mod edits;
 mod examine;
 mod incoming;
@@ -35,19 +38,24 @@ mod options;
 mod reclaimer;
 mod region;
 mod removal;
+mod scrub;
 mod snapshot;
 mod statistics;
 mod structure;
+mod throttle;
 
 pub use examine::{ExaminedRegion, ExaminedStore, examine};
 pub use incoming::IncomingSnapshot;
 pub use merge::StagedMerge;
+pub(crate) use open::flushed_by_edits;
 pub use open::{Opening, RecoveredRegion};
 pub use options::{EngineOptions, core_directory, cores_directory, regions_directory};
 pub use removal::remove_strays;
+pub use scrub::{Scrubbed, TableScrub};
 pub use snapshot::{RegionSnapshot, SNAPSHOT_CHUNK_BYTES_MAX, SnapshotDescription, SnapshotFile};
 pub use statistics::Statistics;
 pub use structure::{NewTree, PackedRegion};
+pub use throttle::{Slowed, WriterPlace};
 
 use crate::Error;
 use crate::cache::BlockCache;
@@ -180,8 +188,7 @@ impl Engine {
 
     /// Tells the log what of a region it need not keep any more.
     pub(crate) fn release(&self, region: &OpenRegion) {
-        let flushed = region.tree.flushed().0;
-        let entries_through = flushed.min(region.compacted.get().0);
+        let entries_through = region.tree.flushed().0;
         let edits_through = region.manifest.checkpointed_through();
         self.0.log.release(region.id, crate::log::Released { entries_through, edits_through });
     }

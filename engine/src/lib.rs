@@ -19,5 +19,7 @@ pub use engine::{
     SnapshotFile, StagedMerge, Statistics, core_directory, cores_directory, examine,
     regions_directory, remove_strays,
 };
+#[doc(hidden)]
+pub use engine::{Scrubbed, Slowed, TableScrub, WriterPlace};
 pub use error::{Error, Result};
 pub use patience::{Patience, WaitingStep};

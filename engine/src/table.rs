@@ -45,7 +45,7 @@ pub use self::value::Value;
 pub use self::writer::{TableOptions, TableWriter};
 
 pub(crate) use self::block::Block;
-pub(crate) use self::reader::Search;
+pub(crate) use self::reader::{FileCheck, Missing, OpenTables, Search};
 
 /// The longest key that a table takes, in bytes: above the largest key setting, with room for what
 /// stands before it.

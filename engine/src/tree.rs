@@ -20,6 +20,7 @@
 //!
 //! Paper: O'Neil et al., "The Log-Structured Merge-Tree", 1996.
 
+mod cold;
 mod files;
 mod flush;
 mod gaps;
@@ -38,6 +39,8 @@ mod version;
 mod waste;
 mod watch;
 
+#[doc(hidden)]
+pub use self::cold::{HeldBlocks, Probe, SmallRead};
 pub use self::garbage::{CompactionFilter, Marks, Verdict};
 pub use self::iterator::{IterOptions, TreeIterator};
 pub use self::many::{Get, get_many_cached, touch_gets, touch_writes};
@@ -63,10 +66,10 @@ use crate::cache::BlockCache;
 use crate::compaction::Compactor;
 use crate::manifest::{ManifestEdit, TableRef, TreeState};
 use crate::memtable::{MEMTABLE_BYTES_MAX, Memtable};
-use crate::table::{EntryKind, Found, Lookup, Value, hash_key};
+use crate::table::{EntryKind, Found, Missing, Value, hash_key};
 use futures_util::future::LocalBoxFuture;
 use pinion_types::{ColumnFamily, LogIndex, Term};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::rc::Rc;
@@ -280,15 +283,21 @@ impl Tree {
     )]
     fn get_cached_at(&self, family: ColumnFamily, key: &[u8], at: u64) -> Option<Option<Value>> {
         let view = self.0.view.borrow();
-        let mut tree_key = self.0.key.borrow_mut();
-        tree_key.clear();
-        tree_key.push(family.as_byte());
-        tree_key.extend_from_slice(key);
+        let tree_key = self.tree_key(family, key);
         let key = tree_key.as_slice();
         if let Some(found) = view.get_in_memtables(family, key, at) {
             return Some(found);
         }
-        view.get_in_cached_blocks(family, key, at)
+        view.get_in_cached_blocks(family, key, at).ok()
+    }
+
+    #[inline]
+    fn tree_key(&self, family: ColumnFamily, key: &[u8]) -> RefMut<'_, Vec<u8>> {
+        let mut tree_key = self.0.key.borrow_mut();
+        tree_key.clear();
+        tree_key.push(family.as_byte());
+        tree_key.extend_from_slice(key);
+        tree_key
     }
 
     async fn get_at(
@@ -571,26 +580,28 @@ impl Tree {
 }
 
 impl View {
-    /// The value of a tree key in the tables; `None` if a block must be read.
+    /// The value of a tree key in the tables. Fails with the first block that must be read.
     #[inline]
-    #[expect(clippy::option_option, reason = "it is the result of `Tree::get_cached`")]
-    fn get_in_cached_blocks(
-        &self,
+    fn get_in_cached_blocks<'a>(
+        &'a self,
         family: ColumnFamily,
-        key: &[u8],
+        key: &'a [u8],
         at: u64,
-    ) -> Option<Option<Value>> {
+    ) -> Result<Option<Value>, (&'a TableHandle, Missing)> {
         let hash = hash_key(key);
-        for table in self.version.family(family).candidates(key) {
-            let deleted = table.tombstones.newest_over(key, at);
-            match table.table.get_cached(key, hash, at) {
-                Lookup::NeedsRead => return None,
-                Lookup::Found(found) => return Some(visible(found, deleted)),
-                Lookup::Absent if deleted > 0 => return Some(None),
-                Lookup::Absent => {}
+        for handle in self.version.family(family).candidates(key) {
+            let TableHandle { table, tombstones, .. } = &**handle;
+            let deleted = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
+            if table.may_contain(hash)
+                && let Some(found) = table.search_cached(key, at).map_err(|it| (&**handle, it))?
+            {
+                return Ok(visible(found, deleted));
+            }
+            if deleted > 0 {
+                break;
             }
         }
-        Some(None)
+        Ok(None)
     }
 
     /// What the memtables say of a tree key: its value or that it has none; `None` when they say

@@ -143,3 +143,37 @@ fn a_term_that_can_not_be_read_is_not_a_conflict() {
     node.step(late).unwrap();
     assert_eq!(node.last_index(), LogIndex(4));
 }
+
+#[test]
+fn entries_that_were_fetched_are_sent_without_waiting_for_responses() {
+    let forgets = Rc::new(Cell::new(false));
+    let entries: Vec<_> = (1..=6).map(|index| entry(index, 1)).collect();
+    let storage =
+        Forgetful { inner: stored(&entries), index: LogIndex(2), forgets: Rc::clone(&forgets) };
+    let config = Config { max_size_per_message: 1, batch_append: false, ..config(1) };
+    let mut node = RawNode::new(config, storage).unwrap();
+    let answer = |kind, from| Message {
+        kind,
+        from: PeerId(from),
+        to: PeerId(1),
+        term: Term(2),
+        index: LogIndex(2),
+        ..Message::default()
+    };
+    node.campaign();
+    let ready = node.ready();
+    node.advance(ready);
+    // A vote names the term and the index of the candidate's last entry.
+    let last = Bytes::from([1, 6].map(u64::to_le_bytes).concat());
+    for from in [2, 3] {
+        node.step(Message { context: last.clone(), ..answer(MessageKind::VoteResponse, from) })
+            .unwrap();
+    }
+    forgets.set(true);
+    node.step(answer(MessageKind::AppendResponse, 2)).unwrap();
+    forgets.set(false);
+    node.entries_available();
+    let sent = node.ready().messages.into_iter().filter(|message| message.to == PeerId(2));
+    let sent: Vec<_> = sent.flat_map(|message| message.entries).map(|it| it.index.0).collect();
+    assert!(sent.ends_with(&[3, 4, 5, 6, 7]), "{sent:?}");
+}

@@ -162,6 +162,7 @@ pub fn favour_small_io(until: crate::Instant) {
 }
 
 /// Suspends [`favour_small_io`] for a moment, because callers wait for large writes to end.
+/// Meanwhile [`remove_large_file`] removes a file at once, and the core keeps its processor.
 pub fn hurry_large_writes() {
     const HURRIED_FOR: std::time::Duration = std::time::Duration::from_millis(20);
     dispatch! {

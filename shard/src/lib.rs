@@ -39,9 +39,13 @@ pub mod testing;
 
 pub use core::Shard;
 pub use core::mailbox::{CorePort, mailbox_bytes, ports};
+pub use core::memory::MemoryLimit;
+pub use core::transfer_limits::{NetworkMemory, SharedRate, TransferLimits};
 pub use error::ShardError;
 pub use lifecycle::found::found;
 pub use lifecycle::join::Join;
 pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, ShardLimits};
 pub use places::Places;
+#[doc(hidden)]
+pub use repair::scrub::ScrubOptions;
 pub use services::admin::StoreAdmin;

@@ -71,6 +71,18 @@ impl ShardLimits {
     }
 }
 
+/// How much of its log a core keeps for stores that are behind, beyond the log's other bounds.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Retention {
+    /// Bytes for all regions together; 0 keeps nothing.
+    pub bytes_max: u64,
+    /// Nothing is kept for a member that lacks more entries of a region.
+    pub region_entries_max: Option<u64>,
+    /// The same in bytes.
+    pub region_bytes_max: Option<u64>,
+}
+
 /// What a core accepts connections with.
 #[derive(Clone, Debug)]
 pub struct AcceptLimits {

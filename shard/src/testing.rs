@@ -97,6 +97,12 @@ pub struct PeerState {
     pub text: String,
 }
 
+/// How many entries the core has read for other members after it had compacted them.
+#[doc(hidden)]
+pub fn retained_entries_sent(shard: &Shard) -> u64 {
+    shard.0.catch_up.entries_sent.get()
+}
+
 /// Every peer of a core, in the order of the regions' ids.
 pub fn peers(shard: &Shard) -> Vec<PeerState> {
     let state = |peer: &std::rc::Rc<crate::replica::Peer>| PeerState {

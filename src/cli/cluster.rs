@@ -82,6 +82,12 @@ pub(crate) enum ClusterCommand {
     /// Shows the timestamp oracle: which store issues timestamps, up to when it may, how many it
     /// issues a second, and how far the stores' clocks are from its time.
     Tso,
+    /// Lets a store check all its tables now, at its `scrub.rate`. `status` shows when the pass has
+    /// ended.
+    Scrub {
+        /// The store's id.
+        store: u64,
+    },
     /// Prints the region that a raw key is in.
     Region {
         /// The key.

@@ -34,6 +34,7 @@ mod recover;
 mod rules;
 mod scatter;
 mod scheduler;
+mod scrub;
 mod status;
 mod warnings;
 
@@ -169,6 +170,7 @@ impl Call {
             ClusterCommand::Regions => self.print(&region::list(&self.cluster).await?)?,
             ClusterCommand::Hot { limit } => self.hot(limit.get()).await?,
             ClusterCommand::Tso => self.timestamp_oracle().await?,
+            ClusterCommand::Scrub { store } => self.scrub(store).await?,
             ClusterCommand::Region { .. } => {
                 for key in keys {
                     self.print(&[self.cluster.region(&key).await?])?;

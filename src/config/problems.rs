@@ -54,6 +54,15 @@ impl Config {
                 format!("cpus names {} processors for {cores} cores", list.len()),
             );
         }
+        let rate = self.scrub.rate;
+        demand(
+            rate.0 == 0 || rate.0 >= 64 << 10,
+            format!("scrub.rate is {rate}: 0, which turns the scrub off, or at least 64K"),
+        );
+        demand(
+            self.scrub.interval_seconds > 0,
+            "scrub.interval_seconds is 0: at least 1; scrub.rate turns the scrub off".to_owned(),
+        );
         problems.extend(self.storage_problems());
         problems.extend(self.raft_problems());
         problems.extend(self.limits_problems());
@@ -132,6 +141,10 @@ impl Config {
                 "raft.snapshot_rate is {}: 0, which is no bound, or at least 1M",
                 raft.snapshot_rate
             ),
+        );
+        demand(
+            raft.store_snapshot_rate.0 == 0 || raft.store_snapshot_rate.0 >= 1 << 20,
+            format!("raft.store_snapshot_rate is {}: 0, or at least 1M", raft.store_snapshot_rate),
         );
         problems
     }

@@ -35,6 +35,7 @@ impl Health {
                 "largest  {approximate_size_bytes} bytes, {approximate_keys} keys: region {id}"
             ));
         }
+        lines.extend(self.maintenance.lines());
         for (store, shortage) in self.shortages() {
             lines.push(format!("store {store}: {shortage}"));
         }

@@ -1,9 +1,8 @@
 //! Settings made into what each core gets.
 //!
-//! Memory is shared out so that the sum stays within the setting: of a core's part, a sixth is the
-//! memtables' budget (which writers may pass by as much again, ever more slowly), two fifths are
-//! the block cache, an eighth at most is for calls under way, a sixteenth at most for cached log
-//! entries; the rest is for compaction's buffers, connections and the program itself.
+//! Of a core's part of the memory, a sixth is the memtables' budget (which writers may pass by as
+//! much again, ever more slowly), an eighth at most is for calls under way, and a sixteenth at most
+//! for cached log entries. The block cache gets what is left, and two fifths at most.
 
 use crate::config::{Config, Cpus, processors};
 use pinion_capnp::{Limits, RequestLimits};
@@ -12,12 +11,18 @@ use pinion_engine::log::LogConfig;
 use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
 use pinion_runtime::machine::{Choice, Io, MachineConfig, MachineError};
-use pinion_shard::{AcceptLimits, AdmissionLimits, Places, RaftTiming, ShardLimits};
+use pinion_shard::{
+    AcceptLimits, AdmissionLimits, MemoryLimit, Places, RaftTiming, ShardLimits, SharedRate,
+    TransferLimits,
+};
 use pinion_types::CoreId;
 use std::time::Duration;
 
 /// Bytes of buffers that each core registers with io_uring.
 const IO_MEMORY_BYTES: usize = 512 << 10;
+/// The resident code of the program, and the stacks, rings and fixed buffers of a core.
+const PROGRAM_BYTES: usize = 16 << 20;
+const CORE_BYTES: usize = 8 << 20;
 /// Bytes of a memtable at most, where no setting says otherwise.
 const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of cached log entries at most.
@@ -26,6 +31,9 @@ const ENTRY_CACHE_BYTES_MAX: usize = 16 << 20;
 const EDITS_MAX: usize = 32;
 /// A connection takes up to so many times the size of a message: its buffer grows by doubling.
 const MESSAGE_FACTOR: usize = 3;
+/// Snapshots that a store sends at their full rate, where no setting says otherwise. At the default
+/// rate they take a third of 10 Gbit/s.
+const FULL_RATE_SNAPSHOTS: u64 = 16;
 
 /// Where the cores run.
 pub(super) fn machine(config: &Config) -> MachineConfig {
@@ -103,6 +111,13 @@ fn part_of_core(config: &Config) -> usize {
     config.memory_bytes().bytes().saturating_sub(pinion_shard::mailbox_bytes(cores)) / cores
 }
 
+/// What the counted shares of a core may have together. An eighth of its part is left for the
+/// allocator's free blocks, and for the buffers of flushes, compactions and reads.
+pub(super) fn memory(config: &Config) -> MemoryLimit {
+    let program = PROGRAM_BYTES / config.core_count() + CORE_BYTES;
+    MemoryLimit((part_of_core(config) / 8 * 7).saturating_sub(program))
+}
+
 /// The storage of one core.
 pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
     let part = part_of_core(config);
@@ -110,6 +125,7 @@ pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
         0 => (part / 12).min(MEMTABLE_BYTES_MAX),
         set => set.min(part / 6),
     };
+    let compression = if config.tree.compress { Compression::Lz4 } else { Compression::None };
     EngineOptions {
         data_dir: config.data_dir.clone(),
         core,
@@ -126,11 +142,8 @@ pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
             memtable_bytes,
             table_bytes: (memtable_bytes as u64).max(4 << 20),
             block_size_bytes: config.tree.block_size.bytes(),
-            compression_bottom: if config.tree.compress {
-                Compression::Lz4
-            } else {
-                Compression::None
-            },
+            compression,
+            compression_bottom: compression,
             ..TreeOptions::default()
         },
         cache_bytes: part / 5 * 2,
@@ -163,6 +176,19 @@ pub(super) fn shard(config: &Config) -> ShardLimits {
         replicas: config.replicas,
         retention: Duration::from_secs(config.txn.retention_seconds),
         raft: RaftTiming::default(),
+    }
+}
+
+/// What the cores send to other stores. Each core gets a clone.
+pub(super) fn transfers(config: &Config) -> TransferLimits {
+    let rate = match config.raft.store_snapshot_rate.0 {
+        0 => config.raft.snapshot_rate.0.saturating_mul(FULL_RATE_SNAPSHOTS),
+        set => set,
+    };
+    TransferLimits {
+        snapshot_rate: SharedRate::new(rate),
+        snapshots_bytes_max: part_of_core(config) / 64,
+        links_bytes_max: part_of_core(config) / 16,
     }
 }
 

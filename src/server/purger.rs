@@ -5,25 +5,30 @@
 //! a thread of its own, because it can take milliseconds.
 //!
 //! While the store starts, freed pages are purged at once. Otherwise objects that stay would land
-//! in the pages of the start's buffers, and keep megabytes of them resident.
+//! in the pages of the start's buffers, and keep megabytes of them resident. The same holds near
+//! the store's budget, where there is no room for what was freed in the last second.
 
 use mimalloc as _;
 use std::convert::Infallible;
 use std::ffi::{c_int, c_long};
 use std::io;
 use std::sync::OnceLock;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
 /// The time between two purges. Below mimalloc's own second, a busy store would have more page
 /// faults. Too large: memory comes back later.
 const PERIOD: Duration = Duration::from_secs(2);
+/// The time between two looks at the resident memory, once that is half of the budget.
+const WATCH_PERIOD: Duration = Duration::from_millis(100);
 
 /// `mi_option_purge_delay` of mimalloc.h.
 const PURGE_DELAY: c_int = 15;
 
 /// The value of that option for a store that serves: mimalloc's default, or the environment's.
 static SERVING_DELAY_MS: OnceLock<c_long> = OnceLock::new();
+static SERVES: AtomicBool = AtomicBool::new(false);
 
 // SAFETY: mimalloc.h declares them so, and any thread may call them at any time: an option is one
 // aligned word, which mimalloc reads anew for each purge. The crate `mimalloc` links the library,
@@ -46,16 +51,29 @@ pub(super) struct Purger {
 }
 
 impl Purger {
-    /// Starts the thread.
-    pub(super) fn start() -> io::Result<Self> {
-        SERVING_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
+    /// Starts the thread, for a store with so many bytes of memory.
+    pub(super) fn start(budget: u64) -> io::Result<Self> {
+        let delay_ms = *SERVING_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
         mi_option_set(PURGE_DELAY, 0);
         let (running, dropped) = mpsc::channel();
         std::thread::Builder::new().name("purger".to_owned()).spawn(move || {
-            while dropped.recv_timeout(PERIOD) == Err(RecvTimeoutError::Timeout) {
-                // mimalloc collects nothing for a thread that it does not know.
-                mi_thread_init();
-                mi_collect(true);
+            // mimalloc collects nothing for a thread that it does not know.
+            mi_thread_init();
+            let (mut period, mut since_purge) = (PERIOD, Duration::ZERO);
+            while dropped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
+                let resident = resident_bytes().unwrap_or(0);
+                let is_tight = resident > budget / 8 * 7;
+                since_purge += period;
+                if SERVES.load(Ordering::Relaxed) && (is_tight || since_purge >= PERIOD) {
+                    // Without a delay, mimalloc does not look for pages that wait for their purge.
+                    mi_option_set(PURGE_DELAY, delay_ms);
+                    mi_collect(true);
+                    if is_tight {
+                        purge_at_once();
+                    }
+                    since_purge = Duration::ZERO;
+                }
+                period = if resident > budget / 2 { WATCH_PERIOD } else { PERIOD };
             }
         })?;
         Ok(Self { _running: running })
@@ -63,8 +81,26 @@ impl Purger {
 
     /// Lets mimalloc use freed pages again before it purges them, as a store under load needs.
     pub(super) fn store_serves() {
+        SERVES.store(true, Ordering::Relaxed);
         if let Some(&delay_ms) = SERVING_DELAY_MS.get() {
             mi_option_set(PURGE_DELAY, delay_ms);
         }
+    }
+}
+
+/// The resident memory of this process. `None` if the kernel does not tell.
+#[expect(clippy::disallowed_methods, reason = "the purger's thread is no core")]
+fn resident_bytes() -> Option<u64> {
+    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
+    Some(line.split_whitespace().next()?.parse::<u64>().ok()? << 10)
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn written_memory_counts_as_resident() {
+        let block = std::hint::black_box(vec![1_u8; 64 << 20]);
+        assert!(super::resident_bytes().unwrap() > block.len() as u64);
     }
 }

@@ -14,7 +14,7 @@ use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::{machine, spawn};
-use pinion_shard::{CorePort, Join, Places, Shard, ShardError, ports};
+use pinion_shard::{CorePort, Join, Places, Shard, ShardError, TransferLimits, ports};
 use pinion_types::CoreId;
 use std::future::Future;
 use std::io;
@@ -83,6 +83,7 @@ struct CoreKit {
 /// The ways in which a core is reached once the store has started.
 struct Access {
     places: Places,
+    transfers: TransferLimits,
     /// `None` if the store has no status port.
     reporter: Option<Reporter>,
 }
@@ -110,7 +111,7 @@ pub(crate) fn run(
     let io = plan::io(config, &machine_config)?;
     plan::warn_of_memory(config);
     let lock = io.block_on(take_directory(config.clone()))??;
-    let purger = (process == Process::Own).then(Purger::start);
+    let purger = (process == Process::Own).then(|| Purger::start(config.memory_bytes().0));
     let _purger = purger.transpose().context("cannot start a thread")?;
     let gate = io.block_on(security::open_gate(config.clone()))??;
     let keeper = Keeper::start(gate.clone(), &config.data_dir)?;
@@ -135,8 +136,12 @@ pub(crate) fn run(
         source.addresses.get_or_init(|| addresses.to_vec());
         announce(line, addresses, status_address);
     });
-    let access =
-        || Access { places: places.clone(), reporter: status.as_ref().map(StatusPort::reporter) };
+    let transfers = plan::transfers(config);
+    let access = || Access {
+        places: places.clone(),
+        transfers: transfers.clone(),
+        reporter: status.as_ref().map(StatusPort::reporter),
+    };
     let mut first = Some((process, stop, announce));
     let ports = ports(cores).into_iter().map(|port| port.with_gate(gate.clone()));
     let kits = ports.zip(mailbox::mesh(cores, 2 * cores + 2));
@@ -378,6 +383,7 @@ async fn start_core(
     addresses: &[SocketAddr],
 ) -> Result<Shard> {
     let join = Join { stores: config.join.0.clone(), addresses: advertised(config, addresses) };
+    let port = port.with_retention(config.retention());
     Ok(Shard::start(plan::engine(config, core), plan::shard(config), port, &join).await?)
 }
 
@@ -431,11 +437,15 @@ fn accept(
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    Access { places, reporter }: Access,
+    Access { places, transfers, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
+    transfers.attach(shard);
+    plan::memory(config).attach(shard);
     Gateway::attach(shard, &limits.connection);
+    let interval = Duration::from_secs(config.scrub.interval_seconds);
+    pinion_shard::ScrubOptions { bytes_per_second: config.scrub.rate.0, interval }.start(shard);
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);
     if let Some(reporter) = reporter {
         reporter.start(shard);

@@ -170,3 +170,54 @@ fn a_store_starts_without_the_directory_of_a_region() {
     let server = Server::start(&directory, &[]);
     assert_eq!(text(&server.raw(&["get", "key"]).stdout).trim(), "in the log");
 }
+
+#[test]
+fn the_scrub_repairs_a_changed_byte_of_an_idle_follower() {
+    let home = scratch();
+    let stores = three_with(home.path(), &["--config", &small_tables(home.path())]);
+    let directories = ["1", "2", "3"].map(|store| home.path().join(store));
+    fill(home.path(), &stores[0], &directories);
+    let region = super::cluster::region(&stores[0], "key00000");
+    let follower = usize::from(region["leader_store"] == 1);
+    let folder = directories[follower].join("regions").join(region["id"].to_string());
+    let files = std::fs::read_dir(folder).unwrap().map(|file| file.unwrap().path());
+    let path = files.filter(|path| path.extension().is_some_and(|end| end == "sst")).max().unwrap();
+    let mut damaged = std::fs::read(&path).unwrap();
+    damaged[200] ^= 0x10;
+    let table = std::fs::File::options().write(true).open(&path).unwrap();
+    table.write_all_at(&damaged[200..=200], 200).unwrap();
+
+    let scrub = format!("scrub {}", follower + 1);
+    let shown = || text(&cluster(&stores[0], "status").stdout);
+    assert!(cluster(&stores[0], &format!("--dry-run {scrub}")).status.success());
+    assert!(shown().contains("scrub    stores 1, 2, 3: no pass has ended yet"), "{}", shown());
+    assert_eq!(cluster(&stores[0], "scrub 9").status.code(), Some(3));
+    assert!(cluster(&stores[0], &scrub).status.success());
+    wait_until(&stores[0].address, |status| {
+        status["scrub"][follower]["damaged_tables"] == 1
+            && status["well"] == true
+            && !std::fs::read(&path).is_ok_and(|bytes| bytes == damaged)
+    });
+    assert!(shown().contains("Z, and found a damaged table"), "{}", shown());
+    let all: Vec<_> = stores.iter().map(|store| store.address.parse().unwrap()).collect();
+    let client = Client::connect_blocking(&all, Options::default()).unwrap();
+    demand_equal_replicas(&client, &all, KEYS - 1);
+}
+
+#[test]
+fn the_scrub_follows_its_settings() {
+    let home = scratch();
+    let (directory, settings) = (home.path().join("store"), home.path().join("scrub.toml"));
+    let start = |setting: &str| {
+        std::fs::write(&settings, format!("[scrub]\n{setting}\n")).unwrap();
+        Server::start(&directory, &["--config", settings.to_str().unwrap()])
+    };
+    let server = start("interval_seconds = 1");
+    wait_until(&server.address, |status| status["scrub"][0]["last_pass_ended"].is_string());
+    assert!(server.stop().success());
+    let server = start("rate = \"0\"");
+    wait_until(&server.address, |status| status["scrub"][0]["on"] == false);
+    let refused = cluster(&server, "scrub 1");
+    assert_eq!(refused.status.code(), Some(3));
+    assert!(text(&refused.stderr).contains("scrub.rate is 0"), "{}", text(&refused.stderr));
+}

@@ -75,6 +75,11 @@ impl Server {
         harness::memory_kib(self.process.id(), "VmRSS:").unwrap()
     }
 
+    /// The most that it has had.
+    pub(crate) fn peak_kib(&self) -> u64 {
+        harness::memory_kib(self.process.id(), "VmHWM:").unwrap()
+    }
+
     /// Waits until the process ends by itself.
     pub(crate) fn wait_for_end(mut self, within: std::time::Duration) -> std::process::ExitStatus {
         self.process.wait_for_end(within).unwrap()

@@ -87,11 +87,13 @@ fn test_one_snapshot_2c() {
         story.demand_on(lone, &[(b"k1", Some(b"v1")), (b"k2", Some(b"v2"))]).await;
         let before = story.installed(lone);
         story.part(|store| store == lone);
+        // The link must end before the writes: the kernel still delivers what a closed socket had.
+        story.put(b"k1", b"unanswered").await;
+        pinion_runtime::sleep(PARTED).await;
         for number in 0..200 {
             story.put(format!("k{number}").as_bytes(), &[b'v'; 1000]).await;
         }
         story.delete(b"k2").await;
-        pinion_runtime::sleep(PARTED).await;
         story.heal();
         let installed = async || (story.installed(lone) > before).then_some(());
         story.wait_for("a snapshot", installed).await;

@@ -20,6 +20,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 mod client;
 mod cluster;
+mod cold_reads;
 mod coverage;
 mod expiry;
 mod io_failures;

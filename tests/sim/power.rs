@@ -206,6 +206,7 @@ async fn begin(
 /// One seed; gives what it reached, and the hash of all that happened.
 pub(crate) fn play(seed: u64, prepare: impl Fn(&Host) + Send + Sync) -> (Coverage, u64) {
     run(Config::new(seed), |simulation| {
+        crate::store::choose_retention(seed);
         let host = simulation.add_host("store");
         prepare(&host);
         let mut random = Random::new(seed);

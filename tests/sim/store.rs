@@ -10,9 +10,10 @@ use pinion_runtime::fs;
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Host, Simulation};
 use pinion_security::Gate;
+use pinion_shard::options::Retention;
 use pinion_shard::{
-    AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, Shard, ShardLimits, ports,
-    testing,
+    AcceptLimits, AdmissionLimits, CorePort, Join, Places, RaftTiming, ScrubOptions, Shard,
+    ShardLimits, ports, testing,
 };
 use pinion_types::{CoreId, StoreId};
 use pinion_workload::store::{Answer, Store, conclude};
@@ -35,7 +36,7 @@ fn options(core: CoreId) -> EngineOptions {
         core,
         log: LogConfig {
             core,
-            segment_bytes: 512 << 10,
+            segment_bytes: SEGMENT_BYTES.get(),
             cache_bytes: 128 << 10,
             // Core 0 writes as on a slow disk, with several groups on their way.
             overlap_from: if core.0 == 0 {
@@ -85,11 +86,27 @@ pub(crate) fn limits() -> ShardLimits {
     }
 }
 
+/// Only the size of their data limits what stores keep for others with this.
+pub(crate) const AMPLE_RETENTION: Retention =
+    Retention { bytes_max: u64::MAX, region_entries_max: None, region_bytes_max: None };
+
+/// Lets the stores of a campaign keep much for others, little, or nothing, by its seed.
+pub(crate) fn choose_retention(seed: u64) {
+    let bytes_max = [u64::MAX, 16 << 10, 0][(seed % 3) as usize];
+    RETENTION.set(Some(Retention { bytes_max, ..AMPLE_RETENTION }));
+}
+
 thread_local! {
+    /// The size of new segments of the stores' logs, from their next start on.
+    pub(crate) static SEGMENT_BYTES: Cell<u64> = const { Cell::new(512 << 10) };
+    /// What stores keep for those that are behind, from their next start on.
+    pub(crate) static RETENTION: Cell<Option<Retention>> = const { Cell::new(None) };
     /// The store that speaks like one of a release without frames, from its next start on.
     pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
+    /// The scrub of stores, from their next start on.
+    pub(crate) static SCRUB: Cell<Option<ScrubOptions>> = const { Cell::new(None) };
     /// If it is set, each store gets a gate when it starts: those of the stores, in their order.
     pub(crate) static GATES: RefCell<Option<Vec<(SocketAddr, Gate)>>> =
         const { RefCell::new(None) };
@@ -152,6 +169,7 @@ impl Life {
         let gate = new_gate(host.address(first_port));
         for (core, port) in (0..cores).zip(ports(usize::from(cores))) {
             let port = gate.iter().cloned().fold(port, CorePort::with_gate);
+            let port = port.with_retention(RETENTION.get());
             let (started, address) = (started.clone(), host.address(first_port + core));
             let (join, listen) = (join.clone(), addresses_from(host, first_port, cores));
             // Nobody waits for a core: it ends with the host.
@@ -163,6 +181,9 @@ impl Life {
                         }
                         if WITH_GATEWAYS.get() {
                             pinion_gateway::Gateway::attach(&shard, &accept_limits().connection);
+                        }
+                        if let Some(scrub) = SCRUB.get() {
+                            scrub.start(&shard);
                         }
                         let listener = TcpListener::bind(address).unwrap();
                         shard.accept(listener, &listen, "test", accept_limits());

@@ -69,6 +69,12 @@ pub trait Command {
         false
     }
 
+    /// The bytes of the values that the command brings. A store that is behind delays it by them.
+    #[doc(hidden)]
+    fn value_bytes(&self) -> usize {
+        0
+    }
+
     /// Whether the command only removes the locks of a transaction whose outcome is decided. A
     /// store may delay it a little, unless somebody waits for its keys.
     fn is_cleanup(&self) -> bool {

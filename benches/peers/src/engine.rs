@@ -40,6 +40,8 @@ pub(crate) struct Options {
     pub(crate) path: PathBuf,
     /// Bytes of the block cache.
     pub(crate) cache_bytes: usize,
+    /// Whether RocksDB counts its filters and indexes as part of the cache.
+    pub(crate) filters_in_cache: bool,
     /// Whether reads must bypass the kernel's page cache. Ours always do.
     pub(crate) reads_directly: bool,
     /// Bytes of one memtable.

@@ -67,6 +67,10 @@ struct Arguments {
     #[arg(long, default_value_t = 4096)]
     #[arg(default_value_if("beyond_memory", "true", "64"))]
     cache_mib: usize,
+    /// RocksDB keeps partitioned filters and indexes within its cache, so that its memory is
+    /// bounded
+    #[arg(long)]
+    filters_in_cache: bool,
     #[arg(long, default_value_t = 64)]
     memtable_mib: usize,
     #[arg(long, default_value_t = 42)]
@@ -145,6 +149,7 @@ fn run<E: Engine>(name: &str, arguments: &Arguments) -> Result<()> {
         options: Options {
             path: path.clone(),
             cache_bytes: arguments.cache_mib << 20,
+            filters_in_cache: arguments.filters_in_cache,
             reads_directly: arguments.beyond_memory,
             memtable_bytes: arguments.memtable_mib << 20,
             logging: arguments.logging,

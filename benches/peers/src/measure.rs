@@ -77,6 +77,7 @@ pub(crate) fn round(x: f64, digits: i32) -> f64 {
 pub(crate) struct Usage {
     at: Instant,
     cpu_seconds: f64,
+    read_bytes: u64,
     written_bytes: u64,
     busy_seconds: f64,
 }
@@ -86,6 +87,7 @@ impl Usage {
         Ok(Self {
             at: Instant::now(),
             cpu_seconds: cpu_seconds(),
+            read_bytes: field("/proc/self/io", "read_bytes:")?,
             written_bytes: field("/proc/self/io", "write_bytes:")?,
             busy_seconds: busy_seconds()?,
         })
@@ -111,6 +113,7 @@ impl Usage {
             "seconds": round(seconds, 3),
             "cpu_seconds": round(cpu, 3), "others_cores": round(others, 2),
             "cpu_us_per_operation": round(cpu * 1e6 / operations.max(1) as f64, 3),
+            "read_bytes_per_operation": (now.read_bytes - self.read_bytes) / operations.max(1),
             "peak_rss_mib": field("/proc/self/status", "VmHWM:")? / 1024,
         }))
     }

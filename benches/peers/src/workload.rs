@@ -199,11 +199,14 @@ impl<E: Engine> Bench<E> {
         let shared = self.phase(FILL_MAX.as_secs_f64());
         let mut random = Random::new(self.config.seed + 99);
         let mut batch = Vec::with_capacity(LOAD_BATCH);
+        let mut slowest = Duration::ZERO;
         for index in 0..self.config.keys {
             let value = shared.values.pick(&mut random).to_vec();
             batch.push((key(shared.order.at(index)).to_vec(), value));
             if batch.len() == LOAD_BATCH || index + 1 == self.config.keys {
+                let begun = Instant::now();
                 self.engine().put_batch(&batch).await?;
+                slowest = slowest.max(begun.elapsed());
                 self.engine().pause().await;
                 batch.clear();
             }
@@ -213,6 +216,7 @@ impl<E: Engine> Bench<E> {
         let user = (self.config.keys * self.pair_bytes()) as f64;
         let results = json!({
             "operations": self.config.keys, "operations_per_second": per_second,
+            "latency_us_max": slowest.as_secs_f64() * 1e6,
             "write_amplification": usage.written_since()? as f64 / user,
             "space_amplification": disk_bytes(&self.config.options.path)? as f64 / user,
         });

@@ -42,6 +42,11 @@ impl Bound {
         Self { meets: f64::ge, tolerance: 2.0 - TOLERANCE, ..self }
     }
 
+    /// The same limits without a tolerance, for counts and sizes.
+    pub(super) const fn exact(self) -> Self {
+        Self { tolerance: 1.0, ..self }
+    }
+
     fn meets(self, figure: f64, limit: f64) -> bool {
         (self.meets)(&figure, &limit)
     }
@@ -50,7 +55,7 @@ impl Bound {
         self.floor.is_none_or(|floor| self.meets(figure, floor * self.tolerance))
     }
 
-    fn verdict(self, figure: f64) -> &'static str {
+    pub(super) fn verdict(self, figure: f64) -> &'static str {
         match (self.floor, self.aim) {
             _ if !self.holds(figure) => "**floor missed**",
             (_, Some(aim)) if self.meets(figure, aim) => "aim met",

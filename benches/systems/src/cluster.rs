@@ -38,9 +38,12 @@ impl Cluster {
         fresh(directory)?;
         // Stores that are stopped or overloaded on purpose would bury the results in warnings.
         let flags = [&["--log-level", "error"], flags].concat();
-        let stores = stores::start_with(pinion, directory, store_count, &flags)?;
+        Ok(Self::of(pinion, stores::start_with(pinion, directory, store_count, &flags)?))
+    }
+
+    pub(super) fn of(pinion: &Path, stores: Vec<stores::Store>) -> Self {
         let (servers, addresses) = stores.into_iter().unzip();
-        Ok(Self { pinion: pinion.to_owned(), servers, addresses })
+        Self { pinion: pinion.to_owned(), servers, addresses }
     }
 
     /// Splits the keys of one interface into `count` regions, and spreads their leaders.

@@ -24,6 +24,7 @@ mod reports;
 mod resp;
 mod restart;
 mod rounds;
+mod size;
 mod snapshot;
 mod tls;
 mod txn;
@@ -99,6 +100,8 @@ enum Bench {
     /// Whether reads get slower, or the disk fuller, while the same keys are written over for half
     /// an hour
     Overwrite(overwrite::OverwriteArguments),
+    /// Stores with many times more data than memory, beside RocksDB and fio
+    Size(size::SizeArguments),
     /// How soon a store serves again that was killed under load
     Restart(restart::RestartArguments),
     /// How fast a new peer gets a region's data, and what callers notice of it
@@ -193,6 +196,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Contention(arguments) => contention::run(arguments),
         Bench::Txn(arguments) => txn::run(arguments),
         Bench::Overwrite(arguments) => overwrite::run(arguments),
+        Bench::Size(arguments) => size::run(arguments),
         Bench::Restart(arguments) => restart::run(arguments),
         Bench::Snapshot(arguments) => snapshot::run(arguments),
         Bench::Backup(arguments) => backup::run(arguments),

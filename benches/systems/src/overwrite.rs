@@ -11,7 +11,7 @@
 //! the host decides what that costs.
 
 use super::reports;
-use super::usage::Counters;
+use super::usage::{Counters, disk_bytes};
 use crate::server::{Server, fresh, pinned};
 use crate::workspace::{self, Tree};
 use crate::{shell, stores};
@@ -150,7 +150,7 @@ pub(crate) fn run(arguments: &OverwriteArguments) -> Result<()> {
             &["--depth", "4", "--batch", "20", "--rate", &rate, "--duration", WRITE_TIME],
         )?;
         store.server.wait_until_idle()?;
-        let disk_mib = disk_mib(&directory.join(store.name))?;
+        let disk_mib = disk_bytes(&directory.join(store.name))? / f64::from(1 << 20);
         let (get, scan) = (cost("get", "read")?, cost("scan", "scan")?);
         eprintln!("minute {}: {disk_mib:.0} MiB; get {get}; scan {scan}", minute + 1);
         samples.push(Sample { minute, disk_mib, get, scan });
@@ -165,14 +165,6 @@ impl std::fmt::Display for Cost {
         let Self { cpu_us, p99_us, cpu_ratio, .. } = self;
         write!(f, "{cpu_us:.1} us of processor time ({cpu_ratio:.2} x control), p99 {p99_us:.0} us")
     }
-}
-
-/// What a folder takes on the disk.
-fn disk_mib(directory: &Path) -> Result<f64> {
-    let printed =
-        shell::output(shell::command("du", ["--summarize", "--block-size=1K"]).arg(directory))?;
-    let kib: f64 = printed.split_whitespace().next().unwrap_or_default().parse()?;
-    Ok(kib / 1024.0)
 }
 
 fn judge(samples: &[Sample], minutes: u64) -> Result<()> {

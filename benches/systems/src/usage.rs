@@ -1,6 +1,7 @@
 //! The kernel's counters of processor time, device requests and stolen time.
 
 use crate::server::Server;
+use crate::shell;
 use anyhow::{Context, Result, ensure};
 use rustix::fs::{major, minor};
 use std::os::unix::fs::MetadataExt;
@@ -80,6 +81,27 @@ impl Counters {
             stolen_percent: self.ticks.stolen_percent_since(before.ticks),
         }
     }
+}
+
+/// The read requests of all processes to the device that holds `directory`. Not a number if it is
+/// on no block device.
+pub(super) fn device_reads(directory: &Path) -> Result<f64> {
+    Ok(device_stat(directory)?.split_whitespace().next().map_or(Ok(f64::NAN), str::parse)?)
+}
+
+/// A counter of proc_pid_io(5).
+pub(super) fn process_io(process: u32, name: &str) -> Result<f64> {
+    let text = std::fs::read_to_string(format!("/proc/{process}/io"))?;
+    let value = text.lines().find_map(|line| line.strip_prefix(name));
+    Ok(value.with_context(|| format!("the kernel does not count {name}"))?.trim().parse()?)
+}
+
+/// What a folder takes on the disk. A file with several links counts once.
+pub(super) fn disk_bytes(directory: &Path) -> Result<f64> {
+    // `du` fails if a file is removed meanwhile, but still prints the sum.
+    let du = shell::command("du", ["--summarize", "--block-size=1"]).arg(directory).output()?;
+    let sum = String::from_utf8_lossy(&du.stdout).split_whitespace().next().map(str::parse);
+    Ok(sum.with_context(|| String::from_utf8_lossy(&du.stderr).into_owned())??)
 }
 
 /// The counters in sysfs of the device that holds `directory`.

@@ -21,6 +21,7 @@ mod check;
 mod client;
 mod load;
 mod lost_logs;
+mod maintenance;
 mod merge;
 mod oracle;
 mod raw_cursor;
@@ -37,6 +38,7 @@ pub use check::CheckChange;
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub(crate) use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
+pub use maintenance::{AskMaintenance, MaintenanceState, ScrubState, StartScrub};
 pub use merge::{MergeRegions, MoveToCore};
 pub use oracle::{AskOracle, OracleState, StoreClock};
 pub use raw_cursor::{OpenRawCursor, OpenedRawCursor, RawCursorId, RawCursorPage, ReadRawCursor};
@@ -124,6 +126,10 @@ interface! {
         @29 access(ChangeAccess);
         /// How the store is secured.
         @30 security(AskSecurity);
+        /// The state of the store's scrub, and why its writers are slowed.
+        @31 maintenance(AskMaintenance);
+        /// Lets the store begin a pass of its scrub.
+        @32 scrub(StartScrub);
     } and {
         /// Does what `join` does, for a caller whose certificate gives it this id.
         fn join_as(

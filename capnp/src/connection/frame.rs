@@ -68,9 +68,12 @@ impl ReceiveBuffer {
             self.start = 0;
         }
         if self.end == self.words.len() * 8 {
-            let mut larger = Word::allocate_zeroed_vec(self.words.len() * 2);
-            larger[..self.words.len()].copy_from_slice(&self.words);
-            self.words = larger;
+            let bytes = Word::words_to_bytes(&self.words);
+            let length = message_length(bytes, usize::MAX).ok().flatten();
+            // A large message gets no more than it needs, and a little for the next one.
+            let large = length.filter(|length| *length > self.end.max(BUFFER_KEPT_BYTES_MAX));
+            let needed = large.map_or(usize::MAX, |length| length.saturating_add(BUFFER_BYTES));
+            self.move_to_new(needed.min(2 * self.end));
         }
         &mut Word::words_to_bytes_mut(&mut self.words)[self.end..]
     }
@@ -80,11 +83,26 @@ impl ReceiveBuffer {
         self.words.len() * 8
     }
 
-    /// Gives the memory back if nothing is in it.
+    /// Whether it holds so much that it cannot give its memory back.
+    pub(crate) fn holds_much(&self) -> bool {
+        self.end - self.start > BUFFER_KEPT_BYTES_MAX
+    }
+
+    /// Gives back the memory that earlier messages have needed.
     pub(crate) fn shrink(&mut self) {
         if self.start == self.end {
             *self = Self::default();
+        } else if !self.holds_much() && self.capacity() > BUFFER_KEPT_BYTES_MAX {
+            self.move_to_new(BUFFER_KEPT_BYTES_MAX);
         }
+    }
+
+    /// Moves what is not yet taken to a new buffer of so many bytes.
+    fn move_to_new(&mut self, bytes: usize) {
+        let mut words = Word::allocate_zeroed_vec(bytes / 8);
+        let held = &Word::words_to_bytes(&self.words)[self.start..self.end];
+        Word::words_to_bytes_mut(&mut words)[..held.len()].copy_from_slice(held);
+        *self = Self { words, start: 0, end: held.len() };
     }
 
     /// The socket wrote `count` bytes to the room.
@@ -208,6 +226,10 @@ impl SendBuffer {
         self.taken += count;
         assert!(self.taken <= self.bytes.len(), "a socket takes no more than it was given");
         if self.taken < self.bytes.len() {
+            // A sender that stays ahead of its socket never empties the buffer.
+            if self.taken >= self.len().max(BUFFER_KEPT_BYTES_MAX) {
+                self.bytes.drain(..std::mem::take(&mut self.taken));
+            }
             return;
         }
         self.taken = 0;
@@ -259,6 +281,37 @@ mod tests {
             }
             assert_eq!(read, texts, "pieces of {piece}");
         }
+    }
+
+    #[test]
+    fn a_send_buffer_that_never_empties_does_not_grow() {
+        let (mut sent, message) = (SendBuffer::default(), message(&"x".repeat(10_000)));
+        sent.push(&message);
+        let one = sent.pending().to_vec();
+        for _ in 0..1000 {
+            sent.push(&message);
+            sent.taken(one.len());
+            assert_eq!(sent.pending(), one);
+        }
+        assert!(sent.capacity() < 4 * BUFFER_KEPT_BYTES_MAX, "{} bytes", sent.capacity());
+    }
+
+    #[test]
+    fn a_large_message_takes_its_size_and_the_next_one_does_not_keep_that() {
+        let (mut sent, mut received) = (SendBuffer::default(), ReceiveBuffer::default());
+        sent.push(&message(&"x".repeat(1 << 20)));
+        sent.push(&message("next"));
+        while sent.len() > 0 {
+            let count = std::io::Read::read(&mut sent.pending(), received.spare()).unwrap();
+            received.filled(count);
+            sent.taken(count);
+        }
+        let length = received.first(usize::MAX).unwrap().unwrap();
+        assert_eq!(received.capacity(), length + BUFFER_BYTES);
+        received.take(length);
+        received.shrink();
+        assert_eq!(received.capacity(), BUFFER_KEPT_BYTES_MAX);
+        assert_eq!(text(&received, received.first(100).unwrap().unwrap()), "next");
     }
 
     #[test]

@@ -96,6 +96,9 @@ pub enum ConnectionError {
     /// The peer has shown no certificate, and has not logged in.
     #[error("{}no login within {:?}", super::rpc::DENIED, guard::LOGIN_MAX)]
     NoLogin,
+    /// The peer has stopped sending in the middle of a large message.
+    #[error("the rest of a large message did not come for {0:?}")]
+    Stalled(Duration),
 }
 
 impl From<capnp::Error> for ConnectionError {

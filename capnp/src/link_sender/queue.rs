@@ -37,6 +37,8 @@ pub(super) struct Queue {
     acknowledged: HashMap<Receiver, (Term, LogIndex)>,
     /// The number of regions that may send.
     pub(super) regions: usize,
+    /// Whether the core's budget lets only one large message wait.
+    pub(super) is_over_budget: bool,
 }
 
 /// One queue.
@@ -76,7 +78,7 @@ impl Queue {
             let of_regions = self.regions.saturating_mul(URGENT_BYTES_PER_REGION);
             (&mut self.urgent, limits.urgent_bytes_max.max(of_regions))
         } else {
-            (&mut self.large, limits.queue_bytes_max)
+            (&mut self.large, if self.is_over_budget { 0 } else { limits.queue_bytes_max })
         };
         let is_too_large =
             bytes > limits.message_bytes_max || message.message.entries.len() > MESSAGE_ENTRIES_MAX;

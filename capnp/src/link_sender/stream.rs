@@ -104,6 +104,7 @@ impl<'s> Stream<'s> {
         let slice = TimeSlice::begin(now);
         loop {
             self.collect_answers(context, now);
+            self.shared.note_in_flight(self.urgent_bytes + self.large_bytes);
             if self.client.is_closed() {
                 return Poll::Ready(self.end_closed());
             }

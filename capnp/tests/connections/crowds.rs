@@ -8,8 +8,8 @@ use pinion_capnp::server::{ConnectionError, Crowded, Pool, Services, serve};
 use pinion_capnp::{Limits, NoLinks, NoTxns};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
-use pinion_runtime::{now, sleep, spawn};
-use pinion_types::ColumnFamily;
+use pinion_runtime::{now, sim, sleep, spawn};
+use pinion_types::{ColumnFamily, CoreId};
 use std::cell::{Cell, RefCell};
 use std::io;
 use std::pin::Pin;
@@ -137,4 +137,34 @@ fn no_connection_reads_while_the_pool_is_over_its_bound() {
         assert!(peak.get() <= POOL_BYTES_MAX, "{}", peak.get());
     })
     .unwrap();
+}
+
+#[test]
+fn an_upload_that_stops_gives_its_memory_back_and_a_slow_one_goes_on() {
+    sim::run(sim::Config::new(1), |simulation| {
+        let (host, pool) = (simulation.add_host("store"), Pool::new(POOL_BYTES_MAX));
+        let (address, end) = (host.address(20160), Rc::new(RefCell::new(None)));
+        let (door, ended) = (pool.clone(), end.clone());
+        host.spawn_core(CoreId(0), async move {
+            let stream = TcpListener::bind(address).unwrap().accept().await.unwrap();
+            let (raw, admin) = (Memory::new(), Memory::new());
+            let services = Services { raw, admin, link: NoLinks, txn: NoTxns };
+            let end = serve(stream, services.into(), Limits::default().into(), &door).await;
+            ended.replace(end.err());
+        });
+        simulation.run_for(Duration::from_millis(1));
+        simulation.block_on(async {
+            let mut stream = TcpStream::connect(address).await.unwrap();
+            // The header of a message of 8 MiB.
+            stream.write_all(&[0, 0, 0, 0, 0, 0, 0x10, 0]).await.unwrap();
+            for _ in 0..5 {
+                stream.write_all(&vec![0; 1 << 20]).await.unwrap();
+                sleep(Duration::from_secs(9)).await;
+            }
+            assert!(pool.bytes() > 5 << 20);
+            sleep(Duration::from_secs(2)).await;
+            assert!(matches!(end.take(), Some(ConnectionError::Stalled(_))));
+            assert_eq!(pool.bytes(), 0);
+        });
+    });
 }

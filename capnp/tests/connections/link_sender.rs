@@ -6,8 +6,8 @@ use crate::receiver::{CLUSTER, RECEIVER, Receiver};
 use pinion_capnp::link;
 use pinion_capnp::server::{Pool, serve};
 use pinion_capnp::{
-    ClientError, Limits, LinkHello, LinkLimits, LinkSender, Refusal, RegionMessage, SnapshotChunk,
-    SnapshotKey,
+    ClientError, Limits, LinkBudget, LinkHello, LinkLimits, LinkSender, Refusal, RegionMessage,
+    SnapshotChunk, SnapshotKey,
 };
 use pinion_raft::{Entry, Message, MessageKind};
 use pinion_runtime::net::TcpListener;
@@ -362,6 +362,40 @@ fn a_peer_that_does_not_read_costs_bounded_memory() {
         assert_eq!(pair.sender.statistics().waiting_bytes, 0, "the link is down");
         pair.host.resume();
         assert!(pair.send_until_heard() < Duration::from_secs(5));
+    });
+}
+
+#[test]
+fn links_that_nobody_reads_share_a_budget_and_starve_no_other_link() {
+    const BUDGET_BYTES: usize = 4 << 20;
+    with_pair(1, hello(), LinkLimits::default(), |pair| {
+        let (budget, host) = (LinkBudget::default(), pair.simulation.add_host("deaf"));
+        budget.set_bytes_max(BUDGET_BYTES);
+        let address = host.address(PORT);
+        host.spawn_core(CoreId(0), listen(address, Receiver::default()));
+        pair.run_for_ms(1);
+        let open = |_| {
+            let link =
+                LinkSender::new(hello(), move || Some(address), LinkLimits::default(), |_, _| ());
+            link.send(message(MessageKind::Heartbeat, 0, 0));
+            link.with_budget(&budget)
+        };
+        let deaf: Vec<_> = pair.simulation.block_on(async { (0..7).map(open).collect() });
+        let heard = pair.sender.clone().with_budget(&budget);
+        pair.run_for_ms(100);
+        host.pause();
+        for index in 0..400 {
+            for link in deaf.iter().chain([&heard]) {
+                link.send(message(MessageKind::Append, index, 10_000));
+            }
+            if index % 4 == 3 {
+                pair.run_for_ms(20);
+            }
+        }
+        assert!((BUDGET_BYTES * 7 / 8..BUDGET_BYTES * 5 / 4).contains(&budget.bytes()));
+        pair.run_for_ms(4000);
+        assert_eq!(pair.receiver.take_messages().len(), 400);
+        assert_eq!(budget.bytes(), 0);
     });
 }
 

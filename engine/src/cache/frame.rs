@@ -24,7 +24,7 @@ impl Frames {
 
     /// Bytes in memory.
     pub(crate) fn byte_len(&self) -> usize {
-        size_of_val(&*self.0)
+        super::allocated(size_of_val(&*self.0)) + 2 * size_of::<Self>()
     }
 
     /// Takes the block out of a frame.
@@ -53,7 +53,12 @@ pub(crate) struct Home<'a> {
     pub(crate) index: usize,
 }
 
-impl Home<'_> {
+impl<'a> Home<'a> {
+    /// The frame of a block, if its partition has frames.
+    pub(crate) fn of(frames: Option<&'a Rc<Frames>>, index: usize) -> Option<Self> {
+        frames.map(|frames| Self { frames, index })
+    }
+
     /// Prefetches the frame.
     #[inline]
     pub(crate) fn touch(&self) {

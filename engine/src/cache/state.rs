@@ -8,7 +8,7 @@ use pinion_types::map::{HashMap, HashSet};
 use std::collections::VecDeque;
 use std::rc::{Rc, Weak};
 
-/// Bytes that a block costs beside its own: counts and allocator, slot, queue, hash table.
+/// Bytes that a block costs beside its own: slot, queue and hash table, with their spare capacity.
 const OVERHEAD: usize = 176;
 /// Part of the room for blocks that the small queue takes: one in so many.
 const SMALL_SHARE: usize = 10;
@@ -125,6 +125,10 @@ impl State {
         }
     }
 
+    pub(super) fn row_bytes(&self) -> usize {
+        self.row_bytes
+    }
+
     fn used(&self) -> usize {
         self.block_bytes + self.row_bytes + self.reserved
     }
@@ -170,7 +174,7 @@ impl State {
         if self.index.contains_key(&key) {
             return;
         }
-        let charge = block.bytes().len() + OVERHEAD;
+        let charge = block.byte_len() + OVERHEAD;
         let in_main = self.ghost.take(key);
         if charge > self.budget / BLOCK_SHARE || !self.make_room(charge, EVICTION_STEPS_MAX) {
             return;
@@ -260,17 +264,8 @@ impl State {
         self.free.push(index);
     }
 
-    /// Takes room from blocks; `false` when that would leave them less than half of the budget.
-    pub(super) fn reserve(&mut self, bytes: usize) -> bool {
-        if self.reserved + bytes > self.budget / 2 || !self.make_room(bytes, self.steps_for_all()) {
-            return false;
-        }
-        self.reserved += bytes;
-        true
-    }
-
     /// Takes room from blocks, as much as there is.
-    pub(super) fn reserve_always(&mut self, bytes: usize) {
+    pub(super) fn reserve(&mut self, bytes: usize) {
         self.make_room(bytes, self.steps_for_all());
         self.reserved += bytes;
     }

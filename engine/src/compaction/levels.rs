@@ -5,15 +5,14 @@
 //! `level_compaction_dynamic_level_bytes`; Dong et al., "Optimizing Space Amplification in
 //! RocksDB", CIDR 2017, §3.1).
 //!
-//! Level 0 is compacted into the smallest level that can hold it. Its real size decides that, not
-//! the setting for a memtable: when many regions share a core's memory and log, their flushes are
-//! small, and to merge each few of them into a whole region would rewrite it again and again.
+//! Level 0 is tiered, and may grow to half of the level that it goes to. So only a level that is
+//! too large for one compaction has another above it. A region of the usual size has none.
 
 use crate::tree::{LAST_LEVEL, Levels, TreeOptions};
 
-/// A level of less than one part in so many of a table gets no level above it. The fixed cost of
-/// more files would outweigh the bytes that are saved.
-const SMALL_LEVEL_SHARE: u64 = 16;
+/// Bytes of a level that one compaction may rewrite, however large tables are. Its output needs as
+/// much free room.
+const BASE_BYTES_MAX: u64 = 1 << 30;
 
 /// The sizes that a family's levels should have.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,33 +26,26 @@ pub(super) struct Shape {
 impl Shape {
     pub(super) fn of(levels: &Levels, options: &TreeOptions) -> Self {
         let largest = (1..=LAST_LEVEL).map(|level| levels.bytes(level)).max().unwrap_or(0);
-        // A backlog in level 0 must not choose a larger level: its compaction would take longer.
-        Self::with_sizes(largest, levels.bytes(0).min(options.base_bytes()), options)
+        Self::with_size(largest, options)
     }
 
-    fn with_sizes(largest: u64, level0: u64, options: &TreeOptions) -> Self {
+    fn with_size(largest: u64, options: &TreeOptions) -> Self {
+        let ratio = options.level_ratio.max(2);
+        let base_max = options.table_bytes.saturating_mul(ratio.saturating_pow(2));
         let mut targets = [0; LAST_LEVEL + 1];
         targets[LAST_LEVEL] = u64::MAX;
-        let mut size = largest;
-        for level in (1..LAST_LEVEL).rev() {
-            if size > options.table_bytes / SMALL_LEVEL_SHARE {
-                size /= options.level_ratio.max(2);
-                targets[level] = size;
-            }
+        let (mut base, mut size) = (LAST_LEVEL, largest);
+        while base > 1 && size > base_max.min(BASE_BYTES_MAX) {
+            (base, size) = (base - 1, size / ratio);
+            targets[base] = size;
         }
-        let base = (1..LAST_LEVEL).find(|level| level0 < targets[*level]).unwrap_or(LAST_LEVEL);
         Self { base, targets }
     }
 
-    /// How far a level below 0 is over its size; from 1 on it should be compacted.
+    /// How far a level from the base on is over its size; from 1 on it should be compacted. Tables
+    /// between level 0 and the base go down with level 0.
     pub(super) fn score(&self, levels: &Levels, level: usize) -> f64 {
-        let bytes = levels.bytes(level);
-        match (bytes, self.targets[level]) {
-            (0, _) => 0.0,
-            // The tables of an unused level go down soon, and block nothing.
-            (_, 0) => 1.5,
-            (bytes, target) => ratio(bytes, target),
-        }
+        ratio(levels.bytes(level), self.targets[level])
     }
 
     /// How far level 0 is over its size.
@@ -61,16 +53,11 @@ impl Shape {
         ratio(levels.level(0).len() as u64, options.level0_tables as u64)
     }
 
-    /// Bytes that must be rewritten until every level has its size.
+    /// Bytes that must be rewritten until every level from the base on has its size.
     pub(super) fn debt(&self, levels: &Levels, options: &TreeOptions) -> u64 {
         let mut debt = 0;
-        let mut coming = 0;
-        if Self::level0_score(levels, options) >= 1.0 {
-            coming = levels.bytes(0);
-            debt = coming + levels.bytes(self.base);
-        }
-        for level in 1..LAST_LEVEL {
-            let bytes = levels.bytes(level) + if level == self.base { coming } else { 0 };
+        for level in self.base..LAST_LEVEL {
+            let bytes = levels.bytes(level);
             let excess = bytes.saturating_sub(self.targets[level]);
             if excess > 0 && bytes > 0 {
                 let below = levels.bytes(level + 1);
@@ -91,9 +78,8 @@ mod tests {
     use super::*;
 
     fn shape(largest: u64) -> Shape {
-        let options =
-            TreeOptions { table_bytes: 16_000, level_ratio: 10, ..TreeOptions::default() };
-        Shape::with_sizes(largest, 400, &options)
+        let options = TreeOptions { table_bytes: 16, level_ratio: 10, ..TreeOptions::default() };
+        Shape::with_size(largest, &options)
     }
 
     #[test]

@@ -2,6 +2,7 @@
 
 use super::levels::Shape;
 use super::survivors::Filter;
+use super::tiers;
 use crate::tree::{LAST_LEVEL, Levels, TableHandle, TreeOptions, Version};
 use pinion_types::ColumnFamily;
 use std::cmp::Ordering;
@@ -36,6 +37,9 @@ pub(super) struct Conditions<'a> {
     pub(super) last_room: Option<u64>,
     /// The last compaction failed because its output did not fit.
     pub(super) found_no_room: bool,
+    /// The core's upper levels take too much room. That chooses among compactions, and is not
+    /// part of the debt.
+    pub(super) is_crowded: bool,
 }
 
 impl Conditions<'_> {
@@ -61,7 +65,7 @@ pub(super) fn pick_tidying(version: &Version, options: &TreeOptions) -> Option<P
         let levels = version.family(family);
         let shape = Shape::of(levels, options);
         let is_due = !levels.level(0).is_empty() && levels.bytes(0) > levels.bytes(LAST_LEVEL) / 8;
-        is_due.then(|| plan_level0(family, levels, shape.base))
+        is_due.then(|| plan_down(family, levels, shape.base))
     })
 }
 
@@ -88,6 +92,10 @@ impl Plan {
         self.inputs().map(|table| table.bytes).sum()
     }
 
+    pub(super) fn lower_bytes(&self) -> u64 {
+        self.lower.iter().map(|table| table.bytes).sum()
+    }
+
     /// Bytes that it writes if each tombstone deletes a value of the mean size.
     fn output_bytes(&self) -> u64 {
         let metas = || self.inputs().map(|table| &table.reference.meta);
@@ -105,17 +113,17 @@ fn most_urgent(
     levels.tables().next()?;
     let options = conditions.options;
     let shape = Shape::of(levels, options);
-    let newest = Shape::level0_score(levels, options);
-    let below = (1..LAST_LEVEL).map(|level| (shape.score(levels, level), level));
-    let scores = std::iter::once((newest, 0)).chain(below);
-    let (score, level) = scores.max_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal))?;
-    if score >= 1.0 {
-        let plan = if level == 0 {
-            plan_level0(family, levels, shape.base)
-        } else {
-            plan_level(family, levels, level, options)?
-        };
-        return Some((score, plan));
+    let newest = tiers::plan(family, levels, shape.base, conditions);
+    let newest = newest.map(|plan| (Shape::level0_score(levels, options), plan));
+    let scores = (shape.base..LAST_LEVEL).map(|level| (shape.score(levels, level), level));
+    let highest = scores.max_by(|a, b| a.partial_cmp(b).unwrap_or(Ordering::Equal));
+    if let Some((score, level)) = highest
+        && score >= newest.as_ref().map_or(1.0, |(score, _)| *score)
+    {
+        return Some((score, plan_level(family, levels, level, options)?));
+    }
+    if newest.is_some() {
+        return newest;
     }
     // Tombstones free room where the data is, so they go down as far as they can.
     let plan = plan_deletion(family, levels, conditions);
@@ -123,9 +131,15 @@ fn most_urgent(
 }
 
 pub(super) fn plan_level0(family: ColumnFamily, levels: &Levels, base: usize) -> Plan {
-    let upper: Vec<_> = levels.level(0).to_vec();
     // Newer entries must stay above older ones, so no level with tables is skipped.
     let output_level = (1..base).find(|level| !levels.level(*level).is_empty()).unwrap_or(base);
+    plan_down(family, levels, output_level)
+}
+
+/// Merges level 0 and all other levels above `output_level` into it.
+pub(super) fn plan_down(family: ColumnFamily, levels: &Levels, output_level: usize) -> Plan {
+    let upper: Vec<_> =
+        levels.tables().take_while(|table| table.level() < output_level).cloned().collect();
     let first = upper.iter().map(|table| &table.first).min().expect("level 0 has tables");
     let end = upper.iter().map(|table| &table.end).max().expect("level 0 has tables");
     let lower: Vec<_> = overlapping(levels, output_level, first, end);
@@ -217,11 +231,14 @@ fn plan_deletion(
         let many = meta.tombstones * 100 > meta.entries * u64::from(options.tombstones_percent_max);
         !seen && (many || covers_much(table, levels))
     };
-    let is_due = |table: &Rc<TableHandle>| {
-        conditions.has_due_garbage(table) || (!table.tombstones.is_empty() && frees_much(&table))
-    };
-    if levels.level(0).iter().any(is_due) {
+    let newest = levels.level(0);
+    if newest.iter().any(|table| !table.tombstones.is_empty() && frees_much(&table)) {
         return Some(plan_level0(family, levels, LAST_LEVEL));
+    }
+    if let Some(table) = newest.iter().find(|table| conditions.has_due_garbage(table)) {
+        let down = plan_level0(family, levels, LAST_LEVEL);
+        let pays = down.lower_bytes() <= levels.bytes(0) * COST_OF_FREEING_MAX;
+        return Some(if pays { down } else { plan_anew(family, table) });
     }
     let below = |wanted: &dyn Fn(&&Rc<TableHandle>) -> bool| {
         (1..=LAST_LEVEL).find_map(|level| levels.level(level).iter().find(wanted))

@@ -183,7 +183,7 @@ impl Older {
         })
     }
 
-    fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
+    pub(super) fn overlaps(&self, start: &[u8], end: &[u8]) -> bool {
         self.lists.iter().any(|list| {
             let tables = &list.tables[list.range.clone()];
             let first = tables.partition_point(|table| table.end.as_slice() <= start);

@@ -148,9 +148,36 @@ impl Engine {
     pub async fn snapshot_fits_only_alone(&self, description: &[u8]) -> Result<bool, Error> {
         let decoded = SnapshotDescription::decode(description)?;
         let old = self.tree(decoded.region).map_or(0, |tree| tree.size().table_bytes);
-        if old == 0 {
-            return Ok(false);
+        Ok(old > 0 && (1..=old).contains(&self.room_lacking(&decoded, description.len()).await?))
+    }
+
+    /// Whether the disk has no room for a snapshot. The errors are those of
+    /// [`snapshot_fits_only_alone`](Self::snapshot_fits_only_alone).
+    #[doc(hidden)]
+    pub async fn snapshot_lacks_room(&self, description: &[u8]) -> Result<bool, Error> {
+        let decoded = SnapshotDescription::decode(description)?;
+        Ok(self.room_lacking(&decoded, description.len()).await? > 0)
+    }
+
+    /// Removes what earlier tries have received of a region's snapshot, unless one is under way.
+    #[doc(hidden)]
+    pub async fn discard_incoming(&self, region: RegionId) {
+        if !self.0.receiving.borrow_mut().insert(region) {
+            return;
         }
+        // No try begins while the files are removed.
+        let _receives = Receives { engine: self.clone(), region };
+        if let Err(error) = removal::remove_directory(&self.incoming_directory_of(region)).await {
+            log::warn!("region {region}: a part of a snapshot stays on the disk: {error}");
+        }
+    }
+
+    /// Bytes that the disk lacks for a snapshot.
+    async fn room_lacking(
+        &self,
+        decoded: &SnapshotDescription,
+        description_bytes: usize,
+    ) -> Result<u64, Error> {
         let blocks = |bytes: u64| bytes.next_multiple_of(ALIGNMENT as u64);
         let files: u64 = decoded.files().iter().map(|file| blocks(file.bytes)).sum();
         // The files of an earlier try are either used or removed.
@@ -158,8 +185,8 @@ impl Engine {
         let earlier: u64 = earlier.iter().flatten().map(|entry| blocks(entry.len)).sum();
         let base = &self.0.options.data_dir;
         let free = fs::available_bytes(base).await.map_err(|source| Error::io(base, source))?;
-        let needed = files + blocks(description.len() as u64);
-        Ok((1..=old).contains(&needed.saturating_sub(free.saturating_add(earlier))))
+        let needed = files + blocks(description_bytes as u64);
+        Ok(needed.saturating_sub(free.saturating_add(earlier)))
     }
 
     pub(super) fn incoming_directory_of(&self, region: RegionId) -> PathBuf {
@@ -247,6 +274,13 @@ impl IncomingSnapshot {
     /// How many bytes of each file are there, from its beginning.
     pub fn progress(&self) -> Vec<(u64, u64)> {
         self.files.iter().map(|receiving| (receiving.file.number, receiving.received())).collect()
+    }
+
+    /// Whether `offset` is within a file, and bytes before it have yet to come.
+    #[doc(hidden)]
+    pub fn lacks_bytes_before(&self, file: u64, offset: u64) -> bool {
+        let is_ahead = |it: &Receiving| it.received() < offset && offset < it.file.bytes;
+        !self.is_broken && self.files.iter().any(|it| it.file.number == file && is_ahead(it))
     }
 
     /// Takes the next bytes of a file, of which `crc32` is the checksum.
@@ -416,6 +450,7 @@ impl Receiving {
         );
         let failed = |source| Error::io(&path, source);
         self.start_write(directory, self.tail.len(), receives).await?;
+        self.tail = Vec::new();
         self.await_write().await?;
         let file = self.opened(&path).await?;
         file.set_len(self.file.bytes).await.map_err(failed)?;

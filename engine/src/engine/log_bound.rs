@@ -20,7 +20,7 @@ impl Engine {
     /// the engine closes.
     pub async fn logs_past_bound(&self) -> Vec<RegionId> {
         while !self.0.closing.get() {
-            let mut holders = self.log_holders();
+            let mut holders = self.0.log.holders();
             holders.retain(|id| {
                 self.region(*id).is_some_and(|region| self.has_flushed_entries(&region))
             });
@@ -32,9 +32,17 @@ impl Engine {
         Vec::new()
     }
 
+    /// Bytes that the log of one of so many cores may keep for other stores: its share of what is
+    /// still free, less twice the reserve at which writes are refused. So they take at most half of
+    /// the room that there would be without them.
+    #[doc(hidden)]
+    pub fn room_for_archive(&self, cores: usize) -> u64 {
+        (self.available_bytes() / cores as u64).saturating_sub(2 * self.reserve_bytes())
+    }
+
     /// Whether some regions should release their part of the log.
     pub(super) fn should_log_shrink(&self) -> bool {
-        self.is_log_past_bound() || self.0.log.small_holder().is_some()
+        self.0.log.excess_bytes() > 0 || self.0.log.small_holder().is_some()
     }
 
     /// The next region to flush so that the log can shrink. It stays the next until it is flushed.
@@ -47,7 +55,7 @@ impl Engine {
         // The list is kept, because to make it visits all regions.
         for is_stale in [false, true] {
             if is_stale {
-                let ids = self.log_holders().into_iter().rev();
+                let ids = self.0.log.holders().into_iter().rev();
                 *holders = ids.map(|id| (id, self.0.log.first_index(id))).collect();
             }
             while let Some(&(id, first)) = holders.last() {
@@ -61,21 +69,6 @@ impl Engine {
             }
         }
         None
-    }
-
-    /// Past the bound, the regions that hold the oldest segment, the one with the oldest entry
-    /// first. Within the bound, a small region that would let the log grow so far.
-    fn log_holders(&self) -> Vec<RegionId> {
-        if !self.is_log_past_bound() {
-            return self.0.log.small_holder().into_iter().collect();
-        }
-        let mut holders = self.0.log.oldest_holders();
-        holders.sort_unstable();
-        holders.into_iter().map(|(_, id)| id).collect()
-    }
-
-    fn is_log_past_bound(&self) -> bool {
-        self.0.log.live_bytes() > self.0.options.replay_bytes_max
     }
 
     fn has_flushed_entries(&self, region: &OpenRegion) -> bool {

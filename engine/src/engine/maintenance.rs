@@ -3,8 +3,7 @@
 //! Three tasks of the throughput lane: one flushes, one compacts, and one removes the tables that
 //! nobody reads any more. A tree is flushed when its memtable is full; when all memtables together
 //! are over their budget (the largest goes); when the log that a start would replay is over its
-//! bound (the tree that holds the oldest log goes). The tree with the most compaction debt is
-//! compacted.
+//! bound (the tree that holds the oldest log goes). [`Compactions`] chooses the tree to compact.
 //!
 //! Writes are refused while the disk still has room for what the memtables hold: a flush that finds
 //! none would keep the log's segments from being freed, and room that somebody makes might not be
@@ -14,11 +13,12 @@
 //! is committed already waits for room in the memtables.
 
 use super::Engine;
+use super::compactions::Compactions;
 use super::reclaimer::Reclaimer;
 use super::region::OpenRegion;
 use super::statistics::count;
+use super::throttle::Throttle;
 use crate::Error;
-use crate::compaction::CompactionStep;
 use crate::patience::WaitingStep;
 use futures_util::future::select;
 use pinion_runtime::{Instant, Lane, compiled_once, fs, now, spawn_in};
@@ -45,15 +45,14 @@ const LOG_LOOK_EVERY: Duration = Duration::from_millis(20);
 const TIDY_EVERY: Duration = Duration::from_secs(1);
 /// How often a closing engine looks whether its tasks have ended.
 const STOP_LOOK_EVERY: Duration = Duration::from_millis(1);
-/// Bytes that a compaction reads before it looks whether the engine closes, or a split or a move
-/// waits for the region: about 10 ms. Calls to the region wait as long.
-pub(super) const COMPACTION_STEP_BYTES: u64 = 1 << 20;
 /// Tables that may wait for their removal before compaction waits for it: a gigabyte, of full ones.
 const OBSOLETE_FILES_MAX: usize = 16;
+/// From this pressure of a tree on, files that compaction waits for are removed at full speed.
+const HURRIED_REMOVAL_PRESSURE: f64 = 0.5;
 /// The delay of a writer at twice the memtables' budget, and at the debt's bound.
 const DELAY_MAX: Duration = Duration::from_millis(4);
 /// Pressure at which writers are told that the core is busy. 1 is the budget.
-const PRESSURE_MAX: f64 = 2.0;
+pub(super) const PRESSURE_MAX: f64 = 2.0;
 /// Pressure of the memtables at which what other stores' writers wrote waits to be applied.
 const OTHERS_PRESSURE_MAX: f64 = 1.5;
 
@@ -109,6 +108,7 @@ pub(crate) struct Maintenance {
     /// The flushing task is at work, and looks for more by itself.
     is_flushing: Cell<bool>,
     pub(super) reclaimer: Reclaimer,
+    pub(super) throttle: Throttle,
 }
 
 impl Maintenance {
@@ -155,7 +155,7 @@ impl Engine {
         self.0.maintenance.begin_task();
         self.0.maintenance.begin_task();
         spawn_in(Lane::Throughput, self.clone().flush_loop());
-        spawn_in(Lane::Throughput, self.clone().compact_loop());
+        spawn_in(Lane::Throughput, Compactions::run(self.clone()));
         spawn_in(Lane::Throughput, self.clone().purge_loop());
         spawn_in(Lane::Throughput, self.clone().space_loop());
     }
@@ -248,6 +248,7 @@ impl Engine {
             if self.has_room(is_others) {
                 return;
             }
+            fs::hurry_large_writes();
             self.0.maintenance.work.wait_past(seen).await;
         }
     }
@@ -312,7 +313,7 @@ impl Engine {
     }
 
     /// The first of these regions that no structural step has.
-    fn first_free(&self, ids: impl Iterator<Item = RegionId>) -> Option<Rc<OpenRegion>> {
+    pub(super) fn first_free(&self, ids: impl Iterator<Item = RegionId>) -> Option<Rc<OpenRegion>> {
         ids.filter_map(|id| self.region(id)).find(|region| !region.is_held())
     }
 
@@ -360,25 +361,6 @@ impl Engine {
         self.0.maintenance.end_task();
     }
 
-    async fn compact_loop(self) {
-        while !self.0.closing.get() {
-            let seen = self.0.maintenance.work.rings.get();
-            let wanted = self.compaction_wanted().filter(|_| !self.is_removal_behind());
-            let Some(region) = wanted else {
-                self.0.maintenance.work.wait_past(seen).await;
-                continue;
-            };
-            let busy = region.occupy();
-            let compacted = self.compact(&region).await;
-            drop(busy);
-            if region.tree.has_obsolete() {
-                self.0.maintenance.ring();
-            }
-            self.note(&compacted, "compaction", &region).await;
-        }
-        self.0.maintenance.end_task();
-    }
-
     /// Removes the tables that compactions have replaced, and those that failed steps have left. A
     /// large table takes a second, so flushes, compactions and splits do not wait for it.
     async fn purge_loop(self) {
@@ -391,6 +373,9 @@ impl Engine {
             };
             last = region.id;
             let was_behind = self.is_removal_behind();
+            if was_behind && self.needs().pressure() > HURRIED_REMOVAL_PRESSURE {
+                fs::hurry_large_writes();
+            }
             let purged = region.purge_next().await;
             self.0.maintenance.removal_fails.set(purged.is_err());
             if was_behind {
@@ -417,22 +402,6 @@ impl Engine {
     pub(super) fn is_removal_behind(&self) -> bool {
         let waiting = self.needs().obsolete_files.total();
         waiting > OBSOLETE_FILES_MAX && !self.0.maintenance.removal_fails.get()
-    }
-
-    /// One compaction, to its end unless the engine closes or a structural step wants the region:
-    /// then it goes on later, or is given up.
-    async fn compact(&self, region: &OpenRegion) -> Result<(), Error> {
-        while !self.0.closing.get() && !region.is_held() {
-            match region.tree.compact_step(COMPACTION_STEP_BYTES).await? {
-                CompactionStep::Progress(_) => {}
-                CompactionStep::Done(_) => {
-                    count(&self.0.counters.compactions);
-                    return Ok(());
-                }
-                CompactionStep::Idle => return Ok(()),
-            }
-        }
-        Ok(())
     }
 
     async fn space_loop(self) {
@@ -507,12 +476,12 @@ impl Engine {
         self.0.maintenance.ring();
     }
 
-    fn compaction_wanted(&self) -> Option<Rc<OpenRegion>> {
-        self.first_free(self.needs().debt.descending())
+    pub(super) fn compaction_wanted(&self) -> Option<Rc<OpenRegion>> {
+        self.first_free(self.needs().urgency.descending())
     }
 
     /// Notes how a flush or a compaction ended; waits a little after a failure.
-    async fn note(&self, ended: &Result<(), Error>, what: &str, region: &OpenRegion) {
+    pub(super) async fn note(&self, ended: &Result<(), Error>, what: &str, region: &OpenRegion) {
         match ended {
             Ok(()) => {
                 self.0.maintenance.disk_full.set(false);

@@ -5,6 +5,7 @@
 
 use super::Engine;
 use super::region::OpenRegion;
+use crate::compaction::CROWDED_SHARE;
 use crate::tree::{Changed, Tree};
 use pinion_types::RegionId;
 use pinion_types::map::HashMap;
@@ -17,7 +18,11 @@ use std::rc::Rc;
 pub(crate) struct Needs {
     changed: Changed,
     pub(super) memtable_bytes: Ranking,
-    pub(super) debt: Ranking,
+    /// The trees whose compaction is due, in the order of their pressure.
+    pub(super) urgency: Ranking,
+    /// The bytes of tables in the last level, and above it.
+    last_bytes: Ranking,
+    upper_bytes: Ranking,
     pub(super) obsolete_files: Ranking,
     /// The bits of each tree's pressure. They have the same order, because none is negative.
     pressure: Ranking,
@@ -33,12 +38,27 @@ impl Needs {
         self.pressure.order.last().map_or(0.0, |(bits, _)| f64::from_bits(*bits))
     }
 
+    /// The [`Tree::write_pressure`] of one region.
+    pub(super) fn pressure_of(&self, id: RegionId) -> f64 {
+        self.pressure.amounts.get(&id).map_or(0.0, |bits| f64::from_bits(*bits))
+    }
+
+    /// Whether the tables above the last levels take more than their share of the core's room.
+    pub(super) fn is_crowded(&self) -> bool {
+        self.upper_bytes.total * u128::from(CROWDED_SHARE) > self.last_bytes.total
+    }
+
     /// Records what a region needs now. One without a tree has left the core.
     fn update(&mut self, id: RegionId, tree: Option<&Tree>) {
         self.memtable_bytes.set(id, tree.map_or(0, Tree::memtable_bytes) as u64);
-        self.debt.set(id, tree.map_or(0, Tree::compaction_debt));
+        let (upper, last) = tree.map_or((0, 0), Tree::upper_and_last_bytes);
+        self.upper_bytes.set(id, upper);
+        self.last_bytes.set(id, last);
         self.obsolete_files.set(id, tree.map_or(0, Tree::obsolete_count) as u64);
-        self.pressure.set(id, tree.map_or(0.0, Tree::write_pressure).to_bits());
+        let pressure = tree.map_or(0.0, Tree::write_pressure).to_bits();
+        self.pressure.set(id, pressure);
+        let is_due = tree.is_some_and(|tree| tree.compaction_debt() > 0);
+        self.urgency.set(id, if is_due { pressure.max(1) } else { 0 });
         let (is_full, is_damaged) =
             (tree.is_some_and(Tree::wants_flush), tree.is_some_and(Tree::is_damaged));
         let has_changed = tree.is_some_and(|tree| !tree.0.estimated.is_current.get());

@@ -16,11 +16,15 @@ use crate::manifest::{ManifestEdit, TreeState};
 use crate::patience::Patience;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
 use bytes::Bytes;
+use futures_util::stream::{self, StreamExt as _};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs;
 use pinion_types::{LogIndex, RegionId, Term};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
+
+/// Regions that a start opens at the same time. Each opens several tables at a time.
+const OPENING_MAX: usize = 4;
 
 /// A region as a start, or a structural step, found or made it.
 pub struct RecoveredRegion {
@@ -55,6 +59,8 @@ impl Opening {
         let made = fs::create_dir_durably(&options.data_dir, within).await;
         made.map_err(|source| Error::io(&directory, source))?;
         let (log, recovered) = Log::open(&directory, options.log.clone()).await?;
+        log.set_bounds(options.replay_bytes_max, options.log_index_bytes_max() as u64);
+        log.pause_reclaiming(true);
         Ok(Self { options, filter: None, log, recovered })
     }
 
@@ -67,6 +73,12 @@ impl Opening {
     #[must_use]
     pub fn with_filter(self, filter: Rc<dyn CompactionFilter>) -> Self {
         Self { filter: Some(filter), ..self }
+    }
+
+    /// Lets the log keep entries for other stores: see [`Log::retain`].
+    #[doc(hidden)]
+    pub fn begin_retaining(&self) {
+        self.log.begin_retaining();
     }
 
     /// The regions that the log holds, with their generations.
@@ -111,15 +123,22 @@ impl Opening {
             receiving: RefCell::default(),
             closing: Cell::new(false),
         }));
-        let mut found = Vec::new();
+        let mut owned = Vec::new();
         for (id, stream) in recovered.streams {
             if owns(id) {
-                found.push(engine.recover_region(id, stream).await?);
+                owned.push((id, stream));
             } else {
                 engine.0.log.remove_stream(id);
             }
         }
+        engine.0.cache.set_starting(true);
+        let opening = stream::iter(owned).map(|(id, stream)| engine.recover_region(id, stream));
+        // A region may write its manifest, so none is dropped when another one fails.
+        let found: Vec<_> = opening.buffered(OPENING_MAX).collect().await;
+        let found = found.into_iter().collect::<Result<_, _>>()?;
+        engine.0.cache.set_starting(false);
         engine.remove_outdated_incoming().await?;
+        engine.0.log.pause_reclaiming(false);
         engine.start_maintenance();
         Ok((engine, found))
     }
@@ -152,6 +171,7 @@ impl Engine {
             self.open_region(id, stream.generation, state, meta, stream.compacted).await?;
         recovered.damaged = stream.damaged;
         let region = self.region(id).expect("the region was just opened");
+        self.check_archived(&recovered)?;
         // A start is the moment to shorten the next one: edits that pile up are checkpointed.
         if stream.edits.len() > self.0.options.edits_max {
             match region.manifest.checkpoint(|| region.tree.state()).await {
@@ -163,6 +183,32 @@ impl Engine {
         self.release(&region);
         Ok(recovered)
     }
+
+    /// Handles entries that were lost with a file of the archive. If the tree has them, the log
+    /// begins behind them.
+    fn check_archived(&self, region: &RecoveredRegion) -> Result<(), Error> {
+        let (log, id, commit) = (&self.0.log, region.id, region.hard_state.2);
+        let (flushed, term) = region.tree.flushed();
+        let first = if log.last_index(id) < commit { commit.next() } else { log.first_stored(id) };
+        if first <= flushed.next().min(log.first_index(id)) || !log.has_had_archive() {
+            return Ok(());
+        }
+        if first > flushed.next() {
+            let what = "a file of the archive is missing or damaged, and no table has its entries";
+            return Err(Error::corrupt(&self.0.options.log_directory(), 0, what));
+        }
+        self.compact_log(id, flushed, term, region.meta.clone());
+        Ok(())
+    }
+}
+
+/// A position through which a tree is flushed, as far as these edits in the log show.
+pub(crate) fn flushed_by_edits<'a>(edits: impl Iterator<Item = &'a Bytes>) -> LogIndex {
+    let flushed = edits.filter_map(|edit| match edit.split_first()? {
+        (&KIND_EDIT, body) => Some(ManifestEdit::from_bytes(body).ok()?.applied_index),
+        _ => None,
+    });
+    LogIndex(flushed.max().unwrap_or(0))
 }
 
 /// The state and the meta that the manifest file and the edits after it make.

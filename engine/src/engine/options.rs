@@ -32,6 +32,14 @@ pub struct EngineOptions {
 }
 
 impl EngineOptions {
+    /// Bytes of the index of the log's entries. Past it the regions with the most entries are
+    /// flushed, and their logs compacted. An eighth of the memtables indexes about as many single
+    /// small puts as they hold.
+    #[doc(hidden)]
+    pub fn log_index_bytes_max(&self) -> usize {
+        self.log.cache_bytes.max(self.memtables_bytes_max / 8)
+    }
+
     /// Where the core's log is.
     pub fn log_directory(&self) -> PathBuf {
         core_directory(&self.data_dir, self.core).join("log")

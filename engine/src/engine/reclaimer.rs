@@ -4,7 +4,7 @@
 //! only after it has changed and its writes have ebbed. A tree that stays as it is costs nothing.
 
 use super::Engine;
-use super::maintenance::COMPACTION_STEP_BYTES;
+use super::compactions::COMPACTION_STEP_BYTES;
 use super::region::OpenRegion;
 use super::statistics::count;
 use crate::Error;

@@ -8,6 +8,7 @@
 use super::Engine;
 use super::edits::ManifestLog;
 use super::reclaimer::Schedule;
+use super::throttle::Queue;
 use crate::Error;
 use crate::tree::Tree;
 use pinion_types::{LogIndex, RegionId, Term};
@@ -27,6 +28,8 @@ pub(crate) struct OpenRegion {
     /// The log is logically compacted through this position.
     pub(crate) compacted: Cell<(LogIndex, Term)>,
     pub(super) schedule: RefCell<Schedule>,
+    /// The writers that wait for its compaction.
+    pub(super) writers: Rc<Queue>,
     /// How many occupy it.
     busy: Cell<u32>,
     /// A structural step has it: nothing else flushes or compacts it.
@@ -51,6 +54,7 @@ impl OpenRegion {
             manifest,
             compacted,
             schedule: RefCell::default(),
+            writers: Rc::default(),
             busy: Cell::new(0),
             held: Cell::new(false),
             removing: Cell::new(false),

@@ -3,10 +3,13 @@
 
 mod course;
 mod incoming;
+mod log_bounds;
 mod needs;
 mod reclaim;
 mod regions;
+mod retention;
 mod snapshots;
+mod writers;
 
 use super::{
     Engine, EngineOptions, NewTree, Opening, RecoveredRegion, regions_directory, remove_strays,
@@ -74,8 +77,9 @@ async fn start() -> Started {
 }
 
 async fn replay(engine: &Engine, region: &RecoveredRegion) {
-    let (from, last) = (region.tree.applied().0.next(), engine.log().last_index(region.id));
-    if from <= last {
+    let last = engine.log().last_index(region.id);
+    while region.tree.applied().0 < last {
+        let from = region.tree.applied().0.next();
         for entry in engine.log().entries(region.id, from, last.next(), usize::MAX).await.unwrap() {
             let batch = WriteBatch::decode(&entry.payload).unwrap();
             region.tree.write(batch, (entry.index, entry.term));

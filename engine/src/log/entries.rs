@@ -1,14 +1,14 @@
 //! Reading entries back: from memory, or from the segments, many with one read.
 
 use super::format::{ENTRY_HEADER, GROUP_HEADER, entry_crc};
-use super::stream::{Place, Slot};
+use super::slots::Place;
 use super::{Log, LogEntry, State};
 use crate::Error;
 use bytes::Bytes;
 use futures_util::stream::{self, StreamExt, TryStreamExt};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{File, ReadBuffer};
-use pinion_types::{LogIndex, RegionId};
+use pinion_types::{LogIndex, RegionId, Term};
 use std::path::PathBuf;
 use std::pin::pin;
 
@@ -22,6 +22,14 @@ const GAP_BYTES_MAX: u64 = 16 << 10;
 /// most of that time. A follower that catches up has one, since callers wait behind it: their p99
 /// beside it is 0.7 to 1.5 times what it is without, and with eight reads 1.9 to 13 times.
 const READS_AT_START: usize = 8;
+
+/// An entry that is to be read, with its payload if that is cached.
+struct Slot {
+    term: Term,
+    kind: u8,
+    place: Place,
+    cached: Option<Bytes>,
+}
 
 /// Entries that lie near each other in one file.
 struct Span {
@@ -65,12 +73,12 @@ impl Log {
         let mut bytes = 0;
         let mut index = low;
         while index < high {
-            let slot = stream.slot(index)?;
+            let slot = stream.slots.get(index)?;
             bytes += slot.place.len as usize;
             if bytes > bytes_max && !entries.is_empty() {
                 break;
             }
-            let payload = slot.cached.clone()?;
+            let payload = stream.payloads.get(index)?.clone();
             entries.push(LogEntry { index, term: slot.term, kind: slot.kind, payload });
             index = index.next();
         }
@@ -78,7 +86,7 @@ impl Log {
     }
 
     /// The entries in `[low, high)`, as many from the front as are within `bytes_max`, but at least
-    /// one; from disk what is not cached.
+    /// one; from disk what is not cached. Archived entries may come in smaller parts.
     ///
     /// # Errors
     /// When one is not there, or its bytes are damaged.
@@ -107,6 +115,24 @@ impl Log {
     }
 
     async fn read_entries(
+        &self,
+        stream: RegionId,
+        low: LogIndex,
+        high: LogIndex,
+        bytes_max: usize,
+        reads_at_once: usize,
+    ) -> Result<Vec<LogEntry>, Error> {
+        let is_archived = || self.with(stream, |it| it.runs.get(low).is_some()) == Some(true);
+        if !is_archived() {
+            match self.read_slots(stream, low, high, bytes_max, reads_at_once).await {
+                Err(_) if is_archived() => {}
+                read => return read,
+            }
+        }
+        self.archived_entries(stream, low, high, bytes_max, reads_at_once).await
+    }
+
+    async fn read_slots(
         &self,
         stream: RegionId,
         low: LogIndex,
@@ -213,8 +239,11 @@ impl Log {
     }
 
     fn slot(&self, stream: RegionId, index: LogIndex) -> Result<Slot, Error> {
-        let found = self.with(stream, |stream| stream.slot(index).cloned()).flatten();
-        found.ok_or_else(|| self.no_such_entry(stream, index))
+        let found = self.with(stream, |stream| {
+            let (slot, cached) = (stream.slots.get(index)?, stream.payloads.get(index).cloned());
+            Some(Slot { term: slot.term, kind: slot.kind, place: slot.place, cached })
+        });
+        found.flatten().ok_or_else(|| self.no_such_entry(stream, index))
     }
 
     /// Takes the slots from `index` on as they are now; whether the first of them has changed.
@@ -296,14 +325,13 @@ impl Log {
         let through = entries.last().map_or(low.previous(), |entry| entry.index);
         let mut state = self.0.state.borrow_mut();
         let State { streams, cache, .. } = &mut *state;
-        for entry in entries {
-            let found = streams.get_mut(&stream).and_then(|stream| stream.slot_mut(entry.index));
+        let Some(there) = streams.get_mut(&stream) else { return Ok(through) };
+        for LogEntry { index, term, payload, .. } in entries {
             // What was replaced meanwhile is in memory already.
-            if let Some(slot) =
-                found.filter(|slot| slot.term == entry.term && slot.cached.is_none())
-            {
-                cache.note(stream, entry.index, slot.sequence, entry.payload.len());
-                slot.cached = Some(entry.payload);
+            let is_same = there.slots.get(index).is_some_and(|slot| slot.term == term);
+            if is_same && there.payloads.get(index).is_none() {
+                cache.note(stream, index, payload.len());
+                there.payloads.insert(index, payload);
             }
         }
         Ok(through)
@@ -341,7 +369,6 @@ mod tests {
     use crate::log::{Durability, LogConfig, Record, Released};
     use futures_util::poll;
     use pinion_runtime::sim::{Config, DiskError, Failing, Host, run};
-    use pinion_types::Term;
     use std::path::Path;
     use std::time::Duration;
 

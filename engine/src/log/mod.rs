@@ -24,6 +24,9 @@
 //! There is one place, or several if the disk is slow or the groups are large. Nothing waits for a
 //! timer but the marker that is written when the log falls idle.
 
+mod archive;
+mod bounds;
+mod cache;
 mod entries;
 mod format;
 mod inspect;
@@ -31,8 +34,13 @@ mod mend;
 mod reading;
 mod reclaim;
 mod recover;
+mod replay;
+mod retention;
 mod segments;
+mod slots;
+mod small_flushes;
 mod stream;
+mod window;
 mod writer;
 
 #[cfg(test)]
@@ -45,18 +53,22 @@ pub use recover::{Examined, Recovered, RecoveredStream, examine};
 pub use writer::Ticket;
 
 use crate::Error;
+use archive::Archive;
+use bounds::Bounds;
 use bytes::Bytes;
+use cache::PayloadCache;
 use format::{ENTRY_HEADER, GROUP_HEADER, RECORD_HEADER};
 use pinion_types::map::{HashMap, HashSet};
 use pinion_types::{CoreId, LogIndex, RegionId, Term};
 use segments::{Segments, Shortage};
+use slots::{Place, Slot};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
-use stream::{Latest, PayloadCache, Place, Slot, Stream};
+use stream::{Latest, Stream};
 use writer::Writer;
 
 /// Settings of a log.
@@ -130,7 +142,7 @@ pub struct LogEntry {
 /// What of a stream the log need not keep.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Released {
-    /// Entries up to here: the stream is compacted to there, and its tree has flushed to there.
+    /// Entries up to here: the stream's tree has flushed to there. They go once it is compacted.
     pub entries_through: LogIndex,
     /// Edits up to this sequence: they are in a manifest file.
     pub edits_through: u64,
@@ -147,12 +159,20 @@ struct Inner {
     state: RefCell<State>,
     segments: RefCell<Segments>,
     writer: RefCell<Writer>,
+    bounds: RefCell<Bounds>,
+    archive: RefCell<Archive>,
+    /// Whether released entries are kept for others.
+    retains: Cell<bool>,
+    /// Retained entries have gone since the last attempt to free something.
+    is_reclaim_due: Cell<bool>,
+    /// Nothing is freed or archived, because the engine starts or the log closes.
+    is_paused: Cell<bool>,
     waiting_for_place: RefCell<Vec<Waker>>,
     waiting_for_failure: RefCell<Option<Waker>>,
     /// How many groups were written since this was last forgotten, and how long that took in all.
     write_times: Cell<(u32, Duration)>,
     failure: RefCell<Option<String>>,
-    /// A rewrite of what is small in the oldest segment is on its way.
+    /// A rewrite of what is small in the oldest segment is on its way, or a file of the archive.
     reclaiming: Cell<bool>,
     /// See [`Log::small_holder`].
     small_holder: Cell<Option<RegionId>>,
@@ -217,10 +237,11 @@ impl Log {
             let mut state = self.0.state.borrow_mut();
             let append = |record| state.append(record, group, writer.body());
             let count = records.iter().map(append).sum();
-            let cache_bytes = self.0.config.cache_bytes;
-            state.shrink_cache(cache_bytes, writer.durable_through);
+            let State { cache, streams, applied, .. } = &mut *state;
+            cache.shrink(self.0.config.cache_bytes, streams, applied, writer.durable_through);
             writer.appended(count, durability)
         };
+        self.count_records(records.len());
         self.write_soon();
         match durability {
             Durability::Sync => Ticket::waiting(group),
@@ -272,6 +293,11 @@ impl Log {
     /// The position of a stream's first entry.
     pub fn first_index(&self, stream: RegionId) -> LogIndex {
         self.with(stream, Stream::first_index).unwrap_or(LogIndex(1))
+    }
+
+    /// The position from which on a stream has all entries, compacted or not.
+    pub(crate) fn first_stored(&self, stream: RegionId) -> LogIndex {
+        self.with(stream, Stream::first_stored).unwrap_or(LogIndex(1))
     }
 
     /// The position of a stream's last entry; the one before the first when there is none.
@@ -329,16 +355,27 @@ impl Log {
         self.0.state.borrow_mut().applied.insert(stream, index);
     }
 
+    /// Whether a stream has not applied an entry while the cache turned over twice. An entry from
+    /// another store keeps its whole frame in memory, so such a stream should take no more.
+    #[doc(hidden)]
+    pub fn is_overdue(&self, id: RegionId) -> bool {
+        let state = self.0.state.borrow();
+        state.streams.get(&id).zip(state.applied.get(&id)).is_some_and(|(stream, applied)| {
+            state.cache.evicted_past(&stream.payloads, *applied) > self.0.config.cache_bytes as u64
+        })
+    }
+
     /// Reads a damaged entry as an empty one from now on. Returns the kind that it had. The next
     /// start finds it damaged as before.
     pub fn give_up_entry(&self, stream: RegionId, index: LogIndex) -> Option<u8> {
         let mut state = self.0.state.borrow_mut();
-        let slot = state.streams.get_mut(&stream).and_then(|stream| stream.slot_mut(index));
-        let slot = slot.filter(|slot| !slot.is_whole)?;
-        slot.place.len = 0;
+        let stream = state.streams.get_mut(&stream)?;
+        let kind = stream.slots.get(index).filter(|slot| !slot.is_whole)?.kind;
+        stream.slots.update(index, |slot| (slot.place.len, slot.kind) = (0, 0));
         // It is so small that the cache need not count it, and may keep it.
-        slot.cached = Some(Bytes::new());
-        Some(std::mem::take(&mut slot.kind))
+        stream.payloads.insert(index, Bytes::new());
+        stream.give_up(index);
+        Some(kind)
     }
 
     /// Accepts the loss of all entries of a stream that [`give_up_entry`](Self::give_up_entry) made
@@ -346,7 +383,7 @@ impl Log {
     /// them whole.
     pub fn accept_loss(&self, stream: RegionId) {
         if let Some(stream) = self.0.state.borrow_mut().streams.get_mut(&stream) {
-            stream.slots.iter_mut().for_each(|slot| slot.is_whole = true);
+            stream.slots.set_all_whole();
         }
     }
 
@@ -354,6 +391,9 @@ impl Log {
     /// free.
     pub fn release(&self, stream: RegionId, released: Released) {
         if let Some(stream) = self.0.state.borrow_mut().streams.get_mut(&stream) {
+            if !self.0.retains.get() {
+                stream.needed_from = LogIndex(u64::MAX);
+            }
             stream.release(released.entries_through, released.edits_through);
         }
         self.reclaim();
@@ -377,8 +417,8 @@ impl Log {
         Some((stream, self.0.segments.borrow().bytes_from(group)))
     }
 
-    /// Bytes of the entries that are in memory: within `LogConfig::cache_bytes`, but for those that
-    /// are not applied or not durable yet, and what is cached behind them.
+    /// Bytes of memory of the cached entries: within `LogConfig::cache_bytes`, but for those that
+    /// are not applied or not durable yet.
     pub fn cached_bytes(&self) -> usize {
         self.0.state.borrow().cache.bytes()
     }
@@ -536,25 +576,15 @@ impl State {
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
                 let place = Place { group, offset, len };
-                stream.put(
-                    index,
-                    Slot {
-                        term,
-                        kind,
-                        sequence,
-                        place,
-                        is_whole: true,
-                        bytes_through: 0,
-                        cached: Some(payload.clone()),
-                    },
-                );
-                self.cache.note(id, index, sequence, payload.len());
+                stream.slots.put(index, Slot { term, kind, sequence, place, is_whole: true });
+                stream.payloads.push(index, payload.clone());
+                self.cache.note(id, index, payload.len());
             }
             Record::HardState { term, vote, commit, .. } => {
                 stream.hard_state = Latest { value: (term, vote, commit), sequence, group };
             }
             Record::Compact { index, term, .. } => {
-                stream.compacted = Latest { value: (index, term), sequence, group };
+                stream.compact(Latest { value: (index, term), sequence, group });
             }
             Record::Edit { payload, .. } => {
                 stream.edits.push_back((sequence, group, Bytes::copy_from_slice(payload)));
@@ -571,16 +601,6 @@ impl State {
             Record::Structure { .. } => unreachable!("handled above"),
         }
         1 + usize::from(commit.is_some())
-    }
-
-    /// Lets go of payloads, but of none that is still to be applied, and of none that the disk does
-    /// not have yet.
-    fn shrink_cache(&mut self, bytes_max: usize, durable_through: u64) {
-        let Self { cache, streams, applied, .. } = self;
-        cache.shrink(bytes_max, streams, |id, index, slot| {
-            slot.place.group > durable_through
-                || applied.get(&id).is_none_or(|applied| index > *applied)
-        });
     }
 }
 

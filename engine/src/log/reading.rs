@@ -5,17 +5,14 @@ use super::format::{
     segment_number,
 };
 use super::mend::{Mended, mend, mend_header};
+use super::replay::Replay;
 use super::segments::PROVISIONAL;
+use super::window::Window;
 use crate::Error;
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, File, OpenOptions};
 use pinion_types::CoreId;
 use std::path::{Path, PathBuf};
-
-/// Bytes of a segment that are read first; each further read doubles them.
-const READ_BYTES: usize = 1 << 20;
-/// Bytes of one read at most. They are in memory twice until they are copied.
-const READ_BYTES_MAX: usize = 4 << 20;
 
 /// A segment as its file's header describes it.
 pub(super) struct Found {
@@ -30,14 +27,15 @@ pub(super) struct FoundGroup {
     pub(super) number: u64,
     pub(super) offset: u64,
     pub(super) end: u64,
+    /// Empty once the segment is read.
     pub(super) records: Vec<ReadRecord>,
 }
 
-/// Reads all groups that count, and shows the bytes of each segment. If a damaged group is found
+/// Reads all groups that count, and shows each with its bytes. If a damaged group is found
 /// that was durable, it begins again, and uses what it can of that group.
 pub(super) async fn read_all(
     live: &[Found],
-    mut look: impl FnMut(&Reading, usize, &[u8]),
+    mut look: impl FnMut(&FoundGroup, &[u8]),
 ) -> Result<Reading, Error> {
     let first = live.first().map_or(1, |first| first.header.first_group);
     let mut known_durable = 0;
@@ -85,7 +83,7 @@ pub(super) async fn scan(
     let (mut free, mut useless) = (Vec::new(), Vec::new());
     for entry in fs::read_dir(directory).await.map_err(failed)? {
         let path = directory.join(&entry.name);
-        if entry.name == PROVISIONAL {
+        if entry.name == PROVISIONAL || entry.name == super::archive::PROVISIONAL {
             useless.push(path);
             continue;
         }
@@ -182,48 +180,6 @@ async fn header_from_groups(
     }))
 }
 
-/// A segment's bytes, read piece by piece.
-struct Content<'a> {
-    path: &'a Path,
-    file: File,
-    len: usize,
-    bytes: Vec<u8>,
-}
-
-impl<'a> Content<'a> {
-    async fn open(path: &'a Path) -> Result<Self, Error> {
-        let opened = async {
-            let file = OpenOptions::read().open(path).await?;
-            let len = usize::try_from(file.len().await?).map_err(std::io::Error::other)?;
-            Ok((file, len))
-        };
-        let (file, len) = opened.await.map_err(|source| Error::io(path, source))?;
-        let mut content = Self { path, file, len, bytes: Vec::new() };
-        content.read_on().await?;
-        Ok(content)
-    }
-
-    /// Reads as much again as is there, within the bounds of a read; `false` when all is read.
-    async fn read_on(&mut self) -> Result<bool, Error> {
-        let from = self.bytes.len();
-        let len = (self.len - from).min(from.clamp(READ_BYTES, READ_BYTES_MAX));
-        if len == 0 {
-            return Ok(false);
-        }
-        let read = self.file.read_at(from as u64, len).await;
-        let read = read.map_err(|source| Error::io(self.path, source))?;
-        if from > 0 {
-            // Growing by steps would leave as many freed bytes resident as the segment has. If
-            // there is no room for all of it, the part that counts may still fit.
-            let _ = self.bytes.try_reserve_exact(self.len - from);
-        }
-        self.bytes.extend_from_slice(&read);
-        // A file that became shorter ends here.
-        self.len = if read.len() < len { self.bytes.len() } else { self.len };
-        Ok(!read.is_empty())
-    }
-}
-
 /// Reading groups in the order of their numbers.
 pub(super) struct Reading {
     pub(super) first: u64,
@@ -231,6 +187,8 @@ pub(super) struct Reading {
     pub(super) next: u64,
     /// The groups so far, each with its segment's position.
     pub(super) groups: Vec<(usize, FoundGroup)>,
+    /// Their records.
+    pub(super) replay: Replay,
     /// The oldest segment that the last group says is in use.
     pub(super) oldest: u64,
     /// Groups behind the hole.
@@ -252,6 +210,7 @@ impl Reading {
             first,
             next: first,
             groups: Vec::new(),
+            replay: Replay::default(),
             oldest: 0,
             cut: 0,
             durable: 0,
@@ -264,20 +223,32 @@ impl Reading {
     async fn read_segments(
         &mut self,
         live: &[Found],
-        look: &mut impl FnMut(&Self, usize, &[u8]),
+        look: &mut impl FnMut(&FoundGroup, &[u8]),
     ) -> Result<(), Error> {
         for position in 0..live.len() {
-            // One segment's bytes are in memory at a time.
-            let bytes = self.read_segment(live, position).await?;
-            look(self, position, &bytes);
+            self.read_segment(live, position, look).await?;
+            let void_from = live[position + 1..].iter().map(|later| later.header.first_group).min();
+            let from = self.groups.partition_point(|(at, _)| *at < position);
+            for (_, group) in &mut self.groups[from..] {
+                if void_from.is_none_or(|void| group.number < void) {
+                    for record in std::mem::take(&mut group.records) {
+                        self.replay.add(record, group.number);
+                    }
+                }
+            }
         }
         Ok(())
     }
 
-    /// Reads a segment, as much of it as counts; gives what was read.
-    async fn read_segment(&mut self, live: &[Found], position: usize) -> Result<Vec<u8>, Error> {
+    /// Reads a segment, as much of it as counts.
+    async fn read_segment(
+        &mut self,
+        live: &[Found],
+        position: usize,
+        look: &mut impl FnMut(&FoundGroup, &[u8]),
+    ) -> Result<(), Error> {
         let segment = &live[position];
-        let mut content = Content::open(&segment.path).await?;
+        let mut window = Window::open(&segment.path).await?;
         let first_group = segment.header.first_group;
         let is_later_epoch = position > 0 && segment.header.epoch > live[position - 1].header.epoch;
         if first_group > self.next {
@@ -286,9 +257,7 @@ impl Reading {
             if is_later_epoch {
                 return Err(self.damaged(segment, BLOCK, first_group - 1));
             }
-            while content.read_on().await? {}
-            self.check_behind(segment, BLOCK, &content.bytes)?;
-            return Ok(content.bytes);
+            return self.check_behind(segment, BLOCK, &mut window).await;
         }
         // A later start cut the log at this segment's first group: what older segments hold from
         // there on is void.
@@ -299,33 +268,34 @@ impl Reading {
         }
         let mut offset = BLOCK;
         loop {
-            while let Some(group) = self.group_at(live, position, offset, &content.bytes)? {
-                offset = usize::try_from(group.end).unwrap_or(usize::MAX);
-                self.next += 1;
-                self.groups.push((position, group));
-            }
-            let cut_by_later = live.get(position + 1..).unwrap_or_default().iter().any(|later| {
-                later.header.epoch > segment.header.epoch && later.header.first_group <= self.next
-            });
-            // What a later start made void need not even be read.
-            if cut_by_later {
-                return Ok(content.bytes);
-            }
-            if !content.read_on().await? {
-                break;
-            }
+            let bytes = match self.next <= self.known_durable {
+                // The length of a group that is mended may be what is damaged.
+                true => window.rest(offset).await?,
+                false => window.group(offset, segment.header.number).await?,
+            };
+            let Some(group) = self.group_at(live, position, offset, bytes)? else { break };
+            look(&group, bytes);
+            offset = usize::try_from(group.end).unwrap_or(usize::MAX);
+            self.next += 1;
+            self.groups.push((position, group));
         }
-        self.check_behind(segment, offset, &content.bytes)?;
-        Ok(content.bytes)
+        let cut_by_later = live.get(position + 1..).unwrap_or_default().iter().any(|later| {
+            later.header.epoch > segment.header.epoch && later.header.first_group <= self.next
+        });
+        // What a later start made void need not even be read.
+        if cut_by_later {
+            return Ok(());
+        }
+        self.check_behind(segment, offset, &mut window).await
     }
 
-    /// The group that is due, if it begins at `offset`.
+    /// The group that is due, if it begins at `offset`, from where `rest` has the bytes.
     fn group_at(
         &mut self,
         live: &[Found],
         position: usize,
         offset: usize,
-        bytes: &[u8],
+        rest: &[u8],
     ) -> Result<Option<FoundGroup>, Error> {
         let segment = &live[position];
         let SegmentHeader { epoch, number, .. } = segment.header;
@@ -333,11 +303,11 @@ impl Reading {
         let is_due = |header: &GroupHeader| {
             (header.epoch, header.segment, header.number) == (epoch, number, next)
         };
-        let rest = bytes.get(offset..).unwrap_or_default();
         let whole = GroupHeader::decode(rest).filter(|(header, _)| is_due(header));
         let (header, records) = if let Some((header, body)) = whole {
             let corrupt = |what| Error::corrupt(&segment.path, offset as u64, what);
-            let records = decode_records(body).map_err(corrupt)?;
+            let mut records = decode_records(body).map_err(corrupt)?;
+            records.shrink_to_fit();
             if records.len() != header.records as usize {
                 return Err(corrupt("a group has another number of records than it says"));
             }
@@ -349,7 +319,9 @@ impl Reading {
             let what = match corrected {
                 Some((at, was)) => {
                     let (block, at) = ((offset + at) / BLOCK * BLOCK, offset + at);
-                    let Some(content) = bytes.get(block..block + BLOCK) else { return Ok(None) };
+                    let Some(content) = rest.get(block - offset..block - offset + BLOCK) else {
+                        return Ok(None);
+                    };
                     let mut content = content.to_vec();
                     content[at - block] = was;
                     self.corrected.push((position, block as u64, content));
@@ -369,10 +341,15 @@ impl Reading {
     }
 
     /// Looks behind the end for groups that say that what is missing was durable.
-    fn check_behind(&mut self, segment: &Found, from: usize, bytes: &[u8]) -> Result<(), Error> {
+    async fn check_behind(
+        &mut self,
+        segment: &Found,
+        from: usize,
+        window: &mut Window<'_>,
+    ) -> Result<(), Error> {
         let (mut offset, mut proven) = (from, 0);
-        while offset < bytes.len() {
-            let found = bytes.get(offset..).and_then(GroupHeader::decode).filter(|(header, _)| {
+        while let bytes @ [_, ..] = window.group(offset, segment.header.number).await? {
+            let found = GroupHeader::decode(bytes).filter(|(header, _)| {
                 (header.epoch, header.segment) == (segment.header.epoch, segment.header.number)
                     && header.number > self.next
             });

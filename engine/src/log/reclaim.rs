@@ -6,7 +6,7 @@
 //! flushed and their stream compacted (`oldest_unreleased`, `small_holder`).
 
 use super::format::{GROUP_HEADER, Record};
-use super::stream::{Place, Slot};
+use super::slots::{Place, Slot};
 use super::{Durability, Log, State};
 use crate::Error;
 use bytes::Bytes;
@@ -23,17 +23,51 @@ enum Rewrite {
     HardState(RegionId),
     Compact(RegionId),
     Adopt(RegionId),
+    /// See [`Stream::anchor`](super::stream::Stream::anchor).
+    Anchor(RegionId),
     Edit(RegionId, u64),
     Structure(u64),
     Entry(RegionId, LogIndex, Place),
 }
 
 impl Log {
-    /// Frees what can be freed.
+    /// Frees what can be freed, and archives what should leave its segment.
     pub(crate) fn reclaim(&self) {
+        if !self.may_reclaim() {
+            return;
+        }
+        self.0.is_reclaim_due.set(false);
+        self.make_sums();
+        self.give_up_unarchived();
+        self.remove_unused_files();
+        // The first round may only find that the last job is done.
+        for _ in 0..2 {
+            if self.may_archive() && self.0.archive.borrow().job.is_none() {
+                let job = self.job_for_others().or_else(|| self.job_instead_of_flushes());
+                self.0.archive.borrow_mut().job = job;
+            }
+            self.free_segments();
+            if self.0.reclaiming.get() || self.0.archive.borrow().job.is_none() {
+                return;
+            }
+            self.continue_job();
+        }
+    }
+
+    pub(super) fn may_reclaim(&self) -> bool {
+        !self.0.is_paused.get() && self.0.failure.borrow().is_none()
+    }
+
+    /// Lets the log free and archive nothing, or lets it go on.
+    pub(crate) fn pause_reclaiming(&self, is_paused: bool) {
+        self.0.is_paused.set(is_paused);
+        self.reclaim();
+    }
+
+    fn free_segments(&self) {
         loop {
             self.0.small_holder.set(None);
-            if self.0.reclaiming.get() || self.failure().is_some() {
+            if self.0.reclaiming.get() {
                 return;
             }
             let Some(end) = self.end_of_oldest() else { return };
@@ -48,7 +82,7 @@ impl Log {
                     log.0.reclaiming.set(false);
                     match rewritten {
                         Ok(()) => log.reclaim(),
-                        Err(error) if error.may_pass() => {}
+                        Err(error) if error.may_pass() => log.0.is_reclaim_due.set(true),
                         Err(error) => log.fail(&error),
                     }
                 });
@@ -66,19 +100,6 @@ impl Log {
         self.0.small_holder.get()
     }
 
-    /// The streams with entries in the oldest segment that has any, each after its oldest group.
-    pub(crate) fn oldest_holders(&self) -> Vec<(u64, RegionId)> {
-        let (state, segments) = (self.0.state.borrow(), self.0.segments.borrow());
-        let streams = state.streams.iter();
-        let mut holders: Vec<_> =
-            streams.filter_map(|(id, stream)| Some((stream.oldest_entry_group()?, *id))).collect();
-        let oldest = holders.iter().min().map_or(0, |(group, _)| *group);
-        if let Some(next) = segments.live.iter().find(|segment| segment.first_group > oldest) {
-            holders.retain(|(group, _)| *group < next.first_group);
-        }
-        holders
-    }
-
     /// The largest of the streams that have entries below group `end`, if they are small together.
     /// `None` also if one is damaged: neither a flush nor a compaction would help.
     fn largest_if_all_are_small(&self, end: u64) -> Option<RegionId> {
@@ -88,7 +109,7 @@ impl Log {
         for (id, stream) in &state.streams {
             if stream.oldest_entry_group().is_some_and(|group| group < end) {
                 let before = left;
-                for (_, slot) in stream.entries() {
+                for (_, slot) in stream.slots.iter() {
                     let bytes = u64::from(slot.place.len) + super::RECORD_OVERHEAD_BYTES as u64;
                     left = left.checked_sub(bytes).filter(|_| slot.is_whole)?;
                 }
@@ -109,11 +130,13 @@ impl Log {
     }
 
     /// What must be written again before every group below `end` can go; `None` when that is too
-    /// much, or damaged.
+    /// much, damaged, or about to be archived.
     fn needed_before(&self, end: u64) -> Option<Vec<Rewrite>> {
         let state = self.0.state.borrow();
         let mut rewrites = Vec::new();
         let mut entry_bytes = 0;
+        let archive = self.0.archive.borrow();
+        let job = archive.job.as_ref().filter(|job| job.end >= end);
         for (id, stream) in &state.streams {
             let is_old = |group: u64| group > 0 && group < end;
             if is_old(stream.generation.group) {
@@ -125,10 +148,15 @@ impl Log {
             if is_old(stream.compacted.group) {
                 rewrites.push(Rewrite::Compact(*id));
             }
+            if stream.anchor().is_some() && stream.anchor_group < end {
+                rewrites.push(Rewrite::Anchor(*id));
+            }
             let old_edits = stream.edits.iter().filter(|(_, group, _)| is_old(*group));
             rewrites.extend(old_edits.map(|(sequence, ..)| Rewrite::Edit(*id, *sequence)));
-            for (index, slot) in stream.entries().filter(|(_, slot)| is_old(slot.place.group)) {
-                if !slot.is_whole {
+            let newer = stream.slots.end_below(end);
+            let slots = stream.slots.iter().take_while(|(index, _)| *index < newer);
+            for (index, slot) in slots.filter(|(_, slot)| is_old(slot.place.group)) {
+                if !slot.is_whole || job.is_some_and(|job| job.streams.contains(id)) {
                     return None;
                 }
                 entry_bytes += slot.place.len as usize + super::RECORD_OVERHEAD_BYTES;
@@ -145,11 +173,13 @@ impl Log {
 
     /// Leaves a damaged entry where it is. Its segment stays until the log reaches its bound, which
     /// flushes the stream's tree and compacts the entry away.
-    fn note_damaged(&self, stream: RegionId, index: LogIndex, error: &Error) {
+    pub(super) fn note_damaged(&self, stream: RegionId, index: LogIndex, error: &Error) {
         log::error!("region {stream}: entry {index} of the log is damaged: {error}");
         let mut state = self.0.state.borrow_mut();
-        if let Some(slot) = state.streams.get_mut(&stream).and_then(|there| there.slot_mut(index)) {
-            slot.is_whole = false;
+        if let Some(stream) = state.streams.get_mut(&stream) {
+            stream.slots.update(index, |slot| slot.is_whole = false);
+            stream.give_up(index);
+            stream.trim();
         }
     }
 
@@ -186,8 +216,10 @@ impl Log {
             let mut state = self.0.state.borrow_mut();
             let mut records = 0;
             for (rewrite, payload) in rewrites.iter().zip(&payloads) {
-                records +=
-                    usize::from(state.write_again(rewrite, payload.as_ref(), group, writer.body()));
+                records += match rewrite {
+                    Rewrite::Anchor(id) => state.write_anchor(*id, group, writer.body()),
+                    _ => state.write_again(rewrite, payload.as_ref(), group, writer.body()).into(),
+                };
             }
             if records == 0 {
                 // All of it was superseded or released meanwhile. Nobody would write a group
@@ -203,6 +235,17 @@ impl Log {
 }
 
 impl State {
+    /// Encodes a stream's anchor as a compact record, which the present one then supersedes again.
+    /// Returns the number of records.
+    fn write_anchor(&mut self, stream: RegionId, group: u64, body: &mut Vec<u8>) -> usize {
+        let Some(there) = self.streams.get_mut(&stream) else { return 0 };
+        let Some(anchor) = there.anchor() else { return 0 };
+        there.anchor_group = group;
+        let positions = [anchor, there.compacted.value].into_iter();
+        let records = positions.map(|(index, term)| Record::Compact { stream, index, term });
+        records.map(|record| self.append(&record, group, body)).sum()
+    }
+
     /// Encodes a record again with the sequence that it has, unless it was superseded or released
     /// meanwhile.
     fn write_again(
@@ -225,7 +268,7 @@ impl State {
             | Rewrite::Adopt(id)
             | Rewrite::Edit(id, _)
             | Rewrite::Entry(id, ..) => *id,
-            Rewrite::Structure(_) => return false,
+            Rewrite::Structure(_) | Rewrite::Anchor(_) => return false,
         };
         let Some(stream) = self.streams.get_mut(&id) else { return false };
         match rewrite {
@@ -254,22 +297,22 @@ impl State {
                 *place = group;
             }
             Rewrite::Entry(_, index, place) => {
-                stream.places_change();
-                let found = stream.slot_mut(*index).filter(|slot| slot.place == *place);
+                let found = stream.slots.get(*index).filter(|slot| slot.place == *place);
                 let (Some(slot), Some(payload)) = (found, payload) else { return false };
-                let Slot { term, kind, sequence, .. } = *slot;
+                let Slot { term, kind, sequence, .. } = slot;
                 Record::Entry { stream: id, index: *index, term, kind, payload }
                     .encode(sequence, body);
                 let offset =
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
-                slot.place = Place { group, offset, len: place.len };
+                let place = Place { group, offset, len: place.len };
+                stream.slots.update(*index, |slot| slot.place = place);
                 // The disk does not have it at that place yet.
-                if slot.cached.is_none() {
-                    slot.cached = Some(payload.clone());
-                    self.cache.note(id, *index, sequence, payload.len());
+                if stream.payloads.get(*index).is_none() {
+                    self.cache.note(id, *index, payload.len());
                 }
+                stream.payloads.insert(*index, payload.clone());
             }
-            Rewrite::Structure(_) => return false,
+            Rewrite::Structure(_) | Rewrite::Anchor(_) => return false,
         }
         true
     }

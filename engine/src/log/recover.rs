@@ -7,14 +7,14 @@
 //! 3. At the first group that is missing the log ends. If some group behind the hole says that the
 //!    missing one was durable, that is damage. All is read again, and what can be used of that
 //!    group is: see [`mend`](super::mend).
-//! 4. Records are taken in by stream and sequence.
+//! 4. Records are taken in by stream and sequence, and then the runs of the archive.
 //! 5. A new segment with a higher epoch is begun before anything is appended; the last one, if no
 //!    group that counts is in it.
 
-use super::format::{BLOCK, GROUP_HEADER, ReadBody, ReadRecord, SegmentHeader};
-use super::reading::{FoundGroup, Reading, Scanned, read_all, scan};
+use super::archive::{self, MARKER};
+use super::format::{BLOCK, GROUP_HEADER, ReadBody, SegmentHeader};
+use super::reading::{Reading, Scanned, read_all, scan};
 use super::segments::{Segment, Segments, Spare};
-use super::stream::{Latest, Place, Slot, Stream};
 use super::writer::Writer;
 use super::{Inner, Log, LogConfig, LogEntry, State};
 use crate::Error;
@@ -79,36 +79,32 @@ pub struct RecoveredStream {
 pub async fn examine(directory: &Path, core: CoreId) -> Result<Examined, Error> {
     let Scanned { live, .. } = scan(directory, core, None).await?;
     let mut entries: BTreeMap<RegionId, BTreeMap<LogIndex, LogEntry>> = BTreeMap::new();
-    let reading = read_all(&live, |reading, position, bytes| {
-        if position == 0 {
-            entries.clear();
-        }
-        for (_, group) in reading.groups.iter().filter(|(at, _)| *at == position) {
-            let body = usize::try_from(group.offset).unwrap_or(usize::MAX) + GROUP_HEADER;
-            for record in &group.records {
-                if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } =
-                    record.body
-                {
-                    let payload = Bytes::copy_from_slice(&bytes[body + offset..][..len]);
-                    let entry = LogEntry { index, term, kind, payload };
-                    entries.entry(record.stream).or_default().insert(index, entry);
-                }
+    let reading = read_all(&live, |group, bytes| {
+        for record in &group.records {
+            if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } = record.body
+            {
+                let payload = Bytes::copy_from_slice(&bytes[GROUP_HEADER + offset..][..len]);
+                let entry = LogEntry { index, term, kind, payload };
+                entries.entry(record.stream).or_default().insert(index, entry);
             }
         }
     })
     .await?;
     reading.check_oldest(directory, &live)?;
     let (segments, groups) = (live.len(), reading.groups.len());
-    let mut state = State::default();
-    let (cut, damage) = (reading.cut, reading.mended);
-    state.replay(reading.groups);
+    let (cut, mut damage) = (reading.cut, reading.mended);
+    let mut state = reading.replay.finish();
+    damage.extend(archive::load(directory, &mut state).await?.1);
     for (id, stream) in &state.streams {
         if let Some(entries) = entries.get_mut(id) {
             entries.retain(|index, entry| stream.term(*index) == Some(entry.term));
         }
     }
     entries.retain(|id, _| state.streams.contains_key(id));
-    Ok(Examined { recovered: state.recovered(cut), segments, groups, damage, entries })
+    let mut examined =
+        Examined { recovered: state.recovered(cut), segments, groups, damage, entries };
+    archive::examine(directory, &state, &mut examined).await?;
+    Ok(examined)
 }
 
 /// Opens the log in `directory`.
@@ -122,7 +118,7 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
     }
     fs::sync_dir(directory).await.map_err(failed)?;
     let epoch = live.iter().map(|segment| segment.header.epoch).max().unwrap_or(0) + 1;
-    let reading = read_all(&live, |_, _, _| {}).await?;
+    let reading = read_all(&live, |_, _| {}).await?;
     reading.check_oldest(directory, &live)?;
     let mut segments = Segments::new(directory, &config, reading.first);
     for (position, segment) in live.iter().enumerate() {
@@ -158,9 +154,9 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         let file = reopen(&segments.path_of(number), config.data_sync).await?;
         segments.spare = Some(Spare { number, file, size: config.segment_bytes });
     }
-    let mut state = State::default();
     let next_group = reading.next;
-    state.replay(reading.groups);
+    let mut state = reading.replay.finish();
+    let (archive, _) = archive::load(directory, &mut state).await?;
     let recovered = state.recovered(reading.cut);
     let log = Log(Rc::new(Inner {
         directory: directory.to_owned(),
@@ -168,6 +164,11 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         state: RefCell::new(state),
         segments: RefCell::new(segments),
         writer: RefCell::new(Writer::new(next_group)),
+        bounds: RefCell::default(),
+        archive: RefCell::new(archive),
+        retains: Cell::new(false),
+        is_reclaim_due: Cell::new(false),
+        is_paused: Cell::new(false),
         waiting_for_place: RefCell::default(),
         waiting_for_failure: RefCell::default(),
         write_times: Cell::default(),
@@ -220,91 +221,7 @@ async fn reopen(path: &Path, data_sync: bool) -> Result<File, Error> {
     options.open(path).await.map_err(|source| Error::io(path, source))
 }
 
-/// Drops the entries that a later one of their stream took the place of, itself or by standing
-/// before them. Of those some may be gone with their segments: the hole that is left would look as
-/// if all before it had been released.
-fn without_superseded(records: Vec<(ReadRecord, u64)>) -> Vec<(ReadRecord, u64)> {
-    let mut kept = Vec::with_capacity(records.len());
-    // The lowest position among the entries of the same stream that come later.
-    let mut lowest: Option<(RegionId, LogIndex)> = None;
-    for (record, group) in records.into_iter().rev() {
-        match record.body {
-            ReadBody::Entry { index, .. } => {
-                if lowest.is_some_and(|(stream, later)| stream == record.stream && later <= index) {
-                    continue;
-                }
-                lowest = Some((record.stream, index));
-            }
-            // What came before is void anyway, and says nothing of what comes behind.
-            ReadBody::Adopt { .. } | ReadBody::Remove => lowest = None,
-            _ => {}
-        }
-        kept.push((record, group));
-    }
-    kept.reverse();
-    kept
-}
-
 impl State {
-    /// Takes in the records of all groups, by stream and sequence.
-    fn replay(&mut self, groups: Vec<(usize, FoundGroup)>) {
-        let mut records: Vec<(ReadRecord, u64)> = groups
-            .into_iter()
-            .flat_map(|(_, group)| {
-                group.records.into_iter().map(move |record| (record, group.number))
-            })
-            .collect();
-        // A record that was written again counts where it stands last: the place that is kept
-        // longest. A damaged entry counts only if there is no whole one.
-        records.sort_by_key(|(record, group)| {
-            let is_damaged = matches!(record.body, ReadBody::Entry { is_whole: false, .. });
-            (record.stream, record.sequence, is_damaged, std::cmp::Reverse(*group))
-        });
-        records.dedup_by_key(|(record, _)| (record.stream, record.sequence));
-        for (record, group) in without_superseded(records) {
-            self.replay_record(record, group);
-        }
-    }
-
-    fn replay_record(&mut self, record: ReadRecord, group: u64) {
-        let ReadRecord { stream: id, sequence, body: what } = record;
-        if let ReadBody::Structure(payload) = what {
-            self.structure_sequence = sequence;
-            self.structures.push((sequence, group, payload));
-            return;
-        }
-        let stream = self.streams.entry(id).or_default();
-        stream.sequence = sequence;
-        match what {
-            ReadBody::Entry { index, term, kind, offset, len, is_whole } => {
-                let place = Place {
-                    group,
-                    offset: u32::try_from(offset).expect("a group fits"),
-                    len: u32::try_from(len).expect("a group fits"),
-                };
-                let slot =
-                    Slot { term, kind, sequence, place, is_whole, bytes_through: 0, cached: None };
-                stream.replay(index, slot);
-            }
-            ReadBody::HardState { term, vote, commit } => {
-                stream.hard_state = Latest { value: (term, vote, commit), sequence, group };
-            }
-            ReadBody::Compact { index, term } => {
-                stream.compacted = Latest { value: (index, term), sequence, group };
-            }
-            ReadBody::Edit(payload) => stream.edits.push_back((sequence, group, payload)),
-            ReadBody::Adopt { generation } => {
-                let generation = Latest { value: generation, sequence, group };
-                *stream = Stream { sequence, generation, ..Stream::default() };
-            }
-            ReadBody::Remove => {
-                self.streams.remove(&id);
-                self.removed.insert(id, sequence);
-            }
-            ReadBody::Structure(_) => {}
-        }
-    }
-
     fn recovered(&self, cut_groups: u64) -> Recovered {
         let streams = self.streams.iter().map(|(id, stream)| {
             let recovered = RecoveredStream {
@@ -318,14 +235,16 @@ impl State {
                     .map(|(sequence, _, payload)| (*sequence, payload.clone()))
                     .collect(),
                 damaged: stream
-                    .entries()
+                    .slots
+                    .iter()
                     .filter(|(_, slot)| !slot.is_whole)
                     .map(|(index, _)| index)
                     .collect(),
             };
             (*id, recovered)
         });
-        let structures = self.structures.iter().map(|(_, _, payload)| payload.clone()).collect();
+        let structures = self.structures.iter().map(|(_, _, payload)| payload.clone());
+        let structures = structures.filter(|payload| payload != MARKER).collect();
         Recovered { streams: streams.collect(), structures, cut_groups }
     }
 }

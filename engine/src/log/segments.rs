@@ -150,6 +150,10 @@ impl Segments {
         self.directory.join(segment_name(number))
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        self.groups.capacity() * size_of::<(u64, u64)>()
+    }
+
     /// Notes where a group is. Groups come in the order of their numbers.
     pub(super) fn note_group(&mut self, number: u64, segment: u64, offset: u64) {
         assert!(
@@ -249,6 +253,12 @@ impl Segments {
         let written_to = self.live.back().map_or(0, |segment| segment.end);
         let full = self.live.iter().rev().skip(1);
         full.map(|segment| segment.size).sum::<u64>() + written_to
+    }
+
+    /// Bytes of the segments that have only groups below this one, without the last segment.
+    pub(super) fn bytes_below(&self, group: u64) -> u64 {
+        let pairs = self.live.iter().zip(self.live.iter().skip(1));
+        pairs.take_while(|(_, next)| next.first_group <= group).map(|(older, _)| older.size).sum()
     }
 
     /// Bytes in use from a group on.

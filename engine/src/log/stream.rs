@@ -2,35 +2,15 @@
 //! still needed.
 
 use super::Record;
+use super::archive::Runs;
+use super::cache::Payloads;
+use super::slots::Slots;
 use bytes::Bytes;
-use pinion_types::map::HashMap;
 use pinion_types::{LogIndex, RegionId, Term};
-use std::cell::Cell;
 use std::collections::VecDeque;
 
-/// Where a record is: its group, and where in the group's body its payload begins.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Place {
-    pub(super) group: u64,
-    pub(super) offset: u32,
-    pub(super) len: u32,
-}
-
-/// One entry.
-#[derive(Clone, Debug)]
-pub(super) struct Slot {
-    pub(super) term: Term,
-    pub(super) kind: u8,
-    pub(super) sequence: u64,
-    pub(super) place: Place,
-    /// Whether the payload is undamaged, as far as the last start has seen.
-    pub(super) is_whole: bool,
-    /// Bytes of the payloads of all slots of the stream up to this one, counted from some slot on;
-    /// [`Stream::put`] sets it.
-    pub(super) bytes_through: u64,
-    /// The payload, while it is cached.
-    pub(super) cached: Option<Bytes>,
-}
+/// [`Stream::needed_from`] until the owner has said what others need.
+pub(super) const UNTOLD: LogIndex = LogIndex(0);
 
 /// A record that is superseded by the next of its kind, and the group that holds it.
 #[derive(Clone, Copy, Debug, Default)]
@@ -42,7 +22,7 @@ pub(super) struct Latest<T> {
 }
 
 /// One stream.
-#[derive(Clone, Debug, Default)]
+#[derive(Debug, Default)]
 pub(super) struct Stream {
     /// The sequence of the last record.
     pub(super) sequence: u64,
@@ -51,15 +31,24 @@ pub(super) struct Stream {
     /// Whether `hard_state` has a later commit index than its record.
     pub(super) has_unwritten_commit: bool,
     pub(super) compacted: Latest<(LogIndex, Term)>,
-    /// The position of the first slot.
-    pub(super) first: LogIndex,
-    pub(super) slots: VecDeque<Slot>,
+    /// The entries in the archive, and those in the segments that follow them.
+    pub(super) runs: Runs,
+    pub(super) slots: Slots,
+    /// The position and the term of the entry before the first slot, if it is known.
+    pub(super) before_slots: Option<(LogIndex, Term)>,
+    /// The group in which that was last written for a start to find.
+    pub(super) anchor_group: u64,
+    /// Released entries stay from here on, because other members lack them.
+    pub(super) needed_from: LogIndex,
+    /// Released entries up to here do not stay in any case.
+    pub(super) given_up: LogIndex,
+    pub(super) payloads: Payloads,
     /// Edits that are not released: sequence, group, payload.
     pub(super) edits: VecDeque<(u64, u64, Bytes)>,
+    /// The tree has the entries up to here.
+    pub(super) flushed: LogIndex,
     /// Entries up to here may go.
     pub(super) entries_released: LogIndex,
-    /// The lowest group of all slots, once it was asked for, until slots go or change places.
-    pub(super) oldest: Cell<Option<u64>>,
 }
 
 impl Stream {
@@ -70,12 +59,7 @@ impl Stream {
 
     /// The position of the last entry; the compacted position when there is none.
     pub(super) fn last_index(&self) -> LogIndex {
-        let last = LogIndex(self.first.0 + self.slots.len() as u64).previous();
-        if self.slots.is_empty() {
-            self.compacted.value.0
-        } else {
-            last.max(self.compacted.value.0)
-        }
+        self.slots.end().max(self.first_index()).previous()
     }
 
     /// The record for a commit index that was only noted.
@@ -84,169 +68,120 @@ impl Stream {
         self.has_unwritten_commit.then_some(Record::HardState { stream, term, vote, commit })
     }
 
-    /// The entry at a position, if it is there.
-    pub(super) fn slot(&self, index: LogIndex) -> Option<&Slot> {
-        let offset = index.0.checked_sub(self.first.0)?;
-        self.slots.get(usize::try_from(offset).ok()?)
-    }
-
-    /// The same to change. Who changes its place calls [`places_change`](Self::places_change).
-    pub(super) fn slot_mut(&mut self, index: LogIndex) -> Option<&mut Slot> {
-        let offset = index.0.checked_sub(self.first.0)?;
-        self.slots.get_mut(usize::try_from(offset).ok()?)
-    }
-
-    /// An entry is written again at another place.
-    pub(super) fn places_change(&mut self) {
-        self.oldest.set(None);
-    }
-
     /// The term of the entry at a position, the compacted one included.
     pub(super) fn term(&self, index: LogIndex) -> Option<Term> {
+        self.known_term(index).filter(|_| index >= self.compacted.value.0)
+    }
+
+    /// The same of older entries too.
+    pub(super) fn known_term(&self, index: LogIndex) -> Option<Term> {
         if index == self.compacted.value.0 {
             return Some(self.compacted.value.1);
         }
-        if index < self.compacted.value.0 {
-            return None;
-        }
-        self.slot(index).map(|slot| slot.term)
+        self.slots.get(index).map(|slot| slot.term).or_else(|| {
+            let before = self.before_slots.filter(|(before, _)| *before == index);
+            self.runs.term(index).or(before.map(|(_, term)| term))
+        })
     }
 
-    /// Puts an entry at a position; whatever was there and behind it is gone.
-    ///
-    /// # Panics
-    /// When the entry would leave a hole behind the last.
-    pub(super) fn put(&mut self, index: LogIndex, mut slot: Slot) {
-        if self.slots.is_empty() {
-            self.first = index;
+    /// The generation and the sequence of the record with which the stream began.
+    pub(super) fn adoption(&self) -> (u64, u64) {
+        (self.generation.value, self.generation.sequence)
+    }
+
+    /// The position from which on all entries are there.
+    pub(super) fn first_stored(&self) -> LogIndex {
+        match self.slots.end() >= self.first_index() {
+            true => self.runs.first().unwrap_or(self.slots.first()),
+            false => self.first_index(),
         }
-        assert!(
-            index >= self.first && index.0 <= self.first.0 + self.slots.len() as u64,
-            "an entry at {index} leaves a hole: the log reaches from {} for {} entries",
-            self.first,
-            self.slots.len()
-        );
-        let kept = usize::try_from(index.0 - self.first.0).expect("an index within memory");
-        if kept < self.slots.len() {
-            self.slots.truncate(kept);
-            self.oldest.set(None);
+    }
+
+    /// The first entry that another member can get. It needs the term of the one before.
+    pub(super) fn first_retained(&self) -> LogIndex {
+        let first = self.first_stored().max(self.given_up.next());
+        if first >= self.first_index() || self.needed_from >= self.first_index() {
+            return self.first_index();
         }
-        // At a start groups come in any order.
-        if self.oldest.get().is_some_and(|oldest| slot.place.group < oldest) {
-            self.oldest.set(None);
+        if self.known_term(first.previous()).is_some() { first } else { first.next() }
+    }
+
+    /// The position and the term of the entry before the first that others need, if neither the
+    /// compact record nor a run has them.
+    pub(super) fn anchor(&self) -> Option<(LogIndex, Term)> {
+        self.before_slots.filter(|(before, _)| {
+            self.needed_from <= before.next()
+                && *before < self.compacted.value.0
+                && before.next() == self.first_stored()
+        })
+    }
+
+    /// Takes in a compact record.
+    pub(super) fn compact(&mut self, compacted: Latest<(LogIndex, Term)>) {
+        let before = std::mem::replace(&mut self.compacted, compacted).value;
+        if before.0.next() == self.slots.first() {
+            self.before_slots = Some(before);
         }
-        let bytes_before = self.slots.back().map_or(0, |before| before.bytes_through);
-        slot.bytes_through = bytes_before + u64::from(slot.place.len);
-        self.slots.push_back(slot);
+    }
+
+    /// Bytes of the payloads in `[low, high)`, compacted or not.
+    pub(super) fn bytes(&self, low: LogIndex, high: LogIndex) -> u64 {
+        self.runs.bytes(low, high) + self.slots.bytes(low, high)
     }
 
     /// Bytes of the payloads of the entries in `[low, high)`, as far as they are there.
     pub(super) fn entry_bytes(&self, low: LogIndex, high: LogIndex) -> u64 {
-        let low = low.max(self.first_index()).max(self.first);
-        let high = high.min(self.last_index().next());
-        if low >= high {
-            return 0;
-        }
-        match (self.slot(low), self.slot(high.previous())) {
-            (Some(first), Some(last)) => {
-                last.bytes_through - first.bytes_through + u64::from(first.place.len)
-            }
-            _ => 0,
-        }
-    }
-
-    /// Takes in an entry at a start. Entries before it may be gone: they were released, and their
-    /// segments used again.
-    pub(super) fn replay(&mut self, index: LogIndex, slot: Slot) {
-        let end = self.first.0 + self.slots.len() as u64;
-        if index < self.first || index.0 > end {
-            self.slots.clear();
-            self.oldest.set(None);
-        }
-        self.put(index, slot);
+        self.bytes(low.max(self.first_index()), high)
     }
 
     /// Forgets entries that are released.
     pub(super) fn release(&mut self, entries_through: LogIndex, edits_through: u64) {
+        self.flushed = entries_through;
         let through = entries_through.min(self.compacted.value.0);
         self.entries_released = self.entries_released.max(through);
-        while self.first <= through && self.slots.pop_front().is_some() {
-            self.oldest.set(None);
-            self.first = self.first.next();
-        }
+        self.trim();
         while self.edits.front().is_some_and(|(sequence, ..)| *sequence <= edits_through) {
             self.edits.pop_front();
         }
     }
 
-    /// The entries that are needed, with their positions.
-    pub(super) fn entries(&self) -> impl Iterator<Item = (LogIndex, &Slot)> {
-        self.slots
-            .iter()
-            .enumerate()
-            .map(|(offset, slot)| (LogIndex(self.first.0 + offset as u64), slot))
+    pub(super) fn give_up(&mut self, through: LogIndex) {
+        self.given_up = self.given_up.max(through);
     }
 
-    /// The lowest group that holds an entry that is needed.
+    /// Forgets the released entries that nobody needs. Returns whether there were any.
+    pub(super) fn trim(&mut self) -> bool {
+        let needed = self.needed_from.max(self.given_up.next()).max(self.first_stored());
+        let first = needed.min(self.entries_released.next());
+        let before = self.runs.first().unwrap_or(self.slots.first());
+        if first <= before {
+            return false;
+        }
+        let term = self.known_term(first.previous());
+        self.forget_slots_before(first);
+        self.runs.forget_before(first);
+        if first == self.slots.first() {
+            (self.before_slots, self.anchor_group) = (term.map(|it| (first.previous(), it)), 0);
+        }
+        self.runs.first() != Some(before)
+    }
+
+    pub(super) fn forget_slots_before(&mut self, index: LogIndex) {
+        self.slots.forget_before(index);
+        self.payloads.forget_before(index);
+    }
+
+    /// The lowest group that holds an entry that is not released.
     pub(super) fn oldest_entry_group(&self) -> Option<u64> {
-        // Entries that were written again stand in later groups than their neighbours: the first
-        // slot's need not be the lowest.
-        if self.oldest.get().is_none() {
-            self.oldest.set(self.slots.iter().map(|slot| slot.place.group).min());
-        }
-        self.oldest.get()
-    }
-}
-
-/// Entries that one eviction passes over at most. All of them may be needed.
-const PASSED_MAX: usize = 64;
-
-/// The cached payloads of entries, oldest first, within a budget.
-#[derive(Debug, Default)]
-pub(super) struct PayloadCache {
-    order: VecDeque<(RegionId, LogIndex, u64, usize)>,
-    bytes: usize,
-}
-
-impl PayloadCache {
-    /// Bytes of the payloads.
-    pub(super) fn bytes(&self) -> usize {
-        self.bytes
+        self.slots.oldest_group(self.entries_released.next())
     }
 
-    /// Notes a payload that was put into its slot.
-    pub(super) fn note(&mut self, stream: RegionId, index: LogIndex, sequence: u64, len: usize) {
-        self.order.push_back((stream, index, sequence, len));
-        self.bytes += len;
-    }
-
-    /// Drops the oldest payloads until the rest is within `bytes_max`, or up to one that is needed.
-    /// An entry that waits for its commit index is passed over: that can take a heartbeat.
-    pub(super) fn shrink(
-        &mut self,
-        bytes_max: usize,
-        streams: &mut HashMap<RegionId, Stream>,
-        is_needed: impl Fn(RegionId, LogIndex, &Slot) -> bool,
-    ) {
-        let mut passed = 0;
-        while self.bytes > bytes_max {
-            let Some(&(id, index, sequence, len)) = self.order.front() else { break };
-            let stream = streams.get_mut(&id);
-            let is_committed = stream.as_ref().is_some_and(|it| index <= it.hard_state.value.2);
-            let slot = stream.and_then(|stream| stream.slot_mut(index));
-            if let Some(slot) = slot.filter(|slot| slot.sequence == sequence) {
-                if is_needed(id, index, slot) {
-                    if is_committed || passed == PASSED_MAX {
-                        break;
-                    }
-                    passed += 1;
-                    self.order.rotate_left(1);
-                    continue;
-                }
-                slot.cached = None;
-            }
-            self.order.pop_front();
-            self.bytes -= len;
-        }
+    /// Bytes of memory, without the cached payloads.
+    pub(super) fn memory_bytes(&self) -> usize {
+        let edits = self.edits.iter().map(|edit| size_of_val(edit) + edit.2.len());
+        size_of::<Self>()
+            + self.slots.memory_bytes()
+            + self.runs.memory_bytes()
+            + edits.sum::<usize>()
     }
 }

@@ -194,6 +194,11 @@ impl Writer {
         }
     }
 
+    pub(super) fn memory_bytes(&self) -> usize {
+        let waiting = self.full.iter().chain([&self.pending]).map(|group| group.body.capacity());
+        waiting.chain(self.in_flight.iter().map(|group| group.bytes)).sum()
+    }
+
     /// Makes room in the pending group for records of so many bytes; gives the group's number.
     pub(super) fn pending_group(&mut self, bytes: usize, group_bytes_max: usize) -> u64 {
         if self.pending.records > 0 && self.pending.body.len() + bytes > group_bytes_max {
@@ -317,6 +322,7 @@ impl Log {
 
     /// Waits until nothing of the log runs in the background and everything is durable.
     pub async fn close(&self) -> Result<(), Error> {
+        self.pause_reclaiming(true);
         self.append_commits();
         self.sync().await?;
         self.settle().await;
@@ -328,7 +334,10 @@ impl Log {
 
     /// Waits until nothing of the log runs in the background.
     pub(super) async fn settle(&self) {
-        while self.0.segments.borrow().preparing || self.0.reclaiming.get() {
+        while self.0.segments.borrow().preparing
+            || self.0.reclaiming.get()
+            || self.0.archive.borrow().is_removing
+        {
             self.0.segments.borrow_mut().is_awaited = true;
             pinion_runtime::sleep(CLOSE_WAIT).await;
         }

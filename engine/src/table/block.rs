@@ -78,6 +78,11 @@ impl Block {
         touch_lines::<TOUCHED_LINES>(&self.0, 0);
     }
 
+    /// Bytes in memory, with the two reference counts.
+    pub(crate) fn byte_len(&self) -> usize {
+        crate::cache::allocated(self.0.len() + 2 * size_of::<usize>())
+    }
+
     /// How many hold the block, the caller among them.
     pub(crate) fn holders(&self) -> usize {
         Rc::strong_count(&self.0)

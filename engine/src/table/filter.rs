@@ -5,8 +5,12 @@
 //! are in memory, each word little-endian.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+mod trimmed;
+
+pub(super) use self::trimmed::Trimmed;
+
 /// Words of 64 bits in a line.
-const WORDS: usize = 8;
+pub(super) const WORDS: usize = 8;
 /// Bytes of a line.
 pub(super) const LINE_LEN: usize = WORDS * 8;
 /// Bits of the hash that choose a bit within a word.

@@ -51,7 +51,7 @@ pub(super) struct Section {
 }
 
 /// What is known of the file beside its entries.
-#[derive(Clone, Debug, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+#[derive(Clone, Debug, PartialEq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub(super) struct Properties {
     /// What the manifest knows, too.
     pub(super) meta: TableMeta,

@@ -64,6 +64,11 @@ impl Skipping {
     /// blocks stay large where the data begins to compress again.
     const BLOCKS_MAX: u8 = 15;
 
+    /// Whether the data has not shrunk for many blocks.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.backoff == Self::BLOCKS_MAX
+    }
+
     /// [`seal`] for the next data block.
     pub(super) fn seal(&mut self, out: &mut Vec<u8>, wanted: Compression, salt: Salt, offset: u64) {
         if let Some(left) = self.left.checked_sub(1) {
@@ -126,6 +131,14 @@ pub(super) fn unseal<'a>(
         Some((0, part)) => Ok(Cow::Borrowed(part)),
         Some((1, part)) => decompress(part).map(Cow::Owned).map_err(corrupt),
         _ => Err(corrupt("a block has a compression that this version does not know")),
+    }
+}
+
+/// The length that a frame claims for its part. Nothing is checked.
+pub(super) fn claimed_len(frame: &[u8]) -> usize {
+    match (frame.first_chunk(), frame.last_chunk::<TRAILER_LEN>()) {
+        (Some(len), Some([1, ..])) => u32::from_le_bytes(*len) as usize,
+        _ => frame.len(),
     }
 }
 

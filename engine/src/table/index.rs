@@ -9,11 +9,15 @@
 //! always stays in memory.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
+mod packed;
+
+pub(super) use self::packed::Packed;
+
 use super::block::{Head, Layout, Target, common_len, count_less, head_of};
 use super::footer::Section;
 use super::frame::{FRAME_LEN_MAX, TRAILER_LEN};
 use super::{Block, EntryKind};
-use crate::cache::{Frames, Home};
+use crate::cache::{Frames, Home, allocated};
 use pinion_runtime::prefetch_all;
 use std::ops::Range;
 use std::rc::Rc;
@@ -113,9 +117,9 @@ impl Node {
 
     /// Bytes in memory.
     pub(super) fn byte_len(&self) -> usize {
-        self.block.bytes().len()
-            + size_of_val(&*self.sample)
-            + size_of_val(&*self.sections)
+        self.block.byte_len()
+            + allocated(size_of_val(&*self.sample))
+            + allocated(size_of_val(&*self.sections))
             + self.frames.byte_len()
             + size_of::<Self>()
     }

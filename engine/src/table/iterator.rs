@@ -13,6 +13,7 @@ use super::block::{Layout, Target};
 use super::footer::Section;
 use super::reader::{Partition, Table};
 use super::{Block, EntryKind, EntryRef};
+use crate::cache::Home;
 use crate::error::Result;
 use std::ops::Range;
 
@@ -83,7 +84,7 @@ type Step = std::result::Result<(), Need>;
 impl TableIterator {
     pub(super) fn new(table: Table, options: ReadOptions) -> Self {
         Self {
-            ahead: Ahead::new(options),
+            ahead: Ahead::new(options, table.meta().file_len),
             table,
             options,
             partition: None,
@@ -323,13 +324,13 @@ impl TableIterator {
     }
 
     fn blocks_in(&mut self, child: usize) -> std::result::Result<usize, Need> {
-        self.with_partition(child, |partition: &Partition<'_>| partition.len())
+        self.with_partition(child, Partition::len)
     }
 
     fn with_partition<T>(
         &mut self,
         child: usize,
-        look: impl FnOnce(&Partition<'_>) -> T,
+        look: impl FnOnce(&Partition) -> T,
     ) -> std::result::Result<T, Need> {
         if let Some((held, block, layout)) = &self.partition
             && *held == child
@@ -376,7 +377,8 @@ impl TableIterator {
         match self.options {
             ReadOptions::Bulk => self.table.cache().peek(self.table.block_key(section.offset)),
             ReadOptions::Scan => {
-                let home = self.table.home(at.child, at.index);
+                let frames = self.table.frames(at.child);
+                let home = Home::of(frames.as_ref(), at.index);
                 self.table.cache().get(self.table.block_key(section.offset), home)
             }
         }
@@ -387,7 +389,9 @@ impl TableIterator {
         let Some(frame) = self.ahead.frame(section) else { return Ok(None) };
         let block = self.table.unseal_block(frame, section.offset)?;
         if self.options == ReadOptions::Scan {
-            let home = self.table.home(at.child, at.index);
+            let frames = self.table.frames(at.child);
+            let home = Home::of(frames.as_ref(), at.index);
+            self.table.cache().count_miss();
             self.table.cache().insert(self.table.block_key(section.offset), &block, home);
         }
         Ok(Some(block))
@@ -437,9 +441,10 @@ impl TableIterator {
             ReadOptions::Bulk => read().await?,
             ReadOptions::Scan => {
                 let key = self.table.block_key(section.offset);
+                let frames = self.table.frames(at.child);
                 self.table
                     .cache()
-                    .get_or_read(key, self.table.home(at.child, at.index), read)
+                    .get_or_read(key, Home::of(frames.as_ref(), at.index), read)
                     .await?
             }
         };

@@ -2,39 +2,55 @@
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 mod around;
+mod balance;
+mod missing;
 mod open;
+mod resident;
 mod sample;
 mod search;
 mod verify;
 
+pub(crate) use self::balance::OpenTables;
+pub(crate) use self::missing::Missing;
 pub(crate) use self::search::Search;
+pub(crate) use self::verify::FileCheck;
 pub use self::verify::Verified;
 
+use self::balance::Sizes;
+use self::resident::Resident;
 use super::block::{Layout, Target};
-use super::filter::Filter;
 use super::footer::{HEADER_LEN, Properties, Section};
 use super::frame::{Salt, unseal};
-use super::index::{self, Node};
+use super::index::{self, Node, Packed};
 use super::iterator::{ReadOptions, TableIterator};
 use super::{Block, EntryKind, Found, Lookup, RangeTombstone, TableId, TableMeta, Value};
-use crate::cache::{BlockCache, BlockKey, Home, Reservation};
+use crate::cache::{BlockCache, BlockKey, Frames, Home, Reservation};
 use crate::error::{Error, Result};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{File, ReadBuffer};
 use std::borrow::Cow;
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::ops::Range;
 use std::path::{Path, PathBuf};
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// An open table. Clones share it; with the last of them its blocks leave the cache.
 #[derive(Clone)]
-pub struct Table(Rc<Inner>);
+pub struct Table(Rc<Inner>, Rc<Link>);
 
-struct Inner {
+/// One name of a table's file. After a split, each region has its own.
+struct Link {
     id: TableId,
     path: PathBuf,
     /// `None` if the table could not be opened.
     file: Option<File>,
+    /// Whether a part of the file was found to be damaged.
+    is_damaged: Cell<bool>,
+}
+
+/// What is in memory of a table. All its links on a core share it.
+struct Inner {
+    links: RefCell<Vec<Weak<Link>>>,
     version: u32,
     salt: Salt,
     garbage_from: Option<u64>,
@@ -42,37 +58,54 @@ struct Inner {
     /// The table's number in the cache.
     cache_id: u64,
     properties: Properties,
-    filter: Option<Filter>,
     top: Option<Node>,
-    /// The index partitions, when all of them are in memory.
-    partitions: Option<Box<[Node]>>,
+    resident: RefCell<Resident>,
+    /// What decides the table's share of memory: see [`balance`].
+    sizes: Cell<Sizes>,
+    smallness: Cell<usize>,
+    is_read: Cell<bool>,
     tombstones: Vec<RangeTombstone>,
-    /// Whether a part of the file was found to be damaged.
-    is_damaged: Cell<bool>,
     #[expect(dead_code, reason = "held for what it takes from the cache's budget")]
-    reservations: Vec<Reservation>,
+    reservation: Reservation,
+}
+
+impl Inner {
+    fn links(&self) -> Vec<Rc<Link>> {
+        self.links.borrow().iter().filter_map(Weak::upgrade).collect()
+    }
+
+    /// Where the data blocks are.
+    fn data(&self) -> Range<u64> {
+        HEADER_LEN as u64..self.properties.data_end
+    }
 }
 
 impl Drop for Inner {
     fn drop(&mut self) {
         self.cache.remove_table(self.cache_id);
+        self.cache.tables().remove(self);
     }
 }
 
+/// What a lookup has found in memory, or the block that it lacks.
+type Cached<T> = std::result::Result<T, Missing>;
+
 /// A partition of the index, wherever it is.
-pub(super) enum Partition<'a> {
-    /// One that stays in memory.
-    Pinned(&'a Node),
+pub(super) enum Partition {
+    /// One of those that stay in memory, by its number.
+    Decoded(Rc<[Node]>, usize),
+    Packed(Rc<[Packed]>, usize),
     /// One that was read through the cache.
     Read(Block, Layout),
 }
 
-impl Partition<'_> {
+impl Partition {
     /// Which block may hold `target`.
     #[inline]
     pub(super) fn search(&self, target: Target<'_>) -> Option<usize> {
         match self {
-            Self::Pinned(node) => node.search(target),
+            Self::Decoded(all, child) => all.get(*child)?.search(target),
+            Self::Packed(all, child) => all.get(*child)?.search(target),
             Self::Read(block, layout) => {
                 let (index, _) = layout.search(block.bytes(), target);
                 (index < layout.len()).then_some(index)
@@ -83,7 +116,8 @@ impl Partition<'_> {
     /// Where a block is.
     pub(super) fn section(&self, index: usize) -> Option<Section> {
         match self {
-            Self::Pinned(node) => node.section(index),
+            Self::Decoded(all, child) => all.get(*child)?.section(index),
+            Self::Packed(all, child) => all.get(*child)?.section(index),
             Self::Read(block, layout) => index::pointer(block.bytes(), layout, index),
         }
     }
@@ -92,15 +126,16 @@ impl Partition<'_> {
     #[inline]
     pub(super) fn home(&self, index: usize) -> Option<Home<'_>> {
         match self {
-            Self::Pinned(node) => Some(node.home(index)),
-            Self::Read(..) => None,
+            Self::Decoded(all, child) => Some(all.get(*child)?.home(index)),
+            Self::Packed(..) | Self::Read(..) => None,
         }
     }
 
     /// How many blocks it points to.
     pub(super) fn len(&self) -> usize {
         match self {
-            Self::Pinned(node) => node.len(),
+            Self::Decoded(all, child) => all.get(*child).map_or(0, Node::len),
+            Self::Packed(all, child) => all.get(*child).map_or(0, Packed::len),
             Self::Read(_, layout) => layout.len(),
         }
     }
@@ -114,28 +149,28 @@ impl Table {
     /// # Errors
     /// When the file is not a whole table of a known version.
     pub async fn open(path: impl AsRef<Path>, id: TableId, cache: &Rc<BlockCache>) -> Result<Self> {
-        open::open(path.as_ref(), id, cache).await.map(|inner| Self(Rc::new(inner)))
+        open::open(path.as_ref(), id, cache).await
     }
 
     /// Stands for a table that is damaged or missing. Every read of a key in its range is an error:
     /// what it held may be newer than what other tables hold.
     pub(crate) fn lost(path: &Path, id: TableId, meta: TableMeta, cache: &Rc<BlockCache>) -> Self {
-        Self(Rc::new(open::lost(path, id, meta, cache)))
+        open::lost(path, id, meta, cache)
     }
 
     /// Whether a part of the file was found to be damaged, or all of it is lost.
     pub fn is_damaged(&self) -> bool {
-        self.0.is_damaged.get()
+        self.1.is_damaged.get()
     }
 
     /// The table's number.
     pub fn id(&self) -> TableId {
-        self.0.id
+        self.1.id
     }
 
     /// The table's file.
     pub fn path(&self) -> &Path {
-        &self.0.path
+        &self.1.path
     }
 
     /// What is in the table.
@@ -158,7 +193,7 @@ impl Table {
     /// Range tombstones don't count.
     #[inline]
     pub fn may_contain(&self, hash: u64) -> bool {
-        self.0.filter.as_ref().is_none_or(|filter| filter.may_contain(hash))
+        self.0.resident.borrow().may_contain(hash)
     }
 
     /// The newest entry of `key` with a sequence of at most `at`, as far as the cache knows; `hash`
@@ -168,29 +203,34 @@ impl Table {
         if !self.may_contain(hash) {
             return Lookup::Absent;
         }
-        self.search_cached(Target { key, sequence: at })
-    }
-
-    fn search_cached(&self, target: Target<'_>) -> Lookup {
-        let Some(child) = self.child_of(target) else { return Lookup::Absent };
-        let Some(partition) = self.cached_partition(child) else { return Lookup::NeedsRead };
-        let Some(index) = partition.search(target) else { return Lookup::Absent };
-        let block = match partition.home(index).and_then(|home| self.0.cache.get_at(home)) {
-            Some(block) => Some(block),
-            None => self.look_up(&partition, index),
-        };
-        match block.map(|block| find(block, target)) {
-            None => Lookup::NeedsRead,
-            Some(None) => Lookup::Absent,
-            Some(Some(found)) => Lookup::Found(found),
+        match self.search_cached(key, at) {
+            Ok(found) => found.map_or(Lookup::Absent, Lookup::Found),
+            Err(_) => Lookup::NeedsRead,
         }
     }
 
-    /// A block that is not in its frame.
-    #[cold]
-    fn look_up(&self, partition: &Partition<'_>, index: usize) -> Option<Block> {
-        let section = partition.section(index)?;
-        self.0.cache.get(self.block_key(section.offset), partition.home(index))
+    /// The same for a key that has passed the filter. Fails with what has to be read.
+    pub(crate) fn search_cached(&self, key: &[u8], at: u64) -> Cached<Option<Found>> {
+        let target = Target { key, sequence: at };
+        let Some(child) = self.child_of(target) else { return Ok(None) };
+        let Some(partition) = self.cached_partition(child) else {
+            let section = self.0.top.as_ref().and_then(|top| top.section(child));
+            return Err(Missing { child, index: None, section: section.unwrap_or_default() });
+        };
+        let Some(index) = partition.search(target) else { return Ok(None) };
+        let block = match partition.home(index).and_then(|home| self.0.cache.get_at(home)) {
+            Some(block) => block,
+            None => self.look_up(&partition, child, index)?,
+        };
+        Ok(find(block, target))
+    }
+
+    /// A block that is not in a frame.
+    #[inline(never)]
+    fn look_up(&self, partition: &Partition, child: usize, index: usize) -> Cached<Block> {
+        let section = partition.section(index).unwrap_or_default();
+        let block = self.0.cache.get(self.block_key(section.offset), partition.home(index));
+        block.ok_or(Missing { child, index: Some(index), section })
     }
 
     /// As [`get_cached`](Self::get_cached), and reads what is not in the cache.
@@ -260,14 +300,14 @@ impl Table {
     }
 
     fn is_lost(&self) -> bool {
-        self.0.file.is_none()
+        self.1.file.is_none()
     }
 
     /// The partition, if it is in memory.
     #[inline]
-    pub(super) fn cached_partition(&self, child: usize) -> Option<Partition<'_>> {
-        if let Some(partitions) = &self.0.partitions {
-            return partitions.get(child).map(Partition::Pinned);
+    pub(super) fn cached_partition(&self, child: usize) -> Option<Partition> {
+        if let Some(partition) = self.0.resident.borrow().partition(child) {
+            return Some(partition);
         }
         let top = self.0.top.as_ref()?;
         let block =
@@ -277,7 +317,7 @@ impl Table {
     }
 
     /// The partition, read when it is not in memory.
-    pub(super) async fn partition(&self, child: usize) -> Result<Partition<'_>> {
+    pub(super) async fn partition(&self, child: usize) -> Result<Partition> {
         if let Some(partition) = self.cached_partition(child) {
             return Ok(partition);
         }
@@ -292,13 +332,12 @@ impl Table {
         Ok(Partition::Read(block, layout))
     }
 
-    /// The frame of the data block to which entry `index` of partition `child` points.
-    pub(super) fn home(&self, child: usize, index: usize) -> Option<Home<'_>> {
-        let node = self.0.partitions.as_ref()?.get(child)?;
-        Some(node.home(index))
+    /// The frames of a partition's data blocks, if the index is decoded.
+    pub(super) fn frames(&self, child: usize) -> Option<Rc<Frames>> {
+        self.0.resident.borrow().node(child).map(|node| node.home(0).frames.clone())
     }
 
-    pub(super) fn cache(&self) -> &BlockCache {
+    pub(crate) fn cache(&self) -> &BlockCache {
         &self.0.cache
     }
 
@@ -322,7 +361,7 @@ impl Table {
     async fn read_partition(&self, section: Section) -> Result<(Block, Layout)> {
         let frame = self.read(section).await?;
         let part = self.unseal(&frame, section.offset)?;
-        let within = HEADER_LEN as u64..self.0.properties.data_end;
+        let within = self.0.data();
         let layout =
             index::check(&part, &within).map_err(|what| self.corrupt(section.offset, what))?;
         Ok((Block::new(part.into()), layout))
@@ -330,9 +369,10 @@ impl Table {
 
     /// Bytes of the file.
     pub(super) async fn read(&self, section: Section) -> Result<ReadBuffer> {
-        let file = self.0.file.as_ref();
+        balance::start_if_due(&self.0.cache);
+        let file = self.1.file.as_ref();
         let file = file.ok_or_else(|| self.corrupt(0, "the table could not be opened"))?;
-        open::read(file, &self.0.path, section).await.inspect_err(|error| {
+        open::read(file, &self.1.path, section).await.inspect_err(|error| {
             if error.damage().is_some() {
                 self.set_damaged();
             }
@@ -341,16 +381,16 @@ impl Table {
 
     /// The content of a frame, if it is not damaged.
     fn unseal<'a>(&self, frame: &'a [u8], offset: u64) -> Result<Cow<'a, [u8]>> {
-        unseal(frame, self.0.salt, offset, &self.0.path).inspect_err(|_| self.set_damaged())
+        unseal(frame, self.0.salt, offset, &self.1.path).inspect_err(|_| self.set_damaged())
     }
 
     fn corrupt(&self, offset: u64, what: &'static str) -> Error {
         self.set_damaged();
-        Error::Corrupt { file: self.0.path.clone(), offset, what }
+        Error::Corrupt { file: self.1.path.clone(), offset, what }
     }
 
-    fn set_damaged(&self) {
-        if !self.0.is_damaged.replace(true) {
+    pub(crate) fn set_damaged(&self) {
+        if !self.1.is_damaged.replace(true) {
             self.0.cache.note_damage();
         }
     }

@@ -152,11 +152,14 @@ fn large_index_and_filter_give_way_when_the_cache_is_small() {
         let path = directory.join("1.sst");
         write(&path, TableOptions::default(), &entries, &[]).await;
         let cache = BlockCache::new(crate::cache::BUDGET_MIN);
-        let tables = [open(&path, &cache).await.unwrap(), open(&path, &cache).await.unwrap()];
-        assert!(
-            tables.iter().any(|table| table.may_contain(0)),
-            "one table goes without its filter"
-        );
+        let mut tables = vec![open(&path, &cache).await.unwrap()];
+        for taken in [60 << 10, 200 << 10] {
+            let _others = cache.reserve(crate::cache::Purpose::Index, taken);
+            let path = directory.join(format!("{taken}.sst"));
+            write(&path, TableOptions::default(), &entries, &[]).await;
+            tables.push(open(&path, &cache).await.unwrap());
+        }
+        assert!(tables[2].may_contain(0), "one table goes without its filter");
         for table in &tables {
             for entry in entries.iter().step_by(997) {
                 let found = table.get(&entry.key, hash_key(&entry.key), 9).await.unwrap().unwrap();
@@ -190,7 +193,7 @@ fn a_get_caches_undamaged_neighbours_only_while_the_cache_has_room() {
         };
         assert_eq!(*get(6).await.unwrap().unwrap().value, [6; 4000]);
         assert!(get(3).await.is_err());
-        let _others = cache.reserve_always(800 << 10);
+        let _others = cache.reserve(crate::cache::Purpose::Index, 800 << 10);
         assert!(get(20).await.unwrap().is_some());
         assert_eq!((0..24).filter(is_cached).collect::<Vec<_>>(), [0, 1, 2, 4, 5, 6, 7, 20]);
     });

@@ -247,7 +247,7 @@ impl TableWriter {
 
     /// Whether uncompressed blocks end at the file's pages, where that wastes little.
     fn keeps_to_pages(&self) -> bool {
-        self.options.compression == Compression::None
+        (self.options.compression == Compression::None || self.skipping.has_given_up())
             && self.options.block_size_bytes.is_multiple_of(ALIGNMENT)
     }
 

@@ -242,9 +242,12 @@ fn search_tables(mut lookups: Vec<TableLookup<'_>>, outcomes: &mut [Outcome<'_>]
         lookups.iter_mut().filter_map(|lookup| lookup.search.as_mut()).for_each(Search::step);
     }
     for TableLookup { place, view, family, key, search, .. } in lookups {
-        // The plain lookup handles range tombstones, errors of a filter, and missing blocks.
-        let found = search.and_then(Search::finish).map(|found| visible(found, 0));
-        let found = found.or_else(|| view.get_in_cached_blocks(family, key, u64::MAX));
+        let found = match search.map(Search::finish) {
+            Some(Ok(Some(found))) => Some(visible(found, 0)),
+            Some(Err(_)) => None,
+            // The plain lookup handles range tombstones and errors of a filter.
+            Some(Ok(None)) | None => view.get_in_cached_blocks(family, key, u64::MAX).ok(),
+        };
         outcomes[place] = found.map_or(Outcome::Unknown, Outcome::of_tables);
     }
 }

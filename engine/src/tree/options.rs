@@ -12,7 +12,8 @@ pub struct TreeOptions {
     /// Memtables that wait to be flushed at which writers are slowed. Default 3. Too small: a flush
     /// that takes long slows writers; too large: memory. RocksDB: `max_write_buffer_number`, 2.
     pub memtables_waiting_max: usize,
-    /// Tables of level 0 at which they are compacted. Default 4. Too small: data is rewritten
+    /// Tables of level 0 from which on they go down, if they are large enough. At twice as many
+    /// they are merged with each other. Default 4. Too small: data is rewritten
     /// often; too large: lookups ask many tables. RocksDB: `level0_file_num_compaction_trigger`, 4.
     pub level0_tables: usize,
     /// Tables of level 0 at which writers are slowed. Default 20. Too small: writers wait for
@@ -69,17 +70,14 @@ impl Default for TreeOptions {
 }
 
 impl TreeOptions {
-    /// How the tables of a level are written.
+    /// How the tables of a level are written. A lookup asks many tables above the last level, and
+    /// they have few of the keys, so their filters get more bits (Dayan et al., "Monkey", 2017).
     pub(crate) fn table_options(&self, is_last_level: bool) -> TableOptions {
+        let bits = self.filter_bits_per_key;
         TableOptions {
             block_size_bytes: self.block_size_bytes,
             compression: if is_last_level { self.compression_bottom } else { self.compression },
-            filter_bits_per_key: self.filter_bits_per_key,
+            filter_bits_per_key: if is_last_level { bits } else { bits + bits * 2 / 5 },
         }
-    }
-
-    /// Bytes of level 0 at its compaction, if full memtables were flushed.
-    pub(crate) fn base_bytes(&self) -> u64 {
-        self.memtable_bytes as u64 * self.level0_tables.max(1) as u64
     }
 }

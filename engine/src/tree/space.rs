@@ -1,6 +1,6 @@
 //! Where a tree's bytes are, and sharing its files.
 
-use super::{IterOptions, Tree};
+use super::{IterOptions, LAST_LEVEL, Tree};
 use crate::Error;
 use crate::manifest::TreeState;
 use crate::memtable::prefix_at;
@@ -54,6 +54,25 @@ impl Tree {
         let levels = version.family(ColumnFamily::Default).iter().count();
         let bytes = |level| ColumnFamily::ALL.map(|of| version.family(of).bytes(level));
         (0..levels).map(|level| bytes(level).into_iter().sum()).collect()
+    }
+
+    /// Bytes of tables above the last level, and in it.
+    pub(crate) fn upper_and_last_bytes(&self) -> (u64, u64) {
+        let version = self.version();
+        let last =
+            ColumnFamily::ALL.into_iter().map(|of| version.family(of).bytes(LAST_LEVEL)).sum();
+        (version.bytes - last, last)
+    }
+
+    /// About how many bytes of keys and values add a table to level 0.
+    pub(crate) fn flush_bytes(&self) -> u64 {
+        let version = self.version();
+        let newest = ColumnFamily::ALL.map(|family| version.family(family).level(0));
+        let metas = newest.iter().flat_map(|tables| tables.iter()).map(|it| &it.reference.meta);
+        let bytes: u64 = metas.map(|meta| meta.raw_key_bytes + meta.raw_value_bytes).sum();
+        let flushes = newest.iter().map(|tables| tables.len() as u64).max().unwrap_or(0);
+        let full = self.0.env.options.memtable_bytes as u64;
+        bytes.checked_div(flushes).unwrap_or(full).max(fs::ALIGNMENT as u64)
     }
 
     /// About how many bytes of tables lie in `[start, end)`, stored keys, over all families; an

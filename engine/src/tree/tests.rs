@@ -1,10 +1,12 @@
 //! Trees against a model in memory, and what a tree promises one by one.
 
+mod cold;
 mod faults;
 mod gaps;
 mod many;
 mod model;
 mod promises;
+mod tiers;
 
 use super::{
     EditSink, Get, IterOptions, Tree, TreeEnv, TreeIterator, TreeOptions, get_many_cached,
@@ -52,7 +54,7 @@ struct Fixture {
     index: u64,
 }
 
-/// Sizes so small that a few hundred keys fill several levels.
+/// Sizes so small that a few hundred keys fill several tables.
 fn tiny() -> TreeOptions {
     TreeOptions {
         memtable_bytes: 1 << 10,
@@ -62,6 +64,11 @@ fn tiny() -> TreeOptions {
         block_size_bytes: 256,
         ..TreeOptions::default()
     }
+}
+
+/// Sizes at which they fill several levels.
+fn deep() -> TreeOptions {
+    TreeOptions { level_ratio: 2, table_bytes: 512, ..tiny() }
 }
 
 impl Fixture {

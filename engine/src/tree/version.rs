@@ -14,6 +14,7 @@ use crate::cache::BlockCache;
 use crate::manifest::{LEVELS_MAX, TableRef, TreeState};
 use crate::memtable::TombstoneSet;
 use crate::table::{Table, TableId};
+use futures_util::stream::{self, StreamExt as _};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashMap;
 use std::cell::Cell;
@@ -23,6 +24,8 @@ use std::rc::Rc;
 
 /// The last level.
 pub(crate) const LAST_LEVEL: usize = LEVELS_MAX as usize - 1;
+/// Tables of a tree that are opened at the same time.
+const OPENING_MAX: usize = 8;
 
 /// A table as a tree uses it: an open file, and the range within it that counts.
 pub(crate) struct TableHandle {
@@ -189,6 +192,17 @@ impl Levels {
         level0.chain(others.iter().filter_map(move |tables| table_of(tables, key)))
     }
 
+    /// Tells each table how large its sorted run is, which decides the memory of its filter.
+    fn weigh_runs(&self) {
+        let all_bytes = self.tables().map(|table| table.bytes).sum();
+        for run in self.0[0].chunks(1).chain(self.0[1..].iter().map(|tables| &**tables)) {
+            let run_bytes = run.iter().map(|table| table.bytes).sum();
+            for table in run {
+                table.table.set_run(run_bytes, all_bytes);
+            }
+        }
+    }
+
     /// Bytes of a level.
     pub(crate) fn bytes(&self, level: usize) -> u64 {
         self.0[level].iter().map(|table| table.bytes).sum()
@@ -231,11 +245,10 @@ impl Version {
         cache: &Rc<BlockCache>,
         files: &Rc<Files>,
     ) -> Result<Self, Error> {
-        let mut handles = Vec::new();
-        for reference in &state.tables {
-            handles.push(TableHandle::open(reference.clone(), directory, cache, files).await?);
-        }
-        Ok(Self::of(handles))
+        let open = |reference| TableHandle::open(reference, directory, cache, files);
+        let opening = stream::iter(state.tables.iter().cloned().map(open)).buffered(OPENING_MAX);
+        let handles: Vec<_> = opening.collect().await;
+        handles.into_iter().collect::<Result<_, _>>().map(Self::of)
     }
 
     fn of(mut handles: Vec<Rc<TableHandle>>) -> Self {
@@ -261,6 +274,7 @@ impl Version {
                 parts.remove(&(Some(family), level)).map_or_else(|| empty.clone(), Tables::from)
             }))
         });
+        families.iter().for_each(Levels::weigh_runs);
         let garbage = families.iter().flat_map(Levels::tables);
         let garbage = garbage.filter_map(|table| table.table.garbage_from());
         let next_garbage = garbage.min().unwrap_or(u64::MAX);

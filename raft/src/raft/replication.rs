@@ -360,8 +360,8 @@ impl<S: Storage> Raft<S> {
             // be read.
             self.release_reads();
             self.broadcast_append();
-        } else {
-            self.broadcast_missing();
         }
+        // Otherwise each further message would wait for a response, a round trip later.
+        self.for_each_follower(|raft, id| while raft.maybe_send_append(id, false) {});
     }
 }

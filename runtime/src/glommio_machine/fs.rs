@@ -140,9 +140,11 @@ async fn probe(path: &Path) -> io::Result<Opener> {
         return Ok(opener);
     }
     let owned = directory.to_owned();
-    let suits = move || Ok(suits_glommio(rustix::fs::stat(owned)?.st_dev));
-    let opener = if blocking(suits).await? {
-        probe_polling(directory).await?;
+    let examine =
+        move || Ok(rustix::fs::stat(owned).map(|it| (it.st_dev, suits_glommio(it.st_dev)))?);
+    let (device, suits) = blocking(examine).await?;
+    let opener = if suits {
+        probe_polling(directory, device).await?;
         Opener::Glommio
     } else {
         Opener::Helper
@@ -164,7 +166,13 @@ fn suits_glommio(device: Dev) -> bool {
 ///
 /// glommio asks by reading from the first file that is opened on each device, and an empty file
 /// always answers yes: every later read would then fail with EOPNOTSUPP.
-async fn probe_polling(directory: &Path) -> io::Result<()> {
+async fn probe_polling(directory: &Path, device: Dev) -> io::Result<()> {
+    thread_local! {
+        static ASKED: RefCell<Vec<Dev>> = RefCell::default();
+    }
+    if ASKED.with_borrow(|asked| asked.contains(&device)) {
+        return Ok(());
+    }
     let probe = directory.join(format!(".probe-{:x}", crate::os::random::random_u64()));
     let made = probe.clone();
     let written = blocking(move || std::fs::write(made, [0; ALIGNMENT])).await;
@@ -173,6 +181,7 @@ async fn probe_polling(directory: &Path) -> io::Result<()> {
         let opened = DmaFile::open(&probe).await.map_err(plain);
         remove_file(probe).await?;
         opened?.close().await.map_err(plain)?;
+        ASKED.with_borrow_mut(|asked| asked.push(device));
     }
     Ok(())
 }

@@ -1,6 +1,7 @@
 //! Tasks in glommio's two queues.
 
 use crate::Instant;
+use crate::os::pacing;
 use crate::os::time::cpu_time;
 use crate::task::{Lane, SLICE_ALONE, SLICE_BESIDE, SLICE_LATENCY, Work};
 use glommio::timer::Timer;
@@ -78,7 +79,7 @@ const NEXT_TURN: Duration = Duration::from_micros(1);
 /// synced write is completed by a kernel thread, and a core that never sleeps would let it wait for
 /// the next tick of the scheduler, up to 4 ms.
 pub(crate) async fn yield_now() {
-    std::thread::yield_now();
+    pacing::yield_processor();
     Timer::new(NEXT_TURN).await;
     SLICE_START.set(crate::now());
     SLICE_START_CPU.set(Some(cpu_time()));
@@ -95,7 +96,7 @@ fn next_slice() -> Duration {
     // The counters begin anew whenever they are asked for.
     let has_run =
         executor.task_queue_stats(lanes.latency).is_ok_and(|since| since.queue_selected() > 0);
-    if has_run { SLICE_BESIDE } else { SLICE_ALONE }
+    if has_run && !pacing::is_hurried() { SLICE_BESIDE } else { SLICE_ALONE }
 }
 
 /// Whether this task has run long enough that it should yield. A thread that slept for more than

@@ -84,7 +84,8 @@ pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
     let mut opened = None;
     loop {
         let (path, file) = (path.clone(), opened.take());
-        opened = blocking(move || remove_part(&path, file)).await?;
+        let bytes = if super::pacing::is_hurried() { u64::MAX } else { REMOVED_AT_ONCE_BYTES };
+        opened = blocking(move || remove_part(&path, file, bytes)).await?;
         if opened.is_none() {
             return Ok(());
         }
@@ -96,7 +97,11 @@ pub(crate) async fn remove_large_file(path: PathBuf) -> io::Result<()> {
 ///
 /// The file stays open from one part to the next, because another file may get its name meanwhile.
 /// It is closed here and not on the core's thread: to close a removed file frees its blocks.
-fn remove_part(path: &Path, opened: Option<std::fs::File>) -> io::Result<Option<std::fs::File>> {
+fn remove_part(
+    path: &Path,
+    opened: Option<std::fs::File>,
+    bytes: u64,
+) -> io::Result<Option<std::fs::File>> {
     use std::os::unix::fs::MetadataExt;
     let file = match opened {
         Some(file) => file,
@@ -106,11 +111,11 @@ fn remove_part(path: &Path, opened: Option<std::fs::File>) -> io::Result<Option<
     if (named.dev(), named.ino()) != (metadata.dev(), metadata.ino()) {
         return Ok(None);
     }
-    if metadata.nlink() > 1 || metadata.len() <= REMOVED_AT_ONCE_BYTES {
+    if metadata.nlink() > 1 || metadata.len() <= bytes {
         std::fs::remove_file(path)?;
         return Ok(None);
     }
-    file.set_len(metadata.len() - REMOVED_AT_ONCE_BYTES)?;
+    file.set_len(metadata.len() - bytes)?;
     Ok(Some(file))
 }
 

@@ -17,6 +17,19 @@ thread_local! {
     pub(crate) static HURRIED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
 }
 
+/// Whether callers wait for the core's background work.
+pub(crate) fn is_hurried() -> bool {
+    crate::now() < HURRIED_UNTIL.get()
+}
+
+/// Lets other threads have the processor, unless callers wait for background work. Beside a busy
+/// process, each yield would cost that work a slice of the kernel's scheduler.
+pub(crate) fn yield_processor() {
+    if !is_hurried() {
+        std::thread::yield_now();
+    }
+}
+
 /// Whether a write of `bytes` that is not synced, and that begins at `begun`, goes in pieces.
 pub(crate) fn goes_in_pieces(bytes: usize, begun: Instant) -> bool {
     bytes > PIECE_BYTES && (HURRIED_UNTIL.get()..FAVOURED_UNTIL.get()).contains(&begun)

@@ -24,7 +24,7 @@ pub(crate) fn spawn_in(lane: Lane, work: Work) {
 /// looks at its sockets. The operating system's threads come first, because a file thread may be
 /// waiting for this processor.
 pub(crate) async fn yield_now() {
-    std::thread::yield_now();
+    crate::os::pacing::yield_processor();
     let turn = core().tasks.turn.get();
     std::future::poll_fn(|context| {
         let core = core();

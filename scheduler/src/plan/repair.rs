@@ -151,7 +151,12 @@ impl Planner<'_> {
             }
         }
         while goal.count() < wanted {
-            match self.best_target(&goal, bytes, component, u64::MAX, of_region, None) {
+            let mut target = self.best_target(&goal, bytes, component, u64::MAX, of_region, None);
+            let has_lost_voter = goal.voters().count().is_multiple_of(2);
+            if target == Err(NoTarget::Nowhere) && has_lost_voter && goal.learners().count() == 0 {
+                target = self.last_resort(&goal, bytes, of_region);
+            }
+            match target {
                 Ok(target) => goal.set(target, false),
                 Err(reason) => {
                     why = Some(reason);

@@ -11,6 +11,8 @@ use std::time::Duration;
 /// How full a store may become by operators that are not repairs, in percent. It is below
 /// [`FULL_PERCENT`], or the region would have to leave again.
 const FILL_PERCENT: u64 = 80;
+/// How full of data a store may become to give a region a lost voter back, in percent.
+const LAST_RESORT_PERCENT: u64 = 95;
 
 /// Why a store gets no replica of a region.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -165,6 +167,32 @@ impl Store {
 }
 
 impl Planner<'_> {
+    /// The emptiest store that is too full for [`best_target`](Self::best_target), but has room for
+    /// the region's data. Stores grow past that bound by themselves, and a replica that is removed
+    /// from one to be filled again must be able to come back.
+    pub(super) fn last_resort(
+        &mut self,
+        rest: &Placement,
+        bytes: u64,
+        wanted: Wanted,
+    ) -> Result<StoreId, NoTarget> {
+        let mut why = NoTarget::Nowhere;
+        for &id in &self.by_fullness {
+            self.work += 1;
+            let check = self.view.check_target(rest, id, bytes, Component::Missing, wanted, None);
+            let Err(Rejection::Full(_)) = check else { continue };
+            let store = &self.view.stores[&id];
+            let data = store.bytes + bytes - store.regions.len() as u64 * REGION_OVERHEAD_BYTES;
+            if data < store.exact_capacity_bytes / 100 * LAST_RESORT_PERCENT {
+                if store.has_slot(Component::Missing) {
+                    return Ok(id);
+                }
+                why = NoTarget::Busy;
+            }
+        }
+        Err(why)
+    }
+
     /// The best store for a replica of a region: one whose disk is not slow, where the fewest
     /// voters would share a place, and of those the emptiest.
     ///

@@ -574,6 +574,20 @@ fn repairs_do_not_fill_up_the_store_that_has_room() {
 }
 
 #[test]
+fn a_lost_voter_comes_back_on_a_nearly_full_store_as_soon_as_it_fits() {
+    let mut model = Model::new(Settings { balance: false, ..Settings::default() });
+    (1..=3).for_each(|id| model.store(id, ""));
+    model.region(1, 80 * GIB, "1* 2 3");
+    model.region(2, 10 * GIB, "1* 2");
+    for (capacity, operators) in [(92, 0), (100, 1)] {
+        model.status.get_mut(&StoreId(3)).unwrap().capacity_bytes = capacity * GIB;
+        let planned = model.settle();
+        assert_eq!(planned.len(), operators, "{planned:?}");
+        assert!(planned.iter().all(|there| there.ends_with("-> 1* 2 3")), "{planned:?}");
+    }
+}
+
+#[test]
 fn a_second_voter_stays_while_the_third_store_is_busy() {
     let mut model = Model::new(Settings { balance: false, ..Settings::default() });
     (1..=3).for_each(|id| model.store(id, ""));

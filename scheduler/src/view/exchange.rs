@@ -3,7 +3,7 @@
 //! Steps travel in answers, and their results in heartbeats. So the scheduler asks the stores that
 //! take part in an operator to hurry: for a moment they report many times a second.
 
-use super::{ClusterView, Heard, Heartbeat, HeartbeatReply};
+use super::{ClusterView, Condition, Heard, Heartbeat, HeartbeatReply};
 use crate::load::{LoadReport, SplitPolicy};
 use pinion_types::StoreId;
 use std::time::Duration;
@@ -37,11 +37,14 @@ pub struct Directions {
     pub is_hurried: bool,
     /// Which regions the store may split by load.
     pub policy: SplitPolicy,
+    /// The stores that are down.
+    #[doc(hidden)]
+    pub down: Vec<StoreId>,
 }
 
 impl From<HeartbeatReply> for Directions {
     fn from(reply: HeartbeatReply) -> Self {
-        Self { reply, is_hurried: false, policy: SplitPolicy::default() }
+        Self { reply, is_hurried: false, policy: SplitPolicy::default(), down: Vec::new() }
     }
 }
 
@@ -53,6 +56,12 @@ impl ClusterView {
             reply: HeartbeatReply { heard, steps, slow_call_after },
             is_hurried: self.stores.get(&store).is_some_and(|there| now < there.hurries_until),
             policy: self.split_policy(store),
+            down: self
+                .stores
+                .keys()
+                .copied()
+                .filter(|id| self.stores[id].condition == Condition::Down)
+                .collect(),
         }
     }
 

@@ -327,6 +327,8 @@ impl ClusterView {
             // Free room varies all the time, and small changes mean nothing.
             store.status.capacity_bytes = old.capacity_bytes;
         }
+        store.exact_capacity_bytes = capacity_bytes;
+        let has_grown = store.status.capacity_bytes > old.capacity_bytes;
         let was = store.condition;
         self.came_back(id, silence, now);
         self.judge_speed(id, now);
@@ -336,6 +338,8 @@ impl ClusterView {
         }
         if old.refuses_writes != refuses_writes {
             self.examine_store(id);
+            self.stores_changed();
+        } else if has_grown {
             self.stores_changed();
         }
         if was != is || old.cores != cores {

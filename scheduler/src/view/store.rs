@@ -101,6 +101,8 @@ pub(crate) struct Store {
     /// The values of the location labels, the widest place first; empty where it has none.
     pub(crate) location: Vec<String>,
     pub(crate) status: StoreStatus,
+    /// Its room by its last report. That in `status` follows only large changes.
+    pub(crate) exact_capacity_bytes: u64,
     pub(crate) condition: Condition,
     /// For how long it has not reported.
     pub(crate) silence: Duration,

@@ -14,7 +14,10 @@ use pinion_types::{CoreId, StoreId};
 use std::time::Duration;
 
 /// The features of this release.
-const KNOWN: u64 = Features::LARGE_TXN_VALUES | Features::USERS;
+const KNOWN: u64 = Features::LARGE_TXN_VALUES
+    | Features::USERS
+    | Features::LOG_ARCHIVE
+    | Features::SNAPSHOT_WINDOW;
 /// How long a store may take to answer. A client waits a second before it asks another store.
 const ANSWER_MAX: Duration = Duration::from_millis(400);
 /// Tries to reach a store that has just opened a link.

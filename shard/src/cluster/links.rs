@@ -148,7 +148,7 @@ impl Shard {
             }
         };
         let link = LinkSender::new(hello, address, LinkLimits::default(), lost);
-        let link = link.with_credentials(self.0.security.credentials());
+        let link = link.with_credentials(self.0.security.credentials()).with_budget(&links.budget);
         let link = if links.lacks_frames.get() { link } else { link.with_frames() };
         links.senders.borrow_mut().insert((store, core), link.clone());
         Some(link)

@@ -17,6 +17,10 @@ impl Shard {
     ) -> Option<(CoreId, RegionMessage)> {
         let to = peer.member(message.to)?;
         peer.mark_quiet(to, &mut message);
+        if message.kind == MessageKind::Heartbeat {
+            self.0.catch_up.review(self, peer);
+            peer.mark_needed(&mut message);
+        }
         let region = peer.region();
         let (start, end) = match is_initial(&message) || message.kind == MessageKind::Snapshot {
             true => (region.start.clone(), region.end.clone()),

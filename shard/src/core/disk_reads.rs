@@ -6,6 +6,7 @@
 //! only when the connection has room for it.
 
 use crate::core::raw_cursors::RawCursors;
+use crate::core::small_reads::SmallReads;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_runtime::{Instant, now};
@@ -48,6 +49,7 @@ pub(crate) struct ReadBudgets {
     in_connections: AnswerRoom,
     in_tasks: AnswerRoom,
     cursors: RawCursors,
+    pub(crate) small: SmallReads,
 }
 
 impl Default for ReadBudgets {
@@ -59,6 +61,7 @@ impl Default for ReadBudgets {
             in_connections: AnswerRoom::new(SCANS_IN_CONNECTIONS_MAX),
             in_tasks: AnswerRoom::new(SCANS_IN_TASKS_MAX),
             cursors: RawCursors::default(),
+            small: SmallReads::default(),
         }
     }
 }
@@ -99,6 +102,10 @@ impl Execution {
 
     pub(crate) fn in_task(deadline: Option<Instant>, answer_bytes_max: usize) -> Self {
         Self { place: Place::Task(deadline), answer_bytes_max, needs: Cell::new(None) }
+    }
+
+    pub(crate) fn is_in_connection(&self) -> bool {
+        matches!(self.place, Place::Connection(_))
     }
 
     /// If the call has given up, the bytes that its answer had by then.
@@ -180,7 +187,7 @@ impl ReadBudgets {
     /// The same for a raw scan.
     pub(crate) async fn turn_to_scan(&self, execution: &Execution) -> Result<TakenRoom, Refusal> {
         let Self { in_connections, in_tasks, .. } = self;
-        if matches!(execution.place, Place::Connection(_))
+        if execution.is_in_connection()
             && let Some(turn) = in_connections.try_take(1)
         {
             return Ok(turn);

@@ -1,7 +1,7 @@
 //! The addresses of the other stores, as far as this core knows them, and the core's links: one for
 //! each core of another store that it sends to.
 
-use pinion_capnp::LinkSender;
+use pinion_capnp::{LinkBudget, LinkSender};
 use pinion_runtime::Instant;
 use pinion_types::{CoreId, PeerId, StoreId, StoreRecord};
 use std::cell::{Cell, RefCell};
@@ -41,6 +41,8 @@ pub(crate) struct Links {
     /// What is known of the other stores.
     pub(crate) known: Rc<RefCell<BTreeMap<StoreId, Listed>>>,
     pub(crate) senders: RefCell<BTreeMap<(StoreId, CoreId), LinkSender>>,
+    /// The memory of their messages.
+    pub(crate) budget: LinkBudget,
 }
 
 /// How long the address that was found for a host name is used.

@@ -8,6 +8,7 @@
 //! it has taken in its regions; before that it would say of each that it is not there.
 
 use crate::core::Shard;
+use crate::options::Retention;
 use crate::records::log_positions::Doubts;
 use crate::records::structures::Tombstone;
 use bytes::Bytes;
@@ -73,6 +74,7 @@ pub struct CorePort(
     pub(crate) mailbox::Sender<Message>,
     pub(crate) mailbox::Receiver<Message>,
     pub(crate) Option<Gate>,
+    pub(crate) Option<Retention>,
 );
 
 impl CorePort {
@@ -80,14 +82,21 @@ impl CorePort {
     /// store get the same gate. Without one, everybody may do anything.
     #[must_use]
     pub fn with_gate(self, gate: Gate) -> Self {
-        Self(self.0, self.1, Some(gate))
+        Self(self.0, self.1, Some(gate), self.3)
+    }
+
+    /// Lets the core's log have an archive, and keep entries for stores that are behind.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_retention(self, retention: Option<Retention>) -> Self {
+        Self(self.0, self.1, self.2, retention)
     }
 }
 
 /// The ports of a store with so many cores.
 pub fn ports(cores: usize) -> Vec<CorePort> {
     let mesh = mailbox::mesh(cores, messages_of_core_max(cores)).into_iter();
-    mesh.map(|(sender, receiver)| CorePort(sender, receiver, None)).collect()
+    mesh.map(|(sender, receiver)| CorePort(sender, receiver, None, None)).collect()
 }
 
 /// Bytes that the mailboxes between so many cores take, empty or not. What a waiting message refers

@@ -15,6 +15,7 @@ use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
 use pinion_capnp::admin::CallTimes;
 use pinion_capnp::server::Pool;
+use pinion_engine::manifest::LEVELS_MAX;
 use pinion_runtime::{Instant, now};
 use pinion_txn::LockTable;
 use pinion_types::{CoreId, Refusal, StoreId};
@@ -32,7 +33,7 @@ const BUCKETS: usize = 2 * (LAST_POWER - FIRST_POWER) as usize + 2;
 /// Of one in so many calls, the stages are counted.
 const STAGE_SAMPLE: u32 = 16;
 /// The names of a tree's levels.
-const LEVELS: [&str; 7] = ["0", "1", "2", "3", "4", "5", "6"];
+const LEVELS: [&str; LEVELS_MAX as usize] = ["0", "1", "2", "3", "4", "5", "6", "7"];
 /// How long a core may take to say what it has counted.
 const ANSWER_MAX: Duration = Duration::from_secs(1);
 
@@ -329,7 +330,7 @@ impl Samples {
         self.0.push(Sample { name, help, label: None, value });
     }
 
-    fn count(&mut self, name: &'static str, help: &'static str, value: u64) {
+    pub(super) fn count(&mut self, name: &'static str, help: &'static str, value: u64) {
         self.add(name, help, Measured::Count(value));
     }
 
@@ -366,7 +367,11 @@ impl Shard {
         self.add_connections(&mut samples);
         self.add_regions(&mut samples);
         self.add_cluster(&mut samples);
+        if self.0.core == CoreId(0) {
+            self.0.scrub.add_samples(&mut samples);
+        }
         self.add_storage(&mut samples);
+        super::memory::add_shares(self, &mut samples);
         samples.0
     }
 
@@ -470,9 +475,13 @@ impl Shard {
         samples.count("snapshots_made_total", "Snapshots made of regions", made);
         samples.count("snapshots_installed_total", "Snapshots installed", installed);
 
-        let live = usize::try_from(log.live_bytes()).unwrap_or(usize::MAX);
+        let live = usize::try_from(log.replay_bytes()).unwrap_or(usize::MAX);
         samples.level("log_bytes", "Log that a start would have to read", live);
         samples.level("log_cached_bytes", "Log entries in memory", log.cached_bytes());
+        let [retained, archive] = [log.retained_bytes(), log.archive_bytes()]
+            .map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
+        samples.level("log_retained_bytes", "Log kept only for stores that are behind", retained);
+        samples.level("log_archive_bytes", "Files of the log's archive", archive);
         samples.level("memtable_bytes", "Memory of the memtables", engine.memtable_bytes());
         let budget = engine.options().memtables_bytes_max;
         samples.level("memtable_budget_bytes", "Memory that the memtables may have", budget);
@@ -481,6 +490,15 @@ impl Shard {
         let help = "How far flushes and compactions are behind; above 1 writers wait, at 2 they \
                     are refused";
         samples.add("write_pressure", help, pressure);
+        let (flushes, compaction) = engine.slowed_times();
+        for (cause, time) in [("flushes", flushes), ("compaction", compaction)] {
+            samples.0.push(Sample {
+                name: "writes_slowed_seconds_total",
+                help: "Whole seconds in which writers have waited for work that is behind",
+                label: Some(("cause", cause)),
+                value: Measured::Count(time.as_secs()),
+            });
+        }
 
         let cache = engine.cache().stats();
         samples.count("cache_hits_total", "Blocks found in the cache", cache.hits);
@@ -488,6 +506,13 @@ impl Shard {
         samples.level("cache_bytes", "Memory of the block cache", cache.used_bytes);
         let budget = cache.budget_bytes;
         samples.level("cache_budget_bytes", "Memory that the block cache may have", budget);
+        let help = "Filters and indexes that are not in memory; gets then read more blocks";
+        samples.level("cache_missing_bytes", help, engine.cache().missing_bytes());
+        samples.level(
+            "tables_open",
+            "Tables that have a file descriptor",
+            engine.cache().open_files(),
+        );
 
         let available = usize::try_from(engine.available_bytes()).unwrap_or(usize::MAX);
         samples.level("disk_available_bytes", "Free space of the disk", available);

@@ -15,12 +15,14 @@
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `shutdown`, `failure`: the end of a core or a peer;
 //! - [`metrics`]: what the core counts of its work; `load`: the load of cores and regions;
+//! - `scrub`: how far the check of the store's tables is;
 //! - [`health`]: the health of the cluster as this store sees it;
 //! - [`waits`]: what each call waits for, and the log's lines about slow ones;
 //! - [`mailbox`]: calls from one core to another.
 
 pub mod admission;
 pub(crate) mod backlog;
+pub(crate) mod catch_up;
 pub mod checks;
 mod cluster_ids;
 mod deferred;
@@ -39,6 +41,7 @@ pub(crate) mod liveness;
 pub(crate) mod load;
 pub(crate) mod log_loss;
 pub mod mailbox;
+pub(crate) mod memory;
 pub(crate) mod merges;
 pub mod metrics;
 pub(crate) mod operator_log;
@@ -47,15 +50,19 @@ pub(crate) mod propose;
 pub(crate) mod raw_cursors;
 pub(crate) mod regions;
 pub mod router;
+pub(crate) mod scrub;
 pub(crate) mod security;
 pub(crate) mod shard;
 pub(crate) mod shutdown;
+pub(crate) mod small_reads;
 pub(crate) mod survey;
 pub(crate) mod timestamps;
+pub(crate) mod transfer_limits;
 pub(crate) mod transfers;
 mod turns;
 mod under_way;
 pub mod waits;
+pub(crate) mod writers;
 
 pub use shard::Shard;
 pub(crate) use shard::{Inner, Parts};

@@ -2,6 +2,7 @@
 
 use crate::core::Shard;
 use crate::core::waits::Stage;
+use crate::core::writers::SlowedWrite;
 use crate::error::ShardError;
 use crate::replica::{Basis, Peer, Proposal};
 use pinion_capnp::{RawAnswer, RawReply};
@@ -11,10 +12,6 @@ use pinion_types::{Outcome, Refusal};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long a writer waits for room in the memtables. After that the caller is told that the core
-/// is busy.
-const ROOM_WAIT_MAX: Duration = Duration::from_secs(5);
-const ROOM_WAIT: Duration = Duration::from_millis(5);
 /// How long a caller should wait if the core is busy.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(20);
 
@@ -57,7 +54,9 @@ impl Shard {
         proposal: Proposal,
     ) -> RawAnswer {
         self.check_writes()?;
-        self.wait_for_room().await?;
+        if let Some(write) = SlowedWrite::of(self) {
+            write.wait(peer.id(), proposal.byte_len()).await?;
+        }
         self.propose_at_once(peer, basis, proposal).await
     }
 
@@ -71,7 +70,9 @@ impl Shard {
     ) -> RawAnswer {
         let checked = self.0.engine.log().check_space();
         checked.map_err(|error| ShardError::from(error).refusal())?;
-        self.wait_for_room().await?;
+        if let Some(write) = SlowedWrite::of(self) {
+            write.wait(peer.id(), batch.as_bytes().len()).await?;
+        }
         self.propose_at_once(peer, basis, Proposal::Write(batch.into_bytes())).await
     }
 
@@ -118,31 +119,6 @@ impl Shard {
                 self.failure()
                     .unwrap_or_else(|| "the region was dropped before it answered".to_owned()),
             )),
-        }
-    }
-
-    /// Delays a writer while flushes and compactions are behind: the further behind, the longer.
-    /// Refuses it as busy when there is no room after a while.
-    pub(crate) async fn wait_for_room(&self) -> Result<(), Refusal> {
-        let mut waited = Duration::ZERO;
-        loop {
-            let delay = self.0.engine.write_delay();
-            match delay {
-                Some(Duration::ZERO) => return Ok(()),
-                Some(delay) => {
-                    pinion_runtime::sleep(delay).await;
-                    return Ok(());
-                }
-                // The wait could outlast the store, and leave the caller without an answer.
-                None if self.0.shutdown.is_draining() => return Err(Refusal::ShuttingDown),
-                None if waited >= ROOM_WAIT_MAX => {
-                    return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
-                }
-                None => {
-                    pinion_runtime::sleep(ROOM_WAIT).await;
-                    waited += ROOM_WAIT;
-                }
-            }
         }
     }
 

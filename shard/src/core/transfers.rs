@@ -1,12 +1,15 @@
 //! Snapshots on their way between stores.
 
 use crate::core::regions::Regions;
+use crate::core::transfer_limits::TransferLimits;
 use crate::core::under_way::{Entered, UnderWay};
-use pinion_capnp::link::{RegionMessage, SnapshotKey};
+use pinion_capnp::link::{RegionMessage, SnapshotChunk, SnapshotKey};
 use pinion_engine::{IncomingSnapshot, RegionSnapshot};
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now};
 use pinion_types::{LogIndex, Refusal, RegionId};
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
 use std::time::Duration;
@@ -15,6 +18,10 @@ use std::time::Duration;
 pub(crate) const RECEIVING_MAX: usize = 4;
 /// Snapshots that a core sends at the same time. Further ones wait until Raft asks again.
 pub(crate) const SENDING_MAX: usize = 2;
+/// Chunks of one snapshot that are in flight at most, and their bytes. A receiver lets no more
+/// wait, so a sender needs a new feature to exceed them.
+pub(crate) const WINDOW_CHUNKS_MAX: usize = 32;
+pub(crate) const WINDOW_BYTES_MAX: usize = 8 << 20;
 /// A snapshot that has made no progress for this long may be replaced by another one.
 const STILL_MAX: Duration = Duration::from_secs(30);
 /// How long a snapshot must lack room before the old replica gives way. Files that are being
@@ -26,6 +33,9 @@ const CRAMPED_MIN: Duration = Duration::from_secs(5);
 pub(crate) struct SnapshotTransfers {
     incoming: RefCell<Vec<Incoming>>,
     sending: UnderWay,
+    pub(crate) limits: RefCell<TransferLimits>,
+    /// Bytes of the chunks that are sent and not yet acknowledged.
+    pub(crate) in_flight_bytes: Cell<usize>,
     /// Snapshots that fit only without the old replica, with the first and the last refusal.
     cramped: RefCell<BTreeMap<RegionId, (SnapshotKey, Instant, Instant)>>,
     /// All snapshots whose files exist on this core's disk. A peer that is gone, or has made a
@@ -39,6 +49,8 @@ struct Incoming {
     message: RegionMessage,
     /// `None` while a chunk is being written.
     files: Option<IncomingSnapshot>,
+    /// The sizes of the chunks that wait for their turn. Dropping a sender wakes its chunk.
+    waiting: Vec<(usize, oneshot::Sender<()>)>,
     is_whole: bool,
     touched: Instant,
 }
@@ -90,9 +102,44 @@ impl SnapshotTransfers {
         files: IncomingSnapshot,
     ) {
         self.cramped.borrow_mut().remove(&key.region);
-        let incoming =
-            Incoming { key, message, files: Some(files), is_whole: false, touched: now() };
+        let incoming = Incoming {
+            key,
+            message,
+            files: Some(files),
+            waiting: Vec::new(),
+            is_whole: false,
+            touched: now(),
+        };
         self.incoming.borrow_mut().push(incoming);
+    }
+
+    /// Waits until no chunk is being written, and the bytes before this one have come. Chunks may
+    /// overtake each other between connections and between cores.
+    pub(crate) async fn wait_for_turn(&self, chunk: &SnapshotChunk) -> Result<(), Refusal> {
+        while let Some(changed) = self.queue(chunk)? {
+            if timeout(STILL_MAX, changed).await.is_none() {
+                return Err(Refusal::TimedOut);
+            }
+        }
+        Ok(())
+    }
+
+    /// Queues a chunk until its snapshot changes. `None` if it has nothing to wait for.
+    fn queue(&self, chunk: &SnapshotChunk) -> Result<Option<oneshot::Receiver<()>>, Refusal> {
+        let is_early =
+            |files: &IncomingSnapshot| files.lacks_bytes_before(chunk.file, chunk.offset);
+        let mut there = self.incoming.borrow_mut();
+        let incoming = there.iter_mut().find(|incoming| incoming.key == chunk.key);
+        let Some(incoming) = incoming.filter(|it| it.files.as_ref().is_none_or(is_early)) else {
+            return Ok(None);
+        };
+        let bytes = incoming.waiting.iter().fold(chunk.data.len(), |sum, (bytes, _)| sum + bytes);
+        if incoming.waiting.len() >= WINDOW_CHUNKS_MAX || bytes > WINDOW_BYTES_MAX {
+            return Err(Refusal::invalid("too many chunks of a snapshot are in flight"));
+        }
+        let (wake, changed) = oneshot::channel();
+        incoming.waiting.push((chunk.data.len(), wake));
+        Ok(Some(changed))
     }
 
     /// Takes the files out of the list while a chunk is written.
@@ -113,6 +160,7 @@ impl SnapshotTransfers {
         if let Some(incoming) = there.iter_mut().find(|incoming| incoming.key == key) {
             incoming.files = Some(files);
             incoming.is_whole |= is_whole;
+            incoming.waiting.clear();
         }
     }
 
@@ -139,6 +187,17 @@ impl SnapshotTransfers {
 
     pub(crate) fn sending(&self) -> usize {
         self.sending.calls()
+    }
+
+    /// How many snapshots the scheduler should let a store send at this rate each. More would all
+    /// be slow, and their logs would have to be kept for long. Twice as many as the store's rate
+    /// has room for are allowed, because snapshots rest beside callers.
+    pub(crate) fn useful_sends(&self, bytes_per_second: u64) -> u32 {
+        let Some(of_store) = self.limits.borrow().snapshot_rate.bytes_per_second() else {
+            return u32::MAX;
+        };
+        let at_full_rate = of_store.checked_div(bytes_per_second).unwrap_or(u64::MAX).max(1);
+        u32::try_from(at_full_rate.saturating_mul(2)).unwrap_or(u32::MAX)
     }
 
     /// Counts a transfer until the result is dropped. Returns `None` if too many are under way.

@@ -11,7 +11,10 @@
 use crate::core::Shard;
 use crate::core::backlog::Backlog;
 use crate::replica::{Peer, Slow};
+use pinion_engine::Engine;
+use pinion_raft::Message;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Bytes of entries that are applied before the memtables are checked for room again.
 const APPLY_BYTES_MAX: usize = 64 << 10;
@@ -20,6 +23,13 @@ const APPLY_BYTES_MAX: usize = 64 << 10;
 const ENTRIES_FACTOR: usize = 2;
 /// Peers whose writes are prefetched together.
 const PREFETCHED_PEERS: usize = 16;
+/// How often a follower that waits for compaction looks whether it may go on.
+const DEBT_LOOK_EVERY: Duration = Duration::from_millis(20);
+
+/// A leader's writers wait before they propose, so only a follower waits here.
+fn waits_for_compaction(engine: &Engine, peer: &Peer) -> bool {
+    !peer.is_leader() && engine.has_too_much_debt(peer.id())
+}
 
 impl Shard {
     /// Applies the committed entries of peers, or adds them to the backlog. Queues the peers that
@@ -82,6 +92,10 @@ impl Shard {
                 self.apply_later(peer);
                 break;
             }
+            if waits_for_compaction(&self.0.engine, peer) {
+                self.apply_later(peer);
+                break;
+            }
             applied = peer.apply_queued(APPLY_BYTES_MAX, self.0.turns.now());
         }
         match applied {
@@ -112,12 +126,15 @@ impl Shard {
         }
     }
 
-    /// Applies the peer's entries when the memtables have room again.
+    /// Applies the peer's entries when the memtables have room, and compaction has caught up.
     fn apply_later(&self, peer: &Rc<Peer>) {
         if peer.wait_for_room() {
             self.0.metrics.held_back.set(self.0.metrics.held_back.get() + 1);
             let (shard, peer) = (self.clone(), peer.clone());
             pinion_runtime::spawn(async move {
+                while waits_for_compaction(&shard.0.engine, &peer) {
+                    pinion_runtime::sleep(DEBT_LOOK_EVERY).await;
+                }
                 shard.0.engine.wait_for_room(!peer.is_leader()).await;
                 peer.stop_waiting_for_room();
                 // If the core has stopped, the next start applies the entries from the log.
@@ -134,9 +151,18 @@ impl Shard {
     }
 
     /// Whether the region accepts no more entries for now: it has entries to apply, and the log
-    /// holds too many in memory.
-    pub(crate) fn is_behind(&self, peer: &Peer) -> bool {
-        self.holds_too_many_entries() && peer.has_unapplied()
+    /// holds too many in memory, or has held them for too long. Entries that are committed without
+    /// this store also wait for those of other regions, or a store that was away would take a piece
+    /// for each of its regions.
+    pub(crate) fn is_behind(&self, peer: &Peer, append: &Message) -> bool {
+        if !self.holds_too_many_entries() {
+            return peer.has_unapplied() && self.0.engine.log().is_overdue(peer.id());
+        }
+        let is_old = append.entries.last().is_some_and(|last| last.index <= append.commit);
+        let applies = |peer: &Rc<Peer>| {
+            peer.takes_turns() && peer.can_apply() && !waits_for_compaction(&self.0.engine, peer)
+        };
+        peer.has_unapplied() || (is_old && self.0.regions.awake().iter().any(applies))
     }
 
     fn holds_too_many_entries(&self) -> bool {

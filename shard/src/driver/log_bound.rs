@@ -34,10 +34,8 @@ impl Shard {
             let is_here =
                 |peer: &Rc<Peer>| !peer.is_silent() && !peer.is_installing() && !peer.is_applying();
             for peer in regions.into_iter().filter_map(|id| self.peer(id)).filter(is_here) {
-                let (log, bytes_max) =
-                    (self.0.engine.log(), self.0.engine.options().replay_bytes_max);
-                let due =
-                    peer.compaction_past_bound(log, log.live_bytes().saturating_sub(bytes_max));
+                let log = self.0.engine.log();
+                let due = peer.compaction_past_bound(log, log.excess_bytes());
                 match due {
                     // A doubted peer may wait for long, and proposes nothing.
                     Some((index, term)) if !peer.is_leader() || peer.is_mute() => {

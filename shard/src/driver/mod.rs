@@ -6,6 +6,7 @@
 
 mod appends;
 mod apply;
+pub(crate) mod archive;
 mod loads;
 mod log_bound;
 mod receive;

@@ -102,7 +102,7 @@ impl Shard {
                 message.from.id
             );
         }
-        if !message.message.entries.is_empty() && self.is_behind(&peer) {
+        if !message.message.entries.is_empty() && self.is_behind(&peer, &message.message) {
             return;
         }
         if self.0.shutdown.is_ending() && message.message.kind == MessageKind::TimeoutNow {
@@ -119,6 +119,9 @@ impl Shard {
             heard: self.0.turns.now(),
         };
         let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
+        if message.message.kind == MessageKind::Heartbeat {
+            self.0.catch_up.hear(self, &peer, &message.message);
+        }
         peer.step(from, message.message);
         // Raft may also have asked its storage for entries or for a snapshot.
         match peer.has_work() || peer.waits_for_storage() {

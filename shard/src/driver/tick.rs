@@ -16,6 +16,7 @@ impl Shard {
         // After a start all peers are awake. They begin to tick at the rate at which peers wake.
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
             pinion_runtime::pause(self.0.limits.raft.tick).await;
+            self.0.memory.tick(&self);
             let signs = self.0.liveness.tick(&self);
             let awake = self.0.regions.awake();
             for (done, peer) in awake.iter().take(ticked_max).enumerate() {
@@ -38,6 +39,10 @@ impl Shard {
         if peer.takes_turns() && !self.has_failed() {
             // A follower may have caught up since the last entry was applied.
             self.compact_if_due(peer);
+            // Other leaders do that with their heartbeats.
+            if peer.is_alone() {
+                self.0.catch_up.review(self, peer);
+            }
         }
         peer.tick_quiet(election_ticks);
         let rests = peer.is_asleep() || (peer.is_alone() && peer.is_leader());

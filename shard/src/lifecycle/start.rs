@@ -61,7 +61,7 @@ impl Shard {
         port: CorePort,
         join: &Join,
     ) -> Result<Self, ShardError> {
-        let CorePort(sender, receiver, gate) = port;
+        let CorePort(sender, receiver, gate, retention) = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
         let orphans = match core {
@@ -69,6 +69,9 @@ impl Shard {
             _ => Vec::new(),
         };
         let opening = Opening::open(options).await?;
+        if retention.is_some_and(|limits| limits.bytes_max > 0) {
+            opening.begin_retaining();
+        }
         let mut early = Early::new(receiver);
         let structures = Structures::decode(opening.structures())?;
         let (owners, tombstones) =
@@ -107,6 +110,7 @@ impl Shard {
         if let Some(gate) = gate {
             shard.0.security.gate.get_or_init(|| gate);
         }
+        shard.0.catch_up.limits.set(retention);
         shard.0.regions.merges.staged.replace(staged);
         for message in early.set_aside {
             shard.take(message);
@@ -186,6 +190,7 @@ impl Shard {
             link: self.clone(),
             txn: self.clone(),
         };
+        Tasks(self).start_table_count(limits.places.clone());
         Tasks(self).start_cluster(self.clone().accept_all(listener, services.into(), limits));
     }
 }

@@ -6,8 +6,11 @@
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
+use crate::driver::archive;
+use crate::places::Places;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
+use crate::repair::scrub::{Scrub, ScrubOptions};
 use crate::system::access;
 use crate::system::merges::MergeScheduler;
 use futures_util::FutureExt as _;
@@ -21,7 +24,7 @@ use std::time::Duration;
 /// The pause between two rounds of the tasks that have no schedule of their own.
 const ROUND_PAUSE: Duration = Duration::from_millis(500);
 
-/// The background tasks of a core, in the three groups in which they start.
+/// The background tasks of a core, in the groups in which they start.
 pub(super) struct Tasks<'a>(pub(super) &'a Shard);
 
 impl Tasks<'_> {
@@ -52,6 +55,9 @@ impl Tasks<'_> {
         self.start("listener", Phase::Stopped, listener);
         self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
+        if let Some(limits) = self.0.0.catch_up.limits.get() {
+            self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
+        }
         self.repeat("doubted peers", Shard::remove_doubted_peers);
         self.start("merge plans", Phase::Stopping, MergeScheduler::run(shard()));
         self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);
@@ -69,6 +75,12 @@ impl Tasks<'_> {
             }
             self.start("events", Phase::Ending, shard().log_events());
         }
+    }
+
+    /// Starts to compare the core's tables with the limit on file descriptors.
+    pub(super) fn start_table_count(&self, places: Places) {
+        let cache = self.0.engine().cache().clone();
+        self.start("descriptors", Phase::Ending, places.watch_tables(move || cache.open_files()));
     }
 
     fn repeat(&self, name: &'static str, round: impl AsyncFn(&Shard) + 'static) {
@@ -93,6 +105,16 @@ impl Tasks<'_> {
             }
             Poll::Ready(())
         }));
+    }
+}
+
+impl ScrubOptions {
+    /// Starts the store's scrub, if this is core 0.
+    pub fn start(self, shard: &Shard) {
+        if shard.core() == CoreId(0) {
+            shard.0.scrub.is_on.set(self.bytes_per_second > 0);
+            Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone(), self));
+        }
     }
 }
 

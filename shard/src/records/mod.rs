@@ -7,5 +7,6 @@ pub mod identity;
 pub mod log_positions;
 pub mod merge;
 pub mod meta;
+pub(crate) mod scrub;
 pub mod structures;
 pub mod value;

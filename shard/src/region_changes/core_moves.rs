@@ -81,7 +81,9 @@ async fn residents(shard: &Shard) -> Option<Vec<Resident>> {
 async fn execute(shard: &Shard, moves: Vec<Move>) {
     let one = async |Move { region, from, to, .. }| {
         let move_out = async move |shard: Shard| {
-            if !shard.0.shutdown.is_ending()
+            if shard.peer(region).is_some_and(|peer| shard.0.catch_up.depends_on(&shard, &peer)) {
+                hold_on_core(&shard, region, RETRY_AFTER);
+            } else if !shard.0.shutdown.is_ending()
                 && let Err(error) = shard.move_region(region, to).await
             {
                 log::debug!("region {region} stays on core {from}: {error}");

@@ -11,5 +11,6 @@ mod slow_entries;
 mod snapshot_pace;
 mod snapshot_receive;
 mod snapshot_send;
+mod snapshot_stream;
 mod split;
 mod split_check;

@@ -85,8 +85,12 @@ impl Shard {
             return Err(busy);
         }
         // The next step reports a bad description or a failing disk.
-        if self.0.engine.snapshot_fits_only_alone(&description).await.unwrap_or(false) {
-            self.0.snapshots.note_cramped(key);
+        if self.0.engine.snapshot_lacks_room(&description).await.unwrap_or(false) {
+            if self.0.engine.snapshot_fits_only_alone(&description).await.unwrap_or(false) {
+                self.0.snapshots.note_cramped(key);
+            }
+            // A part of it would keep the disk full for all other regions.
+            self.0.engine.discard_incoming(region).await;
             return Err(Refusal::DiskFull);
         }
         let files = self
@@ -106,6 +110,9 @@ impl Shard {
     }
 
     async fn chunk_came(&self, chunk: SnapshotChunk) -> Result<(), Refusal> {
+        if !self.0.links.lacks_frames.get() {
+            self.0.snapshots.wait_for_turn(&chunk).await?;
+        }
         let SnapshotChunk { key, file, offset, crc32, data } = chunk;
         let mut files = self.0.snapshots.take_files(key)?;
         let written = files.write(file, offset, data, crc32).await;

@@ -7,7 +7,7 @@
 //! A snapshot serves every follower that needs one while it is new. It is deleted when nobody has
 //! needed it for a while.
 
-use super::snapshot_pace::{Pace, SMALL_CHUNK_BYTES};
+use super::snapshot_stream::send_files;
 use crate::cluster::links::asked;
 use crate::core::Shard;
 use crate::core::transfers::SENDING_MAX;
@@ -15,15 +15,11 @@ use crate::error::ShardError;
 use crate::records::meta::Meta;
 use crate::replica::Peer;
 use crate::replica::storage::Made;
-use bytes::Bytes;
 use pinion_capnp::link;
-use pinion_capnp::link::{SnapshotChunk, SnapshotKey, SnapshotOffer};
-use pinion_engine::{RegionSnapshot, SnapshotFile};
+use pinion_capnp::link::SnapshotOffer;
 use pinion_raft::{Message, Snapshot, SnapshotMetadata};
 use pinion_runtime::{Lane, spawn_in};
 use pinion_types::{PeerId, Refusal};
-use std::collections::VecDeque;
-use std::ops::Range;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -149,30 +145,8 @@ impl Shard {
         let begun = pinion_runtime::now();
         let sent = async {
             let there = link.ask(&offer).await.map_err(|error| asked(store, error))?;
-            let mut pace = Pace::new(self.0.limits.snapshot_bytes_per_second);
-            let mut admitted = self.0.admission.admitted();
-            let mut parts = parts(&files, &there);
-            let mut next = read_next(&files, key, &mut parts, SMALL_CHUNK_BYTES).await?;
-            while let Some(chunk) = next {
-                let begun = pinion_runtime::now();
-                // The receiver writes one chunk while the next one is read here.
-                let read = read_next(&files, key, &mut parts, pace.chunk_bytes(begun));
-                let (sent, read) = futures_util::join!(link.ask(&chunk), read);
-                sent.map_err(|error| asked(store, error))?;
-                next = read?;
-                if std::mem::replace(&mut admitted, self.0.admission.admitted()) != admitted {
-                    pace.note_callers(begun);
-                }
-                let pause = pace.pause(
-                    chunk.data.len(),
-                    begun,
-                    begun.elapsed(),
-                    self.0.snapshots.sending(),
-                );
-                if next.is_some() && !pause.is_zero() {
-                    pinion_runtime::sleep(pause).await;
-                }
-            }
+            let sent = send_files(self, &link, key, &files, &there).await;
+            sent.map_err(|error| asked(store, error))?;
             link.ask(&link::SnapshotDone(key)).await.map_err(|error| asked(store, error))
         }
         .await;
@@ -217,32 +191,4 @@ fn forget_oversized(peer: &Peer) {
     if peer.snapshots().latest().is_some_and(|(_, bytes, _)| present < bytes / 4 * 3) {
         peer.snapshots().forget_unused(Duration::ZERO);
     }
-}
-
-/// What is still to be sent of each file, if the receiver has `there` bytes of them.
-fn parts(files: &RegionSnapshot, there: &[(u64, u64)]) -> VecDeque<(u64, Range<u64>)> {
-    let rest = |file: &SnapshotFile| {
-        let found = there.iter().find(|(number, _)| *number == file.number);
-        (file.number, found.map_or(0, |(_, bytes)| *bytes)..file.bytes)
-    };
-    files.files.iter().map(rest).filter(|(_, rest)| !rest.is_empty()).collect()
-}
-
-/// Reads the next chunk, of at most `bytes`. `None` after the last.
-async fn read_next(
-    files: &RegionSnapshot,
-    key: SnapshotKey,
-    parts: &mut VecDeque<(u64, Range<u64>)>,
-    bytes: usize,
-) -> Result<Option<SnapshotChunk>, Refusal> {
-    let Some((file, Range { start: offset, end })) = parts.pop_front() else { return Ok(None) };
-    let rest = offset + bytes as u64..end;
-    if !rest.is_empty() {
-        parts.push_front((file, rest));
-    }
-    let data: Bytes = files
-        .read(file, offset, bytes)
-        .await
-        .map_err(|error| Refusal::Internal(format!("a snapshot's file can't be read: {error}")))?;
-    Ok(Some(SnapshotChunk { key, file, offset, crc32: crc32fast::hash(&data), data }))
 }

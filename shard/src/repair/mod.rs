@@ -1,7 +1,7 @@
 //! Finding and mending the loss of data.
 //!
 //! - `log_positions`, `recovery`: a store has lost part of its log;
-//! - `damage`: tables of a region are damaged;
+//! - `damage`: tables of a region are damaged; `scrub` looks for such tables;
 //! - `no_room`: a snapshot does not fit beside the outdated replica;
 //! - `lost_majority`: most voters of regions are lost for good.
 
@@ -10,3 +10,4 @@ pub(crate) mod log_positions;
 mod lost_majority;
 mod no_room;
 pub(crate) mod recovery;
+pub(crate) mod scrub;

@@ -18,7 +18,7 @@ const SLOW_FACTOR: u64 = 4;
 const LEAST_PART: u64 = 8;
 /// The log may grow to this many times its normal number of entries for the receivers of a
 /// snapshot. Too small: a region with many small entries is sent again and again. Too large: memory
-/// for the index of the log, 80 bytes an entry.
+/// for the index of the log, 24 bytes an entry.
 const FILL_ENTRIES_FACTOR: u64 = 16;
 /// For the receivers of a snapshot the log may grow by this many times the snapshot's bytes beyond
 /// the bound for slow followers. So the region may be written this many times faster than its

@@ -266,7 +266,7 @@ impl Peer {
     }
 
     /// Members that the leader still has to bring up to date: they have nothing yet, lag by more
-    /// than `lag_max` entries, or wait for a snapshot.
+    /// than `lag_max` entries, lack entries that are only on disk, or wait for a snapshot.
     pub(crate) fn lagging(&self, lag_max: u64) -> Vec<PeerId> {
         let node = self.node.borrow();
         if node.soft_state().role != Role::Leader {
@@ -280,6 +280,8 @@ impl Peer {
                 *id != self.replica.id
                     && (progress.matched == LogIndex(0)
                         || progress.matched.0 + lag_max < committed
+                        || (progress.matched.0 < committed
+                            && node.storage().is_only_on_disk(progress.matched.next()))
                         || progress.pending_snapshot != LogIndex(0))
             })
             .map(|(id, _)| id)

@@ -39,6 +39,7 @@ mod quiet;
 mod read;
 mod ready;
 mod recover;
+mod retention;
 pub(crate) mod roster;
 pub(crate) mod stamp;
 mod states;
@@ -126,6 +127,7 @@ pub(crate) struct Peer {
     /// Parts of turns that the log is writing.
     writing: Cell<usize>,
     quiet: Quiet,
+    needed: retention::Needed,
     roster: Rc<Roster>,
     /// Whether the peer is in the queue of the core's loop.
     queued: Cell<bool>,

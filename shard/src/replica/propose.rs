@@ -49,7 +49,7 @@ pub(crate) enum Proposal {
 
 impl Proposal {
     /// Bytes that come from the caller.
-    fn byte_len(&self) -> usize {
+    pub(crate) fn byte_len(&self) -> usize {
         match self {
             Self::Write(batch) => batch.len(),
             Self::CompareAndSwap(command) => {

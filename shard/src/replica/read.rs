@@ -79,15 +79,6 @@ impl Peer {
         self.opened(Box::pin(self.tree().get(family, key)).await?)
     }
 
-    /// Like `get`, but returns `None` if a block would have to be read from disk.
-    pub(crate) fn get_cached(
-        &self,
-        family: ColumnFamily,
-        key: &[u8],
-    ) -> Option<Result<Option<ReadValue>, ShardError>> {
-        self.tree.borrow().get_cached(family, key).map(|stored| self.opened(stored))
-    }
-
     /// Like `get`, from a snapshot of this peer's tree.
     pub(crate) async fn get_in(
         &self,
@@ -105,7 +96,8 @@ impl Peer {
         Ok(is_live.then(|| &stored[opened.value_offset..]))
     }
 
-    fn opened(&self, stored: Option<Value>) -> Result<Option<ReadValue>, ShardError> {
+    /// The caller's value in a stored one; `None` if it has expired.
+    pub(crate) fn opened(&self, stored: Option<Value>) -> Result<Option<ReadValue>, ShardError> {
         let value = stored.map(ReadValue::new).transpose()?;
         // The clock is read only if the value can expire.
         Ok(value

@@ -8,6 +8,7 @@ use super::log_loss::Trust;
 use super::members::conf_state;
 use super::propose::{Pending, entry_bytes_max};
 use super::quiet::Quiet;
+use super::retention::Needed;
 use super::roster::Roster;
 use super::states::{Busy, Life};
 use crate::error::ShardError;
@@ -67,12 +68,7 @@ impl Peer {
         let hard_state = HardState { term, vote: PeerId(vote), commit };
         let storage = PeerStorage::new(log.clone(), id, hard_state, conf_state(&meta.region));
         let (wanted, snapshots) = (storage.wanted(), storage.snapshots());
-        let history = match past {
-            Past::None => History::New,
-            Past::Unknown => history(&meta.region),
-            Past::Until(end) => History::Promised(end),
-        };
-        let mut config = raft_config(own.id, timing, history);
+        let mut config = raft_config(own.id, timing, history(past, &meta.region));
         config.applied = commit.max(found.tree.applied().0);
         log::debug!(
             "region {id} [{:?}, {:?}) generation {}, flushed {}, commit {commit}, log {} \
@@ -119,6 +115,7 @@ impl Peer {
             compaction: Cell::new(Compaction::None),
             writing: Cell::new(0),
             quiet: Quiet::default(),
+            needed: Needed::default(),
             queued: Cell::new(false),
             life: Cell::new(Life::Active),
             trust: Cell::new(Trust::Whole),
@@ -230,11 +227,16 @@ fn raft_error(region: pinion_types::RegionId, error: &RaftError) -> ShardError {
     ShardError::Raft { region, what: error.to_string() }
 }
 
-/// What a peer that has run before may have promised. If the members of its region never changed
+/// What a peer may have promised. If the members of its region never changed
 /// and it is the only one, there was nobody to promise anything to.
-fn history(region: &Region) -> History {
+fn history(past: Past, region: &Region) -> History {
     let is_alone = region.peers.len() == 1 && region.epoch.conf_ver == Epoch::INITIAL.conf_ver;
-    if is_alone { History::Alone } else { History::Member }
+    match past {
+        Past::None => History::New,
+        Past::Unknown if is_alone => History::Alone,
+        Past::Unknown => History::Member,
+        Past::Until(end) => History::Promised(end),
+    }
 }
 
 /// The Raft configuration of every peer.

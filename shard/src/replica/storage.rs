@@ -18,6 +18,8 @@ pub(crate) struct Wanted {
     pieces: Rc<RefCell<BTreeMap<LogIndex, LogIndex>>>,
     /// Whether a task is loading them.
     is_loading: Rc<Cell<bool>>,
+    /// A piece that was just read for a member, while Raft sends it.
+    offered: Rc<RefCell<Vec<Entry>>>,
 }
 
 impl Wanted {
@@ -41,6 +43,10 @@ impl Wanted {
         let wanted = self.pieces.borrow();
         let behind = wanted.range(after.next()..).next();
         behind.or_else(|| wanted.iter().next()).map(|(low, high)| (*low, *high))
+    }
+
+    pub(super) fn offer(&self, entries: Vec<Entry>) {
+        self.offered.replace(entries);
     }
 
     /// Forgets all wanted entries.
@@ -214,6 +220,12 @@ impl PeerStorage {
         }
     }
 
+    /// Whether an entry that the log was given has left its cache.
+    pub(crate) fn is_only_on_disk(&self, index: LogIndex) -> bool {
+        index <= self.last_index()
+            && self.log.entries_cached(self.region, index, index.next(), 0).is_none()
+    }
+
     /// The list in which this storage records missing entries.
     pub(crate) fn wanted(&self) -> Wanted {
         self.wanted.clone()
@@ -250,14 +262,23 @@ impl Storage for PeerStorage {
         bytes_max: u64,
         into: &mut Vec<Entry>,
     ) -> Result<(), StorageError> {
-        if low < self.first_index() {
+        let is_compacted = low < self.log.first_index(self.region);
+        if is_compacted && low < self.first_index() {
             return Err(StorageError::Compacted);
         }
         if high > self.last_index().next() {
             return Err(StorageError::Unavailable);
         }
         let bytes_max = usize::try_from(bytes_max).unwrap_or(usize::MAX);
-        let cached = self.log.entries_cached(self.region, low, high, bytes_max);
+        let offered = self.wanted.offered.borrow();
+        if offered.first().is_some_and(|first| first.index == low) {
+            into.extend(offered.iter().take_while(|entry| entry.index < high).cloned());
+            return Ok(());
+        }
+        // The task that reads compacted entries also checks that they may be sent.
+        let cached = (!is_compacted)
+            .then(|| self.log.entries_cached(self.region, low, high, bytes_max))
+            .flatten();
         let Some(entries) = cached else {
             self.wanted.note(low, high);
             return Err(StorageError::TemporarilyUnavailable);
@@ -273,7 +294,7 @@ impl Storage for PeerStorage {
     }
 
     fn term(&self, index: LogIndex) -> Result<Term, StorageError> {
-        match self.log.term(self.region, index) {
+        match self.log.retained_term(self.region, index) {
             Some(term) => Ok(term),
             None if index < self.first_index() => Err(StorageError::Compacted),
             None => Err(StorageError::Unavailable),
@@ -281,7 +302,7 @@ impl Storage for PeerStorage {
     }
 
     fn first_index(&self) -> LogIndex {
-        self.log.first_index(self.region)
+        self.log.first_retained(self.region)
     }
 
     fn last_index(&self) -> LogIndex {
@@ -291,7 +312,7 @@ impl Storage for PeerStorage {
     fn snapshot(&self) -> Result<Snapshot, StorageError> {
         let made = self.snapshots.0.made.borrow();
         // If the log does not follow the snapshot, its receiver would have a gap.
-        let least = self.first_index().previous().max(self.snapshots.0.from.get());
+        let least = self.log.first_index(self.region).previous().max(self.snapshots.0.from.get());
         match made.as_ref().filter(|made| made.snapshot.metadata.index >= least) {
             Some(made) => Ok(made.snapshot.clone()),
             None => {

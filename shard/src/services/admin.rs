@@ -5,18 +5,18 @@ use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, load};
 use crate::region_changes::relocate;
-use crate::services::raw_cursor;
+use crate::services::{maintenance, raw_cursor};
 use crate::system::access::AccessRecord;
 use crate::system::merges::MergeScheduler;
 use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
-    AdminService, Announce, AskLoad, AskOracle, AskScheduler, AskSecurity, AskStandings,
-    CancelOperator, ChangeAccess, ChangePeers, ChangeRules, ChangeSetting, CheckChange, Drain,
-    DrainStore, ExplainRegion, Explained, FindRegion, Info, Introduce, Introduced, JoinRequest,
-    Joined, LabelStore, MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState,
-    RawCursorPage, ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions,
-    Scatter, SchedulerState, SecurityState, SettingState, Split, Spread, Standing, Statistics,
-    StoreInfo, StoreLoad, Stores, TransferLeader,
+    AdminService, Announce, AskLoad, AskMaintenance, AskOracle, AskScheduler, AskSecurity,
+    AskStandings, CancelOperator, ChangeAccess, ChangePeers, ChangeRules, ChangeSetting,
+    CheckChange, Drain, DrainStore, ExplainRegion, Explained, FindRegion, Info, Introduce,
+    Introduced, JoinRequest, Joined, LabelStore, MaintenanceState, MergeRegions, MoveToCore,
+    OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage, ReadRawCursor, Recover, RegionInfo,
+    RegionPage, Regions, Rule, RuleOptions, Scatter, SchedulerState, SecurityState, SettingState,
+    Split, Spread, Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, TransferLeader,
 };
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
@@ -108,6 +108,14 @@ impl AdminService for StoreAdmin {
 
     async fn security(&self, _: AskSecurity) -> Result<SecurityState, Refusal> {
         Ok(self.shard.0.security.gate.get().map(SecurityState::of).unwrap_or_default())
+    }
+
+    async fn maintenance(&self, _: AskMaintenance) -> Result<MaintenanceState, Refusal> {
+        maintenance::state(&self.shard).await
+    }
+
+    async fn scrub(&self, _: StartScrub) -> Result<(), Refusal> {
+        maintenance::start_scrub(&self.shard).await
     }
 
     async fn announce(&self, call: Announce) -> Result<(), Refusal> {

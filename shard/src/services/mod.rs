@@ -8,6 +8,7 @@ mod enroll;
 mod forward;
 mod handshakes;
 mod link;
+mod maintenance;
 pub mod raw;
 mod raw_batch;
 mod raw_cursor;

@@ -22,6 +22,7 @@ use pinion_capnp::{
     Scan,
 };
 use pinion_engine::batch::WriteBatch;
+use pinion_engine::tree::Probe;
 use pinion_runtime::Instant;
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, CoreId, Refusal, RegionId};
@@ -286,10 +287,22 @@ impl Shard {
         execution: &Execution,
     ) -> Result<Option<ReadValue>, Refusal> {
         peer.count_read(key);
-        let value = match peer.get_cached(family, key) {
-            Some(found) => found,
+        let stored = match peer.tree().probe(family, key) {
+            Probe::Known(stored) => Some(stored),
+            // If this read has no answer, the call runs again in a task, with all its checks.
+            Probe::Small(read) if execution.is_in_connection() => {
+                Box::pin(self.0.metrics.wait(Stage::Read, self.0.budgets.small.get(&read))).await
+            }
+            _ => None,
+        };
+        let value = match stored {
+            Some(stored) => peer.opened(stored),
             None => {
                 let _turn = self.0.budgets.turn_to_read(execution, GET_BYTES).await?;
+                // A split may have taken the key while the get waited.
+                if !peer.region().contains(key) {
+                    return Err(peer.epoch_not_match());
+                }
                 self.0.metrics.wait(Stage::Read, peer.get(family, key)).await
             }
         };

@@ -6,6 +6,7 @@ use super::raw_lookup::{Lookup, get_all_ready, set_value};
 use super::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::core::Shard;
 use crate::core::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
+use crate::core::small_reads::KEYS_TOGETHER;
 use crate::error::ShardError;
 use crate::records::value;
 use crate::replica::{Basis, Peer, ReadValue};
@@ -160,9 +161,13 @@ impl Shard {
             let snapshot = peer.tree().snapshot();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
             let _turn = self.0.budgets.turn_to_read(execution, bytes).await?;
-            for (index, family, key) in on_disk {
-                peer.count_read(&key);
-                set_found(&mut results, index, peer.get_in(&snapshot, family, &key).await);
+            for gets in on_disk.chunks(KEYS_TOGETHER) {
+                let keys = gets.iter().map(|(_, family, key)| (*family, key.as_slice())).collect();
+                let _held = self.0.budgets.small.read_ahead(&peer.tree(), keys).await;
+                for (index, family, key) in gets {
+                    peer.count_read(key);
+                    set_found(&mut results, *index, peer.get_in(&snapshot, *family, key).await);
+                }
             }
             // If a split was applied in the meantime, the tree has lost keys: the reads may have
             // missed them.

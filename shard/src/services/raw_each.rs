@@ -17,6 +17,7 @@ use crate::core::admission::Admitted;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::metrics::CallKind;
 use crate::core::waits::{Stage, Waits};
+use crate::core::writers::SlowedWrite;
 use crate::replica::{Ending, Endings, Peer};
 use futures_util::future::join_all;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
@@ -26,7 +27,7 @@ use pinion_engine::batch::WriteBatch;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now};
 use pinion_types::key::Zone;
-use pinion_types::{Outcome, Refusal};
+use pinion_types::{Outcome, Refusal, RegionId};
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
@@ -75,12 +76,18 @@ impl SharedCall<'_> {
         // A call that fits a message must be admitted by an idle core.
         let mut admitted = self.shard.admit(bytes.min(self.shard.0.limits.admission.bytes_max))?;
         let is_write = self.call.is_write();
-        // The caller should hear at once if other stores lead the regions now.
-        if is_write && operations.contexts().iter().any(|it| serving_peer(self.shard, it).is_some())
-        {
-            self.shard.wait_for_room().await?;
+        let mut left_out = Vec::new();
+        if is_write && let Some(write) = SlowedWrite::of(self.shard) {
+            let writes = self.writes();
+            // The caller should hear at once if other stores lead the regions now.
+            if !writes.is_empty() {
+                left_out = write.wait_for_most(writes, self.call.patience).await?;
+            }
         }
         self.find_parts();
+        if !left_out.is_empty() {
+            self.parts.retain(|part| !part.writes || !left_out.contains(&part.peer.id()));
+        }
         if self.parts.iter().any(|part| part.is_unconfirmed) {
             Box::pin(self.confirm_leaders()).await;
         }
@@ -101,6 +108,18 @@ impl SharedCall<'_> {
         }
         self.take_outcomes(&endings, &Rc::new(admitted));
         Ok(())
+    }
+
+    /// The bytes that the call writes to the regions that this core serves.
+    fn writes(&self) -> Vec<(RegionId, usize)> {
+        let mut operations = self.call.operations.operations().iter();
+        let runs = self.call.operations.contexts().chunk_by(|a, b| a == b);
+        let writes = runs.filter_map(|same| {
+            let writes = operations.by_ref().take(same.len()).filter(|it| !is_get(*it));
+            let bytes: usize = writes.map(RegionOperations::message_bytes_of).sum();
+            Some((serving_peer(self.shard, &same[0])?.id(), bytes))
+        });
+        writes.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
     fn find_parts(&mut self) {

@@ -13,6 +13,7 @@
 //! - `room`: reads whose answers need room in the connection;
 //! - `reader`: a region's tree as the rules see it.
 
+mod ahead;
 mod each;
 mod facts;
 mod forward;

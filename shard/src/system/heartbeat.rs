@@ -140,11 +140,12 @@ impl Shard {
         let free = self.0.engine.available_bytes();
         let cores = u32::try_from(self.all_cores().count()).unwrap_or(u32::MAX);
         let times = |each: usize| cores.saturating_mul(u32::try_from(each).unwrap_or(u32::MAX));
+        let useful_sends = self.0.snapshots.useful_sends(self.0.limits.snapshot_bytes_per_second);
         let status = StoreStatus {
             capacity_bytes: news.bytes + free,
             cores,
             receives_max: times(RECEIVING_MAX),
-            sends_max: times(SENDING_MAX),
+            sends_max: times(SENDING_MAX).min(useful_sends),
             refuses_writes: news.refuses_writes,
             write_time: news.write_time,
             replicas: Some(self.0.limits.replicas),
@@ -167,7 +168,8 @@ impl Shard {
             let mut report = Box::new(StoreReport::from(heartbeat));
             report.load = self.0.placement.load.take_report();
             let reply = self.ask_system_region(ClusterCall::Heartbeat(report)).await?;
-            let Directions { reply, is_hurried, policy, .. } = reply.heartbeat()?;
+            let Directions { reply, is_hurried, policy, down, .. } = reply.heartbeat()?;
+            self.0.catch_up.learn_down(self, down);
             // One long write must not fill so many heartbeats that the disk counts as slow.
             self.0.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
             self.0.placement.load.policy.replace(policy);

@@ -52,6 +52,8 @@ fn json(health: &Health) -> Value {
         "missing_ranges": health.missing,
         "clocks": clocks::json(&health.clocks),
         "security": health.security.json(),
+        "scrub": health.maintenance.scrub_json(),
+        "writers_slowed": health.maintenance.slowed_json(),
         "operators": health.scheduler.as_ref().map_or(0, |state| state.operators.len()),
         "shortages": health
             .shortages()

@@ -21,6 +21,7 @@ fn an_idle_core_keeps_under_30_mib_and_returns_the_memory_of_a_load() {
     let directory = home.path().join("store");
     assert!(run(&["init", "--data-dir", directory.to_str().unwrap()]).status.success());
     let server = Server::start(&directory, &options);
+    assert!(server.peak_kib() < 64 << 10, "the start took {} KiB", server.peak_kib());
     assert_shrinks_below(&server, IDLE_KIB);
     let value = vec![b'v'; 7 << 20];
     let has_grown = until(|| {

@@ -63,10 +63,8 @@ pub fn start_with_cores(
     if is_new_cluster {
         found(pinion, directory)?;
     }
-    let mut command = Command::new(pinion);
-    command.args(["server", "--cores", cores, "--cpus", "none"]).env("PINION_LOG_LEVEL", "warn");
-    command.arg("--data-dir");
-    command.arg(directory).args(more);
+    let mut command = server_command(pinion, cores, directory);
+    command.args(more);
     if let Some(address) = join {
         command.args(["--join", address]);
     }
@@ -75,6 +73,14 @@ pub fn start_with_cores(
         keep_regions(pinion, &address)?;
     }
     Ok((server, address))
+}
+
+/// The command of a store with so many unpinned cores, without its addresses.
+pub fn server_command(pinion: &Path, cores: &str, directory: &Path) -> Command {
+    let mut command = Command::new(pinion);
+    command.args(["server", "--cores", cores, "--cpus", "none"]).env("PINION_LOG_LEVEL", "warn");
+    command.arg("--data-dir").arg(directory);
+    command
 }
 
 /// Starts a new store of one core, with all of its threads on one processor.

@@ -11,7 +11,7 @@ use super::route::Routes;
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
 use super::{convergence, observer};
-use crate::store::{PORT, WITH_GATEWAYS, WITHOUT_FRAMES, limits};
+use crate::store::{PORT, SEGMENT_BYTES, WITH_GATEWAYS, WITHOUT_FRAMES, choose_retention, limits};
 use crate::{replay, seeds};
 use pinion_linearizability::{Limits, Verdict, check};
 use pinion_runtime::sim::{Config, Host, Simulation, run};
@@ -205,11 +205,19 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
         .map(|_| u16::try_from(1 + random.below(setting.cores_max)).expect("a store has few cores"))
         .collect();
     let region_split_bytes = if seed.is_multiple_of(2) { setting.region_split_bytes } else { 0 };
-    let limits =
+    let mut limits =
         ShardLimits { region_split_bytes, log_entries_max: setting.log_entries_max, ..limits() };
     let is_mixed = seed.is_multiple_of(5);
     WITHOUT_FRAMES.set(is_mixed.then(|| Store::id(random.index(cores.len()))));
     WITH_GATEWAYS.set(true);
+    if setting.snapshots_min == 0 {
+        choose_retention(seed);
+        // A short absence must be enough to reach the archive.
+        if seed.is_multiple_of(3) {
+            SEGMENT_BYTES.set(128 << 10);
+            limits.log_entries_max /= 10;
+        }
+    }
     let mut cluster = Cluster::start_with(simulation, &cores, limits);
     cluster.wait_for_voters(3);
     let joins = setting.joins && stores < STORES_MAX && random.below(2) == 0;
@@ -249,6 +257,7 @@ fn play_in(simulation: &Simulation, setting: &Setting, seed: u64) -> Coverage {
     }
     reached.add(SIMULATED, simulation.elapsed().saturating_sub(before).as_secs());
     reached.add("restarts", cluster.stores.iter().map(|store| store.lives() - 1).sum());
+    reached.add_retained(&cluster);
     reached.add_faults(&play.counts);
     reached.add_clients(&play.session);
     reached.add_administrator(&play.done);

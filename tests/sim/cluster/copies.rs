@@ -135,6 +135,7 @@ const ORDERS: [[usize; STORES]; 6] =
 fn copies_made_one_after_the_other_make_one_cluster_again() {
     let _: u64 = seeds::play("copies_made_one_after_the_other", 6, 20, |seed| {
         run(Config::new(seed), |simulation| {
+            crate::store::choose_retention(seed);
             let cluster = Cluster::start_with(simulation, &[1; STORES], limits());
             cluster.wait_for_voters(REPLICAS);
             let order = ORDERS[usize::try_from(seed).unwrap() % ORDERS.len()];

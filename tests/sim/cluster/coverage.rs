@@ -5,7 +5,7 @@ use super::administrator::Done;
 use super::clients::Session;
 use super::observer::Seen;
 use super::reshaper::RESHAPINGS;
-use super::stores::Cluster;
+use super::stores::{Cluster, RETAINED};
 use super::trouble::{Counts, Fault};
 use pinion_engine::Statistics;
 use std::collections::BTreeMap;
@@ -63,6 +63,12 @@ impl Coverage {
 
     pub(super) fn add_reshapings(&mut self, cluster: &Cluster<'_>) {
         for ((what, _), count) in RESHAPINGS.iter().zip(&cluster.reshaped) {
+            self.add(*what, count.get());
+        }
+    }
+
+    pub(super) fn add_retained(&mut self, cluster: &Cluster<'_>) {
+        for ((what, _), count) in RETAINED.iter().zip(&cluster.retained) {
             self.add(*what, count.get());
         }
     }

@@ -2,7 +2,7 @@
 //! anything.
 
 use super::stores::{Cluster, Store};
-use super::stories::region_of;
+use super::stories::{Story, region_of};
 use pinion_capnp::client::{Client, ClientError, LinkClient};
 use pinion_capnp::link::Messages;
 use pinion_capnp::{LinkHello, Refusal, RegionMessage, admin};
@@ -188,8 +188,7 @@ fn a_region_with_a_leader_hears_no_stranger() {
                 while voters(&liar.victim()) < 3 {
                     pinion_runtime::sleep(EFFECT).await;
                 }
-                let transfer = admin::TransferLeader { region, to: Store::id(leader) };
-                liar.client.ask(&transfer).await.unwrap();
+                Story { cluster: &cluster, region }.transfer(Store::id(leader)).await;
                 pinion_runtime::sleep(EFFECT).await;
                 let hello = liar.hello(Store::id(1)).await;
                 let link = LinkClient::connect(cluster.stores[0].address(), &hello).await.unwrap();

@@ -23,12 +23,12 @@ use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-fn key(number: u32) -> Vec<u8> {
+pub(super) fn key(number: u32) -> Vec<u8> {
     format!("key{number:04}").into_bytes()
 }
 
 /// Writes values that do not compress.
-async fn fill(client: &Client, keys: Range<u32>) {
+pub(super) async fn fill(client: &Client, keys: Range<u32>) {
     for number in keys {
         let value: Vec<u8> = (0..32).flat_map(|_| random_u64().to_le_bytes()).collect();
         client.put(FAMILY, &key(number), &value, None).await.unwrap();
@@ -41,13 +41,13 @@ async fn delete(client: &Client, keys: Range<u32>) {
 }
 
 /// Splits a region in two, and waits until the scheduler knows both.
-async fn split(client: &Client, zone: Zone, at: &[u8]) -> [RegionId; 2] {
+pub(super) async fn split(client: &Client, zone: Zone, at: &[u8]) -> [RegionId; 2] {
     let made = client.split_in(zone, &[at.to_vec()]).await.unwrap();
     sleep(2 * SECOND).await;
     [made[0].region.id, made[1].region.id]
 }
 
-async fn merge(client: &Client, regions: [RegionId; 2]) -> Result<RegionInfo, Error> {
+pub(super) async fn merge(client: &Client, regions: [RegionId; 2]) -> Result<RegionInfo, Error> {
     client.merge(MergeRegions { regions, dry_run: false }).await
 }
 
@@ -57,7 +57,7 @@ async fn borders(client: &Client) -> Vec<Vec<u8>> {
     regions.iter().filter_map(|it| Some(Zone::Raw.caller_key(&it.region.start)?.to_vec())).collect()
 }
 
-async fn until(what: &str, look_every: Duration, is_so: impl AsyncFn() -> bool) {
+pub(super) async fn until(what: &str, look_every: Duration, is_so: impl AsyncFn() -> bool) {
     let begun = now();
     while !is_so().await {
         assert!(begun.elapsed() < look_every * 100 + 30 * SECOND, "{what}");

@@ -11,6 +11,7 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `transfers`: snapshots over a distance, and within the bounds of a store;
 //! - `backups`: backups of such clusters, restored on others;
 //! - `large_values`: transactional values of more than 64 KiB;
 //! - `follower_reads`: snapshots that followers answer, and those of bounded age;
@@ -28,6 +29,7 @@
 //! - `quiet`: idle regions, and the messages that busy ones share;
 //! - `load`: the load of regions, and the splits and moves that follow from it;
 //! - `room`: the room of deleted keys, and room for a snapshot;
+//! - `retention`: stores that catch up from what the others have kept for them;
 //! - `security`: who may do what;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
@@ -65,17 +67,20 @@ mod links;
 mod load;
 mod lost_majority;
 mod members;
+mod memory;
 mod merges;
 mod observer;
 mod pushed;
 mod quiet;
 mod reads;
 mod reshaper;
+mod retention;
 mod rolling;
 mod room;
 mod route;
 mod scheduler_refusals;
 mod scheduler_rows;
+mod scrub;
 mod security;
 mod serializable;
 mod shared_calls;
@@ -90,6 +95,7 @@ mod stories;
 mod timestamps;
 mod tombstones;
 mod transactions;
+mod transfers;
 mod trouble;
 mod txn_steps;
 mod watch;

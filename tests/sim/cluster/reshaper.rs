@@ -16,7 +16,7 @@ const RESTS_MAX_US: u64 = 800_000;
 const WORK_COST_MAX_MS: u64 = 120;
 const CALL_MAX: Duration = Duration::from_secs(1);
 
-type Counter = fn(&Shard) -> u64;
+pub(super) type Counter = fn(&Shard) -> u64;
 
 /// What a campaign must have met, and how often a core has done it.
 pub(super) const RESHAPINGS: [(&str, Counter); 4] = [

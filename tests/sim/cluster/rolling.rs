@@ -88,6 +88,7 @@ fn slow_down(cluster: &Cluster<'_>, random: &mut Random) {
 
 fn play(seed: u64) -> u64 {
     run(Config::new(seed), |simulation| {
+        crate::store::choose_retention(seed);
         let mut random = Random::new(seed);
         let mut any_cores = || u16::try_from(1 + random.below(CORES_MAX)).unwrap();
         let cores: Vec<u16> = (0..STORES).map(|_| any_cores()).collect();

@@ -5,6 +5,7 @@ use super::stores::Store;
 use super::stories::{FAMILY, Story, tell_with};
 use super::transactions::{begin, read, with_client_of};
 use crate::store::limits;
+use pinion_capnp::PeerChangeKind;
 use pinion_runtime::{now, sleep};
 use pinion_shard::ShardLimits;
 use pinion_shard::testing::{self, PeerState};
@@ -129,5 +130,25 @@ fn an_outdated_follower_that_the_quorum_needs_keeps_its_copy() {
         story.cluster.stores[2].host.set_disk_size(None);
         demand_caught_up(&story).await;
         story.put(b"k1", b"two voters serve").await;
+    });
+}
+
+#[test]
+fn a_snapshot_that_loses_its_room_does_not_keep_the_disk_full() {
+    tell(DATA_BYTES, async |story| {
+        story.demand_nothing_on(3).await;
+        let host = &story.cluster.stores[3].host;
+        let received = || -> u64 {
+            let files = host.files();
+            files.iter().filter(|(path, _)| path.contains("/incoming/")).map(|file| file.1).sum()
+        };
+        host.set_io_latency(Duration::from_millis(10)..Duration::from_millis(11));
+        story.change(3, PeerChangeKind::AddLearner).await;
+        wait_until("a part of the snapshot", || received() > DATA_BYTES / 8).await;
+        host.set_disk_size(Some(host.disk_used()));
+        wait_until("its removal", || received() == 0).await;
+        assert_eq!(peer_on(&story, 3).unwrap().applied.0, 0);
+        host.set_disk_size(None);
+        wait_until("the data", || peer_on(&story, 3).unwrap().applied.0 > KEYS).await;
     });
 }

@@ -86,6 +86,36 @@ fn more_than_raft_hands_out_at_once_is_applied_whenever_there_is_room() {
 }
 
 #[test]
+fn a_store_says_why_it_slows_writers_for_as_long_as_it_does() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[2]);
+        simulation.block_on(async {
+            let client = cluster.client(0).await.with_timeout(CAUGHT_UP_WITHIN);
+            let causes = async || client.ask(&admin::AskMaintenance).await.unwrap().writers_slowed;
+            assert!(causes().await.is_empty());
+            cluster.stores[0].host.set_io_latency(SLOW_DISK);
+            let value = vec![7; VALUE_BYTES];
+            let write = async |caller: u8| {
+                for number in 0..16 {
+                    client.put(FAMILY, &[caller, number], &value, None).await.unwrap();
+                }
+            };
+            let until_slowed = async {
+                while causes().await.is_empty() {
+                    pinion_runtime::sleep(LOOK_EVERY).await;
+                }
+            };
+            select(join_all((0..8).map(write)), pin!(until_slowed)).await;
+            let said = causes().await;
+            assert!(matches!(&said[..], [cause] if cause.ends_with(" behind")), "{said:?}");
+            cluster.stores[0].host.set_io_latency(USUAL_DISK);
+            pinion_runtime::sleep(Duration::from_secs(15)).await;
+            assert!(causes().await.is_empty());
+        });
+    });
+}
+
+#[test]
 fn batches_whose_callers_have_gone_hold_few_large_answers_while_they_write() {
     const BATCHES: u8 = 20;
     /// A batch reads 6 MB, and a core holds two such answers.
@@ -172,5 +202,62 @@ fn a_follower_that_flushes_slowly_holds_no_more_than_its_bounds() {
             assert!(begun.elapsed() < CAUGHT_UP_WITHIN, "the follower stays behind");
             pinion_runtime::sleep(LOOK_EVERY).await;
         }
+    });
+}
+
+#[test]
+fn followers_that_compact_slowly_pile_up_no_debt_without_bound() {
+    tell_of(1..2, 0, async |story| {
+        story.lead_from(0).await;
+        for spare in [3, 4] {
+            story.remove(spare).await;
+        }
+        let followers = &story.cluster.stores[1..3];
+        followers.iter().for_each(|store| store.host.set_io_latency(SLOW_DISK));
+        let mut highest = 0.0_f64;
+        let watch = async {
+            loop {
+                let shards = followers.iter().flat_map(|store| store.shards());
+                let trees = shards.filter_map(|shard| shard.engine().tree(story.region));
+                highest = trees.map(|tree| tree.write_pressure()).fold(highest, f64::max);
+                pinion_runtime::sleep(LOOK_EVERY).await;
+            }
+        };
+        select(pin!(story.write_much()), pin!(watch)).await;
+        // Applying stops at 2. What the memtables hold then is still flushed.
+        assert!((2.0..2.2).contains(&highest), "{highest}");
+    });
+}
+
+#[test]
+fn gets_that_wait_for_the_disk_across_a_split_lose_no_key() {
+    const KEYS: usize = 1000;
+    let key = |number: usize| format!("k{:03}", number * 37 % KEYS).into_bytes();
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1]);
+        simulation.block_on(async {
+            let connect = async || cluster.client(0).await.with_timeout(CAUGHT_UP_WITHIN);
+            let client = connect().await;
+            for number in 0..KEYS {
+                client.put(FAMILY, &key(number), &[7; 1000], None).await.unwrap();
+            }
+            pinion_runtime::sleep(Duration::from_secs(5)).await;
+            let read = Duration::from_millis(10);
+            cluster.stores[0].host.set_io_latency(read..read + read / 10);
+            // Far more callers than the core has turns for, until the split is done.
+            let is_split = Cell::new(false);
+            let reader = connect().await;
+            let get = async |caller| {
+                for number in (caller..).take_while(|_| !is_split.get()) {
+                    let found = reader.get(FAMILY, &key(number * 7)).await;
+                    assert!(!matches!(found, Ok(None)), "key {number} is reported absent");
+                }
+            };
+            let split = async {
+                client.ask(&admin::Split::raw(vec![b"k500".to_vec()])).await.unwrap();
+                is_split.set(true);
+            };
+            futures_util::join!(join_all((0..KEYS).map(get)), split);
+        });
     });
 }

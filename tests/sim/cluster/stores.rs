@@ -1,6 +1,6 @@
 //! The stores of a cluster and the hosts that they run on.
 
-use super::reshaper::RESHAPINGS;
+use super::reshaper::{Counter, RESHAPINGS};
 use crate::store::{Life, PORT, addresses_from, join, limits};
 use pinion_capnp::admin;
 use pinion_capnp::client::Client;
@@ -26,6 +26,13 @@ const LOOK_EVERY: Duration = Duration::from_millis(1);
 const JOIN_TRIES_MAX: usize = 300;
 const JOIN_RESTS: Duration = Duration::from_millis(200);
 
+/// What a core counts of the entries that it keeps for others.
+pub(super) const RETAINED: [(&str, Counter); 3] = [
+    ("log: files archived", |shard| shard.engine().log().archive_counts().0),
+    ("log: archived runs read", |shard| shard.engine().log().archive_counts().1),
+    ("log: retained entries sent", testing::retained_entries_sent),
+];
+
 /// Stores of a cluster with what they run on.
 pub(super) struct Cluster<'a> {
     pub(super) simulation: &'a Simulation,
@@ -44,6 +51,8 @@ pub(super) struct Cluster<'a> {
     pub(super) forwarded: Cell<u64>,
     /// How often they have done each of [`RESHAPINGS`].
     pub(super) reshaped: [Cell<u64>; RESHAPINGS.len()],
+    /// The same of [`RETAINED`].
+    pub(super) retained: [Cell<u64>; RETAINED.len()],
 }
 
 pub(super) struct Store {
@@ -120,6 +129,7 @@ impl<'a> Cluster<'a> {
             regions_split: Cell::default(),
             forwarded: Cell::new(0),
             reshaped: Default::default(),
+            retained: Default::default(),
             gone_quiet: Cell::default(),
         };
         for cores in cores {
@@ -205,7 +215,9 @@ impl<'a> Cluster<'a> {
             self.gone_quiet.update(|before| before + quiet);
             let forwarded = life.shards().iter().map(testing::calls_forwarded).sum::<u64>();
             self.forwarded.update(|before| before + forwarded);
-            for (sum, (_, count)) in self.reshaped.iter().zip(RESHAPINGS) {
+            for (sum, (_, count)) in
+                self.reshaped.iter().zip(RESHAPINGS).chain(self.retained.iter().zip(RETAINED))
+            {
                 sum.update(|before| before + life.shards().iter().map(count).sum::<u64>());
             }
         }

@@ -54,6 +54,7 @@ async fn rest() {
 fn the_sum_of_a_bank_stays_while_stores_fail() {
     let reached: Reached = seeds::play("the_sum_of_a_bank", 6, 100, |seed| {
         run(Config::new(seed), |simulation| {
+            crate::store::choose_retention(seed);
             // With every second seed, old versions go while they are still read.
             let retention = if seed % 2 == 0 { Duration::from_secs(1) } else { limits().retention };
             let limits = ShardLimits { retention, ..limits() };

@@ -31,6 +31,10 @@ impl Command for AtomicWrite {
         self.mutations.iter().all(|mutation| mutation.change.value().is_none())
     }
 
+    fn value_bytes(&self) -> usize {
+        self.mutations.iter().filter_map(|it| it.change.value()).map(<[u8]>::len).sum()
+    }
+
     fn adds_data(&self) -> bool {
         true
     }

@@ -104,6 +104,10 @@ impl Command for ComputedPrewrite {
         self.prewrite.latest_ts()
     }
 
+    fn value_bytes(&self) -> usize {
+        self.prewrite.value_bytes()
+    }
+
     fn adds_data(&self) -> bool {
         true
     }

@@ -31,6 +31,12 @@ impl Engine for RocksDb {
         let mut table = BlockBasedOptions::default();
         table.set_block_cache(&Cache::new_lru_cache(options.cache_bytes)?);
         table.set_bloom_filter(10.0, false);
+        if options.filters_in_cache {
+            table.set_cache_index_and_filter_blocks(true);
+            table.set_pin_l0_filter_and_index_blocks_in_cache(true);
+            table.set_index_type(rocksdb::BlockBasedIndexType::TwoLevelIndexSearch);
+            table.set_partition_filters(true);
+        }
         let mut settings = rocksdb::Options::default();
         settings.create_if_missing(true);
         settings.set_block_based_table_factory(&table);

@@ -27,6 +27,12 @@ impl Features {
     pub const LARGE_TXN_VALUES: u64 = 1;
     /// The record of users, roles and tokens.
     pub const USERS: u64 = 2;
+    /// Several chunks of a snapshot in flight. Only the receiver needs to know this.
+    #[doc(hidden)]
+    pub const SNAPSHOT_WINDOW: u64 = 8;
+    /// The archive of a core's log.
+    #[doc(hidden)]
+    pub const LOG_ARCHIVE: u64 = 4;
 }
 
 impl Call for AskFeatures {

@@ -8,10 +8,12 @@ use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 use pinion_scheduler::load::LoadReport;
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
-use pinion_types::RegionId;
+use pinion_types::{RegionId, StoreId};
 
 /// Ranges that are not split by load, at most.
 const RANGES_MAX: u32 = 1000;
+/// Stores that are down, at most.
+const STORES_MAX: u32 = 1 << 16;
 
 impl Call for StoreReport {
     type Params = schema::store_report::Owned;
@@ -59,6 +61,10 @@ impl Answer for Directions {
     fn write(&self, mut results: schema::directions::Builder<'_>) {
         self.reply.write(results.reborrow().init_answer());
         results.set_is_hurried(self.is_hurried);
+        let mut down = results.reborrow().init_down(list_length(self.down.len()));
+        for (index, store) in (0..).zip(&self.down) {
+            down.set(index, store.0);
+        }
         let mut policy = results.init_policy();
         policy.set_splits_raw(self.policy.splits_raw);
         policy.set_splits_transactional(self.policy.splits_transactional);
@@ -82,6 +88,9 @@ impl Answer for Directions {
             Err(refusal) => return Ok(Err(refusal)),
         };
         directions.is_hurried = results.get_is_hurried();
+        let down = results.get_down()?;
+        check_length("the number of stores", down.len(), STORES_MAX)?;
+        directions.down = down.iter().map(StoreId).collect();
         let (there, policy) = (results.get_policy()?, &mut directions.policy);
         policy.splits_raw = there.get_splits_raw();
         policy.splits_transactional = there.get_splits_transactional();
@@ -96,6 +105,6 @@ impl Answer for Directions {
     }
 
     fn words(&self) -> usize {
-        self.reply.words() + 8 * self.policy.unsplit.len()
+        self.reply.words() + 8 * self.policy.unsplit.len() + self.down.len()
     }
 }

@@ -38,6 +38,9 @@ const PAUSE_MIN: Duration = Duration::from_millis(1);
 const PAUSE_MAX: Duration = Duration::from_secs(10);
 /// How often it looks while the peer has yet to log in, or while the connection is ending.
 const PAUSE_PROVISIONAL: Duration = Duration::from_millis(500);
+/// How long a peer may send nothing in the middle of a large message. Too short: a network that
+/// pauses cuts uploads. Too long: peers that are gone keep the memory of the connections.
+const STALL_MAX: Duration = Duration::from_secs(10);
 /// The answer to a call that is still in flight when the pool closes.
 const GIVEN_UP: &str = "the store stopped during this call; it may have been executed";
 
@@ -71,6 +74,8 @@ struct Watch {
     check: Instant,
     /// When something last came.
     received: Instant,
+    /// When the connection last did not read because of a bound.
+    held_back: Instant,
     /// Since when the peer has taken nothing of what there is for it.
     unsent_since: Option<Instant>,
 }
@@ -103,7 +108,13 @@ where
             exports: Exports::new(),
             failed: FailedAnswers::default(),
             guard: Guard::new(None),
-            watch: Watch { timer: None, check: now, received: now, unsent_since: None },
+            watch: Watch {
+                timer: None,
+                check: now,
+                received: now,
+                held_back: now,
+                unsent_since: None,
+            },
             membership,
             room: room.clone(),
             limits,
@@ -141,10 +152,8 @@ where
             },
             Err(error) => Poll::Ready(Err(error)),
         };
-        if is_link {
-            self.membership.hold_as_link(self.held_bytes());
-        } else {
-            self.membership.hold(self.held_bytes());
+        self.report_held();
+        if !is_link {
             self.membership.turns().has_run(&mut self.usage, now);
         }
         match turn {
@@ -231,6 +240,7 @@ where
         now: Instant,
     ) -> Result<bool, ConnectionError> {
         if self.is_at_bound() {
+            self.watch.held_back = now;
             return Ok(false);
         }
         let spare = self.receive.spare();
@@ -426,6 +436,7 @@ where
             | ConnectionError::Protocol(_)
             | ConnectionError::Idle(_)
             | ConnectionError::NoLogin
+            | ConnectionError::Stalled(_)
             | ConnectionError::Crowded(_) => exception::Type::Failed,
             ConnectionError::Stopping => exception::Type::Disconnected,
             _ => return,
@@ -441,7 +452,21 @@ where
         self.gets.shrink();
         self.receive.shrink();
         self.send = SendBuffer::default();
-        self.membership.hold(self.held_bytes());
+        self.report_held();
+    }
+
+    /// Tells the pool what the connection holds.
+    fn report_held(&self) {
+        match self.exports.has_link() {
+            true => self.membership.hold_as_link(self.held_bytes()),
+            false => self.membership.hold(self.held_bytes()),
+        }
+    }
+
+    /// How much longer the peer may pause, if it is sending a large message.
+    fn until_stalled(&self, now: Instant) -> Option<Duration> {
+        let waits_since = self.watch.received.max(self.watch.held_back);
+        self.receive.holds_much().then(|| (waits_since + STALL_MAX).since(now))
     }
 
     /// Ends the connection when nothing has happened for too long.
@@ -463,6 +488,11 @@ where
         if self.watch.unsent_since.is_some_and(|since| now.since(since) >= write) {
             return Poll::Ready(Err(ConnectionError::SlowReader(write)));
         }
+        let until_stalled = self.until_stalled(now).unwrap_or(Duration::MAX);
+        if until_stalled.is_zero() {
+            self.say_why(context, &ConnectionError::Stalled(STALL_MAX));
+            return Poll::Ready(Err(ConnectionError::Stalled(STALL_MAX)));
+        }
         let is_quiet = self.is_quiet();
         if is_quiet && !idle.is_zero() && now.since(self.watch.received) >= idle {
             return Poll::Ready(Err(ConnectionError::Idle(idle)));
@@ -472,7 +502,7 @@ where
         }
         let shorter = if idle.is_zero() { write } else { write.min(idle) };
         let longest = if is_provisional { PAUSE_PROVISIONAL } else { PAUSE_MAX };
-        let pause = (shorter / 4).clamp(PAUSE_MIN, longest);
+        let pause = (shorter / 4).min(until_stalled).clamp(PAUSE_MIN, longest);
         self.watch.check = now + pause;
         let timer = self.watch.timer.insert(Box::pin(sleep(pause)));
         if timer.as_mut().poll(context).is_ready() {

@@ -110,6 +110,7 @@ fn admin_need(method: u16) -> Need {
         () if is!(Regions, FindRegion) => Need::Regions,
         () if is!(Statistics, AskOracle, AskScheduler, ExplainRegion, AskLoad) => Need::Monitor,
         () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
+        () if is!(AskMaintenance) => Need::Monitor,
         () if is!(JoinRequest, Introduce) => Need::Store,
         () if is!(Announce, AskStandings) => Need::StoreOrAdmin,
         () => Need::Admin,
@@ -290,6 +291,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         | AdminCall::ExplainRegion(_)
         | AdminCall::CheckChange(_)
         | AdminCall::AskLoad(_)
+        | AdminCall::AskMaintenance(_)
         | AdminCall::ReadRawCursor(_)
         | AdminCall::AskSecurity(_) => return None,
         AdminCall::JoinRequest(call) => return Some(format!("Join from {:?}", call.addresses)),
@@ -309,6 +311,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         AdminCall::RuleOptions(call) => call,
         AdminCall::MergeRegions(call) => call,
         AdminCall::MoveToCore(call) => call,
+        AdminCall::StartScrub(call) => call,
     };
     Some(format!("{call:?}"))
 }

@@ -73,7 +73,7 @@ fn rows_take_half_of_an_unused_budget_and_give_it_back() {
     assert!((budget / 3..=budget / 2).contains(&rows.byte_len()));
     assert!(cache.stats().used_bytes >= rows.byte_len());
     drop(rows);
-    let reservation = cache.reserve_always(budget / 4 * 3);
+    let reservation = cache.reserve(crate::cache::Purpose::Index, budget / 4 * 3);
     assert!(cache.stats().used_bytes <= budget);
     drop(reservation);
     cache.set_budget(budget / 8);

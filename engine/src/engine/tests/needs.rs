@@ -9,7 +9,9 @@ pub(super) fn check(engine: &Engine) {
     let trees = || regions.values().map(|region| &region.tree);
     assert_eq!(needs.memtable_bytes.total(), trees().map(Tree::memtable_bytes).sum::<usize>());
     assert_eq!(needs.obsolete_files.total(), trees().map(Tree::obsolete_count).sum::<usize>());
-    assert_eq!(needs.debt.total() as u64, trees().map(Tree::compaction_debt).sum::<u64>());
+    let mut due: Vec<_> = regions.values().filter(|it| it.tree.compaction_debt() > 0).collect();
+    due.sort_by_key(|region| (region.tree.write_pressure().to_bits(), region.id));
+    assert!(needs.urgency.descending().eq(due.iter().rev().map(|region| region.id)));
     assert_eq!(needs.full.len(), trees().filter(|tree| tree.wants_flush()).count());
     let pressure = trees().map(Tree::write_pressure).fold(0.0, f64::max);
     assert_eq!(needs.pressure().to_bits(), pressure.to_bits());

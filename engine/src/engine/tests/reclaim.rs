@@ -1,6 +1,7 @@
 //! The room of deleted keys comes back without further writes.
 
 use super::*;
+use crate::manifest::{LEVELS_MAX, TableRef};
 use pinion_runtime::sleep;
 use std::time::Duration;
 
@@ -155,6 +156,12 @@ fn many_tiny_tables_become_one() {
         for number in KEYS..KEYS + 40 {
             write(&engine, FIRST, number..number + 1, &VALUE).await;
             engine.flush_region(FIRST).await.unwrap();
+            // A merge of regions leaves such tables in the last level.
+            let tree = engine.tree(FIRST).unwrap();
+            let table = tree.version().family(Values).level(0)[0].clone();
+            let moved =
+                table.changed(TableRef { level: LEVELS_MAX - 1, ..table.reference.clone() });
+            tree.commit(&[table.file()], &[moved], None).await.unwrap();
         }
         sleep(MINUTE).await;
         let tree = engine.tree(FIRST).unwrap();

@@ -43,3 +43,24 @@ fn an_entry_that_waits_for_its_commit_index_keeps_no_others_in_memory() {
         assert!(log.entries_cached(stream, index, index.next(), usize::MAX).is_some());
     });
 }
+
+#[test]
+fn a_stream_that_applies_nothing_keeps_no_others_in_memory_and_is_overdue() {
+    run("unapplied-cached", async |directory| {
+        let config = LogConfig { cache_bytes: 4000, ..config() };
+        let (log, _) = Log::open(&directory, config).await.unwrap();
+        let (stream, index, payload) = (RegionId(2), LogIndex(1), &Bytes::from_static(b"held"));
+        let held = Record::Entry { stream, index, term: Term(1), kind: 0, payload };
+        log.append(&[held], Durability::Sync).await.unwrap();
+        log.applied(stream, LogIndex(0));
+        log.note_commit(stream, index);
+        for index in 1..=10 {
+            append(&log, index, &[7; 1000]).await;
+            log.applied(RegionId(1), LogIndex(index));
+            assert!(log.cached_bytes() <= 4000, "{} bytes", log.cached_bytes());
+        }
+        assert!(log.is_overdue(stream) && !log.is_overdue(RegionId(1)));
+        log.applied(stream, index);
+        assert!(!log.is_overdue(stream));
+    });
+}

@@ -79,7 +79,7 @@ impl Layout {
     /// Checks a block from disk, every record of it, and says what is wrong with it.
     pub(in crate::table) fn of(bytes: &[u8]) -> Result<Self, &'static str> {
         let layout = Self::read(bytes).ok_or("a block's header does not fit its length")?;
-        let mut previous = 0;
+        let (mut previous, mut restart) = (0, Record::default());
         for index in 0..layout.entries {
             let start = layout.slot(bytes, index);
             if (index == 0) != (start == 0) || start < previous {
@@ -89,7 +89,9 @@ impl Layout {
             let record = layout
                 .try_record(bytes, index)
                 .ok_or("a block's record does not fit its length")?;
-            let restart = layout.record(bytes, restart_of(index));
+            if restart_of(index) == index {
+                restart = record;
+            }
             let key_len = layout.prefix_len() + record.suffix_len;
             let shares_too_much = record.shared > restart.tail.len()
                 || (record.shared > 0

@@ -11,6 +11,9 @@ use pinion_runtime::fs::ReadBuffer;
 const WINDOW_FIRST: usize = 16 << 10;
 /// What is read at once at most.
 const WINDOW_MAX: usize = 256 << 10;
+/// A pass reads less of a small table at once, because a compaction may have dozens of them.
+const WINDOW_SMALL: usize = 60 << 10;
+const LARGE_FILE_LEN: u64 = 4 << 20;
 
 /// A piece of the file that was read at once.
 pub(in crate::table) struct Ahead {
@@ -20,14 +23,19 @@ pub(in crate::table) struct Ahead {
 }
 
 impl Ahead {
-    pub(in crate::table) fn new(options: ReadOptions) -> Self {
-        Self { options, next_len: WINDOW_FIRST, window: None }
+    pub(in crate::table) fn new(options: ReadOptions, file_len: u64) -> Self {
+        let next_len = match options {
+            ReadOptions::Scan => WINDOW_FIRST,
+            ReadOptions::Bulk if file_len < LARGE_FILE_LEN => WINDOW_SMALL,
+            ReadOptions::Bulk => WINDOW_MAX,
+        };
+        Self { options, next_len, window: None }
     }
 
     /// How much to read where a block is missing; 0 for that block alone.
     pub(in crate::table) fn window_len(&mut self, sequential: bool) -> usize {
         match self.options {
-            ReadOptions::Bulk => WINDOW_MAX,
+            ReadOptions::Bulk => self.next_len,
             ReadOptions::Scan if sequential => {
                 let len = self.next_len;
                 self.next_len = (len * 2).min(WINDOW_MAX);

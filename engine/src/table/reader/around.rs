@@ -18,10 +18,11 @@ impl Table {
     /// Reads block `index` of a partition, which is at `section`, and may cache its neighbours.
     pub(super) async fn read_around(
         &self,
-        partition: &Partition<'_>,
+        partition: &Partition,
         index: usize,
         section: Section,
     ) -> Result<Block> {
+        self.note_cold_get();
         if self.cache().is_filling()
             && let Some(block) = Box::pin(self.read_group(partition, index)).await
         {
@@ -31,7 +32,7 @@ impl Table {
     }
 
     /// Returns `None` after any failure: a neighbour's damage must not fail this get.
-    async fn read_group(&self, partition: &Partition<'_>, wanted: usize) -> Option<Block> {
+    async fn read_group(&self, partition: &Partition, wanted: usize) -> Option<Block> {
         let first = wanted - wanted % BLOCKS;
         let group = first..partition.len().min(first + BLOCKS);
         let span = span(partition, &group).filter(|span| span.len <= BYTES_MAX)?;
@@ -52,7 +53,7 @@ impl Table {
 }
 
 /// The part of the file that holds these blocks.
-fn span(partition: &Partition<'_>, blocks: &Range<usize>) -> Option<Section> {
+fn span(partition: &Partition, blocks: &Range<usize>) -> Option<Section> {
     let (first, last) = (partition.section(blocks.start)?, partition.section(blocks.end - 1)?);
     let between = u32::try_from(last.offset.checked_sub(first.offset)?).ok()?;
     Some(Section { offset: first.offset, len: between.checked_add(last.len)? })

@@ -1,10 +1,10 @@
 //! Opening a table: what is read and checked before the first lookup.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
-use super::Inner;
-use crate::cache::{BlockCache, Reservation};
+use super::balance::{self, Sizes};
+use super::{Inner, Link, Table};
+use crate::cache::{BlockCache, Purpose};
 use crate::error::{Error, Result};
-use crate::table::filter::Filter;
 use crate::table::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section};
 use crate::table::frame::{FRAME_LEN_MAX, Salt, TRAILER_LEN, unseal};
 use crate::table::index::Node;
@@ -12,49 +12,76 @@ use crate::table::{Block, RangeTombstone, TableId, TableMeta, tombstones};
 use pinion_runtime::fs::{File, OpenOptions, ReadBuffer};
 use pinion_runtime::{compiled_once, should_yield, yield_now};
 use std::borrow::Cow;
-use std::cell::Cell;
-use std::ops::Range;
+use std::cell::{Cell, RefCell};
+use std::ops::{Deref, Range};
 use std::path::Path;
 use std::rc::Rc;
 
 /// Bytes at the file's end that are read at once: in most tables, all that an opening needs but the
 /// filter.
 const TAIL_LEN: u64 = 32 << 10;
-/// In memory a partition takes about so many times what it takes on disk.
-const PARTITION_GROWTH: usize = 3;
+/// About the bytes that an open table takes beside its parts: its file and path, and its records in
+/// the tree and the manifest. These also hold so many copies of its first and last key.
+const TABLE_BYTES: usize = 1280;
+const KEY_COPIES: usize = 4;
 /// What the system says of a part of a disk that cannot be read: EIO, EBADMSG and EUCLEAN.
 const UNREADABLE: [i32; 3] = [5, 74, 117];
 /// Bytes of partitions that are read at once.
 const SPAN_MAX: usize = 256 << 10;
 
-/// The file while it is being opened.
-struct Source<'a> {
+/// A file from which the parts of a table are loaded.
+pub(super) struct Source<'a> {
     path: &'a Path,
-    file: File,
+    file: &'a File,
     salt: Salt,
-    tail_at: u64,
-    tail: ReadBuffer,
+    /// The end of the file after its offset, if it was read already.
+    tail: Option<(u64, ReadBuffer)>,
+}
+
+/// Bytes of a file.
+pub(super) enum Piece<'a> {
+    InTail(&'a [u8]),
+    Read(ReadBuffer),
+}
+
+impl Deref for Piece<'_> {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        match self {
+            Self::InTail(bytes) => bytes,
+            Self::Read(bytes) => bytes,
+        }
+    }
 }
 
 #[compiled_once(?Send)]
-pub(super) async fn open(path: &Path, id: TableId, cache: &Rc<BlockCache>) -> Result<Inner> {
+pub(super) async fn open(path: &Path, id: TableId, cache: &Rc<BlockCache>) -> Result<Table> {
     let file = OpenOptions::read().open(path).await.map_err(|source| Error::io(path, source))?;
-    let (source, footer) = read_footer(path, file).await?;
+    let (source, footer) = read_footer(path, &file).await?;
     let properties = source.properties(&footer).await?;
-    let mut reservations = Vec::new();
-    let filter = source.filter(properties.filter, cache, &mut reservations).await?;
+    let inner = match cache.tables().find(footer.salt, &properties) {
+        Some(inner) => inner,
+        None => read_parts(&source, &footer, properties, cache).await?,
+    };
+    let (path, is_damaged) = (path.to_owned(), Cell::new(false));
+    let link = Rc::new(Link { id, path, file: Some(file), is_damaged });
+    inner.links.borrow_mut().retain(|link| link.strong_count() > 0);
+    inner.links.borrow_mut().push(Rc::downgrade(&link));
+    balance::start_if_due(cache);
+    Ok(Table(inner, link))
+}
+
+async fn read_parts(
+    source: &Source<'_>,
+    footer: &Footer,
+    properties: Properties,
+    cache: &Rc<BlockCache>,
+) -> Result<Rc<Inner>> {
     let tombstones = source.tombstones(properties.tombstones).await?;
     let partitions_end =
         properties.partitions.offset.saturating_add(u64::from(properties.partitions.len));
     let top = source.node(properties.top, &(properties.partitions.offset..partitions_end)).await?;
-    let held = properties.tombstones.len as usize * 2
-        + top.as_ref().map_or(0, Node::byte_len)
-        + size_of::<Inner>();
-    reservations.push(cache.reserve_always(held));
-    let partitions = match &top {
-        Some(top) => source.partitions(top, &properties, cache, &mut reservations).await?,
-        None => None,
-    };
     let consistent = top.is_some() == (properties.meta.entries > 0)
         && tombstones.len() as u64 == properties.meta.range_tombstones
         && properties.data_end <= properties.partitions.offset;
@@ -63,28 +90,47 @@ pub(super) async fn open(path: &Path, id: TableId, cache: &Rc<BlockCache>) -> Re
             source.corrupt(footer.properties.offset, "the table's properties contradict its parts")
         );
     }
-    let Source { file, salt, .. } = source;
-    Ok(Inner {
-        id,
-        path: path.to_owned(),
-        file: Some(file),
-        version: footer.version,
-        salt,
-        garbage_from: footer.garbage_from,
-        cache: cache.clone(),
-        cache_id: cache.add_table(),
-        properties,
-        filter,
-        top,
-        partitions,
-        tombstones,
-        is_damaged: Cell::new(false),
-        reservations,
-    })
+    let inner = Inner::new(Some(footer), properties, top, tombstones, cache);
+    inner.load(source, balance::opening_shape(cache, inner.sizes.get())).await?;
+    // Another link to the file may have been opened meanwhile.
+    let inner = cache.tables().find(inner.salt, &inner.properties).unwrap_or(inner);
+    cache.tables().add(&inner);
+    Ok(inner)
+}
+
+impl Inner {
+    fn new(
+        footer: Option<&Footer>,
+        properties: Properties,
+        top: Option<Node>,
+        tombstones: Vec<RangeTombstone>,
+        cache: &Rc<BlockCache>,
+    ) -> Rc<Self> {
+        let held = TABLE_BYTES
+            + KEY_COPIES * (properties.meta.smallest.len() + properties.meta.largest.len())
+            + properties.tombstones.len as usize * 2
+            + top.as_ref().map_or(0, Node::byte_len);
+        Rc::new(Self {
+            links: RefCell::default(),
+            version: footer.map_or(0, |footer| footer.version),
+            salt: footer.map(|footer| footer.salt).unwrap_or_default(),
+            garbage_from: footer.and_then(|footer| footer.garbage_from),
+            cache: cache.clone(),
+            cache_id: cache.add_table(),
+            sizes: Cell::new(Sizes::estimate(&properties)),
+            properties,
+            top,
+            resident: RefCell::default(),
+            smallness: Cell::new(0),
+            is_read: Cell::new(false),
+            tombstones,
+            reservation: cache.reserve(Purpose::Index, held),
+        })
+    }
 }
 
 /// What takes the place of a table that cannot be opened.
-pub(super) fn lost(path: &Path, id: TableId, meta: TableMeta, cache: &Rc<BlockCache>) -> Inner {
+pub(super) fn lost(path: &Path, id: TableId, meta: TableMeta, cache: &Rc<BlockCache>) -> Table {
     let none = Section::default();
     let properties = Properties {
         meta,
@@ -94,26 +140,11 @@ pub(super) fn lost(path: &Path, id: TableId, meta: TableMeta, cache: &Rc<BlockCa
         filter: none,
         tombstones: none,
     };
-    Inner {
-        id,
-        path: path.to_owned(),
-        file: None,
-        version: 0,
-        salt: Salt::default(),
-        garbage_from: None,
-        cache: cache.clone(),
-        cache_id: cache.add_table(),
-        properties,
-        filter: None,
-        top: None,
-        partitions: None,
-        tombstones: Vec::new(),
-        is_damaged: Cell::new(true),
-        reservations: Vec::new(),
-    }
+    let link = Link { id, path: path.to_owned(), file: None, is_damaged: Cell::new(true) };
+    Table(Inner::new(None, properties, None, Vec::new(), cache), Rc::new(link))
 }
 
-async fn read_footer(path: &Path, file: File) -> Result<(Source<'_>, Footer)> {
+async fn read_footer<'a>(path: &'a Path, file: &'a File) -> Result<(Source<'a>, Footer)> {
     let file_len = file.len().await.map_err(|source| Error::io(path, source))?;
     if file_len < (HEADER_LEN + FOOTER_LEN) as u64 {
         let what = "the file is too short for a table";
@@ -121,11 +152,11 @@ async fn read_footer(path: &Path, file: File) -> Result<(Source<'_>, Footer)> {
     }
     let tail_at = file_len.saturating_sub(TAIL_LEN);
     let len = u32::try_from(file_len - tail_at).unwrap_or(0);
-    let tail = read(&file, path, Section { offset: tail_at, len }).await?;
+    let tail = read(file, path, Section { offset: tail_at, len }).await?;
     let (_, last) =
         tail.split_at_checked(tail.len().saturating_sub(FOOTER_LEN)).unwrap_or_default();
     let footer = Footer::decode(last, file_len, path)?;
-    Ok((Source { path, file, salt: footer.salt, tail_at, tail }, footer))
+    Ok((Source { path, file, salt: footer.salt, tail: Some((tail_at, tail)) }, footer))
 }
 
 /// Reads a section whole.
@@ -143,27 +174,42 @@ pub(super) async fn read(file: &File, path: &Path, section: Section) -> Result<R
     Err(Error::Corrupt { file: path.to_owned(), offset, what: "the file ends within a block" })
 }
 
-impl Source<'_> {
-    fn corrupt(&self, offset: u64, what: &'static str) -> Error {
+impl<'a> Source<'a> {
+    pub(super) fn new(path: &'a Path, file: &'a File, salt: Salt) -> Self {
+        Self { path, file, salt, tail: None }
+    }
+
+    pub(super) fn corrupt(&self, offset: u64, what: &'static str) -> Error {
         Error::Corrupt { file: self.path.to_owned(), offset, what }
     }
 
     /// The part in a frame.
     async fn part(&self, section: Section) -> Result<Vec<u8>> {
+        Ok(self.unseal(&self.frame(section).await?, section.offset)?.into_owned())
+    }
+
+    pub(super) fn unseal<'f>(&self, frame: &'f [u8], offset: u64) -> Result<Cow<'f, [u8]>> {
+        unseal(frame, self.salt, offset, self.path)
+    }
+
+    pub(super) async fn frame(&self, section: Section) -> Result<Piece<'_>> {
         if !(TRAILER_LEN..=FRAME_LEN_MAX).contains(&(section.len as usize)) {
             return Err(
                 self.corrupt(section.offset, "a part of the table has a length that cannot be")
             );
         }
-        let in_tail = section.offset.checked_sub(self.tail_at).and_then(|start| {
-            let start = usize::try_from(start).ok()?;
-            self.tail.get(start..start + section.len as usize)
+        self.piece(section).await
+    }
+
+    async fn piece(&self, section: Section) -> Result<Piece<'_>> {
+        let in_tail = self.tail.as_ref().and_then(|(tail_at, tail)| {
+            let start = usize::try_from(section.offset.checked_sub(*tail_at)?).ok()?;
+            tail.get(start..)?.get(..section.len as usize)
         });
-        let frame = match in_tail {
-            Some(frame) => Cow::Borrowed(frame),
-            None => Cow::Owned(read(&self.file, self.path, section).await?.to_vec()),
-        };
-        Ok(unseal(&frame, self.salt, section.offset, self.path)?.into_owned())
+        match in_tail {
+            Some(bytes) => Ok(Piece::InTail(bytes)),
+            None => read(self.file, self.path, section).await.map(Piece::Read),
+        }
     }
 
     async fn properties(&self, footer: &Footer) -> Result<Properties> {
@@ -173,25 +219,6 @@ impl Source<'_> {
         })?;
         properties.meta.file_len = footer.file_len;
         Ok(properties)
-    }
-
-    /// The filter, when there is one and there is room to keep it.
-    async fn filter(
-        &self,
-        section: Section,
-        cache: &Rc<BlockCache>,
-        reservations: &mut Vec<Reservation>,
-    ) -> Result<Option<Filter>> {
-        if section.len == 0 {
-            return Ok(None);
-        }
-        let Some(reservation) = cache.reserve(section.len as usize) else { return Ok(None) };
-        reservations.push(reservation);
-        let part = self.part(section).await?;
-        let filter = Filter::decode(&part);
-        filter.map(Some).ok_or_else(|| {
-            self.corrupt(section.offset, "the table's filter is no whole number of lines")
-        })
     }
 
     async fn tombstones(&self, section: Section) -> Result<Vec<RangeTombstone>> {
@@ -212,31 +239,24 @@ impl Source<'_> {
         Node::new(block, within).map(Some).map_err(|what| self.corrupt(section.offset, what))
     }
 
-    /// All partitions, when there is room to keep them.
-    async fn partitions(
+    /// The partitions at `sections`, in the form that `decode` gives them.
+    pub(super) async fn partitions<T>(
         &self,
-        top: &Node,
-        properties: &Properties,
-        cache: &Rc<BlockCache>,
-        reservations: &mut Vec<Reservation>,
-    ) -> Result<Option<Box<[Node]>>> {
-        let expected = properties.partitions.len as usize * PARTITION_GROWTH;
-        let Some(reservation) = cache.reserve(expected) else { return Ok(None) };
-        let within = HEADER_LEN as u64..properties.data_end;
-        let mut nodes = Vec::with_capacity(top.len());
-        let mut sections = top.sections();
+        mut sections: &[Section],
+        decode: impl Fn(&[u8]) -> std::result::Result<T, &'static str>,
+    ) -> Result<Rc<[T]>> {
+        let mut nodes = Vec::with_capacity(sections.len());
         while let Some(first) = sections.first() {
             let count = span(sections, first.offset);
             let (now, later) = sections.split_at_checked(count).unwrap_or((sections, &[]));
             let end = now.last().map_or(first.offset, |at| at.offset + u64::from(at.len));
             let len = u32::try_from(end - first.offset).unwrap_or(u32::MAX);
-            let bytes = read(&self.file, self.path, Section { offset: first.offset, len }).await?;
+            let bytes = self.piece(Section { offset: first.offset, len }).await?;
             for at in now {
                 let start = usize::try_from(at.offset - first.offset).unwrap_or(usize::MAX);
                 let frame =
                     bytes.get(start..start.saturating_add(at.len as usize)).unwrap_or_default();
-                let part = unseal(frame, self.salt, at.offset, self.path)?;
-                let node = Node::new(Block::new(part.into()), &within);
+                let node = decode(&self.unseal(frame, at.offset)?);
                 nodes.push(node.map_err(|what| self.corrupt(at.offset, what))?);
                 if should_yield() {
                     yield_now().await;
@@ -244,11 +264,7 @@ impl Source<'_> {
             }
             sections = later;
         }
-        drop(reservation);
-        let nodes: Box<[Node]> = nodes.into();
-        let held = nodes.iter().map(Node::byte_len).sum();
-        reservations.push(cache.reserve_always(held));
-        Ok(Some(nodes))
+        Ok(nodes.into())
     }
 }
 

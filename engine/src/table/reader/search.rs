@@ -1,30 +1,32 @@
 //! A lookup in steps. Each step prefetches what the next one reads, so lookups that take their
 //! steps in turn wait for the memory together.
 
-use super::{Table, find};
-use crate::cache::Home;
+use super::{Cached, Table, find};
 use crate::table::block::{Layout, Target};
 use crate::table::index::Node;
 use crate::table::{Block, Found};
 use pinion_runtime::prefetch_all;
+use std::cell::Ref;
 
-/// A lookup of the newest entry of a key. It handles only the common case, in which the index and
-/// the block are in memory.
+/// A lookup of the newest entry of a key. It takes steps only if the index is decoded and the block
+/// is in memory.
 pub(crate) struct Search<'a> {
     table: &'a Table,
     key: &'a [u8],
+    /// The key's partition, after the first step.
+    node: Option<Ref<'a, Node>>,
     /// `None` if the search has given up.
-    next: Option<Step<'a>>,
+    next: Option<Step>,
 }
 
 /// The memory that the next step reads.
-enum Step<'a> {
+enum Step {
     Top,
-    Partition(&'a Node),
-    Sample(&'a Node),
-    Heads(&'a Node),
-    Frame(Home<'a>),
-    Block(Home<'a>),
+    Partition,
+    Sample,
+    Heads,
+    Frame(usize),
+    Block(usize),
     Record(Block),
 }
 
@@ -32,7 +34,7 @@ impl Table {
     /// Prefetches what [`may_contain`](Self::may_contain) reads.
     #[inline]
     pub(crate) fn touch_filter(&self, hash: u64) {
-        self.0.filter.iter().for_each(|filter| filter.touch(hash));
+        self.0.resident.borrow().touch_filter(hash);
     }
 }
 
@@ -43,7 +45,7 @@ impl<'a> Search<'a> {
     #[inline]
     pub(crate) fn new(table: &'a Table, key: &'a [u8]) -> Self {
         table.0.top.iter().for_each(Node::touch);
-        Self { table, key, next: Some(Step::Top) }
+        Self { table, key, node: None, next: Some(Step::Top) }
     }
 
     #[inline]
@@ -51,42 +53,46 @@ impl<'a> Search<'a> {
         self.next = self.next.take().and_then(|step| self.after(step));
     }
 
-    /// The entry. After `None` the caller must ask [`Table::get_cached`].
+    /// The entry, if the table has one.
     #[inline]
-    pub(crate) fn finish(self) -> Option<Found> {
+    pub(crate) fn finish(self) -> Cached<Option<Found>> {
         let target = self.target();
-        let Step::Record(block) = self.next? else { return None };
-        find(block, target)
+        match self.next {
+            Some(Step::Record(block)) => Ok(find(block, target)),
+            _ => self.table.search_cached(target.key, target.sequence),
+        }
     }
 
     #[inline]
-    fn after(&self, step: Step<'a>) -> Option<Step<'a>> {
+    fn after(&mut self, step: Step) -> Option<Step> {
+        let node = self.node.as_deref();
         Some(match step {
             Step::Top => {
                 let child = self.table.child_of(self.target())?;
-                let node = self.table.0.partitions.as_ref()?.get(child)?;
-                prefetch_all(node);
-                Step::Partition(node)
+                let resident = self.table.0.resident.borrow();
+                self.node = Ref::filter_map(resident, |resident| resident.node(child)).ok();
+                prefetch_all(self.node.as_deref()?);
+                Step::Partition
             }
-            Step::Partition(node) => {
-                node.touch();
-                Step::Sample(node)
+            Step::Partition => {
+                node?.touch();
+                Step::Sample
             }
-            Step::Sample(node) => {
-                node.touch_group(self.key);
-                Step::Heads(node)
+            Step::Sample => {
+                node?.touch_group(self.key);
+                Step::Heads
             }
-            Step::Heads(node) => {
-                let home = node.home(node.search(self.target())?);
-                home.touch();
-                Step::Frame(home)
+            Step::Heads => {
+                let index = node?.search(self.target())?;
+                node?.home(index).touch();
+                Step::Frame(index)
             }
-            Step::Frame(home) => {
-                home.touch_block();
-                Step::Block(home)
+            Step::Frame(index) => {
+                node?.home(index).touch_block();
+                Step::Block(index)
             }
-            Step::Block(home) => {
-                let block = self.table.cache().get_at(home)?;
+            Step::Block(index) => {
+                let block = self.table.cache().get_at(node?.home(index))?;
                 Layout::read(block.bytes())?.touch_record(block.bytes(), self.key);
                 Step::Record(block)
             }

@@ -1,19 +1,27 @@
 //! A table read whole, and every part of it checked.
+//!
+//! The check uses only the file, and neither the cache nor what an open table keeps in memory.
+//! Every byte is under a checksum, is repeated in the footer, or is padding and must be zero.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 use super::Table;
-use crate::error::Result;
+use super::open::read;
+use crate::error::{Error, Result};
 use crate::table::block::Layout;
-use crate::table::footer::{HEADER_LEN, Section, header};
-use crate::table::frame::unseal;
-use crate::table::index::{self, Node};
-use crate::table::iterator::{Ahead, ReadOptions};
-use crate::table::{Block, KEY_LEN_MAX, RangeTombstone};
+use crate::table::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, header};
+use crate::table::frame::{FRAME_LEN_MAX, unseal};
+use crate::table::{KEY_LEN_MAX, RangeTombstone, TableMeta, index, tombstones};
+use pinion_runtime::fs::{File, ReadBuffer};
 use pinion_runtime::{compiled_once, should_yield, yield_now};
+use std::ops::Range;
+use std::path::Path;
 use std::time::Duration;
 
 /// The shortest pause of a check that is spread over time.
 const PAUSE_MIN: Duration = Duration::from_millis(2);
+/// Bytes of data blocks that are read at once: block by block, the disk's latency would be most of
+/// the time.
+const PIECE_LEN: u64 = 256 << 10;
 
 /// What a table holds, by a read of all of it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -45,110 +53,203 @@ impl Table {
     /// The same, with the reads spread evenly over `time`.
     #[compiled_once(?Send)]
     pub(crate) async fn verify_over(&self, time: Duration) -> Result<Verified> {
-        let begun = pinion_runtime::now();
-        self.verify_frame().await?;
-        let inner = &self.0;
-        let file_len = inner.properties.meta.file_len.max(1);
-        let mut verified = Verified::default();
-        let mut order = Order::default();
-        let mut ahead = Ahead::new(ReadOptions::Bulk);
-        for child in 0..inner.top.as_ref().map_or(0, Node::len) {
-            let section = inner.top.as_ref().and_then(|top| top.section(child)).unwrap_or_default();
-            let (block, layout) = self.read_partition(section).await?;
-            for index in 0..layout.len() {
-                let section = index::pointer(block.bytes(), &layout, index).unwrap_or_default();
-                let block = self.read_block_ahead(&mut ahead, section).await?;
-                self.verify_order(&block, section.offset, &mut order, &mut verified)?;
-                verified.blocks += 1;
-                let part = u128::from(section.offset.min(file_len));
-                let due = begun
-                    + Duration::from_nanos_u128(time.as_nanos() * part / u128::from(file_len));
-                let early = due.since(pinion_runtime::now());
+        let file = self.1.file.as_ref();
+        let file = file.ok_or_else(|| self.corrupt(0, "the table could not be opened"))?;
+        let (begun, file_len) = (pinion_runtime::now(), u128::from(self.meta().file_len.max(1)));
+        let checked = async {
+            let mut check = FileCheck::begin(file, self.path(), self.meta()).await?;
+            if (check.footer.version, check.footer.salt.0) != (self.0.version, self.0.salt.0) {
+                return Err(self.corrupt(0, "the file is another table than the expected one"));
+            }
+            while check.next_piece().await? {
+                let due = time.as_nanos() * u128::from(check.read_bytes()) / file_len;
+                let early = Duration::from_nanos_u128(due).saturating_sub(begun.elapsed());
                 if early >= PAUSE_MIN {
                     pinion_runtime::sleep(early).await;
-                } else if should_yield() {
-                    yield_now().await;
                 }
             }
-        }
-        if verified.entries != inner.properties.meta.entries {
-            return Err(self.corrupt(0, "the file does not hold as many entries as it says"));
-        }
-        Ok(verified)
+            Ok(check.verified)
+        };
+        checked.await.inspect_err(|error| {
+            if error.damage().is_some() {
+                self.set_damaged();
+            }
+        })
     }
+}
 
-    /// What is not data: the file's beginning, the filter, the range tombstones and the top of the
-    /// index.
-    async fn verify_frame(&self) -> Result<()> {
-        let inner = &self.0;
-        let start =
-            self.read(Section { offset: 0, len: u32::try_from(HEADER_LEN).unwrap_or(0) }).await?;
-        if *start != header(inner.version, inner.salt) {
-            return Err(self.corrupt(0, "the file does not begin as it ends"));
+/// The check of a table's file, a piece at a time.
+pub(crate) struct FileCheck<'a> {
+    source: Source<'a>,
+    footer: Footer,
+    properties: Properties,
+    /// The partitions of the index that are left, and the blocks of the present one.
+    partitions: std::vec::IntoIter<Section>,
+    blocks: Vec<Section>,
+    /// The data before this offset is checked.
+    position: u64,
+    order: Order,
+    verified: Verified,
+}
+
+impl<'a> FileCheck<'a> {
+    /// Checks all but the data and the partitions of the index.
+    #[compiled_once(?Send)]
+    pub(crate) async fn begin(file: &'a File, path: &'a Path, meta: &TableMeta) -> Result<Self> {
+        let mut source = Source { file, path, read_bytes: 0 };
+        let file_len = file.len().await.map_err(|error| Error::io(path, error))?;
+        let last = source.read(file_len.saturating_sub(FOOTER_LEN as u64), FOOTER_LEN as u64).await;
+        let footer = Footer::decode(&last?, file_len, path)?;
+        let corrupt = |what| Error::corrupt(path, 0, what);
+        if *source.read(0, HEADER_LEN as u64).await? != header(footer.version, footer.salt) {
+            return Err(corrupt("the file does not begin as it ends"));
         }
-        for section in [inner.properties.filter, inner.properties.tombstones, inner.properties.top]
-        {
-            if section.len > 0 {
-                let frame = self.read(section).await?;
-                unseal(&frame, inner.salt, section.offset, &inner.path)?;
+        let mut properties = Properties::decode(&source.part(&footer, footer.properties).await?)
+            .ok_or_else(|| corrupt("the table's properties are not valid"))?;
+        properties.meta.file_len = file_len;
+        if properties.meta != *meta {
+            return Err(corrupt("the file is another table than the expected one"));
+        }
+        if properties.filter.len > 0 {
+            source.part(&footer, properties.filter).await?;
+        }
+        if properties.tombstones.len > 0 {
+            let ranges = tombstones::decode(&source.part(&footer, properties.tombstones).await?);
+            let is_spanned = |tombstone: &RangeTombstone| {
+                meta.spans(&tombstone.start, tombstone.sequence) && tombstone.end <= meta.largest
+            };
+            if !ranges.is_some_and(|ranges| ranges.iter().all(is_spanned)) {
+                let what = "a range tombstone is outside of what the table says that it holds";
+                return Err(corrupt(what));
             }
         }
-        let meta = self.meta();
-        let is_spanned = |tombstone: &RangeTombstone| {
-            meta.spans(&tombstone.start, tombstone.sequence) && tombstone.end <= meta.largest
+        let within = properties.partitions.offset..end_of(properties.partitions);
+        let partitions = source.pointers(&footer, properties.top, &within).await?.into_iter();
+        let (position, (blocks, order, verified)) = (HEADER_LEN as u64, Default::default());
+        Ok(Self { source, footer, properties, partitions, blocks, position, order, verified })
+    }
+
+    /// Bytes that were read so far.
+    pub(crate) fn read_bytes(&self) -> u64 {
+        self.source.read_bytes
+    }
+
+    /// Checks the next data blocks. Returns false when the whole file is checked.
+    #[compiled_once(?Send)]
+    pub(crate) async fn next_piece(&mut self) -> Result<bool> {
+        let start = self.position;
+        while self.blocks.is_empty() {
+            let Some(partition) = self.partitions.next() else {
+                return self.finish().await.map(|()| false);
+            };
+            let within = start..self.properties.data_end;
+            self.blocks = self.source.pointers(&self.footer, partition, &within).await?;
+        }
+        let count = self.blocks.partition_point(|block| end_of(*block) - start <= PIECE_LEN);
+        let blocks: Vec<_> = self.blocks.drain(..count.max(1)).collect();
+        let end = blocks.last().copied().map_or(start, end_of);
+        let piece = self.source.read(start, end - start).await?;
+        let bytes = |from: u64, to: u64| {
+            let [from, to] = [from, to].map(|at| usize::try_from(at - start).unwrap_or(usize::MAX));
+            piece.get(from..to).unwrap_or_default()
         };
-        if !inner.tombstones.iter().all(is_spanned) {
-            return Err(self
-                .corrupt(0, "a range tombstone is outside of what the table says that it holds"));
+        for block in blocks {
+            self.check_padding(bytes(self.position, block.offset))?;
+            self.position = end_of(block);
+            self.check_block(bytes(block.offset, self.position), block.offset)?;
+            if should_yield() {
+                yield_now().await;
+            }
+        }
+        Ok(true)
+    }
+
+    async fn finish(&mut self) -> Result<()> {
+        if self.verified.entries != self.properties.meta.entries {
+            let what = "the file does not hold as many entries as it says";
+            return Err(Error::corrupt(self.source.path, 0, what));
+        }
+        if let len @ 1.. = self.properties.partitions.offset.saturating_sub(self.position) {
+            let padding = self.source.read(self.position, len).await?;
+            self.check_padding(&padding)?;
         }
         Ok(())
     }
 
-    /// A data block out of a large piece of the file: block by block, the disk's latency would be
-    /// most of the time.
-    async fn read_block_ahead(&self, ahead: &mut Ahead, section: Section) -> Result<Block> {
-        if ahead.frame(section).is_none() {
-            let rest = self.0.properties.data_end.saturating_sub(section.offset);
-            let len = u32::try_from(rest.min(ahead.window_len(true) as u64)).unwrap_or(u32::MAX);
-            if len < section.len {
-                return self.read_block(section).await;
-            }
-            ahead.fill(self, Section { offset: section.offset, len }).await?;
-        }
-        match ahead.frame(section) {
-            Some(frame) => self.unseal_block(frame, section.offset),
-            None => self.read_block(section).await,
+    fn check_padding(&self, padding: &[u8]) -> Result<()> {
+        match padding.iter().all(|byte| *byte == 0) {
+            true => Ok(()),
+            false => Err(Error::corrupt(self.source.path, self.position, "padding is not zero")),
         }
     }
 
-    fn verify_order(
-        &self,
-        block: &Block,
-        offset: u64,
-        order: &mut Order,
-        verified: &mut Verified,
-    ) -> Result<()> {
-        let bytes = block.bytes();
-        let layout = Layout::of(bytes).map_err(|what| self.corrupt(offset, what))?;
-        let meta = self.meta();
+    fn check_block(&mut self, frame: &[u8], offset: u64) -> Result<()> {
+        let Self { source, footer, properties, order, verified, .. } = self;
+        let corrupt = |what| Error::corrupt(source.path, offset, what);
+        let bytes = &*unseal(frame, footer.salt, offset, source.path)?;
+        let layout = Layout::of(bytes).map_err(corrupt)?;
         for index in 0..layout.len() {
             let record = layout.record(bytes, index);
             let sequence = layout.sequence(&record);
             layout.key_into(bytes, index, &record, false, &mut order.key);
-            if order.key.len() > KEY_LEN_MAX || !meta.spans(&order.key, sequence) {
-                return Err(self
-                    .corrupt(offset, "an entry is outside of what the table says that it holds"));
+            if order.key.len() > KEY_LEN_MAX || !properties.meta.spans(&order.key, sequence) {
+                return Err(corrupt("an entry is outside of what the table says that it holds"));
             }
             let is_first = verified.entries == 0;
             let ordering =
                 order.last.cmp(&order.key).then_with(|| sequence.cmp(&order.last_sequence));
             if !is_first && !ordering.is_lt() {
-                return Err(self.corrupt(offset, "entries are out of order"));
+                return Err(corrupt("entries are out of order"));
             }
             std::mem::swap(&mut order.last, &mut order.key);
             order.last_sequence = sequence;
             verified.entries += 1;
         }
+        verified.blocks += 1;
         Ok(())
     }
+}
+
+/// A file whose reads are counted.
+struct Source<'a> {
+    file: &'a File,
+    path: &'a Path,
+    read_bytes: u64,
+}
+
+impl Source<'_> {
+    async fn read(&mut self, offset: u64, len: u64) -> Result<ReadBuffer> {
+        let what = "a part of the table has a length that cannot be";
+        let can_be = (1..=FRAME_LEN_MAX as u64 + PIECE_LEN).contains(&len);
+        let len = u32::try_from(len).ok().filter(|_| can_be);
+        let len = len.ok_or_else(|| Error::corrupt(self.path, offset, what))?;
+        self.read_bytes += u64::from(len);
+        read(self.file, self.path, Section { offset, len }).await
+    }
+
+    /// The content of a frame.
+    async fn part(&mut self, footer: &Footer, section: Section) -> Result<Vec<u8>> {
+        let frame = self.read(section.offset, section.len.into()).await?;
+        Ok(unseal(&frame, footer.salt, section.offset, self.path)?.into_owned())
+    }
+
+    /// The pointers of a node of the index. They ascend, and lie in `within`.
+    async fn pointers(
+        &mut self,
+        footer: &Footer,
+        node: Section,
+        within: &Range<u64>,
+    ) -> Result<Vec<Section>> {
+        if node.len == 0 {
+            return Ok(Vec::new());
+        }
+        let part = self.part(footer, node).await?;
+        let layout = index::check(&part, within)
+            .map_err(|what| Error::corrupt(self.path, node.offset, what))?;
+        Ok((0..layout.len()).filter_map(|at| index::pointer(&part, &layout, at)).collect())
+    }
+}
+
+fn end_of(section: Section) -> u64 {
+    section.offset.saturating_add(section.len.into())
 }

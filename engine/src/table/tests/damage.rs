@@ -71,6 +71,31 @@ fn a_changed_byte_anywhere_is_an_error_or_harmless() {
 }
 
 #[test]
+fn verify_finds_any_byte_that_changes_while_the_table_is_open() {
+    on_core(|directory| async move {
+        let path = directory.join("1.sst");
+        // Blocks of this size are followed by padding.
+        let options = TableOptions { block_size_bytes: 4096, ..options(Compression::None) };
+        let entries = ["a", "b"].map(|key| Entry::put(key, 1, vec![b'v'; 4000]));
+        write(&path, options, &entries, &ranges()).await;
+        let whole = fs::read(&path).await.unwrap();
+        assert_eq!([whole[4095], whole[8191]], [0, 0]);
+        let table = open(&path, &BlockCache::new(1 << 20)).await.unwrap();
+        assert_eq!(table.verify().await.unwrap().blocks, 2);
+        let file = fs::OpenOptions::write().open(&path).await.unwrap();
+        for offset in (0..whole.len()).filter(|&at| whole[at] != b'v' || at % 500 == 0) {
+            let mut bytes = fs::Buffer::zeroed(whole.len().next_multiple_of(fs::ALIGNMENT));
+            bytes[..whole.len()].copy_from_slice(&whole);
+            bytes[offset] ^= 1 << (offset % 8);
+            file.write_at(bytes, 0).await.unwrap();
+            file.set_len(whole.len() as u64).await.unwrap();
+            assert!(table.verify().await.is_err(), "byte {offset}");
+        }
+        assert!(table.is_damaged());
+    });
+}
+
+#[test]
 fn a_file_cut_anywhere_is_an_error() {
     on_core(|directory| async move {
         let path = directory.join("1.sst");

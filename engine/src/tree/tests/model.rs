@@ -365,7 +365,8 @@ impl Run {
 }
 
 async fn run(directory: PathBuf, seed: u64, steps: u64) -> Seen {
-    let fixture = Fixture::new(directory, tiny()).await;
+    let options = if seed.is_multiple_of(2) { tiny() } else { deep() };
+    let fixture = Fixture::new(directory, options).await;
     let mut run = Run {
         numbers: Numbers::new(seed),
         seed,

@@ -62,7 +62,11 @@ fn a_deleted_range_stays_deleted_and_what_is_put_later_stays() {
 }
 
 async fn filled(directory: PathBuf, keys: u64) -> Fixture {
-    let mut fixture = Fixture::new(directory, tiny()).await;
+    filled_with(directory, keys, tiny()).await
+}
+
+async fn filled_with(directory: PathBuf, keys: u64, options: TreeOptions) -> Fixture {
+    let mut fixture = Fixture::new(directory, options).await;
     // An order in which neighbours come far apart, so that tables overlap.
     for number in 0..keys {
         fixture.put(&key(number * 7919 % keys), &number.to_le_bytes());
@@ -77,7 +81,7 @@ async fn filled(directory: PathBuf, keys: u64) -> Fixture {
 #[test]
 fn a_tree_comes_back_as_its_manifest_says() {
     simulated(3, |directory| async move {
-        let mut fixture = filled(directory, 500).await;
+        let mut fixture = filled_with(directory, 500, deep()).await;
         fixture.flush().await;
         let (content, flushed) = (fixture.content().await, fixture.tree.flushed());
         let levels = fixture.shape().iter().filter(|tables| **tables > 0).count();
@@ -629,9 +633,9 @@ fn small_flushes_do_not_rewrite_a_large_tree() {
             fixture.flush().await;
             fixture.compact_all().await;
         }
-        assert_eq!(fixture.shape(), [0, 0, 0, 0, 0, 0, 1, 1]);
+        assert_eq!(fixture.shape(), [5, 0, 0, 0, 0, 0, 0, 1]);
         assert!(fixture.tree.state().tables.contains(&large));
-        // This range has nothing in the small level, and nearly all of the large one.
+        // This range has nothing in the small tables, and nearly all of the large one.
         fixture.delete_range(&key(100), &key(3900));
         fixture.flush().await;
         fixture.compact_all().await;

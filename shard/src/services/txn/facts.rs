@@ -8,6 +8,7 @@
 //! A commit that shares a latch also copies the values that the commits before it write. Those
 //! take no room here: they were admitted with their own calls.
 
+use super::ahead::Ahead;
 use super::reader::{PeerReader, TreeCursor};
 use crate::core::Shard;
 use crate::core::disk_reads::FACTS_BYTES_MAX;
@@ -15,6 +16,7 @@ use crate::error::ShardError;
 use crate::replica::Peer;
 use pinion_capnp::server::TakenRoom;
 use pinion_engine::table::Value;
+use pinion_engine::tree::Probe;
 use pinion_txn::command::{Command, Facts};
 use pinion_txn::reader::Entry;
 use pinion_txn::{LockTable, Reader};
@@ -40,19 +42,24 @@ impl Shard {
         let (mut bytes_max, mut taken) = (FREE_BYTES + keys * FREE_KEY_BYTES, None::<TakenRoom>);
         self.prefetch_expected();
         PeerReader(peer).prefetch(command.keys());
+        let list = || command.keys().cloned().collect();
         loop {
-            let reader = BoundedReader::new(peer, Some(self), bytes_max);
-            match command.read(&reader).await {
+            let (read, got) = {
+                let ahead = Ahead::new(self, &list);
+                let reader = BoundedReader::new(peer, &ahead, Some(self), bytes_max);
+                (command.read(&reader).await, reader.bytes.get())
+            };
+            match read {
                 Ok(facts) => {
                     if let Some(taken) = &mut taken {
-                        taken.resize(reader.bytes.get());
+                        taken.resize(got);
                     }
                     return Ok((facts, taken));
                 }
                 Err(ShardError::FactsTooLarge { .. }) => drop(taken.take()),
                 Err(error) => return Err(error.refusal()),
             }
-            let (got, limit) = (reader.bytes.get(), read_bytes_max(keys));
+            let limit = read_bytes_max(keys);
             check_read_bytes(got, limit).map_err(|error| error.refusal())?;
             bytes_max = (2 * got + keys * KEY_BYTES).min(limit);
             let room = bytes_max.min(FACTS_BYTES_MAX / 2).max(bytes_max / 2);
@@ -88,6 +95,7 @@ pub(super) fn get_bytes_max(keys: usize, answer_bytes: usize) -> usize {
 /// Reads a region, and fails when the values have too many bytes.
 pub(super) struct BoundedReader<'a> {
     region: PeerReader<'a>,
+    ahead: &'a Ahead<'a>,
     /// The core whose turns it takes to read from disk. `None` if the caller has a turn.
     turns: Option<&'a Shard>,
     bytes: Cell<usize>,
@@ -95,8 +103,31 @@ pub(super) struct BoundedReader<'a> {
 }
 
 impl<'a> BoundedReader<'a> {
-    pub(super) fn new(peer: &'a Peer, turns: Option<&'a Shard>, bytes_max: usize) -> Self {
-        Self { region: PeerReader(peer), turns, bytes: Cell::new(0), bytes_max }
+    pub(super) fn new(
+        peer: &'a Peer,
+        ahead: &'a Ahead<'a>,
+        turns: Option<&'a Shard>,
+        bytes_max: usize,
+    ) -> Self {
+        Self { region: PeerReader(peer), ahead, turns, bytes: Cell::new(0), bytes_max }
+    }
+
+    /// Reads a value that is not in memory, and its length.
+    async fn get_cold(
+        &self,
+        family: ColumnFamily,
+        key: &[u8],
+        probe: Probe,
+    ) -> Result<(Option<Value>, usize), ShardError> {
+        if let Probe::Small(read) = probe
+            && let Some(value) = self.ahead.get(&self.region.0.tree(), (family, key), &read).await
+        {
+            return Ok(with_length(value));
+        }
+        match self.turns {
+            None => self.region.get(family, key).await.map(with_length),
+            Some(shard) => self.get_in_turn(shard, family, key).await,
+        }
     }
 
     /// Reads a value and its length from disk, in a task: a command's connection might not give the
@@ -133,12 +164,9 @@ impl Reader for BoundedReader<'_> {
     }
 
     async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, ShardError> {
-        let (value, bytes) = match self.turns {
-            None => with_length(self.region.get(family, key).await?),
-            Some(shard) => match self.region.0.tree().get_cached(family, key) {
-                Some(value) => with_length(value),
-                None => Box::pin(self.get_in_turn(shard, family, key)).await?,
-            },
+        let (value, bytes) = match self.region.0.tree().probe(family, key) {
+            Probe::Known(value) => with_length(value),
+            probe => Box::pin(self.get_cold(family, key, probe)).await?,
         };
         self.bytes.update(|before| before + bytes);
         check_read_bytes(self.bytes.get(), self.bytes_max).map(|()| value)

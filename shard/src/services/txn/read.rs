@@ -11,6 +11,7 @@ pub(super) mod changes;
 pub(super) mod replica;
 
 use self::replica::Follower;
+use super::ahead::Ahead;
 use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
 use super::reader::PeerReader;
@@ -170,11 +171,13 @@ impl Shard {
         PeerReader(peer).prefetch(keys.iter());
         let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         let turn = self.0.budgets.turn_to_read_versions(keys.len()).await;
+        let list = || keys.to_vec();
+        let ahead = Ahead::new(self, &list);
         for key in keys {
             // The newest version may be large and not visible, so the answer is counted apart.
             let reader = match turn {
-                Some(_) => BoundedReader::new(peer, None, usize::MAX),
-                None => BoundedReader::new(peer, Some(self), bytes_max),
+                Some(_) => BoundedReader::new(peer, &ahead, None, usize::MAX),
+                None => BoundedReader::new(peer, &ahead, Some(self), bytes_max),
             };
             let there = read::get(&reader, key, at, &header.known).await;
             let there = there.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
@@ -257,9 +260,12 @@ impl Shard {
             check_led(peer, leadership)?;
             let before = peer.applied();
             let floor = header.observed_ts.max(leadership.clock.borrow().gc_safe_point());
-            let reader = BoundedReader::new(peer, turn.is_none().then_some(self), bytes_max);
+            let list = || keys.to_vec();
+            let ahead = Ahead::new(self, &list);
+            let reader =
+                BoundedReader::new(peer, &ahead, turn.is_none().then_some(self), bytes_max);
             let found = read::get_newest(&reader, keys, floor, &header.known).await;
-            drop(turn);
+            drop((turn, ahead));
             let (at, found) =
                 found.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
             if peer.applied() != before {

@@ -15,6 +15,7 @@ use super::reader::Batch;
 use super::{RETRY_AFTER, pessimistic};
 use crate::core::Shard;
 use crate::core::waits::Stage;
+use crate::core::writers::SlowedWrite;
 use crate::error::ShardError;
 use crate::replica::{Ending, Leadership, Peer, Proposal};
 use crate::services::checks;
@@ -97,7 +98,11 @@ impl Shard {
         command: &C,
     ) -> Result<Started<C::Answer>, TxnRefusal> {
         self.check_header(header, command.latest_ts()).await?;
-        self.wait_for_room().await?;
+        if let Some(write) = SlowedWrite::of(self) {
+            let region = self.txn_peer(header)?.id();
+            let bytes = command.keys().count() * KEY_BYTES_EXPECTED + command.value_bytes();
+            write.wait(region, bytes).await?;
+        }
         let patience_ends = patience_ends(header);
         let mut turn = None;
         loop {

@@ -1,0 +1,239 @@
+//! A test bed: stores with a bound on their memory, their client, and what they have used.
+
+use super::sheet::Column;
+use super::{MEMORY_MIB, PAIR_BYTES, Run};
+use crate::bounds::Bound;
+use crate::cluster::Cluster;
+use crate::load::{Client, Interface};
+use crate::server::{PATIENCE, Server, free_port, memory_kib};
+use crate::usage::{device_reads, disk_bytes, process_io, processor_time};
+use crate::{data_folder, stores};
+use anyhow::{Context, Result, ensure};
+use std::io::{Read, Write};
+use std::net::TcpStream;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
+use tempfile::TempDir;
+
+pub(super) const RESIDENT_MIB: &str = "resident at most, MiB";
+const RESIDENT: Bound = Bound::new(1.0, 0.9).exact();
+/// A store may have to receive all data again.
+const CATCH_UP_MAX: Duration = Duration::from_mins(30);
+
+/// The stores and keys of a row, before the flags scale them.
+#[derive(Clone, Copy)]
+pub(super) struct Shape {
+    pub(super) interface: Interface,
+    pub(super) stores: u8,
+    pub(super) keys: u32,
+    pub(super) memory_mib: u32,
+    /// Regions at the start.
+    pub(super) regions: usize,
+}
+
+impl Shape {
+    /// One store with raw keys.
+    pub(super) fn of(keys: u32) -> Self {
+        Self { interface: Interface::Raw, stores: 1, keys, memory_mib: MEMORY_MIB, regions: 1 }
+    }
+
+    pub(super) fn scaled(self, run: &Run) -> Self {
+        let memory_mib = run.arguments.memory.unwrap_or(self.memory_mib);
+        Self { keys: run.scaled(self.keys), memory_mib, ..self }
+    }
+
+    /// The bytes of all keys and values.
+    pub(super) fn bytes(self) -> f64 {
+        f64::from(self.keys) * f64::from(PAIR_BYTES)
+    }
+
+    pub(super) fn column(self, table: &str) -> Column {
+        let (millions, gb) = (f64::from(self.keys) / 1e6, self.bytes() / 1e9);
+        let table = format!("{table}, {} MiB", self.memory_mib);
+        Column { table, name: format!("{millions:.2} million keys, {gb:.1} GB") }
+    }
+}
+
+/// What all stores have used together.
+pub(super) struct Used {
+    pub(super) processor_us: f64,
+    pub(super) read_bytes: f64,
+    pub(super) written_bytes: f64,
+    /// Requests of all processes to the device.
+    pub(super) reads: f64,
+}
+
+pub(super) struct Bed<'a> {
+    pub(super) run: &'a Run<'a>,
+    pub(super) shape: Shape,
+    pub(super) column: Column,
+    pub(super) cluster: Cluster,
+    status_addresses: Vec<String>,
+    /// The peak of the processes that have ended.
+    resident_kib: u64,
+    /// It is dropped after the stores.
+    pub(super) folder: TempDir,
+}
+
+impl<'a> Bed<'a> {
+    pub(super) fn start(run: &'a Run<'a>, table: &str, shape: Shape) -> Result<Self> {
+        let (shape, folder) = (shape.scaled(run), data_folder(run.arguments.directory.as_deref())?);
+        let (mut started, mut status_addresses) = (Vec::<stores::Store>::new(), Vec::new());
+        for store in 0..shape.stores {
+            let status = format!("127.0.0.1:{}", free_port()?);
+            let flags = ["--memory", &format!("{}M", shape.memory_mib), "--status", &status];
+            let directory = folder.path().join(store.to_string());
+            let first = started.first().map(|(_, address)| address.as_str());
+            started.push(stores::start_one(&run.pinion, &directory, first, &flags)?);
+            status_addresses.push(status);
+        }
+        let (cluster, column) = (Cluster::of(&run.pinion, started), shape.column(table));
+        let bed = Self { run, shape, column, cluster, status_addresses, resident_kib: 0, folder };
+        bed.wait_until_whole()?;
+        bed.cluster.split(shape.interface, shape.regions.try_into()?)?;
+        Ok(bed)
+    }
+
+    pub(super) fn note(&self, figure: &str, value: f64) {
+        self.judge(figure, value, Bound::NONE);
+    }
+
+    pub(super) fn judge(&self, figure: &str, value: f64, bound: Bound) {
+        self.run.sheet.add(&self.column, figure, value, bound);
+    }
+
+    /// `pinion bench` with this workload and these flags, over so many keys.
+    pub(super) fn command(&self, keys: u64, workload: &str) -> Result<Command> {
+        let client = Client::new(&self.run.pinion, &self.cluster.addresses.join(","), keys);
+        let (interface, seed) = (self.shape.interface.name(), fastrand::u32(..));
+        client.command(&format!("{interface} --seed {seed} --workload {workload}"))
+    }
+
+    pub(super) fn spawn(&self, keys: u64, workload: &str) -> Result<Child> {
+        Ok(self.command(keys, workload)?.arg("--no-load").stdout(Stdio::piped()).spawn()?)
+    }
+
+    /// Runs a workload over all keys, and returns its JSON.
+    pub(super) fn bench(&self, workload: &str) -> Result<String> {
+        printed_by(self.spawn(self.shape.keys.into(), workload)?)
+    }
+
+    /// Does `work`, and says what the stores have used meanwhile.
+    pub(super) fn using<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<(T, Used)> {
+        let sum = |of: fn(u32) -> Result<f64>| {
+            self.cluster.servers.iter().map(|server| of(server.id())).sum::<Result<f64>>()
+        };
+        let read = || {
+            anyhow::Ok([
+                sum(|id| Ok(processor_time(id)?.as_secs_f64() * 1e6))?,
+                sum(|id| process_io(id, "read_bytes:"))?,
+                sum(|id| process_io(id, "write_bytes:"))?,
+                device_reads(self.folder.path())?,
+            ])
+        };
+        let (before, result, after) = (read()?, work()?, read()?);
+        let [processor_us, read_bytes, written_bytes, reads] =
+            std::array::from_fn(|index| after[index] - before[index]);
+        Ok((result, Used { processor_us, read_bytes, written_bytes, reads }))
+    }
+
+    /// Waits until flushes and compactions are over. A store that waits for its disk looks idle,
+    /// so all must also have written almost nothing meanwhile.
+    pub(super) fn wait_until_idle(&self) -> Result<()> {
+        let look = || {
+            std::thread::sleep(Duration::from_secs(1));
+            self.cluster.servers.iter().try_for_each(Server::wait_until_idle)
+        };
+        while self.using(look)?.1.written_bytes > 1e6 {}
+        Ok(())
+    }
+
+    /// Waits until every region has a leader, and all its peers have caught up.
+    pub(super) fn wait_until_whole(&self) -> Result<()> {
+        let (begun, voters) = (Instant::now(), self.shape.stores.into());
+        let is_whole = |region| stores::has_voters(&region, voters);
+        while !self.cluster.regions().is_ok_and(|regions| regions.into_iter().all(is_whole)) {
+            ensure!(begun.elapsed() < CATCH_UP_MAX, "some region lacks a leader or a voter");
+            std::thread::sleep(Duration::from_millis(250));
+        }
+        Ok(())
+    }
+
+    pub(super) fn stop(&mut self, store: usize) -> Result<()> {
+        let server = &mut self.cluster.servers[store];
+        self.resident_kib = self.resident_kib.max(memory_kib(server.id(), "VmHWM:")?);
+        server.stop_within(PATIENCE)
+    }
+
+    /// Starts a stopped store at its old addresses, and returns the seconds until it was ready.
+    pub(super) fn start_again(&mut self, store: usize) -> Result<f64> {
+        let mut command = stores::server_command(&self.run.pinion, "1", &self.directory(store));
+        command.args(["--memory", &format!("{}M", self.shape.memory_mib)]);
+        command.args(["--listen", &self.cluster.addresses[store]]);
+        let server = &mut self.cluster.servers[store];
+        *server = Server::launch(command.args(["--status", &self.status_addresses[store]]))?;
+        server.wait_until_ready(PATIENCE)?;
+        Ok(server.start_took().as_secs_f64())
+    }
+
+    /// The most that any store has had resident so far.
+    pub(super) fn resident_mib(&self) -> Result<f64> {
+        let mut most = self.resident_kib;
+        for server in &self.cluster.servers {
+            most = most.max(memory_kib(server.id(), "VmHWM:")?);
+        }
+        Ok(f64::from(u32::try_from(most)?) / 1024.0)
+    }
+
+    pub(super) fn judge_memory(&self) -> Result<()> {
+        let most = self.resident_mib()?;
+        self.note(RESIDENT_MIB, most);
+        self.judge("resident at most / memory", most / f64::from(self.shape.memory_mib), RESIDENT);
+        Ok(())
+    }
+
+    /// The room of the first store's tables.
+    pub(super) fn table_bytes(&self) -> Result<f64> {
+        disk_bytes(&self.directory(0).join("regions"))
+    }
+
+    /// The sum of a metric's series on one store.
+    pub(super) fn metric(&self, store: usize, name: &str) -> Result<f64> {
+        let mut stream = TcpStream::connect(&self.status_addresses[store])?;
+        stream.set_read_timeout(Some(PATIENCE))?;
+        let request = "GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n";
+        stream.write_all(request.as_bytes())?;
+        let mut page = String::new();
+        stream.read_to_string(&mut page)?;
+        sum_of_series(&page, name).with_context(|| format!("the store has no metric {name}"))
+    }
+
+    fn directory(&self, store: usize) -> PathBuf {
+        self.folder.path().join(store.to_string())
+    }
+}
+
+/// The JSON of a client. Failed calls are a figure in it, so the exit status does not count.
+pub(super) fn printed_by(client: Child) -> Result<String> {
+    let output = client.wait_with_output()?;
+    ensure!(!output.stdout.is_empty(), "pinion bench printed nothing: {}", output.status);
+    Ok(String::from_utf8(output.stdout)?)
+}
+
+fn sum_of_series(page: &str, name: &str) -> Option<f64> {
+    let series = page.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
+    series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).reduce(|a, b| a + b)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_metric_is_the_sum_of_its_series_and_a_missing_one_is_not_zero() {
+        let page = "# HELP a 9\na{core=\"0\"} 1\na{core=\"1\"} 2\na_total 4\n";
+        let sums = ["a", "a_total", "b"].map(|name| sum_of_series(page, name));
+        assert_eq!(sums, [Some(3.0), Some(4.0), None]);
+    }
+}

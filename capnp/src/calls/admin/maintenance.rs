@@ -1,0 +1,104 @@
+//! The calls about a store's background work.
+
+use super::schema;
+use crate::Refusal;
+use crate::convert::access::{read_time, time_ms};
+use crate::convert::refusal::{read_error, write_error};
+use crate::convert::{DecodeError, read_shortages, shortages_length, write_shortages};
+use crate::interface::{Answer, Call};
+use crate::limits::RequestLimits;
+use schema::admin::{maintenance_params, scrub_params};
+use schema::maintenance_answer;
+use std::time::Duration;
+
+/// Asks for the state of the store's background work.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct AskMaintenance;
+
+/// Lets the store begin a pass of its scrub.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct StartScrub;
+
+/// The state of a store's background work.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct MaintenanceState {
+    /// The check of its tables.
+    pub scrub: ScrubState,
+    /// Why writers were slowed in the last seconds, in words for people. Empty if they were not.
+    pub writers_slowed: Vec<String>,
+}
+
+/// The state of the scrub, which checks all tables of a store.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct ScrubState {
+    /// False if the setting `scrub.rate` is 0.
+    pub is_on: bool,
+    /// Whether a pass is under way, or was asked for.
+    pub is_running: bool,
+    /// Bytes that this pass has read so far.
+    pub read_bytes: u64,
+    /// When a pass last ended, since the Unix epoch.
+    pub last_ended: Option<Duration>,
+    /// The damaged tables that it found. They may have been repaired since.
+    pub damaged_tables: u64,
+}
+
+impl Call for AskMaintenance {
+    type Params = maintenance_params::Owned;
+    type Answer = MaintenanceState;
+
+    fn write(&self, _: maintenance_params::Builder<'_>) {}
+
+    fn read(_: maintenance_params::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+        Ok(Self)
+    }
+}
+
+impl Call for StartScrub {
+    type Params = scrub_params::Owned;
+    type Answer = ();
+
+    fn write(&self, _: scrub_params::Builder<'_>) {}
+
+    fn read(_: scrub_params::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+        Ok(Self)
+    }
+}
+
+impl Answer for MaintenanceState {
+    type Results = maintenance_answer::Owned;
+
+    fn write(&self, results: maintenance_answer::Builder<'_>) {
+        let (mut state, slowed) = (results.init_state(), &self.writers_slowed);
+        state.set_scrub_is_on(self.scrub.is_on);
+        state.set_scrub_is_running(self.scrub.is_running);
+        state.set_scrub_read_bytes(self.scrub.read_bytes);
+        state.set_scrub_last_ended_ms(time_ms(self.scrub.last_ended));
+        state.set_scrub_damaged_tables(self.scrub.damaged_tables);
+        write_shortages(state.init_writers_slowed(shortages_length(slowed)), slowed);
+    }
+
+    fn write_refusal(refusal: &Refusal, results: maintenance_answer::Builder<'_>) -> bool {
+        write_error(results.init_error(), refusal);
+        true
+    }
+
+    fn read(results: maintenance_answer::Reader<'_>) -> Result<Result<Self, Refusal>, DecodeError> {
+        let state = match results.which()? {
+            maintenance_answer::State(state) => state,
+            maintenance_answer::Error(error) => return Ok(Err(read_error(error?)?)),
+        };
+        let scrub = ScrubState {
+            is_on: state.get_scrub_is_on(),
+            is_running: state.get_scrub_is_running(),
+            read_bytes: state.get_scrub_read_bytes(),
+            last_ended: read_time(state.get_scrub_last_ended_ms()),
+            damaged_tables: state.get_scrub_damaged_tables(),
+        };
+        Ok(Ok(Self { scrub, writers_slowed: read_shortages(state.get_writers_slowed()?)? }))
+    }
+}

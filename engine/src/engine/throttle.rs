@@ -1,0 +1,206 @@
+//! Slows writers to the speed of flushes and compactions (decision 0051).
+//!
+//! The core's memtables have a queue of writers, and so has each region's tree. While the pressure
+//! is between 1 and 2, a queue lets bytes through at a rate that falls exponentially with it. The
+//! pressure rises until that rate is the one at which the work gets done, so nothing is measured.
+#![expect(clippy::cast_precision_loss, reason = "a rate needs three digits")]
+
+use super::Engine;
+use super::maintenance::PRESSURE_MAX;
+use pinion_runtime::{Instant, fs, now};
+use pinion_types::RegionId;
+use std::cell::Cell;
+use std::fmt;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How often the rate halves between a pressure of 1 and of 2. Too few: a slow disk reaches 2,
+/// where writers stop. Too many: the rate jumps with each flush.
+const HALVINGS: f64 = 12.0;
+/// By how much writers may raise the pressure in a second while it is 1. Flushes only begin there,
+/// so the memtables' rate must not be felt yet. Compaction is far behind by then.
+const MEMTABLES_RISE: f64 = 32.0;
+const TABLES_RISE: f64 = 1.0;
+/// A shorter delay is not worth a timer. The next writers make up for it.
+const DELAY_MIN: Duration = Duration::from_millis(1);
+/// A waiting writer looks again after so long, because the rate may have risen.
+const LOOK_EVERY: Duration = Duration::from_millis(20);
+/// How long [`Engine::slowed`] reports a wait.
+const REPORTED_FOR: Duration = Duration::from_secs(5);
+
+/// The work that writers wait for.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Slowed {
+    /// The flushes of the core.
+    Flushes,
+    /// The compaction of a region.
+    Compaction(RegionId),
+}
+
+impl fmt::Display for Slowed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Flushes => f.write_str("flushes are behind"),
+            Self::Compaction(region) => write!(f, "the compaction of region {region} is behind"),
+        }
+    }
+}
+
+/// A leaky bucket.
+#[derive(Default)]
+pub(super) struct Queue {
+    /// Bytes of all writers that have joined, and how many of these the rate has let through.
+    joined: Cell<f64>,
+    passed: Cell<f64>,
+    updated: Cell<Instant>,
+}
+
+impl Queue {
+    fn advance(&self, bytes_per_second: f64) {
+        let now = now();
+        let elapsed = now.since(self.updated.replace(now));
+        self.pass(bytes_per_second * elapsed.as_secs_f64());
+    }
+
+    fn pass(&self, bytes: f64) {
+        self.passed.set((self.passed.get() + bytes).min(self.joined.get()));
+    }
+}
+
+/// The time in which at least one writer has waited.
+#[derive(Default)]
+struct Waited {
+    total: Cell<Duration>,
+    until: Cell<Instant>,
+}
+
+/// A core's queue for its memtables, and the waits in all its queues.
+#[derive(Default)]
+pub(super) struct Throttle {
+    memtables: Rc<Queue>,
+    for_flushes: Waited,
+    for_compaction: Waited,
+    last: Cell<Option<(Slowed, Instant)>>,
+}
+
+impl Throttle {
+    fn note_wait(&self, cause: Slowed, time: Duration) {
+        let Waited { total, until } = match cause {
+            Slowed::Flushes => &self.for_flushes,
+            Slowed::Compaction(_) => &self.for_compaction,
+        };
+        let (counted, end) = (until.get().max(now()), now() + time);
+        if end > counted {
+            total.set(total.get() + end.since(counted));
+            until.set(end);
+        }
+        self.last.set(Some((cause, now())));
+    }
+}
+
+/// A writer's place in a queue. The first or last that leaves before its turn costs others no time.
+#[doc(hidden)]
+pub struct WriterPlace {
+    engine: Engine,
+    cause: Slowed,
+    queue: Rc<Queue>,
+    /// The bytes that have joined before this writer.
+    position: f64,
+    /// Its own, until its turn.
+    waiting_bytes: f64,
+}
+
+impl WriterPlace {
+    /// How long the writer has to wait at the present rate. `None` if its turn has come.
+    pub fn delay(&mut self) -> Option<Duration> {
+        let delay = self.engine.write_rate(self.cause).map(|rate| {
+            self.queue.advance(rate);
+            let ahead = (self.position - self.queue.passed.get()).max(0.0);
+            // Without a rate the quotient is no duration, even if nobody is ahead.
+            Duration::try_from_secs_f64(ahead / rate).unwrap_or(Duration::MAX)
+        });
+        let delay = delay.filter(|delay| *delay >= DELAY_MIN);
+        if delay.is_none() {
+            self.waiting_bytes = 0.0;
+        }
+        delay
+    }
+
+    /// Waits for `delay`, or until it should be asked for again.
+    pub async fn wait(&self, delay: Duration) {
+        let time = delay.min(LOOK_EVERY);
+        fs::hurry_large_writes();
+        self.engine.0.maintenance.throttle.note_wait(self.cause, time);
+        pinion_runtime::sleep(time).await;
+    }
+}
+
+impl Drop for WriterPlace {
+    fn drop(&mut self) {
+        let queue = &self.queue;
+        if self.position <= queue.passed.get() {
+            queue.pass(self.waiting_bytes);
+        } else if self.position + self.waiting_bytes >= queue.joined.get() {
+            queue.joined.set(self.position);
+        }
+    }
+}
+
+#[doc(hidden)]
+impl Engine {
+    /// Puts a write of `bytes` in the queue for this work. `None` if that work is not behind.
+    pub fn queue_writer(&self, cause: Slowed, bytes: usize) -> Option<WriterPlace> {
+        let rate = self.write_rate(cause)?;
+        let queue = match cause {
+            Slowed::Flushes => self.0.maintenance.throttle.memtables.clone(),
+            Slowed::Compaction(id) => self.region(id)?.writers.clone(),
+        };
+        queue.advance(rate);
+        let (position, waiting_bytes) = (queue.joined.get(), bytes as f64);
+        queue.joined.set(position + waiting_bytes);
+        Some(WriterPlace { engine: self.clone(), cause, queue, position, waiting_bytes })
+    }
+
+    /// What a writer has last waited for, if that was in the last seconds.
+    pub fn slowed(&self) -> Option<Slowed> {
+        let (cause, at) = self.0.maintenance.throttle.last.get()?;
+        (at.elapsed() < REPORTED_FOR).then_some(cause)
+    }
+
+    /// The time in which writers have waited for flushes, and for compaction.
+    pub fn slowed_times(&self) -> (Duration, Duration) {
+        let throttle = &self.0.maintenance.throttle;
+        (throttle.for_flushes.total.get(), throttle.for_compaction.total.get())
+    }
+
+    /// Whether a follower should apply nothing to this region until compaction has caught up. On a
+    /// full disk it cannot, and the entries may be the deletions that make room.
+    pub fn has_too_much_debt(&self, id: RegionId) -> bool {
+        self.needs().pressure_of(id) >= PRESSURE_MAX
+            && !self.0.closing.get()
+            && !self.0.maintenance.is_disk_full()
+    }
+
+    /// The bytes a second that a queue lets through. `None` for no limit.
+    fn write_rate(&self, cause: Slowed) -> Option<f64> {
+        let budget = self.0.options.memtables_bytes_max.max(1) as f64;
+        let pressure = match cause {
+            Slowed::Flushes => self.memtable_bytes() as f64 / budget,
+            Slowed::Compaction(id) => self.needs().pressure_of(id),
+        };
+        if pressure <= 1.0 {
+            return None;
+        }
+        let first_rate = match cause {
+            _ if pressure >= PRESSURE_MAX => 0.0,
+            Slowed::Flushes => MEMTABLES_RISE * budget,
+            Slowed::Compaction(id) => {
+                let tables_max = self.0.options.tree.level0_tables_max as f64;
+                TABLES_RISE * tables_max * self.tree(id)?.flush_bytes() as f64
+            }
+        };
+        Some(first_rate * (HALVINGS * (1.0 - pressure)).exp2())
+    }
+}

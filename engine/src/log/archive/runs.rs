@@ -1,0 +1,119 @@
+//! The index of one stream's entries in the archive: one item for each run, and none for an entry.
+
+use super::ArchiveFile;
+use super::format::{ENTRY_HEADER_BYTES, RUN_HEADER_BYTES, Row};
+use pinion_types::{LogIndex, Term};
+use std::collections::VecDeque;
+use std::rc::Rc;
+
+/// The list grows by one part in so many.
+const GROWTH_PART: usize = 8;
+
+/// Consecutive entries of one term, which are read together. Their file stays while this does.
+#[derive(Clone, Debug)]
+pub(in crate::log) struct Run {
+    pub(super) term: Term,
+    pub(in crate::log) file: Rc<ArchiveFile>,
+    pub(super) first: LogIndex,
+    pub(super) offset: u64,
+    pub(super) len: u32,
+    count: u32,
+    /// Bytes of the payloads before it, counted from some run on.
+    bytes_before: u64,
+}
+
+impl Run {
+    pub(super) fn end(&self) -> LogIndex {
+        LogIndex(self.first.0 + u64::from(self.count))
+    }
+
+    fn payload_bytes(&self) -> u64 {
+        (self.len as usize - RUN_HEADER_BYTES - self.count as usize * ENTRY_HEADER_BYTES) as u64
+    }
+}
+
+/// Runs without a hole between them.
+#[derive(Debug, Default)]
+pub(in crate::log) struct Runs {
+    list: VecDeque<Run>,
+    /// The term of the entry before the first run; 0 if it is not known.
+    term_before: Term,
+}
+
+impl Runs {
+    pub(in crate::log) fn first(&self) -> Option<LogIndex> {
+        self.list.front().map(|run| run.first)
+    }
+
+    pub(super) fn end(&self) -> Option<LogIndex> {
+        self.list.back().map(Run::end)
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Run> {
+        self.list.iter()
+    }
+
+    /// The run that has an entry.
+    pub(in crate::log) fn get(&self, index: LogIndex) -> Option<&Run> {
+        self.first_from(index).filter(|run| run.first <= index)
+    }
+
+    /// The first run that has an entry from a position on.
+    pub(in crate::log) fn first_from(&self, index: LogIndex) -> Option<&Run> {
+        self.list.get(self.count_before(index))
+    }
+
+    /// Bytes of the payloads in `[low, high)`. The entries of a run count as equally large.
+    pub(in crate::log) fn bytes(&self, low: LogIndex, high: LogIndex) -> u64 {
+        let Some(last) = self.list.back() else { return 0 };
+        let before = |index: LogIndex| {
+            let run = self.first_from(index).unwrap_or(last);
+            let count = index.clamp(run.first, run.end()).0 - run.first.0;
+            run.bytes_before + run.payload_bytes() * count / u64::from(run.count)
+        };
+        before(high).saturating_sub(before(low))
+    }
+
+    pub(in crate::log) fn memory_bytes(&self) -> usize {
+        self.list.capacity() * size_of::<Run>()
+    }
+
+    /// Adds a run in the place of those from its position on. Runs that do not lead up to it were
+    /// released, and go.
+    pub(super) fn push(&mut self, row: &Row, file: Rc<ArchiveFile>, offset: u64) {
+        let &Row { first, term, count, len, .. } = row;
+        self.list.truncate(self.count_before(first));
+        if self.end() != Some(first) {
+            self.list.clear();
+            self.term_before = row.term_before;
+        }
+        if self.list.len() == self.list.capacity() {
+            self.list.reserve_exact(1 + self.list.len() / GROWTH_PART);
+        }
+        let bytes_before = self.list.back().map_or(0, |run| run.bytes_before + run.payload_bytes());
+        self.list.push_back(Run { term, file, first, offset, len, count, bytes_before });
+    }
+
+    /// Forgets the runs that have only entries before a position.
+    pub(in crate::log) fn forget_before(&mut self, index: LogIndex) {
+        if let Some(last) = self.list.drain(..self.count_before(index)).next_back() {
+            self.term_before = last.term;
+        }
+        if self.list.capacity() > 2 * self.list.len() {
+            self.list.shrink_to_fit();
+        }
+    }
+
+    /// The term of an entry, or of the one before the first.
+    pub(in crate::log) fn term(&self, index: LogIndex) -> Option<Term> {
+        let is_before = self.first() == Some(index.next()) && self.term_before != Term(0);
+        if is_before { Some(self.term_before) } else { self.get(index).map(|run| run.term) }
+    }
+
+    fn count_before(&self, index: LogIndex) -> usize {
+        match self.end() {
+            Some(end) if end > index => self.list.partition_point(|run| run.end() <= index),
+            _ => self.list.len(),
+        }
+    }
+}

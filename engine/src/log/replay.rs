@@ -1,0 +1,123 @@
+//! From the records that a start reads to the log's index.
+//!
+//! Records count in the order of their sequences, which is not that of the files. They are
+//! collected by stream, one segment at a time, without the hard states that are superseded.
+
+use super::State;
+use super::format::{ReadBody, ReadRecord};
+use super::slots::{Place, Slot, Slots};
+use super::stream::{Latest, Stream};
+use pinion_types::{LogIndex, RegionId};
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+
+/// The records that were read so far.
+#[derive(Default)]
+pub(super) struct Replay(BTreeMap<RegionId, Records>);
+
+/// Those of one stream. All but entries are listed as sequence, group and body.
+#[derive(Default)]
+struct Records {
+    entries: Vec<(LogIndex, Slot)>,
+    hard_state: Option<(u64, u64, ReadBody)>,
+    others: Vec<(u64, u64, ReadBody)>,
+}
+
+impl Replay {
+    /// Adds a record. Groups come in the order of their numbers.
+    pub(super) fn add(&mut self, ReadRecord { stream, sequence, body }: ReadRecord, group: u64) {
+        let records = self.0.entry(stream).or_default();
+        match body {
+            ReadBody::Entry { index, term, kind, offset, len, is_whole } => {
+                let [offset, len] = [offset, len].map(|it| it.try_into().expect("a group fits"));
+                let place = Place { group, offset, len };
+                records.entries.push((index, Slot { term, kind, sequence, place, is_whole }));
+            }
+            ReadBody::HardState { .. } => {
+                if records.hard_state.as_ref().is_none_or(|(there, ..)| *there <= sequence) {
+                    records.hard_state = Some((sequence, group, body));
+                }
+            }
+            _ => records.others.push((sequence, group, body)),
+        }
+    }
+
+    pub(super) fn finish(self) -> State {
+        let mut state = State::default();
+        for (id, Records { mut entries, hard_state, mut others }) in self.0 {
+            // A record that was written again counts where it stands last: the place that is kept
+            // longest. A damaged entry counts only if there is no whole one.
+            others.extend(hard_state);
+            others.sort_by_key(|(sequence, group, _)| (*sequence, Reverse(*group)));
+            others.dedup_by_key(|(sequence, ..)| *sequence);
+            entries.sort_by_key(|(_, it)| (it.sequence, !it.is_whole, Reverse(it.place.group)));
+            entries.dedup_by_key(|(_, slot)| slot.sequence);
+            let mut compactions = Vec::new();
+            for (sequence, group, body) in others {
+                if matches!(body, ReadBody::Adopt { .. } | ReadBody::Remove) {
+                    entries.retain(|(_, slot)| slot.sequence > sequence);
+                    compactions.clear();
+                } else if let ReadBody::Compact { index, term } = body {
+                    compactions.push((index, term));
+                }
+                state.replay(id, sequence, group, body);
+            }
+            if let Some((_, last)) = entries.last() {
+                let stream = state.streams.entry(id).or_default();
+                stream.sequence = stream.sequence.max(last.sequence);
+                stream.slots = slots_of(entries);
+                let first = stream.slots.first();
+                stream.before_slots = compactions.into_iter().rfind(|it| it.0.next() == first);
+            }
+        }
+        state
+    }
+}
+
+/// The entries that lead up to the last one without a hole. Those before a hole were released, and
+/// a later entry takes the place of all from its position on.
+fn slots_of(mut entries: Vec<(LogIndex, Slot)>) -> Slots {
+    let mut lowest = LogIndex(u64::MAX);
+    entries.reverse();
+    entries.retain(|(index, _)| {
+        let counts = *index < lowest;
+        lowest = lowest.min(*index);
+        counts
+    });
+    let unbroken = entries.chunk_by(|later, earlier| earlier.0.next() == later.0).next();
+    let mut slots = Slots::default();
+    for (index, slot) in unbroken.unwrap_or_default().iter().rev() {
+        slots.put(*index, *slot);
+    }
+    slots
+}
+
+impl State {
+    fn replay(&mut self, id: RegionId, sequence: u64, group: u64, body: ReadBody) {
+        if let ReadBody::Structure(payload) = body {
+            self.structure_sequence = sequence;
+            self.structures.push((sequence, group, payload));
+            return;
+        }
+        let stream = self.streams.entry(id).or_default();
+        stream.sequence = sequence;
+        match body {
+            ReadBody::HardState { term, vote, commit } => {
+                stream.hard_state = Latest { value: (term, vote, commit), sequence, group };
+            }
+            ReadBody::Compact { index, term } => {
+                stream.compacted = Latest { value: (index, term), sequence, group };
+            }
+            ReadBody::Edit(payload) => stream.edits.push_back((sequence, group, payload)),
+            ReadBody::Adopt { generation } => {
+                let generation = Latest { value: generation, sequence, group };
+                *stream = Stream { sequence, generation, ..Stream::default() };
+            }
+            ReadBody::Remove => {
+                self.streams.remove(&id);
+                self.removed.insert(id, sequence);
+            }
+            ReadBody::Entry { .. } | ReadBody::Structure(_) => {}
+        }
+    }
+}

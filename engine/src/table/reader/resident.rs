@@ -1,0 +1,141 @@
+//! The part of a table's filter and index that is in memory, and how it is loaded.
+#![deny(clippy::indexing_slicing, clippy::expect_used)]
+
+use super::balance::{IndexForm, Shape, Sizes};
+use super::open::Source;
+use super::{Inner, Partition};
+use crate::cache::{Purpose, Reservation};
+use crate::error::Result;
+use crate::table::Block;
+use crate::table::filter::{Filter, Trimmed};
+use crate::table::index::{Node, Packed};
+use pinion_runtime::compiled_once;
+use std::rc::Rc;
+
+/// A table's filter and index in memory. Any shape gives the same answers.
+#[derive(Default)]
+pub(super) struct Resident {
+    filter: ResidentFilter,
+    index: Index,
+    pub(super) shape: Shape,
+    filter_room: Option<Reservation>,
+    index_room: Option<Reservation>,
+}
+
+enum ResidentFilter {
+    Whole(Filter),
+    Trimmed(Trimmed),
+}
+
+impl Default for ResidentFilter {
+    fn default() -> Self {
+        Self::Trimmed(Trimmed::default())
+    }
+}
+
+#[derive(Default)]
+enum Index {
+    #[default]
+    OnDisk,
+    Packed(Rc<[Packed]>),
+    Decoded(Rc<[Node]>),
+}
+
+impl Resident {
+    #[inline]
+    pub(super) fn may_contain(&self, hash: u64) -> bool {
+        match &self.filter {
+            ResidentFilter::Whole(filter) => filter.may_contain(hash),
+            ResidentFilter::Trimmed(filter) => filter.may_contain(hash),
+        }
+    }
+
+    #[inline]
+    pub(super) fn touch_filter(&self, hash: u64) {
+        match &self.filter {
+            ResidentFilter::Whole(filter) => filter.touch(hash),
+            ResidentFilter::Trimmed(filter) => filter.touch(hash),
+        }
+    }
+
+    /// A partition, if the index is in memory.
+    #[inline]
+    pub(super) fn partition(&self, child: usize) -> Option<Partition> {
+        match &self.index {
+            Index::OnDisk => None,
+            Index::Packed(all) => Some(Partition::Packed(all.clone(), child)),
+            Index::Decoded(all) => Some(Partition::Decoded(all.clone(), child)),
+        }
+    }
+
+    /// A partition, if the index is decoded.
+    #[inline]
+    pub(super) fn node(&self, child: usize) -> Option<&Node> {
+        let Index::Decoded(nodes) = &self.index else { return None };
+        nodes.get(child)
+    }
+}
+
+impl Inner {
+    /// Reads what the table lacks for a shape. Lookups use the present shape meanwhile.
+    #[compiled_once(?Send)]
+    pub(super) async fn load(&self, source: &Source<'_>, shape: Shape) -> Result<()> {
+        let (before, sizes) = (self.resident.borrow().shape, self.sizes.get());
+        let has_filter = (before.words, before.is_decoded()) == (shape.words, shape.is_decoded());
+        // The room is taken before the first read, because several tables open at the same time.
+        let filter_room =
+            (!has_filter).then(|| self.cache.reserve(Purpose::Filter, sizes.filter_bytes(shape)));
+        let index_room = (before.index != shape.index)
+            .then(|| self.cache.reserve(Purpose::Index, sizes.index_bytes(shape)));
+        let filter = if has_filter { None } else { Some(self.read_filter(source, shape).await?) };
+        if let Some(estimated) = index_room {
+            let index = self.read_index(source, shape.index).await?;
+            drop(estimated);
+            let room = self.cache.reserve(Purpose::Index, self.sizes.get().index_bytes(shape));
+            let mut resident = self.resident.borrow_mut();
+            (resident.index, resident.index_room) = (index, Some(room));
+        }
+        let mut resident = self.resident.borrow_mut();
+        if let Some(filter) = filter {
+            (resident.filter, resident.filter_room) = (filter, filter_room);
+        }
+        resident.shape = shape;
+        Ok(())
+    }
+
+    async fn read_filter(&self, source: &Source<'_>, shape: Shape) -> Result<ResidentFilter> {
+        let section = self.properties.filter;
+        if section.len == 0 || shape.words == 0 {
+            return Ok(ResidentFilter::default());
+        }
+        let frame = source.frame(section).await?;
+        let part = source.unseal(&frame, section.offset)?;
+        let filter = match shape.is_decoded() {
+            true => Filter::decode(&part).map(ResidentFilter::Whole),
+            false => Trimmed::decode(&part, shape.words).await.map(ResidentFilter::Trimmed),
+        };
+        let what = "the table's filter is no whole number of lines";
+        filter.ok_or_else(|| source.corrupt(section.offset, what))
+    }
+
+    /// Reads the index, and corrects the estimate of its size.
+    async fn read_index(&self, source: &Source<'_>, form: IndexForm) -> Result<Index> {
+        let (sections, within) = (self.top.as_ref().map_or(&[][..], Node::sections), self.data());
+        Ok(match form {
+            IndexForm::OnDisk => Index::OnDisk,
+            IndexForm::Packed => {
+                let all = source.partitions(sections, |part| Packed::new(part, &within)).await?;
+                let packed = all.iter().map(Packed::byte_len).sum();
+                self.sizes.update(|sizes| Sizes { packed, ..sizes });
+                Index::Packed(all)
+            }
+            IndexForm::Decoded => {
+                let decode = |part: &[u8]| Node::new(Block::new(part.into()), &within);
+                let all = source.partitions(sections, decode).await?;
+                let decoded = all.iter().map(Node::byte_len).sum();
+                self.sizes.update(|sizes| Sizes { decoded, ..sizes });
+                Index::Decoded(all)
+            }
+        })
+    }
+}

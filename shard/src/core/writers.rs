@@ -1,0 +1,80 @@
+//! How writers wait while flushes or compactions are behind.
+//!
+//! A writer waits for its region's compaction first, and then for the core's flushes. The engine
+//! says how long.
+
+use crate::core::Shard;
+use crate::core::propose::RETRY_AFTER;
+use pinion_engine::Slowed;
+use pinion_runtime::{Instant, compiled_once, now};
+use pinion_types::{Refusal, RegionId};
+use std::time::Duration;
+
+/// How long a writer waits at most. After that the caller is told that the core is busy.
+const WAIT_MAX: Duration = Duration::from_secs(5);
+
+/// A write to a core that is behind.
+pub(crate) struct SlowedWrite {
+    shard: Shard,
+    begun: Instant,
+}
+
+impl SlowedWrite {
+    /// `None` if no writer of the core has to wait.
+    pub(crate) fn of(shard: &Shard) -> Option<Self> {
+        (shard.0.engine.pressure() > 1.0).then(|| Self { shard: shard.clone(), begun: now() })
+    }
+
+    /// Waits until so many bytes may be written to the region.
+    #[compiled_once(?Send)]
+    pub(crate) async fn wait(self, region: RegionId, bytes: usize) -> Result<(), Refusal> {
+        self.wait_for(Slowed::Compaction(region), bytes).await?;
+        self.wait_for(Slowed::Flushes, bytes).await
+    }
+
+    /// The same for writes to several regions. Returns the regions that may not be written, because
+    /// they would hold the others up for longer than `patience`.
+    #[compiled_once(?Send)]
+    pub(crate) async fn wait_for_most(
+        self,
+        writes: Vec<(RegionId, usize)>,
+        patience: Duration,
+    ) -> Result<Vec<RegionId>, Refusal> {
+        let engine = &self.shard.0.engine;
+        let queue = |&(region, bytes)| engine.queue_writer(Slowed::Compaction(region), bytes);
+        let places: Vec<_> = writes.iter().map(queue).collect();
+        let (mut left_out, mut total) = (Vec::new(), 0);
+        'regions: for ((region, bytes), mut place) in writes.into_iter().zip(places) {
+            while let Some(place) = &mut place
+                && let Some(delay) = place.delay()
+            {
+                if delay > patience.min(WAIT_MAX).saturating_sub(self.begun.elapsed()) {
+                    left_out.push(region);
+                    continue 'regions;
+                }
+                place.wait(delay).await;
+            }
+            total += bytes;
+        }
+        self.wait_for(Slowed::Flushes, total).await?;
+        Ok(left_out)
+    }
+
+    async fn wait_for(&self, cause: Slowed, bytes: usize) -> Result<(), Refusal> {
+        let core = &self.shard.0;
+        let Some(mut place) = core.engine.queue_writer(cause, bytes) else { return Ok(()) };
+        // The writers of one region must leave the other regions room for their calls.
+        let is_crowding = cause != Slowed::Flushes && core.admission.is_half_full();
+        while let Some(delay) = place.delay() {
+            // The wait could outlast the store, and leave the caller without an answer.
+            if core.shutdown.is_draining() {
+                return Err(Refusal::ShuttingDown);
+            }
+            if self.begun.elapsed() >= WAIT_MAX || (is_crowding && delay > RETRY_AFTER) {
+                return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
+            }
+            place.wait(delay).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,234 @@
+//! The scrub: checks all tables of the store in the background (decision 0050).
+//!
+//! Core 0 walks over the store's regions in the order of their keys, and lets each region's core
+//! check one table at a time. Its position is a key, which keeps its meaning through splits, merges
+//! and moves. A damaged table is marked as if a read had found it, and `damage` does the rest. The
+//! scrub never wakes a peer.
+
+use crate::core::Shard;
+use crate::core::router::Route;
+use crate::core::scrub::ScrubProgress;
+use crate::records::scrub::{Pass, ScrubRecord, Visit};
+use pinion_engine::{Scrubbed, TableScrub};
+use pinion_runtime::{Instant, Lane, fs, now, pause, sleep, spawn_in, wall_clock};
+use pinion_types::Region;
+use std::io::ErrorKind;
+use std::num::NonZeroU64;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The first pass of a store begins so long after its start, unless the interval is shorter.
+const FIRST_PASS_AFTER: Duration = Duration::from_mins(10);
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// A restart repeats the work of this time, and one table.
+const SAVE_EVERY: Duration = Duration::from_secs(5);
+/// The pause after each region, which bounds the work for regions without tables.
+const REGION_PAUSE: Duration = Duration::from_millis(5);
+/// The wait for a route that is missing or outdated, as in a split or a move.
+const ROUTE_PAUSE: Duration = Duration::from_millis(100);
+/// A pass leaves out a region that it cannot check for so long.
+const STUCK_MAX: Duration = Duration::from_mins(10);
+/// The time that the repair needs to notice a damaged table.
+const REPAIR_PAUSE: Duration = Duration::from_secs(3);
+
+/// The settings of a store's scrub.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug)]
+pub struct ScrubOptions {
+    /// The bound of its reads; 0 turns the scrub off.
+    pub bytes_per_second: u64,
+    /// The time from the beginning of one pass to that of the next.
+    pub interval: Duration,
+}
+
+/// What a region's core has done.
+enum Step {
+    /// It has tried the first table of the visit.
+    Table { visit: Visit, read_bytes: u64, scrubbed: Scrubbed },
+    /// The visit has no table left.
+    Done,
+    /// It does not have the region with this range.
+    NotHere,
+}
+
+pub(crate) struct Scrub {
+    shard: Shard,
+    path: PathBuf,
+    /// The content of the file, and when a write of it was last tried.
+    saved: ScrubRecord,
+    saved_at: Instant,
+}
+
+impl Scrub {
+    /// Makes a pass whenever one is due, until the store stops.
+    pub(crate) async fn run(shard: Shard, options: ScrubOptions) {
+        let path = shard.engine().options().data_dir.join("scrub");
+        let mut scrub = Self { shard, path, saved: ScrubRecord::default(), saved_at: now() };
+        scrub.load().await;
+        let Some(rate) = NonZeroU64::new(options.bytes_per_second) else {
+            return std::future::pending().await;
+        };
+        let started = now();
+        loop {
+            pause(LOOK_EVERY).await;
+            if let Some(pass) = scrub.due_pass(options.interval, started) {
+                scrub.save().await;
+                scrub.finish(pass, rate).await;
+                scrub.save().await;
+            } else if scrub.saved_at.elapsed() >= SAVE_EVERY {
+                scrub.save().await;
+            }
+        }
+    }
+
+    fn progress(&self) -> &ScrubProgress {
+        &self.shard.0.scrub
+    }
+
+    async fn load(&mut self) {
+        let shown = self.path.display();
+        match fs::read(&self.path).await.map(|bytes| ScrubRecord::decode(&bytes)) {
+            Ok(Some(record)) => self.saved = record,
+            Ok(None) => log::warn!("{shown} is damaged or of a later version; it is ignored"),
+            Err(error) if error.kind() == ErrorKind::NotFound => {}
+            Err(error) => log::warn!("{shown}: {error}; it is ignored"),
+        }
+        // A restart forgets which tables are damaged, and they may not have been repaired.
+        let ScrubRecord { pass, damaged_tables, .. } = &self.saved;
+        if pass.as_ref().map_or(*damaged_tables, |pass| pass.damaged_tables) > 0 {
+            self.progress().is_requested.set(true);
+        }
+        self.progress().record.replace(self.saved.clone());
+    }
+
+    /// Writes the record if it has changed. On a full disk the scrub goes on without that.
+    async fn save(&mut self) {
+        let record = self.progress().record.borrow().clone();
+        self.saved_at = now();
+        if record != self.saved {
+            match fs::write_atomically(&self.path, &record.encode()).await {
+                Ok(()) => self.saved = record,
+                Err(error) => log::debug!("{}: {error}", self.path.display()),
+            }
+        }
+    }
+
+    /// The pass that is under way, or a new one if it is time.
+    fn due_pass(&self, interval: Duration, started: Instant) -> Option<Pass> {
+        let mut record = self.progress().record.borrow_mut();
+        // A clock that was far ahead must not put the next pass off.
+        let is_due = match record.began_ms {
+            0 => started.elapsed() >= interval.min(FIRST_PASS_AFTER),
+            began_ms => Duration::from_millis(wall_ms().abs_diff(began_ms)) >= interval,
+        };
+        if record.pass.is_none() && (self.progress().is_requested.take() || is_due) {
+            (record.began_ms, record.pass) = (wall_ms(), Some(Pass::default()));
+        }
+        record.pass.clone().filter(|_| self.shard.knows_all_regions())
+    }
+
+    /// Takes a pass to its end.
+    async fn finish(&mut self, mut pass: Pass, rate: NonZeroU64) {
+        let (mut advanced_at, mut was_counted) = (now(), false);
+        while let Some(Route { region, core, .. }) = self.next_route(&pass.key).await {
+            let (id, end, visit) = (region.id, region.end.clone(), pass.visit.clone());
+            let ask = async move |shard| {
+                spawn_in(Lane::Throughput, check_next(shard, region, visit, rate)).await
+            };
+            let step = self.shard.call(core, ask).await.unwrap_or(Step::NotHere);
+            let mut is_done = matches!(step, Step::Done);
+            match self.account(&mut pass, step, &mut was_counted).await {
+                Ok(()) => advanced_at = now(),
+                Err(_) if advanced_at.elapsed() < STUCK_MAX => sleep(ROUTE_PAUSE).await,
+                Err(why) => {
+                    log::warn!("region {id}: this pass of the scrub leaves it out: {why}");
+                    (advanced_at, is_done) = (now(), true);
+                }
+            }
+            if is_done && end.is_empty() {
+                break;
+            } else if is_done {
+                pass.key = end;
+                sleep(REGION_PAUSE).await;
+            }
+            self.progress().record.borrow_mut().pass = Some(pass.clone());
+            if self.saved_at.elapsed() >= SAVE_EVERY {
+                self.save().await;
+            }
+        }
+        let Pass { read_bytes, damaged_tables, .. } = pass;
+        log::info!("the scrub has read {read_bytes} bytes; damaged tables: {damaged_tables}");
+        self.progress().passes.update(|passes| passes + 1);
+        let mut record = self.progress().record.borrow_mut();
+        (record.ended_ms, record.damaged_tables, record.pass) = (wall_ms(), damaged_tables, None);
+    }
+
+    /// Adds a step to the pass. The error says why the step must be repeated. `was_counted` says
+    /// whether the step before has counted a damaged table.
+    async fn account(
+        &self,
+        pass: &mut Pass,
+        step: Step,
+        was_counted: &mut bool,
+    ) -> Result<(), String> {
+        let is_counted = std::mem::take(was_counted);
+        let (visit, read_bytes, scrubbed) = match step {
+            Step::Table { visit, read_bytes, scrubbed } => (visit, read_bytes, scrubbed),
+            Step::Done => return Ok(()),
+            Step::NotHere => return Err("its replica is not open".to_owned()),
+        };
+        pass.visit = visit;
+        pass.read_bytes = pass.read_bytes.saturating_add(read_bytes);
+        self.progress().read_bytes.update(|bytes| bytes + read_bytes);
+        if matches!(scrubbed, Scrubbed::Damaged(_) | Scrubbed::KnownDamaged) && !is_counted {
+            pass.damaged_tables = pass.damaged_tables.saturating_add(1);
+            self.progress().damaged_tables.update(|tables| tables + 1);
+        }
+        match scrubbed {
+            Scrubbed::Whole | Scrubbed::KnownDamaged => pass.visit.files.start += 1,
+            // The next step looks at the table again: a split or a move would lose its mark.
+            Scrubbed::Damaged(error) => {
+                log::error!("region {}: the scrub has found damage: {error}", pass.visit.region);
+                *was_counted = true;
+                sleep(REPAIR_PAUSE).await;
+            }
+            Scrubbed::Interrupted if read_bytes > 0 => sleep(ROUTE_PAUSE).await,
+            Scrubbed::Interrupted => return Err("it is being changed".to_owned()),
+            Scrubbed::Failed(error) => return Err(error.to_string()),
+        }
+        Ok(())
+    }
+
+    /// The store's first region that has keys from `key` on.
+    async fn next_route(&self, key: &[u8]) -> Option<Route> {
+        if self.shard.router().find(key).is_none() {
+            sleep(ROUTE_PAUSE).await;
+        }
+        let router = self.shard.router();
+        router.find(key).or_else(|| router.iter().find(|it| *it.region.start > *key)).cloned()
+    }
+}
+
+/// Checks the next table of a region on its core. Tables that are made after a visit has begun are
+/// left to the next pass, so that a pass also ends under writes.
+async fn check_next(shard: Shard, region: Region, mut visit: Visit, rate: NonZeroU64) -> Step {
+    let (region, version) = (region.id, region.epoch.version);
+    let is_here = shard.peer(region).is_some_and(|peer| peer.region().epoch.version == version);
+    let Some(files) = TableScrub::files(shard.engine(), region).filter(|_| is_here) else {
+        return Step::NotHere;
+    };
+    if (visit.region, visit.version) != (region, version) {
+        visit = Visit { region, version, files };
+    }
+    let Some(mut table) = TableScrub::first(shard.engine(), region, &visit.files) else {
+        return Step::Done;
+    };
+    visit.files.start = table.file;
+    let scrubbed = table.run(rate).await;
+    Step::Table { visit, read_bytes: table.read_bytes, scrubbed }
+}
+
+/// The time for the record, in which 0 means never.
+fn wall_ms() -> u64 {
+    u64::try_from(wall_clock().as_millis()).unwrap_or(u64::MAX).max(1)
+}

@@ -1,0 +1,31 @@
+//! The calls about a store's background work: its scrub, and why its writers are slowed.
+
+use crate::core::Shard;
+use crate::core::mailbox::NoAnswer;
+use futures_util::future::join_all;
+use pinion_capnp::admin::MaintenanceState;
+use pinion_runtime::time::timeout;
+use pinion_types::{CoreId, Refusal};
+use std::time::Duration;
+
+/// A core that stalls for longer is left out of the answer.
+const ANSWER_MAX: Duration = Duration::from_secs(1);
+
+pub(super) async fn state(shard: &Shard) -> Result<MaintenanceState, Refusal> {
+    let mut state = MaintenanceState::default();
+    let scrub = shard.call(CoreId(0), async |shard| shard.0.scrub.state());
+    state.scrub = scrub.await.map_err(NoAnswer::for_read)?;
+    let slowed = shard.all_cores().map(async |core| {
+        let cause = timeout(ANSWER_MAX, shard.call(core, async |shard| shard.engine().slowed()));
+        Some(format!("on core {core}, {}", cause.await?.ok()??))
+    });
+    state.writers_slowed = join_all(slowed).await.into_iter().flatten().collect();
+    Ok(state)
+}
+
+pub(super) async fn start_scrub(shard: &Shard) -> Result<(), Refusal> {
+    shard
+        .call(CoreId(0), async |shard| shard.0.scrub.request())
+        .await
+        .map_err(NoAnswer::for_read)?
+}

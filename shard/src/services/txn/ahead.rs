@@ -1,0 +1,74 @@
+//! Reads the cold keys of a call together.
+//!
+//! The rules of transactions ask for one key after the other. When a key needs the disk, the blocks
+//! of the next keys are read with it. A call whose keys are in memory does nothing here.
+
+use crate::core::Shard;
+use crate::core::small_reads::{Held, KEYS_TOGETHER, SmallReads};
+use pinion_engine::table::Value;
+use pinion_engine::tree::{SmallRead, Tree};
+use pinion_txn::Key;
+use pinion_types::ColumnFamily;
+use std::cell::{Cell, OnceCell};
+
+/// The read-ahead of one call.
+pub(super) struct Ahead<'a> {
+    reads: &'a SmallReads,
+    /// Lists the call's keys, in the order in which they are read.
+    list: &'a dyn Fn() -> Vec<Key>,
+    keys: OnceCell<Vec<Key>>,
+    /// The place of the last key that needed the disk.
+    place: Cell<usize>,
+    windows: [Window; ColumnFamily::ALL.len()],
+}
+
+/// The keys that were last read together in one family.
+#[derive(Default)]
+struct Window {
+    /// The place after them. No key is read ahead twice.
+    end: Cell<usize>,
+    held: Cell<Option<Held>>,
+}
+
+impl<'a> Ahead<'a> {
+    pub(super) fn new(shard: &'a Shard, list: &'a dyn Fn() -> Vec<Key>) -> Self {
+        let reads = &shard.0.budgets.small;
+        Self {
+            reads,
+            list,
+            keys: OnceCell::new(),
+            place: Cell::new(0),
+            windows: Default::default(),
+        }
+    }
+
+    /// The value of the stored key that needs `read`, if small reads find it.
+    pub(super) async fn get(
+        &self,
+        tree: &Tree,
+        (family, key): (ColumnFamily, &[u8]),
+        read: &SmallRead,
+    ) -> Option<Option<Value>> {
+        let (keys, window) = (self.keys_from(key), &self.windows[usize::from(family.as_byte())]);
+        if keys.len() > 1 && self.place.get() >= window.end.get() {
+            window.held.take();
+            let keys = keys.iter().take(KEYS_TOGETHER).map(|key| (family, key.stored()));
+            if let Some(held) = self.reads.read_ahead(tree, keys.collect()).await {
+                window.end.set(self.place.get() + KEYS_TOGETHER);
+                window.held.set(Some(held));
+                return tree.get_cached(family, key);
+            }
+        }
+        self.reads.get(read).await
+    }
+
+    /// The keys from a stored key on; none if it has a timestamp.
+    fn keys_from(&self, stored: &[u8]) -> &[Key] {
+        let rest = &self.keys.get_or_init(self.list)[self.place.get()..];
+        let Some(passed) = rest.iter().position(|key| stored.starts_with(key.stored())) else {
+            return &[];
+        };
+        self.place.update(|place| place + passed);
+        if rest[passed].stored() == stored { &rest[passed..] } else { &[] }
+    }
+}
