@@ -112,7 +112,10 @@ impl Cluster {
         retry: &Retry,
         error: ClientError,
     ) -> Failure {
-        entry.is_not_leader(store);
+        if entry.leader() == Some(store) {
+            entry.is_not_leader(store);
+            self.known.cache.borrow().avoid(store);
+        }
         if retry.tries % UNREACHED_MAX == UNREACHED_MAX - 1 {
             self.known.cache.borrow_mut().remove(entry);
         }

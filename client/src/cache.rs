@@ -94,6 +94,15 @@ impl Cache {
         entry
     }
 
+    /// Takes another member for the leader of each region of a store that cannot be reached. That
+    /// member names the real one, so a scan does not wait for the store once for each region.
+    pub(crate) fn avoid(&self, store: StoreId) {
+        for entry in self.0.iter().filter(|entry| entry.leader() == Some(store)) {
+            let mut members = entry.region.peers.iter().map(|member| member.store);
+            entry.leader.set(members.find(|other| *other != store));
+        }
+    }
+
     /// Forgets a region that turned out not to be so.
     pub(crate) fn remove(&mut self, entry: &Rc<Entry>) {
         if self.0.get(entry.region.id).is_some_and(|there| Rc::ptr_eq(there, entry)) {
