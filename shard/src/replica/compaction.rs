@@ -79,8 +79,13 @@ impl Peer {
                 && bytes
                     <= bytes_max.saturating_add(snapshot_bytes.saturating_mul(FILL_BYTES_FACTOR))
         });
-        let through =
+        let mut through =
             applied.min(slowest).min(filled).min(self.unread(first, is_over(SLOW_FACTOR)));
+        // The readers of the leader before may be on their way to this one.
+        let middle = LogIndex(first.0.midpoint(applied.0));
+        if !self.is_alone() && log.term(self.id, middle) != Some(self.term()) {
+            through = through.min(middle);
+        }
         if through.0 < first.0 + entries / LEAST_PART {
             return None;
         }

@@ -172,8 +172,8 @@ impl Peer {
         self.feed.waiters.wake_those(is_cut, Woken::After(self.applied()));
     }
 
-    /// Wakes all readers, because the peer applies nothing more.
-    pub(super) fn dismiss_readers(&self) {
+    /// Wakes all readers, because the peer applies no more writes.
+    pub(crate) fn dismiss_readers(&self) {
         self.feed.waiters.wake_those(|_| true, Woken::ByEnd);
     }
 

@@ -118,8 +118,15 @@ pub(super) fn with_client_of(
     limits: ShardLimits,
     test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send,
 ) {
-    seeds::log_if_asked();
-    run(Config::new(seeds::from_environment("PINION_SIM_FROM").unwrap_or(1)), |simulation| {
+    with_client_by(seeds::from_environment("PINION_SIM_FROM").unwrap_or(1), limits, test);
+}
+
+pub(super) fn with_client_by(
+    seed: u64,
+    limits: ShardLimits,
+    test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send,
+) {
+    run(Config::new(seed), |simulation| {
         let cluster = Cluster::start_with(simulation, &[2; STORES], limits);
         cluster.wait_for_voters(REPLICAS);
         simulation.block_on(async { test(&cluster, &connect(&cluster).await).await });

@@ -64,8 +64,12 @@ async fn reshape(client: &Client, zone: Zone) {
 
 #[test]
 fn raw_changes_come_once_and_in_order_while_regions_change() {
+    (1..=8).for_each(watch_while_regions_change);
+}
+
+fn watch_while_regions_change(seed: u64) {
     const ROUNDS: u16 = 300;
-    with_client_of(limits(), async |_, client| {
+    super::transactions::with_client_by(seed, limits(), async |_, client| {
         let mut watcher = watch_now(client, WatchRange::raw(b"", b"")).await;
         let writes = async {
             for round in 0..ROUNDS {

@@ -18,6 +18,8 @@ const COMMIT_WITHIN: Duration = Duration::from_secs(1);
 /// The shortest and the longest pause between two questions for the target's decision.
 const PAUSE_MIN: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The time in which watches can read the end of a frozen source's log. Callers wait as long.
+const READERS_TIME: Duration = Duration::from_millis(50);
 
 impl Merger {
     /// Freezes a source that this core leads, and leads the merge to its end.
@@ -59,6 +61,10 @@ impl Merger {
 
     /// Stages the source, and asks the target to decide until it has, or this peer no longer leads.
     async fn await_decision(&self, peer: &Peer, mut merge: Merge) -> MergeFate {
+        if peer.feed.is_watched() {
+            peer.dismiss_readers();
+            sleep(READERS_TIME).await;
+        }
         let staged = self.ask_members(MergeStepKind::Stage, &merge).await;
         if let Err(refusal) = &staged {
             log::debug!("region {}: not all stores are ready for its merge: {refusal}", peer.id());
