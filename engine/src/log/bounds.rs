@@ -198,7 +198,7 @@ impl Log {
         // A few entries keep their whole file on the disk.
         let archive = self.0.archive.borrow();
         let own_files = archive.bytes_from(oldest_file);
-        sums.archived = sums.archived.max(own_files / 2);
+        sums.archived = sums.archived.max(own_files / 3 * 2);
         sums.retained = sums.retained.max(archive.bytes_from(0) - own_files);
         self.0.bounds.borrow_mut().sums = sums;
     }

@@ -23,6 +23,9 @@ impl Log {
         let oldest = self.0.bounds.borrow().sums.oldest_group;
         let end =
             self.0.segments.borrow().live.iter().find(|it| it.first_group > oldest)?.first_group;
+        // What counts is the flush that there would be if the segments had all of the bound.
+        let growth = self.0.bounds.borrow().replay_bytes_max / self.live_bytes().max(1);
+        let small_max = segment_bytes / SMALL_PART / growth.max(1);
         let (mut streams, mut bytes, mut small_bytes, mut small_flushes) = (Vec::new(), 0, 0, 0);
         for (id, stream) in &state.streams {
             let (unflushed, newer) = (stream.flushed.next(), state.archivable(*id, stream, end));
@@ -31,9 +34,7 @@ impl Log {
             }
             streams.push(*id);
             bytes += stream.slots.bytes(stream.slots.first(), newer);
-            if unflushed < newer
-                && stream.bytes(unflushed, stream.slots.end()) < segment_bytes / SMALL_PART
-            {
+            if unflushed < newer && stream.slots.bytes(unflushed, stream.slots.end()) < small_max {
                 small_bytes += stream.slots.bytes(unflushed, newer);
                 small_flushes += 1;
             }
