@@ -3,7 +3,7 @@
 
 use super::cluster::wait_until;
 use super::process::{Server, assert_refused, scratch, text};
-use super::shortages::{put_large, small_segments, until};
+use super::shortages::{noise, put_large, small_segments, until};
 use pinion_capnp::client::Client;
 use pinion_types::ColumnFamily;
 use std::io::Write as _;
@@ -41,7 +41,7 @@ fn a_full_disk_refuses_writes_until_there_is_room() {
     std::fs::write(&ballast, vec![1; 128 << 20]).unwrap();
     let server = Server::start(&mounted.0.join("store"), &[]);
     assert!(server.raw(&["put", "before", "kept"]).status.success());
-    let value = vec![b'v'; 4 << 20];
+    let value: Vec<_> = noise(0, 4 << 20).into_iter().map(|byte| b'a' + byte % 26).collect();
     let mut written = 0;
     let refused = loop {
         let put = server.raw_with_input(&["put", &format!("large{written:04}"), "-"], &value);

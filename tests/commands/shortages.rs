@@ -46,16 +46,20 @@ pub(super) fn small_segments(home: &std::path::Path) -> String {
     settings.to_str().unwrap().to_owned()
 }
 
-pub(super) fn put_large(server: &Server, number: usize) -> std::process::Output {
-    // No compression makes it smaller.
-    let mut state = number as u64 + 1;
+/// Bytes that no compression makes fewer.
+pub(super) fn noise(seed: usize, len: usize) -> Vec<u8> {
+    let mut state = seed as u64 + 1;
     let noise = std::iter::repeat_with(|| {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
         state.to_le_bytes()[3]
     });
-    let value: Vec<u8> = noise.take(MIB - 1).collect();
+    noise.take(len).collect()
+}
+
+pub(super) fn put_large(server: &Server, number: usize) -> std::process::Output {
+    let value = noise(number, MIB - 1);
     server.raw_with_input(&["put", &format!("large{number}"), "-"], &value)
 }
 

@@ -269,7 +269,7 @@ fn a_gateway_connects_although_each_caller_gives_up_before() {
 fn batches_that_wait_for_a_region_hold_bounded_values() {
     let admission = AdmissionLimits { bytes_max: 1 << 20, ..limits().admission };
     with_gateways(1, ShardLimits { admission, ..limits() }, async |cluster, _| {
-        let (connection, keys) = (cluster.client(1).await, keys());
+        let (connection, keys) = (cluster.client(1).await.with_timeout(WITHIN), keys());
         connection.put(FAMILY, b"a", b"", None).await.unwrap();
         connection.put(FAMILY, b"b", &vec![0; 100 << 10], None).await.unwrap();
         cluster.cut_power(0);

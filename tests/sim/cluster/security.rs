@@ -317,6 +317,8 @@ fn nothing_is_sent_to_a_store_whose_key_is_revoked() {
         assert!(link.ask(&Frame::default()).await.is_err());
         let said = open().await.err().unwrap().to_string();
         assert!(said.contains("the key of store 2 was revoked"), "{said}");
+        // A write to a leader that is cut off has no certain outcome.
+        sleep(3 * SECOND).await;
         admin.put(FAMILY, b"k", b"", None).await.unwrap();
     });
 }

@@ -216,7 +216,8 @@ fn followers_that_compact_slowly_pile_up_no_debt_without_bound() {
         followers.iter().for_each(|store| store.host.set_io_latency(SLOW_DISK));
         let mut highest = 0.0_f64;
         let watch = async {
-            loop {
+            let begun = pinion_runtime::now();
+            while begun.elapsed() < CAUGHT_UP_WITHIN {
                 let shards = followers.iter().flat_map(|store| store.shards());
                 let trees = shards.filter_map(|shard| shard.engine().tree(story.region));
                 highest = trees.map(|tree| tree.write_pressure()).fold(highest, f64::max);

@@ -120,6 +120,7 @@ impl<'a> Cluster<'a> {
         cores: &[u16],
         limits: ShardLimits,
     ) -> Self {
+        crate::seeds::log_if_asked();
         let mut cluster = Self {
             simulation,
             stores: Vec::new(),
