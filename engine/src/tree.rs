@@ -588,8 +588,9 @@ impl View {
         key: &'a [u8],
         at: u64,
     ) -> Result<Option<Value>, (&'a TableHandle, Missing)> {
-        let hash = hash_key(key);
-        for handle in self.version.family(family).candidates(key) {
+        let (levels, hash) = (self.version.family(family), hash_key(key));
+        levels.touch_newest_filters(hash);
+        for handle in levels.filtered(key, hash) {
             let TableHandle { table, tombstones, .. } = &**handle;
             let deleted = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
             if table.may_contain(hash)

@@ -200,6 +200,17 @@ impl State {
         }
     }
 
+    /// See [`BlockCache::admits`](super::BlockCache::admits).
+    pub(super) fn admits(&mut self, key: BlockKey, bytes: usize) -> bool {
+        let has_dead = !(self.removed.is_empty() && self.sweeping.is_empty());
+        if has_dead || self.used() + bytes + OVERHEAD <= self.budget {
+            return true;
+        }
+        let was_missed = self.ghost.take(key);
+        self.ghost.insert(key);
+        was_missed
+    }
+
     fn place(&mut self, slot: Slot) -> u32 {
         if let Some(index) = self.free.pop() {
             self.slots[index as usize] = slot;

@@ -2,7 +2,7 @@
 //!
 //! Many regions share a core's memory, so a flush may be a hundredth of its region. To merge a few
 //! of them down would rewrite the region again and again. So they are merged with each other, until
-//! together they are worth the rewrite (Dayan and Idreos, "Dostoevsky", SIGMOD 2018: lazy leveling).
+//! together they are worth the rewrite (lazy leveling: Dayan and Idreos, "Dostoevsky", 2018).
 
 use super::pick::{Conditions, Plan, plan_down};
 use crate::tree::{Levels, TableHandle};

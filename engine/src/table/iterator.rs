@@ -84,7 +84,7 @@ type Step = std::result::Result<(), Need>;
 impl TableIterator {
     pub(super) fn new(table: Table, options: ReadOptions) -> Self {
         Self {
-            ahead: Ahead::new(options, table.meta().file_len),
+            ahead: Ahead::new(options, &table),
             table,
             options,
             partition: None,

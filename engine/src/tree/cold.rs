@@ -30,6 +30,9 @@ pub struct SmallRead {
     tree_key: Vec<u8>,
     /// The sequence of the table's newest range tombstone over the key.
     deleted: u64,
+    /// Whether no write will read the key again, as that of a transaction would. A full cache then
+    /// takes the block only at its second miss.
+    pub is_single: bool,
 }
 
 /// Blocks that stay in the cache until this is dropped.
@@ -53,6 +56,7 @@ impl Tree {
                 missing,
                 deleted: handle.tombstones.newest_over(&key, at),
                 tree_key: key.clone(),
+                is_single: false,
             })),
         }
     }
@@ -86,7 +90,12 @@ impl SmallRead {
         if self.table.cache().is_filling() {
             return None;
         }
-        let block = self.missing.read(&self.table).await?;
-        self.missing.find(block, &self.tree_key).map(|found| visible(found, self.deleted))
+        let Self { table, missing, .. } = self;
+        let block = missing.read_uncached(table).await?;
+        let found = missing.find(block.clone(), &self.tree_key);
+        if !self.is_single || found.is_none() || table.cache().admits(missing.key(table), &block) {
+            missing.cache(table, &block);
+        }
+        found.map(|found| visible(found, self.deleted))
     }
 }

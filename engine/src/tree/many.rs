@@ -215,10 +215,13 @@ struct TableLookup<'a> {
 }
 
 fn search_tables(mut lookups: Vec<TableLookup<'_>>, outcomes: &mut [Outcome<'_>]) {
+    for lookup in &lookups {
+        lookup.view.version.family(lookup.family).touch_newest_filters(lookup.hash);
+    }
     let mut candidates = Vec::with_capacity(4 * lookups.len());
     for (number, lookup) in lookups.iter().enumerate() {
         outcomes[lookup.place] = Outcome::Absent;
-        let tables = lookup.view.version.family(lookup.family).candidates(lookup.key);
+        let tables = lookup.view.version.family(lookup.family).filtered(lookup.key, lookup.hash);
         tables.for_each(|table| candidates.push((number, table)));
     }
     for (number, table) in &candidates {

@@ -192,6 +192,27 @@ impl Levels {
         level0.chain(others.iter().filter_map(move |tables| table_of(tables, key)))
     }
 
+    /// Prefetches the filters of level 0. Each is a miss of the processor's cache.
+    #[inline]
+    pub(crate) fn touch_newest_filters(&self, hash: u64) {
+        self.0[0].iter().for_each(|handle| handle.table.touch_filter(hash));
+    }
+
+    /// The [candidates](Self::candidates), without those of level 0 that a filter rules out. Their
+    /// ranges are not read, because they seldom rule anything out.
+    #[inline]
+    pub(crate) fn filtered<'a>(
+        &'a self,
+        key: &'a [u8],
+        hash: u64,
+    ) -> impl Iterator<Item = &'a Rc<TableHandle>> {
+        let level0 = self.0[0].iter().filter(move |handle| {
+            (handle.table.may_contain(hash) || !handle.tombstones.is_empty())
+                && handle.contains(key)
+        });
+        level0.chain(self.0[1..].iter().filter_map(move |tables| table_of(tables, key)))
+    }
+
     /// Tells each table how large its sorted run is, which decides the memory of its filter.
     fn weigh_runs(&self) {
         let all_bytes = self.tables().map(|table| table.bytes).sum();

@@ -253,11 +253,11 @@ impl Shard {
     ) -> RawAnswer {
         match &request.call {
             RawCall::Get { family, key } => {
-                let value = self.get(peer, *family, &key_of(peer, key)?, execution).await?;
+                let value = self.get(peer, *family, &key_of(peer, key)?, true, execution).await?;
                 Ok(RawReply::Value(value.map(|value| Bytes::copy_from_slice(&value))))
             }
             RawCall::TimeToLive { family, key } => {
-                let value = self.get(peer, *family, &key_of(peer, key)?, execution).await?;
+                let value = self.get(peer, *family, &key_of(peer, key)?, true, execution).await?;
                 Ok(RawReply::TimeToLive(match value.map(|value| value.expiry_ms()) {
                     None => Remaining::NotFound,
                     Some(None) => Remaining::Forever,
@@ -279,18 +279,21 @@ impl Shard {
         }
     }
 
+    /// `is_single`: no write will read the key again.
     pub(super) async fn get(
         &self,
         peer: &Rc<Peer>,
         family: ColumnFamily,
         key: &[u8],
+        is_single: bool,
         execution: &Execution,
     ) -> Result<Option<ReadValue>, Refusal> {
         peer.count_read(key);
         let stored = match peer.tree().probe(family, key) {
             Probe::Known(stored) => Some(stored),
             // If this read has no answer, the call runs again in a task, with all its checks.
-            Probe::Small(read) if execution.is_in_connection() => {
+            Probe::Small(mut read) if execution.is_in_connection() => {
+                read.is_single = is_single;
                 Box::pin(self.0.metrics.wait(Stage::Read, self.0.budgets.small.get(&read))).await
             }
             _ => None,

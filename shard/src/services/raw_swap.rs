@@ -56,7 +56,7 @@ impl Shard {
         command: &CompareAndSwap,
         execution: &Execution,
     ) -> Result<Option<ReadValue>, Refusal> {
-        let present = self.get(peer, command.family, &command.key, execution).await?;
+        let present = self.get(peer, command.family, &command.key, false, execution).await?;
         Ok(present.filter(|present| {
             present.len() > SMALL_ANSWER_BYTES_MAX && command.expected.as_deref() != Some(present)
         }))

@@ -55,8 +55,15 @@ impl Trimmed {
     /// `false` when the table has no key with this hash.
     pub(in crate::table) fn may_contain(&self, hash: u64) -> bool {
         let first = line_of(hash, self.lines) * self.words;
-        let mut bits = (first..first + self.words).zip(mask_of(hash));
-        bits.all(|(index, bit)| self.word(index).is_none_or(|word| word & bit != 0))
+        let from = |page: usize, at: usize| self.pages.get(page).and_then(|page| page.get(at..));
+        let front = from(first / PAGE_WORDS, first % PAGE_WORDS).unwrap_or_default();
+        // A branch for each word would be mispredicted half of the time.
+        let lacks = |missing: u64, (word, bit): (&u64, u64)| missing | (!word & bit);
+        if let Some(line) = front.get(..self.words) {
+            return line.iter().zip(mask_of(hash)).fold(0, lacks) == 0;
+        }
+        let line = front.iter().chain(from(first / PAGE_WORDS + 1, 0).unwrap_or_default());
+        line.take(self.words).zip(mask_of(hash)).fold(0, lacks) == 0
     }
 
     #[inline]

@@ -18,6 +18,7 @@ use super::{GROUP, check, pointer};
 use crate::cache::allocated;
 use crate::table::block::{Target, common_len, head_of};
 use crate::table::footer::Section;
+use pinion_runtime::{prefetch, prefetch_all};
 use std::cmp::Ordering;
 use std::ops::Range;
 
@@ -70,9 +71,24 @@ impl Packed {
         Ok(Self { bytes: bytes.as_slice().into(), groups: groups.into(), len: layout.len() })
     }
 
+    /// Prefetches what a search reads first.
+    #[inline]
+    pub(in crate::table) fn touch(&self) {
+        prefetch_all(&*self.groups);
+        self.bytes.first().into_iter().for_each(prefetch);
+    }
+
+    /// Prefetches the group that probably has `key`.
+    pub(in crate::table) fn touch_group(&self, key: &[u8]) -> Option<()> {
+        let head = head_of(key.get(self.groups.first()?.1..)?);
+        let next = self.groups.partition_point(|&(first, _)| first <= head);
+        let end = self.groups.get(next).map_or(self.bytes.len(), |&(_, start)| start);
+        self.bytes.get(self.groups.get(next.checked_sub(1)?)?.1..end).map(prefetch_all)
+    }
+
     /// Which pointer leads to what holds `target`; none when all entries stand before it.
     pub(in crate::table) fn search(&self, target: Target<'_>) -> Option<usize> {
-        pinion_runtime::prefetch_all(&*self.groups);
+        self.touch();
         let prefix = self.bytes.get(..self.groups.first()?.1)?;
         let Some(suffix) = target.key.strip_prefix(prefix) else {
             return (target.key < prefix).then_some(0);

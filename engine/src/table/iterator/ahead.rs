@@ -11,9 +11,10 @@ use pinion_runtime::fs::ReadBuffer;
 const WINDOW_FIRST: usize = 16 << 10;
 /// What is read at once at most.
 const WINDOW_MAX: usize = 256 << 10;
-/// A pass reads less of a small table at once, because a compaction may have dozens of them.
-const WINDOW_SMALL: usize = 60 << 10;
-const LARGE_FILE_LEN: u64 = 4 << 20;
+/// A pass reads one part in so many of the cache's budget at once, because a compaction may have
+/// dozens of inputs. It reads at least so much.
+const BULK_SHARE: usize = 1024;
+const BULK_MIN: usize = 60 << 10;
 
 /// A piece of the file that was read at once.
 pub(in crate::table) struct Ahead {
@@ -23,11 +24,12 @@ pub(in crate::table) struct Ahead {
 }
 
 impl Ahead {
-    pub(in crate::table) fn new(options: ReadOptions, file_len: u64) -> Self {
+    pub(in crate::table) fn new(options: ReadOptions, table: &Table) -> Self {
         let next_len = match options {
             ReadOptions::Scan => WINDOW_FIRST,
-            ReadOptions::Bulk if file_len < LARGE_FILE_LEN => WINDOW_SMALL,
-            ReadOptions::Bulk => WINDOW_MAX,
+            ReadOptions::Bulk => {
+                (table.cache().stats().budget_bytes / BULK_SHARE).clamp(BULK_MIN, WINDOW_MAX)
+            }
         };
         Self { options, next_len, window: None }
     }

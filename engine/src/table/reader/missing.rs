@@ -36,20 +36,30 @@ impl Missing {
     /// Reads the block and caches it. `None` if it is small only by compression, and after an
     /// error, which [`Table::get`] will report.
     pub(crate) async fn read(self, table: &Table) -> Option<Block> {
+        self.read_uncached(table).await.inspect(|block| self.cache(table, block))
+    }
+
+    /// The same without the cache.
+    pub(crate) async fn read_uncached(self, table: &Table) -> Option<Block> {
         table.note_cold_get();
         table.cache().count_miss();
-        let Some(index) = self.index else {
-            let (block, _) = table.read_partition(self.section).await.ok()?;
-            let home = table.0.top.as_ref().map(|top| top.home(self.child));
-            table.cache().insert(self.key(table), &block, home);
-            return Some(block);
-        };
-        let frame = table.read(self.section).await.ok();
-        let frame = frame.filter(|frame| claimed_len(frame) <= SMALL_BYTES_MAX)?;
-        let block = table.unseal_block(&frame, self.section.offset).ok()?;
+        if self.index.is_none() {
+            return table.read_partition(self.section).await.ok().map(|(block, _)| block);
+        }
+        let frame = table.read(self.section).await.ok()?;
+        pinion_runtime::prefetch_all(&*frame);
+        let frame = Some(frame).filter(|frame| claimed_len(frame) <= SMALL_BYTES_MAX)?;
+        table.unseal_block(&frame, self.section.offset).ok()
+    }
+
+    /// Offers the block to the cache.
+    pub(crate) fn cache(self, table: &Table, block: &Block) {
         let frames = table.frames(self.child);
-        table.cache().insert(self.key(table), &block, Home::of(frames.as_ref(), index));
-        Some(block)
+        let home = match self.index {
+            Some(index) => Home::of(frames.as_ref(), index),
+            None => table.0.top.as_ref().map(|top| top.home(self.child)),
+        };
+        table.cache().insert(self.key(table), block, home);
     }
 
     /// The newest entry of a key in the block that was read.

@@ -68,6 +68,13 @@ impl Resident {
         }
     }
 
+    /// A partition, if the index is packed.
+    #[inline]
+    pub(super) fn packed(&self, child: usize) -> Option<&Packed> {
+        let Index::Packed(all) = &self.index else { return None };
+        all.get(child)
+    }
+
     /// A partition, if the index is decoded.
     #[inline]
     pub(super) fn node(&self, child: usize) -> Option<&Node> {

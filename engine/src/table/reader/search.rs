@@ -8,8 +8,8 @@ use crate::table::{Block, Found};
 use pinion_runtime::prefetch_all;
 use std::cell::Ref;
 
-/// A lookup of the newest entry of a key. It takes steps only if the index is decoded and the block
-/// is in memory.
+/// A lookup of the newest entry of a key. It takes steps as far as the index and the block are in
+/// memory.
 pub(crate) struct Search<'a> {
     table: &'a Table,
     key: &'a [u8],
@@ -22,6 +22,8 @@ pub(crate) struct Search<'a> {
 /// The memory that the next step reads.
 enum Step {
     Top,
+    Packed(usize),
+    PackedGroups(usize),
     Partition,
     Sample,
     Heads,
@@ -70,9 +72,21 @@ impl<'a> Search<'a> {
             Step::Top => {
                 let child = self.table.child_of(self.target())?;
                 let resident = self.table.0.resident.borrow();
+                if let Some(packed) = resident.packed(child) {
+                    prefetch_all(packed);
+                    return Some(Step::Packed(child));
+                }
                 self.node = Ref::filter_map(resident, |resident| resident.node(child)).ok();
                 prefetch_all(self.node.as_deref()?);
                 Step::Partition
+            }
+            Step::Packed(child) => {
+                self.table.0.resident.borrow().packed(child)?.touch();
+                Step::PackedGroups(child)
+            }
+            Step::PackedGroups(child) => {
+                self.table.0.resident.borrow().packed(child)?.touch_group(self.key);
+                return None;
             }
             Step::Partition => {
                 node?.touch();

@@ -38,7 +38,12 @@ fn key(number: usize) -> Vec<u8> {
 
 async fn open(budget: usize, state: TreeState) -> Fixture {
     let compression = Compression::Lz4;
-    let options = TreeOptions { block_size_bytes: 680, compression, ..TreeOptions::default() };
+    let options = TreeOptions {
+        block_size_bytes: 680,
+        compression,
+        compression_bottom: compression,
+        ..TreeOptions::default()
+    };
     let env = TreeEnv::new(options, BlockCache::new(budget));
     Fixture::open("/tree".into(), Rc::new(env), state).await
 }
@@ -151,6 +156,28 @@ fn a_small_read_answers_as_of_its_probe_and_leaves_large_values_alone() {
             assert_eq!(read.get().await.map(|value| value.map(|value| value.len())), expected);
         }
         assert_eq!(cache.stats().blocks, 2);
+    });
+}
+
+#[test]
+fn a_full_cache_takes_the_block_of_a_single_get_at_its_second_miss() {
+    on_host(async |_| {
+        let mut fixture = open(TIGHT / 2, TreeState::default()).await;
+        add_run(&mut fixture, 0..KEYS / 4).await;
+        let is_missed = async |number| {
+            let Probe::Small(mut read) = fixture.tree.probe(Values, &key(number)) else {
+                return false;
+            };
+            read.is_single = true;
+            assert!(read.get().await.is_some() || fixture.get(&key(number)).await.is_some());
+            true
+        };
+        let mut twice = 0;
+        for number in 0..2000 {
+            twice += usize::from(is_missed(number).await && is_missed(number).await);
+            assert!(!is_missed(number).await);
+        }
+        assert!(twice > 1000, "{twice}");
     });
 }
 

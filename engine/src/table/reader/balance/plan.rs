@@ -127,12 +127,15 @@ pub(super) fn plan(claims: &[Claim], room: Room) -> Vec<Shape> {
     let mut shapes: Vec<_> = claims.iter().map(|claim| claim.down_to(rank)).collect();
     // The rest is enough for the next rank of some tables. Those that have it already keep it.
     let (mut used, limit) = (total(rank), if rank == 0 { room.decoded } else { room.all });
+    // Small runs have denser filters, whose last words save less than their rank says.
+    let mut order: Vec<_> = claims.iter().zip(&mut shapes).collect();
+    order.sort_by_key(|(claim, _)| if rank == 0 { 0 } else { claim.smallness });
     for (keeps, limit) in [(true, limit), (false, limit - limit / SLACK_SHARE)] {
-        for (claim, shape) in claims.iter().zip(&mut shapes) {
+        for (claim, shape) in &mut order {
             let next = rank.checked_sub(1).map_or(Shape::DECODED, |rank| claim.down_to(rank));
-            let with_next = used + claim.sizes.bytes(next) - claim.sizes.bytes(*shape);
+            let with_next = used + claim.sizes.bytes(next) - claim.sizes.bytes(**shape);
             if (claim.present == next) == keeps && with_next <= limit {
-                (*shape, used) = (next, with_next);
+                (**shape, used) = (next, with_next);
             }
         }
     }
