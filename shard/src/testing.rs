@@ -100,7 +100,7 @@ pub struct PeerState {
 /// How many entries the core has read for other members after it had compacted them.
 #[doc(hidden)]
 pub fn retained_entries_sent(shard: &Shard) -> u64 {
-    shard.0.catch_up.entries_sent.get()
+    shard.0.links.catch_up.entries_sent.get()
 }
 
 /// Every peer of a core, in the order of the regions' ids.

@@ -22,6 +22,8 @@ use std::time::Duration;
 const PERIOD: Duration = Duration::from_secs(2);
 /// The time between two looks at the resident memory, once that is half of the budget.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
+/// What a busy core can free between two looks.
+const MARGIN_BYTES_MIN: u64 = 32 << 20;
 
 /// `mi_option_purge_delay` of mimalloc.h.
 const PURGE_DELAY: c_int = 15;
@@ -62,7 +64,7 @@ impl Purger {
             let (mut period, mut since_purge) = (PERIOD, Duration::ZERO);
             while dropped.recv_timeout(period) == Err(RecvTimeoutError::Timeout) {
                 let resident = resident_bytes().unwrap_or(0);
-                let is_tight = resident > budget / 8 * 7;
+                let is_tight = resident + (budget / 8).max(MARGIN_BYTES_MIN) > budget;
                 since_purge += period;
                 if SERVES.load(Ordering::Relaxed) && (is_tight || since_purge >= PERIOD) {
                     // Without a delay, mimalloc does not look for pages that wait for their purge.

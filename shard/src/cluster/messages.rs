@@ -18,7 +18,7 @@ impl Shard {
         let to = peer.member(message.to)?;
         peer.mark_quiet(to, &mut message);
         if message.kind == MessageKind::Heartbeat {
-            self.0.catch_up.review(self, peer);
+            self.0.links.catch_up.review(self, peer);
             peer.mark_needed(&mut message);
         }
         let region = peer.region();

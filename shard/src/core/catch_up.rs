@@ -92,7 +92,7 @@ impl CatchUp {
             return;
         }
         let learn = move |shard: &Shard| {
-            shard.0.catch_up.down.replace(down.clone());
+            shard.0.links.catch_up.down.replace(down.clone());
             // A quiet leader must tell its followers.
             let retains = |peer: &Rc<Peer>| {
                 peer.is_leader() && peer.needed_from().is_some_and(|from| from <= peer.applied().0)

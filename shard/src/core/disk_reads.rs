@@ -5,6 +5,7 @@
 //! always go on, and only some at a time. The answer is then sent as between cores: if it is large,
 //! only when the connection has room for it.
 
+use crate::core::memory::Memory;
 use crate::core::raw_cursors::RawCursors;
 use crate::core::small_reads::SmallReads;
 use pinion_capnp::raw::VALUES_BYTES_MAX;
@@ -50,6 +51,8 @@ pub(crate) struct ReadBudgets {
     in_tasks: AnswerRoom,
     cursors: RawCursors,
     pub(crate) small: SmallReads,
+    /// Decides the size of the cache.
+    pub(crate) memory: Memory,
 }
 
 impl Default for ReadBudgets {
@@ -62,6 +65,7 @@ impl Default for ReadBudgets {
             in_tasks: AnswerRoom::new(SCANS_IN_TASKS_MAX),
             cursors: RawCursors::default(),
             small: SmallReads::default(),
+            memory: Memory::default(),
         }
     }
 }

@@ -1,6 +1,7 @@
 //! The addresses of the other stores, as far as this core knows them, and the core's links: one for
 //! each core of another store that it sends to.
 
+use crate::core::catch_up::CatchUp;
 use pinion_capnp::{LinkBudget, LinkSender};
 use pinion_runtime::Instant;
 use pinion_types::{CoreId, PeerId, StoreId, StoreRecord};
@@ -34,6 +35,7 @@ pub(crate) struct Links {
     pub(crate) join_list: RefCell<Vec<String>>,
     /// Set by tests: the core neither sends nor takes frames, like a store of an earlier release.
     pub(crate) lacks_frames: Cell<bool>,
+    pub(crate) catch_up: CatchUp,
     /// The features that all stores know, as far as this core has found out.
     pub(crate) agreed_features: Cell<u64>,
     /// The features that each other store has named last.

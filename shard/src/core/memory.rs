@@ -25,8 +25,8 @@ pub struct MemoryLimit(pub usize);
 impl MemoryLimit {
     /// Lets a core keep this limit from now on.
     pub fn attach(self, shard: &Shard) {
-        shard.0.memory.limit.set(Some(self));
-        shard.0.memory.tick(shard);
+        shard.0.budgets.memory.limit.set(Some(self));
+        shard.0.budgets.memory.tick(shard);
     }
 }
 
@@ -42,8 +42,9 @@ impl Memory {
     pub(crate) fn tick(&self, shard: &Shard) {
         let Some(MemoryLimit(limit)) = self.limit.get() else { return };
         let (engine, options) = (shard.engine(), shard.engine().options());
-        // These two can fill within a tick, so their room is kept for them.
-        let kept = (options.memtables_bytes_max * 3 / 2).saturating_sub(engine.memtable_bytes())
+        // These two can fill within a tick, and evicted blocks free few whole pages. So their room
+        // is kept for them.
+        let kept = (2 * options.memtables_bytes_max).saturating_sub(engine.memtable_bytes())
             + options.log.cache_bytes.saturating_sub(engine.log().cached_bytes());
         let shares = shares_beside_cache(shard, engine.log().recent_index_bytes());
         let taken: usize = shares.iter().map(|(_, bytes)| bytes).sum();

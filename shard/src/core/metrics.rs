@@ -10,6 +10,7 @@
 
 use crate::core::Shard;
 use crate::core::health::{CoreHealth, Probed, system_leader};
+use crate::core::scrub::ScrubProgress;
 use crate::core::waits::{self, Waits, Watching};
 use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
@@ -131,6 +132,7 @@ impl CallKind {
 /// The counters of a core.
 #[derive(Default)]
 pub struct Metrics {
+    pub(crate) scrub: ScrubProgress,
     calls: [Times; CallKind::ALL.len()],
     refused: RefCell<BTreeMap<&'static str, u64>>,
     /// Of all calls.
@@ -368,7 +370,7 @@ impl Shard {
         self.add_regions(&mut samples);
         self.add_cluster(&mut samples);
         if self.0.core == CoreId(0) {
-            self.0.scrub.add_samples(&mut samples);
+            self.0.metrics.scrub.add_samples(&mut samples);
         }
         self.add_storage(&mut samples);
         super::memory::add_shares(self, &mut samples);

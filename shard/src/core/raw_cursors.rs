@@ -101,6 +101,11 @@ impl RawCursors {
         Some(read)
     }
 
+    /// Whether a cursor reads this peer.
+    pub(crate) fn reads(&self, peer: &Rc<Peer>) -> bool {
+        self.0.borrow().values().any(|cursor| cursor.peer.as_ptr() == Rc::as_ptr(peer))
+    }
+
     async fn close_when_unused(self, number: u64) {
         let is_in_use = |it: &Rc<RawCursor>| it.is_whole() && it.used.get().elapsed() < IDLE_MAX;
         while self.0.borrow().get(&number).is_some_and(is_in_use) {

@@ -2,7 +2,6 @@
 
 use crate::core::admission::Admission;
 use crate::core::backlog::Backlog;
-use crate::core::catch_up::CatchUp;
 use crate::core::cluster_ids::ClusterIds;
 use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
@@ -13,12 +12,10 @@ use crate::core::links::Links;
 use crate::core::liveness::FailureDetector;
 use crate::core::log_loss::LogLoss;
 use crate::core::mailbox::{Mailbox, Message};
-use crate::core::memory::Memory;
 use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
 use crate::core::regions::Regions;
 use crate::core::router::{Route, Router};
-use crate::core::scrub::ScrubProgress;
 use crate::core::security::Security;
 use crate::core::shutdown::Shutdown;
 use crate::core::timestamps::{OracleState, TimestampQueue};
@@ -53,12 +50,9 @@ pub(crate) struct Inner {
     pub(crate) gathering: Gathering,
     pub(crate) deferred: Deferred,
     pub(crate) backlog: Backlog,
-    pub(crate) catch_up: CatchUp,
     pub(crate) mailbox: Mailbox,
     pub(crate) shutdown: Shutdown,
     pub(crate) log_loss: LogLoss,
-    pub(crate) scrub: ScrubProgress,
-    pub(crate) memory: Memory,
     /// The connections of clients and of other stores, once the core accepts them.
     pub(crate) connections: OnceCell<Rc<Pool>>,
     /// Calls in progress that other cores have sent here, or that this core has forwarded.
@@ -96,12 +90,9 @@ impl Shard {
             gathering: Gathering::default(),
             deferred: Deferred::default(),
             backlog: Backlog::default(),
-            catch_up: CatchUp::default(),
             mailbox: Mailbox::new(parts.mailbox),
             shutdown: Shutdown::default(),
             log_loss: parts.log_loss,
-            scrub: ScrubProgress::default(),
-            memory: Memory::default(),
             connections: OnceCell::new(),
             calls_of_others: UnderWay::default(),
             budgets: ReadBudgets::default(),

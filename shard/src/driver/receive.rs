@@ -120,7 +120,7 @@ impl Shard {
         };
         let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
         if message.message.kind == MessageKind::Heartbeat {
-            self.0.catch_up.hear(self, &peer, &message.message);
+            self.0.links.catch_up.hear(self, &peer, &message.message);
         }
         peer.step(from, message.message);
         // Raft may also have asked its storage for entries or for a snapshot.

@@ -16,7 +16,7 @@ impl Shard {
         // After a start all peers are awake. They begin to tick at the rate at which peers wake.
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
             pinion_runtime::pause(self.0.limits.raft.tick).await;
-            self.0.memory.tick(&self);
+            self.0.budgets.memory.tick(&self);
             let signs = self.0.liveness.tick(&self);
             let awake = self.0.regions.awake();
             for (done, peer) in awake.iter().take(ticked_max).enumerate() {
@@ -41,7 +41,7 @@ impl Shard {
             self.compact_if_due(peer);
             // Other leaders do that with their heartbeats.
             if peer.is_alone() {
-                self.0.catch_up.review(self, peer);
+                self.0.links.catch_up.review(self, peer);
             }
         }
         peer.tick_quiet(election_ticks);

@@ -110,7 +110,7 @@ impl Shard {
         if let Some(gate) = gate {
             shard.0.security.gate.get_or_init(|| gate);
         }
-        shard.0.catch_up.limits.set(retention);
+        shard.0.links.catch_up.limits.set(retention);
         shard.0.regions.merges.staged.replace(staged);
         for message in early.set_aside {
             shard.take(message);

@@ -55,7 +55,7 @@ impl Tasks<'_> {
         self.start("listener", Phase::Stopped, listener);
         self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
-        if let Some(limits) = self.0.0.catch_up.limits.get() {
+        if let Some(limits) = self.0.0.links.catch_up.limits.get() {
             self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
         }
         self.repeat("doubted peers", Shard::remove_doubted_peers);
@@ -112,7 +112,7 @@ impl ScrubOptions {
     /// Starts the store's scrub, if this is core 0.
     pub fn start(self, shard: &Shard) {
         if shard.core() == CoreId(0) {
-            shard.0.scrub.is_on.set(self.bytes_per_second > 0);
+            shard.0.metrics.scrub.is_on.set(self.bytes_per_second > 0);
             Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone(), self));
         }
     }

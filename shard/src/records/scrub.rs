@@ -81,7 +81,7 @@ mod tests {
     use super::*;
 
     /// A file of version 1. It is never written anew.
-    const FIXTURE: &[u8] = include_bytes!("testdata/scrub-1");
+    const FIXTURE: &[u8] = include_bytes!("../../testdata/scrub-1");
 
     #[test]
     fn a_file_of_version_1_is_read() {

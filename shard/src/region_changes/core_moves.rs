@@ -81,7 +81,12 @@ async fn residents(shard: &Shard) -> Option<Vec<Resident>> {
 async fn execute(shard: &Shard, moves: Vec<Move>) {
     let one = async |Move { region, from, to, .. }| {
         let move_out = async move |shard: Shard| {
-            if shard.peer(region).is_some_and(|peer| shard.0.catch_up.depends_on(&shard, &peer)) {
+            // Neither retained entries nor cursors would come along.
+            let should_stay = shard.peer(region).is_some_and(|peer| {
+                shard.0.links.catch_up.depends_on(&shard, &peer)
+                    || shard.0.budgets.cursors().reads(&peer)
+            });
+            if should_stay {
                 hold_on_core(&shard, region, RETRY_AFTER);
             } else if !shard.0.shutdown.is_ending()
                 && let Err(error) = shard.move_region(region, to).await

@@ -82,7 +82,7 @@ impl Scrub {
     }
 
     fn progress(&self) -> &ScrubProgress {
-        &self.shard.0.scrub
+        &self.shard.0.metrics.scrub
     }
 
     async fn load(&mut self) {
