@@ -4,6 +4,8 @@
 //! between, except on the portable machine where the file system has no direct I/O. Metadata work
 //! (links, listings, removals) runs on a helper thread, never on the core's own.
 
+pub use crate::os::pacing::Hurry;
+
 use crate::dispatch::{Machine, dispatch, per_machine};
 use crate::os;
 #[cfg(feature = "sim")]

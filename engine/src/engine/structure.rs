@@ -167,6 +167,8 @@ impl Engine {
         narrowed: impl FnOnce(),
     ) -> Result<Vec<RecoveredRegion>, Error> {
         let region = self.region(id).ok_or(Error::NoSuchRegion { region: id })?;
+        // The region's callers wait for its flushes.
+        let _hurry = pinion_runtime::fs::Hurry::begin();
         let _held = self.hold_for_split(&region).await?;
         self.split_held(&region, position, parent, children, narrowed).await
     }

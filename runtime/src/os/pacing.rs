@@ -2,6 +2,7 @@
 
 use crate::Instant;
 use std::cell::Cell;
+use std::marker::PhantomData;
 use std::time::Duration;
 
 /// Bytes of a large write that go to the disk at a time while small ones are favoured, and the
@@ -15,11 +16,31 @@ thread_local! {
     pub(crate) static FAVOURED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
     /// Until when large writes are not slowed down for them.
     pub(crate) static HURRIED_UNTIL: Cell<Instant> = const { Cell::new(Instant::from_nanos(0)) };
+    /// The [`Hurry`] guards that exist.
+    static HURRIES: Cell<usize> = const { Cell::new(0) };
+}
+
+/// Has the effect of [`hurry_large_writes`](crate::fs::hurry_large_writes) until it is dropped.
+#[doc(hidden)]
+pub struct Hurry(PhantomData<*const ()>);
+
+impl Hurry {
+    /// Begins on this core.
+    pub fn begin() -> Self {
+        HURRIES.set(HURRIES.get() + 1);
+        Self(PhantomData)
+    }
+}
+
+impl Drop for Hurry {
+    fn drop(&mut self) {
+        HURRIES.set(HURRIES.get() - 1);
+    }
 }
 
 /// Whether callers wait for the core's background work.
 pub(crate) fn is_hurried() -> bool {
-    crate::now() < HURRIED_UNTIL.get()
+    HURRIES.get() > 0 || crate::now() < HURRIED_UNTIL.get()
 }
 
 /// Lets other threads have the processor, unless callers wait for background work. Beside a busy
@@ -32,5 +53,22 @@ pub(crate) fn yield_processor() {
 
 /// Whether a write of `bytes` that is not synced, and that begins at `begun`, goes in pieces.
 pub(crate) fn goes_in_pieces(bytes: usize, begun: Instant) -> bool {
-    bytes > PIECE_BYTES && (HURRIED_UNTIL.get()..FAVOURED_UNTIL.get()).contains(&begun)
+    bytes > PIECE_BYTES
+        && HURRIES.get() == 0
+        && (HURRIED_UNTIL.get()..FAVOURED_UNTIL.get()).contains(&begun)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn large_writes_go_whole_until_the_last_hurry_ends() {
+        FAVOURED_UNTIL.set(Instant::from_nanos(2));
+        let is_paced = || goes_in_pieces(1 << 20, Instant::from_nanos(1));
+        for _hurry in [Hurry::begin(), Hurry::begin()] {
+            assert!(!is_paced());
+        }
+        assert!(is_paced());
+    }
 }
