@@ -19,6 +19,7 @@
 
 mod allocator;
 mod boxed;
+mod copy;
 mod dispatch;
 pub mod fs;
 #[cfg(feature = "glommio")]
@@ -48,6 +49,7 @@ pub use allocator::CoreCached;
 #[doc(hidden)]
 pub use async_recursion::async_recursion as compiled_once;
 pub use boxed::boxed;
+pub use copy::shared_copy;
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
 pub use task::{

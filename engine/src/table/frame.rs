@@ -120,8 +120,9 @@ pub(super) fn unseal<'a>(
     file: &Path,
 ) -> Result<Cow<'a, [u8]>> {
     let corrupt = |what| Error::Corrupt { file: file.to_owned(), offset, what };
-    let (covered, expected) =
-        frame.split_last_chunk::<4>().ok_or(corrupt("a block is shorter than its trailer"))?;
+    let (covered, expected) = frame
+        .split_last_chunk::<4>()
+        .ok_or_else(|| corrupt("a block is shorter than its trailer"))?;
     let expected = u32::from_le_bytes(*expected);
     let got = salt.checksum(offset, covered);
     if got != expected {

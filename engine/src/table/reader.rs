@@ -217,6 +217,12 @@ impl Table {
             let section = self.0.top.as_ref().and_then(|top| top.section(child));
             return Err(Missing { child, index: None, section: section.unwrap_or_default() });
         };
+        if let Partition::Packed(all, _) = &partition {
+            let found = all.get(child).and_then(|packed| packed.find(target));
+            let Some((index, section)) = found else { return Ok(None) };
+            let block = self.0.cache.get(self.block_key(section.offset), None);
+            return Ok(find(block.ok_or(Missing { child, index: Some(index), section })?, target));
+        }
         let Some(index) = partition.search(target) else { return Ok(None) };
         let block = match partition.home(index).and_then(|home| self.0.cache.get_at(home)) {
             Some(block) => block,
@@ -354,7 +360,7 @@ impl Table {
     pub(super) fn unseal_block(&self, frame: &[u8], offset: u64) -> Result<Block> {
         let part = self.unseal(frame, offset)?;
         Layout::of(&part).map_err(|what| self.corrupt(offset, what))?;
-        Ok(Block::new(part.into()))
+        Ok(Block::new(pinion_runtime::shared_copy(&part)))
     }
 
     #[compiled_once(?Send)]

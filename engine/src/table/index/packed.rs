@@ -88,19 +88,27 @@ impl Packed {
 
     /// Which pointer leads to what holds `target`; none when all entries stand before it.
     pub(in crate::table) fn search(&self, target: Target<'_>) -> Option<usize> {
+        self.find(target).map(|(index, _)| index)
+    }
+
+    /// The same, with where that block is.
+    pub(in crate::table) fn find(&self, target: Target<'_>) -> Option<(usize, Section)> {
         self.touch();
+        let at = |index: usize| Some((index, self.section(index)?));
         let prefix = self.bytes.get(..self.groups.first()?.1)?;
         let Some(suffix) = target.key.strip_prefix(prefix) else {
-            return (target.key < prefix).then_some(0);
+            return at(0).filter(|_| target.key < prefix);
         };
         let (head, target) = (head_of(suffix), Target { key: suffix, ..target });
         let before = self.groups.partition_point(|&(first, start)| match first.cmp(&head) {
-            Ordering::Equal => count_before(self.entries(start).take(1), target) == 1,
+            Ordering::Equal => first_from(self.entries(start).take(1), target).is_none(),
             order => order.is_lt(),
         });
-        let Some(group) = before.checked_sub(1) else { return Some(0) };
-        let index = group * GROUP + count_before(self.entries(self.groups.get(group)?.1), target);
-        (index < self.len).then_some(index)
+        let Some(group) = before.checked_sub(1) else { return at(0) };
+        let found = first_from(self.entries(self.groups.get(group)?.1), target);
+        found
+            .map(|(place, section)| (group * GROUP + place, section))
+            .or_else(|| at(before * GROUP))
     }
 
     /// Where the block at `index` is.
@@ -128,11 +136,14 @@ impl Packed {
     }
 }
 
-/// How many entries of a group stand before `target`. No separator is put together.
-fn count_before<'a>(entries: impl Iterator<Item = Entry<'a>>, target: Target<'_>) -> usize {
+/// The first entry of a group that does not stand before `target`. No separator is put together.
+fn first_from<'a>(
+    entries: impl Iterator<Item = Entry<'a>>,
+    target: Target<'_>,
+) -> Option<(usize, Section)> {
     // The bytes that the key has in common with the last separator.
     let mut matched = 0;
-    let is_before = |entry: &Entry<'_>| {
+    let mut is_before = |entry: &Entry<'_>| {
         if entry.shared > matched {
             return true;
         }
@@ -141,7 +152,10 @@ fn count_before<'a>(entries: impl Iterator<Item = Entry<'a>>, target: Target<'_>
         matched = entry.shared + common;
         (entry.own.get(common), target.sequence) < (rest.get(common), entry.sequence)
     };
-    entries.take_while(is_before).count()
+    entries
+        .enumerate()
+        .find(|(_, entry)| !is_before(entry))
+        .map(|(place, entry)| (place, entry.section))
 }
 
 impl<'a> Entry<'a> {
