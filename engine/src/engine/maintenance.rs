@@ -291,7 +291,11 @@ impl Engine {
 
     /// The region that should be flushed now, if any should.
     fn flush_wanted(&self) -> Option<Rc<OpenRegion>> {
-        self.flush_wanted_by_memory().or_else(|| self.flush_wanted_by_log())
+        // Under a steady load memory always wants one, and the log would grow without bound.
+        match self.0.log.excess_bytes() > self.0.options.replay_bytes_max / 4 {
+            true => self.flush_wanted_by_log().or_else(|| self.flush_wanted_by_memory()),
+            false => self.flush_wanted_by_memory().or_else(|| self.flush_wanted_by_log()),
+        }
     }
 
     fn flush_wanted_by_memory(&self) -> Option<Rc<OpenRegion>> {
