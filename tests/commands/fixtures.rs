@@ -5,7 +5,9 @@ mod secure;
 mod state;
 mod unpack;
 
+use super::cluster::{cluster, region};
 use super::process::{PINION, Server, run, scratch, text};
+use super::shortages::until;
 use pinion_client::{Client, ColumnFamily, Options};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File};
@@ -23,9 +25,13 @@ fn folder() -> PathBuf {
 
 /// Starts one of the two stores on what was unpacked, where the other one expects it.
 fn start(directory: &Path, number: u32) -> Server {
+    start_with(directory, number, "config.toml")
+}
+
+fn start_with(directory: &Path, number: u32, config: &str) -> Server {
     let mut command = Command::new(PINION);
     command.arg("server").arg("--data-dir").arg(directory.join(number.to_string()));
-    command.arg("--config").arg(folder().join("config.toml"));
+    command.arg("--config").arg(folder().join(config));
     command.args(["--listen", &format!("127.61.7.{number}:26107")]);
     command.args(["--cores", if number == 1 { "2" } else { "1" }]);
     Server::begin(command)
@@ -168,6 +174,19 @@ fn open(fixture: &Path) {
     }
 }
 
+/// The third store catches up from the archives of the others, and then has all of the keys.
+fn open_with_archives(fixture: &Path) {
+    let (home, expected) = (unpacked(fixture), listed(&fixture.with_extension("txt")));
+    for number in ["1", "2"] {
+        inspected(&home.path().join(number), &["verify"]);
+    }
+    let servers = [1, 2, 3].map(|number| start_with(home.path(), number, "archive/config.toml"));
+    assert!(found(&servers) == expected);
+    let transfer = format!("transfer-leader {} 3", region(&servers[0], "zeros-00")["id"]);
+    assert!(until(|| cluster(&servers[0], &transfer).status.success()));
+    assert!(found(&servers) == expected);
+}
+
 fn fixtures_in(folder: &Path) -> Vec<PathBuf> {
     let mut fixtures: Vec<_> =
         fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect();
@@ -186,5 +205,9 @@ fn every_fixture_is_opened_and_holds_what_it_held() {
     for fixture in fixtures_in(&folder()) {
         println!("{}", fixture.display());
         open(&fixture);
+    }
+    for fixture in fixtures_in(&folder().join("archive")) {
+        println!("{}", fixture.display());
+        open_with_archives(&fixture);
     }
 }

@@ -8,8 +8,10 @@
 //! uses these addresses has a lock on the machine's temporary folder. A test opens every fixture
 //! there is with the program of the day.
 //!
-//! A program that has TLS also writes the fixture of [`secure`].
+//! A program that has TLS also writes the fixture of [`secure`], and one that retains entries that
+//! of [`archive`].
 
+mod archive;
 mod pack;
 mod secure;
 mod state;
@@ -58,6 +60,7 @@ enum Given {
 struct Maker {
     program: PathBuf,
     home: PathBuf,
+    config: PathBuf,
     model: BTreeMap<(&'static str, String), Given>,
     /// The listing's lines of regions.
     regions: String,
@@ -83,8 +86,15 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     // Who else uses the addresses has it too: a run of the test, or of this.
     let alone = File::open(std::env::temp_dir())?;
     alone.lock()?;
-    let mut maker =
-        Maker { program, home: home.clone(), model: BTreeMap::new(), regions: String::new() };
+    if shell::succeeds(Command::new(&program).args(["cluster", "scrub", "--help"])) {
+        let mut maker = Maker::new(&program, &home, fixtures.join("archive/config.toml"));
+        archive::work(&mut maker)?;
+        let packed = fixtures.join(format!("archive/{}.fixture", arguments.name));
+        fs::write(packed.with_extension("txt"), maker.listing())?;
+        save_folder(&home, &packed)?;
+        crate::server::fresh(&home)?;
+    }
+    let mut maker = Maker::new(&program, &home, config());
     let state = maker.work()?;
     // The third store is not needed: two of three are most.
     fs::remove_dir_all(home.join("3"))?;
@@ -105,15 +115,24 @@ fn config() -> PathBuf {
 
 /// Packs `home`, and writes its `NAME.json`.
 fn save(home: &Path, packed: &Path, state: &str) -> Result<()> {
+    fs::write(packed.with_extension("json"), state)?;
+    save_folder(home, packed)
+}
+
+fn save_folder(home: &Path, packed: &Path) -> Result<()> {
     let mut bytes = Vec::new();
     pack::pack(home, &["LOCK", "audit.log"], &mut bytes)?;
     fs::write(packed, &bytes)?;
-    fs::write(packed.with_extension("json"), state)?;
     println!("{}: {} KiB", packed.display(), bytes.len() >> 10);
     Ok(())
 }
 
 impl Maker {
+    fn new(program: &Path, home: &Path, config: PathBuf) -> Self {
+        let (program, home) = (program.to_owned(), home.to_owned());
+        Self { program, home, config, model: BTreeMap::new(), regions: String::new() }
+    }
+
     /// Everything that a directory is to hold, in an order in which much of it is still in the log
     /// at the end. Returns the content of `NAME.json`.
     fn work(&mut self) -> Result<String> {
@@ -169,12 +188,12 @@ impl Maker {
     }
 
     fn start(&self, number: u32) -> Result<Server> {
-        let config = config();
+        let config = &self.config;
         if number == 1 {
             // The first segment of the log is made here, with the size that the settings give.
             let mut init = Command::new(&self.program);
             init.arg("init").arg("--data-dir").arg(self.home.join("1"));
-            shell::output(init.arg("--config").arg(&config))?;
+            shell::output(init.arg("--config").arg(config))?;
         }
         let mut command = Command::new(&self.program);
         command.arg("server").arg("--data-dir").arg(self.home.join(number.to_string()));
