@@ -17,7 +17,7 @@ use std::task::Waker;
 pub(crate) enum Woken {
     /// The entries after this one may concern it.
     After((LogIndex, Term)),
-    /// The peer has left the core. No applied entry concerns the waiter.
+    /// The peer has left the core, or is frozen. No applied entry concerns the waiter.
     ByEnd,
 }
 
@@ -71,7 +71,8 @@ impl Waiter {
     }
 
     fn wake(&self, why: Woken) {
-        if self.woken.get().is_none() {
+        // A frozen region may thaw before the reader has run.
+        if matches!(self.woken.get(), None | Some(Woken::ByEnd)) {
             self.woken.set(Some(why));
             self.task.borrow().wake_by_ref();
         }
@@ -157,6 +158,17 @@ impl Waiters {
 mod tests {
     use super::*;
     use pinion_engine::batch::WriteBatch;
+
+    #[test]
+    fn the_first_write_after_a_thaw_is_not_skipped() {
+        let (waiter, after) = (Waiter::new(ColumnFamily::Default, b"a", b"b"), |it| {
+            Woken::After((LogIndex(it), Term(1)))
+        });
+        for why in [Woken::ByEnd, after(7), after(8), Woken::ByEnd] {
+            waiter.wake(why);
+        }
+        assert_eq!(waiter.woken.get(), Some(after(7)));
+    }
 
     #[test]
     fn a_write_wakes_exactly_those_that_wait_for_its_key() {
