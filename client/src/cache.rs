@@ -94,12 +94,13 @@ impl Cache {
         entry
     }
 
-    /// Takes another member for the leader of each region of a store that cannot be reached. That
+    /// Takes the next member for the leader of each region of a store that cannot be reached. That
     /// member names the real one, so a scan does not wait for the store once for each region.
     pub(crate) fn avoid(&self, store: StoreId) {
         for entry in self.0.iter().filter(|entry| entry.leader() == Some(store)) {
-            let mut members = entry.region.peers.iter().map(|member| member.store);
-            entry.leader.set(members.find(|other| *other != store));
+            let members = || entry.region.peers.iter().map(|member| member.store);
+            let mut in_turn = members().skip_while(|other| *other != store).chain(members());
+            entry.leader.set(in_turn.find(|other| *other != store));
         }
     }
 
@@ -148,6 +149,16 @@ mod tests {
         assert_eq!((found(&cache, "b"), found(&cache, "n")), (Some(1), Some(5)));
         assert_eq!(cache.find_before(b"m").unwrap().region.id, RegionId(1));
         assert_eq!(cache.find_before(b"ma").unwrap().region.id, RegionId(5));
+    }
+
+    #[test]
+    fn the_regions_of_an_unreachable_store_go_to_the_members_in_turn() {
+        let mut cache = Cache::default();
+        let entry = cache.insert(region(1, "", "", 1), Some(StoreId(1)));
+        for (unreached, asked) in [(3, 1), (1, 2), (2, 3), (3, 1)] {
+            cache.avoid(StoreId(unreached));
+            assert_eq!(entry.target(0), Some(StoreId(asked)));
+        }
     }
 
     #[test]
