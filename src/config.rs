@@ -147,7 +147,7 @@ pub(crate) struct LogSection {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(crate) struct TreeSection {
-    /// Bytes of one region's memtable before it is flushed. Default 0: an eighth of the core's
+    /// Bytes of one region's memtable before it is flushed. Default 0: a twelfth of the core's
     /// memory, at most 64M. Too small: many small tables, more compaction. Too large: restarts and
     /// flushes take longer. Counterpart: RocksDB's `write_buffer_size`.
     pub(crate) memtable_size: Size,

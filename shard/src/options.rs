@@ -81,6 +81,8 @@ pub struct Retention {
     pub region_entries_max: Option<u64>,
     /// The same in bytes.
     pub region_bytes_max: Option<u64>,
+    /// Whether a core keeps only what its own log leaves of the bound on a replay.
+    pub is_within_replay: bool,
 }
 
 /// What a core accepts connections with.

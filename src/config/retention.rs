@@ -5,13 +5,14 @@ use pinion_shard::options::Retention;
 
 impl Config {
     /// A bound of the log that the user has changed holds for retained entries too. The log itself
-    /// uses all of `log.replay_max`, so that leaves them nothing. `None` turns the archive off.
+    /// uses all of a lowered `log.replay_max`. `None` turns the archive off.
     pub(crate) fn retention(&self) -> Option<Retention> {
         let (log, raft) = (LogSection::default(), RaftSection::default());
         let changed = |value: u64, default: u64| (value != default).then_some(value);
         let bytes_max = self.log.retain_max.0;
         (bytes_max > 0).then_some(Retention {
-            bytes_max: if self.log.replay_max == log.replay_max { bytes_max } else { 0 },
+            bytes_max: if self.log.replay_max.0 < log.replay_max.0 { 0 } else { bytes_max },
+            is_within_replay: self.log.replay_max.0 > log.replay_max.0,
             region_entries_max: changed(self.raft.log_entries_max, raft.log_entries_max),
             region_bytes_max: changed(self.raft.log_size_max.0, raft.log_size_max.0),
         })
@@ -28,7 +29,8 @@ mod tests {
         for (text, expected) in [
             ("", Some(free)),
             ("log.retain_max = 0", None),
-            ("log.replay_max = '1G'", Some(Retention::default())),
+            ("log.replay_max = '128M'", Some(Retention::default())),
+            ("log.replay_max = '1G'", Some(Retention { is_within_replay: true, ..free })),
             ("raft.log_entries_max = 99", Some(Retention { region_entries_max: Some(99), ..free })),
             (
                 "raft.log_size_max = '1M'",

@@ -87,8 +87,12 @@ pub(crate) fn limits() -> ShardLimits {
 }
 
 /// Only the size of their data limits what stores keep for others with this.
-pub(crate) const AMPLE_RETENTION: Retention =
-    Retention { bytes_max: u64::MAX, region_entries_max: None, region_bytes_max: None };
+pub(crate) const AMPLE_RETENTION: Retention = Retention {
+    bytes_max: u64::MAX,
+    region_entries_max: None,
+    region_bytes_max: None,
+    is_within_replay: false,
+};
 
 /// Lets the stores of a campaign keep much for others, little, or nothing, by its seed.
 pub(crate) fn choose_retention(seed: u64) {

@@ -27,7 +27,9 @@ pub(crate) async fn keep_within_limits(shard: Shard, limits: Retention) {
         let is_allowed = (may_write || !is_early).then_some(may_write && room > 0);
         // A log that is longer than the data costs more than snapshots of all regions.
         let mut worth = engine.options().replay_bytes_max;
-        if log.retained_bytes() > worth / 2 {
+        if limits.is_within_replay {
+            worth = worth.saturating_sub(log.replay_bytes());
+        } else if log.retained_bytes() > worth / 2 {
             let data = shard.peers().iter().map(|peer| peer.tree().size().bytes()).sum();
             worth = worth.saturating_add(data);
         }

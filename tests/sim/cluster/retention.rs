@@ -151,6 +151,7 @@ fn past_a_limit_or_the_size_of_the_data_a_store_gets_snapshots() {
         (Retention { bytes_max: 256 << 10, ..AMPLE_RETENTION }, u64::MAX),
         (Retention { region_entries_max: Some(50), ..AMPLE_RETENTION }, u64::MAX),
         (Retention { region_bytes_max: Some(100_000), ..AMPLE_RETENTION }, u64::MAX),
+        (Retention { is_within_replay: true, ..AMPLE_RETENTION }, u64::MAX),
         (AMPLE_RETENTION, 1),
     ] {
         play(1, retention, async |scene| {

@@ -1,7 +1,7 @@
 //! Stories about stores whose disks are slower than their regions are written.
 
 use super::members::{SLOW_DISK, USUAL_DISK};
-use super::stores::Cluster;
+use super::stores::{Cluster, Store};
 use super::stories::{FAMILY, LOOK_EVERY, Story, tell_of};
 use futures_util::future::{join_all, select};
 use pinion_capnp::{Atomicity, Operation, OperationKind, Operations, RawCall, RawRequest, admin};
@@ -213,12 +213,14 @@ fn followers_that_compact_slowly_pile_up_no_debt_without_bound() {
             story.remove(spare).await;
         }
         let followers = &story.cluster.stores[1..3];
-        followers.iter().for_each(|store| store.host.set_io_latency(SLOW_DISK));
+        for store in followers {
+            store.host.set_io_latency(SLOW_DISK);
+        }
         let mut highest = 0.0_f64;
         let watch = async {
             let begun = pinion_runtime::now();
             while begun.elapsed() < CAUGHT_UP_WITHIN {
-                let shards = followers.iter().flat_map(|store| store.shards());
+                let shards = followers.iter().flat_map(Store::shards);
                 let trees = shards.filter_map(|shard| shard.engine().tree(story.region));
                 highest = trees.map(|tree| tree.write_pressure()).fold(highest, f64::max);
                 pinion_runtime::sleep(LOOK_EVERY).await;
