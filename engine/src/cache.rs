@@ -251,8 +251,8 @@ impl BlockCache {
         self.state_with_room(block.byte_len()).insert(key, block, home);
     }
 
-    /// Whether there is room for a block, or it was missed not long ago. Notes this miss. Far beyond
-    /// the cache's size, most blocks would only evict others and never be used.
+    /// Whether there is room for a block, or it was missed not long ago. Notes this miss. Far
+    /// beyond the cache's size, most blocks would only evict others and never be used.
     pub(crate) fn admits(&self, key: BlockKey, block: &Block) -> bool {
         self.state.borrow_mut().admits(key, block.byte_len())
     }
