@@ -355,8 +355,8 @@ impl Log {
         self.0.state.borrow_mut().applied.insert(stream, index);
     }
 
-    /// Whether a stream has not applied an entry while the cache turned over twice. An entry from
-    /// another store keeps its whole frame in memory, so such a stream should take no more.
+    /// Whether a stream has not applied an entry while the cache turned over twice. Such a stream
+    /// should take no more, or it would fill the cache that all streams share.
     #[doc(hidden)]
     pub fn is_overdue(&self, id: RegionId) -> bool {
         let state = self.0.state.borrow();

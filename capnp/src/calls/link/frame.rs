@@ -14,7 +14,8 @@
 //! | 4 each | always | an entry: `term` xor the row's, `index` minus the row's, kind, length |
 //!
 //! An acknowledgement takes about 16 bytes. The roles of the two peers do not travel: a receiver
-//! knows them from its region. The entries of a frame share one allocation at the receiver.
+//! knows them from its region. Each entry gets its own allocation: one that waits to be applied
+//! must not keep those of other regions in memory.
 
 #![warn(clippy::indexing_slicing)]
 
@@ -170,7 +171,6 @@ fn put<const N: usize>(rows: &mut Vec<u8>, integers: [u64; N]) {
 }
 
 fn read_rows(rows: &[u8], payloads: &[u8]) -> Result<Vec<RegionMessage>, Refusal> {
-    let payloads = Bytes::copy_from_slice(payloads);
     let mut reader =
         Reader { rows, payloads, route: Route::default(), entries_left: ENTRIES_MAX.into() };
     let mut messages = Vec::with_capacity((rows.len() / ROW_BYTES_MIN).min(MESSAGES_MAX as usize));
@@ -188,12 +188,12 @@ fn read_rows(rows: &[u8], payloads: &[u8]) -> Result<Vec<RegionMessage>, Refusal
 /// The unread part of a frame. Its methods return `None` if the frame is malformed.
 struct Reader<'a> {
     rows: &'a [u8],
-    payloads: Bytes,
+    payloads: &'a [u8],
     route: Route,
     entries_left: u64,
 }
 
-impl Reader<'_> {
+impl<'a> Reader<'a> {
     fn row(&mut self, messages: &mut Vec<RegionMessage>) -> Option<()> {
         let head = self.integer().filter(|head| *head < 2 * GONE)?;
         let kind = read_kind(schema::MessageKind::try_from((head & KIND) as u16).ok()?);
@@ -232,8 +232,7 @@ impl Reader<'_> {
             (message.from, message.to) = (PeerId(from), PeerId(to));
             (message.reject_hint, message.priority) =
                 (LogIndex(reject_hint), priority.cast_signed());
-            // A context may be kept for long, and must not keep the whole frame in memory.
-            message.context = Bytes::copy_from_slice(&self.payload()?);
+            message.context = Bytes::copy_from_slice(self.payload()?);
             (*start, *end) = (self.payload()?.to_vec(), self.payload()?.to_vec());
         }
         self.entries(message)?;
@@ -257,15 +256,15 @@ impl Reader<'_> {
                     2 => EntryKind::ConfChangeV2,
                     _ => return None,
                 },
-                data: self.payload()?,
+                data: Bytes::copy_from_slice(self.payload()?),
             });
         }
         Some(())
     }
 
-    fn payload(&mut self) -> Option<Bytes> {
+    fn payload(&mut self) -> Option<&'a [u8]> {
         let len = usize::try_from(self.integer()?).ok()?;
-        (len <= self.payloads.len()).then(|| self.payloads.split_to(len))
+        self.payloads.split_off(..len)
     }
 
     #[inline]

@@ -69,6 +69,9 @@ fn a_frame_arrives_whole_or_is_refused() {
         let liveness = Liveness { store: StoreId(2), life: seed, epoch: !seed };
         let frame = Frame { messages, liveness: random.bool().then_some(liveness) };
         let (mut rows, payloads, read) = send(&frame);
+        let mut entries =
+            read.iter().flat_map(|it| &it.messages).flat_map(|it| &it.message.entries);
+        assert!(entries.all(|entry| entry.data.is_empty() || entry.data.is_unique()));
         assert_eq!(read, Some(frame), "seed {seed}");
         assert!(read_rows(rows.split_last().unwrap().1, &payloads).is_err(), "seed {seed}");
         assert!(read_rows(&rows, &[&*payloads, &[0]].concat()).is_err(), "seed {seed}");
