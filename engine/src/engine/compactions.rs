@@ -75,6 +75,7 @@ impl Compactions {
         let engine = self.engine.clone();
         self.paused.take_if(|paused| *paused == region.id);
         while !engine.0.closing.get() && !region.is_held() {
+            let _hurry = holds_writers_back(region).then(fs::Hurry::begin);
             let is_crowded = engine.needs().is_crowded();
             match region.tree.compact_step_of_core(COMPACTION_STEP_BYTES, is_crowded).await? {
                 CompactionStep::Progress(_) => {}
@@ -84,9 +85,8 @@ impl Compactions {
                 }
                 CompactionStep::Idle => break,
             }
-            if holds_writers_back(region) {
-                fs::hurry_large_writes();
-            } else if self.paused.is_none()
+            if !holds_writers_back(region)
+                && self.paused.is_none()
                 && self.most_urgent().as_deref().is_some_and(holds_writers_back)
             {
                 self.paused = Some(region.id);

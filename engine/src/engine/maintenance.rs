@@ -248,7 +248,7 @@ impl Engine {
             if self.has_room(is_others) {
                 return;
             }
-            fs::hurry_large_writes();
+            let _hurry = fs::Hurry::begin();
             self.0.maintenance.work.wait_past(seen).await;
         }
     }
