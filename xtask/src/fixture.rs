@@ -73,7 +73,8 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
         fixtures.join(format!("{}.fixture", arguments.name)),
         fixtures.join(format!("{}.txt", arguments.name)),
     );
-    if packed.exists() {
+    let archived = fixtures.join(format!("archive/{}.fixture", arguments.name));
+    if let Some(packed) = [&packed, &archived].into_iter().find(|path| path.exists()) {
         bail!("{} is there: what a version wrote is never written anew", packed.display());
     }
     let program = match (&arguments.program, &arguments.at) {
@@ -89,9 +90,8 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     if shell::succeeds(Command::new(&program).args(["cluster", "scrub", "--help"])) {
         let mut maker = Maker::new(&program, &home, fixtures.join("archive/config.toml"));
         archive::work(&mut maker)?;
-        let packed = fixtures.join(format!("archive/{}.fixture", arguments.name));
-        fs::write(packed.with_extension("txt"), maker.listing())?;
-        save_folder(&home, &packed)?;
+        fs::write(archived.with_extension("txt"), maker.listing())?;
+        save_folder(&home, &archived)?;
         crate::server::fresh(&home)?;
     }
     let mut maker = Maker::new(&program, &home, config());
