@@ -291,8 +291,10 @@ impl Engine {
 
     /// The region that should be flushed now, if any should.
     fn flush_wanted(&self) -> Option<Rc<OpenRegion>> {
-        // Under a steady load memory always wants one, and the log would grow without bound.
-        match self.0.log.excess_bytes() > self.0.options.replay_bytes_max / 4 {
+        // The log goes first once it is past its bound by one part in so many. Under a steady load
+        // memory always wants a flush, and the log would grow without end.
+        const URGENT_PART: u64 = 4;
+        match self.0.log.excess_bytes() > self.0.options.replay_bytes_max / URGENT_PART {
             true => self.flush_wanted_by_log().or_else(|| self.flush_wanted_by_memory()),
             false => self.flush_wanted_by_memory().or_else(|| self.flush_wanted_by_log()),
         }

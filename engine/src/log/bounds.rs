@@ -14,6 +14,8 @@ const INDEX_BYTES_PER_RECORD: u64 = 1024;
 const RECORDS_MIN: u64 = 64;
 /// Holders are chosen to free one part in so many of a bound beyond the excess.
 const MARGIN_PART: u64 = 32;
+/// At least so many thirds of the archive's files with unreleased entries count against the bound.
+const COUNTED_THIRDS: u64 = 2;
 
 /// The bounds, and what counts against them.
 #[derive(Clone, Copy)]
@@ -198,7 +200,7 @@ impl Log {
         // A few entries keep their whole file on the disk.
         let archive = self.0.archive.borrow();
         let own_files = archive.bytes_from(oldest_file);
-        sums.archived = sums.archived.max(own_files / 3 * 2);
+        sums.archived = sums.archived.max(own_files / 3 * COUNTED_THIRDS);
         sums.retained = sums.retained.max(archive.bytes_from(0) - own_files);
         self.0.bounds.borrow_mut().sums = sums;
     }

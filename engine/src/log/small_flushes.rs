@@ -23,7 +23,7 @@ impl Log {
         let oldest = self.0.bounds.borrow().sums.oldest_group;
         let end =
             self.0.segments.borrow().live.iter().find(|it| it.first_group > oldest)?.first_group;
-        // What counts is the flush that there would be if the segments had all of the bound.
+        // Without the archive, the segments and each flush would be so many times as large.
         let growth = self.0.bounds.borrow().replay_bytes_max / self.live_bytes().max(1);
         let small_max = segment_bytes / SMALL_PART / growth.max(1);
         let (mut streams, mut bytes, mut small_bytes, mut small_flushes) = (Vec::new(), 0, 0, 0);
