@@ -131,9 +131,11 @@ fn stores_that_join_a_full_one_get_its_regions() {
     let mounted = Mounted::new(home.path(), 160);
     let full = Server::start(&mounted.0.join("store"), &["--config", &small_segments(home.path())]);
     assert!(put_large(&full, 0).status.success());
-    // Less than the store keeps for itself.
-    let _rest = fill_up(&mounted, 4 << 20);
-    assert!(until(|| !full.raw(&["put", "small", "value"]).status.success()));
+    // Less than the store keeps for itself. It frees room if it was preparing a segment meanwhile.
+    assert!(until(|| {
+        fill_up(&mounted, 4 << 20);
+        !full.raw(&["put", "small", "value"]).status.success()
+    }));
     let options = ["--join", &full.address, "--config", &small_segments(home.path())];
     let others = ["2", "3"].map(|name| Server::start(&home.path().join(name), &options));
     wait_until(&full.address, |status| {

@@ -36,7 +36,10 @@ pub(super) fn plan(
     // Where little is overlapped, going down early would leave many tiny files.
     let cost = down.lower_bytes().max(levels.bytes(base).min(options.table_bytes));
     let share = if conditions.is_crowded { CROWDED_SHARE } else { DOWN_SHARE };
-    if weight(&down) * share >= cost {
+    // Writers nearly stop here, and merging the small tables frees them far sooner. A follower
+    // gets so far, and may then become the leader.
+    let is_pressing = tables.len() > (options.level0_tables_max * 3 / 2).max(2) && !down.is_move;
+    if !is_pressing && weight(&down) * share >= cost {
         return Some(down);
     }
     let tier = (TIER_FACTOR * options.level0_tables).min(options.level0_tables_max).max(2);

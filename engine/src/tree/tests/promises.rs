@@ -472,6 +472,22 @@ fn pressure_grows_with_what_waits() {
     });
 }
 
+#[test]
+fn writers_that_nearly_stop_do_not_wait_for_a_merge_with_the_last_level() {
+    simulated(12, |directory| async move {
+        let options = TreeOptions { level0_tables_max: 4, ..tiny() };
+        let mut fixture = Fixture::new(directory, options).await;
+        for _ in 0..8 {
+            fixture.put(&key(0), b"value");
+            fixture.flush().await;
+        }
+        assert!(fixture.tree.write_pressure() >= 2.0);
+        assert!(fixture.tree.compact_once().await.unwrap());
+        assert!(fixture.tree.write_pressure() < 1.0);
+        assert_eq!(fixture.tree.upper_and_last_bytes().1, 0);
+    });
+}
+
 /// Keeps a value while the mark is below its first byte.
 struct UntilMark;
 
