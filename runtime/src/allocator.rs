@@ -184,7 +184,12 @@ impl Cache {
     fn take(&self, class: Class) -> Option<*mut u8> {
         let block = self.newest[class.0].get();
         // SAFETY: a block in a list belongs to the cache, and `keep` has written its link.
-        self.newest[class.0].set(unsafe { block.as_ref() }?.next);
+        let next = unsafe { block.as_ref() }?.next;
+        self.newest[class.0].set(next);
+        // SAFETY: the same holds for the next block, whose link the next call would wait for.
+        if let Some(next) = unsafe { next.as_ref() } {
+            crate::prefetch_all(next);
+        }
         self.bytes.update(|bytes| bytes - class.bytes());
         Some(block.cast())
     }

@@ -24,6 +24,7 @@ mod dispatch;
 pub mod fs;
 #[cfg(feature = "glommio")]
 mod glommio_machine;
+mod lanes;
 pub mod machine;
 pub mod mailbox;
 pub mod net;

@@ -6,6 +6,7 @@ use crate::sim::net as simulated;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::io;
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -107,6 +108,53 @@ impl TcpStream {
     /// The other end's address.
     pub fn peer_addr(&self) -> io::Result<SocketAddr> {
         dispatch!(Stream, &self.0; stream => stream.peer_addr())
+    }
+
+    /// Copies the first bytes that have arrived, without taking them and without waiting. Nothing
+    /// may have been read before.
+    #[doc(hidden)]
+    pub fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        dispatch! { Stream, &self.0;
+            real(stream) => crate::os::net::peek(stream.descriptor(), buffer),
+            simulated(stream) => stream.peek(buffer),
+        }
+    }
+
+    /// Takes the socket off this core. Nothing may have been read or written before.
+    ///
+    /// # Errors
+    /// Gives the stream back if no file descriptor is free.
+    #[doc(hidden)]
+    pub fn detach(mut self) -> Result<DetachedStream, Self> {
+        let socket = dispatch! { Stream, &mut self.0;
+            real(stream) => stream.descriptor().try_clone_to_owned().map(Detached::Real),
+            simulated(stream) => Ok(Detached::Simulated(stream.detach())),
+        };
+        socket.map(DetachedStream).map_err(|_| self)
+    }
+}
+
+/// A connected socket on its way to another core. Dropping it closes the socket.
+#[doc(hidden)]
+pub struct DetachedStream(Detached);
+
+enum Detached {
+    Real(OwnedFd),
+    #[cfg(feature = "sim")]
+    Simulated(simulated::Detached),
+}
+
+impl DetachedStream {
+    /// Puts the socket on this core.
+    pub fn attach(self) -> io::Result<TcpStream> {
+        match self.0 {
+            Detached::Real(socket) => dispatch! {
+                real(machine) => Ok(TcpStream(machine::net::TcpStream::attach(socket)?.into())),
+                simulated => Err(io::ErrorKind::Unsupported.into()),
+            },
+            #[cfg(feature = "sim")]
+            Detached::Simulated(mut socket) => Ok(TcpStream(socket.attach()?.into())),
+        }
     }
 }
 

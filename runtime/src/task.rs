@@ -17,8 +17,21 @@ pub(crate) const SLICE_LATENCY: Duration = Duration::from_micros(400);
 /// How long one of the throughput lane may while the latency lane has something to do, and while it
 /// has not. A call takes several turns of the reactor and waits that long at each: with 100 us, a
 /// flush beside 38,000 puts a second left no room to make up for a pause.
-pub(crate) const SLICE_BESIDE: Duration = Duration::from_micros(40);
-pub(crate) const SLICE_ALONE: Duration = Duration::from_micros(200);
+const SLICE_BESIDE: Duration = Duration::from_micros(40);
+const SLICE_ALONE: Duration = Duration::from_micros(200);
+/// Its longest slice, however long the latency lane has run.
+const SLICE_MAX: Duration = Duration::from_millis(5);
+/// While both lanes have work, the latency lane runs so many times as long as the other.
+const LATENCY_WEIGHT: u32 = 5;
+
+/// The throughput lane's next slice, after the latency lane has run for so long. Work that writers
+/// wait for gets as much time as the calls: nobody slows the entries that a follower is sent.
+pub(crate) fn throughput_slice(latency_took: Duration) -> Duration {
+    match latency_took.is_zero() || crate::os::pacing::is_hurried() {
+        true => latency_took.clamp(SLICE_ALONE, SLICE_MAX),
+        false => (latency_took / LATENCY_WEIGHT).clamp(SLICE_BESIDE, SLICE_MAX),
+    }
+}
 
 /// Which of the core's two task queues a task runs in.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -30,8 +43,7 @@ pub enum Lane {
     Throughput,
 }
 
-/// The future that a task runs. It is boxed, so that all tasks have one type: the compiler makes
-/// some 50 functions of glommio's for each type of future that glommio is given.
+/// The future that a task runs. It is boxed, so that all tasks have one type.
 pub(crate) type Work = Pin<Box<dyn Future<Output = ()>>>;
 
 /// A running task. Dropping the handle leaves the task running.
@@ -128,7 +140,7 @@ pub fn spawn_in<T: 'static>(
 ) -> JoinHandle<T> {
     let (work, handle) = with_handle(future);
     dispatch! {
-        real(machine) => machine::task::spawn_in(lane, work),
+        real => crate::lanes::task::spawn_in(lane, work),
         // Virtual time knows no shares: any ready task may be next.
         simulated(here) => here.spawn(work),
     }
@@ -138,7 +150,7 @@ pub fn spawn_in<T: 'static>(
 /// Lets the other ready tasks of this core run.
 pub async fn yield_now() {
     dispatch! {
-        real(machine) => machine::task::yield_now().await,
+        real => crate::lanes::task::yield_now().await,
         simulated => crate::sim::task::yield_now().await,
     }
 }
@@ -158,8 +170,7 @@ pub async fn after_ready_tasks() {
 }
 
 /// How long a task that is written as a poll function has run since it was polled. Such a task lets
-/// others run by returning. [`should_yield`] is not for it, because that counts from the last
-/// [`yield_now`].
+/// others run by returning.
 #[derive(Clone, Copy, Debug)]
 pub struct TimeSlice(Instant);
 
@@ -181,7 +192,7 @@ impl TimeSlice {
 /// Whether this task has run long enough that it should yield. Cheap enough for inner loops.
 pub fn should_yield() -> bool {
     dispatch! {
-        real(machine) => machine::task::should_yield(),
+        real => crate::lanes::task::should_yield(),
         simulated(here) => here.should_yield(),
     }
 }

@@ -42,6 +42,11 @@ fn limit_locked_memory(bytes: u64) {
 
 /// Makes io_uring_setup(2) fail with EPERM, as a container's seccomp profile does.
 fn refuse_io_uring() {
+    refuse(libc::SYS_io_uring_setup);
+}
+
+/// The same for any system call of this thread.
+fn refuse(call: libc::c_long) {
     const LOAD_SYSCALL: u16 = 0x20;
     const JUMP_IF_EQUAL: u16 = 0x15;
     const RETURN: u16 = 0x06;
@@ -49,7 +54,7 @@ fn refuse_io_uring() {
     let refuse = libc::SECCOMP_RET_ERRNO | u32::try_from(libc::EPERM).unwrap();
     let mut program = [
         instruction(LOAD_SYSCALL, 0, 0, 0),
-        instruction(JUMP_IF_EQUAL, 0, 1, u32::try_from(libc::SYS_io_uring_setup).unwrap()),
+        instruction(JUMP_IF_EQUAL, 0, 1, u32::try_from(call).unwrap()),
         instruction(RETURN, 0, 0, refuse),
         instruction(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW),
     ];
@@ -203,4 +208,27 @@ fn cores_start_without_registered_buffers() {
     }
     let said = in_child("cores_start_without_registered_buffers");
     assert!(said.contains("registered 0, ran [true, true, true, true]"), "{said}");
+}
+
+/// glommio aborts the process if its barrier fails.
+#[test]
+#[ignore = "needs io_uring"]
+fn a_core_that_sleeps_interrupts_no_other() {
+    use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions, remove_file};
+    let name = format!("barrier-{}", std::process::id());
+    let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join(name);
+    let work = || async move {
+        refuse(libc::SYS_membarrier);
+        let file = OpenOptions::write().create_new().open(&path).await.unwrap();
+        for _ in 0..20 {
+            file.write_at(Buffer::zeroed(ALIGNMENT), 0).await.unwrap();
+            pinion_runtime::sleep(std::time::Duration::from_millis(1)).await;
+        }
+        remove_file(&path).await.unwrap();
+        file.read_at(0, ALIGNMENT).await.unwrap().len()
+    };
+    assert_eq!(
+        std::thread::spawn(|| machine::block_on(work())).join().unwrap().unwrap(),
+        ALIGNMENT
+    );
 }

@@ -403,3 +403,37 @@ fn writes_share_a_system_call_unless_they_must_be_prompt() {
     assert!(!second_write_is_prompt(pinion_runtime::fs::favour_small_io), "that is about the disk");
     assert!(second_write_is_prompt(pinion_runtime::net::write_promptly));
 }
+
+#[test]
+#[ignore = "needs io_uring"]
+fn an_idle_core_closes_the_listener_and_the_file_that_it_has_dropped() {
+    let wait_until = async |holds: &dyn Fn() -> bool| {
+        let begun = pinion_runtime::now();
+        while !holds() {
+            assert!(begun.elapsed() < Duration::from_secs(20));
+            pinion_runtime::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    machine::block_on(async move {
+        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let address = listener.local_addr();
+        pinion_runtime::time::timeout(Duration::from_millis(1), listener.accept()).await;
+        pinion_runtime::yield_now().await;
+        drop(listener);
+        wait_until(&|| std::net::TcpListener::bind(address).is_ok()).await;
+
+        let name = format!("dropped-{}", std::process::id());
+        let path = Path::new(env!("CARGO_TARGET_TMPDIR")).join(&name);
+        let file = OpenOptions::write().create_new().open(&path).await.unwrap();
+        let is_open = || {
+            let mut open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+            open.any(|link| link.path().read_link().is_ok_and(|file| file.ends_with(&name)))
+        };
+        pinion_runtime::yield_now().await;
+        assert!(is_open());
+        drop(file);
+        wait_until(&|| !is_open()).await;
+        std::fs::remove_file(path).unwrap();
+    })
+    .unwrap();
+}

@@ -3,7 +3,7 @@
 use super::fs;
 use super::nudge::{Nudge, Started};
 use super::ring;
-use super::task::{AWAKE, LANES, Lanes};
+use super::turns;
 use crate::dispatch::Machine;
 use crate::os::process::{allowed_processors, ask_for_short_slice};
 use crate::task::Work;
@@ -16,11 +16,7 @@ use std::mem::ManuallyDrop;
 use std::pin::Pin;
 use std::time::Duration;
 
-/// Shares of the latency lane against those of the throughput lane.
-const LATENCY_SHARES: usize = 1000;
-const THROUGHPUT_SHARES: usize = 200;
-/// When the reactor looks at the latest, while tasks go on that make each other ready; who asks
-/// `should_yield` lets it look earlier.
+/// glommio's preemption timer. The core's task returns earlier by itself.
 ///
 /// On glommio's own rings each turn arms a timer of the kernel's. If that is the processor's next
 /// one, as with 1 ms, arming it is a hardware access, on a virtual machine one that the host must
@@ -67,9 +63,8 @@ pub(crate) fn run(cpu: Option<usize>, io_memory_bytes: usize, work: Work) -> io:
     let started = nudge.as_ref().map(Nudge::started);
     executor.0.run(async {
         let _withheld = (io_memory_bytes == 0).then(withhold_buffers);
-        in_lanes(started, work).await;
-    });
-    Ok(())
+        in_queue(started, work).await
+    })
 }
 
 /// What glommio is given to register so many bytes for each ring. It always tries to register
@@ -99,7 +94,6 @@ struct Executor(ManuallyDrop<LocalExecutor>);
 impl Drop for Executor {
     fn drop(&mut self) {
         let has_stopped = ring::stop();
-        AWAKE.take();
         // The one ring does not see the transfers of a polled device, nor any on an older kernel.
         if has_stopped && !fs::may_be_transferring() {
             // SAFETY: the executor is not used after this.
@@ -127,27 +121,18 @@ fn helper_placement(cpu: Option<usize>) -> PoolPlacement {
     }
 }
 
-/// Makes the thread's two queues and does `work` in the latency lane.
-async fn in_lanes(started: Option<Started>, work: Work) {
-    let executor = glommio::executor();
-    let latency = executor.create_task_queue(
-        Shares::Static(LATENCY_SHARES),
-        Latency::NotImportant,
-        "latency",
-    );
-    let throughput = executor.create_task_queue(
-        Shares::Static(THROUGHPUT_SHARES),
-        Latency::NotImportant,
-        "throughput",
-    );
-    LANES.set(Some(Lanes { latency, throughput }));
-    // Ends with the core, as every task does.
-    if let Some(started) = started {
-        drop(crate::spawn(wake_idle_core(started)));
-    }
-    fs::begin();
-    crate::spawn(work).await;
-    fs::end().await;
+/// Does `work` in a queue where latency matters. Only for such a queue does the helper thread
+/// signal each result, whether glommio sleeps or not.
+async fn in_queue(started: Option<Started>, work: Work) -> io::Result<()> {
+    let latency = Latency::Matters(PREEMPT_AFTER);
+    let queue = glommio::executor().create_task_queue(Shares::default(), latency, "core");
+    let _waking = started.map(|started| glommio::spawn_local(wake_idle_core(started)));
+    let work = Box::pin(async {
+        fs::begin();
+        work.await;
+        fs::end().await;
+    });
+    glommio::spawn_local_into(turns::run(work), queue)?.await
 }
 
 /// Keeps timers running; see [`WAKE_AFTER`].

@@ -1,6 +1,7 @@
 //! Files by direct input and output; metadata work on the executor's helper thread.
 
 use super::ring;
+use super::turns::{Closing, by_reactor, need_reactor};
 use crate::compiled_once;
 use crate::fs::{ALIGNMENT, OpenOptions};
 use crate::os::device;
@@ -66,7 +67,8 @@ pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> 
             Opener::Helper => open_by_helper(options, path.to_owned()).await,
         }
     };
-    let file = opened.await.map_err(|error| match error.raw_os_error() {
+    let _files_of_probes = Closing;
+    let file = by_reactor(opened).await.map_err(|error| match error.raw_os_error() {
         Some(libc::EINVAL) => io::Error::new(
             error.kind(),
             format!(
@@ -205,7 +207,19 @@ pub(crate) struct File {
     read_alignment: usize,
 }
 
+impl Drop for File {
+    fn drop(&mut self) {
+        if Rc::strong_count(&self.inner) == 1 {
+            need_reactor();
+        }
+    }
+}
+
 impl File {
+    pub(super) fn descriptor(&self) -> BorrowedFd<'_> {
+        descriptor(&self.inner)
+    }
+
     pub(crate) async fn read_at(&self, offset: u64, len: usize) -> io::Result<ReadBuffer> {
         // glommio's own unaligned read counts the bytes before `offset` as read when it meets the
         // end of the file.
@@ -214,7 +228,7 @@ impl File {
         let aligned = (before + len).next_multiple_of(self.read_alignment);
         let sectors = if (1..=SMALL_READ_BYTES_MAX).contains(&aligned) && ring::is_one() {
             let layout = Layout::from_size_align(aligned, ALIGNMENT).map_err(io::Error::other)?;
-            Sectors::Ring(ring::Read::new(descriptor(&self.inner), start, layout).await?)
+            Sectors::Ring(ring::Read::new(self.descriptor(), start, layout).await?)
         } else {
             Sectors::Glommio(transfer(self.inner.read_at_aligned(start, aligned)).await?)
         };
@@ -238,7 +252,7 @@ impl File {
                 let mut piece = self::buffer(bytes.len());
                 piece.as_bytes_mut().copy_from_slice(bytes);
                 file.write_whole(piece, offset).await?;
-                super::time::sleep(PIECE_PAUSE).await;
+                crate::sleep(PIECE_PAUSE).await;
             }
             Ok(buffer)
         });
@@ -246,39 +260,44 @@ impl File {
     }
 
     async fn write_whole(&self, buffer: Buffer, offset: u64) -> io::Result<Buffer> {
-        let shared = Rc::new(buffer);
-        let written = transfer(self.inner.write_rc_at(shared.clone(), offset)).await?;
-        if written < shared.len() {
+        let (buffer, written) = if self.is_synced && ring::is_one() {
+            ring::write(self.clone(), buffer, offset).await?
+        } else {
+            let shared = Rc::new(buffer);
+            let written = transfer(self.inner.write_rc_at(shared.clone(), offset)).await?;
+            (Rc::try_unwrap(shared).expect("a completed write gives its buffer back"), written)
+        };
+        if written < buffer.len() {
             return Err(io::Error::new(
                 io::ErrorKind::StorageFull,
                 "the file system took a part of a write",
             ));
         }
-        Ok(Rc::try_unwrap(shared).expect("a completed write gives its buffer back"))
+        Ok(buffer)
     }
 
     #[compiled_once(?Send)]
     pub(crate) async fn sync_data(&self) -> io::Result<()> {
-        self.inner.fdatasync().await.map_err(plain)
+        by_reactor(self.inner.fdatasync()).await.map_err(plain)
     }
 
     pub(crate) fn len(&self) -> io::Result<u64> {
         // glommio would ask by the name that it has opened, which may be another file's. The inode
         // of an open file is in memory, so this does not wait for the disk.
-        u64::try_from(fstat(descriptor(&self.inner))?.st_size).map_err(io::Error::other)
+        u64::try_from(fstat(self.descriptor())?.st_size).map_err(io::Error::other)
     }
 
     #[compiled_once(?Send)]
     pub(crate) async fn set_len(&self, len: u64) -> io::Result<()> {
         // A duplicate crosses to the helper thread: the number itself may name another file by
         // then, when this future is dropped.
-        let file = descriptor(&self.inner).try_clone_to_owned()?;
+        let file = self.descriptor().try_clone_to_owned()?;
         blocking(move || std::fs::File::from(file).set_len(len)).await
     }
 
     #[compiled_once(?Send)]
     pub(crate) async fn allocate(&self, len: u64) -> io::Result<()> {
-        self.inner.pre_allocate(len, false).await.map_err(plain)
+        by_reactor(self.inner.pre_allocate(len, false)).await.map_err(plain)
     }
 }
 
@@ -294,7 +313,7 @@ thread_local! {
 /// Counts a read or a write until it has ended. If this future is dropped, it stays counted.
 async fn transfer<T>(io: impl Future<Output = glommio::Result<T, ()>>) -> io::Result<T> {
     TRANSFERS.set(TRANSFERS.get() + 1);
-    let ended = io.await;
+    let ended = by_reactor(io).await;
     TRANSFERS.set(TRANSFERS.get() - 1);
     ended.map_err(plain)
 }
@@ -314,7 +333,7 @@ pub(crate) async fn blocking<T: Send + 'static>(
     }
     UNDER_WAY.set(UNDER_WAY.get() + 1);
     let done = crate::spawn(async {
-        let done = glommio::executor().spawn_blocking(work).await;
+        let done = by_reactor(glommio::executor().spawn_blocking(work)).await;
         UNDER_WAY.set(UNDER_WAY.get() - 1);
         done
     });
@@ -332,6 +351,6 @@ pub(super) fn begin() {
 pub(super) async fn end() {
     HAS_ENDED.set(true);
     while UNDER_WAY.get() > 0 {
-        super::time::sleep(END_WAIT).await;
+        crate::sleep(END_WAIT).await;
     }
 }

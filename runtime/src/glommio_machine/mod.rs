@@ -8,6 +8,5 @@ pub(crate) mod fs;
 pub(crate) mod net;
 mod nudge;
 mod ring;
-pub(crate) mod task;
 pub(crate) mod ticker;
-pub(crate) mod time;
+mod turns;

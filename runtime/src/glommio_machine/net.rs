@@ -1,12 +1,13 @@
 //! TCP through io_uring.
 
 use super::ring;
+use super::turns::{Closing, by_reactor, polled};
 use crate::Instant;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use std::cell::Cell;
 use std::io;
 use std::net::SocketAddr;
-use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, IntoRawFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll};
 
@@ -23,6 +24,7 @@ pub(crate) fn write_promptly(until: Instant) {
 pub(crate) struct TcpListener {
     inner: glommio::net::TcpListener,
     address: SocketAddr,
+    _closing: Closing,
 }
 
 impl TcpListener {
@@ -31,7 +33,7 @@ impl TcpListener {
         // SAFETY: the descriptor is a bound, listening socket whose ownership moves to glommio's
         // listener.
         let inner = unsafe { glommio::net::TcpListener::from_raw_fd(socket.into_raw_fd()) };
-        Ok(Self { inner, address })
+        Ok(Self { inner, address, _closing: Closing })
     }
 
     pub(crate) fn local_addr(&self) -> SocketAddr {
@@ -39,7 +41,7 @@ impl TcpListener {
     }
 
     pub(crate) async fn accept(&self) -> io::Result<TcpStream> {
-        TcpStream::prepared(self.inner.accept().await.map_err(io::Error::from)?)
+        TcpStream::prepared(by_reactor(self.inner.accept()).await.map_err(io::Error::from)?)
     }
 }
 
@@ -47,12 +49,28 @@ impl TcpListener {
 pub(crate) enum TcpStream {
     OnRing(ring::Stream),
     /// glommio keeps the socket: it uses its own rings, or no descriptor was free.
-    Glommio(Box<glommio::net::TcpStream>),
+    Glommio {
+        stream: Box<glommio::net::TcpStream>,
+        _closing: Closing,
+    },
 }
 
 impl TcpStream {
     pub(crate) async fn connect(address: SocketAddr) -> io::Result<Self> {
-        Self::prepared(glommio::net::TcpStream::connect(address).await.map_err(io::Error::from)?)
+        Self::prepared(by_reactor(glommio::net::TcpStream::connect(address)).await?)
+    }
+
+    pub(crate) fn attach(socket: OwnedFd) -> io::Result<Self> {
+        // SAFETY: the descriptor is a connected socket whose ownership moves to glommio's stream.
+        Self::prepared(unsafe { glommio::net::TcpStream::from_raw_fd(socket.into_raw_fd()) })
+    }
+
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        match self {
+            Self::OnRing(stream) => stream.descriptor(),
+            // SAFETY: the descriptor is open while `stream` is.
+            Self::Glommio { stream, .. } => unsafe { BorrowedFd::borrow_raw(stream.as_raw_fd()) },
+        }
     }
 
     fn prepared(stream: glommio::net::TcpStream) -> io::Result<Self> {
@@ -63,14 +81,14 @@ impl TcpStream {
         // socket.
         Ok(match ring::is_one().then(|| descriptor.try_clone_to_owned()) {
             Some(Ok(duplicate)) => Self::OnRing(ring::Stream::new(duplicate.into())),
-            _ => Self::Glommio(Box::new(stream)),
+            _ => Self::Glommio { stream: Box::new(stream), _closing: Closing },
         })
     }
 
     pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {
         match self {
             Self::OnRing(stream) => stream.peer_addr(),
-            Self::Glommio(stream) => stream.peer_addr().map_err(io::Error::from),
+            Self::Glommio { stream, .. } => stream.peer_addr().map_err(io::Error::from),
         }
     }
 }
@@ -83,7 +101,7 @@ impl AsyncRead for TcpStream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::OnRing(stream) => stream.poll_read(cx, buf),
-            Self::Glommio(stream) => Pin::new(stream).poll_read(cx, buf),
+            Self::Glommio { stream, .. } => polled(Pin::new(stream).poll_read(cx, buf)),
         }
     }
 }
@@ -96,21 +114,21 @@ impl AsyncWrite for TcpStream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::OnRing(stream) => stream.poll_write(cx, buf),
-            Self::Glommio(stream) => Pin::new(stream).poll_write(cx, buf),
+            Self::Glommio { stream, .. } => polled(Pin::new(stream).poll_write(cx, buf)),
         }
     }
 
     fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::OnRing(stream) => stream.poll_flush(cx),
-            Self::Glommio(stream) => Pin::new(stream).poll_flush(cx),
+            Self::Glommio { stream, .. } => polled(Pin::new(stream).poll_flush(cx)),
         }
     }
 
     fn poll_close(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::OnRing(stream) => stream.poll_close(cx),
-            Self::Glommio(stream) => Pin::new(stream).poll_close(cx),
+            Self::Glommio { stream, .. } => polled(Pin::new(stream).poll_close(cx)),
         }
     }
 }

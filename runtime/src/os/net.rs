@@ -1,9 +1,11 @@
 //! Listening sockets, and names of hosts through the system's resolver.
 
 use crate::compiled_once;
+use rustix::net::{RecvFlags, recv};
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Lookups of names at the same time, of the whole process; each has a thread.
@@ -51,4 +53,9 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
         .as_socket()
         .ok_or_else(|| io::Error::other("a TCP socket without an IP address"))?;
     Ok((socket, address))
+}
+
+/// See [`TcpStream::peek`](crate::net::TcpStream::peek).
+pub(crate) fn peek(socket: BorrowedFd<'_>, buffer: &mut [u8]) -> io::Result<usize> {
+    Ok(recv(socket, buffer, RecvFlags::PEEK | RecvFlags::DONTWAIT)?.0)
 }

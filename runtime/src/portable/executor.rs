@@ -3,18 +3,17 @@
 
 use super::file_threads::FileThreads;
 use super::reactor::{Reactor, Sources};
-use super::task::Tasks;
-use super::time::Timers;
 use crate::dispatch::Machine;
+use crate::lanes::task::Rouser;
+use crate::lanes::{Lanes, Next};
 use crate::os::process::ask_for_short_slice;
-use crate::task::{self, Lane, SLICE_ALONE, SLICE_BESIDE, SLICE_LATENCY, Work};
+use crate::task::Work;
 use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
-
-/// While both lanes have work, the latency lane runs so many times as long as the other.
-const LATENCY_WEIGHT: u32 = 5;
+use std::sync::Arc;
+use std::task::Wake;
 
 thread_local! {
     static CORE: RefCell<Option<Rc<Core>>> = const { RefCell::new(None) };
@@ -22,8 +21,6 @@ thread_local! {
 
 /// The parts of a core that its tasks use.
 pub(super) struct Core {
-    pub(super) tasks: Tasks,
-    pub(super) timers: Rc<Timers>,
     pub(super) sources: Rc<Sources>,
     pub(super) files: FileThreads,
 }
@@ -46,29 +43,25 @@ pub(crate) fn run(cpu: Option<usize>, work: Work) -> io::Result<()> {
     let _entered = Machine::Portable.enter();
     let _caching = crate::allocator::begin();
     let mut reactor = Reactor::new()?;
-    let core = Rc::new(Core {
-        tasks: Tasks::new(reactor.waker()?),
-        timers: Rc::default(),
-        sources: reactor.sources(),
-        files: FileThreads::new(file_cpus),
-    });
+    let core = Rc::new(Core { sources: reactor.sources(), files: FileThreads::new(file_cpus) });
     CORE.set(Some(core.clone()));
     let _end = End(&core);
-    let (main, handle) = task::with_handle(work);
-    core.tasks.spawn(Lane::Latency, main);
-    loop {
-        let latency_took = core.tasks.run(Lane::Latency, SLICE_LATENCY);
-        if handle.take().is_some() {
-            return Ok(());
+    let waker = Arc::new(ReactorWaker(reactor.waker()?)).into();
+    let lanes = Lanes::begin(Rouser { waker, is_needed_here: false }, work);
+    while let Some(next) = lanes.turn(|| ()) {
+        match next {
+            Next::Look => reactor.look()?,
+            Next::Sleep(deadline) => reactor.wait(deadline)?,
         }
-        let slice = latency_took.map(|took| SLICE_BESIDE.max(took / LATENCY_WEIGHT));
-        core.tasks.run(Lane::Throughput, slice.unwrap_or(SLICE_ALONE));
-        match core.tasks.try_sleep() {
-            true => reactor.wait(core.timers.next_deadline())?,
-            false => reactor.look()?,
-        }
-        core.timers.wake_due();
-        core.tasks.begin_turn();
+    }
+    Ok(())
+}
+
+struct ReactorWaker(mio::Waker);
+
+impl Wake for ReactorWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.wake().expect("an open eventfd can be written to");
     }
 }
 
@@ -87,8 +80,6 @@ struct End<'a>(&'a Core);
 
 impl Drop for End<'_> {
     fn drop(&mut self) {
-        // The destructors of the tasks may still use the core.
-        self.0.tasks.drop_all();
         self.0.files.finish();
         CORE.take();
     }

@@ -15,5 +15,3 @@ mod file_threads;
 pub(crate) mod fs;
 pub(crate) mod net;
 mod reactor;
-pub(crate) mod task;
-pub(crate) mod time;

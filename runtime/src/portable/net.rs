@@ -6,6 +6,7 @@ use mio::Interest;
 use std::future::poll_fn;
 use std::io::{self, Read as _, Write as _};
 use std::net::{Shutdown, SocketAddr};
+use std::os::fd::{AsFd as _, BorrowedFd, OwnedFd};
 use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
@@ -46,6 +47,14 @@ impl TcpStream {
         let stream = Self::prepared(mio::net::TcpStream::connect(address)?)?;
         poll_fn(|context| stream.0.readiness.write.poll(context, || stream.connected())).await?;
         Ok(stream)
+    }
+
+    pub(crate) fn attach(socket: OwnedFd) -> io::Result<Self> {
+        Self::prepared(socket.into())
+    }
+
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.0.socket.as_fd()
     }
 
     fn prepared(stream: mio::net::TcpStream) -> io::Result<Self> {

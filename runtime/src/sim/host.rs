@@ -38,6 +38,7 @@ pub(super) struct Node {
     power: Cell<Power>,
     life: Cell<u64>,
     paused: Cell<bool>,
+    paused_core: Cell<Option<u16>>,
     parked: RefCell<Vec<u64>>,
 }
 
@@ -53,6 +54,7 @@ impl Node {
             power: Cell::new(Power::Up),
             life: Cell::new(1),
             paused: Cell::new(false),
+            paused_core: Cell::new(None),
             parked: RefCell::default(),
         };
         node.clock.start(world.now(), world.numbers.below(CLOCK_START_MAX_NANOS));
@@ -78,11 +80,12 @@ impl Node {
     }
 
     /// Sets a ready task aside, when the host is paused.
-    pub(super) fn park(&self, task: u64) -> bool {
-        if self.paused.get() {
+    pub(super) fn park(&self, core: u16, task: u64) -> bool {
+        let is_paused = self.paused.get() || self.paused_core.get() == Some(core);
+        if is_paused {
             self.parked.borrow_mut().push(task);
         }
-        self.paused.get()
+        is_paused
     }
 }
 
@@ -101,6 +104,7 @@ impl World {
         self.event(Kind::Crash, [host as u64, power as u64, 0]);
         node.power.set(power);
         node.paused.set(false);
+        node.paused_core.set(None);
         node.parked.borrow_mut().clear();
         self.host_stops(host, power == Power::Off);
         self.drop_tasks(|place| place.host == host);
@@ -217,10 +221,17 @@ impl Host {
         self.node.paused.set(true);
     }
 
+    /// The same for the tasks of one core.
+    #[doc(hidden)]
+    pub fn pause_core(&self, core: CoreId) {
+        self.node.paused_core.set(Some(core.0));
+    }
+
     /// Lets its tasks go on.
     pub fn resume(&self) {
         self.world.event(Kind::Resume, [self.node.id as u64, 0, 0]);
         self.node.paused.set(false);
+        self.node.paused_core.set(None);
         let parked = std::mem::take(&mut *self.node.parked.borrow_mut());
         self.world.tasks.unpark(parked);
     }

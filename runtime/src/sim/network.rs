@@ -57,6 +57,13 @@ impl Simulation {
     pub fn set_network_delay(&self, from: &Host, to: &Host, delay: Range<Duration>) {
         self.world.set_delay((from.node.id, to.node.id), delay);
     }
+
+    /// How many open sockets of one host lead to another, or to itself.
+    #[doc(hidden)]
+    pub fn sockets(&self, of: &Host, to: &Host) -> usize {
+        self.world.sockets(of.node.id, to.node.id)
+    }
+
     /// Gives a host's name an address from now on, for every host's resolver.
     pub fn set_name(&self, name: &str, ip: IpAddr) {
         self.world.set_name(name, ip);

@@ -203,7 +203,9 @@ impl World {
         let waker = self.tasks.wake_driver();
         loop {
             self.fire_due();
-            let drawn = self.tasks.draw(&self.choices, |place, id| self.host(place.host).park(id));
+            let drawn = self
+                .tasks
+                .draw(&self.choices, |place, id| self.host(place.host).park(place.core, id));
             match drawn {
                 Some(DRIVER) => {
                     self.tasks.begin_driver();

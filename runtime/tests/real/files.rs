@@ -14,6 +14,7 @@ on_both_machines! {
     reads_at_the_same_time_bring_their_own_bytes,
     a_large_write_goes_in_pieces_while_small_ones_are_favoured,
     errors_keep_their_kind,
+    a_core_that_ends_closes_all_files_of_its_tasks,
 }
 
 fn pattern(len: usize) -> Buffer {
@@ -107,4 +108,22 @@ fn a_portable_core_ends_after_the_writes_that_nobody_waits_for() {
         pattern(BYTES).repeat(32)
     });
     assert!(std::fs::read(path).unwrap() == expected.unwrap());
+}
+
+fn a_core_that_ends_closes_all_files_of_its_tasks(io: Io) {
+    pinion_runtime::machine::raise_open_files().unwrap();
+    let path = scratch(io, "left-open").canonicalize().unwrap().join("file");
+    std::fs::write(&path, [0; ALIGNMENT]).unwrap();
+    let opened = path.clone();
+    io.block_on(async move {
+        let open = async |_| OpenOptions::read().open(&opened).await.unwrap();
+        let files = (open(0).await, join_all((0..600).map(open)).await);
+        pinion_runtime::spawn(async move {
+            std::future::pending::<()>().await;
+            drop(files);
+        });
+    })
+    .unwrap();
+    let open = std::fs::read_dir("/proc/self/fd").unwrap().flatten();
+    assert_eq!(open.filter(|it| it.path().read_link().is_ok_and(|file| file == path)).count(), 0);
 }

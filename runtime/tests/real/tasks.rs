@@ -13,6 +13,7 @@ use std::time::Duration;
 on_both_machines! {
     busy_tasks_of_both_lanes_let_others_go_on,
     a_task_that_computes_is_told_to_yield,
+    hurried_work_gets_long_slices_between_long_turns,
     timers_fire_after_their_time_beside_a_far_one,
     an_idle_core_sleeps,
     no_wake_from_another_thread_is_lost,
@@ -50,6 +51,35 @@ fn a_task_that_computes_is_told_to_yield(io: Io) {
         };
         io.block_on(async move { spawn_in(lane, compute).await }).unwrap();
     }
+}
+
+fn hurried_work_gets_long_slices_between_long_turns(io: Io) {
+    const TURN_STEPS: usize = 80;
+    fn step() {
+        let begun = now();
+        while begun.elapsed() < Duration::from_micros(50) {}
+    }
+    io.block_on(async {
+        spawn(async {
+            loop {
+                (0..TURN_STEPS).for_each(|_| step());
+                pinion_runtime::yield_now().await;
+            }
+        });
+        let work = spawn_in(Lane::Throughput, async {
+            let (_hurry, mut steps) = (pinion_runtime::fs::Hurry::begin(), 0);
+            while steps < TURN_STEPS / 2 {
+                step();
+                steps += 1;
+                if should_yield() {
+                    pinion_runtime::yield_now().await;
+                    steps = 0;
+                }
+            }
+        });
+        timeout(Duration::from_mins(1), work).await.expect("a slice lasts half a turn");
+    })
+    .unwrap();
 }
 
 fn timers_fire_after_their_time_beside_a_far_one(io: Io) {

@@ -3,11 +3,19 @@
 use super::guest::{Completion, GuestRing, Parameters, Submission};
 use super::reads::{self, Reads};
 use super::sockets::{self, Sockets};
-use io_uring::types::{CancelBuilder, SubmitArgs, Timespec};
+use super::writes::{self, Writes};
+use crate::glommio_machine::turns::need_reactor;
+use crate::lanes::Next;
+use crate::{Instant, now};
+use io_uring::types::{CancelBuilder, Fd, SubmitArgs, TimeoutFlags, Timespec};
 use io_uring::{IoUring, opcode, squeue};
+use rustix::event::{EventfdFlags, eventfd};
+use std::collections::VecDeque;
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
-use std::time::{Duration, Instant};
+use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::sync::Arc;
+use std::task::{Wake, Waker};
+use std::time::Duration;
 
 /// Submissions that the kernel's ring has room for: more than all of one of glommio's.
 const SUBMISSIONS: u32 = 256;
@@ -23,14 +31,13 @@ const OPERATION_SHIFT: u32 = 32;
 const GUEST_SHIFT: u32 = 56;
 /// `user_data` of an alarm. Like [`sockets::TAG`], it names no ring of glommio's.
 const ALARM: u64 = 0xfe << GUEST_SHIFT;
+/// The same for the poll of the [`Bell`].
+const BELL: u64 = 0xfc << GUEST_SHIFT;
 /// A timer that is at least so far away gets an alarm. A nearer one is often cancelled before its
 /// time, and its alarm would wake the core for nothing.
 const ALARM_FROM: Duration = Duration::from_millis(2);
-/// An alarm serves a timer if it is late by no more than one part in so many of the wait. glommio
-/// names each timer by the time that is left, so its deadline differs a little each time.
+/// An alarm serves a timer if it is late by no more than one part in so many of the wait.
 const ALARM_SLACK: u32 = 64;
-/// Tasks that run between two looks at the clock.
-const TASKS_A_LOOK: u32 = 16;
 /// How long a core that ends waits for its operations to stop.
 const END_WAIT: Duration = Duration::from_secs(1);
 
@@ -42,40 +49,42 @@ pub(super) struct CoreRing {
     /// `user_data` of each operation that the kernel has, by glommio's; 0 for none.
     operations: Vec<u64>,
     begun: u32,
+    /// Submissions that are not in the kernel's ring yet, in order.
+    pub(super) queued: VecDeque<squeue::Entry>,
     pub(super) sockets: Sockets,
     pub(super) reads: Reads,
+    pub(super) writes: Writes,
     /// When the kernel's timeouts end, the next one last. Unlike the timeout of a wait, an alarm
     /// stays set from one wait to the next: on a virtual machine the host has to serve each change
     /// of the processor's next timer.
     alarms: Vec<Instant>,
     /// The kernel reads the newest alarm's time from here.
     alarm_time: Box<Timespec>,
-    /// A task was woken or an alarm has ended without glommio's knowledge, so it must not sleep.
+    /// A completion calls for another turn, so the core must not sleep.
     has_news: bool,
-    /// Whether [`Self::has_first_news`] was true since glommio last looked at its rings.
-    has_told: bool,
     has_buffers: bool,
-    /// When glommio last looked at its rings. The clock is not read for each timer.
-    now: Instant,
-    tasks: u32,
-    tasks_at_look: u32,
+    bell: Arc<Bell>,
+    /// Whether the kernel polls it.
+    hears_bell: bool,
 }
 
-/// An operation that the kernel never gets: a timer, or a watch over one of glommio's rings.
+/// An eventfd by which other threads wake the core. The poll reports each write, so nobody reads.
+struct Bell(OwnedFd);
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        rustix::io::write(&self.0, &1_u64.to_le_bytes()).expect("an eventfd can be written to");
+    }
+}
+
+/// A timer of glommio's. The kernel never gets it: glommio does not sleep on these rings.
 struct Wait {
     guest: usize,
     user_data: u64,
-    until: Until,
+    /// It waits for a time, and not for a number of completions.
+    preempts: bool,
     /// Submissions that would begin after it.
     linked: u32,
-}
-
-enum Until {
-    Time(Instant),
-    /// A number of completions. glommio wants to look at its rings then; it does so anyway.
-    Count,
-    /// This one of glommio's rings has a completion.
-    Completed(usize),
 }
 
 impl CoreRing {
@@ -96,16 +105,16 @@ impl CoreRing {
             waits: Vec::new(),
             operations: Vec::new(),
             begun: 0,
+            queued: VecDeque::new(),
             sockets: Sockets::default(),
             reads: Reads::default(),
+            writes: Writes::default(),
             alarms: Vec::new(),
             alarm_time: Box::default(),
             has_news: false,
-            has_told: false,
             has_buffers: false,
-            now: Instant::now(),
-            tasks: 0,
-            tasks_at_look: 0,
+            bell: Arc::new(Bell(eventfd(0, EventfdFlags::CLOEXEC)?)),
+            hears_bell: false,
         })
     }
 
@@ -148,68 +157,42 @@ impl CoreRing {
     }
 
     /// io_uring_enter(2) for a ring of glommio's: takes up to `submitted` submissions and returns
-    /// how many, or waits until there are `wanted` completions.
+    /// how many. It never waits.
     ///
     /// The kernel hears of the submissions later: when the thread waits, or before its next task.
-    pub(super) fn enter(&mut self, guest: usize, submitted: u32, wanted: u32) -> io::Result<u32> {
-        if self.room() < submitted {
-            self.kernel.submit()?;
-            if self.room() < submitted {
-                // The kernel is short of memory. glommio tries again.
-                return Err(io::Error::from_raw_os_error(libc::EAGAIN));
-            }
+    pub(super) fn enter(&mut self, guest: usize, submitted: u32) -> u32 {
+        // glommio may have more operations than its ring had room for.
+        if submitted > self.guests[guest].entries() / 2 {
+            need_reactor();
         }
-        let (mut taken, mut looks) = (0, false);
+        let mut taken = 0;
         while taken < submitted
             && let Some(submission) = self.guests[guest].take()
         {
             taken += 1;
-            looks |= self.begin(guest, submission, &mut taken);
+            self.begin(guest, submission, &mut taken);
         }
         self.guests[guest].flush_overflow();
-        if looks {
-            self.now = Instant::now();
-            self.sockets.has_written = false;
-            self.has_told = false;
-            // glommio goes round without tasks, and without waiting, while it polls a device.
-            if self.tasks == self.tasks_at_look && !self.kernel.submission().is_empty() {
-                let _ = self.kernel.submit();
-            }
-            self.tasks_at_look = self.tasks;
-            // After an error glommio would not count the submissions that were taken. The next
-            // look or wait tries again.
-            let _ = self.take_completions();
-        }
-        if wanted > 0 {
-            self.wait(guest, wanted)?;
-        }
-        Ok(taken)
+        taken
     }
 
-    /// Submissions that fit into the kernel's ring.
-    fn room(&mut self) -> u32 {
-        let queued = u32::try_from(self.kernel.submission().len()).unwrap_or(SUBMISSIONS);
-        SUBMISSIONS - queued
+    fn has_unsubmitted(&mut self) -> bool {
+        !self.queued.is_empty() || !self.kernel.submission().is_empty()
     }
 
-    /// Begins an operation. Returns whether glommio is about to look at its rings: it then asks to
-    /// be told of a number of completions.
-    fn begin(&mut self, guest: usize, mut submission: Submission, taken: &mut u32) -> bool {
+    fn begin(&mut self, guest: usize, mut submission: Submission, taken: &mut u32) {
         let user_data = submission.user_data;
-        let until = match submission.operation {
-            opcode::Timeout::CODE if submission.offset > 0 => Until::Count,
-            opcode::Timeout::CODE => Until::Time(self.now + duration(submission.address)),
-            opcode::PollAdd::CODE if let Some(ring) = self.guest(submission.descriptor) => {
-                Until::Completed(ring)
+        let preempts = match submission.operation {
+            opcode::Timeout::CODE => submission.offset == 0,
+            // glommio would sleep until its other ring has a completion. It goes on at once.
+            opcode::PollAdd::CODE if self.guest(submission.descriptor).is_some() => {
+                let result = libc::POLLIN.into();
+                return self.guests[guest].complete(Completion { user_data, result, flags: 0 });
             }
             opcode::AsyncCancel::CODE | opcode::TimeoutRemove::CODE => {
-                self.cancel(guest, submission);
-                return false;
+                return self.cancel(guest, submission);
             }
-            _ => {
-                self.submit(guest, submission);
-                return false;
-            }
+            _ => return self.submit(guest, submission),
         };
         let mut linked = 0;
         while submission.flags & LINKED != 0
@@ -219,9 +202,7 @@ impl CoreRing {
             linked += 1;
         }
         *taken += linked;
-        let looks = matches!(until, Until::Count);
-        self.waits.push(Wait { guest, user_data, until, linked });
-        looks
+        self.waits.push(Wait { guest, user_data, preempts, linked });
     }
 
     /// Cancels an operation. It may be over, and glommio's number for it the next one's.
@@ -259,18 +240,16 @@ impl CoreRing {
         }
         // SAFETY: both are `struct io_uring_sqe`.
         let entry = unsafe { std::mem::transmute::<Submission, squeue::Entry>(submission) };
-        // SAFETY: the executor keeps what the operation refers to until it has its completion, and
-        // is freed only after `stop` has seen all completions.
-        let pushed = unsafe { self.kernel.submission().push(&entry) };
-        pushed.expect("there is room for all submissions of one of glommio's rings");
+        self.queued.push_back(entry);
     }
 
-    /// Moves the queued reads and operations of sockets to the kernel's ring, in their order.
+    /// Moves the queued operations to the kernel's ring, in their order.
     fn queue_own(&mut self) -> io::Result<()> {
-        for queued in [&mut self.reads.queued, &mut self.sockets.queued] {
+        for queued in [&mut self.queued, &mut self.reads.queued, &mut self.sockets.queued] {
             while let Some(entry) = queued.front() {
-                // SAFETY: `reads` and `sockets` keep the operation's buffer until it has its
-                // completion, and leak the buffer if they are dropped before.
+                // SAFETY: `reads`, `writes` and `sockets` keep an operation's buffer until its
+                // completion, and leak the buffer if they are dropped before. The executor keeps
+                // those of its own, and is freed only after `stop` has seen all completions.
                 if unsafe { self.kernel.submission().push(entry) }.is_ok() {
                     queued.pop_front();
                 } else if self.kernel.submit()? == 0 {
@@ -325,11 +304,21 @@ impl CoreRing {
                     let place = u32::try_from(id).expect("it is the low half");
                     self.has_news |= self.reads.complete(place, result);
                 }
+                writes::TAG => {
+                    self.writes.complete(id as usize, result);
+                    self.has_news = true;
+                }
                 ALARM => {
                     self.alarms.pop();
                     self.has_news = true;
                 }
+                BELL => {
+                    self.hears_bell = !is_last;
+                    self.has_news = true;
+                }
                 _ => {
+                    need_reactor();
+                    self.has_news = true;
                     if id > 0 && is_last {
                         self.operations[id as usize] = 0;
                     }
@@ -340,50 +329,45 @@ impl CoreRing {
         }
     }
 
-    /// Waits until a ring of glommio's has `wanted` completions. One of them is that of a ring that
-    /// it watches.
-    fn wait(&mut self, guest: usize, wanted: u32) -> io::Result<()> {
-        loop {
-            self.take_completions()?;
-            let has_completed = |wait: &Wait| match wait.until {
-                Until::Completed(ring) => self.guests[ring].completed() > 0,
-                _ => false,
-            };
-            if self.guests[guest].completed() >= wanted
-                || self.waits.iter().any(has_completed)
-                || self.has_news
-            {
-                self.has_news = false;
-                self.end_watches();
-                return Ok(());
-            }
-            let timeout = self.set_alarm();
-            let entered = match timeout {
-                Some(left) => {
-                    let left = Timespec::from(left);
-                    let arguments = SubmitArgs::new().timespec(&left);
-                    self.kernel.submitter().submit_with_args(1, &arguments)
-                }
-                None => self.kernel.submit_and_wait(1),
-            };
-            match entered {
-                // A wait that also submitted does not tell that its time was over.
-                Ok(_) => self.end_timers(),
-                Err(error) if error.raw_os_error() == Some(libc::ETIME) => self.end_timers(),
-                Err(error) => return Err(error),
-            }
+    pub(super) fn rouser(&self) -> Waker {
+        self.bell.clone().into()
+    }
+
+    /// See [`super::take_events`]. It may return before the time.
+    pub(super) fn take_events(&mut self, next: Next) -> io::Result<()> {
+        self.sockets.has_written = false;
+        self.has_news = false;
+        let taken = self.take_completions().and_then(|()| match next {
+            Next::Sleep(deadline) if !self.has_news => self.sleep(deadline),
+            _ if !self.has_unsubmitted() => Ok(()),
+            _ => self.queue_own().and_then(|()| self.kernel.submit()).map(drop),
+        });
+        match taken.as_ref().map_err(io::Error::raw_os_error) {
+            Err(Some(libc::ETIME | libc::EINTR | libc::EAGAIN | libc::EBUSY)) => Ok(()),
+            _ => taken,
         }
+    }
+
+    fn sleep(&mut self, deadline: Option<Instant>) -> io::Result<()> {
+        if !std::mem::replace(&mut self.hears_bell, true) {
+            let poll = opcode::PollAdd::new(Fd(self.bell.0.as_raw_fd()), libc::POLLIN as u32);
+            self.queued.push_back(poll.multi(true).build().user_data(BELL));
+        }
+        self.queue_own()?;
+        match deadline.and_then(|next| self.set_alarm(next)) {
+            Some(left) => {
+                let left = Timespec::from(left);
+                self.kernel.submitter().submit_with_args(1, &SubmitArgs::new().timespec(&left))?
+            }
+            None => self.kernel.submit_and_wait(1)?,
+        };
+        self.take_completions()
     }
 
     /// Sets an alarm for the next timer, unless one is set. Returns the wait's own timeout, if the
     /// timer is too near for an alarm.
-    fn set_alarm(&mut self) -> Option<Duration> {
-        let timers = self.waits.iter().filter_map(|wait| match wait.until {
-            Until::Time(time) => Some(time),
-            _ => None,
-        });
-        let next = timers.min()?;
-        let left = next.saturating_duration_since(self.now);
+    fn set_alarm(&mut self, next: Instant) -> Option<Duration> {
+        let left = next.since(now());
         if self.alarms.last().is_some_and(|alarm| *alarm <= next + left / ALARM_SLACK) {
             return None;
         }
@@ -391,7 +375,9 @@ impl CoreRing {
             return Some(left);
         }
         *self.alarm_time = Timespec::from(left);
-        let alarm = opcode::Timeout::new(&raw const *self.alarm_time).build().user_data(ALARM);
+        let alarm = opcode::Timeout::new(&raw const *self.alarm_time);
+        // That is the clock of `now`, which goes on while the machine is suspended.
+        let alarm = alarm.flags(TimeoutFlags::BOOTTIME).build().user_data(ALARM);
         // SAFETY: the time lives as long as the ring.
         if unsafe { self.kernel.submission().push(&alarm) }.is_err() {
             return Some(left);
@@ -400,21 +386,10 @@ impl CoreRing {
         None
     }
 
-    /// Ends the timers that are over.
-    fn end_timers(&mut self) {
-        self.now = Instant::now();
-        let now = self.now;
-        let is_over = |wait: &Wait| matches!(wait.until, Until::Time(time) if time <= now);
-        while let Some(timer) = self.waits.iter().position(is_over) {
+    /// Ends the timer by which glommio leaves its tasks to look at its rings.
+    pub(super) fn preempt(&mut self) {
+        while let Some(timer) = self.waits.iter().position(|wait| wait.preempts) {
             self.end_wait(timer, -libc::ETIME);
-        }
-    }
-
-    /// Ends the watches over rings: glommio forgets them when it goes on, without cancelling them.
-    fn end_watches(&mut self) {
-        let is_watch = |wait: &Wait| matches!(wait.until, Until::Completed(_));
-        while let Some(watch) = self.waits.iter().position(is_watch) {
-            self.end_wait(watch, i32::from(libc::POLLIN));
         }
     }
 
@@ -427,44 +402,30 @@ impl CoreRing {
         }
     }
 
-    /// Before a task runs: tells the kernel what is to be done meanwhile, and ends the timer by
-    /// which glommio leaves its tasks to look at its rings.
+    /// Before a task runs: tells the kernel what is to be done meanwhile.
     pub(super) fn before_task(&mut self) {
         // What the kernel does not take now it is offered again before the next task.
-        if !self.kernel.submission().is_empty() || self.sockets.is_due() || self.reads.is_due() {
+        if self.has_unsubmitted() || self.sockets.is_due() || self.reads.is_due() {
             let _ = self.queue_own();
             let _ = self.kernel.submit();
         }
-        // glommio runs all ready tasks before it sleeps.
-        self.has_news = false;
-        self.tasks += 1;
-        if self.tasks.is_multiple_of(TASKS_A_LOOK) {
-            self.end_timers();
-        }
-    }
-
-    /// See [`super::has_first_news`].
-    pub(super) fn has_first_news(&mut self) -> bool {
-        let is_first = !self.has_told && self.kernel.submission().taskrun();
-        self.has_told |= is_first;
-        is_first
     }
 
     /// Stops all operations and waits until they have ended: what they refer to goes with the
     /// executor. A write to a disk cannot be stopped, only waited for. Returns `false` if an
     /// operation may still be under way.
     pub(super) fn stop(&mut self) -> bool {
-        let deadline = Instant::now() + END_WAIT;
+        let deadline = now() + END_WAIT;
         let _ = self.queue_own();
         let _ = self.kernel.submit();
         // That there is none is no error here.
         let _ = self.kernel.submitter().register_sync_cancel(None, CancelBuilder::any());
         while self.take_completions().is_ok() {
-            let is_idle = self.sockets.is_idle() && self.reads.is_idle();
+            let is_idle = self.sockets.is_idle() && self.reads.is_idle() && self.writes.is_idle();
             if is_idle && self.operations.iter().all(|&known| known == 0) {
                 return true;
             }
-            let left = deadline.saturating_duration_since(Instant::now());
+            let left = deadline.since(now());
             if left.is_zero() {
                 break;
             }
@@ -475,18 +436,4 @@ impl CoreRing {
         }
         false
     }
-}
-
-/// The duration that a timer's submission points to.
-fn duration(address: u64) -> Duration {
-    /// `struct __kernel_timespec`.
-    #[repr(C)]
-    struct Time {
-        seconds: i64,
-        nanoseconds: i64,
-    }
-    // SAFETY: glommio keeps the time until it has the timer's completion.
-    let time = unsafe { (address as *const Time).read() };
-    let part = |number| u64::try_from(number).unwrap_or_default();
-    Duration::from_secs(part(time.seconds)) + Duration::from_nanos(part(time.nanoseconds))
 }

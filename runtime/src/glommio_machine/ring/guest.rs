@@ -171,6 +171,10 @@ impl GuestRing {
         self.descriptor
     }
 
+    pub(super) fn entries(&self) -> u32 {
+        self.entries
+    }
+
     /// Whether glommio has not closed it.
     pub(super) fn is_open(&self) -> bool {
         identity(self.descriptor).is_ok_and(|found| found == self.identity)

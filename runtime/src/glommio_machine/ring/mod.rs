@@ -4,10 +4,10 @@
 //! reactor it sets and cancels timers on both: a lone durable put took 15 calls of
 //! `io_uring_enter`. It has no setting for that. But its C library makes the three system calls
 //! through functions of its own, and a binary that is linked with `--wrap` for them (`build.rs`)
-//! calls the functions here instead. They give glommio rings that are only memory ([`guest`]), keep
-//! its timers themselves, and hand the rest to one ring of the kernel's ([`core_ring`]). A turn
+//! calls the functions here instead. They give glommio rings that are only memory ([`guest`]), take
+//! its timers out, and hand the rest to one ring of the kernel's ([`core_ring`]). A turn
 //! then takes one system call, and none while there is other work. Connected sockets
-//! ([`stream`], [`sockets`]) and small reads of files ([`reads`]) use that ring directly.
+//! ([`stream`], [`sockets`]), small [`reads`] and synced [`writes`] use that ring directly.
 //!
 //! The seam is the kernel's interface, which does not change: a newer glommio may use other
 //! operations, and they go to the kernel as they are. Its third ring, for devices that are polled,
@@ -21,7 +21,10 @@ mod guest;
 mod reads;
 mod sockets;
 mod stream;
+mod writes;
 
+use super::fs::{Buffer, File};
+use crate::lanes::Next;
 use core_ring::CoreRing;
 use guest::Parameters;
 pub(super) use reads::{Read, ReadBytes};
@@ -29,6 +32,7 @@ use std::cell::RefCell;
 use std::ffi::{c_int, c_long, c_uint, c_void};
 use std::io;
 use std::marker::PhantomData;
+use std::task::Waker;
 pub(super) use stream::Stream;
 
 /// A ring that is polled for completions; linux/io_uring.h.
@@ -83,12 +87,30 @@ pub(super) fn before_task() {
     with_ring(CoreRing::before_task);
 }
 
-/// Whether the kernel has completions for this thread. Returns `true` at most once until glommio
-/// has looked at its rings.
-pub(super) fn has_first_news() -> bool {
-    let mut has_news = false;
-    with_ring(|ring| has_news = ring.has_first_news());
-    has_news
+/// What ends a wait of [`take_events`] from another thread, if the executor uses one ring.
+pub(super) fn rouser() -> Option<Waker> {
+    let mut rouser = None;
+    with_ring(|ring| rouser = Some(ring.rouser()));
+    rouser
+}
+
+/// Submits what is queued, and hands out completions.
+pub(super) fn take_events(next: Next) -> io::Result<()> {
+    let mut taken = Ok(());
+    with_ring(|ring| taken = ring.take_events(next));
+    taken
+}
+
+/// Writes on the thread's one ring. Returns the buffer, and how many of its bytes were written.
+pub(super) async fn write(file: File, buffer: Buffer, offset: u64) -> io::Result<(Buffer, usize)> {
+    let (sender, written) = futures_channel::oneshot::channel();
+    with_ring(|ring| ring.queued.push_back(ring.writes.begin(file, buffer, offset, sender)));
+    written.await.map_err(io::Error::other)?
+}
+
+/// Makes glommio run its reactor when the task returns.
+pub(super) fn preempt() {
+    with_ring(CoreRing::preempt);
 }
 
 /// Does `work` with the thread's ring, if its executor uses one.
@@ -186,11 +208,11 @@ unsafe extern "C" fn __wrap___sys_io_uring_enter2(
     signals: *const c_void,
     signals_bytes: c_int,
 ) -> c_int {
-    if let Some(entered) =
-        with_guest(descriptor, |ring, guest| ring.enter(guest, submitted, wanted))
-    {
-        return answer(entered);
+    if let Some(entered) = with_guest(descriptor, |ring, guest| ring.enter(guest, submitted)) {
+        return answer(Ok(entered));
     }
+    // glommio enters the ring of polled devices for as long as an operation is open there.
+    super::turns::need_reactor();
     // SAFETY: the caller's promise is the system call's.
     system_call_answer(unsafe {
         libc::syscall(

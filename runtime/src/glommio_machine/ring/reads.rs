@@ -178,7 +178,7 @@ impl Future for Read<'_> {
     type Output = io::Result<ReadBytes>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        // No waker is dropped while the ring is borrowed: that may drop a task, and its reads.
+        // No waker is dropped while the ring is borrowed: it may own a future, and its reads.
         let (mut waker, mut result) = (context.waker().clone(), None);
         match self.place {
             Some(place) => with_ring(|ring| result = ring.reads.take(place, &mut waker)),

@@ -141,7 +141,7 @@ pub(super) struct Sockets {
     pub(super) queued: VecDeque<squeue::Entry>,
     /// Until when `queued` may wait. `None` if it must not.
     due: Option<Instant>,
-    /// Whether a socket was written to since the executor last ran out of tasks.
+    /// Whether a socket was written to in this turn.
     pub(super) has_written: bool,
     /// Sockets with small arrivals, whose readers wait and are not woken yet.
     arrived: Vec<Rc<Socket>>,

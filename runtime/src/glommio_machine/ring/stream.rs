@@ -6,6 +6,7 @@ use rustix::io::Errno;
 use rustix::net::{RecvFlags, SendFlags, recv, send};
 use std::io;
 use std::net::{Shutdown, SocketAddr, TcpStream};
+use std::os::fd::{AsFd as _, BorrowedFd};
 use std::rc::Rc;
 use std::task::{Context, Poll, ready};
 
@@ -16,6 +17,10 @@ impl Stream {
     /// The thread's executor must use one ring.
     pub(crate) fn new(stream: TcpStream) -> Self {
         Self(Rc::new(Socket::new(stream)))
+    }
+
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.0.stream.as_fd()
     }
 
     pub(crate) fn peer_addr(&self) -> io::Result<SocketAddr> {

@@ -93,6 +93,23 @@ impl End {
 }
 
 impl Connection {
+    /// Copies the first bytes that wait at an end.
+    pub(super) fn peek(&self, side: usize, buffer: &mut [u8]) -> io::Result<usize> {
+        let end = &self.ends[side];
+        if end.inbox.is_empty() && !end.finished {
+            return Err(end.error.unwrap_or(io::ErrorKind::WouldBlock).into());
+        }
+        buffer.iter_mut().zip(&end.inbox).for_each(|(place, byte)| *place = *byte);
+        Ok(buffer.len().min(end.inbox.len()))
+    }
+
+    /// How many of its ends are open on `host`, and lead to `other`.
+    pub(super) fn sockets(&self, host: usize, other: usize) -> usize {
+        let [first, second] = &self.ends;
+        let ways = [(first, second), (second, first)].into_iter();
+        ways.filter(|(near, far)| near.open && (near.host, far.host) == (host, other)).count()
+    }
+
     pub(super) fn new(ends: [End; 2]) -> Self {
         Self { ends, is_silent: false }
     }

@@ -16,7 +16,7 @@ use super::world::World;
 use attempt::Attempt;
 use connection::Connection;
 pub(crate) use names::resolve;
-pub(crate) use socket::{TcpListener, TcpStream};
+pub(crate) use socket::{Detached, TcpListener, TcpStream};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
@@ -161,6 +161,11 @@ impl World {
             state.blocked.remove(&link);
         }
         self.move_again(|other| other == link);
+    }
+
+    /// The open sockets of a host whose other end is on `other`.
+    pub(super) fn sockets(&self, host: usize, other: usize) -> usize {
+        self.network.state.borrow().connections.values().map(|it| it.sockets(host, other)).sum()
     }
 
     pub(super) fn unblock_all(&self) {

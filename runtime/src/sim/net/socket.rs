@@ -119,6 +119,16 @@ impl TcpStream {
         self.here.world.transmit(&self.here, (self.id, self.side), cx, buf)
     }
 
+    pub(crate) fn peek(&self, buffer: &mut [u8]) -> io::Result<usize> {
+        let state = self.here.world.network.state.borrow();
+        state.connections.get(&self.id).ok_or(io::ErrorKind::NotConnected)?.peek(self.side, buffer)
+    }
+
+    /// Leaves this stream with the id 0, which no connection has.
+    pub(crate) fn detach(&mut self) -> Detached {
+        Detached(Some((std::mem::take(&mut self.id), self.side)))
+    }
+
     pub(crate) fn close(&mut self) -> io::Result<()> {
         self.here.world.shut(&self.here, self.id, self.side)
     }
@@ -131,5 +141,22 @@ impl Drop for TcpStream {
         // A host that went down has closed its ends already.
         world.close_end(state, self.id, self.side);
         World::forget_if_over(state, self.id);
+    }
+}
+
+/// The id and the side of a socket that no core has.
+pub(crate) struct Detached(Option<(u64, usize)>);
+
+impl Detached {
+    pub(crate) fn attach(&mut self) -> io::Result<TcpStream> {
+        let found = self.0.take().and_then(|end| Some((end, crate::sim::current()?)));
+        let ((id, side), here) = found.ok_or(io::ErrorKind::NotConnected)?;
+        Ok(TcpStream { here, id, side })
+    }
+}
+
+impl Drop for Detached {
+    fn drop(&mut self) {
+        drop(self.attach());
     }
 }

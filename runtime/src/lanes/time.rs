@@ -1,6 +1,6 @@
 //! A core's timers.
 
-use super::executor::core;
+use super::core;
 use crate::{Instant, now};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

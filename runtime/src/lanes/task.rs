@@ -3,7 +3,7 @@
 //! A wake on the core's own thread goes straight into the lane's queue. A wake from another thread
 //! goes into the core's inbox, and makes a system call only if the core sleeps.
 
-use super::executor::{core, try_core};
+use super::{core, try_core};
 use crate::task::{Lane, Work};
 use crate::{Instant, now};
 use crossbeam_queue::SegQueue;
@@ -21,8 +21,8 @@ pub(crate) fn spawn_in(lane: Lane, work: Work) {
 }
 
 /// Lets the other ready tasks of this core run, and those that become ready when the core next
-/// looks at its sockets. The operating system's threads come first, because a file thread may be
-/// waiting for this processor.
+/// looks at its sockets. The operating system's threads come first, because the one that completes a
+/// synced write may be waiting for this processor.
 pub(crate) async fn yield_now() {
     crate::os::pacing::yield_processor();
     let turn = core().tasks.turn.get();
@@ -75,13 +75,19 @@ struct State {
 struct Inbox {
     woken: SegQueue<(Lane, usize)>,
     is_asleep: AtomicBool,
-    reactor: mio::Waker,
+    rouser: Rouser,
+}
+
+/// Ends a core's sleep.
+pub(crate) struct Rouser {
+    pub(crate) waker: Waker,
+    /// Whether the machine would sleep on after it has woken a task itself.
+    pub(crate) is_needed_here: bool,
 }
 
 impl Tasks {
-    /// `reactor` ends the core's sleep.
-    pub(super) fn new(reactor: mio::Waker) -> Self {
-        let inbox = Inbox { woken: SegQueue::new(), is_asleep: AtomicBool::new(false), reactor };
+    pub(super) fn new(rouser: Rouser) -> Self {
+        let inbox = Inbox { woken: SegQueue::new(), is_asleep: AtomicBool::new(false), rouser };
         Self {
             all: RefCell::default(),
             ready: Default::default(),
@@ -102,12 +108,13 @@ impl Tasks {
 
     /// Runs the ready tasks of `lane` until none is left or `slice` is over. Returns how long that
     /// took, or `None` if no task was ready.
-    pub(super) fn run(&self, lane: Lane, slice: Duration) -> Option<Duration> {
+    pub(super) fn run(&self, lane: Lane, slice: Duration, before_task: fn()) -> Option<Duration> {
         let mut key = self.pop(lane)?;
         let begun = now();
         let mut polled = begun;
         loop {
             self.slice_ends.set(polled + slice);
+            before_task();
             self.poll(key);
             polled = now();
             let took = polled.since(begun);
@@ -118,7 +125,11 @@ impl Tasks {
         }
     }
 
-    /// Whether the core may sleep. If so, other threads wake it until [`Self::begin_turn`].
+    pub(super) fn has_ready(&self, lane: Lane) -> bool {
+        !self.ready[lane as usize].borrow().is_empty()
+    }
+
+    /// Whether the core may sleep. If so, other threads wake it until [`Self::wake_up`].
     pub(super) fn try_sleep(&self) -> bool {
         let is_idle = self.ready.iter().all(|queue| queue.borrow().is_empty());
         if !is_idle || !self.yielded.borrow().is_empty() {
@@ -130,9 +141,12 @@ impl Tasks {
         self.inbox.woken.is_empty()
     }
 
+    pub(super) fn wake_up(&self) {
+        self.inbox.is_asleep.store(false, Ordering::Relaxed);
+    }
+
     /// Queues the tasks that other threads have woken, and behind them those that have yielded.
     pub(super) fn begin_turn(&self) {
-        self.inbox.is_asleep.store(false, Ordering::Relaxed);
         while let Some((lane, key)) = self.inbox.woken.pop() {
             self.push(lane, key);
         }
@@ -180,12 +194,16 @@ impl Wake for State {
             return;
         }
         if let Some(core) = try_core().filter(|core| Arc::ptr_eq(&core.tasks.inbox, &self.inbox)) {
-            return core.tasks.push(self.lane, self.key);
+            core.tasks.push(self.lane, self.key);
+            if !self.inbox.rouser.is_needed_here {
+                return;
+            }
+        } else {
+            self.inbox.woken.push((self.lane, self.key));
+            fence(Ordering::SeqCst);
         }
-        self.inbox.woken.push((self.lane, self.key));
-        fence(Ordering::SeqCst);
         if self.inbox.is_asleep.swap(false, Ordering::Relaxed) {
-            self.inbox.reactor.wake().expect("an open eventfd can be written to");
+            self.inbox.rouser.waker.wake_by_ref();
         }
     }
 }

@@ -1,0 +1,85 @@
+//! The tasks and timers of a core on a real machine. The machine gives them turns, and waits for
+//! sockets, disks and other threads in between.
+
+pub(crate) mod task;
+pub(crate) mod time;
+
+use crate::Instant;
+use crate::task::{JoinHandle, Lane, SLICE_LATENCY, Work, throughput_slice, with_handle};
+use std::cell::RefCell;
+use std::rc::Rc;
+use task::{Rouser, Tasks};
+use time::Timers;
+
+thread_local! {
+    static CORE: RefCell<Option<Rc<Core>>> = const { RefCell::new(None) };
+}
+
+struct Core {
+    tasks: Tasks,
+    timers: Rc<Timers>,
+}
+
+fn core() -> Rc<Core> {
+    try_core().expect("this is called on a core's thread")
+}
+
+fn try_core() -> Option<Rc<Core>> {
+    CORE.try_with(|core| core.borrow().clone()).ok().flatten()
+}
+
+/// What the machine does before the next turn.
+#[derive(Clone, Copy)]
+pub(crate) enum Next {
+    /// Tasks are ready, so it only takes the events that are there.
+    Look,
+    /// It waits for an event or the [`Rouser`], until the next timer at most.
+    Sleep(Option<Instant>),
+}
+
+/// Owns this thread's tasks, and drops them when it is dropped.
+pub(crate) struct Lanes {
+    core: Rc<Core>,
+    main: JoinHandle<()>,
+}
+
+impl Lanes {
+    pub(crate) fn begin(rouser: Rouser, main: Work) -> Self {
+        assert!(try_core().is_none(), "an executor is already running on this thread");
+        let core = Rc::new(Core { tasks: Tasks::new(rouser), timers: Rc::default() });
+        CORE.set(Some(core.clone()));
+        let (work, main) = with_handle(main);
+        core.tasks.spawn(Lane::Latency, work);
+        Self { core, main }
+    }
+
+    /// Runs a slice of each lane. Returns `None` when the main task has ended.
+    pub(crate) fn turn(&self, before_task: fn()) -> Option<Next> {
+        let Core { tasks, timers } = &*self.core;
+        tasks.wake_up();
+        timers.wake_due();
+        tasks.begin_turn();
+        let took = tasks.run(Lane::Latency, SLICE_LATENCY, before_task);
+        if self.main.take().is_some() {
+            return None;
+        }
+        if tasks.has_ready(Lane::Throughput) {
+            tasks.run(Lane::Throughput, throughput_slice(took.unwrap_or_default()), before_task);
+        }
+        Some(if tasks.try_sleep() { Next::Sleep(timers.next_deadline()) } else { Next::Look })
+    }
+
+    /// Whether this thread has woken a task that has not run yet.
+    #[cfg(feature = "glommio")]
+    pub(crate) fn has_ready(&self) -> bool {
+        self.core.tasks.has_ready(Lane::Latency) || self.core.tasks.has_ready(Lane::Throughput)
+    }
+}
+
+impl Drop for Lanes {
+    fn drop(&mut self) {
+        // The destructors of the tasks may still use the core.
+        self.core.tasks.drop_all();
+        CORE.take();
+    }
+}
