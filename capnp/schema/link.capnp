@@ -84,7 +84,7 @@ interface Link {
   # with an empty frame, and uses `messages` if that fails.
 
   confirmTerms @12 (peers :List(PeerTerm)) -> (confirmed :List(Bool));
-  # Says for each peer whether it is on this core, remembers its votes, and is still in that term.
+  # Says for each peer whether it is on this store, remembers its votes, and is still in that term.
   # The question wakes no region. At most 16,384 peers.
 
   storeReport @13 StoreReport -> Directions;
@@ -102,7 +102,7 @@ interface Link {
   # Bit 1: the record of users.
 
   readIndexAt @17 ReadIndexAt -> ReadIndexAnswer;
-  # Asks a region's leader on this core what a replica must apply before it answers reads of
+  # Asks a region's leader on this store what a replica must apply before it answers reads of
   # transactional keys at a timestamp. The leader lets later writes commit above the timestamp.
 
   access @18 AccessRequest -> AccessReply;
@@ -181,7 +181,7 @@ struct BorderMarks {
 }
 
 struct Frame {
-  # The messages of all regions from one core to another.
+  # The messages of all regions from one core to another store.
 
   rows @0 :Data;
   payloads @1 :Data;

@@ -64,7 +64,7 @@ interface Raw {
   # Runs operations of many regions, for clients that know which core leads each region. Send it to
   # that core's address. The call consists of parts, which succeed or fail independently.
   #
-  # The store may skip any part: for example one whose region has another leader, core or version,
+  # The store may skip any part: for example one whose region has another leader or version,
   # or whose value is on disk or does not fit the answer. A skipped part has changed nothing. Send
   # it with `get`, `put`, `delete` or `batch`, which waits or says why it refuses.
 

@@ -372,6 +372,7 @@ impl Shared {
     }
 
     fn count_sent(&self, messages: usize, bytes: usize) {
+        self.close_idle_second();
         let statistics = &mut self.state.borrow_mut().statistics;
         statistics.messages += messages as u64;
         statistics.batches += 1;
@@ -412,6 +413,13 @@ impl Shared {
         if let Some((client, _)) = self.second.borrow_mut().take() {
             client.abort();
         }
+    }
+
+    /// Frees the sockets of a second connection that no later call would use.
+    fn close_idle_second(&self) {
+        self.second.borrow_mut().take_if(|(client, used)| {
+            !client.is_shared() && used.elapsed() >= self.limits.silence_max
+        });
     }
 
     /// The second connection, or a new one where it was idle for as long as silence may last:

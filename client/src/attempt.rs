@@ -94,6 +94,10 @@ impl Cluster {
         let doubt_at = retry.doubt_at(begun);
         if let Some(answer) = self.known.watch.until(doubt_at, call.as_mut()).await {
             retry.answered();
+            // A connection whose rights have changed takes no call, and stays while one waits.
+            if matches!(answer, Err(ClientError::Overloaded(_))) {
+                self.pool.forget(store, address);
+            }
             return answer;
         }
         entry.is_not_leader(store);

@@ -98,11 +98,11 @@ impl Cluster {
         options: Options,
         credentials: Credentials,
     ) -> LocalBoxFuture<'_, Result<Self, Error>> {
-        let dialer = Dialer { credentials, ..Dialer::default() };
+        let dialer = Dialer { credentials: credentials.routing(), ..Dialer::default() };
         Box::pin(Self::connect_to_first(addresses, options, dialer))
     }
 
-    async fn connect_to_first(
+    pub(crate) async fn connect_to_first(
         addresses: &[SocketAddr],
         options: Options,
         dialer: Dialer,
@@ -134,7 +134,7 @@ impl Cluster {
                 id: info.cluster,
                 given: addresses.to_vec(),
                 cache: RefCell::default(),
-                stores: RefCell::default(),
+                stores: StoreList::new(dialer.home.as_ref().map(|home| home.place)).into(),
                 watch: dialer.watch.clone(),
                 dialer,
                 host_turn: Cell::default(),

@@ -47,6 +47,7 @@ mod retry;
 mod store_list;
 mod txn;
 mod watch;
+mod within;
 
 pub use cluster::Cluster;
 pub use error::Error;

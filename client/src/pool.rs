@@ -1,5 +1,6 @@
 //! Connections: one to each address, made when it is first wanted.
 
+use crate::within::{Home, OWN_CORE};
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared};
 use pinion_capnp::admin;
@@ -41,6 +42,7 @@ pub(crate) struct Dialer {
     /// Whether stores run the client's transactions and watches.
     pub(crate) is_confined: Rc<Cell<bool>>,
     pub(crate) watch: Watch,
+    pub(crate) home: Option<Home>,
 }
 
 impl Dialer {
@@ -140,7 +142,10 @@ pub(crate) async fn connect(
 ) -> Result<(Connection, StoreInfo), ClientError> {
     let deadline = now() + timeout;
     let connect = async || {
-        let connection = Connection::connect_with(address, &dialer.credentials).await?;
+        let connection = match &dialer.home {
+            Some(home) if address == OWN_CORE => (home.open)().await?,
+            _ => Connection::connect_with(address, &dialer.credentials).await?,
+        };
         let info = connection.ask(&admin::Info).await?;
         connection.check_is_store(info.store)?;
         dialer.note(connection.identity());

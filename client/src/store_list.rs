@@ -1,5 +1,6 @@
 //! What is known of stores: where each listens, and on which of its cores each region is.
 
+use crate::within::OWN_CORE;
 use pinion_capnp::{RegionInfo, StoreInfo, StoreRecord};
 use pinion_runtime::{Instant, now};
 use pinion_types::map::HashMap;
@@ -16,8 +17,12 @@ const CORES_FRESH: Duration = Duration::from_secs(10);
 const NAMES_FRESH: Duration = Duration::from_secs(5);
 
 /// The cluster's stores.
-#[derive(Debug, Default)]
-pub(crate) struct StoreList(BTreeMap<StoreId, Known>);
+#[derive(Debug)]
+pub(crate) struct StoreList {
+    known: BTreeMap<StoreId, Known>,
+    /// The core that the client runs on, if it is [`within`](crate::within) a store.
+    home: Option<(StoreId, CoreId)>,
+}
 
 #[derive(Debug, Default)]
 struct Known {
@@ -55,9 +60,26 @@ impl Known {
 }
 
 impl StoreList {
+    pub(crate) fn new(home: Option<(StoreId, CoreId)>) -> Self {
+        Self { known: BTreeMap::new(), home }
+    }
+
+    fn is_home(&self, store: StoreId) -> bool {
+        self.home.is_some_and(|(home, _)| home == store)
+    }
+
+    /// Where the calls for a core of another store go.
+    fn address_for(&self, known: &Known, core: CoreId) -> Option<SocketAddr> {
+        let place = match self.home {
+            Some((_, own)) => usize::from(own.0).checked_rem(known.addresses.len())?,
+            None => usize::from(core.0),
+        };
+        known.addresses.get(place).copied()
+    }
+
     /// Notes a store of the cluster's list.
     pub(crate) fn note(&mut self, record: StoreRecord) {
-        let known = self.0.entry(record.id).or_default();
+        let known = self.known.entry(record.id).or_default();
         let is_as_new = known.record.version == record.version;
         // The removal of a store that has left does not change its record's version.
         known.record.is_removed |= record.is_removed;
@@ -75,7 +97,8 @@ impl StoreList {
 
     /// The names under which a store listens, if it is time to look them up. The caller does so.
     pub(crate) fn take_turn_to_look_up(&mut self, store: StoreId) -> Option<Vec<String>> {
-        let known = self.0.get_mut(&store)?;
+        let is_home = self.is_home(store);
+        let known = self.known.get_mut(&store).filter(|_| !is_home)?;
         let is_due = known.lookup_at.is_some_and(|at| at <= now());
         if is_due {
             known.lookup_at = Some(now() + NAMES_FRESH);
@@ -85,7 +108,7 @@ impl StoreList {
 
     /// Notes the addresses that a store's names stand for.
     pub(crate) fn looked_up(&mut self, store: StoreId, addresses: Vec<SocketAddr>) {
-        if let Some(known) = self.0.get_mut(&store) {
+        if let Some(known) = self.known.get_mut(&store) {
             known.addresses = addresses;
         }
     }
@@ -94,38 +117,44 @@ impl StoreList {
     pub(crate) fn note_itself(&mut self, info: &StoreInfo, at: SocketAddr) {
         let addresses = info.addresses.clone();
         self.note(StoreRecord { id: info.store, addresses, ..StoreRecord::default() });
-        if let Some(known) = self.0.get_mut(&info.store) {
+        if let Some(known) = self.known.get_mut(&info.store) {
             known.reached = Some(at);
         }
     }
 
     /// The stores, in the order of their ids.
     pub(crate) fn stores(&self) -> Vec<StoreId> {
-        self.0.keys().copied().collect()
+        self.known.keys().copied().collect()
     }
 
     /// The core whose turn it is. The next turn is that of another store.
     pub(crate) fn in_turn(&self, turn: u64) -> (StoreId, CoreId) {
         let mut stores = self.stores();
-        stores.retain(|store| !self.0[store].record.addresses.is_empty());
+        stores.retain(|store| !self.known[store].record.addresses.is_empty());
         let pick = |turn: u64, count: usize| turn.checked_rem(count as u64).unwrap_or(0);
         let store = usize::try_from(pick(turn, stores.len())).ok().and_then(|at| stores.get(at));
         let store = store.copied().unwrap_or_default();
-        let cores = self.0.get(&store).map_or(0, |known| known.record.addresses.len());
+        let cores = self.known.get(&store).map_or(0, |known| known.record.addresses.len());
         (store, CoreId(u16::try_from(pick(turn >> 32, cores)).unwrap_or(0)))
     }
 
     /// What the cluster says of its stores.
     pub(crate) fn records(&self) -> Vec<StoreRecord> {
-        self.0.iter().map(|(id, known)| StoreRecord { id: *id, ..known.record.clone() }).collect()
+        self.known
+            .iter()
+            .map(|(id, known)| StoreRecord { id: *id, ..known.record.clone() })
+            .collect()
     }
 
     /// Where a core of a store listens, and where else the store may be reached.
     pub(crate) fn addresses(&self, store: StoreId, core: CoreId) -> Vec<SocketAddr> {
-        let Some(known) = self.0.get(&store) else { return Vec::new() };
-        let own = known.addresses.get(usize::from(core.0));
+        if self.is_home(store) {
+            return vec![OWN_CORE];
+        }
+        let Some(known) = self.known.get(&store) else { return Vec::new() };
+        let own = self.address_for(known, core);
         let mut addresses: Vec<SocketAddr> = Vec::new();
-        for address in own.into_iter().chain(known.addresses.first()).chain(&known.reached) {
+        for address in own.iter().chain(known.addresses.first()).chain(&known.reached) {
             if !addresses.contains(address) {
                 addresses.push(*address);
             }
@@ -135,22 +164,25 @@ impl StoreList {
 
     /// Where the core of a region listens, unless the store's names are to be looked up first.
     pub(crate) fn fresh_address(&self, store: StoreId, region: RegionId) -> Option<SocketAddr> {
+        if self.is_home(store) {
+            return Some(OWN_CORE);
+        }
         let known =
-            self.0.get(&store).filter(|known| known.lookup_at.is_none_or(|at| at > now()))?;
-        known.addresses.get(usize::from(self.core_of(store, region).0)).copied()
+            self.known.get(&store).filter(|known| known.lookup_at.is_none_or(|at| at > now()))?;
+        self.address_for(known, self.core_of(store, region))
     }
 
     /// The core of a store that a region is on; 0 where that is not known.
     pub(crate) fn core_of(&self, store: StoreId, region: RegionId) -> CoreId {
-        let known = self.0.get(&store).and_then(|known| known.cores.get(&region));
+        let known = self.known.get(&store).and_then(|known| known.cores.get(&region));
         known.copied().unwrap_or_default()
     }
 
     /// Whether it is time to ask a store for its regions' cores. Who is told so does ask.
     pub(crate) fn take_turn_to_ask(&mut self, store: StoreId, region: RegionId) -> bool {
-        let Some(known) = self.0.get_mut(&store) else { return false };
+        let Some(known) = self.known.get_mut(&store) else { return false };
         // A store of one core has nothing to tell.
-        if known.addresses.len() < 2 {
+        if known.addresses.len().max(known.record.addresses.len()) < 2 {
             return false;
         }
         let patience =
@@ -164,7 +196,7 @@ impl StoreList {
 
     /// Notes the cores of all of a store's regions.
     pub(crate) fn note_cores(&mut self, store: StoreId, regions: &[RegionInfo]) {
-        if let Some(known) = self.0.get_mut(&store) {
+        if let Some(known) = self.known.get_mut(&store) {
             for info in regions {
                 known.note_change(info.region.id, info.core);
             }
@@ -175,7 +207,7 @@ impl StoreList {
 
     /// Notes the core of one region.
     pub(crate) fn note_core(&mut self, store: StoreId, region: RegionId, core: CoreId) {
-        if let Some(known) = self.0.get_mut(&store) {
+        if let Some(known) = self.known.get_mut(&store) {
             known.note_change(region, core);
             known.cores.insert(region, core);
         }

@@ -44,6 +44,7 @@ pub enum Mode {
 pub struct Credentials {
     shared: Arc<Shared>,
     token: Option<Secret>,
+    routes: bool,
 }
 
 #[derive(Default)]
@@ -104,9 +105,22 @@ impl Credentials {
         Self { token: Some(token), ..self }
     }
 
+    /// The same for a client that chooses a core by its port, and wants to stay there.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn routing(self) -> Self {
+        Self { routes: true, ..self }
+    }
+
+    /// What the first message of a connection carries: see [`opening`](crate::opening).
+    #[doc(hidden)]
+    pub fn mark(&self) -> Option<&'static [u8]> {
+        self.routes.then_some(crate::opening::ROUTES)
+    }
+
     fn new(shared: Shared, state: State) -> Self {
         shared.state.store(Arc::new(state));
-        Self { shared: Arc::new(shared), token: None }
+        Self { shared: Arc::new(shared), token: None, routes: false }
     }
 
     fn replace(&self, state: State) {
@@ -246,7 +260,7 @@ impl Credentials {
         }
         if let State::Simulated(own, _) = &*self.state() {
             let other = simulated::hear(&mut socket, first).await?;
-            simulated::greet(&mut socket, own.as_ref()).await?;
+            simulated::greet(&mut socket, own.as_ref(), None).await?;
             return Ok((Stream::plain(socket, None), gate::simulated_proof(other)));
         }
         let mut records = Box::new(Records::new(self.server()?.into(), vec![first]));
@@ -318,14 +332,15 @@ impl State {
             Self::Tls(tls) => tls.client.clone(),
             Self::Pinned(config) => config.clone(),
             Self::Simulated(own, _) => {
-                simulated::greet(&mut socket, own.as_ref()).await?;
+                simulated::greet(&mut socket, own.as_ref(), by.mark()).await?;
                 let first = first_byte(&mut socket).await?;
                 let store = simulated::hear(&mut socket, first).await?;
                 let store = store.map(|subject| reached(simulated::key_id(&subject), subject));
                 return Ok(Stream { store, ..Stream::plain(socket, None) });
             }
         };
-        let tls = ClientConnection::new(config, address.ip().into());
+        let protocols = by.mark().into_iter().map(<[u8]>::to_vec).collect();
+        let tls = ClientConnection::new_with_alpn(config, address.ip().into(), protocols);
         let tls = tls.map_err(|error| tls::explain(&error, "store"))?;
         let mut records = Box::new(Records::new(tls.into(), Vec::new()));
         poll_fn(|context| records.poll_handshake(&mut socket, context)).await?;

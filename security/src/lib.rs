@@ -17,6 +17,8 @@ mod digest;
 mod error;
 mod folder;
 mod gate;
+#[doc(hidden)]
+pub mod opening;
 mod rights;
 mod secret;
 mod session;

@@ -18,10 +18,14 @@ fn text(subject: &Subject) -> String {
     format!("{} {} {}", subject.cluster, subject.kind.unit(), subject.name)
 }
 
-pub(crate) async fn greet(socket: &mut TcpStream, own: Option<&Subject>) -> io::Result<()> {
-    let text = own.map(text).unwrap_or_default();
+pub(crate) async fn greet(
+    socket: &mut TcpStream,
+    own: Option<&Subject>,
+    mark: Option<&[u8]>,
+) -> io::Result<()> {
+    let text = [own.map(text).unwrap_or_default().as_bytes(), mark.unwrap_or_default()].concat();
     let length = u8::try_from(text.len()).map_err(io::Error::other)?;
-    socket.write_all(&[&[HANDSHAKE, length, 1, 1, 0, 0, 0, 0], text.as_bytes()].concat()).await
+    socket.write_all(&[&[HANDSHAKE, length, 1, 1, 0, 0, 0, 0], &text[..]].concat()).await
 }
 
 /// Reads a greeting whose first byte was read already.
@@ -33,7 +37,7 @@ pub(crate) async fn hear(socket: &mut TcpStream, first: u8) -> io::Result<Option
     socket.read_exact(&mut head).await?;
     let mut text = vec![0; head[0].into()];
     socket.read_exact(&mut text).await?;
-    let text = String::from_utf8_lossy(&text);
+    let text = String::from_utf8_lossy(text.strip_suffix(crate::opening::ROUTES).unwrap_or(&text));
     let [cluster, unit, name] = text.split(' ').collect::<Vec<_>>()[..] else { return Ok(None) };
     Ok(Subject::parse(cluster, unit, name))
 }

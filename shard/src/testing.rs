@@ -196,6 +196,12 @@ pub fn doubt(shard: &Shard, region: RegionId) {
     }
 }
 
+/// The connections that a core serves.
+#[doc(hidden)]
+pub fn connections(shard: &Shard) -> usize {
+    shard.0.connections.pool.get().map_or(0, |pool| pool.len())
+}
+
 /// The calls in progress on a core.
 pub fn calls(shard: &Shard) -> usize {
     shard.0.admission.calls()

@@ -150,19 +150,20 @@ impl Client {
     pub async fn over(
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     ) -> Result<Self, ClientError> {
-        Self::bootstrap(stream).await?.with_interfaces().await
+        Self::bootstrap(stream, None).await?.with_interfaces().await
     }
 
     /// A client that has only the bootstrap object.
     async fn bootstrap(
         stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+        mark: Option<&[u8]>,
     ) -> Result<Self, ClientError> {
         /// No store hands this out. It answers a call of it with the right that is missing.
         const NONE: u32 = u32::MAX;
         let shared = Rc::new(Shared::default());
         let handle = Rc::new(Handle(shared.clone()));
         spawn(connection::drive(stream, shared.clone()));
-        let pinion = capability(shared.bootstrap()?.await?)?;
+        let pinion = capability(shared.bootstrap(mark)?.await?)?;
         let (txn, watch, host, proved, timeout) = Default::default();
         Ok(Self { handle, pinion, raw: NONE, admin: NONE, txn, watch, host, proved, timeout })
     }
@@ -196,6 +197,12 @@ impl Client {
     /// Whether the connection has ended: a call would fail without having been sent.
     pub fn is_closed(&self) -> bool {
         self.handle.0.is_closed()
+    }
+
+    /// The calls without an answer.
+    #[doc(hidden)]
+    pub fn calls_under_way(&self) -> usize {
+        self.handle.0.calls_under_way()
     }
 
     /// Makes a call of the interface `Admin`.

@@ -115,15 +115,22 @@ impl ReceiveBuffer {
     }
 
     /// The length in bytes of the first message, if it is there whole.
+    #[inline]
     pub(crate) fn first(&self, message_bytes_max: usize) -> Result<Option<usize>, FrameError> {
         let bytes = &Word::words_to_bytes(&self.words)[self.start..self.end];
         let Some(length) = message_length(bytes, message_bytes_max)? else { return Ok(None) };
         Ok((length <= bytes.len()).then_some(length))
     }
 
+    /// The first `length` bytes.
+    #[inline]
+    pub(crate) fn bytes(&self, length: usize) -> &[u8] {
+        &Word::words_to_bytes(&self.words)[self.start..self.start + length]
+    }
+
     /// A reader of the first `length` bytes, which `first` found to be a message.
     pub(crate) fn reader(&self, length: usize) -> capnp::Result<MessageReader<'_>> {
-        let mut bytes = &Word::words_to_bytes(&self.words)[self.start..self.start + length];
+        let mut bytes = self.bytes(length);
         let options = ReaderOptions {
             traversal_limit_in_words: Some(length / 8 * TRAVERSAL_FACTOR + TRAVERSAL_WORDS_MIN),
             nesting_limit: 64,
@@ -132,6 +139,7 @@ impl ReceiveBuffer {
     }
 
     /// Forgets the first `length` bytes.
+    #[inline]
     pub(crate) fn take(&mut self, length: usize) {
         self.start += length;
         assert!(self.start <= self.end, "only what came is taken");
@@ -140,6 +148,7 @@ impl ReceiveBuffer {
 
 /// The length in bytes of the message that `bytes` begins with, header and all, once enough of the
 /// header is there.
+#[inline]
 fn message_length(bytes: &[u8], limit: usize) -> Result<Option<usize>, FrameError> {
     let number = |index: usize| {
         let field: Option<[u8; 4]> =

@@ -9,6 +9,7 @@ use std::time::Duration;
 /// Most peers that a region on the wire may have: far more than any placement rule asks for.
 const PEERS_MAX: u32 = 64;
 
+#[inline]
 pub(crate) fn read_family(
     family: Result<schema::Family, capnp::NotInSchema>,
 ) -> Result<ColumnFamily, Refusal> {

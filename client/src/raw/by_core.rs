@@ -9,7 +9,7 @@ use super::mismatch;
 use crate::cluster::Cluster;
 use crate::gathering::Gathered;
 use crate::retry::{Failure, Retry};
-use crate::{Atomicity, OperationKind, OperationResult, Operations, Results};
+use crate::{Atomicity, OperationKind, OperationResult, Operations, Refusal, Results};
 use futures_util::future::join_all;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
 use pinion_capnp::server::Ticket;
@@ -168,9 +168,11 @@ impl<'a, 'p> Round<'a, 'p> {
     ) {
         let outcome =
             self.cluster.known.watch.until(self.retry.deadline, connection.outcome(ticket));
-        if let Err(error) = outcome.await.unwrap_or(Err(ClientError::TimedOut(self.retry.timeout)))
-        {
-            self.write_failed(part, store, error);
+        match outcome.await.unwrap_or(Err(ClientError::TimedOut(self.retry.timeout))) {
+            Ok(()) => {}
+            // Another core has skipped the part after the answer had left.
+            Err(ClientError::Refused(Refusal::ServerBusy { .. })) => self.run_alone(part).await,
+            Err(error) => self.write_failed(part, store, error),
         }
     }
 

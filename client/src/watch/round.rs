@@ -247,6 +247,10 @@ impl<'a> Round<'a> {
     }
 }
 
+/// With so many calls under way, later ones get a new connection. A store reads no further at twice
+/// as many, and reads would queue behind waits.
+const CALLS_MAX: usize = 512;
+
 impl Group {
     async fn ask<C: Method<Watch, Answer = PieceResults>>(
         &self,
@@ -259,6 +263,9 @@ impl Group {
             let (address, connection) =
                 cluster.connection(self.store, self.members[0].1.region.id).await?;
             reached = Some(address);
+            if connection.calls_under_way() == CALLS_MAX {
+                cluster.pool.forget(self.store, address);
+            }
             connection.ask_watch(call).await
         };
         let answer = timeout(patience, asked).await;

@@ -2,7 +2,9 @@
 //!
 //! Cores are evened out by four measures, in this order: load, data, the number of regions, and
 //! having a leader. A move narrows the gap between two cores, and never makes an earlier measure
-//! uneven. So moves come to an end.
+//! uneven. So moves come to an end. When all are even, followers are [`aligned`](alignment).
+
+mod alignment;
 
 use super::CORE_US;
 use super::tracker::LoadTracker;
@@ -23,6 +25,8 @@ const MOVES_MAX: usize = 128;
 const LOOKS_MAX: usize = 200_000;
 /// Rounds for which a region stays after a move because of load.
 const COOLDOWN_ROUNDS: u64 = 8;
+/// Rounds before an alignment is repeated. Loads vary, so the balance may have taken it back.
+const REALIGN_ROUNDS: u64 = 600;
 /// Rounds between two plans while sizes and leaders may be changing.
 const REVIEW_ROUNDS: u64 = 5;
 
@@ -40,12 +44,16 @@ pub struct Resident {
     pub is_leader: bool,
     /// `None` for the system region and for a replica without data yet, which never move.
     zone: Option<u8>,
+    /// The number of its leader's core, if it follows a store with as many cores.
+    #[doc(hidden)]
+    pub preferred: Option<CoreId>,
 }
 
 impl Resident {
     /// A replica of a region.
     pub fn new(region: &Region, core: CoreId, bytes: u64, is_leader: bool) -> Self {
-        Self { region: region.id, core, bytes, is_leader, zone: region.start.first().copied() }
+        let zone = region.start.first().copied();
+        Self { region: region.id, core, bytes, is_leader, zone, preferred: None }
     }
 }
 
@@ -66,6 +74,8 @@ pub struct Move {
 pub struct CoreBalancer {
     /// The round until which a region stays where it is.
     held: BTreeMap<RegionId, u64>,
+    /// The round until which a region is not aligned with this core again.
+    aligned: BTreeMap<(RegionId, CoreId), u64>,
     /// For each measure, the round since which it has called for a move.
     uneven_since: [Option<u64>; 4],
     /// The round of the last plan and its number of regions, if it found nothing to do.
@@ -114,11 +124,20 @@ impl CoreBalancer {
                 }
             }
         }
+        let is_even = self.uneven_since.iter().all(Option::is_none);
+        if is_even {
+            self.aligned.retain(|_, until| *until > loads.round);
+            for Item { resident, .. } in layout.items.iter_mut().flatten() {
+                resident.preferred.take_if(|to| self.aligned.contains_key(&(resident.region, *to)));
+            }
+            moves = alignment::plan(layout, moves_max, LOOKS_MAX / residents.len().max(1));
+            let until = loads.round + REALIGN_ROUNDS;
+            self.aligned.extend(moves.iter().map(|it| ((it.region, it.to), until)));
+        }
         if moves_load {
             loads.begin_settling();
         }
-        let is_even = self.uneven_since.iter().all(Option::is_none);
-        self.settled = is_even.then_some((loads.round, residents.len()));
+        self.settled = (is_even && moves.is_empty()).then_some((loads.round, residents.len()));
         moves
     }
 
@@ -162,7 +181,8 @@ impl CoreBalancer {
     fn layout<'a>(&self, loads: &'a LoadTracker, residents: &[Resident]) -> Layout<'a> {
         let cores = loads.cores.len();
         let sums = std::array::from_fn(|_| vec![0; cores]);
-        let mut layout = Layout { loads, items: vec![Vec::new(); cores], sums };
+        let busy_us = (0..).map(CoreId).take(cores).map(|core| loads.busy_us(core)).collect();
+        let mut layout = Layout { loads, items: vec![Vec::new(); cores], sums, busy_us };
         for &resident in residents.iter().filter(|it| usize::from(it.core.0) < cores) {
             let replica = loads.replicas.get(&resident.region);
             let load_us = replica.map_or(0, |replica| replica.load().processor_us);
@@ -224,6 +244,8 @@ struct Layout<'a> {
     items: Vec<Vec<Item>>,
     /// By measure and core.
     sums: [Vec<u64>; 4],
+    /// How busy each core is, and would be with the followers that are aligned.
+    busy_us: Vec<u64>,
 }
 
 impl Layout<'_> {
@@ -250,7 +272,7 @@ impl Layout<'_> {
         let (to, _) = *cores.first()?;
         let may_give = |(from, id): &(usize, CoreId)| {
             let is_hot = || {
-                self.loads.busy_us(*id) >= BUSY_FROM_US
+                self.busy_us[*from] >= BUSY_FROM_US
                     && (has_begun || self.loads.tolerance().stands_out(sums, *id))
             };
             measure.is_uneven(sums[*from], sums[to]) && (measure != Measure::Load || is_hot())
@@ -291,7 +313,8 @@ impl Layout<'_> {
                 item.amounts()[own].abs_diff(gap / 2),
                 size < bytes / 2,
                 size.abs_diff(bytes),
-                is_leader,
+                // Leaders that stayed together would leave their followers no room to align.
+                is_leader != (gaps[Measure::Leaders as usize] > 1),
                 region,
             )
         };

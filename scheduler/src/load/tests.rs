@@ -183,15 +183,63 @@ fn the_parts_of_transactional_splits_are_spread() {
     assert_eq!([0, 1, 2, 3].map(|core| store.on(core).count()), [4, 3, 3, 3]);
 }
 
+#[test]
+fn regions_that_are_spread_leave_no_heap_of_leaders_behind() {
+    let mut store = Store::new(8, (0..64).map(|_| (0, 0, 0)));
+    store.run(3);
+    let leaders = (0..8).map(|core| store.on(core).filter(|(it, _)| it.is_leader).count());
+    assert_eq!(leaders.max(), Some(3));
+}
+
+#[test]
+fn followers_trade_places_to_be_on_the_cores_of_their_leaders() {
+    let mut store = Store::new(8, (0..24).map(|id| (id % 8, 2, 100 * MIB)));
+    for follower in &mut store.residents[8..] {
+        follower.preferred = Some(CoreId((follower.core.0 + 3) % 8));
+    }
+    assert_eq!(store.run(30), 16);
+    assert!(store.residents[8..].iter().all(|it| it.preferred == Some(it.core)));
+}
+
+#[test]
+fn the_balance_counts_before_the_cores_of_leaders() {
+    let mut store = Store::new(4, (0..12).map(|id| (id % 4, 2, 100 * MIB)));
+    for follower in &mut store.residents {
+        follower.preferred = Some(CoreId(0));
+    }
+    assert_eq!(store.run(30), 0);
+}
+
+#[test]
+fn no_follower_moves_to_a_core_that_it_would_make_hot() {
+    let mut store = Store::new(2, [(0, 25, 0), (1, 10, 0), (1, 2, 0)]);
+    store.residents[1].preferred = Some(CoreId(0));
+    store.run(30);
+    assert_eq!((store.run(100), store.residents[1].core), (0, CoreId(1)));
+}
+
+#[test]
+fn an_alignment_that_was_taken_back_is_not_repeated_soon() {
+    let mut store = Store::new(2, [(0, 2, 0), (1, 2, 0), (1, 2, 0)]);
+    store.residents[1].preferred = Some(CoreId(0));
+    assert_eq!(store.run(30), 1);
+    store.residents[1].core = CoreId(1);
+    assert_eq!([store.run(500), store.run(200)], [0, 1]);
+}
+
 proptest! {
     #[test]
     fn moves_come_to_an_end(
         regions in prop::collection::vec((0..4_u16, 0..40_u64, 0..60_u64), 1..30),
+        preferred in prop::collection::vec(prop::option::of(0..6_u16), 0..30),
     ) {
         let sparse = |(core, load, size): (u16, u64, u64)| {
             (core, load.saturating_sub(20), size.saturating_sub(20).pow(2) * MIB)
         };
         let mut store = Store::new(5, regions.into_iter().map(sparse));
+        for (resident, core) in store.residents.iter_mut().zip(preferred) {
+            resident.preferred = core.map(CoreId);
+        }
         store.run(200);
         prop_assert_eq!(store.run(60), 0);
     }

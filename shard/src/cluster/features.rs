@@ -60,8 +60,8 @@ pub(crate) fn answer(shard: &Shard, AskFeatures { agreed }: AskFeatures) -> Feat
 
 /// Tells a store that has opened a link what all stores know, and learns what it knows. It may have
 /// restarted.
-pub(crate) fn remind(shard: &Shard, store: StoreId) {
-    if shard.0.links.agreed_features.get() == 0 && shard.core() != CoreId(0) {
+pub(crate) fn remind(shard: &Shard, store: StoreId, from_core: CoreId) {
+    if shard.0.links.agreed_features.get() == 0 && from_core != CoreId(0) {
         return;
     }
     let shard = shard.clone();
@@ -83,7 +83,7 @@ fn ask_all(shard: &Shard) -> FuturesUnordered<impl Future<Output = (StoreId, Opt
 
 /// Asks a store, and notes its features on every core. `None` if it does not answer.
 async fn ask(shard: &Shard, store: StoreId) -> Option<Features> {
-    let link = shard.link(store, CoreId(0))?;
+    let link = shard.link(store)?;
     let question = AskFeatures { agreed: shard.0.links.agreed_features.get() };
     let answer = match timeout(ANSWER_MAX, link.ask(&question)).await? {
         Err(ClientError::Unimplemented(_)) => Features::default(),

@@ -13,7 +13,7 @@ use pinion_runtime::compiled_once;
 use pinion_runtime::net::resolve_all;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::{Directions, StoreReport};
-use pinion_types::{CoreId, PeerId, Refusal, RegionId, StoreId};
+use pinion_types::{PeerId, Refusal, RegionId, StoreId};
 use std::rc::{Rc, Weak};
 use std::time::Duration;
 
@@ -104,10 +104,10 @@ impl Shard {
         ShardError::Removed { store: self.0.store, cluster: self.cluster() }
     }
 
-    /// Sends a message to a core of the receiver's store. If the store is not known yet, the
+    /// Sends a message to the receiver's store. If the store is not known yet, the
     /// message is lost: Raft sends it again with the next heartbeat.
-    pub(crate) fn send_message(&self, core: CoreId, message: RegionMessage) {
-        match self.link(message.to.store, core) {
+    pub(crate) fn send_message(&self, message: RegionMessage) {
+        match self.link(message.to.store) {
             Some(link) => {
                 link.make_room_for(self.0.regions.count());
                 link.send(message);
@@ -116,19 +116,14 @@ impl Shard {
         }
     }
 
-    /// The link to a core of another store, if the store is known.
-    pub(crate) fn link(&self, store: StoreId, core: CoreId) -> Option<LinkSender> {
+    /// The link to another store, if the store is known.
+    pub(crate) fn link(&self, store: StoreId) -> Option<LinkSender> {
         let links = &self.0.links;
-        if let Some(link) = links.senders.borrow().get(&(store, core)) {
+        if let Some(link) = links.senders.borrow().get(&store) {
             return Some(link.clone());
         }
-        // A message may name any core. Cores without an address share the link to core 0.
-        let cores = links.known.borrow().get(&store)?.addresses.len();
-        if core != CoreId(0) && usize::from(core.0) >= cores {
-            return self.link(store, CoreId(0));
-        }
         let addresses = self.own_addresses();
-        let is_known = links.introduced.borrow().contains(&store);
+        let is_known = links.is_listed(store) && links.introduced.borrow().contains(&store);
         if addresses.is_empty() || !is_known {
             return None;
         }
@@ -139,7 +134,7 @@ impl Shard {
             to: store,
             addresses,
         };
-        let known = links.known.clone();
+        let (known, core) = (links.known.clone(), self.0.core);
         let address = move || known.borrow().get(&store)?.address(core);
         let weak: Weak<Inner> = Rc::downgrade(&self.0);
         let lost = move |region: RegionId, to: PeerId| {
@@ -150,14 +145,14 @@ impl Shard {
         let link = LinkSender::new(hello, address, LinkLimits::default(), lost);
         let link = link.with_credentials(self.0.security.credentials()).with_budget(&links.budget);
         let link = if links.lacks_frames.get() { link } else { link.with_frames() };
-        links.senders.borrow_mut().insert((store, core), link.clone());
+        links.senders.borrow_mut().insert(store, link.clone());
         Some(link)
     }
 
     /// Does a cluster call over the link to another store, if links have it.
     #[compiled_once(?Send)]
     pub(crate) async fn ask_by_link(&self, store: StoreId, call: &ClusterCall) -> ClusterAnswer {
-        let link = self.link(store, CoreId(0)).ok_or_else(|| unreachable_store(store))?;
+        let link = self.link(store).ok_or_else(|| unreachable_store(store))?;
         let reply = match call {
             ClusterCall::AllocateIds(count) => {
                 let first = link.ask(&AllocateIds { count: *count }).await;

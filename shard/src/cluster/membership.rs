@@ -11,7 +11,7 @@ use crate::error::ShardError;
 use crate::replica::{Applying, Change, Peer, Proposal};
 use pinion_raft::{ConfChange, ConfChangeKind, ConfChangeSingle, ConfChangeTransition};
 use pinion_runtime::compiled_once;
-use pinion_types::{CoreId, Outcome, PeerId, PeerRole, Refusal, Region, RegionId, StoreId};
+use pinion_types::{Outcome, PeerId, PeerRole, Refusal, Region, RegionId, StoreId};
 use pinion_types::{PeerChange, PeerChangeKind};
 use std::rc::Rc;
 use std::time::Duration;
@@ -86,7 +86,7 @@ impl Shard {
         }
         for member in removed {
             // This message may be lost. A removed peer also asks by itself after a while.
-            self.tell_removed(&peer, member, CoreId(0));
+            self.tell_removed(&peer, member);
         }
     }
 

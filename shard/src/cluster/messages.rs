@@ -5,16 +5,11 @@ use crate::core::Shard;
 use crate::replica::{Peer, is_initial};
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
-use pinion_types::{CoreId, PeerId, RegionId};
+use pinion_types::{PeerId, RegionId};
 
 impl Shard {
-    /// Addresses a message of a peer, and returns the core that it is for. `None` if the receiver's
-    /// store is not known.
-    pub(crate) fn addressed(
-        &self,
-        peer: &Peer,
-        mut message: Message,
-    ) -> Option<(CoreId, RegionMessage)> {
+    /// Addresses a message of a peer. `None` if the receiver's store is not known.
+    pub(crate) fn addressed(&self, peer: &Peer, mut message: Message) -> Option<RegionMessage> {
         let to = peer.member(message.to)?;
         peer.mark_quiet(to, &mut message);
         if message.kind == MessageKind::Heartbeat {
@@ -26,7 +21,7 @@ impl Shard {
             true => (region.start.clone(), region.end.clone()),
             false => (Vec::new(), Vec::new()),
         };
-        let addressed = RegionMessage {
+        Some(RegionMessage {
             region: peer.id(),
             epoch: region.epoch,
             from: peer.peer(),
@@ -36,8 +31,7 @@ impl Shard {
             from_core: self.0.core,
             gone: false,
             message,
-        };
-        Some((peer.core_of(to.id), addressed))
+        })
     }
 
     /// A message to this peer of a region was lost.
@@ -48,7 +42,7 @@ impl Shard {
     }
 
     /// Tells a peer that it is no longer a member.
-    pub(crate) fn tell_removed(&self, peer: &Peer, removed: pinion_types::Peer, core: CoreId) {
+    pub(crate) fn tell_removed(&self, peer: &Peer, removed: pinion_types::Peer) {
         if removed.store == self.0.store {
             return;
         }
@@ -61,6 +55,6 @@ impl Shard {
             gone: true,
             ..RegionMessage::default()
         };
-        self.send_message(core, message);
+        self.send_message(message);
     }
 }

@@ -1,4 +1,4 @@
-//! Confirms the leaders of quiet regions without waking them, with one call for each other core.
+//! Confirms the leaders of quiet regions without waking them, with one call for each other store.
 //!
 //! If a quorum is still in a leader's term, no other leader was elected before the call began. That
 //! is the argument of Raft's read index (thesis §6.4). The followers promise nothing.
@@ -23,15 +23,15 @@ pub(crate) struct Confirmations(HashSet<(RegionId, PeerId, Term)>);
 impl Confirmations {
     /// Asks the followers of those of `peers` that are quiet leaders.
     pub(crate) async fn ask(shard: &Shard, peers: &[Rc<Peer>]) -> Self {
-        let mut by_core: BTreeMap<_, Vec<_>> = BTreeMap::new();
+        let mut by_store: BTreeMap<_, Vec<_>> = BTreeMap::new();
         for peer in peers.iter().filter(|peer| peer.is_asleep() && peer.is_leader()) {
             for member in peer.region().peers.iter().filter(|member| peer.is_reached(member.id)) {
-                let of_core = by_core.entry((member.store, peer.core_of(member.id))).or_default();
-                of_core.push((peer.id(), member.id, peer.term()));
+                let of_store = by_store.entry(member.store).or_default();
+                of_store.push((peer.id(), member.id, peer.term()));
             }
         }
-        let asked = by_core.into_iter().map(async |((store, core), members)| {
-            let (link, mut confirmed) = (shard.link(store, core)?, Vec::new());
+        let asked = by_store.into_iter().map(async |(store, members)| {
+            let (link, mut confirmed) = (shard.link(store)?, Vec::new());
             for some in members.chunks(PEERS_PER_CALL) {
                 let answer = timeout(ASK_TIMEOUT, link.ask(&ConfirmTerms(some.to_vec()))).await;
                 let Some(Ok(Confirmed(answers))) = answer else { break };
@@ -51,13 +51,28 @@ impl Confirmations {
     }
 }
 
-/// Answers the question of another store.
-pub(crate) fn answer(shard: &Shard, question: &ConfirmTerms) -> Confirmed {
-    let is_in_term = |&(region, id, term): &(RegionId, PeerId, Term)| {
-        // A peer that has just started is awake. It may not know yet that it has lost its log.
-        shard
-            .peer(region)
-            .is_some_and(|peer| peer.is_asleep() && (peer.peer().id, peer.term()) == (id, term))
-    };
-    Confirmed(question.0.iter().map(is_in_term).collect())
+/// Answers the question of another store. A core that is silent confirms nothing.
+pub(crate) async fn answer(shard: &Shard, question: &ConfirmTerms) -> Confirmed {
+    let mut by_core: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for (place, member) in question.0.iter().enumerate() {
+        by_core.entry(shard.core_of(member.0)).or_default().push((place, *member));
+    }
+    let asked = by_core.into_iter().map(async |(core, mut members)| {
+        let keep_confirmed = async move |shard: Shard| {
+            members.retain(|(_, member)| is_quiet_in_term(&shard, *member));
+            members
+        };
+        timeout(ASK_TIMEOUT / 2, shard.call(core, keep_confirmed)).await?.ok()
+    });
+    let mut confirmed = vec![false; question.0.len()];
+    for (place, _) in join_all(asked).await.into_iter().flatten().flatten() {
+        confirmed[place] = true;
+    }
+    Confirmed(confirmed)
+}
+
+/// A peer that has just started is awake. It may not know yet that it has lost its log.
+fn is_quiet_in_term(shard: &Shard, (region, id, term): (RegionId, PeerId, Term)) -> bool {
+    let peer = shard.peer(region);
+    peer.is_some_and(|peer| peer.is_asleep() && (peer.peer().id, peer.term()) == (id, term))
 }

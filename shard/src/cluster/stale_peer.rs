@@ -15,7 +15,7 @@ use crate::core::Shard;
 use crate::replica::Peer;
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
-use pinion_types::{CoreId, Epoch, PeerId};
+use pinion_types::{Epoch, PeerId};
 
 /// The receiver of a question: no peer.
 const NOBODY: PeerId = PeerId(0);
@@ -38,7 +38,7 @@ pub(crate) fn answer_for_merged(shard: &Shard, question: &RegionMessage) {
             gone: true,
             ..RegionMessage::default()
         };
-        shard.send_message(question.from_core, gone);
+        shard.send_message(gone);
     }
 }
 
@@ -68,7 +68,7 @@ impl Shard {
                 },
                 ..RegionMessage::default()
             };
-            self.send_message(CoreId(0), question);
+            self.send_message(question);
         }
     }
 
@@ -83,7 +83,7 @@ impl Shard {
             return;
         }
         if question.epoch.conf_ver <= peer.region().epoch.conf_ver {
-            self.tell_removed(peer, question.from, question.from_core);
+            self.tell_removed(peer, question.from);
         }
     }
 }

@@ -1,7 +1,8 @@
-//! The addresses of the other stores, as far as this core knows them, and the core's links: one for
-//! each core of another store that it sends to.
+//! The addresses of the other stores, as far as this core knows them, and the core's links: one to
+//! each other store, which ends on the core of the same number.
 
 use crate::core::catch_up::CatchUp;
+use crate::core::relay::Relay;
 use pinion_capnp::{LinkBudget, LinkSender};
 use pinion_runtime::Instant;
 use pinion_types::{CoreId, PeerId, StoreId, StoreRecord};
@@ -42,9 +43,10 @@ pub(crate) struct Links {
     pub(crate) known_features: RefCell<BTreeMap<StoreId, u64>>,
     /// What is known of the other stores.
     pub(crate) known: Rc<RefCell<BTreeMap<StoreId, Listed>>>,
-    pub(crate) senders: RefCell<BTreeMap<(StoreId, CoreId), LinkSender>>,
+    pub(crate) senders: RefCell<BTreeMap<StoreId, LinkSender>>,
     /// The memory of their messages.
     pub(crate) budget: LinkBudget,
+    pub(crate) relay: Relay,
 }
 
 /// How long the address that was found for a host name is used.
@@ -83,9 +85,9 @@ impl Listed {
         has_names && self.looked_up.is_none_or(|at| at.elapsed() > NAME_FRESH)
     }
 
-    /// The address of a core, or of core 0 if the store has fewer cores now.
+    /// The address of a core, modulo the store's cores.
     pub(crate) fn address(&self, core: CoreId) -> Option<SocketAddr> {
-        self.addresses.get(usize::from(core.0)).or(self.addresses.first()).copied()
+        Some(self.addresses[usize::from(core.0).checked_rem(self.addresses.len())?])
     }
 }
 
@@ -130,6 +132,11 @@ impl Links {
         self.known.borrow().get(&store)?.address(CoreId(0))
     }
 
+    /// The number of another store's cores.
+    pub(crate) fn cores_of(&self, store: StoreId) -> Option<usize> {
+        Some(self.known.borrow().get(&store)?.record.addresses.len())
+    }
+
     /// Whether a store has left the cluster.
     pub(crate) fn has_left(&self, store: StoreId) -> bool {
         match self.known.borrow().get(&store) {
@@ -171,11 +178,11 @@ impl Links {
         is_news
     }
 
-    /// Lets the links to a store connect without waiting for the end of their pauses.
+    /// Lets the link to a store connect without waiting for the end of its pause.
     pub(crate) fn reset_backoff(&self, store: StoreId) {
-        let senders = self.senders.borrow();
-        let of_store = senders.range((store, CoreId(0))..=(store, CoreId(u16::MAX)));
-        of_store.for_each(|(_, sender)| sender.reset_backoff());
+        if let Some(sender) = self.senders.borrow().get(&store) {
+            sender.reset_backoff();
+        }
     }
 }
 

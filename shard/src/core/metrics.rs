@@ -412,7 +412,7 @@ impl Shard {
     }
 
     fn add_connections(&self, samples: &mut Samples) {
-        let Some(pool) = self.0.connections.get() else { return };
+        let Some(pool) = self.0.connections.pool.get() else { return };
         samples.level("connections", "Open connections, of clients and stores", pool.len());
         samples.level("connections_bytes", "Memory of the connections", pool.bytes());
         let budget = pool.bytes_max();

@@ -15,6 +15,6 @@ pub(crate) struct Security {
 impl Security {
     /// What the store connects with.
     pub(crate) fn credentials(&self) -> Credentials {
-        self.gate.get().map(Gate::credentials).cloned().unwrap_or_default()
+        self.gate.get().map(Gate::credentials).cloned().unwrap_or_default().routing()
     }
 }

@@ -3,6 +3,7 @@
 use crate::core::admission::Admission;
 use crate::core::backlog::Backlog;
 use crate::core::cluster_ids::ClusterIds;
+use crate::core::connections::Connections;
 use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
 use crate::core::expected_keys::ExpectedKeys;
@@ -24,11 +25,10 @@ use crate::core::turns::{Turns, Writes};
 use crate::core::under_way::UnderWay;
 use crate::options::ShardLimits;
 use crate::replica::Peer;
-use pinion_capnp::server::Pool;
 use pinion_engine::Engine;
 use pinion_runtime::{Watch, mailbox};
 use pinion_types::{CoreId, RegionId, StoreId};
-use std::cell::{OnceCell, Ref};
+use std::cell::Ref;
 use std::rc::Rc;
 
 /// One core of a store: its regions, and its ways to the other cores and stores.
@@ -53,8 +53,7 @@ pub(crate) struct Inner {
     pub(crate) mailbox: Mailbox,
     pub(crate) shutdown: Shutdown,
     pub(crate) log_loss: LogLoss,
-    /// The connections of clients and of other stores, once the core accepts them.
-    pub(crate) connections: OnceCell<Rc<Pool>>,
+    pub(crate) connections: Connections,
     /// Calls in progress that other cores have sent here, or that this core has forwarded.
     pub(crate) calls_of_others: UnderWay,
     pub(crate) budgets: ReadBudgets,
@@ -93,7 +92,7 @@ impl Shard {
             mailbox: Mailbox::new(parts.mailbox),
             shutdown: Shutdown::default(),
             log_loss: parts.log_loss,
-            connections: OnceCell::new(),
+            connections: Connections::default(),
             calls_of_others: UnderWay::default(),
             budgets: ReadBudgets::default(),
             expected_keys: ExpectedKeys::default(),

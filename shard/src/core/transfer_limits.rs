@@ -52,7 +52,7 @@ impl NetworkMemory {
     /// What a core holds now.
     pub fn of(shard: &Shard) -> Self {
         Self {
-            connections: shard.0.connections.get().map_or(0, |pool| pool.bytes()),
+            connections: shard.0.connections.pool.get().map_or(0, |pool| pool.bytes()),
             links: shard.0.links.budget.bytes(),
             snapshots: shard.0.snapshots.in_flight_bytes.get(),
         }

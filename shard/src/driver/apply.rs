@@ -37,34 +37,42 @@ impl Shard {
     pub(super) fn apply_all(&self, peers: &[Rc<Peer>]) {
         let (backlog, mut due) = (&self.0.backlog, Vec::new());
         let may_wait = !self.0.shutdown.is_ending() && !self.holds_too_many_entries();
+        let room = self.0.engine.options().log.cache_bytes / 2;
         for peer in peers {
-            match peer.can_apply().then(|| may_wait.then(|| peer.put_off_applying()).flatten()) {
-                Some(Some(bytes)) => backlog.add(peer.id(), bytes),
-                Some(None) => due.push(peer.clone()),
-                None => {}
+            let waits =
+                || peer.put_off_applying().is_some_and(|new| backlog.add(peer.id(), new, room));
+            if peer.can_apply() && !(may_wait && waits()) {
+                backlog.remove(peer.id());
+                due.push(peer.clone());
             }
             self.0.turns.enqueue_if_busy(peer);
         }
         self.apply_each(&due);
-        if backlog.is_full() {
-            self.apply_backlog();
-        } else if backlog.begin_timer() {
-            let shard = self.clone();
-            pinion_runtime::spawn(async move {
-                pinion_runtime::sleep(Backlog::WAIT_MAX).await;
-                shard.0.backlog.end_timer();
-                // If the core has stopped, the next start applies the entries from the log.
-                if !shard.0.shutdown.is_stopping() {
-                    shard.0.turns.read_clock();
-                    shard.apply_backlog();
-                }
-            });
+        if backlog.begin_timer() {
+            pinion_runtime::spawn(self.clone().apply_backlog());
         }
     }
 
-    fn apply_backlog(&self) {
-        let regions = self.0.backlog.take().into_iter();
-        self.apply_each(&regions.filter_map(|region| self.peer(region)).collect::<Vec<_>>());
+    /// Ends the backlog's periods, for as long as entries wait.
+    async fn apply_backlog(self) {
+        let backlog = &self.0.backlog;
+        loop {
+            pinion_runtime::sleep(Backlog::PERIOD).await;
+            backlog.end_period();
+            while let Some(regions) = backlog.take_due() {
+                // If the core has stopped, the next start applies the entries from the log.
+                if self.0.shutdown.is_stopping() {
+                    return;
+                }
+                self.0.turns.read_clock();
+                let peers = regions.into_iter().filter_map(|region| self.peer(region));
+                self.apply_each(&peers.collect::<Vec<_>>());
+                pinion_runtime::after_ready_tasks().await;
+            }
+            if !backlog.begin_timer() {
+                return;
+            }
+        }
     }
 
     fn apply_each(&self, peers: &[Rc<Peer>]) {

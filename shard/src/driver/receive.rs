@@ -31,9 +31,13 @@ impl Shard {
             elsewhere.entry(self.core_of(message.region)).or_default().push(message);
         }
         self.receive_messages_here(messages);
-        for (core, messages) in elsewhere {
+        for (core, mut messages) in elsewhere {
+            let passing = self.0.links.relay.admit(core, &mut messages);
             // If the core's mailbox is full the messages are lost, as they may be in a network.
-            self.try_tell(core, move |shard| shard.receive_messages_here(messages));
+            self.try_tell(core, move |shard| {
+                shard.receive_messages_here(messages);
+                drop(passing);
+            });
         }
     }
 
@@ -93,7 +97,7 @@ impl Shard {
             && message.epoch.conf_ver < conf_ver
             && !peer.has_member(message.from.id);
         if is_removed {
-            return self.tell_removed(&peer, message.from, message.from_core);
+            return self.tell_removed(&peer, message.from);
         }
         if !may_be_member(&peer, &message) {
             return log::debug!(

@@ -3,7 +3,6 @@
 use crate::core::Shard;
 use crate::core::liveness::WOKEN_PER_TICK;
 use crate::replica::Peer;
-use pinion_types::CoreId;
 use std::rc::Rc;
 
 /// A peer without a leader asks whether it is still a member after this many times the least
@@ -27,7 +26,7 @@ impl Shard {
             }
             // The turn that sends the heartbeats is queued first, so both share a frame.
             for (store, liveness) in signs {
-                if let Some(link) = self.link(store, CoreId(0)) {
+                if let Some(link) = self.link(store) {
                     link.send_liveness(liveness);
                 }
             }

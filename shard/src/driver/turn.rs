@@ -105,7 +105,7 @@ impl Shard {
                 continue;
             }
             match self.addressed(peer, message) {
-                Some((core, message)) => self.send_message(core, message),
+                Some(message) => self.send_message(message),
                 None => peer.report_unreachable(to),
             }
         }

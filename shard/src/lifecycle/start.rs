@@ -22,9 +22,9 @@ use crate::records::structures::{Structures, Tombstone};
 use crate::repair::log_positions;
 use crate::replica::{Past, Peer};
 use crate::services::admin::StoreAdmin;
+use crate::services::server::CoreServer;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::StoreRecord;
-use pinion_capnp::server::Services;
 use pinion_engine::{EngineOptions, Opening, StagedMerge};
 use pinion_runtime::mailbox;
 use pinion_runtime::net::TcpListener;
@@ -184,14 +184,11 @@ impl Shard {
         limits: AcceptLimits,
     ) {
         self.set_addresses(addresses);
-        let services = Services {
-            raw: self.clone(),
-            admin: StoreAdmin::new(self.clone(), version, addresses.into()),
-            link: self.clone(),
-            txn: self.clone(),
-        };
-        Tasks(self).start_table_count(limits.places.clone());
-        Tasks(self).start_cluster(self.clone().accept_all(listener, services.into(), limits));
+        let admin = StoreAdmin::new(self.clone(), version, addresses.into());
+        let places = limits.places.clone();
+        let server = CoreServer::install(self, admin, limits);
+        Tasks(self).start_table_count(places.clone());
+        Tasks(self).start_cluster(self.clone().accept_all(listener, server, places));
     }
 }
 

@@ -66,7 +66,7 @@ impl Shard {
             log::warn!("core {} stops with {calls} calls in progress", self.0.core);
         }
         // A client that has not called meanwhile knows nothing of the stop yet.
-        if let Some(pool) = self.0.connections.get() {
+        if let Some(pool) = self.0.connections.pool.get() {
             pool.close().await;
         }
     }

@@ -70,7 +70,12 @@ async fn place(shard: &Shard, parts: &[Region]) {
 async fn residents(shard: &Shard) -> Option<Vec<Resident>> {
     let of_core = |shard: &Shard| {
         let residents = shard.peers().into_iter().map(|peer| {
-            Resident::new(&peer.region(), shard.core(), peer.tree().size().bytes(), peer.serves())
+            let bytes = peer.tree().size().bytes();
+            let mut resident = Resident::new(&peer.region(), shard.core(), bytes, peer.serves());
+            let is_alike = |store| shard.0.links.cores_of(store) == Some(shard.0.mailbox.cores());
+            let leader = peer.leader().filter(|leader| is_alike(leader.store));
+            resident.preferred = leader.and_then(|leader| peer.core_of(leader.id));
+            resident
         });
         residents.collect::<Vec<_>>()
     };

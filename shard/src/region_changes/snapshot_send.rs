@@ -132,9 +132,9 @@ impl Shard {
         let to = message.to;
         let index = message.snapshot.as_ref().map(|snapshot| snapshot.metadata.index);
         let files = peer.snapshots().files(index, to).ok_or(SendError::Superseded)?;
-        let (core, message) = self.addressed(peer, message).ok_or(SendError::Unknown(to))?;
+        let message = self.addressed(peer, message).ok_or(SendError::Unknown(to))?;
         let store = message.to.store;
-        let link = self.link(store, core).ok_or(SendError::Unknown(to))?;
+        let link = self.link(store).ok_or(SendError::Unknown(to))?;
         let offer = SnapshotOffer {
             message,
             description: files.description().into(),

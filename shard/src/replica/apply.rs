@@ -36,7 +36,7 @@ const PREFETCHED_BATCHES: usize = 16;
 /// Entries of each peer that are prefetched together with those of other peers.
 const PREFETCHED_ENTRIES: usize = 4;
 /// An entry of up to so many bytes has too few keys to hide their cache misses by itself.
-pub(super) const PREFETCHED_BYTES_MAX: usize = 2 << 10;
+const PREFETCHED_BYTES_MAX: usize = 2 << 10;
 
 /// An entry that cannot be applied to the memtable alone. A separate task, which may wait, applies
 /// it.
@@ -180,8 +180,12 @@ impl Peer {
         let with_entries = peers.iter().filter(|peer| peer.can_apply());
         let next: Vec<_> =
             with_entries.map(|it| (it.tree.borrow(), it.to_apply.borrow())).collect();
+        for entry in next.iter().flat_map(|(_, entries)| entries.iter().take(PREFETCHED_ENTRIES)) {
+            pinion_runtime::prefetch_all(&entry.data[..entry.data.len().min(PREFETCHED_BYTES_MAX)]);
+        }
         touch_writes(next.iter().flat_map(|(tree, entries)| {
-            let writes = entries.iter().take(PREFETCHED_ENTRIES).map_while(small_writes);
+            let short = entries.iter().take_while(|it| it.data.len() <= PREFETCHED_BYTES_MAX);
+            let writes = short.take(PREFETCHED_ENTRIES).map_while(small_writes);
             let batches = writes.flat_map(|(_, batches)| batches);
             batches.filter_map(|batch| Some((&**tree, WriteBatch::decode(batch).ok()?)))
         }));

@@ -3,7 +3,6 @@
 //! The tree gets the state after the last entry in one step, and never has the states in between.
 //! So a lock that one of the entries writes and a later one removes is left out altogether.
 
-use super::apply::PREFETCHED_BYTES_MAX;
 use super::states::{Busy, Life};
 use super::{Peer, is_transactional};
 use crate::error::ShardError;
@@ -12,6 +11,9 @@ use pinion_engine::batch::{BatchView, Operation, WriteBatch};
 use pinion_raft::{Entry, Role};
 use pinion_txn::Key;
 use pinion_types::{ColumnFamily, EpochCheck};
+
+/// A larger entry gains less from others than its copy costs.
+const SMALL_BYTES_MAX: usize = 8 << 10;
 
 impl Peer {
     /// Lets the entries wait that were committed since the last call, and returns their bytes.
@@ -52,6 +54,9 @@ impl Peer {
             if bytes >= bytes_max || !header.epoch.matches(epoch, EpochCheck::Version) {
                 break;
             }
+            if let Some(next) = queue.get(count + 1) {
+                pinion_runtime::prefetch_all(&next.data[..next.data.len().min(SMALL_BYTES_MAX)]);
+            }
             for batch in writes {
                 batches.push(WriteBatch::decode(batch)?);
             }
@@ -83,7 +88,7 @@ impl Peer {
 
 /// The header and the write batches of a small entry that has nothing else.
 pub(super) fn small_writes(entry: &Entry) -> Option<(Header, impl Iterator<Item = &[u8]>)> {
-    let is_small = !entry.kind.is_conf_change() && entry.data.len() <= PREFETCHED_BYTES_MAX;
+    let is_small = !entry.kind.is_conf_change() && entry.data.len() <= SMALL_BYTES_MAX;
     is_small.then(|| command::decode_writes(&entry.data)).flatten()
 }
 

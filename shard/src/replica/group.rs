@@ -173,8 +173,8 @@ impl Peer {
     }
 
     /// The core that this peer last sent from.
-    pub(crate) fn core_of(&self, id: PeerId) -> CoreId {
-        self.seats.borrow().get(&id).map_or(CoreId(0), |seat| seat.core)
+    pub(crate) fn core_of(&self, id: PeerId) -> Option<CoreId> {
+        self.seats.borrow().get(&id).map(|seat| seat.core)
     }
 
     /// A message to this peer was lost.

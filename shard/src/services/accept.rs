@@ -1,12 +1,12 @@
 //! Connections of clients and of other stores.
 
 use crate::core::Shard;
-use crate::options::AcceptLimits;
+use crate::core::connections::Server;
 use crate::places::{Place, Places};
-use crate::services::admin::StoreAdmin;
-use crate::services::handshakes::Handshakes;
+use crate::services::server::CoreServer;
+use crate::services::spread::Spreader;
 use futures_util::future::{Either, select};
-use pinion_capnp::server::{Pool, Services, serve_session};
+use pinion_capnp::server::Pool;
 use pinion_engine::{Patience, WaitingStep};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::time::timeout;
@@ -14,8 +14,6 @@ use std::io;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Connections of one core.
-const CONNECTIONS_MAX: usize = 10_000;
 /// How long a listener rests after a connection found no place, at first and at most.
 const REST: Duration = Duration::from_millis(20);
 const REST_MAX: Duration = Duration::from_secs(1);
@@ -25,9 +23,8 @@ const LEAVE_WAIT: Duration = Duration::from_millis(1);
 /// A core's listener and its connections.
 struct Door {
     shard: Shard,
-    pool: Rc<Pool>,
+    server: Rc<CoreServer>,
     places: Places,
-    handshakes: Handshakes,
     /// How many connections in a row found no place, and how many in all.
     in_a_row: u32,
     refused: u64,
@@ -39,35 +36,47 @@ struct Door {
 impl Door {
     /// The place of a connection that was accepted. If none is free, another connection that is
     /// silent gives its own: one of this core, or else one of another core.
-    async fn place(&mut self) -> Option<Place> {
+    async fn place(&self) -> Option<Place> {
         if let Some(place) = self.free_place() {
             return Some(place);
         }
-        if self.pool.len() < CONNECTIONS_MAX && self.handshakes.end_oldest() {
+        if self.server.has_room() && self.server.end_handshake() {
             pinion_runtime::sleep(LEAVE_WAIT).await;
             if let Some(place) = self.free_place() {
                 return Some(place);
             }
         }
-        if make_room(&self.pool).await || self.make_room_elsewhere().await {
-            return self.free_place();
+        // A pipe that ends frees no place.
+        while self.end_silent().await {
+            if let Some(place) = self.free_place() {
+                return Some(place);
+            }
         }
         None
     }
 
+    async fn end_silent(&self) -> bool {
+        make_room(&self.server.pool).await || self.make_room_elsewhere().await
+    }
+
     fn free_place(&self) -> Option<Place> {
-        if self.pool.len() < CONNECTIONS_MAX { self.places.take() } else { None }
+        if self.server.has_room() { self.places.take() } else { None }
     }
 
     /// Asks the other cores in turn to end a silent connection. Returns whether one did.
     async fn make_room_elsewhere(&self) -> bool {
-        if self.pool.len() >= CONNECTIONS_MAX {
+        if !self.server.has_room() {
             return false;
         }
         for core in self.shard.other_cores() {
-            let asked = self.shard.call(core, async |shard| match shard.0.connections.get() {
-                Some(pool) => make_room(pool).await,
-                None => false,
+            let asked = self.shard.call(core, async |shard| {
+                let connections = &shard.0.connections;
+                if connections.server().is_some_and(|server| server.end_handshake()) {
+                    pinion_runtime::sleep(LEAVE_WAIT).await;
+                    return true;
+                }
+                let Some(pool) = connections.pool.get() else { return false };
+                make_room(pool).await
             });
             if matches!(timeout(REST_MAX, asked).await, Some(Ok(true))) {
                 return true;
@@ -83,7 +92,7 @@ impl Door {
         let text = format!(
             "{} connections found no place since the start; {} are open on this core: {why}",
             self.refused,
-            self.pool.len()
+            self.server.pool.len()
         );
         if self.refused.is_power_of_two() {
             log::warn!("{text}");
@@ -107,20 +116,16 @@ impl Shard {
     pub(crate) async fn accept_all(
         self,
         listener: TcpListener,
-        services: Rc<Services<Self, StoreAdmin, Self, Self>>,
-        limits: AcceptLimits,
+        server: Rc<CoreServer>,
+        places: Places,
     ) {
-        let AcceptLimits { connection, connections_bytes_max, places } = limits;
-        let limits = Rc::new(connection);
-        let pool = self.0.connections.get_or_init(|| Pool::new(connections_bytes_max)).clone();
-        self.0.metrics.accepts(pool.clone());
+        let spreader = Spreader::new(&self, server.clone());
         let patience = self.0.engine.patience().clone();
         let shard = self.clone();
         let mut door = Door {
             shard,
-            pool,
+            server: server.clone(),
             places,
-            handshakes: Handshakes::default(),
             in_a_row: 0,
             refused: 0,
             patience,
@@ -145,24 +150,17 @@ impl Shard {
                     (stream, place)
                 }
                 Err(error) => {
-                    make_room(&door.pool).await;
+                    door.end_silent().await;
                     door.rest(&error).await;
                     continue;
                 }
             };
             door.in_a_row = 0;
             door.waiting = None;
-            let (services, limits, pool) = (services.clone(), limits.clone(), door.pool.clone());
-            let handshake = door.handshakes.begin(self.0.security.gate.get().cloned(), stream);
-            pinion_runtime::spawn(async move {
-                if let Some((stream, session)) = handshake.await
-                    && let Err(error) =
-                        serve_session(stream, session, services, limits, &pool).await
-                {
-                    log::debug!("a connection ended: {error}");
-                }
-                drop(place);
-            });
+            match spreader.clone() {
+                Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, place))),
+                None => server.clone().take(stream, self.core(), Box::new(place)),
+            }
         }
     }
 }

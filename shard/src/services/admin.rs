@@ -32,12 +32,18 @@ pub struct StoreAdmin {
     version: &'static str,
     addresses: Rc<[String]>,
     started: Instant,
+    /// The core whose port the caller has connected to.
+    port: CoreId,
 }
 
 impl StoreAdmin {
     /// `addresses` are where the store listens, in the order of its cores.
     pub fn new(shard: Shard, version: &'static str, addresses: Rc<[String]>) -> Self {
-        Self { shard, version, addresses, started: pinion_runtime::now() }
+        Self { port: shard.core(), shard, version, addresses, started: pinion_runtime::now() }
+    }
+
+    pub(super) fn on_port_of(&self, port: CoreId) -> Self {
+        Self { port, ..self.clone() }
     }
 
     async fn take_in(&self, call: JoinRequest, id: Option<StoreId>) -> Result<Joined, Refusal> {
@@ -80,7 +86,8 @@ impl AdminService for StoreAdmin {
     }
 
     async fn statistics(&self, _: Statistics) -> Result<String, Refusal> {
-        Ok(self.shard.statistics())
+        let statistics = async |shard: Shard| shard.statistics();
+        self.shard.call(self.port, statistics).await.map_err(NoAnswer::for_read)
     }
 
     async fn stores(&self, _: Stores) -> Result<Vec<StoreRecord>, Refusal> {

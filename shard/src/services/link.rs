@@ -28,7 +28,7 @@ impl LinkService for Shard {
             return Err(Refusal::invalid(text));
         }
         self.hear_store(hello.from, &hello.addresses);
-        features::remind(self, hello.from);
+        features::remind(self, hello.from, hello.from_core);
         Ok(())
     }
 
@@ -49,7 +49,7 @@ impl LinkService for Shard {
     }
 
     async fn confirm_terms(&self, question: ConfirmTerms) -> Result<Confirmed, Refusal> {
-        Ok(quiet_leaders::answer(self, &question))
+        Ok(quiet_leaders::answer(self, &question).await)
     }
 
     async fn snapshot_offer(&self, offer: SnapshotOffer) -> Result<Vec<(u64, u64)>, Refusal> {
@@ -103,7 +103,9 @@ impl LinkService for Shard {
     }
 
     async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {
-        super::txn::read_index_at(self, question).await
+        let region = question.region;
+        let answer = async move |shard: Self| super::txn::read_index_at(&shard, question).await;
+        self.on_core_of(region, answer).await
     }
 
     async fn access(&self, request: AccessRequest) -> Result<AccessReply, Refusal> {

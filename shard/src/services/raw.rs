@@ -13,7 +13,7 @@ use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
 use crate::services::route::{
     RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_met_change, is_unsettled,
 };
-use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup};
+use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup, raw_relay};
 use bytes::Bytes;
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, ReadyGets};
@@ -55,7 +55,11 @@ impl RawService for Shard {
     }
 
     async fn run_each(&self, call: Each, room: &AnswerRoom) -> Result<EachAnswer, Refusal> {
-        raw_each::run(self, &call, room).await
+        let begun = self.0.metrics.arrived();
+        match raw_relay::is_needed(self, &call) {
+            true => raw_relay::run(self, &call, room).await,
+            false => raw_each::run(self, &call, room, begun, raw_each::VALUES_BYTES_MAX).await,
+        }
     }
 
     fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {

@@ -25,7 +25,7 @@ use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::{Operation, OperationKind, OperationResult};
 use pinion_engine::batch::WriteBatch;
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::key::Zone;
 use pinion_types::{Outcome, Refusal, RegionId};
 use std::ops::Range;
@@ -33,20 +33,23 @@ use std::pin::pin;
 use std::rc::Rc;
 
 /// Bytes of the values in an answer that is sent at once. The gets of further values are skipped.
-const VALUES_BYTES_MAX: usize = 1 << 20;
+pub(super) const VALUES_BYTES_MAX: usize = 1 << 20;
 /// Bytes that an operation holds besides those in its message.
 const OPERATION_BYTES: usize = 192;
 
 /// Runs the call and counts it.
+#[compiled_once(?Send)]
 pub(super) async fn run(
     shard: &Shard,
     call: &Each,
     room: &AnswerRoom,
+    begun: Instant,
+    values_bytes_max: usize,
 ) -> Result<EachAnswer, Refusal> {
-    let begun = shard.0.metrics.arrived();
     let answer = EachAnswer::skipped(call.operations.len());
     let mut running = SharedCall { shard, call, room, begun, parts: Vec::new(), answer };
-    let (outcome, waits) = shard.0.metrics.watch(begun, pin!(running.execute())).await;
+    let (outcome, waits) =
+        shard.0.metrics.watch(begun, pin!(running.execute(values_bytes_max))).await;
     running.count(outcome.as_ref().err(), waits);
     outcome.map(|()| running.answer)
 }
@@ -70,7 +73,7 @@ struct Part {
 }
 
 impl SharedCall<'_> {
-    async fn execute(&mut self) -> Result<(), Refusal> {
+    async fn execute(&mut self, values_bytes_max: usize) -> Result<(), Refusal> {
         let operations = &self.call.operations;
         let bytes = operations.message_bytes() + operations.len() * OPERATION_BYTES;
         // A call that fits a message must be admitted by an idle core.
@@ -92,12 +95,13 @@ impl SharedCall<'_> {
             Box::pin(self.confirm_leaders()).await;
         }
         if !is_write {
-            self.read(VALUES_BYTES_MAX);
+            self.read(values_bytes_max);
             return Ok(());
         }
         // The values stay in memory until the writes are done.
         let mut taken = self.room.try_take(ROOM_AT_FIRST);
-        self.read(if taken.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX });
+        let room_bytes = if taken.is_some() { ROOM_AT_FIRST } else { SMALL_ANSWER_BYTES_MAX };
+        self.read(room_bytes.min(values_bytes_max));
         if let Some(taken) = &mut taken {
             taken.resize(self.answer.results.size_bytes());
         }

@@ -1,7 +1,8 @@
 //! Raw calls that are executed in a task: those of regions on other cores, and those that read from
 //! disk. Their answers need room in the connection.
 
-use super::raw::Moved;
+use super::raw::{Moved, size_bytes};
+use super::route::RETRY_AFTER;
 use crate::core::Shard;
 use crate::core::disk_reads::{Execution, SMALL_ANSWER_BYTES_MAX};
 use crate::core::mailbox::NoAnswer;
@@ -40,10 +41,16 @@ impl Shard {
             Some(_) => ROOM_AT_FIRST,
             None => charged + SMALL_ANSWER_BYTES_MAX,
         };
+        // A write that waits there must not be bounded only by the cores that it may come from.
+        let admits = is_write && core != self.0.core;
         loop {
             let request = request.clone();
             let sent = self.call(core, async move |shard| {
                 let _under_way = shard.0.calls_of_others.enter();
+                let admitted = admits.then(|| shard.0.admission.admit(size_bytes(&request.call)));
+                if matches!(admitted, Some(None)) {
+                    return Sent::Answer(Ok(Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })));
+                }
                 // A canceled call frees its room in the connection, but this task keeps the answer
                 // until the write is done. So the core bounds such answers too.
                 let _held = match is_write && bytes_max > ROOM_AT_FIRST {

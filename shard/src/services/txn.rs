@@ -3,6 +3,7 @@
 //! The rules are in the crate `pinion-txn`. Here is what surrounds them: the latches, the region's
 //! term and range, the lease, and the oracle's timestamps.
 //! - `run`: commands, from the latches to the answer;
+//! - `cleanup`: resolving the locks of a transaction that has ended;
 //! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
 //! - `forward`: calls that name no region;
@@ -14,6 +15,7 @@
 //! - `reader`: a region's tree as the rules see it.
 
 mod ahead;
+mod cleanup;
 mod each;
 mod facts;
 mod forward;
@@ -58,7 +60,7 @@ use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Wait;
 use pinion_types::key::Zone;
-use pinion_types::{CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
+use pinion_types::{ColumnFamily, CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
@@ -66,9 +68,6 @@ use std::time::Duration;
 
 /// Bytes that a call is counted with, besides those of its changes.
 const CALL_BYTES: usize = 256;
-/// Locks that one call resolves at most. Each of their commits also writes the version that it
-/// replaces.
-const LOCKS_RESOLVED_MAX: usize = 128;
 /// How long a call waits for locks at most, whatever its header says.
 const LOCK_WAIT_MAX: Duration = Duration::from_secs(10);
 /// Bytes of the copies of the primary key in the locks of one prewrite: 256 of the largest key.
@@ -98,7 +97,7 @@ impl TxnService for Shard {
 
     fn expect_read(&self, header: &Header, key: &Key) {
         if let Some(context) = &header.context {
-            self.expect_key(context.region, key);
+            self.expect_key(context.region, ColumnFamily::Write, key);
         }
     }
 
@@ -181,30 +180,7 @@ impl TxnService for Shard {
     }
 
     async fn resolve_lock(&self, call: ResolveLock) -> TxnAnswer<Resolved> {
-        self.at_region(call, 0, Effect::Writes, async |shard, header, resolve| {
-            let peer = shard.txn_peer(header)?;
-            let first = Key::new(b"");
-            let (start_ts, commit_ts) = (resolve.start_ts, resolve.commit_ts);
-            let mut keys: Vec<Key> = peer.with_locks(|locks| {
-                let keys = locks.of_transaction(start_ts, &first);
-                keys.take(LOCKS_RESOLVED_MAX + 1).cloned().collect()
-            });
-            let mut has_more = keys.len() > LOCKS_RESOLVED_MAX;
-            keys.truncate(LOCKS_RESOLVED_MAX);
-            loop {
-                let command = command::ResolveLock { start_ts, commit_ts, keys: keys.clone() };
-                let started = shard.start_command(header, &command).await;
-                match shard.finish(started).await {
-                    // An entry of the log does not take the values of so many keys.
-                    Err(TxnRefusal::Store(Refusal::TooLarge { .. })) if keys.len() > 1 => {
-                        keys.truncate(keys.len() / 2);
-                        has_more = true;
-                    }
-                    resolved => return Ok(Started::Done(Resolved { locks: resolved?, has_more })),
-                }
-            }
-        })
-        .await
+        self.at_region(call, 0, Effect::Writes, cleanup::start).await
     }
 
     async fn each(&self, call: Commands, room: &AnswerRoom) -> Result<Vec<CommandResult>, Refusal> {
@@ -303,7 +279,7 @@ impl Shard {
     ) -> impl Future<Output = TxnAnswer<T>> {
         let begun = self.0.metrics.arrived();
         let deadline = call.header.timeout.map(|timeout| begun + timeout);
-        let starting = boxed(|| self.start_at_region(call, effect, start));
+        let starting = boxed(|| self.start_at_region(call, bytes, effect, start));
         async move {
             let running = pin!(async {
                 let _admitted = self.admit(CALL_BYTES + bytes)?;
@@ -329,6 +305,7 @@ impl Shard {
     async fn start_at_region<C: TxnCommand + Send, T: Send + 'static>(
         &self,
         mut call: InRegion<C>,
+        bytes: usize,
         effect: Effect,
         start: impl AsyncFnOnce(&Self, &Header, &C) -> Result<Started<T>, TxnRefusal>
         + Copy
@@ -354,6 +331,13 @@ impl Shard {
             } else {
                 let answer = self.call(core, async move |shard| {
                     let _under_way = shard.0.calls_of_others.enter();
+                    if shard.0.admission.is_half_full() {
+                        call.header.lock_wait = Duration::ZERO;
+                    }
+                    let Some(_admitted) = shard.0.admission.admit(CALL_BYTES + bytes) else {
+                        let busy = Refusal::ServerBusy { retry_after: RETRY_AFTER };
+                        return ControlFlow::Break(Err(busy.into()));
+                    };
                     let started = start(&shard, &call.header, &call.command).await;
                     if is_changed(&shard, started.as_ref().err()) {
                         return ControlFlow::Continue(call);

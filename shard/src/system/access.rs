@@ -59,7 +59,7 @@ impl AccessRecord<'_> {
         let table = self.update(apply).await?;
         if *change != Change::None {
             let links = self.shard.0.links.stores().into_iter();
-            let links = links.filter_map(|store| self.shard.link(store, CoreId(0)));
+            let links = links.filter_map(|store| self.shard.link(store));
             let others = links.map(async |link| link.ask(&AccessRequest::Refresh).await);
             // A store that is not reached now asks by itself, or stops serving users.
             timeout(TELL_MAX, join(refresh(self.shard), join_all(others))).await;

@@ -3,7 +3,7 @@
 use super::stores::Cluster;
 use super::transactions::{Client, begin, connect};
 use super::txn_steps::alone;
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, join_all, select};
 use pinion_client::{Changes, Zone};
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
@@ -86,5 +86,61 @@ fn a_cleanup_waits_one_period_on_an_idle_core_and_two_on_a_busy_one() {
             panic!("the cleanup waits for as long as other regions are written");
         };
         assert!((40..60).contains(&busy_ms), "after {busy_ms} ms");
+    });
+}
+
+/// The calls, the entries on one store, and the messages and frames of Raft.
+fn costs(cluster: &Cluster<'_>) -> [u64; 4] {
+    let peers = testing::peers(&cluster.stores[0].shards()[0]);
+    let mut sums = [0, peers.iter().map(|peer| peer.applied.0).sum(), 0, 0];
+    for shard in cluster.stores.iter().flat_map(super::stores::Store::shards) {
+        sums[0] += testing::calls_admitted(&shard);
+        sums[2] += testing::messages_sent(&shard).0;
+        sums[3] += testing::messages_sent(&shard).1;
+    }
+    sums
+}
+
+#[test]
+fn the_cleanups_of_transfers_need_few_entries_of_their_own() {
+    const CALLERS: u8 = 64;
+    const ROUNDS: u8 = 16;
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1; 3]);
+        cluster.wait_for_voters(3);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            let borders: Vec<_> = (1..CALLERS).map(|first| vec![first]).collect();
+            client.split_in(Zone::Transactional, &borders).await.unwrap();
+            sleep(10 * SECOND).await;
+            let transfers = async |caller| {
+                for round in 1..=ROUNDS {
+                    let transaction = begin(&client).await;
+                    for region in [caller + round, caller + 2 * round] {
+                        let key = [region % CALLERS, caller, round, 0].repeat(5);
+                        transaction.get(&key).await.unwrap();
+                        transaction.put(&key, &[round; 100]).unwrap();
+                    }
+                    transaction.commit().await.unwrap();
+                }
+            };
+            let mut sums = Vec::new();
+            // The first pass makes the accounts.
+            for _ in 0..2 {
+                join_all((0..CALLERS).map(transfers)).await;
+                client.finish_cleanups().await.unwrap();
+                sleep(SECOND / 4).await;
+                sums.push(costs(&cluster));
+            }
+            let count = u64::from(CALLERS) * u64::from(ROUNDS);
+            let [calls, entries, messages, frames] =
+                std::array::from_fn(|kind| (sums[1][kind] - sums[0][kind]) * 100 / count);
+            println!(
+                "100 transfers: {calls} calls, {entries} entries, \
+                 {messages} messages in {frames} frames"
+            );
+            // A transfer has two prewrites and two cleanups.
+            assert!((1..300).contains(&entries));
+        });
     });
 }

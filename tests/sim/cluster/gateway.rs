@@ -256,7 +256,8 @@ fn a_gateway_connects_although_each_caller_gives_up_before() {
     with_gateways(1, limits(), async |cluster, _| {
         let hasty = cluster.client(1).await.with_timeout(Duration::from_millis(30));
         let (own, delay) = (&cluster.stores[1].host, Duration::from_millis(20));
-        cluster.simulation.set_network_delay(own, own, delay..delay + delay / 100);
+        let leader = &cluster.stores[0].host;
+        cluster.simulation.set_network_delay(own, leader, delay..delay + delay / 100);
         assert!(hasty.get(FAMILY, b"a").await.is_err());
         let begun = now();
         while hasty.get(FAMILY, b"a").await.is_err() {

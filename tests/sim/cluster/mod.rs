@@ -66,6 +66,7 @@ mod lies;
 mod links;
 mod load;
 mod lost_majority;
+mod many_cores;
 mod members;
 mod memory;
 mod merges;

@@ -1,4 +1,4 @@
-//! The messages of all regions from one core to another, as a few integers for each.
+//! The messages of all regions from one core to another store, as a few integers for each.
 //!
 //! `rows` is a sequence of unsigned LEB128 integers. `payloads` has the bytes whose lengths the
 //! rows give, in the same order. A row is:

@@ -98,12 +98,21 @@ enum Question {
 }
 
 impl Shared {
+    pub(super) fn calls_under_way(&self) -> usize {
+        let state = self.0.borrow();
+        state.questions.len() - state.free.len()
+    }
+
     /// Asks for the server's bootstrap object.
-    pub(super) fn bootstrap(self: &Rc<Self>) -> Result<Pending, ClientError> {
+    pub(super) fn bootstrap(self: &Rc<Self>, mark: Option<&[u8]>) -> Result<Pending, ClientError> {
         let mut state = self.0.borrow_mut();
         let id = state.ask(Some(Target { interface: 0, method: 0, read: read_capability }))?;
         let mut builder = rpc::message(NOTE_WORDS);
-        builder.init_root::<message::Builder<'_>>().init_bootstrap().set_question_id(id);
+        let mut bootstrap = builder.init_root::<message::Builder<'_>>().init_bootstrap();
+        bootstrap.set_question_id(id);
+        if let Some(mark) = mark {
+            bootstrap.init_deprecated_object_id().set_as::<capnp::data::Owned>(mark)?;
+        }
         state.push(&builder);
         Ok(Pending { shared: self.clone(), id })
     }

@@ -21,7 +21,7 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let stream = credentials.connect(address).await?;
         let store = proved_store(&stream);
-        let mut client = Self::bootstrap(stream).await?;
+        let mut client = Self::bootstrap(stream, credentials.mark()).await?;
         if let Some(store) = store {
             let identity = match credentials.token() {
                 Some(token) => client.ask_bootstrap(&Login(token)).await?,

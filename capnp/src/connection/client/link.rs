@@ -58,7 +58,8 @@ impl LinkClient {
     ) -> Result<Self, ClientError> {
         let shared = Rc::new(Open(Rc::default()));
         spawn(connection::drive(stream, shared.0.clone()));
-        let pinion = capability(shared.0.bootstrap()?.await?)?;
+        let pinion =
+            capability(shared.0.bootstrap(Some(pinion_security::opening::ROUTES))?.await?)?;
         let words = MESSAGE_WORDS
             + hello.addresses.iter().map(|address| 2 + address.len() / 8).sum::<usize>();
         let target = Target { interface: PINION, method: PINION_LINK, read: read_link };
@@ -82,6 +83,11 @@ impl LinkClient {
     /// Ends the connection at once, and every call that is under way.
     pub(crate) fn abort(&self) {
         self.shared.0.abort();
+    }
+
+    /// Whether there is a clone.
+    pub(crate) fn is_shared(&self) -> bool {
+        Rc::strong_count(&self.shared) > 1
     }
 
     /// Whether the connection is over.

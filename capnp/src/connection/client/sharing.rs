@@ -34,9 +34,11 @@ impl Client {
                 })?;
                 match part.await? {
                     Reply::Raw(reply) => return Ok(reply),
-                    Reply::Pending(ticket) => {
-                        return Box::pin(self.outcome(ticket)).await.map(|()| RawReply::Done);
-                    }
+                    Reply::Pending(ticket) => match Box::pin(self.outcome(ticket)).await {
+                        // Another core has skipped the part after the answer had left.
+                        Err(ClientError::Refused(Refusal::ServerBusy { .. })) => {}
+                        outcome => return outcome.map(|()| RawReply::Done),
+                    },
                     Reply::Skipped => {}
                     other => return Err(mismatch(&other)),
                 }

@@ -6,6 +6,7 @@
 use super::ConnectionError;
 use super::acknowledgements::Acknowledgements;
 use super::calls::Calls;
+use super::cork::Cork;
 use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
 use super::gets::QueuedGets;
@@ -15,13 +16,12 @@ use super::room::AnswerRoom;
 use super::turns::Usage;
 use super::work::Task;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::raw::request::{read_get, request_words};
+use crate::calls::raw::request::request_words;
 use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 use crate::interface::Message;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::{Limits, LinkHello, Refusal};
-use capnp::any_pointer;
+use crate::{Limits, LinkHello, Operation, Refusal};
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
@@ -64,6 +64,7 @@ pub(super) struct Connection<S, F, M, J> {
     room: AnswerRoom,
     usage: Usage,
     acknowledgements: Acknowledgements,
+    cork: Cork,
     ended: bool,
 }
 
@@ -120,6 +121,7 @@ where
             limits,
             usage: Usage::default(),
             acknowledgements: Acknowledgements::default(),
+            cork: Cork::default(),
             ended: false,
         }
     }
@@ -216,7 +218,9 @@ where
             }
             self.collect_gets();
             let collected = self.collect_answers(context, slice);
-            let is_due = self.send.len() > 0 && !self.acknowledgements.wait(context, now);
+            let is_due = self.send.len() > 0
+                && !self.acknowledgements.wait(context, now)
+                && (self.ended || !self.cork.holds(context, self.calls.len()));
             let sent = is_due && self.poll_send(context, now)?;
             if self.ended {
                 return Poll::Ready(Ok(()));
@@ -299,6 +303,10 @@ where
             match receive.first(bytes_max) {
                 Ok(Some(length)) => {
                     any = true;
+                    if self.queue_plain_get(receive.bytes(length), now) {
+                        receive.take(length);
+                        continue;
+                    }
                     let handled = receive
                         .reader(length)
                         .map_err(ConnectionError::from)
@@ -333,6 +341,7 @@ where
 
     fn start_counted(&mut self, question: u32, bytes: usize, task: Task) {
         self.acknowledgements.note(&task, bytes);
+        self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
         let (may_postpone, may_cancel) = (!task.takes_latches(), task.may_cancel());
         let place = self.calls.start(question, bytes, (self.start)(question, task));
         (place.may_postpone, place.may_cancel) = (may_postpone, may_cancel);
@@ -342,12 +351,9 @@ where
     pub(super) fn queue_get(
         &mut self,
         question: u32,
-        params: any_pointer::Reader<'_>,
+        (get, context, timeout_ms): (Operation<'_>, crate::Context, u32),
         now: Instant,
     ) -> bool {
-        let Ok((get, context, timeout_ms)) = read_get(params, &self.limits.request) else {
-            return false;
-        };
         if !self.guard.may_read(get.key) {
             return false;
         }
@@ -378,7 +384,10 @@ where
         if self.gets.questions().is_empty() {
             return false;
         }
-        for (question, request) in self.gets.collect(&mut self.send) {
+        let queued = self.gets.questions().len();
+        let unanswered = self.gets.collect(&mut self.send);
+        self.cork.answers += queued - unanswered.len();
+        for (question, request) in unanswered {
             let bytes = request_words(&request) * 8;
             self.start_counted(question, bytes, Task::Raw { method: RawMethod::Get, request });
         }
@@ -393,6 +402,7 @@ where
             let has_room = self.send.len() < self.limits.answer_bytes_max;
             let Poll::Ready((_, message)) = self.calls.poll_next(context, has_room) else { break };
             self.send.push(&message);
+            self.cork.answers += 1;
             if std::mem::replace(&mut any, true) && slice.is_over() {
                 break;
             }

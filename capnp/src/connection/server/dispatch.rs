@@ -3,13 +3,14 @@
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
 use super::guard::Guard;
+use super::plain_get::PlainGet;
 use super::work::{Loader, Task};
 use super::{ConnectionError, Ticket, hosted, permits};
 use crate::calls::admin::{Admin, AdminCall};
 use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::raw::request::{read_pairs, read_request};
+use crate::calls::raw::request::{read_get, read_pairs, read_request};
 use crate::calls::txn::hosted::wire::{BEGIN, LOCK, REGIONS, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::{Watch, WatchCall};
@@ -25,7 +26,7 @@ use crate::convert::refusal::write_error;
 use crate::convert::region::read_family;
 use crate::generated::{link_capnp, pinion_capnp, raw_capnp};
 use crate::interface::{Interface, MESSAGE_WORDS, Message, read_call};
-use crate::{LinkHello, Operations, RawCall, Refusal, RequestLimits};
+use crate::{Context, LinkHello, Operations, RawCall, Refusal, RequestLimits};
 use capnp::any_pointer;
 use capnp_rpc::rpc_capnp::{call, disembargo, exception, message, message_target};
 use futures_util::io::{AsyncRead, AsyncWrite};
@@ -52,6 +53,17 @@ where
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello) -> Result<(), Refusal>,
 {
+    /// Queues the message if it is a plain get that passes all checks. Any other message needs
+    /// [`Self::handle`].
+    pub(super) fn queue_plain_get(&mut self, message: &[u8], now: Instant) -> bool {
+        PlainGet::read(message).is_some_and(|PlainGet { question, export, get, timeout_ms }| {
+            matches!(self.exports.imported(export), Some(Target::Raw))
+                && self.guard.admits_gets()
+                && self.check_question(question).is_ok()
+                && self.queue_get(question, (get, Context::default(), timeout_ms), now)
+        })
+    }
+
     /// Does what the message says. An error ends the connection.
     pub(super) fn handle(
         &mut self,
@@ -288,7 +300,10 @@ where
     ) -> Result<(), Message> {
         let id = question.id;
         let method = RawMethod::of(method).ok_or_else(|| rpc::no_such_method(id))?;
-        if method == RawMethod::Get && self.queue_get(id, params, question.now) {
+        if method == RawMethod::Get
+            && let Ok(get) = read_get(params, &self.limits.request)
+            && self.queue_get(id, get, question.now)
+        {
             return Ok(());
         }
         let request = read_request(method, params, &self.limits.request, question.now);

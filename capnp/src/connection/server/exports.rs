@@ -169,11 +169,13 @@ impl Exports {
     }
 
     /// Whether the call `question` was answered with a capability and is not finished.
+    #[inline]
     pub(super) fn has_answer(&self, question: u32) -> bool {
         self.answers.contains_key(&question)
     }
 
     /// What an export is.
+    #[inline]
     pub(super) fn imported(&self, export: u32) -> Option<Target> {
         match export {
             PINION..=WATCH if !self.is_handed(export) => None,

@@ -49,6 +49,7 @@ impl FailedAnswers {
     }
 
     /// Forgets a question that the peer has finished, or uses for a new call.
+    #[inline]
     pub(super) fn forget(&mut self, question: u32) {
         if !self.by_question.is_empty() {
             self.by_question.remove(&question);

@@ -81,6 +81,7 @@ impl<R: RawService, A, L, T> Lookup for super::Services<R, A, L, T> {
 
 impl Caller {
     /// Returns whether the answer had room.
+    #[inline]
     fn answer(&self, value: Option<&[u8]>) -> bool {
         let mut inbox = self.inbox.borrow_mut();
         let fits = inbox.answers.len() < inbox.bytes_max
@@ -110,6 +111,7 @@ impl QueuedGets {
     }
 
     /// Queues a get, if the service has a queue. The connection has `room_bytes` left for answers.
+    #[inline]
     pub(super) fn push(
         &mut self,
         question: u32,
@@ -127,6 +129,7 @@ impl QueuedGets {
     }
 
     /// Whether the gets must be collected before another one is queued.
+    #[inline]
     pub(super) fn is_full(&self) -> bool {
         self.service.queue().is_some_and(|queue| queue.0.borrow().gets.len() >= GETS_MAX)
     }
@@ -164,6 +167,7 @@ impl QueuedGets {
 
 /// Appends the `Return` of a get. Its layout is fixed, and a builder would cost as much as the
 /// lookup. A test compares the bytes with those of the builder.
+#[inline]
 fn push_answer(send: &mut SendBuffer, question: u32, value: Option<&[u8]>) {
     const RETURN: u64 = 3;
     const NO_FINISH_NEEDED: u64 = 1 << 33;

@@ -7,6 +7,7 @@ use super::permits::{self, Permit};
 use super::work::{Guarded, Task};
 use crate::calls::admin::AdminCall;
 use crate::calls::identity::{Enroll, Identity, Login};
+use crate::calls::raw::method::RawMethod;
 use crate::calls::txn::hosted::wire::TRANSACTION;
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::WatchCall;
@@ -84,11 +85,13 @@ impl Guard {
         self.is_anonymous() && self.ending_since().is_none() && now.since(self.begun) >= LOGIN_MAX
     }
 
+    #[inline]
     pub(super) fn ending_since(&self) -> Option<Instant> {
         self.session.as_ref()?.ending_since()
     }
 
     /// Whether the peer may read a raw key.
+    #[inline]
     pub(super) fn may_read(&self, key: &[u8]) -> bool {
         self.rights.prefixes().is_none_or(|keys| keys.has_key(Access::Read, key))
     }
@@ -110,6 +113,14 @@ impl Guard {
             Rights::Unchecked => Ok(()),
             _ => self.answer(question, permits::method(&self.rights, method)),
         }
+    }
+
+    /// Whether [`Self::admit`] would let a raw get pass. No denial is counted.
+    #[inline]
+    pub(super) fn admits_gets(&self) -> bool {
+        self.ending_since().is_none()
+            && (matches!(*self.rights, Rights::Unchecked)
+                || permits::method(&self.rights, (RAW, RawMethod::Get.number())).is_ok())
     }
 
     /// Checks the keys of a call, if the peer has prefixes.

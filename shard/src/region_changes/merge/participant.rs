@@ -10,7 +10,7 @@ use pinion_capnp::ClientError;
 use pinion_capnp::link::{Merge, MergeFate, MergeStep, MergeStepKind};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
-use pinion_types::{CoreId, Epoch, Refusal, RegionId, StoreId};
+use pinion_types::{Epoch, Refusal, RegionId, StoreId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -33,7 +33,7 @@ impl Merger {
             if store == self.0.store() {
                 return self.take(step).await;
             }
-            let link = self.0.link(store, CoreId(0)).ok_or(BUSY)?;
+            let link = self.0.link(store).ok_or(BUSY)?;
             link.ask(&step).await.map_err(|error| match error {
                 ClientError::Unimplemented(_) => too_old(store),
                 error => asked(store, error),

@@ -23,6 +23,8 @@ pub(super) async fn run(shard: &Shard, call: Commands, room: &AnswerRoom) -> Vec
             && let [mutation] = &prewrite.command.mutations[..]
         {
             shard.expect_read(&prewrite.header, &mutation.key);
+        } else if let SharedCommand::ResolveLock(call) = command {
+            super::cleanup::expect(shard, call);
         }
     }
     let mut slice = TimeSlice::begin(now());

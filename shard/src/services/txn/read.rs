@@ -73,7 +73,7 @@ impl Shard {
         } else {
             for (key, _) in gets {
                 if let Some(route) = self.router().find(key.stored()) {
-                    self.expect_key(route.region.id, key);
+                    self.expect_key(route.region.id, ColumnFamily::Write, key);
                 }
             }
             self.prefetch_expected();

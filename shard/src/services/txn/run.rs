@@ -59,6 +59,17 @@ pub(super) enum Started<A> {
     },
 }
 
+impl<A> Started<A> {
+    pub(super) fn map<B>(self, change: impl FnOnce(A) -> B) -> Started<B> {
+        match self {
+            Self::Done(answer) => Started::Done(change(answer)),
+            Self::Proposed { answer, ending, room } => {
+                Started::Proposed { answer: change(answer), ending, room }
+            }
+        }
+    }
+}
+
 /// What became of a try.
 enum Tried<A> {
     /// The command is done.

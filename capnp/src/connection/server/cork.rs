@@ -1,0 +1,72 @@
+//! Answers to gets from disk share a packet.
+//!
+//! A send costs as much as a read from disk. Reads end one by one, so a pipelining client would
+//! get a few answers at a time, and would send as few new gets. So while most of a connection's
+//! gets are still under way, the answers wait until the core has looked at its disk once more. An
+//! idle core does that at once. No answer waits twice, and none waits for a read to end.
+
+use pinion_runtime::sleep;
+use std::pin::Pin;
+use std::task::Context;
+use std::time::Duration;
+
+/// Such a timer ends at the core's next look.
+const NEXT_LOOK: Duration = Duration::from_micros(1);
+
+/// Decides whether a connection's answers wait for those of its other gets.
+#[derive(Default)]
+pub(super) struct Cork {
+    /// Whether the last call that was started is a raw get.
+    pub(super) is_reading: bool,
+    /// Answers since the last send.
+    pub(super) answers: usize,
+    timer: Option<Pin<Box<dyn Future<Output = ()>>>>,
+}
+
+impl Cork {
+    /// Whether the answers wait, with so many calls under way. If so, the task is woken.
+    pub(super) fn holds(&mut self, context: &mut Context<'_>, under_way: usize) -> bool {
+        if self.is_reading && (1..=under_way).contains(&self.answers) {
+            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(NEXT_LOOK)));
+            if timer.as_mut().poll(context).is_pending() {
+                return true;
+            }
+        }
+        (self.answers, self.timer) = (0, None);
+        false
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use pinion_runtime::sim;
+    use std::task::Poll;
+
+    #[test]
+    fn answers_wait_once_and_only_while_most_gets_are_under_way() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let mut cork = Cork::default();
+                let mut waits = async |is_reading, answers, under_way| {
+                    cork.is_reading = is_reading;
+                    cork.answers += answers;
+                    let mut waits = 0;
+                    let sent = std::future::poll_fn(|context| {
+                        let holds = cork.holds(context, under_way);
+                        waits += usize::from(holds);
+                        if holds { Poll::Pending } else { Poll::Ready(()) }
+                    });
+                    sent.await;
+                    waits
+                };
+                assert_eq!(waits(true, 3, 5).await, 1, "though no read ends");
+                assert_eq!(waits(true, 0, 5).await, 0, "the rest of a send");
+                assert_eq!(waits(true, 4, 4).await, 1);
+                assert_eq!(waits(true, 250, 6).await, 0, "most came from memory");
+                assert_eq!(waits(true, 1, 0).await, 0, "a lone caller");
+                assert_eq!(waits(false, 3, 5).await, 0, "other calls");
+            });
+        });
+    }
+}

@@ -1,0 +1,79 @@
+//! Gives each connection of a core its handshake, its task and the core's services.
+
+use crate::core::Shard;
+use crate::core::connections::Server;
+use crate::core::pipe::Pipe;
+use crate::options::AcceptLimits;
+use crate::services::admin::StoreAdmin;
+use crate::services::handshakes::Handshakes;
+use futures_util::future::Either;
+use pinion_capnp::Limits;
+use pinion_capnp::server::{Pool, Services, serve_session};
+use pinion_runtime::net::TcpStream;
+use pinion_runtime::{compiled_once, spawn};
+use pinion_security::{Session, Stream};
+use pinion_types::CoreId;
+use std::cell::RefCell;
+use std::rc::Rc;
+
+/// Connections of one core.
+const CONNECTIONS_MAX: usize = 10_000;
+
+pub(crate) struct CoreServer {
+    shard: Shard,
+    admin: StoreAdmin,
+    limits: Rc<Limits>,
+    pub(super) pool: Rc<Pool>,
+    handshakes: RefCell<Handshakes>,
+}
+
+impl CoreServer {
+    /// Becomes the server of a core.
+    pub(crate) fn install(shard: &Shard, admin: StoreAdmin, limits: AcceptLimits) -> Rc<Self> {
+        let connections = &shard.0.connections;
+        let pool = connections.pool.get_or_init(|| Pool::new(limits.connections_bytes_max)).clone();
+        shard.0.metrics.accepts(pool.clone());
+        let (shard, limits) = (shard.clone(), Rc::new(limits.connection));
+        let server = Rc::new(Self { shard, admin, limits, pool, handshakes: RefCell::default() });
+        let weak = Rc::downgrade(&server);
+        connections.server.get_or_init(|| weak);
+        server
+    }
+
+    #[compiled_once(?Send)]
+    async fn serve(&self, stream: Either<Stream, Pipe>, session: Option<Session>, port: CoreId) {
+        let (shard, admin) = (|| self.shard.clone(), self.admin.on_port_of(port));
+        let services = Rc::new(Services { raw: shard(), admin, link: shard(), txn: shard() });
+        let served = serve_session(stream, session, services, self.limits.clone(), &self.pool);
+        if let Err(error) = served.await {
+            log::debug!("a connection ended: {error}");
+        }
+    }
+}
+
+impl Server for CoreServer {
+    fn take(self: Rc<Self>, socket: TcpStream, port: CoreId, held: Box<dyn Send>) {
+        let gate = self.shard.0.security.gate.get().cloned();
+        let handshake = self.handshakes.borrow_mut().begin(gate, socket);
+        spawn(async move {
+            if let Some((stream, session)) = handshake.await {
+                self.serve(Either::Left(stream), session, port).await;
+            }
+            drop(held);
+        });
+    }
+
+    fn open_pipe(self: Rc<Self>) -> Pipe {
+        let (near, far) = Pipe::pair();
+        spawn(async move { self.serve(Either::Right(far), None, self.shard.core()).await });
+        near
+    }
+
+    fn has_room(&self) -> bool {
+        self.pool.len() < CONNECTIONS_MAX
+    }
+
+    fn end_handshake(&self) -> bool {
+        self.handshakes.borrow_mut().end_oldest()
+    }
+}

@@ -1,0 +1,102 @@
+//! Spreads the connections to a store's first port over its cores (decision 0052).
+//!
+//! A socket changes cores before a byte is read from it. So its handshake, its rights and all its
+//! calls are on one core. Core 0 keeps the clients that route, and what no other core takes.
+
+use crate::core::Shard;
+use crate::core::connections::Server;
+use crate::places::Place;
+use pinion_runtime::net::TcpStream;
+use pinion_runtime::time::timeout;
+use pinion_runtime::{now, sleep};
+use pinion_security::opening;
+use pinion_types::CoreId;
+use std::io::ErrorKind;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a client's first message is waited for. One that routes sends it at once.
+const OPENING_MAX: Duration = Duration::from_millis(200);
+/// Connections that are waited for at a time. They cannot give their places to others yet.
+const WAITING_MAX: usize = 64;
+/// The first and the longest pause between two looks at the socket.
+const PAUSE_MIN: Duration = Duration::from_micros(50);
+const PAUSE_MAX: Duration = Duration::from_millis(10);
+/// A core that takes longer to answer counts as stalled.
+const ANSWER_MAX: Duration = Duration::from_millis(200);
+/// Cores that are offered one connection at most.
+const OFFERS_MAX: usize = 3;
+
+pub(super) struct Spreader {
+    shard: Shard,
+    server: Rc<dyn Server>,
+    /// One for each core. Each connection that was given to the core holds a clone.
+    counts: Vec<(CoreId, Arc<()>)>,
+}
+
+impl Spreader {
+    /// `None` unless this is the first of several cores.
+    pub(super) fn new(shard: &Shard, server: Rc<dyn Server>) -> Option<Rc<Self>> {
+        let counts: Vec<_> = shard.all_cores().map(|core| (core, Arc::new(()))).collect();
+        let spreads = shard.core() == CoreId(0) && counts.len() > 1;
+        spreads.then(|| Rc::new(Self { shard: shard.clone(), server, counts }))
+    }
+
+    /// Finds a connection its core.
+    pub(super) async fn spread(self: Rc<Self>, socket: TcpStream, place: Place) {
+        let own = self.shard.core();
+        let is_crowded = Rc::strong_count(&self) > WAITING_MAX;
+        let patience = if is_crowded { Duration::ZERO } else { OPENING_MAX };
+        let (core, count) =
+            if routes(&socket, patience).await { None } else { self.choose().await }.unzip();
+        let (core, held) = (core.unwrap_or(own), Box::new((place, count)));
+        match if core == own { Err(socket) } else { socket.detach() } {
+            Err(socket) => self.server.clone().take(socket, own, held),
+            Ok(socket) => self.shard.tell(core, move |shard| {
+                if let Some((server, socket)) =
+                    shard.0.connections.server().zip(socket.attach().ok())
+                {
+                    server.take(socket, own, held);
+                }
+            }),
+        }
+    }
+
+    /// The core with the fewest connections that answers and has room.
+    async fn choose(&self) -> Option<(CoreId, Arc<()>)> {
+        let mut asked = Vec::new();
+        while asked.len() < OFFERS_MAX {
+            let others = self.counts.iter().filter(|(core, _)| !asked.contains(core));
+            let (core, count) = others.min_by_key(|(_, count)| Arc::strong_count(count))?.clone();
+            let has_room = async |shard: Shard| {
+                shard.0.connections.server().is_some_and(|server| server.has_room())
+            };
+            if timeout(ANSWER_MAX, self.shard.call(core, has_room)).await == Some(Ok(true)) {
+                return Some((core, count));
+            }
+            asked.push(core);
+        }
+        None
+    }
+}
+
+/// Whether the client has chosen core 0.
+async fn routes(socket: &TcpStream, patience: Duration) -> bool {
+    let look = || {
+        let mut first = [0; opening::SEARCHED_BYTES];
+        match socket.peek(&mut first) {
+            Ok(count @ 1..) => opening::routes(&first[..count]),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => None,
+            _ => Some(false),
+        }
+    };
+    let begun = now();
+    loop {
+        match look() {
+            Some(routes) => return routes,
+            None if begun.elapsed() >= patience => return false,
+            None => sleep(begun.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await,
+        }
+    }
+}

@@ -1,0 +1,58 @@
+//! Resolves the locks that a transaction has left in a region.
+
+use super::run::Started;
+use crate::core::Shard;
+use crate::replica::Peer;
+use pinion_capnp::txn::{Header, ResolveLock, ResolveLocks, Resolved};
+use pinion_txn::{Key, command};
+use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
+
+/// Locks that one call resolves at most. Each of their commits also writes the version that it
+/// replaces.
+const LOCKS_RESOLVED_MAX: usize = 128;
+
+/// Announces the records of a cleanup's first key, so that those of many are prefetched together.
+pub(super) fn expect(shard: &Shard, call: &ResolveLock) {
+    let Some(peer) = call.header.context.as_ref().and_then(|it| shard.peer(it.region)) else {
+        return;
+    };
+    for key in locked_keys(&peer, call.command.start_ts, 1) {
+        shard.expect_key(peer.id(), ColumnFamily::Lock, &key);
+        shard.expect_key(peer.id(), ColumnFamily::Write, &key);
+    }
+}
+
+pub(super) async fn start(
+    shard: &Shard,
+    header: &Header,
+    &ResolveLocks { start_ts, commit_ts }: &ResolveLocks,
+) -> Result<Started<Resolved>, TxnRefusal> {
+    let mut keys = locked_keys(&*shard.txn_peer(header)?, start_ts, LOCKS_RESOLVED_MAX + 1);
+    let mut has_more = keys.len() > LOCKS_RESOLVED_MAX;
+    keys.truncate(LOCKS_RESOLVED_MAX);
+    let mut command = command::ResolveLock { start_ts, commit_ts, keys };
+    loop {
+        let (count, started) = (command.keys.len(), shard.start_command(header, &command).await);
+        let started = started.map(|started| started.map(|locks| Resolved { locks, has_more }));
+        // A deferred cleanup waits long, and must not keep this large future meanwhile. If its
+        // entry meets a move or a merge, the client tries again, as for any command.
+        if count <= 1 {
+            return started;
+        }
+        match shard.finish(started).await {
+            // An entry of the log does not take the values of so many keys.
+            Err(TxnRefusal::Store(Refusal::TooLarge { .. })) => {
+                command.keys.truncate(count / 2);
+                has_more = true;
+            }
+            resolved => return resolved.map(Started::Done),
+        }
+    }
+}
+
+fn locked_keys(peer: &Peer, start_ts: Timestamp, count_max: usize) -> Vec<Key> {
+    let first = Key::new(b"");
+    peer.with_locks(|locks| {
+        locks.of_transaction(start_ts, &first).take(count_max).cloned().collect()
+    })
+}
