@@ -73,7 +73,7 @@ pub(crate) struct Config {
     /// `auto` pins core n to the nth processor that this process may use; `none` pins nothing; a
     /// list (`0,2,4-6`) names the processors. Default `auto`. Unpinned, latencies grow where the
     /// machine is busy; pinned, two stores on the same processors slow each other. So `auto` does
-    /// not pin on processors that are shared under a quota.
+    /// not pin on processors that are shared under a quota. `physical` takes whole cores first.
     pub(crate) cpus: Cpus,
     /// How the cores do their input and output. Default `auto`: io_uring, or `portable` where the
     /// kernel refuses it. `uring` does not start there. `portable` uses epoll and a few threads for
@@ -419,6 +419,8 @@ pub(crate) enum Cpus {
     /// Core n on the nth processor that the process may use.
     #[default]
     Auto,
+    /// One thread of each physical core first, and then their siblings.
+    Physical,
     /// Where the operating system puts them.
     None,
     /// Core n on the nth of these.
@@ -429,10 +431,12 @@ impl FromStr for Cpus {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let refused =
-            || format!("{text:?} is neither `auto` nor `none` nor a list of processors (0,2,4-6)");
+        let refused = || {
+            format!("{text:?} is not `auto`, `physical`, `none` or a list of processors (0,2,4-6)")
+        };
         match text.trim().to_ascii_lowercase().as_str() {
             "auto" => return Ok(Self::Auto),
+            "physical" => return Ok(Self::Physical),
             "none" => return Ok(Self::None),
             _ => {}
         }
@@ -462,6 +466,7 @@ impl From<Cpus> for String {
     fn from(cpus: Cpus) -> Self {
         match cpus {
             Cpus::Auto => "auto".to_owned(),
+            Cpus::Physical => "physical".to_owned(),
             Cpus::None => "none".to_owned(),
             Cpus::List(list) => list.iter().map(usize::to_string).collect::<Vec<_>>().join(","),
         }

@@ -26,6 +26,7 @@ mod folder;
 mod interval_log;
 mod log_file;
 mod machine;
+mod merger;
 mod page;
 mod percentiles;
 mod progress;
@@ -44,7 +45,7 @@ pub(crate) use machine::describe as describe_machine;
 use percentiles::brief;
 pub(crate) use percentiles::{NAMED, full, micros};
 pub(crate) use progress::Progress;
-pub(crate) use recorder::{Latencies, Log, Recorder};
+pub(crate) use recorder::{Feed, Latencies, Log, Recorder};
 pub(crate) use run::{Run, Step};
 pub(crate) use verdict::Verdict;
 

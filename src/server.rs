@@ -1,7 +1,7 @@
 //! A store as a process: from settings to cores that serve, and back down.
 //!
 //! - [`data_dir`]: whose directory it is;
-//! - [`plan`]: settings made into what each core gets;
+//! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
 //! - [`purger`]: returns freed memory to the operating system;
 //! - [`security`]: the store's certificates, and [`audit_log`]: the record of who did what;
 //! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
@@ -17,6 +17,7 @@ mod run;
 pub(crate) mod security;
 mod status;
 mod temporary;
+mod topology;
 
 pub(crate) use run::Process;
 #[cfg(feature = "cli")]

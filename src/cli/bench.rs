@@ -72,7 +72,11 @@ pub(crate) struct BenchOptions {
     /// How long to run before measuring.
     #[arg(long, default_value = "0s", value_parser = duration, value_name = "TIME")]
     pub(crate) warmup: Duration,
-    /// How many connections.
+    /// How many threads make the calls. They divide the connections, the rate and the records to
+    /// load, and give one report.
+    #[arg(long, default_value_t = 1, value_name = "N", conflicts_with = "print_operations")]
+    pub(crate) threads: usize,
+    /// How many connections, of all threads together.
     #[arg(long, default_value_t = 50, value_name = "C")]
     pub(crate) connections: usize,
     /// How many calls each connection has outstanding.
@@ -123,7 +127,8 @@ pub(crate) struct BenchOptions {
     /// `load`, always stay.
     #[arg(long, env = "PINION_BENCH_KEEP")]
     pub(crate) keep: bool,
-    /// The processor that the client runs on; unpinned without it.
+    /// The processor that the client runs on; unpinned without it. Further threads take the
+    /// processors with the next numbers.
     #[arg(long, value_name = "CPU")]
     pub(crate) cpu: Option<usize>,
 }

@@ -52,8 +52,8 @@ pub(crate) struct ServerArguments {
     /// How many cores serve.
     #[arg(long, env = "PINION_CORES", value_name = "N")]
     pub(crate) cores: Option<u16>,
-    /// Which processors the cores are pinned to: `auto`, `none`, or a list such as `0,2-4`.
-    #[arg(long, env = "PINION_CPUS", value_name = "auto|none|LIST")]
+    /// Where the cores are pinned: `auto`, `physical`, `none`, or a list such as `0,2-4`.
+    #[arg(long, env = "PINION_CPUS", value_name = "auto|physical|none|LIST")]
     pub(crate) cpus: Option<String>,
     /// How the cores do their input and output.
     #[arg(long, env = "PINION_IO", value_enum, value_name = "KIND")]

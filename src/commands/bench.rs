@@ -1,13 +1,16 @@
 //! `pinion bench`: measures a running store.
 //!
-//! One core makes all the calls, each by the cluster's client; a connection is a client with
-//! connections of its own to every core that it calls. In a closed loop each of `connections` ×
-//! `depth` workers sends its next call when the last one is answered. In an open loop (`--rate`)
-//! calls have planned times, and latency counts from the planned time, so that a store that stalls
-//! pays for every call that the stall held up.
+//! The cluster's client makes the calls; a connection is a client with connections of its own to
+//! every core that it calls. In a closed loop each of `connections` × `depth` workers sends its
+//! next call when the last one is answered. In an open loop (`--rate`) calls have planned times,
+//! and latency counts from the planned time, so that a store that stalls pays for every call that
+//! the stall held up.
+//!
+//! Each of `threads` threads has a fixed share of the work, so no call waits for another thread.
 //!
 //! The figures go to a report's folder (`crate::reports`), and in short to standard output.
 
+mod caller;
 mod cleanup;
 mod interrupt;
 mod meter;
@@ -17,7 +20,9 @@ mod random;
 mod records;
 mod report;
 mod schedule;
+mod share;
 mod thin;
+mod threads;
 mod ticks;
 mod transaction;
 mod worker;
@@ -28,7 +33,7 @@ use crate::cli::exit;
 use crate::reports::Folder;
 use anyhow::Context as _;
 use own_cluster::OwnCluster;
-use pinion_runtime::machine::{Choice, Io, MachineConfig, run as run_machine};
+use pinion_runtime::machine::{Choice, Io, MachineConfig, raise_open_files};
 use pinion_runtime::wall_clock;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -46,6 +51,8 @@ const CHOSEN_BATCH_BYTES_MAX: u64 = 1 << 20;
 const RECORD_OVERHEAD_BYTES: u64 = 64;
 /// Connections at most.
 const CONNECTIONS_MAX: usize = 4096;
+/// Threads at most.
+const THREADS_MAX: usize = 256;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
@@ -74,7 +81,7 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
 
 /// Prints the operations of a run, without asking a cluster which records exist.
 fn print_operations(arguments: &BenchOptions, count: usize) -> std::io::Result<()> {
-    let mut generator = Generator::new(arguments, records::Records::default());
+    let mut generator = Generator::new(arguments, records::Records::default(), share::Share::WHOLE);
     let mut stdout = std::io::BufWriter::new(std::io::stdout().lock());
     for _ in 0..count {
         let Some(action) = generator.next() else { break };
@@ -108,13 +115,17 @@ fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Res
         // Nobody reads them again.
         arguments.keep = true;
     }
-    let config = MachineConfig { cpus: vec![arguments.cpu], ..MachineConfig::unpinned(1) };
+    // Each connection has a socket for each core. If the limit stays too low, the calls say so.
+    let _ = raise_open_files();
+    let cpu = |thread| arguments.cpu.map(|first| first.saturating_add(thread));
+    let cpus = (0..arguments.threads).map(cpu).collect();
+    let config = MachineConfig { cpus, ..MachineConfig::unpinned(1) };
     if let Ok(Choice::Portable { .. }) = Io::Auto.check(&config) {
         say("io_uring is not available, so the client uses epoll and takes more processor time");
     }
-    let bench = move |_| async move { phases::run(&arguments, interface, folder.as_deref()).await };
-    let mut results = run_machine(&config, bench).context("cannot start the client")?;
-    results.pop().context("the client's core gave no result")?
+    threads::run(&config, async move |threads| {
+        phases::run(threads, &arguments, interface, folder.as_deref()).await
+    })
 }
 
 /// Writes a line to standard error. Ctrl-C also ends the reader of a pipe; `eprintln!` would then
@@ -163,6 +174,12 @@ fn wrong_usage(arguments: &BenchOptions, interface: Interface) -> Option<&'stati
     }
     if arguments.connections > CONNECTIONS_MAX {
         return Some("there are 4096 connections at most");
+    }
+    if !(1..=THREADS_MAX).contains(&arguments.threads) {
+        return Some("--threads is from 1 to 256");
+    }
+    if arguments.threads > arguments.connections {
+        return Some("each thread needs a connection: raise --connections, or lower --threads");
     }
     if arguments.workload == Workload::Timestamp && interface == Interface::Raw {
         return Some("timestamps are for transactions: use `pinion bench txn`");

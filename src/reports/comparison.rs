@@ -5,12 +5,13 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 /// The fields of a summary that describe the load. Runs that differ in one did different work.
-const SETTINGS: [&str; 9] = [
+const SETTINGS: [&str; 10] = [
     "interface",
     "workload",
     "distribution",
     "records",
     "value_size_bytes",
+    "threads",
     "connections",
     "depth",
     "batch",

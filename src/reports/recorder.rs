@@ -1,9 +1,10 @@
 //! Takes the histograms of each interval from a run, and writes them to its log.
 //!
-//! A thread compresses and writes, so that the calls that are being measured do not wait for it.
+//! A thread merges, compresses and writes, so that the measured calls do not wait for it.
 
 use super::histogram;
 use super::interval_log::{Interval, write};
+use super::merger::Merger;
 use super::progress::Progress;
 use anyhow::Context as _;
 use hdrhistogram::Histogram;
@@ -33,42 +34,82 @@ pub(crate) struct Log(pub(super) File);
 
 /// The way to the thread that writes.
 pub(crate) struct Recorder {
-    intervals: SyncSender<Interval>,
+    /// The feeds that no thread has taken yet.
+    feeds: Vec<Feed>,
     thread: JoinHandle<anyhow::Result<Latencies>>,
 }
 
 impl Recorder {
-    /// Starts the thread. Without a log it only adds up.
-    pub(crate) fn start(log: Option<Log>, progress: Progress) -> anyhow::Result<Self> {
-        let (intervals, queue) = sync_channel(QUEUE_INTERVALS_MAX);
+    /// Starts the thread, for a run with so many threads. Without a log it only adds up.
+    pub(crate) fn start(
+        log: Option<Log>,
+        progress: Progress,
+        threads: usize,
+    ) -> anyhow::Result<Self> {
+        let (sender, queue) = sync_channel(QUEUE_INTERVALS_MAX);
         let thread = std::thread::Builder::new()
             .name("recorder".to_owned())
-            .spawn(move || record(&queue, log, &progress))?;
-        Ok(Self { intervals, thread })
+            .spawn(move || record(merged(queue, threads), log, &progress))?;
+        let feeds = (0..threads).map(|thread| Feed { thread, sender: sender.clone() }).collect();
+        Ok(Self { feeds, thread })
     }
 
-    /// Hands over an interval that is complete.
-    pub(crate) fn note(&self, interval: Interval) {
-        // A thread that has failed says why at the end.
-        let _ = self.intervals.send(interval);
+    /// The feed for one of the run's threads.
+    pub(crate) fn feed(&mut self) -> Feed {
+        self.feeds.pop().expect("each thread takes one feed")
     }
 
-    /// Waits until all is written.
+    /// Waits until all feeds are dropped, and all is written.
     pub(crate) fn finish(self) -> anyhow::Result<Latencies> {
-        drop(self.intervals);
+        drop(self.feeds);
         let ended = self.thread.join();
         ended.unwrap_or_else(|_| Err(anyhow::anyhow!("the recorder panicked")))
     }
 }
 
+/// Takes the intervals of one thread of the run.
+pub(crate) struct Feed {
+    thread: usize,
+    sender: SyncSender<Message>,
+}
+
+/// A thread's number with its next interval, or with `None` at its end.
+type Message = (usize, Option<Interval>);
+
+impl Feed {
+    /// Hands over an interval that is complete.
+    pub(crate) fn note(&self, interval: Interval) {
+        // A recorder that has failed says why at the end.
+        let _ = self.sender.send((self.thread, Some(interval)));
+    }
+}
+
+impl Drop for Feed {
+    fn drop(&mut self) {
+        let _ = self.sender.send((self.thread, None));
+    }
+}
+
+/// The intervals of all threads together.
+fn merged(queue: Receiver<Message>, threads: usize) -> impl Iterator<Item = Interval> {
+    let mut merger = Merger::new(threads);
+    queue.into_iter().flat_map(move |(thread, interval)| {
+        match interval {
+            Some(interval) => merger.add(thread, interval),
+            None => merger.end(thread),
+        }
+        std::iter::from_fn(|| merger.take()).collect::<Vec<_>>()
+    })
+}
+
 fn record(
-    queue: &Receiver<Interval>,
+    intervals: impl Iterator<Item = Interval>,
     log: Option<Log>,
     progress: &Progress,
 ) -> anyhow::Result<Latencies> {
     let mut file = log.map(|log| BufWriter::new(log.0));
     let mut totals = Latencies::new();
-    for interval in queue {
+    for interval in intervals {
         if let Some(file) = &mut file {
             // The log of a run that is killed ends with its last whole second.
             write(file, &interval)

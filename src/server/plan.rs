@@ -4,6 +4,7 @@
 //! much again, ever more slowly), an eighth at most is for calls under way, and a sixteenth at most
 //! for cached log entries. The block cache gets what is left, and two fifths at most.
 
+use super::topology::{SYSFS, physical_first};
 use crate::config::{Config, Cpus, processors};
 use pinion_capnp::{Limits, RequestLimits};
 use pinion_engine::EngineOptions;
@@ -38,6 +39,7 @@ const FULL_RATE_SNAPSHOTS: u64 = 16;
 /// Where the cores run.
 pub(super) fn machine(config: &Config) -> MachineConfig {
     let cores = config.core_count();
+    let pinned = |list: Vec<usize>| (0..cores).map(|core| list.get(core).copied()).collect();
     let cpus = match &config.cpus {
         Cpus::None => vec![None; cores],
         Cpus::List(list) => list.iter().copied().map(Some).take(cores).collect(),
@@ -45,12 +47,8 @@ pub(super) fn machine(config: &Config) -> MachineConfig {
             log::info!("the cores are not pinned, because the process has a processor quota");
             vec![None; cores]
         }
-        Cpus::Auto => allowed_processors()
-            .into_iter()
-            .map(Some)
-            .chain(std::iter::repeat(None))
-            .take(cores)
-            .collect(),
+        Cpus::Auto => pinned(allowed_processors()),
+        Cpus::Physical => pinned(physical_first(SYSFS.as_ref(), allowed_processors())),
     };
     MachineConfig { cpus, io_memory_bytes: IO_MEMORY_BYTES }
 }

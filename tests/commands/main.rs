@@ -28,6 +28,7 @@ mod gateway;
 mod inspect;
 mod large_calls;
 mod load;
+mod many_cores;
 mod merge;
 mod process;
 mod report;

@@ -1,26 +1,46 @@
 //! Removes what a run has written.
 
+use super::caller::Caller;
 use super::records::Records;
+use super::threads::Threads;
 use super::workload::key;
 use super::{Interface, transaction};
 use anyhow::Context as _;
 use futures_util::future::try_join_all;
 use pinion_client::{Cluster, Error, Operations, Transaction};
 use pinion_types::ColumnFamily;
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Keys that are removed by one call.
 const KEYS_IN_CALL: usize = 128;
-/// Calls that are under way at a time.
+/// Calls that are under way at a time on each thread.
 const CALLS: usize = 8;
 
 /// Removes the records that the run has created.
 pub(super) async fn remove(
-    cluster: &Cluster,
+    threads: &Threads,
     interface: Interface,
     records: &Records,
     timeout: Duration,
 ) -> anyhow::Result<()> {
+    let (total, mut created) = (records.created().count() as u64, records.created());
+    let removed = threads.each(remove_share, |share| {
+        let records = (0..share.of(total)).map_while(|_| created.next());
+        (interface, records.collect(), timeout)
+    });
+    let failures: Vec<_> = removed.await?.into_iter().flatten().collect();
+    let left: usize = failures.iter().map(|(left, _)| left).sum();
+    let Some((_, error)) = failures.into_iter().next() else { return Ok(()) };
+    Err(error).with_context(|| format!("cannot remove the last {left} records of this run"))
+}
+
+/// Removes one thread's records. If a call fails, returns how many are left, and the error.
+async fn remove_share(
+    caller: Rc<Caller>,
+    (interface, records, timeout): (Interface, Vec<u64>, Duration),
+) -> anyhow::Result<Option<(usize, Error)>> {
+    let cluster = caller.cluster();
     let remove =
         async |records: &[u64]| match remove_some(cluster, interface, records, timeout).await {
             // A deletion may be repeated.
@@ -29,14 +49,14 @@ pub(super) async fn remove(
             }
             done => done,
         };
-    let records: Vec<_> = records.created().collect();
     let mut left = records.len();
     for round in records.chunks(CALLS * KEYS_IN_CALL) {
-        let removed = try_join_all(round.chunks(KEYS_IN_CALL).map(&remove)).await;
-        removed.with_context(|| format!("cannot remove the last {left} records of this run"))?;
+        if let Err(error) = try_join_all(round.chunks(KEYS_IN_CALL).map(&remove)).await {
+            return Ok(Some((left, error)));
+        }
         left -= round.len();
     }
-    Ok(())
+    Ok(None)
 }
 
 async fn remove_some(

@@ -1,7 +1,7 @@
 //! Counts latencies, and hands them over interval by interval.
 
 use super::report::Kind;
-use crate::reports::{FAILED, Interval, Latencies, Recorder, SERVICE, histogram};
+use crate::reports::{FAILED, Feed, Interval, SERVICE, histogram};
 use hdrhistogram::Histogram;
 use pinion_runtime::Instant;
 use std::time::Duration;
@@ -18,9 +18,9 @@ pub(super) struct Times {
     pub(super) done: Instant,
 }
 
-/// The latencies of a run.
+/// The latencies of one thread of a run.
 pub(super) struct Meter {
-    recorder: Recorder,
+    feed: Feed,
     begin: Instant,
     interval: Duration,
     /// The last interval goes on until the last answer; a load does not know which is the last.
@@ -65,7 +65,7 @@ impl Meter {
     /// A meter for a run that has parts of equal length, after each of which an interval ends.
     /// `parts` is `None` if nobody knows how long the run takes.
     pub(super) fn new(
-        recorder: Recorder,
+        feed: Feed,
         begin: Instant,
         parts: Option<(u32, Duration)>,
         is_open_loop: bool,
@@ -80,7 +80,7 @@ impl Meter {
         };
         let interval = interval.max(Duration::from_millis(1));
         Self {
-            recorder,
+            feed,
             begin,
             interval,
             intervals,
@@ -144,38 +144,38 @@ impl Meter {
         let start = self.interval * ended.number;
         let histograms = ended.into_histograms();
         if !histograms.is_empty() {
-            self.recorder.note(Interval { start, length, histograms });
+            self.feed.note(Interval { start, length, histograms });
         }
     }
 
-    /// The whole run's latencies, once all is written.
-    pub(super) fn finish(mut self, end: Instant) -> anyhow::Result<Latencies> {
+    /// Hands over the last intervals.
+    pub(super) fn finish(mut self, end: Instant) {
         self.advance(end);
         self.hand_over_previous();
         let last = std::mem::replace(&mut self.current, Current::new(0));
         let length = end.since(self.begin).saturating_sub(self.interval * last.number);
         self.hand_over(last, length.max(Duration::from_millis(1)));
-        self.recorder.finish()
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::reports::{Folder, Progress, Run};
+    use crate::reports::{Folder, Progress, Recorder, Run};
 
     #[test]
     fn a_late_answer_counts_for_the_rate_at_which_it_was_due() {
         let reports = tempfile::tempdir().unwrap();
         let folder = Folder::create(reports.path(), Some("run"), "", Duration::ZERO).unwrap();
         let log = folder.begin_log(Duration::ZERO).unwrap();
-        let recorder = Recorder::start(Some(log), Progress::of_calls(5)).unwrap();
+        let mut recorder = Recorder::start(Some(log), Progress::of_calls(5), 1).unwrap();
         let at = |millis| Instant::default() + Duration::from_millis(millis);
-        let mut meter = Meter::new(recorder, at(0), Some((2, Duration::from_secs(2))), true);
+        let mut meter = Meter::new(recorder.feed(), at(0), Some((2, Duration::from_secs(2))), true);
         for (due, done) in [(0, 1), (2000, 2001), (500, 2100), (600, 2200), (2900, 3100)] {
             meter.note(Some(Kind::Read), Times { planned: at(due), sent: at(due), done: at(done) });
         }
-        meter.finish(at(4000)).unwrap();
+        meter.finish(at(4000));
+        recorder.finish().unwrap();
         let run = Run::open(&reports.path().join("run"), || None).unwrap();
         let calls = &run.summary["timeline"]["kinds"]["read"]["calls_per_second"];
         assert_eq!(*calls, serde_json::json!([1.0, 2.0, 1.0, 1.0]));

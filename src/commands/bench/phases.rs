@@ -1,44 +1,46 @@
 //! The phases of a benchmark: find the existing records, load the others, measure, report, and
 //! remove the records that the run created. The last phase runs however the others end.
 
+use super::caller::{Caller, Start};
 use super::interrupt::{self, or_signal};
 use super::meter::Meter;
 use super::records::{self, Records};
 use super::report::{Outcome, Report};
 use super::schedule::Schedule;
-use super::worker::{Run, Window, work};
-use super::workload::Generator;
-use super::{CHOSEN_BATCH_BYTES_MAX, Interface, cleanup, records_in, say, thin};
+use super::threads::Threads;
+use super::worker::Window;
+use super::{CHOSEN_BATCH_BYTES_MAX, Interface, cleanup, records_in, say};
 use crate::cli::bench::{BenchOptions, Workload};
 use crate::cli::exit;
 use crate::reports::{Folder, Log, Progress, Recorder, Step, describe_machine};
 use anyhow::{Context as _, bail, ensure};
 use pinion_client::Cluster;
-use pinion_runtime::{now, spawn, wall_clock};
+use pinion_runtime::{now, wall_clock};
 use serde_json::{Value, json};
 use std::process::ExitCode;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Puts in one call at most while records are loaded before a measurement.
 const LOAD_BATCH_MAX: usize = 128;
-/// Connections that load the records.
+/// Connections of a thread that load the records. Further threads add theirs up to `--connections`.
 const LOAD_CONNECTIONS: usize = 8;
 const NOT_MEASURED: &str = "interrupted before anything was measured";
 
 /// Runs all phases.
 pub(super) async fn run(
+    threads: Threads,
     arguments: &BenchOptions,
     interface: Interface,
     folder: Option<&Folder>,
 ) -> anyhow::Result<ExitCode> {
     let mut bench =
-        or_signal(Bench::connect(arguments, interface)).await.context(NOT_MEASURED)??;
+        or_signal(Bench::connect(threads, arguments, interface)).await.context(NOT_MEASURED)??;
     let measured = bench.load_and_measure(arguments, folder).await;
     let removed =
-        cleanup::remove(&bench.cluster, interface, &bench.records, arguments.timeout).await;
+        cleanup::remove(&bench.threads, interface, &bench.records, arguments.timeout).await;
     // If this fails, the next reader of each key removes the lock of the finished transaction.
-    let _ = bench.cluster.finish_cleanups().await;
+    let _ = bench.threads.each(Caller::finish_cleanups, |_| ()).await;
     if let (Err(_), Err(error)) = (&measured, &removed) {
         say(format!("pinion: {error:#}"));
     }
@@ -47,6 +49,8 @@ pub(super) async fn run(
 
 /// The state that the phases share.
 struct Bench {
+    threads: Threads,
+    /// The first thread's client.
     cluster: Cluster,
     interface: Interface,
     records: Records,
@@ -62,16 +66,20 @@ enum Purpose {
 }
 
 impl Bench {
-    async fn connect(arguments: &BenchOptions, interface: Interface) -> anyhow::Result<Self> {
-        let connect = arguments.connect.as_deref().unwrap_or_default();
-        let cluster = arguments.connection(connect).open().await?;
+    async fn connect(
+        threads: Threads,
+        arguments: &BenchOptions,
+        interface: Interface,
+    ) -> anyhow::Result<Self> {
+        threads.each(Caller::connect, |_| arguments.clone()).await?;
+        let cluster = threads.own.cluster().clone();
         let records = match needs_existing_records(arguments) {
             true => Records::find(&cluster, interface, !arguments.keep)
                 .await
                 .context("cannot find out which records exist")?,
             false => Records::default(),
         };
-        Ok(Self { cluster, interface, records, other_value_size: None })
+        Ok(Self { threads, cluster, interface, records, other_value_size: None })
     }
 
     async fn load_and_measure(
@@ -88,7 +96,8 @@ impl Bench {
         if !arguments.warmup.is_zero() {
             // This fills the region cache. The calls would look up one region at a time, which can
             // outlast the warm-up. If it fails, they still do that.
-            let _ = or_signal(self.cluster.regions()).await.context(NOT_MEASURED)?;
+            let filled = self.threads.each(Caller::fill_region_cache, |_| ());
+            let _ = or_signal(filled).await.context(NOT_MEASURED)?;
         }
         let started = wall_clock() + arguments.warmup;
         let log = folder.map(|folder| folder.begin_log(started)).transpose()?;
@@ -121,14 +130,14 @@ impl Bench {
 
     /// Writes those records of the workload that do not exist.
     async fn load(&mut self, arguments: &BenchOptions) -> anyhow::Result<()> {
-        let BenchOptions { records, value_size, .. } = *arguments;
+        let BenchOptions { records, value_size, connections, threads, .. } = *arguments;
         let load = BenchOptions {
             workload: Workload::Load,
             one_call: false,
             across: false,
             snapshot: false,
             through_store: false,
-            connections: LOAD_CONNECTIONS,
+            connections: connections.clamp(LOAD_CONNECTIONS, LOAD_CONNECTIONS * threads),
             depth: 1,
             batch: records_in(CHOSEN_BATCH_BYTES_MAX, value_size).min(LOAD_BATCH_MAX),
             rate: Vec::new(),
@@ -137,7 +146,7 @@ impl Bench {
         };
         let existing = self.records.existing_below(records).count() as u64;
         let outcome = self.make_calls(&load, Purpose::Preload(records - existing)).await?;
-        if let Some(error) = &outcome.first_error {
+        if let Some((_, error)) = &outcome.first_error {
             bail!("cannot load the records: {error}");
         }
         ensure!(!interrupt::has_arrived(), NOT_MEASURED);
@@ -161,34 +170,11 @@ impl Bench {
         arguments: &BenchOptions,
         purpose: Purpose,
     ) -> anyhow::Result<Outcome> {
-        let mut clients = Vec::new();
-        for _ in 0..arguments.connections {
-            clients.push((self.cluster.with_own_connections(), thin::connect(arguments).await?));
-        }
-        let busy = self.cluster.busy_count();
-        let run = Rc::new(self.prepare(arguments, purpose)?);
-        let workers: Vec<_> = (0..arguments.depth)
-            .flat_map(|_| &clients)
-            .map(|(client, thin)| spawn(work(client.clone(), thin.clone(), run.clone())))
-            .collect();
-        let ended = or_signal(async {
-            for worker in workers {
-                worker.await;
-            }
-            run.wait_for_end().await;
-        });
-        if ended.await.is_none() {
-            run.stop().await;
-        }
-        self.records = run.take_records();
-        run.take_outcome(self.cluster.busy_count() - busy)
-    }
-
-    /// Makes a run that starts now. The run holds the records until it ends.
-    fn prepare(&mut self, arguments: &BenchOptions, purpose: Purpose) -> anyhow::Result<Run> {
-        let (to_load, log, stops_at_error) = match purpose {
-            Purpose::Preload(absent) => (absent, None, true),
-            Purpose::Measurement(log) => (arguments.records, log, false),
+        let input = |share| (arguments.clone(), self.records.for_thread(), share);
+        self.threads.each(Caller::prepare, input).await?;
+        let (to_load, log, has_failed) = match purpose {
+            Purpose::Preload(absent) => (absent, None, Some(Arc::default())),
+            Purpose::Measurement(log) => (arguments.records, log, None),
         };
         let rates = &arguments.rate;
         let (parts, progress) = match arguments.workload {
@@ -199,19 +185,24 @@ impl Bench {
             }
         };
         let step = parts.map_or(Duration::MAX, |(_, length)| length);
-        let schedule = (!rates.is_empty())
-            .then(|| Schedule::new(rates, arguments.batch, arguments.warmup, step));
-        let recorder = Recorder::start(log, progress)?;
-        // With large values this takes a while, in which the first calls would be late.
-        let generator = Generator::new(arguments, std::mem::take(&mut self.records));
+        let mut recorder = Recorder::start(log, progress, arguments.threads)?;
 
         let start = now();
         let begin = start + arguments.warmup;
         let window = Window { start, begin, end: begin + arguments.duration };
-        let meter = Meter::new(recorder, begin, parts, schedule.is_some());
-        let mut run = Run::new(generator, window, arguments, self.interface, schedule, meter);
-        run.stops_at_error = stops_at_error;
-        Ok(run)
+        let ended = self.threads.each(Caller::make_calls, |share| {
+            let schedule = (!rates.is_empty())
+                .then(|| Schedule::new(rates, arguments.batch, arguments.warmup, step, share));
+            let meter = Meter::new(recorder.feed(), begin, parts, schedule.is_some());
+            let (interface, has_failed) = (self.interface, has_failed.clone());
+            Start { interface, window, schedule, meter, has_failed }
+        });
+        let mut outcome = Outcome::default();
+        for (counts, records) in ended.await? {
+            outcome.merge(counts);
+            self.records.merge(records);
+        }
+        Ok(Outcome { latencies: recorder.finish()?, ..outcome })
     }
 }
 

@@ -5,6 +5,7 @@ use super::workload::{key, record_of};
 use pinion_client::{At, Cluster, Error, Scan, TxnScan};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashMap;
+use std::sync::Arc;
 
 /// The key of every record is in this range.
 pub(super) const KEYS: (&[u8], &[u8]) = (b"user0", b"userg");
@@ -16,7 +17,7 @@ const TXN_PAGE_PAIRS: usize = 1024;
 /// The records of a run. The default knows of no existing record and notes no write.
 #[derive(Default)]
 pub(super) struct Records {
-    existing: RecordSet,
+    existing: Arc<RecordSet>,
     /// Records that the run has tried to write; `None` if it will not remove any.
     written: Option<RecordSet>,
 }
@@ -37,7 +38,26 @@ impl Records {
                 Interface::Txn => scan_txn(cluster, start, &mut existing).await?,
             };
         }
-        Ok(Self { existing, written: notes_writes.then(RecordSet::default) })
+        Ok(Self { existing: Arc::new(existing), written: notes_writes.then(RecordSet::default) })
+    }
+
+    /// The same existing records, for a thread that notes its own writes.
+    pub(super) fn for_thread(&self) -> Self {
+        let written = self.written.is_some().then(RecordSet::default);
+        Self { existing: self.existing.clone(), written }
+    }
+
+    /// Adds the writes that a thread has noted.
+    pub(super) fn merge(&mut self, thread: Self) {
+        let (Some(all), Some(part)) = (&mut self.written, thread.written) else { return };
+        for (word, bits) in part.0 {
+            *all.0.entry(word).or_default() |= bits;
+        }
+    }
+
+    /// Whether the record existed before the run.
+    pub(super) fn existed(&self, record: u64) -> bool {
+        self.existing.contains(record)
     }
 
     /// The records below `limit` that existed before the run, in no order.

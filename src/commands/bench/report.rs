@@ -6,6 +6,7 @@ use crate::cli::bench::{BenchOptions, Workload};
 use crate::cli::raw::Output;
 use crate::reports::{Latencies, NAMED, SERVICE, full, micros};
 use pinion_client::{Error, Refusal};
+use pinion_runtime::Instant;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -64,6 +65,7 @@ impl Kind {
 }
 
 /// What a run came to.
+#[derive(Default)]
 pub(super) struct Outcome {
     pub(super) elapsed: Duration,
     pub(super) operations: u64,
@@ -71,7 +73,7 @@ pub(super) struct Outcome {
     pub(super) busy: u64,
     /// How many calls failed, by kind of error.
     pub(super) errors: BTreeMap<&'static str, u64>,
-    pub(super) first_error: Option<Error>,
+    pub(super) first_error: Option<(Instant, Error)>,
     /// For each rate of an open loop, the operations that were due and were never sent.
     pub(super) missed: Vec<u64>,
     pub(super) is_interrupted: bool,
@@ -79,6 +81,24 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
+    /// Adds the counts of a thread. The recorder merges the latencies.
+    pub(super) fn merge(&mut self, thread: Self) {
+        self.elapsed = self.elapsed.max(thread.elapsed);
+        self.operations += thread.operations;
+        self.not_found += thread.not_found;
+        self.busy += thread.busy;
+        for (kind, count) in thread.errors {
+            *self.errors.entry(kind).or_default() += count;
+        }
+        let errors = self.first_error.take().into_iter().chain(thread.first_error);
+        self.first_error = errors.min_by_key(|(time, _)| *time);
+        self.missed.resize(thread.missed.len(), 0);
+        for (all, missed) in self.missed.iter_mut().zip(thread.missed) {
+            *all = all.saturating_add(missed);
+        }
+        self.is_interrupted |= thread.is_interrupted;
+    }
+
     pub(super) fn error_count(&self) -> u64 {
         self.errors.values().sum()
     }
@@ -117,7 +137,7 @@ impl Report<'_> {
             Output::Json => writeln!(stdout, "{}", self.json())?,
         }
         stdout.flush()?;
-        if let Some(error) = &self.outcome.first_error {
+        if let Some((_, error)) = &self.outcome.first_error {
             let count = self.outcome.error_count();
             say(format!("pinion: {count} calls failed, the first one with: {error}"));
         }
@@ -133,7 +153,8 @@ impl Report<'_> {
         let Self { arguments, outcome } = self;
         if let (Workload::Load, &[rate]) = (arguments.workload, &arguments.rate[..]) {
             // A load gives up no record, so it takes longer instead.
-            let planned = (outcome.operations + arguments.batch as u64) as f64 / rate as f64;
+            let last_calls = (arguments.batch * arguments.threads) as u64;
+            let planned = (outcome.operations + last_calls) as f64 / rate as f64;
             let is_late = outcome.elapsed.saturating_sub(LATE_MAX).as_secs_f64() > planned;
             let how = format!("the load reached {:.0}", self.rate());
             return is_late.then_some((rate, how)).into_iter().collect();
@@ -201,6 +222,7 @@ impl Report<'_> {
             "key_choice": "ycsb",
             "records": arguments.records,
             "value_size_bytes": arguments.value_size,
+            "threads": arguments.threads,
             "connections": arguments.connections,
             "depth": arguments.depth,
             "batch": arguments.batch,

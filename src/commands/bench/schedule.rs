@@ -3,7 +3,10 @@
 //! Each rate has a part of the run. Within its part a call is sent however late it is. The backlog
 //! at the end of a part is counted as missed, so that the run ends on time and an overloaded rate
 //! does not delay the next one. All times count from the run's start.
+//!
+//! Threads take the planned calls in turn, so the times are the same for any number of threads.
 
+use super::share::Share;
 use std::time::Duration;
 
 /// A backlog of up to this age is carried into the next rate. It is jitter, not overload.
@@ -27,6 +30,8 @@ struct Part {
     end: Duration,
     /// Nanoseconds from one call to the next.
     interval: f64,
+    share: Share,
+    /// The calls of this thread.
     calls: u64,
     /// Calls that workers have taken.
     taken: u64,
@@ -39,31 +44,38 @@ struct Part {
     reason = "a run has far fewer than 2^53 calls and nanoseconds"
 )]
 impl Part {
-    fn new(rate: u64, batch: usize, start: Duration, end: Duration) -> Self {
+    fn new(rate: u64, batch: usize, start: Duration, end: Duration, share: Share) -> Self {
         let interval = 1e9 * batch as f64 / rate as f64;
-        let part = Self { start, end, interval, calls: 0, taken: 0 };
+        let part = Self { start, end, interval, share, calls: 0, taken: 0 };
         Self { calls: part.due_before(end), ..part }
     }
 
     fn next_due(&self) -> Duration {
-        self.start + Duration::from_nanos((self.taken as f64 * self.interval) as u64)
+        self.start
+            + Duration::from_nanos((self.share.item(self.taken) as f64 * self.interval) as u64)
     }
 
     fn due_before(&self, time: Duration) -> u64 {
         let nanos = time.min(self.end).saturating_sub(self.start).as_nanos();
         // Without the last nanosecond, rounding cannot add a call that is due exactly at `time`.
-        (nanos.saturating_sub(1) as f64 / self.interval).ceil() as u64
+        self.share.of((nanos.saturating_sub(1) as f64 / self.interval).ceil() as u64)
     }
 }
 
 impl Schedule {
     /// A schedule with so many operations a second, `batch` of them in a call. Each rate lasts for
     /// `step`, and the first one begins earlier by `warmup`.
-    pub(super) fn new(rates: &[u64], batch: usize, warmup: Duration, step: Duration) -> Self {
+    pub(super) fn new(
+        rates: &[u64],
+        batch: usize,
+        warmup: Duration,
+        step: Duration,
+        share: Share,
+    ) -> Self {
         let (mut parts, mut start, mut end) = (Vec::new(), Duration::ZERO, warmup);
         for rate in rates {
             end = end.saturating_add(step);
-            parts.push(Part::new(*rate, batch, start, end));
+            parts.push(Part::new(*rate, batch, start, end, share));
             start = end;
         }
         Self { parts, current: 0, warmup, catch_up_start: None }
@@ -112,7 +124,7 @@ mod tests {
 
     /// Plays one worker from `now` on. Returns its end and the missed calls.
     fn play(rates: &[u64], mut now: Duration, service_ms: u64) -> (Duration, Vec<u64>) {
-        let mut schedule = Schedule::new(rates, 1, Duration::ZERO, SECOND);
+        let mut schedule = Schedule::new(rates, 1, Duration::ZERO, SECOND, Share::WHOLE);
         while let Some(due) = schedule.take(now, false) {
             now = now.max(due) + Duration::from_millis(service_ms);
         }
@@ -121,13 +133,28 @@ mod tests {
 
     #[test]
     fn each_rate_has_its_time() {
-        let schedule = Schedule::new(&[100, 1000], 1, SECOND, 2 * SECOND);
+        let schedule = Schedule::new(&[100, 1000], 1, SECOND, 2 * SECOND, Share::WHOLE);
         assert_eq!(calls_by_second(schedule), [100, 100, 100, 1000, 1000]);
     }
 
     #[test]
+    fn threads_together_have_the_times_of_one() {
+        let times = |share| {
+            let mut schedule = Schedule::new(&[100, 2], 1, SECOND, SECOND, share);
+            std::iter::from_fn(move || schedule.take(Duration::ZERO, false))
+        };
+        let mut together: Vec<_> =
+            (0..3).flat_map(|index| times(Share { index, count: 3 })).collect();
+        together.sort_unstable();
+        assert_eq!(together, times(Share::WHOLE).collect::<Vec<_>>());
+    }
+
+    #[test]
     fn a_batch_is_one_call() {
-        assert_eq!(calls_by_second(Schedule::new(&[1000], 10, Duration::ZERO, SECOND)), [100]);
+        assert_eq!(
+            calls_by_second(Schedule::new(&[1000], 10, Duration::ZERO, SECOND, Share::WHOLE)),
+            [100]
+        );
     }
 
     #[test]
@@ -143,7 +170,7 @@ mod tests {
     #[test]
     fn calls_that_a_pause_held_up_are_sent_unless_calls_fail() {
         assert_eq!(play(&[100], 3 * SECOND, 1).1, [0]);
-        let mut schedule = Schedule::new(&[100], 1, SECOND, SECOND);
+        let mut schedule = Schedule::new(&[100], 1, SECOND, SECOND, Share::WHOLE);
         assert_eq!(schedule.take(3 * SECOND, true), None);
         assert_eq!(schedule.missed(Duration::MAX).sum::<u64>(), 100);
     }

@@ -18,6 +18,8 @@ use pinion_types::ColumnFamily;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 const FAMILY: ColumnFamily = ColumnFamily::Default;
@@ -32,8 +34,7 @@ pub(super) struct Window {
     pub(super) end: Instant,
 }
 
-/// What all workers of a run share.
-#[expect(clippy::struct_excessive_bools, reason = "they are independent options")]
+/// What the workers of one thread share.
 pub(super) struct Run {
     generator: RefCell<Generator>,
     interface: Interface,
@@ -47,8 +48,8 @@ pub(super) struct Run {
     schedule: Option<RefCell<Schedule>>,
     ticks: Ticks,
     mode: transaction::Mode,
-    /// Whether the first failed call stops the run.
-    pub(super) stops_at_error: bool,
+    /// Whether a call of any thread has failed; `None` if that does not stop the run.
+    pub(super) has_failed: Option<Arc<AtomicBool>>,
     /// When the run was stopped before its end.
     stopped: Cell<Option<Instant>>,
     calls_in_flight: Cell<usize>,
@@ -57,7 +58,7 @@ pub(super) struct Run {
     operations: Cell<u64>,
     not_found: Cell<u64>,
     errors: RefCell<BTreeMap<&'static str, u64>>,
-    first_error: RefCell<Option<Error>>,
+    first_error: RefCell<Option<(Instant, Error)>>,
 }
 
 /// What is done and measured as one.
@@ -103,7 +104,7 @@ impl Run {
                 timeout: arguments.timeout,
                 is_serializable: arguments.serializable,
             },
-            stops_at_error: false,
+            has_failed: None,
             stopped: Cell::new(None),
             calls_in_flight: Cell::new(0),
             meter: RefCell::new(Some(meter)),
@@ -147,6 +148,7 @@ impl Run {
     pub(super) fn take_outcome(&self, busy: u64) -> anyhow::Result<Outcome> {
         let (end, stopped) = (now(), self.stopped.get());
         let overdue = |stopped: Instant| stopped.since(self.window.start).saturating_sub(LATE_MAX);
+        self.meter.take().context("the run has ended twice")?.finish(end);
         Ok(Outcome {
             elapsed: end.since(self.window.begin),
             operations: self.operations.get(),
@@ -156,7 +158,7 @@ impl Run {
             first_error: self.first_error.take(),
             missed: self.missed(stopped.map_or(Duration::MAX, overdue)),
             is_interrupted: stopped.is_some(),
-            latencies: self.meter.take().context("the run has ended twice")?.finish(end)?,
+            ..Outcome::default()
         })
     }
 
@@ -176,7 +178,8 @@ impl Run {
 
     /// The next step; `None` when there is nothing left to do.
     fn next_step(&self) -> Option<Step> {
-        if self.stopped.get().is_some() {
+        let has_failed = self.has_failed.as_ref().is_some_and(|it| it.load(Ordering::Relaxed));
+        if has_failed || self.stopped.get().is_some() {
             return None;
         }
         let mut generator = self.generator.borrow_mut();
@@ -332,12 +335,12 @@ impl Run {
 
     fn note_error(&self, error: Error, times: Times) {
         *self.errors.borrow_mut().entry(error_kind(&error)).or_default() += 1;
-        self.first_error.borrow_mut().get_or_insert(error);
+        self.first_error.borrow_mut().get_or_insert((times.done, error));
         if times.done >= self.window.begin {
             self.note_latency(None, times);
         }
-        if self.stops_at_error {
-            self.stopped.set(Some(times.done));
+        if let Some(has_failed) = &self.has_failed {
+            has_failed.store(true, Ordering::Relaxed);
         }
     }
 

@@ -4,6 +4,7 @@
 
 use super::random::{Random, Zipfian, mix, unmix};
 use super::records::Records;
+use super::share::Share;
 use crate::cli::bench::{BenchOptions, Distribution, Workload};
 use std::collections::BTreeSet;
 use std::fmt;
@@ -64,6 +65,9 @@ impl Value {
 }
 
 /// A source of operations, the same for the same seed.
+///
+/// Each thread has one. It numbers its inserts as if it were alone, and [`Self::record`] turns
+/// these numbers into records that no other thread inserts.
 pub(super) struct Generator {
     workload: Workload,
     distribution: Distribution,
@@ -71,6 +75,9 @@ pub(super) struct Generator {
     /// The number of records at the start. Inserts do not change it, so the same records stay
     /// popular.
     records: u64,
+    share: Share,
+    /// The end of this thread's records in a load.
+    load_end: u64,
     /// The next insert takes the first absent record from this one on.
     next_insert: u64,
     /// The first record of each call with inserts that is not answered yet, in workload D.
@@ -89,19 +96,25 @@ pub(super) struct Generator {
 }
 
 impl Generator {
-    pub(super) fn new(arguments: &BenchOptions, known: Records) -> Self {
-        let mut random = Random(arguments.seed);
+    pub(super) fn new(arguments: &BenchOptions, known: Records, share: Share) -> Self {
+        let mut random = Random(share.seed(arguments.seed));
         let value_size = usize::try_from(arguments.value_size).unwrap_or(usize::MAX).min(1 << 30);
         let pool =
             (0..=(POOL_BYTES + value_size) / 8).flat_map(|_| random.next().to_le_bytes()).collect();
-        let loads = arguments.workload == Workload::Load;
+        // A contiguous range keeps the thread's bitmap of written records dense.
+        let to_load = match arguments.workload {
+            Workload::Load => share.range(known.next_absent(0)..arguments.records),
+            _ => arguments.records..arguments.records,
+        };
         let reads_latest = arguments.workload == Workload::D;
         Self {
             workload: arguments.workload,
             distribution: arguments.distribution,
             across: arguments.across,
             records: arguments.records,
-            next_insert: if loads { 0 } else { arguments.records },
+            share,
+            load_end: to_load.end,
+            next_insert: to_load.start,
             unanswered: BTreeSet::new(),
             first_in_call: None,
             answered: arguments.records,
@@ -151,7 +164,7 @@ impl Generator {
             }
             Workload::Load => {
                 self.next_insert = self.known.next_absent(self.next_insert);
-                if self.next_insert >= self.records {
+                if self.next_insert >= self.load_end {
                     return None;
                 }
                 Action::Insert(self.insert())
@@ -205,13 +218,23 @@ impl Generator {
     }
 
     fn insert(&mut self) -> u64 {
-        let record = self.known.next_absent(self.next_insert);
-        self.next_insert = record.saturating_add(1);
-        self.known.note_write(record);
-        if self.workload == Workload::D {
-            self.first_in_call.get_or_insert(record);
+        let mut number = self.next_insert;
+        while self.known.existed(self.record(number)) {
+            number += 1;
         }
+        self.next_insert = number.saturating_add(1);
+        if self.workload == Workload::D {
+            self.first_in_call.get_or_insert(number);
+        }
+        let record = self.record(number);
+        self.known.note_write(record);
         record
+    }
+
+    /// The record that has this number in this thread. Beyond `records`, the threads take turns.
+    fn record(&self, number: u64) -> u64 {
+        let beyond = number.checked_sub(self.records);
+        beyond.map_or(number, |own| self.records.wrapping_add(self.share.item(own)))
     }
 
     fn choose_to_write(&mut self) -> u64 {
@@ -247,7 +270,7 @@ impl Generator {
             Distribution::Hotspot => self.choose_hot(),
             Distribution::Zipfian => self.zipfian.next(&mut self.random),
         };
-        (self.answered - 1).saturating_sub(age)
+        self.record((self.answered - 1).saturating_sub(age))
     }
 }
 
@@ -280,6 +303,10 @@ mod tests {
     use clap::Parser;
 
     fn generator(options: &str) -> Generator {
+        generator_of(Share::WHOLE, options)
+    }
+
+    fn generator_of(share: Share, options: &str) -> Generator {
         let line = format!("pinion bench raw {options}");
         let Mode::Bench(arguments) = Cli::parse_from(line.split_whitespace()).mode else {
             panic!("{line}")
@@ -287,7 +314,7 @@ mod tests {
         let crate::cli::bench::BenchTarget::Raw(arguments) = arguments.target else {
             panic!("{line}")
         };
-        Generator::new(&arguments, Records::default())
+        Generator::new(&arguments, Records::default(), share)
     }
 
     #[test]
@@ -308,6 +335,35 @@ mod tests {
         };
         assert_eq!(actions(1), actions(1));
         assert_ne!(actions(1), actions(2));
+    }
+
+    #[test]
+    fn threads_make_different_choices() {
+        let first =
+            |index| generator_of(Share { index, count: 2 }, "--distribution uniform").next();
+        assert_eq!(first(0), generator("--distribution uniform").next());
+        assert_ne!(first(0), first(1));
+    }
+
+    #[test]
+    fn threads_insert_different_records_and_read_only_their_own_inserts() {
+        let mut inserters = std::collections::BTreeMap::new();
+        for index in 0..3 {
+            let mut generator =
+                generator_of(Share { index, count: 3 }, "--workload d --records 10");
+            for _ in 0..1000 {
+                match generator.next().unwrap() {
+                    Action::Insert(record @ 10..) => {
+                        assert_eq!(inserters.insert(record, index), None);
+                    }
+                    Action::Read(record) => assert!(record < 10 || inserters[&record] == index),
+                    other => panic!("{other}"),
+                }
+                if let Some(first) = generator.end_call() {
+                    generator.acknowledge(first);
+                }
+            }
+        }
     }
 
     #[test]

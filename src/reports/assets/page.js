@@ -419,6 +419,7 @@ function settings(run) {
     ["records", count(run.records)],
     ["value", run.value_size_bytes + " bytes"],
     ["distribution", run.distribution],
+    ["threads", run.threads ?? 1],
     ["connections", run.connections],
     ["calls in flight on each", run.depth],
     ["operations in a call", run.batch],

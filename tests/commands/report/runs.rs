@@ -1,5 +1,7 @@
 //! Benchmarks that meet existing records, signals, overload and large values.
 
+mod threads;
+
 use crate::process::{PINION, Server, assert_refused, run, scratch, text};
 use rustix::process::{Pid, Signal, kill_process_group};
 use serde_json::Value;
