@@ -90,7 +90,8 @@ class Load {
 
   Raw::Client raw;
   Options options;
-  std::mt19937_64 random;
+  // With one seed, a process would ask for the keys that another has just left in the caches.
+  std::mt19937_64 random{std::random_device()()};
   kj::Array<kj::byte> values = kj::heapArray<kj::byte>(VALUE_OFFSETS + options.valueBytes);
   Clock::time_point start;
   uint64_t operations = 0, notFound = 0, busy = 0;

@@ -1,6 +1,7 @@
 // A connection to a store, and conversions between text and `Data`.
 #pragma once
 
+#include "buffered.h"
 #include "pinion.capnp.h"
 #include "tls.h"
 
@@ -12,7 +13,7 @@
 #include <string>
 
 struct Store {
-  explicit Store(kj::StringPtr address) : stream(credentials.connect(io, address.cStr())) {
+  explicit Store(kj::StringPtr address) : stream(connect(address)) {
     if (credentials.token.empty()) return;
     auto login = pinion.loginRequest();
     login.setToken(credentials.token.c_str());
@@ -25,6 +26,14 @@ struct Store {
   kj::Own<kj::AsyncIoStream> stream;
   capnp::TwoPartyClient rpc{*stream};
   Pinion::Client pinion = rpc.bootstrap().castAs<Pinion>();
+
+ private:
+  kj::Own<kj::AsyncIoStream> connect(kj::StringPtr address) {
+    auto connection = credentials.connect(io, address.cStr());
+    // From version 1 on, the library reads and writes many messages at once by itself.
+    if (CAPNP_VERSION_MAJOR >= 1) return connection;
+    return kj::heap<BufferedStream>(kj::mv(connection));
+  }
 };
 
 inline capnp::Data::Reader bytes(kj::StringPtr text) { return text.asBytes(); }

@@ -35,14 +35,14 @@ class Credentials {
                                     kj::TlsCertificate(chain.c_str())});
       options.defaultKeypair = *own;
     }
-    context = kj::heap<kj::TlsContext>(options);
+    context = kj::heap<kj::TlsContext>(kj::mv(options));
   }
 
   // Connects to HOST:PORT, with TLS if there is a folder.
   kj::Own<kj::AsyncIoStream> connect(kj::AsyncIoContext& io, std::string address) {
     auto resolved = io.provider->getNetwork().parseAddress(address.c_str()).wait(io.waitScope);
     if (folder.empty()) return resolved->connect().wait(io.waitScope);
-    // The library compares only names with a certificate, and no IP addresses.
+    // Version 0.9 compares only names with a certificate, and no IP addresses.
     std::string host = address.substr(0, address.rfind(':'));
     if (host == "127.0.0.1" || host == "[::1]") host = "localhost";
     auto plain = resolved->connectAuthenticated().wait(io.waitScope);

@@ -3,6 +3,7 @@
 PINION_SERVER   the pinion binary; a store of it is started for the tests.
 PINION_CONNECT  or the address of a store that runs already, which must be empty.
 PINION_SCHEMAS  the folder of the .capnp files.
+CAPNP_PREFIX    the installation of Cap'n Proto for the C++ examples; by default the system's.
 """
 
 import asyncio
@@ -88,6 +89,11 @@ def cpp(tmp_path_factory):
     make = ["make", "-j2", f"OUT={out}", f"SCHEMAS={SCHEMAS}", "CXXFLAGS=-O0"]
     subprocess.run(make, cwd=ROOT / "examples" / "cpp", check=True)
     return out
+
+
+def pytest_itemcollected(item):
+    if "cpp" in item.fixturenames:
+        item.add_marker("cpp")
 
 
 @pytest.fixture(scope="session")

@@ -4,9 +4,9 @@ use crate::{hygiene, planted, shell, workspace};
 use anyhow::Result;
 
 pub(crate) fn run() -> Result<()> {
-    // The main workspace and the two beside it. A lock file that does not fit its workspace fails
+    // The main workspace and those beside it. A lock file that does not fit its workspace fails
     // here, and not only when somebody wants a benchmark.
-    for folder in [".", "benches/peers", "tests/fuzz"] {
+    for folder in [".", "benches/peers", "examples/rust", "tests/fuzz"] {
         let mut format = shell::command("cargo", ["fmt", "--all", "--check"]);
         shell::run(format.current_dir(workspace::root().join(folder)))?;
         let mut lock = shell::command("cargo", ["update", "--workspace", "--locked", "--quiet"]);

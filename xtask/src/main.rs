@@ -96,6 +96,9 @@ enum Task {
         /// Use the server that `cargo xtask test` has built
         #[arg(long)]
         tested: bool,
+        /// Run only the C++ tests, with the Cap'n Proto of conda-forge; needs micromamba
+        #[arg(long)]
+        conda_capnp: bool,
     },
     /// Back a store up to a real S3 server on loopback, and restore it
     S3 {
@@ -160,7 +163,7 @@ fn run(task: Task) -> Result<()> {
         Task::Shortages(arguments) => shortages::run(&arguments),
         Task::Upgrade { commit } => test::upgrade(&commit),
         Task::RaftGoldens { paths } => test::raft_goldens(&paths),
-        Task::Interop { tested } => test::interop(tested),
+        Task::Interop { tested, conda_capnp } => test::interop(tested, conda_capnp),
         Task::S3 { program } => s3::run(program),
         Task::Planted { names } => planted::run(&names),
         Task::Bench { arguments } => bench(None, &arguments),

@@ -8,7 +8,7 @@ pub(crate) mod suite;
 pub(crate) use released::{ReleasedArguments, released};
 
 use crate::{setup, shell, workspace};
-use anyhow::Result;
+use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 use std::path::PathBuf;
 use std::process::Command;
@@ -203,10 +203,11 @@ pub(crate) fn raft_goldens(paths: &[PathBuf]) -> Result<()> {
 }
 
 /// `cargo xtask interop`: tests/interop by pytest, against a server built here.
-pub(crate) fn interop(tested: bool) -> Result<()> {
+pub(crate) fn interop(tested: bool, conda_capnp: bool) -> Result<()> {
     // A browser opens the pages of reports; Prometheus' own tool checks metrics and alert rules.
     setup::debian(
-        &[&["chromium", "prometheus", "make", "libseccomp2", "openssl"], CPP_PACKAGES].concat(),
+        &[&["chromium", "prometheus", "make", "libseccomp2", "openssl", "strace"], CPP_PACKAGES]
+            .concat(),
     )?;
     let python = setup::python("tests/interop/requirements.txt")?;
     let server = match tested {
@@ -219,5 +220,9 @@ pub(crate) fn interop(tested: bool) -> Result<()> {
     pytest.env("PINION_SERVER", server);
     pytest.env("PINION_SCHEMAS", workspace::root().join("capnp/schema"));
     pytest.env("PYTHONDONTWRITEBYTECODE", "1");
+    if conda_capnp {
+        let prefix = setup::conda("capnproto").context("--conda-capnp needs that package")?;
+        pytest.env("CAPNP_PREFIX", prefix).args(["-m", "cpp"]);
+    }
     shell::run(&mut pytest)
 }
