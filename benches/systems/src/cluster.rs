@@ -16,7 +16,7 @@ const SPLIT_KEYS_MAX: usize = 256;
 /// The leaders count as settled if none has changed for so long.
 const SETTLED_AFTER: Duration = Duration::from_millis(200);
 
-/// Stores of one core, in the order of their ids.
+/// The stores, in the order of their ids.
 pub(super) struct Cluster {
     pinion: PathBuf,
     pub(super) servers: Vec<Server>,

@@ -4,29 +4,31 @@
 use super::bounds::{Bound, Verdicts};
 use super::cluster::Cluster;
 use super::cost::Cost;
-use super::load::{Interface, Load, Operation, VALUE_BYTES, WARMUP, processor_shares};
-use super::regions::Filled;
+use super::load::{Interface, Load};
+use super::regions::{Filled, Row};
 use super::rounds::{RoundsArguments, System, Systems};
+use super::stock::{Library, Stock, StockArguments};
 use crate::server::Server;
-use crate::{setup, shell, workspace};
-use anyhow::{Result, ensure};
+use anyhow::Result;
 use clap::Args;
-use pinion_harness::figures::figure;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::process::{Command, Stdio};
 use std::time::Duration;
 
 const DIRECT: &str = "to the leaders";
 const THROUGH: &str = "through one store";
 const PORTABLE: &str = "portable machine";
-const CPP: &str = "C++, through one store";
 const REGIONS: NonZeroUsize = NonZeroUsize::new(64).expect("it is not 0");
 const KEYS: u64 = 100_000;
 
 /// The program to measure, and where.
 #[derive(Args)]
 pub(crate) struct GatewayArguments {
+    /// The loads, with commas between them
+    #[arg(long, value_delimiter = ',', default_value = "get,put,batch-get,transfer")]
+    rows: Vec<Row>,
+    #[command(flatten)]
+    stock: StockArguments,
     #[command(flatten)]
     rounds: RoundsArguments,
     /// Folder on a real disk, in which the data get a temporary folder
@@ -35,16 +37,22 @@ pub(crate) struct GatewayArguments {
 }
 
 pub(super) fn run(arguments: &GatewayArguments) -> Result<()> {
-    let (pinion, cpp) = (arguments.rounds.program()?, build_cpp_client()?);
-    let [get, put] = [Operation::Get, Operation::Put].map(|it| Load::single(it, 4, 64));
-    let (batch, transfer) =
-        (Load::batched(Operation::Get), Load::single(Operation::Transfer, 4, 16));
+    let chosen: Vec<_> = arguments.rows.iter().map(|row| row.load()).collect();
+    let (pinion, stock) = (arguments.rounds.program()?, arguments.stock.clients(&chosen)?);
+    let [get, put, batch, transfer] =
+        [Row::Get, Row::Put, Row::BatchGet, Row::Transfer].map(Row::load);
+    let mut all = vec![DIRECT, THROUGH, PORTABLE];
+    all.extend(stock.iter().map(Stock::name));
     let mut results = arguments.rounds.results()?;
-    for (interface, loads, columns) in [
-        (Interface::Raw, vec![get, put], &[DIRECT, THROUGH, PORTABLE, CPP][..]),
-        (Interface::Raw, vec![batch], &[DIRECT, THROUGH]),
+    for (interface, mut loads, columns) in [
+        (Interface::Raw, vec![get, put], &all[..]),
+        (Interface::Raw, vec![batch, Row::BatchPut.load()], &[DIRECT, THROUGH]),
         (Interface::Txn, vec![transfer], &[DIRECT, THROUGH]),
     ] {
+        loads.retain(|load| chosen.contains(load));
+        if loads.is_empty() {
+            continue;
+        }
         let directory = super::data_folder(arguments.directory.as_deref())?;
         let mut systems = Systems::default();
         for (index, &name) in columns.iter().enumerate() {
@@ -53,9 +61,9 @@ pub(super) fn run(arguments: &GatewayArguments) -> Result<()> {
             let cluster = Cluster::start_with(&pinion, &data, 3, &io)?;
             let mut filled = Filled::new(&pinion, cluster, interface, REGIONS, KEYS)?;
             filled.client.flags.extend((name == THROUGH).then(|| "--through-store".into()));
-            match name {
-                CPP => systems.add(name, CppClient { program: cpp.clone(), filled })?,
-                _ => systems.add(name, filled)?,
+            match stock.iter().find(|client| client.name() == name) {
+                Some(client) => systems.add(name, WithStock { client: client.clone(), filled })?,
+                None => systems.add(name, filled)?,
             }
         }
         systems.measure(loads, arguments.rounds.seconds, &mut results)?;
@@ -68,44 +76,30 @@ pub(super) fn run(arguments: &GatewayArguments) -> Result<()> {
     for load in [put, get] {
         results.judge(&mut verdicts, load, [PORTABLE, DIRECT], Bound::new(2.5, 1.3));
     }
+    for client in &stock {
+        let bound = match client.library {
+            Library::CppConda | Library::CppSystem => Bound::new(2.0, 1.2),
+            Library::Rust => Bound::aim(1.2),
+        };
+        results.judge(&mut verdicts, get, [client.name(), THROUGH], bound);
+    }
     verdicts.finish("ratio")
 }
 
-/// examples/cpp/load.cpp as the client of a cluster. It has all its calls on one connection.
-struct CppClient {
-    program: PathBuf,
+/// A stock client of a cluster. It has all its calls on one connection.
+struct WithStock {
+    client: Stock,
     filled: Filled,
 }
 
-impl System for CppClient {
+impl System for WithStock {
     fn servers(&self) -> &[Server] {
         self.filled.servers()
     }
 
     fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
         self.filled.cluster.settle()?;
-        let mut command = Command::new(&self.program);
-        command.args([&self.filled.cluster.addresses[0], load.operation.name()]);
-        let in_flight = u64::from(load.connections * load.depth);
-        let numbers = [KEYS, VALUE_BYTES as u64, in_flight, (duration + 2 * WARMUP).as_secs()];
-        let child =
-            command.args(numbers.map(|it| it.to_string())).stdout(Stdio::piped()).spawn()?;
-        std::thread::sleep(WARMUP);
-        let shares = processor_shares(self.servers(), duration);
-        let output = child.wait_with_output()?;
-        ensure!(output.status.success(), "{command:?} failed: {}", output.status);
-        let printed = String::from_utf8_lossy(&output.stdout);
-        let rate = figure(&printed, "/operations")? / figure(&printed, "/seconds")?;
-        Ok(Cost::new(rate, shares?.iter().sum::<f64>() * 1e6 / rate))
+        let load = Load::single(load.operation, 1, load.connections * load.depth);
+        self.client.measure(&self.filled.client, load, duration, self.servers())
     }
-}
-
-fn build_cpp_client() -> Result<PathBuf> {
-    setup::debian(&["capnproto", "g++", "libcapnp-dev", "make"])?;
-    let folder = workspace::target().join("cpp");
-    let program = folder.join("load");
-    let mut make = Command::new("make");
-    make.arg("-C").arg(workspace::root().join("examples/cpp"));
-    shell::run(make.arg(format!("OUT={}", folder.display())).arg(&program))?;
-    Ok(program)
 }

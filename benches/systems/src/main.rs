@@ -7,6 +7,7 @@ mod bounds;
 mod busy;
 mod cluster;
 mod contention;
+mod cores;
 mod cost;
 mod dist;
 mod etcd;
@@ -26,6 +27,7 @@ mod restart;
 mod rounds;
 mod size;
 mod snapshot;
+mod stock;
 mod tls;
 mod txn;
 mod usage;
@@ -84,7 +86,7 @@ enum Bench {
     Gateway(gateway::GatewayArguments),
     /// Processor time of 10,000 idle regions, and how soon they take writes after a store is killed
     IdleRegions(idle_regions::IdleRegionsArguments),
-    /// One store beside Valkey, Redis and Kvrocks, with pipelines and batches
+    /// One store beside Valkey, Redis and Kvrocks, with pipelines, batches and stock clients
     Valkey(valkey::ValkeyArguments),
     /// The server beside Redis, each in turn on one processor, with durable writes
     Redis(redis::RedisArguments),
@@ -102,6 +104,8 @@ enum Bench {
     Overwrite(overwrite::OverwriteArguments),
     /// Stores with many times more data than memory, beside RocksDB and fio
     Size(size::SizeArguments),
+    /// Stores of many cores: the busiest core, sockets, packets, and rates by the number of cores
+    Cores(cores::CoresArguments),
     /// How soon a store serves again that was killed under load
     Restart(restart::RestartArguments),
     /// How fast a new peer gets a region's data, and what callers notice of it
@@ -197,6 +201,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Txn(arguments) => txn::run(arguments),
         Bench::Overwrite(arguments) => overwrite::run(arguments),
         Bench::Size(arguments) => size::run(arguments),
+        Bench::Cores(arguments) => cores::run(arguments),
         Bench::Restart(arguments) => restart::run(arguments),
         Bench::Snapshot(arguments) => snapshot::run(arguments),
         Bench::Backup(arguments) => backup::run(arguments),

@@ -15,8 +15,6 @@ use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-const EARLIER: &str = "1 region, earlier";
-
 /// The rows and columns to measure.
 #[derive(Args)]
 pub(crate) struct RegionsArguments {
@@ -26,6 +24,9 @@ pub(crate) struct RegionsArguments {
     /// The numbers of regions, with commas between them
     #[arg(long, value_delimiter = ',', default_value = "1,64,1024")]
     regions: Vec<NonZeroUsize>,
+    /// The same for the earlier program. The bounds of 64 regions are meant for commit 8dab5aec
+    #[arg(long, value_name = "REGIONS", value_delimiter = ',', default_value = "1")]
+    against_regions: Vec<NonZeroUsize>,
     /// Different keys
     #[arg(long, default_value_t = 100_000)]
     keys: u64,
@@ -37,7 +38,7 @@ pub(crate) struct RegionsArguments {
 }
 
 #[derive(Clone, Copy, ValueEnum)]
-enum Row {
+pub(super) enum Row {
     Put,
     BatchPut,
     Get,
@@ -46,7 +47,7 @@ enum Row {
 }
 
 impl Row {
-    fn load(self) -> Load {
+    pub(super) fn load(self) -> Load {
         match self {
             Self::Put => Load::single(Operation::Put, 4, 64),
             Self::BatchPut => Load::batched(Operation::Put),
@@ -70,8 +71,11 @@ impl Row {
 
 pub(super) fn run(arguments: &RegionsArguments) -> Result<()> {
     let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
-    let mut columns: Vec<_> =
-        earlier.iter().map(|earlier| (EARLIER.to_owned(), earlier, NonZeroUsize::MIN)).collect();
+    let mut columns = Vec::new();
+    if let Some(earlier) = &earlier {
+        let counts = arguments.against_regions.iter();
+        columns.extend(counts.map(|&count| (earlier_label(count.get()), earlier, count)));
+    }
     columns.extend(arguments.regions.iter().map(|&count| (label(count.get()), &pinion, count)));
     let loads: Vec<_> = arguments.rows.iter().map(|row| row.load()).collect();
     let mut results = arguments.rounds.results()?;
@@ -91,20 +95,31 @@ pub(super) fn run(arguments: &RegionsArguments) -> Result<()> {
         systems.measure(loads, arguments.rounds.seconds, &mut results)?;
     }
     results.print()?;
-    judge(&arguments.rows, &results, earlier.is_some())
+    let has_earlier = earlier.is_some() && arguments.against_regions.contains(&NonZeroUsize::MIN);
+    judge(&arguments.rows, &results, has_earlier)
+}
+
+fn earlier_label(count: usize) -> String {
+    format!("{}, earlier", label(count))
 }
 
 fn judge(rows: &[Row], results: &Results, has_earlier: bool) -> Result<()> {
     let [one, many, most] = [1, 64, 1024].map(label);
+    let [earlier_one, earlier_many] = [1, 64].map(earlier_label);
     let mut verdicts = Verdicts::default();
     let mut compare = |systems: [&str; 2], bound: fn(Row) -> Bound| {
         for &row in rows {
             results.judge(&mut verdicts, row.load(), systems, bound(row));
         }
     };
-    compare([&many, if has_earlier { EARLIER } else { &one }], |row| row.bounds().0);
+    compare([&many, if has_earlier { &earlier_one } else { &one }], |row| row.bounds().0);
     compare([&most, &many], |row| row.bounds().1);
-    compare([&one, EARLIER], |_| Bound::floor(1.0));
+    compare([&one, &earlier_one], |_| Bound::floor(1.0));
+    compare([&many, &earlier_many], |row| match row {
+        Row::Transfer => Bound::new(0.85, 0.5),
+        Row::Put => Bound::new(1.0, 0.6),
+        Row::BatchPut | Row::Get | Row::BatchGet => Bound::floor(1.0),
+    });
     verdicts.finish("ratio")
 }
 

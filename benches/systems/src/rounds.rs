@@ -65,6 +65,11 @@ pub(super) fn existing(program: &Path) -> Result<PathBuf> {
 pub(super) trait System {
     fn servers(&self) -> &[Server];
 
+    /// Whether its client can make this load.
+    fn takes(&self, _load: Load) -> bool {
+        true
+    }
+
     /// Warms up, and measures a load for about `duration`.
     fn measure(&self, load: Load, duration: Duration) -> Result<Cost>;
 }
@@ -95,7 +100,9 @@ impl Systems {
         loads.sort_by_key(|load| (load.operation != Operation::Get, load.batch, load.depth));
         let duration = Duration::from_secs(seconds);
         for load in loads {
-            results.compare(load, &self.0, |system, _| {
+            let sides = self.0.iter().map(|(name, system)| (name, system));
+            let sides: Vec<_> = sides.filter(|(_, system)| system.takes(load)).collect();
+            results.compare(load, &sides, |system, _| {
                 signal(system.as_ref(), Signal::CONT)?;
                 let cost = with_retries(|| system.measure(load, duration))?;
                 signal(system.as_ref(), Signal::STOP).map(|()| cost)

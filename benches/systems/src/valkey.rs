@@ -6,6 +6,7 @@ use super::cost::{Cost, TIME};
 use super::load::{Client, Interface, Load, Operation};
 use super::resp::{self, Caller, Installed, Product};
 use super::rounds::{RoundsArguments, System, Systems};
+use super::stock::{Library, Stock, StockArguments};
 use crate::server::Server;
 use crate::stores;
 use anyhow::Result;
@@ -15,6 +16,8 @@ use std::time::Duration;
 
 pub(super) const OURS: &str = "Pinion";
 const EARLIER: &str = "Pinion, earlier";
+/// Keys that do not fit in memory would take long to read.
+const WARM_SECONDS_MAX: u32 = 30;
 
 /// The rows and columns to measure.
 #[derive(Args)]
@@ -25,6 +28,8 @@ pub(crate) struct ValkeyArguments {
     /// The other products, with commas between them; without a value, none
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_value = "valkey,redis,kvrocks")]
     peers: Vec<Product>,
+    #[command(flatten)]
+    stock: StockArguments,
     /// Different keys
     #[arg(long, default_value_t = 1_000_000)]
     keys: u64,
@@ -65,7 +70,7 @@ impl Row {
             Self::BatchGet => (Load::batched(Operation::Get), Bound::new(1.3, 0.8)),
             Self::Put => (Load::single(Operation::Put, 4, 64), Bound::new(1.0, 0.6)),
             Self::BatchPut => (Load::batched(Operation::Put), Bound::NONE),
-            Self::Put50 => (Load::single(Operation::Put, 50, 1), Bound::NONE),
+            Self::Put50 => (Load::single(Operation::Put, 50, 1), Bound::new(1.0, 0.6)),
         }
     }
 }
@@ -73,12 +78,20 @@ impl Row {
 pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
     let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
     let (place, keys) = (&arguments.place, arguments.keys);
+    let (loads, bounds): (Vec<_>, Vec<_>) =
+        arguments.rows.iter().map(|row| row.load_and_bound()).unzip();
+    let stock = arguments.stock.clients(&loads)?;
     let directory = super::data_folder(place.directory.as_deref())?;
     let mut systems = Systems::default();
     systems.add(OURS, Store::start(place, keys, &pinion, &directory.path().join("pinion"))?)?;
     if let Some(earlier) = earlier {
         let data = directory.path().join("earlier");
         systems.add(EARLIER, Store::start(place, keys, &earlier, &data)?)?;
+    }
+    for (index, client) in stock.iter().enumerate() {
+        let data = directory.path().join(format!("stock-{index}"));
+        let store = Store::start(place, keys, &pinion, &data)?;
+        systems.add(client.name(), WithStock(store, client.clone()))?;
     }
     let mut in_memory = Vec::new();
     for (index, &product) in arguments.peers.iter().enumerate() {
@@ -95,8 +108,6 @@ pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
             Err(error) => return Err(error),
         }
     }
-    let (loads, bounds): (Vec<_>, Vec<_>) =
-        arguments.rows.iter().map(|row| row.load_and_bound()).unzip();
     let mut results = arguments.rounds.results()?;
     systems.measure(loads.clone(), arguments.rounds.seconds, &mut results)?;
     results.print()?;
@@ -106,6 +117,13 @@ pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
         let cost = |peer: &str| results.median(load, peer, TIME).unwrap_or(f64::INFINITY);
         if let Some(best) = in_memory.iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
             results.judge(&mut verdicts, load, [OURS, best], bound);
+            for client in &stock {
+                let bound = match (client.library, load.operation) {
+                    (Library::CppConda, Operation::Get) => Bound::new(1.0, 0.6),
+                    _ => Bound::aim(0.6),
+                };
+                results.judge(&mut verdicts, load, [client.name(), best], bound);
+            }
         }
     }
     for load in loads {
@@ -127,7 +145,7 @@ impl Store {
         let client = Client { cpu, data, ..Client::new(pinion, &address, keys) };
         client.fill(Interface::Raw)?;
         server.wait_until_idle()?;
-        warm(Self { server, client })
+        warm(Self { server, client }, keys)
     }
 }
 
@@ -138,6 +156,23 @@ impl System for Store {
 
     fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
         self.client.measure(load, duration, self.servers())
+    }
+}
+
+/// A stock client has a store of its own, so that it pays for no other client's compactions.
+struct WithStock(Store, Stock);
+
+impl System for WithStock {
+    fn servers(&self) -> &[Server] {
+        self.0.servers()
+    }
+
+    fn takes(&self, load: Load) -> bool {
+        Stock::makes(load)
+    }
+
+    fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
+        self.1.measure(&self.0.client, load, duration, self.servers())
     }
 }
 
@@ -160,7 +195,7 @@ impl Peer {
         let client = resp::Client { benchmark, port, keys, cpu, caller: Caller::Timed, data };
         client.fill()?;
         server.wait_until_idle()?;
-        warm(Self { server, client })
+        warm(Self { server, client }, keys)
     }
 }
 
@@ -174,8 +209,13 @@ impl System for Peer {
     }
 }
 
-/// Reads for a while, so that a server's cache holds the keys that it has flushed.
-fn warm<S: System>(system: S) -> Result<S> {
-    system.measure(Load::batched(Operation::Get), Duration::from_secs(2))?;
+/// Reads each key about five times, so that a server's cache holds 99 % of those it has flushed.
+fn warm<S: System>(system: S, keys: u64) -> Result<S> {
+    let mut left = 5.0 * f64::from(u32::try_from(keys).unwrap_or(u32::MAX));
+    for _ in 0..WARM_SECONDS_MAX {
+        if left > 0.0 {
+            left -= system.measure(Load::batched(Operation::Get), Duration::from_secs(1))?.rate;
+        }
+    }
     Ok(system)
 }
