@@ -8,6 +8,7 @@ use crate::{ClientError, Cluster, Error, TxnOutcome};
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{StreamExt as _, stream};
+use pinion_capnp::Client as Connection;
 use pinion_capnp::interface::Method;
 use pinion_capnp::watch::{
     Advanced, Event, PIECES_MAX, Piece, PieceResults, Pieces, Position, ReadPieces, Stop,
@@ -19,6 +20,7 @@ use pinion_runtime::time::timeout;
 use pinion_types::{CoreId, LockInfo, Refusal, StoreId, Timestamp, TxnRefusal};
 use std::cell::Cell;
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -252,6 +254,24 @@ impl<'a> Round<'a> {
 const CALLS_MAX: usize = 512;
 
 impl Group {
+    /// All who wait for a new connection get the same one, so it may be full at once.
+    async fn connection_with_room(
+        &self,
+        cluster: &Cluster,
+    ) -> Result<(SocketAddr, Connection), ClientError> {
+        let is_full = |connection: &Connection| connection.calls_under_way() >= CALLS_MAX;
+        loop {
+            let (address, connection) =
+                cluster.connection(self.store, self.members[0].1.region.id).await?;
+            if !is_full(&connection) {
+                return Ok((address, connection));
+            }
+            if cluster.pool.ready(self.store, address).as_ref().is_some_and(is_full) {
+                cluster.pool.forget(self.store, address);
+            }
+        }
+    }
+
     async fn ask<C: Method<Watch, Answer = PieceResults>>(
         &self,
         cluster: &Cluster,
@@ -260,12 +280,8 @@ impl Group {
     ) -> Result<PieceResults, ClientError> {
         let mut reached = None;
         let asked = async {
-            let (address, connection) =
-                cluster.connection(self.store, self.members[0].1.region.id).await?;
+            let (address, connection) = self.connection_with_room(cluster).await?;
             reached = Some(address);
-            if connection.calls_under_way() == CALLS_MAX {
-                cluster.pool.forget(self.store, address);
-            }
             connection.ask_watch(call).await
         };
         let answer = timeout(patience, asked).await;

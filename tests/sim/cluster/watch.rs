@@ -6,9 +6,10 @@ use super::contention::{put, with_two_regions};
 use super::stores::{Cluster, Store};
 use super::transactions::{Client, connect, with_client_of};
 use crate::store::limits;
+use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::txn::{Header, InRegion};
-use pinion_capnp::watch::Position;
+use pinion_capnp::watch::{Position, WAIT_MAX};
 use pinion_client::{
     ColumnFamily, Commits, Error, Event, EventKind, MergeRegions, MoveToCore, Operations,
     RegionInfo, Timestamp, TxnRefusal, WatchFrom, WatchRange, Watcher, Zone,
@@ -87,6 +88,27 @@ fn watch_while_regions_change(seed: u64) {
             assert!(values.eq((0..ROUNDS).map(u16::to_be_bytes)), "{events:?}");
         }
         assert_eq!(watcher.poll(Duration::MAX).await.unwrap().events, []);
+    });
+}
+
+#[test]
+fn a_watcher_does_not_queue_behind_thousands_of_others_that_wait() {
+    with_client_of(limits(), async |_, client| {
+        let mut quiet = Vec::new();
+        for _ in 0..2000 {
+            quiet.push(watch_now(client, WatchRange::raw(b"a", b"b")).await);
+        }
+        let mut last = watch_now(client, WatchRange::raw(b"x", b"y")).await;
+        let others = join_all(quiet.iter_mut().map(|watcher| watcher.poll(Duration::MAX)));
+        let write = async {
+            sleep(WAIT_MAX / 4).await;
+            client.put(FAMILY, b"x", b"new", None).await.unwrap();
+            now()
+        };
+        let read = async { (events_of(&mut last, 1).await, now()) };
+        let (_, (events, heard), written) = join!(others, read, write);
+        assert_eq!(value_of(&events[0]), Some(&b"new"[..]));
+        assert!(heard.since(written) < WAIT_MAX / 4, "the event waited for other waits to end");
     });
 }
 
