@@ -14,6 +14,7 @@ use pinion_types::CoreId;
 use std::io::ErrorKind;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::time::Duration;
 
 /// How long a client's first message is waited for. One that routes sends it at once.
@@ -32,15 +33,22 @@ pub(super) struct Spreader {
     shard: Shard,
     server: Rc<dyn Server>,
     /// One for each core. Each connection that was given to the core holds a clone.
-    counts: Vec<(CoreId, Arc<()>)>,
+    seats: Vec<Arc<Seat>>,
+}
+
+struct Seat {
+    core: CoreId,
+    /// The core has not answered in time, and has not run since.
+    is_stalled: AtomicBool,
 }
 
 impl Spreader {
     /// `None` unless this is the first of several cores.
     pub(super) fn new(shard: &Shard, server: Rc<dyn Server>) -> Option<Rc<Self>> {
-        let counts: Vec<_> = shard.all_cores().map(|core| (core, Arc::new(()))).collect();
-        let spreads = shard.core() == CoreId(0) && counts.len() > 1;
-        spreads.then(|| Rc::new(Self { shard: shard.clone(), server, counts }))
+        let seat = |core| Arc::new(Seat { core, is_stalled: AtomicBool::new(false) });
+        let seats: Vec<_> = shard.all_cores().map(seat).collect();
+        let spreads = shard.core() == CoreId(0) && seats.len() > 1;
+        spreads.then(|| Rc::new(Self { shard: shard.clone(), server, seats }))
     }
 
     /// Finds a connection its core.
@@ -48,9 +56,8 @@ impl Spreader {
         let own = self.shard.core();
         let is_crowded = Rc::strong_count(&self) > WAITING_MAX;
         let patience = if is_crowded { Duration::ZERO } else { OPENING_MAX };
-        let (core, count) =
-            if routes(&socket, patience).await { None } else { self.choose().await }.unzip();
-        let (core, held) = (core.unwrap_or(own), Box::new((place, count)));
+        let seat = if routes(&socket, patience).await { None } else { self.choose().await };
+        let (core, held) = (seat.as_ref().map_or(own, |seat| seat.core), Box::new((place, seat)));
         match if core == own { Err(socket) } else { socket.detach() } {
             Err(socket) => self.server.clone().take(socket, own, held),
             Ok(socket) => self.shard.tell(core, move |shard| {
@@ -64,16 +71,21 @@ impl Spreader {
     }
 
     /// The core with the fewest connections that answers and has room.
-    async fn choose(&self) -> Option<(CoreId, Arc<()>)> {
+    async fn choose(&self) -> Option<Arc<Seat>> {
         let mut asked = Vec::new();
         while asked.len() < OFFERS_MAX {
-            let others = self.counts.iter().filter(|(core, _)| !asked.contains(core));
-            let (core, count) = others.min_by_key(|(_, count)| Arc::strong_count(count))?.clone();
+            let running = self.seats.iter().filter(|seat| !seat.is_stalled.load(Relaxed));
+            let others = running.filter(|seat| !asked.contains(&seat.core));
+            let seat = others.min_by_key(|seat| Arc::strong_count(seat))?.clone();
+            let core = seat.core;
             let has_room = async |shard: Shard| {
                 shard.0.connections.server().is_some_and(|server| server.has_room())
             };
-            if timeout(ANSWER_MAX, self.shard.call(core, has_room)).await == Some(Ok(true)) {
-                return Some((core, count));
+            match timeout(ANSWER_MAX, self.shard.call(core, has_room)).await {
+                Some(Ok(true)) => return Some(seat),
+                Some(Ok(false)) => {}
+                _ if seat.is_stalled.swap(true, Relaxed) => {}
+                _ => self.shard.tell(core, move |_| seat.is_stalled.store(false, Relaxed)),
             }
             asked.push(core);
         }

@@ -92,6 +92,24 @@ fn a_stalled_core_gets_no_connection_and_ended_ones_leave_nothing() {
 }
 
 #[test]
+fn a_stalled_core_is_waited_for_once_and_gets_connections_when_it_runs_again() {
+    with_cores(&[4], 8, async |cluster, _| {
+        let store = &cluster.stores[0];
+        store.host.pause_core(CoreId(2));
+        let (mut open, mut delayed) = (Vec::new(), 0);
+        for _ in 0..9 {
+            let begun = now();
+            open.push(cluster.client(0).await);
+            delayed += usize::from(begun.elapsed() > SECOND / 10);
+        }
+        assert_eq!(delayed, 1);
+        store.host.resume();
+        sleep(SECOND).await;
+        assert_eq!(gained(store, plain(cluster, 0, 3)).await.1, [0, 0, 3, 0]);
+    });
+}
+
+#[test]
 fn a_shared_call_reaches_all_cores_and_does_not_wait_for_a_stalled_one() {
     with_cores(&[4], 8, async |cluster, client| {
         let (store, connection) = (&cluster.stores[0], cluster.client(0).await);
