@@ -71,7 +71,8 @@ interface Raw {
   outcome @13 (ticket :UInt64) -> DoneAnswer;
   # Waits for the writes of a part that `each` has answered with `pending`. A ticket is valid once,
   # on the same connection, for at least a minute; otherwise the answer is `undetermined`. If this
-  # call throws, for whatever reason, the writes may have been done.
+  # call throws, for whatever reason, the writes may have been done. The answer `serverBusy` says
+  # that the part was skipped after all.
 }
 
 interface BulkLoader {
