@@ -41,7 +41,7 @@ const OPEN_FILES_MAX: u64 = 1024;
 /// cores, and that of the status port.
 pub(crate) type Announce = Box<dyn FnOnce(&str, &[SocketAddr], Option<SocketAddr>) + Send>;
 /// What core 0 calls then.
-type OnReady = Box<dyn FnOnce(&str, &[SocketAddr]) + Send>;
+type OnReady = Box<dyn FnOnce(&Shard, &[SocketAddr]) + Send>;
 
 /// Resolves when the process is asked to stop.
 pub(crate) type StopSignal = Pin<Box<dyn Future<Output = &'static str> + Send>>;
@@ -129,12 +129,12 @@ pub(crate) fn run(
     let places = Places::new(open_files_max);
     let cores = config.core_count();
     let keys = if config.status_keys { Keys::Shown } else { Keys::Hidden };
-    let source = Source { addresses: Arc::default(), keys, gate: gate.clone() };
+    let source = Source { store: Arc::default(), keys, gate: gate.clone() };
     let status = StatusPort::open(config.status_address(), cores, open_files_max, source.clone());
     let status_address = status.as_ref().map(|status| status.address);
-    let announce: OnReady = Box::new(move |line, addresses| {
-        source.addresses.get_or_init(|| addresses.to_vec());
-        announce(line, addresses, status_address);
+    let announce: OnReady = Box::new(move |shard, addresses| {
+        source.store.get_or_init(|| (shard.store(), addresses[0]));
+        announce(&ready_line(shard, addresses), addresses, status_address);
     });
     let transfers = plan::transfers(config);
     let access = || Access {
@@ -327,7 +327,7 @@ async fn start_store(
     }
     accept(config, &shard, listener, &addresses, access);
     Purger::store_serves();
-    announce(&ready_line(&shard, &addresses), &addresses);
+    announce(&shard, &addresses);
     let (store, cluster, version) = (shard.store(), shard.cluster(), env!("CARGO_PKG_VERSION"));
     log::info!("store {store} of cluster {cluster:016x} serves, version {version}");
     Ok(shard)

@@ -9,6 +9,7 @@ import pty
 import re
 import select
 import signal
+import socket
 import subprocess
 import termios
 import threading
@@ -130,6 +131,15 @@ def test_viewers_share_one_thread_and_see_no_keys_by_default(stores):
     assert "raw:secret" in json.dumps(view_of(second))
     with urllib.request.urlopen(first.status) as answer:
         assert "default-src 'self';" in answer.headers["Content-Security-Policy"]
+
+
+def test_the_page_needs_no_way_to_the_advertised_address(tmp_path, monkeypatch):
+    monkeypatch.setenv("PINION_ADVERTISE", "127.0.0.2")
+    with running(tmp_path) as store:
+        port = int(store.address.rsplit(":", 1)[1])
+        with socket.create_server(("127.0.0.2", port)) as silent:
+            assert view_of(store)["regions"]
+            assert not select.select([silent], [], [], 0)[0]
 
 
 def test_top_prints_one_view_into_a_pipe(stores):

@@ -9,13 +9,18 @@ use crate::view::model::View;
 use crate::view::{History, Keys, Observer, WINDOW};
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use futures_util::FutureExt as _;
 use mio::Waker;
-use pinion_client::{Cluster, Options};
+use pinion_capnp::Client as Connection;
+use pinion_client::{ClientError, Cluster};
 use pinion_runtime::machine::Io;
+use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
 use pinion_security::Gate;
+use pinion_types::{CoreId, StoreId};
 use std::io::Write as _;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender, TryRecvError, TrySendError};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -28,8 +33,8 @@ const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Where the views come from.
 #[derive(Clone)]
 pub(in crate::server) struct Source {
-    /// Where the store's cores listen, once it serves.
-    pub(in crate::server) addresses: Arc<OnceLock<Vec<SocketAddr>>>,
+    /// The store and where its core 0 listens, once it serves.
+    pub(in crate::server) store: Arc<OnceLock<(StoreId, SocketAddr)>>,
     pub(in crate::server) keys: Keys,
     pub(in crate::server) gate: Gate,
 }
@@ -64,7 +69,7 @@ impl Views {
 
     /// The response to a request, or `None` if it has to wait for the first view.
     pub(super) fn request(&mut self, accepts_gzip: bool) -> Option<Response> {
-        if self.gatherer.source.addresses.get().is_none() {
+        if self.gatherer.source.store.get().is_none() {
             return Some(unavailable("starting"));
         }
         let told = self.requests.as_ref().map(|requests| requests.try_send(()));
@@ -157,13 +162,19 @@ impl Gatherer {
     }
 
     async fn connect(&self) -> Option<Observer> {
-        // Linux takes a wildcard address for this machine.
-        let addresses = self.source.addresses.get().map_or(&[][..], Vec::as_slice);
-        let options = Options { call_timeout: CONNECT_MAX, ..Options::default() };
+        // The store may not reach its advertised address. Linux takes a wildcard for this machine.
+        let &(store, address) = self.source.store.get()?;
+        let credentials = self.source.gate.credentials().clone().routing();
+        let own = credentials.clone();
+        let open = Rc::new(move || {
+            let credentials = own.clone();
+            let connecting = async move { Connection::connect_with(address, &credentials).await };
+            let late = || Err(ClientError::TimedOut(CONNECT_MAX));
+            timeout(CONNECT_MAX, connecting).map(move |it| it.unwrap_or_else(late)).boxed_local()
+        });
         let connected = async {
-            let credentials = self.source.gate.credentials().clone();
-            let cluster = Cluster::connect_with(addresses, options, credentials).await?;
-            Observer::new(cluster, self.source.keys).await
+            let cluster = Cluster::within((store, CoreId(0)), open, credentials).await?;
+            Observer::new(cluster.with_timeout(CONNECT_MAX), self.source.keys).await
         };
         match connected.await {
             Ok(observer) => Some(observer),
