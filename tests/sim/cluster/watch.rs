@@ -94,11 +94,17 @@ fn watch_while_regions_change(seed: u64) {
 #[test]
 fn a_watcher_does_not_queue_behind_thousands_of_others_that_wait() {
     with_client_of(limits(), async |_, client| {
+        // A watcher waits only after it has read everything.
+        let current = async |start: &[u8], end: &[u8]| {
+            let mut watcher = watch_now(client, WatchRange::raw(start, end)).await;
+            watcher.read().await.unwrap();
+            watcher
+        };
         let mut quiet = Vec::new();
         for _ in 0..2000 {
-            quiet.push(watch_now(client, WatchRange::raw(b"a", b"b")).await);
+            quiet.push(current(b"a", b"b").await);
         }
-        let mut last = watch_now(client, WatchRange::raw(b"x", b"y")).await;
+        let mut last = current(b"x", b"y").await;
         let others = join_all(quiet.iter_mut().map(|watcher| watcher.poll(Duration::MAX)));
         let write = async {
             sleep(WAIT_MAX / 4).await;
