@@ -25,7 +25,8 @@ const CATCH_UP_MAX: Duration = Duration::from_mins(10);
 /// How long a region waits for a learner whose store does not answer. The store may only be
 /// restarting. Too short: the region's data is sent to another store for nothing.
 pub(crate) const LEARNER_WAIT: Duration = Duration::from_mins(1);
-/// How long a leader waits to hear from its followers before it refuses a change because of them.
+/// How long a leader waits to hear from its followers, or of a store that has just joined, before
+/// it refuses a change because of them.
 const HEARD_MAX: Duration = Duration::from_secs(1);
 /// How long a transfer of leadership may take.
 const TRANSFER_MAX: Duration = Duration::from_secs(3);
@@ -99,10 +100,11 @@ impl Shard {
     ) -> Result<Rc<Peer>, Refusal> {
         let peer = self.leading(region)?;
         check_wishes(&peer.region(), wishes)?;
-        self.check_stores(wishes)?;
         let begun = pinion_runtime::now();
-        while let Err(refusal) = check_quorum_remains(&peer, wishes) {
-            // A new leader has not heard from the others yet.
+        while let Err(refusal) =
+            self.check_stores(wishes).and_then(|()| check_quorum_remains(&peer, wishes))
+        {
+            // A new leader has not heard from the others yet, nor any leader of a new store.
             if begun.elapsed() > HEARD_MAX || !peer.is_leader() {
                 return Err(refusal);
             }

@@ -5,7 +5,7 @@ use super::transactions::connect;
 use crate::seeds;
 use pinion_runtime::sim::{Config, run};
 use pinion_shard::testing;
-use pinion_types::ColumnFamily;
+use pinion_types::{ColumnFamily, PeerChange, PeerChangeKind};
 use std::time::Duration;
 
 #[test]
@@ -77,6 +77,28 @@ fn a_core_that_leads_nothing_gets_a_leader_from_another_core() {
             assert!(before[0] > 2 && before[1] == 0, "{before:?}");
             pinion_runtime::sleep(Duration::from_secs(15)).await;
             assert_eq!(leaders(), [before[0] - 1, 1]);
+        });
+    });
+}
+
+#[test]
+fn a_store_that_has_just_joined_can_be_given_a_peer() {
+    run(Config::new(1), |simulation| {
+        let mut cluster = Cluster::start(simulation, &[1; 3]);
+        cluster.wait_for_voters(3);
+        let region = simulation.block_on(async {
+            let client = connect(&cluster).await;
+            client.transfer_leader(pinion_types::RegionId(1), Store::id(0)).await.unwrap();
+            let region = client.region(b"key").await.unwrap().region.id;
+            // Only the leader of the system region hears of a join at once.
+            client.transfer_leader(region, Store::id(1)).await.unwrap();
+            region
+        });
+        cluster.add_store(1);
+        simulation.block_on(async {
+            let add = PeerChange { store: Store::id(3), kind: PeerChangeKind::AddVoter };
+            let info = connect(&cluster).await.change_peers(region, &[add]).await.unwrap();
+            assert!(info.region.peer_on(add.store).is_some());
         });
     });
 }
