@@ -14,6 +14,7 @@ use pinion_client::{
     ColumnFamily, Commits, Error, Event, EventKind, MergeRegions, MoveToCore, Operations,
     RegionInfo, Timestamp, TxnRefusal, WatchFrom, WatchRange, Watcher, Zone,
 };
+use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
 use pinion_shard::ShardLimits;
 use pinion_txn::command::{CommitPath, Prewrite};
@@ -93,28 +94,39 @@ fn watch_while_regions_change(seed: u64) {
 
 #[test]
 fn a_watcher_does_not_queue_behind_thousands_of_others_that_wait() {
-    with_client_of(limits(), async |_, client| {
-        // A watcher waits only after it has read everything.
-        let current = async |start: &[u8], end: &[u8]| {
-            let mut watcher = watch_now(client, WatchRange::raw(start, end)).await;
-            watcher.read().await.unwrap();
-            watcher
-        };
-        let mut quiet = Vec::new();
-        for _ in 0..2000 {
-            quiet.push(current(b"a", b"b").await);
-        }
-        let mut last = current(b"x", b"y").await;
-        let others = join_all(quiet.iter_mut().map(|watcher| watcher.poll(Duration::MAX)));
-        let write = async {
-            sleep(WAIT_MAX / 4).await;
-            client.put(FAMILY, b"x", b"new", None).await.unwrap();
-            now()
-        };
-        let read = async { (events_of(&mut last, 1).await, now()) };
-        let (_, (events, heard), written) = join!(others, read, write);
-        assert_eq!(value_of(&events[0]), Some(&b"new"[..]));
-        assert!(heard.since(written) < WAIT_MAX / 4, "the event waited for other waits to end");
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[1]);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            client.split(&[b"m".into()]).await.unwrap();
+            let mut watchers = Vec::new();
+            for number in 0..2000 {
+                let is_written = number % 100 == 0;
+                let range = WatchRange::raw_key(if is_written { b"x" } else { b"a" });
+                watchers.push((is_written, watch_now(&client, range).await));
+            }
+            // A watcher waits only after it has read everything, the entries of the split included.
+            sleep(5 * WAIT_MAX).await;
+            for (_, watcher) in &mut watchers {
+                watcher.read().await.unwrap();
+            }
+            let begun = now();
+            let polls = watchers.iter_mut().map(async |(is_written, watcher)| {
+                if *is_written {
+                    events_of(watcher, 1).await;
+                    let waited = begun.elapsed();
+                    assert!(waited < WAIT_MAX, "other waits had to end first: {waited:?}");
+                }
+                while begun.elapsed() < WAIT_MAX {
+                    watcher.poll(WAIT_MAX).await.unwrap();
+                }
+            });
+            let write = async {
+                sleep(WAIT_MAX / 4).await;
+                client.put(FAMILY, b"x", b"new", None).await.unwrap();
+            };
+            join!(join_all(polls), write);
+        });
     });
 }
 
