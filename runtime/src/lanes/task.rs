@@ -21,8 +21,8 @@ pub(crate) fn spawn_in(lane: Lane, work: Work) {
 }
 
 /// Lets the other ready tasks of this core run, and those that become ready when the core next
-/// looks at its sockets. The operating system's threads come first, because the one that completes a
-/// synced write may be waiting for this processor.
+/// looks at its sockets. The operating system's threads come first, because the one that completes
+/// a synced write may be waiting for this processor.
 pub(crate) async fn yield_now() {
     crate::os::pacing::yield_processor();
     let turn = core().tasks.turn.get();

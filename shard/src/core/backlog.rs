@@ -38,8 +38,8 @@ impl Backlog {
     /// Too long: a follower is late to accept that its region goes quiet.
     pub(crate) const PERIOD: Duration = Duration::from_millis(25);
 
-    /// Notes that a region has so many more bytes to apply. Returns whether they may wait, on a core
-    /// that has `room` bytes for all.
+    /// Notes that a region has so many more bytes to apply. Returns whether they may wait, on a
+    /// core that has `room` bytes for all.
     pub(crate) fn add(&self, region: RegionId, bytes: usize, room: usize) -> bool {
         let (mut regions, now) = (self.regions.borrow_mut(), self.period.get());
         let waiting = regions.entry(region).or_insert(Waiting { bytes: 0, first: now, last: now });
