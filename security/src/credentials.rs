@@ -45,6 +45,8 @@ pub struct Credentials {
     shared: Arc<Shared>,
     token: Option<Secret>,
     routes: bool,
+    /// Bytes that each connection begins with.
+    preamble: Option<Arc<[u8]>>,
 }
 
 #[derive(Default)]
@@ -112,6 +114,13 @@ impl Credentials {
         Self { routes: true, ..self }
     }
 
+    /// The same for connections through a relay, which takes these bytes and passes on the rest.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_preamble(self, preamble: &[u8]) -> Self {
+        Self { preamble: Some(preamble.into()), ..self }
+    }
+
     /// What the first message of a connection carries: see [`opening`](crate::opening).
     #[doc(hidden)]
     pub fn mark(&self) -> Option<&'static [u8]> {
@@ -120,7 +129,7 @@ impl Credentials {
 
     fn new(shared: Shared, state: State) -> Self {
         shared.state.store(Arc::new(state));
-        Self { shared: Arc::new(shared), token: None, routes: false }
+        Self { shared: Arc::new(shared), token: None, routes: false, preamble: None }
     }
 
     fn replace(&self, state: State) {
@@ -231,7 +240,7 @@ impl Credentials {
         {
             log::warn!("the earlier certificates stay in use: {error}");
         }
-        let (socket, state) = (TcpStream::connect(address).await?, self.state());
+        let (socket, state) = (self.dial(address).await?, self.state());
         if state.mode() == Mode::Plain {
             return Ok(Stream::plain(socket, None));
         }
@@ -243,9 +252,18 @@ impl Credentials {
         let may_be_plain = matches!(Error::within(&error), Some(Error::NoTls))
             || matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);
         match may_be_plain && state.mode() == Mode::Both {
-            true => Ok(Stream::plain(TcpStream::connect(address).await?, None)),
+            true => Ok(Stream::plain(self.dial(address).await?, None)),
             false => Err(error),
         }
+    }
+
+    async fn dial(&self, address: SocketAddr) -> io::Result<TcpStream> {
+        let mut socket = TcpStream::connect(address).await?;
+        if let Some(preamble) = &self.preamble {
+            socket.write_all(preamble).await?;
+            socket.flush().await?;
+        }
+        Ok(socket)
     }
 
     /// Takes a connection of either kind. The caller must bound the time, and must ask the
