@@ -135,6 +135,15 @@ impl Gate {
         self.0.is_exposed
     }
 
+    /// Why other stores or clients must refuse this store now, as a sentence. It is cheap, and
+    /// does not block.
+    #[doc(hidden)]
+    pub fn unfit(&self) -> Option<String> {
+        let state = self.0.credentials.state();
+        let why = state.tls()?.own.as_ref()?.check_time().err()?;
+        Some(format!("the store's certificate {why}"))
+    }
+
     /// The store's audit log.
     pub fn audit(&self) -> &Audit {
         &self.0.audit
