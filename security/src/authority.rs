@@ -2,13 +2,16 @@
 
 use crate::secret::random;
 use crate::subject::check_name;
-use crate::{Certificate, Error, Kind, Subject};
+use crate::tls::{chain, explain_own, unsupported_key};
+use crate::{Certificate, Error, Kind, Subject, der};
 use pinion_runtime::wall_clock;
 use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
-    Issuer, KeyPair, KeyUsagePurpose, PublicKeyData as _, SerialNumber, SubjectPublicKeyInfo,
+    Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, PublicKeyData as _, SerialNumber,
+    SigningKey as _, SubjectPublicKeyInfo,
 };
 use std::time::{Duration, UNIX_EPOCH};
+use x509_parser::extensions::{ParsedExtension, X509Extension};
 
 /// A certificate is valid from so long before it is made, because clocks differ.
 const BACKDATED: Duration = Duration::from_hours(1);
@@ -23,7 +26,7 @@ pub struct Key(KeyPair);
 /// An authority with its key.
 pub struct Authority {
     certificate: Certificate,
-    issuer: Issuer<'static, KeyPair>,
+    key: KeyPair,
 }
 
 impl Key {
@@ -35,7 +38,7 @@ impl Key {
     pub(crate) fn from_pem(pem: &[u8]) -> Result<Self, Error> {
         let why = "has no key in PKCS #8 form: `openssl pkey -in OLD -out NEW` converts one";
         let key = KeyPair::from_pem(&String::from_utf8_lossy(pem));
-        key.map(Self).map_err(|_| Error::Invalid(why.to_owned()))
+        key.map(Self).map_err(|_| unsupported_key(pem).unwrap_or(Error::Invalid(why.to_owned())))
     }
 
     pub(crate) fn pem(&self) -> String {
@@ -66,17 +69,17 @@ impl Authority {
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         let Key(key) = Key::generate()?;
         let certificate = Certificate::parse(params.self_signed(&key)?.der())?;
-        Ok(Self { certificate, issuer: Issuer::new(params, key) })
+        Ok(Self { certificate, key })
     }
 
     /// The one of these authorities that has the key.
     pub(crate) fn of(authorities: Vec<Certificate>, key: Key) -> Result<Self, Error> {
-        let mut all = authorities.into_iter();
-        let certificate = all.find(|it| it.public_key == key.0.public_key_raw());
-        let certificate = certificate
+        let all = authorities.into_iter().filter(|it| it.public_key == key.0.public_key_raw());
+        // An authority that was renewed has kept its key.
+        let certificate = all
+            .max_by_key(|it| (it.check_time().is_ok(), it.expires))
             .ok_or_else(|| Error::Invalid("is the key of no authority in ca.crt".to_owned()))?;
-        let issuer = Issuer::from_ca_cert_der(&certificate.der, key.0)?;
-        Ok(Self { certificate, issuer })
+        Ok(Self { certificate, key: key.0 })
     }
 
     /// Its own certificate.
@@ -85,11 +88,12 @@ impl Authority {
     }
 
     pub(crate) fn key_pem(&self) -> String {
-        self.issuer.key().serialize_pem()
+        self.key.serialize_pem()
     }
 
     /// Signs a certificate for the owner of a [public key](Key::public). It expires with the
-    /// authority at the latest. Only a store's is valid for hosts, `localhost` among them.
+    /// authority at the latest. Only a store's is valid for hosts, `localhost` among them if the
+    /// authority's name constraints allow that. It fails if a store would refuse the result.
     pub fn sign(
         &self,
         subject: &Subject,
@@ -99,9 +103,37 @@ impl Authority {
     ) -> Result<Certificate, Error> {
         let refused = |error| Error::Invalid(format!("the authority {error}"));
         self.certificate.check_time().map_err(refused)?;
+        let now = wall_clock();
+        let expires = self.certificate.expires.min(now + valid_for.min(VALID_MAX));
+        let trusted = std::slice::from_ref(&self.certificate);
+        let attempt = |hosts| {
+            let signed = [self.issue(subject, public_key, hosts, expires)?];
+            let now = now.min(signed[0].expires);
+            if let Err(error) = chain::verify(&signed, trusted, now) {
+                let why = explain_own(&error);
+                return Err(Error::Invalid(format!("the new certificate {why}")));
+            }
+            let [signed] = signed;
+            Ok(signed)
+        };
+        match subject.store() {
+            Some(_) if !hosts.is_empty() => {
+                attempt(store_hosts(hosts)?).or_else(|_| attempt(hosts.to_vec()))
+            }
+            Some(_) => attempt(store_hosts(hosts)?),
+            None => attempt(Vec::new()),
+        }
+    }
+
+    fn issue(
+        &self,
+        subject: &Subject,
+        public_key: &[u8],
+        hosts: Vec<String>,
+        expires: Duration,
+    ) -> Result<Certificate, Error> {
         let is_store = matches!(subject.kind, Kind::Store(_));
-        let expires = self.certificate.expires.min(wall_clock() + valid_for.min(VALID_MAX));
-        let mut params = params(if is_store { store_hosts(hosts)? } else { Vec::new() }, expires)?;
+        let mut params = params(hosts, expires)?;
         params.distinguished_name.push(DnType::OrganizationName, subject.cluster.as_str());
         params.distinguished_name.push(DnType::OrganizationalUnitName, subject.kind.unit());
         params.distinguished_name.push(DnType::CommonName, subject.name.as_str());
@@ -111,7 +143,36 @@ impl Authority {
         params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         params.extended_key_usages.extend(is_store.then_some(ExtendedKeyUsagePurpose::ServerAuth));
         let public_key = SubjectPublicKeyInfo::from_der(public_key)?;
-        Certificate::parse(params.signed_by(&public_key, &self.issuer)?.der())
+        let draft = params.signed_by(&public_key, &self.issuer())?;
+        let failed = || Error::Invalid("cannot make a certificate".to_owned());
+        Certificate::parse(&self.with_own_name(draft.der()).ok_or_else(failed)?.into())
+    }
+
+    /// What rcgen needs to know of this authority, apart from its name.
+    fn issuer(&self) -> Issuer<'_, &KeyPair> {
+        let id_of = |extension: &X509Extension<'_>| match extension.parsed_extension() {
+            ParsedExtension::SubjectKeyIdentifier(id) => Some(id.0.to_vec()),
+            _ => None,
+        };
+        let mut params = CertificateParams::default();
+        if let Some(id) =
+            self.certificate.x509().and_then(|it| it.iter_extensions().find_map(id_of))
+        {
+            params.key_identifier_method = KeyIdMethod::PreSpecified(id);
+        }
+        Issuer::new(params, &self.key)
+    }
+
+    /// Signs a certificate again, with the exact bytes of this authority's name as its issuer.
+    /// rcgen keeps one value of each attribute, so it cannot write `DC=com,DC=example`.
+    fn with_own_name(&self, draft: &[u8]) -> Option<Vec<u8>> {
+        /// The issuer follows the version, the serial number and the algorithm (RFC 5280, 4.1).
+        const ISSUER: usize = 3;
+        let [body, algorithm, _] = der::elements(draft)?[..] else { return None };
+        let mut fields = der::elements(body)?;
+        *fields.get_mut(ISSUER)? = &self.certificate.raw_name;
+        let body = der::sequence(&fields)?;
+        der::sequence(&[&body, algorithm, &der::bits(&self.key.sign(&body).ok()?)?])
     }
 }
 

@@ -29,6 +29,11 @@ pub struct Certificate {
     /// The hash of its public key. A revocation goes by this: certificates are public, so whoever
     /// has the key can use each one that was ever signed for it.
     pub key_id: Digest,
+    /// See [`Self::chain_expires`].
+    pub(crate) chain_expires: Duration,
+    /// The subject and the issuer as they are encoded. A chain is built from these.
+    pub(crate) raw_name: Vec<u8>,
+    pub(crate) raw_issuer: Vec<u8>,
     pub(crate) public_key: Vec<u8>,
     pub(crate) der: CertificateDer<'static>,
 }
@@ -65,6 +70,9 @@ impl Certificate {
             expires: time(validity.not_after.timestamp()),
             fingerprint: Digest::of(der),
             key_id: Digest::of(&parsed.public_key().subject_public_key.data),
+            chain_expires: time(validity.not_after.timestamp()),
+            raw_name: name.as_raw().to_vec(),
+            raw_issuer: parsed.issuer().as_raw().to_vec(),
             public_key: parsed.public_key().subject_public_key.data.to_vec(),
             der: der.clone().into_owned(),
         })
@@ -90,19 +98,38 @@ impl Certificate {
         })
     }
 
+    /// When it ceases to work. That of [`Credentials`](crate::Credentials::certificate) does so
+    /// with the first certificate of its chain.
+    #[doc(hidden)]
+    pub fn chain_expires(&self) -> Duration {
+        self.chain_expires
+    }
+
     /// Fails unless it is valid now.
     pub(crate) fn check_time(&self) -> Result<(), Error> {
-        let now = pinion_runtime::wall_clock();
-        let why = match () {
-            () if now > self.expires => {
-                format!("has expired at {}: renew it with `pinion cert`", utc(self.expires))
-            }
-            () if now < self.begins => {
-                format!("is not valid before {}: check this machine's clock", utc(self.begins))
-            }
-            () => return Ok(()),
-        };
-        Err(Error::Invalid(why))
+        self.untimely(pinion_runtime::wall_clock()).map_or(Ok(()), |why| Err(Error::Invalid(why)))
+    }
+
+    /// Why it is not valid at a time since the Unix epoch.
+    pub(crate) fn untimely(&self, now: Duration) -> Option<String> {
+        if now > self.expires {
+            let how =
+                if self.subject.is_some() { "renew it with `pinion cert`" } else { "replace it" };
+            return Some(format!("has expired at {}: {how}", utc(self.expires)));
+        }
+        (now < self.begins).then(|| {
+            format!("is not valid before {}: check this machine's clock", utc(self.begins))
+        })
+    }
+
+    /// Whether it names itself as its issuer.
+    pub(crate) fn is_root(&self) -> bool {
+        self.raw_name == self.raw_issuer
+    }
+
+    /// All its fields.
+    pub(crate) fn x509(&self) -> Option<X509Certificate<'_>> {
+        x509_parser::parse_x509_certificate(&self.der).ok().map(|(_, parsed)| parsed)
     }
 }
 

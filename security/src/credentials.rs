@@ -3,6 +3,7 @@
 //! The present state is an immutable value that all threads share. A reload replaces it without a
 //! lock, and open connections keep the one that they began with.
 
+use crate::discord::Discord;
 use crate::stream::{Layer, Reached};
 use crate::tls::records::Records;
 use crate::tls::{self, HANDSHAKE, ServerConnection, Tls};
@@ -54,11 +55,15 @@ struct Shared {
     folder: Option<Folder>,
     /// A store's credentials are reloaded by a thread, and a client's before each connection.
     is_store: bool,
+    /// The host that a store advertises. Its certificate should be valid for that.
+    host: Option<String>,
     /// The store that the certificate must be for, once that is known.
     bound: OnceLock<StoreId>,
     state: ArcSwap<State>,
     /// Only a store knows of any.
     shut_out: ArcSwap<ShutOut>,
+    /// Only a store notes any.
+    discord: Discord,
     /// It grows with each change of the state.
     generation: AtomicU64,
 }
@@ -77,14 +82,20 @@ impl Credentials {
     /// A client's credentials. The folder is read again for each new connection.
     pub fn open(folder: impl Into<PathBuf>) -> Result<Self, Error> {
         let folder = Folder::new(folder);
-        let state = State::Tls(Box::new(Tls::load(&folder, folder.files()?)?));
+        let state = State::Tls(Box::new(Tls::load(&folder, folder.files()?, None)?));
         Ok(Self::new(Shared { folder: Some(folder), ..Shared::default() }, state))
     }
 
     /// A store's credentials. They are plain until the folder has a certificate, and never again
     /// after that. Somebody must call [`Self::reload`] now and then.
     pub fn of_store(folder: Folder) -> Result<Self, Error> {
-        let shared = Shared { folder: Some(folder), is_store: true, ..Shared::default() };
+        Self::of_store_at(folder, None)
+    }
+
+    /// The same for a store that advertises this host.
+    #[doc(hidden)]
+    pub fn of_store_at(folder: Folder, host: Option<String>) -> Result<Self, Error> {
+        let shared = Shared { folder: Some(folder), is_store: true, host, ..Shared::default() };
         let credentials = Self::new(shared, State::Plain);
         credentials.reload().map(|_| credentials)
     }
@@ -135,6 +146,7 @@ impl Credentials {
     fn replace(&self, state: State) {
         self.shared.state.store(Arc::new(state));
         self.shared.generation.fetch_add(1, Ordering::Release);
+        self.shared.discord.forget();
     }
 
     /// Reads the folder again, and returns whether it has changed. It blocks the thread. After an
@@ -148,12 +160,70 @@ impl Credentials {
         if matches!(&*self.state(), State::Tls(tls) if tls.files == files) {
             return Ok(false);
         }
-        let state = State::Tls(Box::new(Tls::load(folder, files)?));
+        let state = State::Tls(Box::new(Tls::load(folder, files, self.shared.host.as_deref())?));
         if self.shared.is_store {
             self.check_is_for_store(&state)?;
+            self.setback(&state).map_or(Ok(()), |why| Err(folder.wrong(Folder::CHAIN, why)))?;
         }
         self.replace(state);
         Ok(true)
+    }
+
+    /// Why others would refuse a store's next certificate, although they take its present one.
+    fn setback(&self, next: &State) -> Option<String> {
+        let present = self.state();
+        let (ours, theirs) = (&present.subject()?.cluster, &next.subject()?.cluster);
+        if ours != theirs {
+            return Some(format!(
+                "is of the cluster {theirs:?}, and this is {ours:?}: a store takes another name \
+                 only when it starts"
+            ));
+        }
+        self.fault_of(next).filter(|_| self.fault_of(&present).is_none())
+    }
+
+    /// Why others must refuse the own certificate now, as the rest of a sentence about it.
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<String> {
+        self.fault_of(&self.state())
+    }
+
+    fn fault_of(&self, state: &State) -> Option<String> {
+        let tls = state.tls()?;
+        if self.is_revoked(&tls.own.as_ref()?.key_id) {
+            return Some("has a key that was revoked: renew it with --new-key".to_owned());
+        }
+        tls.chain.as_ref()?.fault(pinion_runtime::wall_clock())
+    }
+
+    /// Notes that a store refuses this store's certificate after the handshake, as it does a
+    /// revoked one. A client's credentials ignore it.
+    #[doc(hidden)]
+    pub fn note_refusal(&self, why: &str) {
+        if self.shared.is_store {
+            self.shared.discord.note(why.to_owned(), true, pinion_runtime::now());
+        }
+    }
+
+    /// Notes the failure of a connection that this store has made, if certificates are its cause.
+    pub(crate) fn note_failure(&self, error: &io::Error) {
+        match Error::within(error).filter(|_| self.shared.is_store) {
+            Some(Error::Tls(why)) if why.contains(tls::REFUSES) => self.note_refusal(why),
+            Some(Error::Tls(why)) => {
+                self.shared.discord.note(why.clone(), false, pinion_runtime::now())
+            }
+            _ => {}
+        }
+    }
+
+    pub(crate) fn discord(&self) -> &Discord {
+        &self.shared.discord
+    }
+
+    /// When the first authority above the own certificate expires, intermediates among them.
+    #[doc(hidden)]
+    pub fn authority_expires(&self) -> Option<Duration> {
+        self.state().tls()?.chain.as_ref()?.authority_expires()
     }
 
     /// Fails unless the certificate is for this store. Later ones must be too.
@@ -248,6 +318,7 @@ impl Credentials {
             Ok(stream) => return Ok(stream),
             Err(error) => error,
         };
+        self.note_failure(&error);
         // A store without TLS closes the connection, and its answer may be lost with it.
         let may_be_plain = matches!(Error::within(&error), Some(Error::NoTls))
             || matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset);

@@ -9,9 +9,11 @@
 //! | `allow-plain` | if it exists, connections without TLS are made and taken too |
 
 use crate::{Authority, Certificate, Error, Key};
+use std::fs::{Metadata, Permissions};
 use std::io::{self, Read as _, Write as _};
-use std::os::unix::fs::DirBuilderExt as _;
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
+use tempfile::NamedTempFile;
 
 /// Bytes of a file at most. A bundle of all public authorities has a quarter of this.
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -92,19 +94,59 @@ impl Folder {
         self.write(Self::AUTHORITY_KEY, authority.key_pem())
     }
 
-    /// Replaces a file, durably and at once. Only the owner can read it, and the folder if that is
-    /// new.
+    /// Replaces a file, durably and at once. Whoever could read the earlier file can read this one,
+    /// also if root writes it. A new folder and its files are for their owner alone.
     pub fn write(&self, name: &str, bytes: impl AsRef<[u8]>) -> Result<(), Error> {
         let path = self.0.join(name);
         let write = || {
             std::fs::DirBuilder::new().recursive(true).mode(0o700).create(&self.0)?;
-            let mut file = tempfile::NamedTempFile::new_in(&self.0)?;
+            let mut file = NamedTempFile::new_in(&self.0)?;
+            self.keep_readers(&path, &file)?;
             file.write_all(bytes.as_ref())?;
             file.as_file().sync_all()?;
             file.persist(&path)?;
             open(&self.0)?.sync_all()
         };
         write().map_err(|error| Error::Io { action: "write", path: path.clone(), error })
+    }
+
+    /// Gives a file the owner, group and mode of the one that it replaces. A new file gets those of
+    /// the own key, without rights for others, or else the folder's owner.
+    fn keep_readers(&self, path: &Path, file: &NamedTempFile) -> io::Result<()> {
+        let of = |path: &Path, mask: u32| {
+            let it = path.metadata().ok().filter(|it| !is_for_root_alone(it))?;
+            Some((it.uid(), it.gid(), it.mode() & mask))
+        };
+        let folder = self.0.metadata()?;
+        let model =
+            if path.exists() { of(path, 0o666) } else { of(&self.0.join(Self::KEY), 0o640) };
+        let (user, group, mut mode) = model.unwrap_or((folder.uid(), folder.gid(), 0o600));
+        if fchown(file, None, Some(group)).is_err() {
+            // The writer's own group gets no more rights than others.
+            mode = (mode & 0o606) | ((mode & 0o006) << 3);
+        }
+        file.as_file().set_permissions(Permissions::from_mode(mode))?;
+        // Only root may give a file away. Any other writer keeps it.
+        drop(fchown(file, Some(user), None));
+        Ok(())
+    }
+
+    /// Fails if the folder is a user's, and only root can read one of its files.
+    #[doc(hidden)]
+    pub fn check_owner(&self) -> Result<(), Error> {
+        let owner = self.0.metadata().map_or(0, |it| it.uid());
+        let is_closed =
+            |name: &&str| self.0.join(name).metadata().is_ok_and(|it| is_for_root_alone(&it));
+        let names = [Self::AUTHORITIES, Self::CHAIN, Self::KEY, Self::AUTHORITY_KEY, Self::TOKEN];
+        match names.into_iter().find(is_closed).filter(|_| owner != 0) {
+            Some(name) => Err(self.wrong(
+                name,
+                format!(
+                    "can be read only by root, and not by the folder's owner: chown it to {owner}"
+                ),
+            )),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn files(&self) -> Result<Files, Error> {
@@ -145,6 +187,10 @@ impl Folder {
             Err(error) => Err(Error::Io { action: "read", path, error }),
         }
     }
+}
+
+fn is_for_root_alone(file: &Metadata) -> bool {
+    file.uid() == 0 && file.mode() & 0o044 == 0
 }
 
 #[expect(clippy::disallowed_types, reason = "no core of a store reads or writes these files")]

@@ -139,9 +139,26 @@ impl Gate {
     /// does not block.
     #[doc(hidden)]
     pub fn unfit(&self) -> Option<String> {
-        let state = self.0.credentials.state();
-        let why = state.tls()?.own.as_ref()?.check_time().err()?;
-        Some(format!("the store's certificate {why}"))
+        if let Some(why) = self.0.credentials.fault() {
+            return Some(format!("the store's certificate {why}"));
+        }
+        // If the system region takes this store, the fault is the other store's. So it is if this
+        // store refuses the other, and has been taken since its start.
+        let failure = self.0.credentials.discord().lasting(now())?;
+        let was_taken = self.0.confirmed.load().is_some();
+        (!self.is_confirmed() && (failure.is_refused || !was_taken)).then(|| {
+            format!(
+                "it does not reach the system region, and a connection to a store fails: {}",
+                failure.why
+            )
+        })
+    }
+
+    /// Why connections to another store keep failing, if certificates are the cause. The fault may
+    /// be that store's.
+    #[doc(hidden)]
+    pub fn discord(&self) -> Option<String> {
+        self.0.credentials.discord().lasting(now()).map(|failure| failure.why.clone())
     }
 
     /// The store's audit log.

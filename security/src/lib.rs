@@ -13,7 +13,9 @@ pub mod audit;
 mod authority;
 mod certificate;
 mod credentials;
+mod der;
 mod digest;
+mod discord;
 mod error;
 mod folder;
 mod gate;
@@ -43,3 +45,5 @@ pub use shut_out::ShutOut;
 pub use stream::Stream;
 pub use subject::{Kind, Subject};
 pub use table::Table;
+#[doc(hidden)]
+pub use tls::chain::Chain;

@@ -54,7 +54,7 @@ impl AsyncRead for Stream {
         context: &mut Context<'_>,
         buffer: &mut [u8],
     ) -> Poll<io::Result<usize>> {
-        let Self { socket, layer, .. } = self.get_mut();
+        let Self { socket, layer, store } = self.get_mut();
         match layer {
             Layer::Plain(first) => match first.take_if(|_| !buffer.is_empty()) {
                 None => Pin::new(socket).poll_read(context, buffer),
@@ -63,7 +63,14 @@ impl AsyncRead for Stream {
                     Poll::Ready(Ok(1))
                 }
             },
-            Layer::Tls(records) => records.poll_read(socket, context, buffer),
+            Layer::Tls(records) => {
+                let read = records.poll_read(socket, context, buffer);
+                // In TLS 1.3 the refusal of a client's certificate follows the handshake.
+                if let (Poll::Ready(Err(error)), Some(store)) = (&read, store) {
+                    store.by.note_failure(error);
+                }
+                read
+            }
         }
     }
 }

@@ -3,16 +3,19 @@
 //! A store is known by its certificate's subject and not by its host, because stores move. Sessions
 //! are never resumed, so each connection checks both certificates anew.
 
+mod algorithms;
+pub(crate) mod chain;
 mod explain;
 pub(crate) mod records;
 mod verifier;
 
 pub use rustls::ServerConnection;
 
-pub(crate) use explain::explain;
+pub(crate) use explain::{REFUSES, explain, own as explain_own};
 
 use crate::folder::Files;
 use crate::{Authority, Certificate, Digest, Error, Folder, Key, Secret};
+use chain::Chain;
 use rustls::crypto::CryptoProvider;
 use rustls::crypto::ring::{cipher_suite, kx_group};
 use rustls::pki_types::pem::PemObject as _;
@@ -50,6 +53,8 @@ pub(crate) struct Tls {
     pub(crate) files: Files,
     pub(crate) authorities: Vec<Certificate>,
     pub(crate) own: Option<Certificate>,
+    /// The verdict on `own`.
+    pub(crate) chain: Option<Chain>,
     pub(crate) token: Option<Secret>,
     pub(crate) signer: Option<Arc<Authority>>,
     pub(crate) client: Arc<ClientConfig>,
@@ -59,30 +64,28 @@ pub(crate) struct Tls {
 }
 
 impl Tls {
-    pub(crate) fn load(folder: &Folder, files: Files) -> Result<Self, Error> {
+    /// `host` is the one that a store advertises.
+    pub(crate) fn load(folder: &Folder, files: Files, host: Option<&str>) -> Result<Self, Error> {
         let bytes = files.authorities.as_deref();
         let authorities = folder.parse(Folder::AUTHORITIES, bytes, Certificate::all_of)?;
-        let unusable = |error: &dyn std::fmt::Display| {
-            folder.wrong(Folder::AUTHORITIES, format!("cannot be used: {error}"))
-        };
-        let mut roots = RootCertStore::empty();
-        let added = authorities.iter().try_for_each(|it| roots.add(it.der.clone()));
-        let roots = added.map(|()| Arc::new(roots)).map_err(|error| unusable(&error))?;
-        let clients = WebPkiClientVerifier::builder_with_provider(roots.clone(), PROVIDER.clone());
-        let clients = clients.allow_unauthenticated().build().map_err(|error| unusable(&error))?;
+        let unusable = |error| folder.wrong(Folder::AUTHORITIES, explain::own(&error));
+        let roots = roots(&authorities).map_err(unusable)?;
+        let clients = client_verifier(roots.clone()).map_err(unusable)?;
         let identity = files.chain.as_ref().map(|_| identity(folder, &files)).transpose()?;
-        let (own, key) = identity.unzip();
+        let (shown, key) = identity.unzip();
+        let mut own = shown.as_ref().map(|shown| shown[0].clone());
+        let now = pinion_runtime::wall_clock();
+        let chain = shown.map(|shown| Chain::new(shown, &authorities, now));
+        let chain = chain.map(|chain| host.into_iter().fold(chain, Chain::at_host));
+        if let (Some(own), Some(chain)) = (&mut own, &chain) {
+            chain.unusable(now).map_or(Ok(()), |why| Err(folder.wrong(Folder::CHAIN, why)))?;
+            own.chain_expires = chain.expires();
+        }
         let cluster = own.as_ref().and_then(|own| own.organization.clone());
         let verifier = Arc::new(StoreVerifier::new(roots, cluster));
         let is_store = own.as_ref().and_then(|own| own.subject.as_ref()?.store()).is_some();
-        let mut server = None;
-        if let Some(key) = key.as_ref().filter(|_| is_store) {
-            let checked = verifier.check(&key.cert[0], &key.cert[1..], now()).and_then(|()| {
-                clients.verify_client_cert(&key.cert[0], &key.cert[1..], now()).map(drop)
-            });
-            checked.map_err(|error| folder.wrong(Folder::CHAIN, explain::own(&error)))?;
-            server = Some(server_config(key.clone(), &authorities, clients.clone()));
-        }
+        let server = key.clone().filter(|_| is_store);
+        let server = server.map(|key| server_config(key, &authorities, clients.clone()));
         let signer = files.authority_key.as_deref().filter(|_| is_store).map(|pem| {
             let read = |pem: &[u8]| Authority::of(authorities.clone(), Key::from_pem(pem)?);
             folder.parse(Folder::AUTHORITY_KEY, Some(pem), read)
@@ -94,7 +97,7 @@ impl Tls {
             return Err(folder.wrong(Folder::TOKEN, "is empty: put a token there, or remove it"));
         }
         let (client, signer) = (client_config(verifier, key), signer.map(Arc::new));
-        Ok(Self { files, authorities, own, token, signer, client, server, clients })
+        Ok(Self { files, authorities, own, chain, token, signer, client, server, clients })
     }
 
     /// Checks a client's chain as a handshake would now.
@@ -113,27 +116,56 @@ fn now() -> UnixTime {
     UnixTime::since_unix_epoch(pinion_runtime::wall_clock())
 }
 
-/// The own certificate, and its chain with the key.
-fn identity(folder: &Folder, files: &Files) -> Result<(Certificate, CertifiedKey), Error> {
+fn roots(authorities: &[Certificate]) -> Result<Arc<RootCertStore>, rustls::Error> {
+    let mut roots = RootCertStore::empty();
+    authorities.iter().try_for_each(|it| roots.add(it.der.clone()))?;
+    Ok(Arc::new(roots))
+}
+
+fn client_verifier(
+    roots: Arc<RootCertStore>,
+) -> Result<Arc<dyn ClientCertVerifier>, rustls::Error> {
+    let builder = WebPkiClientVerifier::builder_with_provider(roots, PROVIDER.clone());
+    builder
+        .allow_unauthenticated()
+        .build()
+        .map_err(|error| rustls::Error::General(error.to_string()))
+}
+
+/// The own certificate with its intermediates, and the same with the key.
+fn identity(folder: &Folder, files: &Files) -> Result<(Vec<Certificate>, CertifiedKey), Error> {
     let chain = folder.parse(Folder::CHAIN, files.chain.as_deref(), |pem| {
         let chain = Certificate::all_of(pem)?;
+        if let Some(place @ 1..) = chain.iter().position(|it| it.subject.is_some()) {
+            return Err(Error::Invalid(format!(
+                "is in the wrong order: \"{}\" must come first, and the intermediates after it",
+                chain[place].name
+            )));
+        }
         chain[0].owner()?;
+        let parsed = rustls::server::ParsedCertificate::try_from(&chain[0].der);
+        parsed.map_err(|error| Error::Invalid(explain::own(&error)))?;
         chain[0].check_time().map(|()| chain)
     })?;
     let key = folder.parse(Folder::KEY, files.key.as_deref(), |pem| {
         let none = "has no private key in PEM form, or only an encrypted one";
         let key = PrivateKeyDer::from_pem_slice(pem).map_err(|_| Error::Invalid(none.into()))?;
         let chain = chain.iter().map(|it| it.der.clone()).collect();
-        CertifiedKey::from_der(chain, key, &PROVIDER).map_err(|error| {
-            Error::Invalid(match error {
-                rustls::Error::InconsistentKeys(_) => {
-                    "does not fit tls.crt: use the key that the certificate was made for".into()
-                }
-                other => format!("cannot be used: {other}"),
-            })
+        CertifiedKey::from_der(chain, key, &PROVIDER).map_err(|error| match error {
+            rustls::Error::InconsistentKeys(_) => Error::Invalid(
+                "does not fit tls.crt: use the key that the certificate was made for".into(),
+            ),
+            other => unsupported_key(pem)
+                .unwrap_or_else(|| Error::Invalid(format!("cannot be used: {other}"))),
         })
     })?;
-    Ok((chain[0].clone(), key))
+    Ok((chain, key))
+}
+
+/// The error for a private key whose kind is not supported.
+pub(crate) fn unsupported_key(pem: &[u8]) -> Option<Error> {
+    let key = algorithms::of_private_key(&PrivateKeyDer::from_pem_slice(pem).ok()?)?;
+    Some(Error::Invalid(format!("has {key}; that is not supported: {}", algorithms::KEYS)))
 }
 
 fn client_config(verifier: Arc<StoreVerifier>, key: Option<CertifiedKey>) -> Arc<ClientConfig> {

@@ -16,7 +16,7 @@ const WARN_WITHIN: Duration = Duration::from_hours(30 * 24);
 pub(crate) struct Security {
     /// The stores that have answered, by their ids.
     stores: Vec<(u64, SecurityState)>,
-    /// When the caller's certificate expires.
+    /// When the first certificate of the caller's chain expires.
     own_expires: Option<Duration>,
 }
 
@@ -35,7 +35,7 @@ impl Security {
             Some((record.id.0, state))
         };
         let answers = join_all(stores.iter().filter(|seen| seen.info.is_some()).map(ask)).await;
-        let own_expires = cluster.certificate().map(|certificate| certificate.expires);
+        let own_expires = cluster.certificate().map(|certificate| certificate.chain_expires());
         Self { stores: answers.into_iter().flatten().collect(), own_expires }
     }
 

@@ -1,12 +1,18 @@
 //! The errors of rustls, in words that say what to do.
 
+use super::algorithms::{self, HASHES, KEYS};
 use crate::{Error, utc};
 use rustls::{AlertDescription as Alert, CertificateError as Fault};
 use std::time::Duration;
 
+/// The words for an alert about the own certificate.
+pub(crate) const REFUSES: &str = "refuses this end's certificate";
+const NO_AUTHORITY: &str = "EndEntityUsedAsCa";
+const PATH_TOO_LONG: &str = "PathLenConstraintViolated";
+
 /// Why a connection has failed. `other` names its other end.
 pub(crate) fn explain(error: &rustls::Error, other: &str) -> Error {
-    let refuses = |why: &str| format!("the {other} refuses this end's certificate: {why}");
+    let refuses = |why: &str| format!("the {other} {REFUSES}: {why}");
     Error::Tls(match error {
         rustls::Error::InvalidCertificate(Fault::Other(why)) if why.0.is::<Error>() => {
             why.to_string()
@@ -31,7 +37,7 @@ pub(crate) fn explain(error: &rustls::Error, other: &str) -> Error {
 }
 
 /// What is wrong with a certificate, as the rest of a sentence about it.
-pub(super) fn own(error: &rustls::Error) -> String {
+pub(crate) fn own(error: &rustls::Error) -> String {
     let time = |time: &rustls::pki_types::UnixTime| utc(Duration::from_secs(time.as_secs()));
     let rustls::Error::InvalidCertificate(fault) = error else {
         return format!("cannot be used: {error}");
@@ -51,6 +57,45 @@ pub(super) fn own(error: &rustls::Error) -> String {
              store's also serverAuth"
                 .to_owned()
         }
+        Fault::UnsupportedSignatureAlgorithmContext { signature_algorithm_id, .. } => {
+            let name = algorithms::of_identifier(signature_algorithm_id);
+            format!("has a signature with {name} in its chain that is not supported: {HASHES}")
+        }
+        Fault::UnsupportedSignatureAlgorithmForPublicKeyContext {
+            public_key_algorithm_id, ..
+        } => {
+            let name = algorithms::of_identifier(public_key_algorithm_id);
+            format!("has an authority whose key is {name}; that is not supported: {KEYS}")
+        }
+        // rustls has no variants for these errors of webpki.
+        Fault::Other(why) => match why.to_string().as_str() {
+            "CaUsedAsEndEntity" => "is an authority's: its basic constraints need CA:FALSE".into(),
+            NO_AUTHORITY => "has an intermediate whose basic constraints lack CA:TRUE".into(),
+            PATH_TOO_LONG => "has more intermediates than an authority's path length allows".into(),
+            "NameConstraintViolation" => {
+                "has a host or a subject that an authority's name constraints do not allow".into()
+            }
+            "UnsupportedCriticalExtension" => {
+                "has a critical extension in its chain that is not supported".into()
+            }
+            "UnsupportedCertVersion" => {
+                "is not of X.509 version 3, or an intermediate is not: sign with extensions".into()
+            }
+            other => format!("cannot be used: {other}"),
+        },
         other => format!("cannot be used: {other}"),
+    }
+}
+
+/// Whether the error says that a certificate of the chain is not made for its place there.
+pub(super) fn is_of_use(error: &rustls::Error) -> bool {
+    match error {
+        rustls::Error::InvalidCertificate(Fault::Other(why)) => {
+            [NO_AUTHORITY, PATH_TOO_LONG].contains(&why.to_string().as_str())
+        }
+        rustls::Error::InvalidCertificate(fault) => {
+            matches!(fault, Fault::InvalidPurpose | Fault::InvalidPurposeContext { .. })
+        }
+        _ => false,
     }
 }

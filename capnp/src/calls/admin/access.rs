@@ -33,11 +33,11 @@ pub struct SecurityState {
     pub is_exposed: bool,
     /// How many of its connections have no TLS.
     pub plain_connections: u64,
-    /// When its certificate expires, since the Unix epoch.
+    /// When the first certificate of its whole chain expires, since the Unix epoch.
     pub certificate_expires: Option<Duration>,
-    /// When the authority expires that has signed it.
+    /// When the first authority of that chain expires, intermediates among them.
     pub authority_expires: Option<Duration>,
-    /// The subject of that authority.
+    /// The subject of the authority that has signed its certificate.
     pub issuer: String,
     /// How many authorities it trusts.
     pub authorities: u32,
@@ -51,15 +51,12 @@ impl SecurityState {
         let credentials = gate.credentials();
         let (own, authorities) = (credentials.certificate(), credentials.authorities());
         let issuer = own.as_ref().map(|own| own.issuer.clone()).unwrap_or_default();
-        let signers = authorities.iter().filter(|authority| authority.name == issuer);
-        // An intermediate authority is not among them.
-        let of_any = || authorities.iter().map(|authority| authority.expires).max();
         Self {
             mode: credentials.mode(),
             is_exposed: gate.is_exposed(),
             plain_connections: gate.plain_connections(),
-            certificate_expires: own.map(|own| own.expires),
-            authority_expires: signers.map(|authority| authority.expires).max().or_else(of_any),
+            certificate_expires: own.map(|own| own.chain_expires()),
+            authority_expires: credentials.authority_expires(),
             authorities: u32::try_from(authorities.len()).unwrap_or(u32::MAX),
             issuer,
             signs: credentials.signer().is_some(),
