@@ -113,7 +113,8 @@ pub(crate) fn run(
     let lock = io.block_on(take_directory(config.clone()))??;
     let purger = (process == Process::Own).then(|| Purger::start(config.memory_bytes().0));
     let _purger = purger.transpose().context("cannot start a thread")?;
-    let gate = io.block_on(security::open_gate(config.clone()))??;
+    let opened = io.block_on(security::open_gate(config.clone(), process, stop))??;
+    let Some((gate, stop)) = opened else { return Ok(()) };
     let keeper = Keeper::start(gate.clone(), &config.data_dir)?;
     if config.advertised_host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
         log::warn!(

@@ -1,17 +1,17 @@
 //! A store's certificates: where they are, how a new store gets them, and the thread that reads
 //! them again and writes the audit log.
 
+mod enroll;
+
 use super::audit_log::AuditLog;
-use super::data_dir::{self, FORMAT_FILE, SECURE_VERSION, VERSION, format_file};
+use super::data_dir::{FORMAT_FILE, SECURE_VERSION, VERSION, format_file};
+use super::run::{Process, StopSignal};
 use crate::certs::IN_DATA_DIR;
 use crate::config::Config;
-use anyhow::{Context as _, Result, anyhow, bail, ensure};
-use pinion_capnp::identity::{Enroll, Enrolled};
-use pinion_capnp::{Client, ClientError};
-use pinion_runtime::net::resolve;
-use pinion_runtime::time::timeout;
-use pinion_runtime::{now, sleep};
-use pinion_security::{Certificate, Credentials, Folder, Gate, JoinToken, Mode, ShutOut};
+use anyhow::{Result, anyhow, ensure};
+use futures_util::future::{Either, select};
+use pinion_runtime::now;
+use pinion_security::{Credentials, Folder, Gate, Mode, ShutOut};
 use std::net::IpAddr;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
@@ -24,11 +24,6 @@ const MARK: &str = "SECURE";
 const SHUT_OUT: &str = "shut-out";
 /// How often the folder is read.
 const RELOAD_EVERY: Duration = Duration::from_secs(1);
-/// Rounds through the stores of `--join` at most, the pause between two, and the time for one
-/// store.
-const ENROLL_ROUNDS_MAX: usize = 10;
-const ENROLL_PAUSE: Duration = Duration::from_millis(500);
-const ENROLL_MAX: Duration = Duration::from_secs(8);
 
 /// The hosts that a new certificate of the store is for.
 pub(crate) fn hosts(config: &Config) -> Vec<String> {
@@ -60,12 +55,28 @@ fn folder(config: &Config) -> Folder {
     }
 }
 
-/// Makes the gate of a store that starts. A new store spends its join token first.
-pub(super) async fn open_gate(config: Config) -> Result<Gate> {
+/// Makes the gate of a store that starts. A new store spends its join token first. It returns the
+/// signal for further use, or `None` if that has come meanwhile.
+pub(super) async fn open_gate(
+    config: Config,
+    process: Process,
+    mut stop: StopSignal,
+) -> Result<Option<(Gate, StopSignal)>> {
     let folder = folder(&config);
     if let Some(token) = config.join_token.as_ref().filter(|_| !folder.has(Folder::CHAIN)) {
-        enroll(&config, &folder, token).await?;
+        let enrolled = Box::pin(enroll::enroll(&config, &folder, token, process));
+        match select(enrolled, &mut stop).await {
+            Either::Left((enrolled, _)) => enrolled?,
+            Either::Right((signal, _)) => {
+                log::info!("stopping before the store had its certificate: {signal}");
+                return Ok(None);
+            }
+        }
     }
+    Ok(Some((gate_of(&config, folder)?, stop)))
+}
+
+fn gate_of(config: &Config, folder: Folder) -> Result<Gate> {
     let (path, mark) = (folder.path().join(Folder::CHAIN), config.data_dir.join(MARK));
     let is_meant = config.certs.is_some() || folder.has(Folder::KEY);
     ensure!(
@@ -73,7 +84,7 @@ pub(super) async fn open_gate(config: Config) -> Result<Gate> {
         "{} is missing: give --join-token, or make it with `pinion cert store`",
         path.display()
     );
-    let credentials = Credentials::of_store(folder)?;
+    let credentials = Credentials::of_store_at(folder, hosts(config).pop())?;
     let (mode, is_exposed) = (credentials.mode(), !config.listen.ip().is_loopback());
     ensure!(
         mode != Mode::Plain || !mark.exists(),
@@ -104,70 +115,6 @@ pub(crate) fn mark(data_dir: &Path) -> Result<()> {
     data_dir.write(FORMAT_FILE, format_file(SECURE_VERSION))?;
     let text = "This store takes only TLS, and does not start without its certificates.\n";
     Ok(data_dir.write(MARK, text)?)
-}
-
-/// Gets the store's certificate. The key is durable before the token is spent, so the store can ask
-/// again after a crash.
-async fn enroll(config: &Config, folder: &Folder, token: &JoinToken) -> Result<()> {
-    ensure!(!config.join.is_empty(), "--join-token needs --join");
-    ensure!(
-        !data_dir::is_of_a_member(&config.data_dir).await,
-        "--join-token is for a new store, and this one belongs to a cluster: give it its \
-         certificate with `pinion cert store`"
-    );
-    let public_key = folder.own_key()?.public();
-    let call = Enroll { token: token.secret.clone(), public_key, hosts: hosts(config) };
-    let answer = ask_all(&config.join.0, &call, &Credentials::pinned(token.authority)).await;
-    let Enrolled { certificate, authorities } = answer.context("cannot get a certificate")?;
-    for (name, pem) in [(Folder::AUTHORITIES, authorities), (Folder::CHAIN, certificate)] {
-        let all = Certificate::all_of(pem.as_bytes()).context("the cluster's answer")?;
-        folder.write_certificates(name, &all)?;
-    }
-    log::info!("the store's certificates are in {}", folder.path().display());
-    Ok(())
-}
-
-/// Asks the stores in turn, and again while one is silent and may be the one that can sign.
-async fn ask_all(stores: &[String], call: &Enroll, credentials: &Credentials) -> Result<Enrolled> {
-    let mut failures = Vec::new();
-    for _ in 0..ENROLL_ROUNDS_MAX {
-        failures.clear();
-        for name in stores {
-            match timeout(ENROLL_MAX, ask(name, call, credentials)).await {
-                Some(Ok(enrolled)) => return Ok(enrolled),
-                Some(Err(error)) => failures.push((name, error)),
-                None => failures.push((name, ClientError::TimedOut(ENROLL_MAX))),
-            }
-        }
-        if failures.iter().all(|(_, it)| matches!(it, ClientError::Denied(_) | ClientError::Tls(_)))
-        {
-            break;
-        }
-        sleep(ENROLL_PAUSE).await;
-    }
-    let explain = |(name, why): &(&String, ClientError)| match why {
-        ClientError::Overloaded(_) => format!(
-            "{name} cannot check the token now: start a majority of the stores, and try again"
-        ),
-        why => format!("{name}: {why}"),
-    };
-    let failures: Vec<_> = failures.iter().map(explain).collect();
-    bail!(failures.join("; "))
-}
-
-async fn ask(
-    name: &str,
-    call: &Enroll,
-    credentials: &Credentials,
-) -> Result<Enrolled, ClientError> {
-    let mut last = ClientError::Io("it has no address".to_owned());
-    for address in resolve(name).await? {
-        match Client::connect_with(address, credentials).await {
-            Ok(client) => return client.ask_bootstrap(call).await,
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
 }
 
 /// The thread that reads the certificates again, and writes the audit log and the list of those who
@@ -201,9 +148,15 @@ fn keep(gate: &Gate, data_dir: &Path, stopped: &flume::Receiver<()>) {
     const GATHER: Duration = Duration::from_millis(100);
     let (mut log, entries) = (AuditLog::new(data_dir), gate.audit().entries());
     let (mut reload_at, mut failure, mut kept) = (now(), None, ShutOut::default());
+    let (mut unfit, mut discord) = (None, None);
     while !stopped.is_disconnected() {
         if now() >= reload_at {
             failure = reload(gate.credentials(), data_dir, failure);
+            unfit = log_fitness(gate, unfit.as_deref());
+            let earlier = std::mem::replace(&mut discord, gate.discord());
+            if let Some(why) = discord.as_ref().filter(|_| discord != earlier && unfit.is_none()) {
+                log::warn!("connections to another store fail: {why}");
+            }
             log.write_dropped(gate.audit());
             reload_at = now() + RELOAD_EVERY;
         }
@@ -219,6 +172,17 @@ fn keep(gate: &Gate, data_dir: &Path, stopped: &flume::Receiver<()>) {
             kept.clone_from(&all);
         }
     }
+}
+
+/// Returns why others must refuse the store, and logs it if that has changed.
+fn log_fitness(gate: &Gate, earlier: Option<&str>) -> Option<String> {
+    let unfit = gate.unfit();
+    match unfit.as_deref() {
+        same if same == earlier => {}
+        Some(why) => log::error!("other stores or clients must refuse this store: {why}"),
+        None => log::info!("the store's certificate is in order again"),
+    }
+    unfit
 }
 
 /// Reads the folder again. Returns its error, and whether the log has said it.

@@ -4,6 +4,7 @@ mod bad_input;
 mod changes;
 mod operating;
 mod revocation;
+mod waiting;
 
 use super::process::{PINION, Server, assert_refused, scratch, server, text};
 use serde_json::Value;

@@ -1,0 +1,55 @@
+//! A store says in its log what it waits for, and why others must refuse it.
+
+use super::{Home, wait_for};
+use crate::process::assert_refused;
+use pinion_harness::server::{PATIENCE, Server, free_port};
+use std::fs::File;
+
+/// Starts a store whose log is the file `DIRECTORY.log`, and does not wait for it.
+fn launch(home: &Home, directory: &str, more: &[&str]) -> Server {
+    let log = File::create(home.path().join(format!("{directory}.log"))).unwrap();
+    Server::launch(home.server(directory, more).stderr(log)).unwrap()
+}
+
+#[test]
+fn a_new_store_waits_for_its_founder_but_not_after_a_refusal() {
+    let (home, first) = Home::secure();
+    let token = home.done("token create --join --certs admin");
+    assert!(first.stop().success());
+    let join = ["--join", &home.address, "--join-token", token.trim()];
+    let (mut second, third) = (launch(&home, "s2", &join), launch(&home, "s3", &join));
+    let waiting = format!("waiting for a store that signs the certificate: {}", home.address);
+    wait_for(|| home.read("s3.log").contains(&waiting));
+    third.stop().unwrap();
+    wait_for(|| home.read("s2.log").matches(&waiting).count() > 1);
+    let _first = crate::process::Server::start_at(&home.path().join("s1"), &home.address, &[]);
+    second.wait_until_ready(PATIENCE).unwrap();
+
+    let stores = format!("127.0.0.1:{},{}", free_port().unwrap(), home.address);
+    let spent = home.server("s3", &["--join", &stores, "--join-token", token.trim()]).output();
+    assert_refused(&spent.unwrap(), 3, &["was spent for store 2"]);
+}
+
+#[test]
+fn a_store_logs_why_its_clients_must_refuse_it_until_that_is_mended() {
+    let home = Home::new();
+    home.done("init --secure --data-dir s1 --certs admin");
+    let mut store = launch(&home, "s1", &["--advertise", "127.0.0.2"]);
+    store.wait_until_ready(PATIENCE).unwrap();
+    wait_for(|| home.read("s1.log").contains("not for the advertised host 127.0.0.2"));
+    home.done("cert store 1 --host 127.0.0.2 --out s1/certs --certs admin");
+    wait_for(|| home.read("s1.log").contains("in order again"));
+    assert_eq!(home.read("s1.log").matches("must refuse this store").count(), 1);
+}
+
+#[test]
+fn a_store_logs_that_the_others_do_not_trust_its_authority() {
+    let (home, first) = Home::secure();
+    home.done("cert store 2 --out second --certs admin");
+    assert!(home.start("s2", &["--join", &first.address, "--certs", "second"]).stop().success());
+    home.done("cert authority new --replaces admin");
+    home.done("cert store 2 --out second --certs new");
+    let _second = launch(&home, "s2", &["--certs", "second"]);
+    wait_for(|| home.read("s2.log").contains("must refuse this store"));
+    assert!(home.read("s2.log").contains("refuses this end's certificate"));
+}
