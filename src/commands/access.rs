@@ -1,5 +1,6 @@
 //! `pinion user`, `pinion role` and `pinion token`.
 
+pub(super) mod left;
 mod tokens;
 
 use super::connection::block_on;
@@ -35,28 +36,33 @@ pub(crate) fn run<C: Command>(arguments: AccessArguments<C>) -> Result<ExitCode>
 impl Command for UserCommand {
     async fn run(self, cluster: &Cluster, connection: &ConnectArguments) -> Result<()> {
         let output = connection.output;
-        let (name, roles) = match self {
+        let (name, roles, earlier) = match self {
             Self::Whoami => return whoami(&cluster.identity().await?, output),
             Self::List => {
                 let users = cluster.change_access(Change::None).await?.users;
                 return list_users(users.iter(), output);
             }
             Self::Remove { name } => {
-                cluster.change_access(Change::RemoveUser(name.clone())).await?;
-                return removed("user", &name, output);
+                let table = cluster.change_access(Change::RemoveUser(name.clone())).await?;
+                removed("user", &name, output)?;
+                left::say(cluster, left::after_user_removal(&table, &name)).await;
+                return Ok(());
             }
             Self::Set { name, roles } => {
-                let users = cluster.change_access(Change::None).await?.users;
-                ensure!(users.contains_key(&name), "there is no user {}", text::name(&name));
-                (name, roles.into_iter().collect())
+                let earlier = cluster.change_access(Change::None).await?.users.remove(&name);
+                ensure!(earlier.is_some(), "there is no user {}", text::name(&name));
+                (name, roles.into_iter().collect(), earlier)
             }
             Self::Add { name, roles, keys } => {
                 let roles = prepare_user(cluster, &name, roles, prefixes(&keys)?).await?;
-                (name, roles)
+                (name, roles, None)
             }
         };
         let table = cluster.change_access(Change::SetUser(name.clone(), roles)).await?;
-        list_users(table.users.get_key_value(&name).into_iter(), output)
+        list_users(table.users.get_key_value(&name).into_iter(), output)?;
+        left::say(cluster, left::after_new_roles(&table, &name, &earlier.unwrap_or_default()))
+            .await;
+        Ok(())
     }
 }
 
@@ -94,12 +100,18 @@ impl Command for RoleCommand {
             }
             Self::Set { name, keys } => {
                 let change = Change::SetRole(name.clone(), prefixes(&keys)?);
-                let roles = cluster.change_access(change).await?.roles;
-                list_roles(roles.get_key_value(&name).into_iter(), output)
+                let earlier = cluster.change_access(Change::None).await?.roles.remove(&name);
+                let table = cluster.change_access(change).await?;
+                list_roles(table.roles.get_key_value(&name).into_iter(), output)?;
+                let earlier = earlier.unwrap_or_default();
+                left::say(cluster, left::after_new_prefixes(&table, &name, &earlier)).await;
+                Ok(())
             }
             Self::Remove { name } => {
-                cluster.change_access(Change::RemoveRole(name.clone())).await?;
-                removed("role", &name, output)
+                let table = cluster.change_access(Change::RemoveRole(name.clone())).await?;
+                removed("role", &name, output)?;
+                left::say(cluster, left::of_user(&table, &name).into_iter().collect()).await;
+                Ok(())
             }
         }
     }

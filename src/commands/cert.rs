@@ -1,17 +1,19 @@
 //! `pinion cert`: makes, shows and revokes certificates.
 
+use super::access::left;
 use super::connection::block_on;
 use super::printer::{json_line, line};
-use crate::certs::{Signer, cluster_of};
+use crate::certs::{Signer, cluster_of, create_in_data_dir};
 use crate::cli::exit;
 use crate::cli::raw::{ConnectArguments, Output};
 use crate::cli::security::{
     AuthorityArguments, CertArguments, CertCommand, NamedArguments, SignArguments,
 };
 use crate::failure::Failure;
-use anyhow::{Context as _, Result, ensure};
+use anyhow::{Context as _, Result, bail, ensure};
+use pinion_runtime::wall_clock;
 use pinion_security::table::Change;
-use pinion_security::{Certificate, Credentials, Digest, Folder, Key, Kind, utc};
+use pinion_security::{Certificate, Chain, Credentials, Digest, Folder, Key, Kind, Subject, utc};
 use pinion_types::StoreId;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -46,7 +48,7 @@ pub(crate) fn run(CertArguments { connection, command }: CertArguments) -> Resul
         CertCommand::Show { folder } => {
             let folder = folder.map_or_else(own, |path| Ok(Folder::new(path)))?;
             show(&folder, connection.output)?;
-            return Ok(Credentials::open(folder.path()).map(|_| ExitCode::SUCCESS)?);
+            return check(&folder).map(|()| ExitCode::SUCCESS);
         }
         CertCommand::Revoke { certificate } => {
             return revoke(connection, &certificate).map(|()| ExitCode::SUCCESS);
@@ -74,6 +76,9 @@ fn sign(
     let subject = signer.subject(kind, name);
     let subject = subject.map_err(|error| Failure::new(exit::USAGE, error.to_string()))?;
     let folder = Folder::new(&output.out);
+    if output.allow_plain && subject.store().is_some() {
+        create_in_data_dir(&folder)?;
+    }
     // A store that runs must not see its certificate before this file.
     allow_plain(&folder, output.allow_plain && !folder.has(Folder::CHAIN))?;
     let new_key = output.new_key.then(Key::generate).transpose()?;
@@ -94,14 +99,18 @@ fn trust(own: &Folder, folders: &[PathBuf], only: bool) -> Result<()> {
     };
     for folder in folders.iter().map(Folder::new) {
         folder.certificates(Folder::AUTHORITIES)?;
-        let chain =
-            if folder.has(Folder::CHAIN) { folder.certificates(Folder::CHAIN)? } else { vec![] };
-        let is_signed = |it: &Certificate| trusted.iter().any(|by| by.name == it.issuer);
-        ensure!(
-            chain.is_empty() || chain.iter().any(is_signed),
-            "the certificate in {} is of another authority: renew it first; nothing was changed",
-            folder.path().display()
-        );
+        if folder.has(Folder::CHAIN) {
+            let (now, path) = (wall_clock(), folder.path().display());
+            let chain = Chain::new(folder.certificates(Folder::CHAIN)?, &trusted, now);
+            ensure!(
+                chain.is_trusted(),
+                "the certificate in {path} {}; renew it first; nothing was changed",
+                chain.fault(now).unwrap_or_default()
+            );
+            if let Some(why) = chain.fault(now) {
+                eprintln!("pinion: warning: the certificate in {path} {why}");
+            }
+        }
     }
     for folder in folders.iter().map(Folder::new) {
         folder.write_certificates(Folder::AUTHORITIES, &trusted)?;
@@ -109,23 +118,56 @@ fn trust(own: &Folder, folders: &[PathBuf], only: bool) -> Result<()> {
     Ok(())
 }
 
+/// Fails for a folder that a store would refuse, as its own or as a client's.
+fn check(folder: &Folder) -> Result<()> {
+    let (credentials, path) = (Credentials::open(folder.path())?, folder.path());
+    let chain = path.join(Folder::CHAIN);
+    if let Some(why) = credentials.fault() {
+        bail!("{} {why}", chain.display());
+    }
+    match (credentials.certificate().and_then(|own| own.subject), folder.has(Folder::TOKEN)) {
+        (Some(own), true) if own.store().is_none() => {
+            bail!("{} has a certificate and a token: remove one of them", path.display());
+        }
+        (None, false) if folder.has(Folder::KEY) => bail!("{} is missing", chain.display()),
+        _ => {}
+    }
+    if let Some(Err(why)) = folder.has(Folder::AUTHORITY_KEY).then(|| folder.authority()) {
+        eprintln!("pinion: warning: {why}");
+    }
+    Ok(folder.check_owner()?)
+}
+
 fn show(folder: &Folder, output: Output) -> Result<()> {
     let names = [Folder::CHAIN, Folder::AUTHORITIES].into_iter();
     for name in names.filter(|name| *name == Folder::AUTHORITIES || folder.has(name)) {
         let file = folder.path().join(name).display().to_string();
-        for it in folder.certificates(name)? {
+        let all = folder.certificates(name)?;
+        let trusted = folder.certificates(Folder::AUTHORITIES).unwrap_or_default();
+        let mut chain =
+            (name == Folder::CHAIN).then(|| Chain::new(all.clone(), &trusted, wall_clock()));
+        for it in all {
+            // The owner's certificate comes first, and ends with its chain.
+            let ends = chain.take().map_or(it.expires, |chain| chain.expires());
             let (expires, id) = (utc(it.expires), it.key_id.to_string());
             let owner = it.subject.as_ref().map_or_else(|| it.name.clone(), ToString::to_string);
             if output == Output::Json {
                 json_line(&json!({
                     "file": file, "owner": owner, "subject": it.name, "issuer": it.issuer,
-                    "hosts": it.hosts, "expires": expires, "id": id,
+                    "hosts": it.hosts, "expires": expires, "id": id, "chain_expires": utc(ends),
                 }))?;
                 continue;
             }
             let mut text = format!("{}: {owner}, until {expires}", super::text::name(&file));
             if it.subject.is_some() {
                 text.extend(["\n  id     ", &id, "\n  issuer ", &it.issuer]);
+            }
+            if ends < it.expires {
+                text.extend([
+                    "\n  ends   ",
+                    &utc(ends),
+                    ", when an authority of its chain expires",
+                ]);
             }
             if !it.hosts.is_empty() {
                 text.extend(["\n  hosts  ", &it.hosts.join(", ")]);
@@ -140,27 +182,32 @@ fn show(folder: &Folder, output: Output) -> Result<()> {
 }
 
 fn revoke(connection: ConnectArguments, named: &Path) -> Result<()> {
-    let key_id = key_id_of(named)?;
+    let (key_id, owner) = key_id_of(named)?;
     let own = connection.identity.credentials()?.certificate();
     ensure!(
         own.is_none_or(|own| own.key_id != key_id),
         "this command connects with that certificate: use another administrator's"
     );
+    let has_authority = Folder::new(named).has(Folder::AUTHORITY_KEY);
     block_on(async move {
-        connection.open().await?.change_access(Change::Revoke(key_id)).await?;
+        let cluster = connection.open().await?;
+        let table = cluster.change_access(Change::Revoke(key_id)).await?;
         match connection.output {
             Output::Json => json_line(&json!({ "revoked": key_id.to_string() })),
             Output::Plain => line(format!("revoked {key_id}").as_bytes()),
-        }
+        }?;
+        left::say(&cluster, left::after_revocation(&table, owner.as_ref(), has_authority)).await;
+        Ok(())
     })
 }
 
-fn key_id_of(named: &Path) -> Result<Digest> {
+/// The key that an argument names, and its owner unless the argument is only an id.
+fn key_id_of(named: &Path) -> Result<(Digest, Option<Subject>)> {
     if let Some(key_id) = named.to_str().and_then(|id| id.parse().ok()) {
-        return Ok(key_id);
+        return Ok((key_id, None));
     }
     let file = if named.is_dir() { named.join(Folder::CHAIN) } else { named.to_owned() };
     let all = Certificate::all_of(crate::lines::read_text(&file)?.as_bytes());
-    let key_id = all.and_then(|all| all[0].owner().map(|_| all[0].key_id));
+    let key_id = all.and_then(|all| Ok((all[0].key_id, Some(all[0].owner()?.clone()))));
     key_id.with_context(|| file.display().to_string())
 }

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod changes;
+mod folders;
 mod operating;
 mod revocation;
 mod waiting;

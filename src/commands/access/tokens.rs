@@ -1,6 +1,6 @@
 //! `pinion token`.
 
-use super::{Command, list, removed};
+use super::{Command, left, list, removed};
 use crate::cli::exit;
 use crate::cli::raw::{ConnectArguments, Output};
 use crate::cli::security::{TokenArguments, TokenCommand};
@@ -25,8 +25,13 @@ impl Command for TokenCommand {
                     // It may be the token itself, so the message does not repeat it.
                     Failure::new(exit::USAGE, "give the id that `pinion token list` shows")
                 })?;
-                cluster.change_access(Change::RemoveToken(id)).await?;
-                removed("token", &format!("{id:016x}"), connection.output)
+                let earlier = cluster.change_access(Change::None).await?.tokens;
+                let token = earlier.into_iter().find(|(hash, _)| hash.id() == id);
+                let table = cluster.change_access(Change::RemoveToken(id)).await?;
+                removed("token", &format!("{id:016x}"), connection.output)?;
+                let notes = token.map(|(_, token)| left::after_token_removal(&table, &token));
+                left::say(cluster, notes.unwrap_or_default()).await;
+                Ok(())
             }
             Self::List => {
                 let tokens = cluster.change_access(Change::None).await?.tokens;

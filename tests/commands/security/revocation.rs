@@ -44,3 +44,34 @@ fn a_revoked_token_is_refused() {
     home.soon_refused("raw get a --certs ada", &["was revoked"]);
     assert!(!home.done("token list --certs admin").contains(id));
 }
+
+#[test]
+fn a_command_that_takes_access_away_says_what_is_left() {
+    let (home, _store) = Home::secure();
+    let notes = |line: &str| {
+        let output = home.attempt(&format!("{line} --certs admin"));
+        assert!(output.status.success(), "{line}: {output:?}");
+        crate::process::text(&output.stderr)
+    };
+    let says = |line: &str, parts: &[&str]| {
+        let said = notes(line);
+        assert!(parts.iter().all(|part| said.contains(part)), "{line}: {said}");
+    };
+    notes("role set wide --read a --read b");
+    notes("user add ada --write a/1 --role wide");
+    notes("cert client ada --out ada");
+    let [first, second] = ["first", "second"].map(|out| {
+        let written = home.done(&format!("token create ada --out {out} --certs admin"));
+        written.split_whitespace().last().unwrap().to_owned()
+    });
+    assert_eq!(notes("role set wide --read a"), "");
+    says("role set wide --read c", &["user ada may still read \"a/1\" \"c\", and write \"a/1\""]);
+    says("user set ada --role ada", &["may still read \"a/1\",", "`cert admin ada`"]);
+    says(&format!("token revoke {first}"), &[&second, "a certificate with the name ada"]);
+    assert!(!notes("cert revoke ada").contains(&first));
+    says("cert revoke ada", &[&second, "for another key"]);
+    says("user remove ada", &["`cert admin ada`", "works again", "the role ada is left"]);
+
+    fs::write(home.path().join("s1/certs/allow-plain"), "").unwrap();
+    wait_for(|| notes("cert revoke ada").contains("store 1 still lets everybody in"));
+}
