@@ -179,22 +179,23 @@ pub fn allowed_processors() -> Vec<usize> {
 }
 
 /// Runs `core` once for each core, on its executor; returns when all have ended, with their results
-/// in the order of the cores. Where io_uring is refused, they run on the portable machine.
+/// in the order of the cores. This is for clients and tools: a core that cannot start on io_uring,
+/// for whatever reason, runs on the portable machine.
 ///
 /// # Errors
-/// When an executor cannot start: too little lockable memory, no such processor.
-/// The error holds a [`MachineError`].
+/// When an executor cannot start there either. For a processor that is not there, the error holds a
+/// [`MachineError`].
 pub fn run<T, F, G>(config: &MachineConfig, core: G) -> io::Result<Vec<T>>
 where
     T: Send + 'static,
     F: Future<Output = T> + 'static,
     G: FnOnce(CoreId) -> F + Clone + Send + 'static,
 {
-    Io::Auto.run(config, core)
+    Io::Auto.executor(config, true)?.run_cores(config, core)
 }
 
-/// Runs one future on an unpinned executor on this thread: for tools and tests. Where io_uring is
-/// refused, it runs on the portable machine.
+/// Runs one future on an unpinned executor on this thread: for tools and tests. If it cannot start
+/// on io_uring, for whatever reason, it runs on the portable machine.
 pub fn block_on<T: 'static>(future: impl Future<Output = T> + 'static) -> io::Result<T> {
     Io::Auto.block_on(future)
 }

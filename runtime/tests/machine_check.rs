@@ -47,14 +47,24 @@ fn refuse_io_uring() {
 
 /// The same for any system call of this thread.
 fn refuse(call: libc::c_long) {
-    const LOAD_SYSCALL: u16 = 0x20;
+    refuse_above(call, 0);
+}
+
+/// Refuses a system call if its first argument is at least `least`.
+fn refuse_above(call: libc::c_long, least: u32) {
+    const LOAD: u16 = 0x20;
     const JUMP_IF_EQUAL: u16 = 0x15;
+    const JUMP_IF_AT_LEAST: u16 = 0x35;
+    /// The offset of the first argument in `struct seccomp_data`.
+    const ARGUMENT: u32 = 16;
     const RETURN: u16 = 0x06;
     let instruction = |code, jt, jf, k| libc::sock_filter { code, jt, jf, k };
     let refuse = libc::SECCOMP_RET_ERRNO | u32::try_from(libc::EPERM).unwrap();
     let mut program = [
-        instruction(LOAD_SYSCALL, 0, 0, 0),
-        instruction(JUMP_IF_EQUAL, 0, 1, u32::try_from(call).unwrap()),
+        instruction(LOAD, 0, 0, 0),
+        instruction(JUMP_IF_EQUAL, 0, 3, u32::try_from(call).unwrap()),
+        instruction(LOAD, 0, 0, ARGUMENT),
+        instruction(JUMP_IF_AT_LEAST, 0, 1, least),
         instruction(RETURN, 0, 0, refuse),
         instruction(RETURN, 0, 0, libc::SECCOMP_RET_ALLOW),
     ];
@@ -147,6 +157,44 @@ fn too_little_lockable_memory_says_what_to_set() {
     }
     let said = in_child("too_little_lockable_memory_says_what_to_set");
     assert!(said.contains("65536") && said.contains("RLIMIT_MEMLOCK"), "{said}");
+}
+
+/// Clients and tools start after `hinder`. A store, and whoever demands io_uring, gets an error.
+fn assert_only_clients_fall_back(name: &str, hinder: fn()) {
+    if !is_child() {
+        return assert_eq!(in_child(name), "started");
+    }
+    hinder();
+    let config = MachineConfig::unpinned(2);
+    let exists = || async { pinion_runtime::fs::exists("/").await.unwrap() };
+    assert!(machine::block_on(exists()).unwrap());
+    assert_eq!(machine::run(&config, move |_| exists()).unwrap(), [true, true]);
+    assert!(Io::Uring.block_on(exists()).is_err());
+    assert!(Io::Auto.run(&config, move |_| exists()).is_err());
+    report(Ok(()));
+}
+
+#[test]
+#[ignore = "needs io_uring"]
+fn clients_start_with_little_lockable_memory() {
+    let hinder = || limit_locked_memory(64 << 10);
+    assert_only_clients_fall_back("clients_start_with_little_lockable_memory", hinder);
+}
+
+#[test]
+#[ignore = "needs io_uring"]
+fn clients_start_where_a_ring_cannot_be_entered() {
+    let hinder = || refuse(libc::SYS_io_uring_enter);
+    assert_only_clients_fall_back("clients_start_where_a_ring_cannot_be_entered", hinder);
+}
+
+#[test]
+#[ignore = "needs io_uring"]
+fn clients_start_where_only_the_trial_rings_open() {
+    assert_only_clients_fall_back("clients_start_where_only_the_trial_rings_open", || {
+        refuse_above(libc::SYS_io_uring_setup, 9);
+        machine::check().unwrap();
+    });
 }
 
 fn memory_kib(name: &str) -> u64 {

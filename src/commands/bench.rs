@@ -33,7 +33,7 @@ use crate::cli::exit;
 use crate::reports::Folder;
 use anyhow::Context as _;
 use own_cluster::OwnCluster;
-use pinion_runtime::machine::{Choice, Io, MachineConfig, raise_open_files};
+use pinion_runtime::machine::{Io, MachineConfig, raise_open_files};
 use pinion_runtime::wall_clock;
 use std::io::Write as _;
 use std::process::ExitCode;
@@ -120,7 +120,7 @@ fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Res
     let cpu = |thread| arguments.cpu.map(|first| first.saturating_add(thread));
     let cpus = (0..arguments.threads).map(cpu).collect();
     let config = MachineConfig { cpus, ..MachineConfig::unpinned(1) };
-    if let Ok(Choice::Portable { .. }) = Io::Auto.check(&config) {
+    if Io::Portable.check(&config).is_ok() && Io::Uring.check(&config).is_err() {
         say("io_uring is not available, so the client uses epoll and takes more processor time");
     }
     threads::run(&config, async move |threads| {

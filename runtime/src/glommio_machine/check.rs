@@ -33,6 +33,7 @@ pub(crate) fn check(config: &MachineConfig) -> Result<usize, MachineError> {
     let rings =
         (0..config.cpus.len() * RINGS).map(|_| open_ring()).collect::<Result<Vec<_>, _>>()?;
     check_kernel(&rustix::system::uname().release().to_string_lossy())?;
+    rings.first().map_or(Ok(()), enter)?;
     let mut bytes = config.io_memory_bytes.next_multiple_of(PAGE_BYTES).max(IO_MEMORY_MIN_BYTES);
     while bytes >= IO_MEMORY_MIN_BYTES {
         if can_register(&rings, bytes)? {
@@ -102,6 +103,19 @@ fn open_ring() -> Result<OwnedFd, MachineError> {
     }
     // SAFETY: the kernel has just opened this descriptor for us.
     Ok(unsafe { OwnedFd::from_raw_fd(descriptor) })
+}
+
+/// A seccomp profile may allow a ring to be opened, and forbid its use.
+fn enter(ring: &OwnedFd) -> Result<(), MachineError> {
+    let (signals, signals_bytes) = (std::ptr::null::<libc::sigset_t>(), 0_usize);
+    // SAFETY: the call submits nothing, waits for nothing, and takes no memory.
+    let result = unsafe {
+        libc::syscall(libc::SYS_io_uring_enter, ring.as_raw_fd(), 0, 0, 0, signals, signals_bytes)
+    };
+    match result {
+        0.. => Ok(()),
+        _ => Err(MachineError::IoUringRefused { source: io::Error::last_os_error() }),
+    }
 }
 
 fn register(ring: &OwnedFd, memory: &[u8]) -> io::Result<()> {

@@ -13,6 +13,7 @@ use glommio::{
 use std::future::{Future, poll_fn};
 use std::io;
 use std::mem::ManuallyDrop;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::time::Duration;
 
@@ -47,8 +48,13 @@ const POOLED_BYTES_MAX: usize = 512 << 10;
 /// Helper threads of a core, for metadata work.
 const HELPER_THREADS: usize = 1;
 
-/// Does `work` on this thread, with an executor that is pinned to `cpu` if there is one.
-pub(crate) fn run(cpu: Option<usize>, io_memory_bytes: usize, work: Work) -> io::Result<()> {
+/// Does `work` on this thread, with an executor that is pinned to `cpu` if there is one. If the
+/// executor does not start, the caller keeps the work.
+pub(crate) fn run(
+    cpu: Option<usize>,
+    io_memory_bytes: usize,
+    work: &mut Option<Work>,
+) -> io::Result<()> {
     let builder = LocalExecutorBuilder::new(cpu.map_or(Placement::Unbound, Placement::Fixed))
         .io_memory(io_memory(io_memory_bytes))
         .blocking_thread_pool_placement(helper_placement(cpu));
@@ -56,11 +62,14 @@ pub(crate) fn run(cpu: Option<usize>, io_memory_bytes: usize, work: Work) -> io:
     ask_for_short_slice();
     let _caching = crate::allocator::begin();
     let _ring = ring::begin();
-    let executor = builder.preempt_timer(PREEMPT_AFTER).make().map_err(io::Error::from)?;
+    // glommio panics if it cannot open the ring on which it asks for the kernel's operations.
+    let made = catch_unwind(AssertUnwindSafe(|| builder.preempt_timer(PREEMPT_AFTER).make()));
+    let executor = made.map_err(|_| io::Error::other("glommio cannot open an io_uring"))??;
     let executor = Executor(ManuallyDrop::new(executor));
     // With one ring the timer cannot fire before the first task, and nothing has to wake the core.
     let nudge = if ring::is_one() { None } else { Some(Nudge::this_thread()?) };
     let started = nudge.as_ref().map(Nudge::started);
+    let work = work.take().expect("the caller has work");
     executor.0.run(async {
         let _withheld = (io_memory_bytes == 0).then(withhold_buffers);
         in_queue(started, work).await

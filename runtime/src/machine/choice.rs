@@ -54,32 +54,42 @@ impl Io {
         }
     }
 
-    /// Like [`super::run`], on this machine.
+    /// Like [`super::run`], on this machine, for the cores of a store. They never go without
+    /// io_uring for a limit that an operator can raise: that is an error.
     pub fn run<T, F, G>(self, config: &MachineConfig, core: G) -> io::Result<Vec<T>>
     where
         T: Send + 'static,
         F: Future<Output = T> + 'static,
         G: FnOnce(CoreId) -> F + Clone + Send + 'static,
     {
-        let executor = self.executor(config)?;
-        os::cores::run(&config.cpus, &move |id, cpu| {
-            executor.run(cpu, async move { core(id).await })
-        })
+        self.executor(config, false)?.run_cores(config, core)
     }
 
-    /// Like [`super::block_on`], on this machine.
+    /// Like [`super::block_on`], on this machine. [`Io::Auto`] takes the portable one after any
+    /// failure to start on io_uring.
     pub fn block_on<T: 'static>(self, future: impl Future<Output = T> + 'static) -> io::Result<T> {
-        self.executor(&MachineConfig::unpinned(1))?.run(None, future)
+        self.executor(&MachineConfig::unpinned(1), self == Self::Auto)?.run(None, future)
     }
 
-    fn executor(self, config: &MachineConfig) -> Result<Executor, MachineError> {
+    /// With `falls_back`, any failure to start on io_uring leads to the portable machine.
+    pub(super) fn executor(
+        self,
+        config: &MachineConfig,
+        falls_back: bool,
+    ) -> Result<Executor, MachineError> {
         dispatch! {
             real => (),
             simulated => panic!("the simulator starts cores itself; see sim::Host::spawn_core"),
         }
-        match self.check(config)? {
+        let choice = match self.check(config) {
+            Err(_) if falls_back => Self::Portable.check(config),
+            choice => choice,
+        };
+        match choice? {
             #[cfg(feature = "glommio")]
-            Choice::Uring { registered_bytes } => Ok(Executor::Glommio { registered_bytes }),
+            Choice::Uring { registered_bytes } => {
+                Ok(Executor::Glommio { registered_bytes, falls_back })
+            }
             #[cfg(not(feature = "glommio"))]
             Choice::Uring { .. } => Err(MachineError::IoUringNotBuilt),
             Choice::Portable { .. } => Ok(Executor::Portable),
@@ -98,15 +108,28 @@ fn refusal() -> Option<MachineError> {
 
 /// What each core's thread needs to know of a [`Choice`].
 #[derive(Clone, Copy)]
-enum Executor {
+pub(super) enum Executor {
     #[cfg(feature = "glommio")]
     Glommio {
         registered_bytes: usize,
+        /// A check that has passed is no promise: its rings are smaller, and other processes of the
+        /// user may lock memory in the meantime.
+        falls_back: bool,
     },
     Portable,
 }
 
 impl Executor {
+    /// Runs `core` on a thread of its own for each core of `config`.
+    pub(super) fn run_cores<T, F, G>(self, config: &MachineConfig, core: G) -> io::Result<Vec<T>>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + 'static,
+        G: FnOnce(CoreId) -> F + Clone + Send + 'static,
+    {
+        os::cores::run(&config.cpus, &move |id, cpu| self.run(cpu, async move { core(id).await }))
+    }
+
     /// Runs `future` on this thread to its end.
     fn run<T: 'static>(
         self,
@@ -116,8 +139,13 @@ impl Executor {
         let (work, handle) = task::with_handle(future);
         match self {
             #[cfg(feature = "glommio")]
-            Self::Glommio { registered_bytes } => {
-                crate::glommio_machine::executor::run(cpu, registered_bytes, work)?;
+            Self::Glommio { registered_bytes, falls_back } => {
+                let mut work = Some(work);
+                let ran = crate::glommio_machine::executor::run(cpu, registered_bytes, &mut work);
+                match work {
+                    Some(work) if falls_back => portable::executor::run(cpu, work)?,
+                    _ => ran?,
+                }
             }
             Self::Portable => portable::executor::run(cpu, work)?,
         }
