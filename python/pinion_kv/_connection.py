@@ -28,6 +28,7 @@ from ._errors import (
     UnavailableError,
     UndeterminedError,
 )
+from ._network import Endpoint
 from ._thread import spawn
 from ._tls import Dialer
 
@@ -57,12 +58,10 @@ def _schema() -> Any:
 class Connection:
     """Sends calls to capabilities by name: "raw", "txn", "watch", or what `begin` has returned."""
 
-    def __init__(
-        self, host: str, port: int, failover_after: float, credentials: Credentials
-    ) -> None:
+    def __init__(self, endpoint: Endpoint, failover_after: float, credentials: Credentials) -> None:
         self._credentials = credentials
-        self._address = (host, port)
-        self._name = f"{host}:{port}"
+        self._endpoint = endpoint
+        self._name = f"{endpoint.host}:{endpoint.port}"
         self._failover_after = failover_after
         self._process = os.getpid()
         self._stream: Any = None
@@ -80,9 +79,9 @@ class Connection:
     async def open(self) -> None:
         """Connects, and waits for the store's first answer. Must not be cancelled."""
         identity = self._credentials.reload()
-        dialer = Dialer(*self._address, identity)
+        dialer = Dialer(self._endpoint, identity, self._failover_after)
         try:
-            self._stream = await asyncio.wait_for(dialer.connect(), self._failover_after)
+            self._stream = await dialer.connect()
         except (OSError, UnicodeError, asyncio.TimeoutError) as error:
             raise UnavailableError(f"{self._name}: {str(error) or 'no answer'}") from None
         self._bootstrap()
@@ -218,7 +217,7 @@ class Connection:
 
     async def _probe(self) -> bool:
         """Returns whether the store answers on a second connection."""
-        second = Connection(*self._address, self._failover_after, self._credentials)
+        second = Connection(self._endpoint, self._failover_after, self._credentials)
         try:
             await second.open()
         except PinionError:

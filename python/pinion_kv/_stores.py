@@ -18,6 +18,8 @@ from ._errors import (
     TlsError,
     UnavailableError,
 )
+from ._network import Endpoint
+from ._race import open_first
 from ._thread import spawn
 
 
@@ -126,13 +128,12 @@ class Stores:
         }
         for address in list(self._addresses):
             self._addresses.append(self._addresses.pop(0))
-            connection = Connection(*address, self._failover_after, self._credentials)
-            self._connections.add(connection)
-            try:
-                await connection.open()
-            except (UnavailableError, PermissionDeniedError, TlsError) as error:
-                # A copy, because the traceback would keep objects of pycapnp.
-                self._failures[address] = type(error)(str(error))
+            connection = await open_first(*address, self._failover_after, self._new_connection)
+            if isinstance(connection, PinionError):
+                self._failures[address] = connection
+                if self._is_closed:
+                    return
+                continue
             if self._is_closed:
                 connection.close()
                 return
@@ -140,6 +141,11 @@ class Stores:
                 self._current = connection
                 self._failures.clear()
                 return
+
+    def _new_connection(self, endpoint: Endpoint) -> Connection:
+        connection = Connection(endpoint, self._failover_after, self._credentials)
+        self._connections.add(connection)
+        return connection
 
 
 def _effect(operation: Struct) -> Effect:

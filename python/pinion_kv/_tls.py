@@ -6,6 +6,7 @@ are in the `SSLObject` that asyncio makes.
 
 from __future__ import annotations
 
+import asyncio
 import ssl
 from typing import Any
 
@@ -14,6 +15,7 @@ import capnp
 from ._certificate import Certificate, parse
 from ._credentials import Identity
 from ._errors import PinionError, TlsError, UnavailableError
+from ._network import Endpoint, connect
 
 _NO_TLS = "connect without `certs` and PINION_CERTS, or give the store certificates"
 # OpenSSL's reasons for an answer that is no TLS record.
@@ -25,10 +27,12 @@ _OTHER_HOST = (62, 64)
 
 
 class Dialer:
-    """Opens one stream, with TLS if there is an identity."""
+    """Opens one stream, with TLS if there is an identity. Each step may take `patience`."""
 
-    def __init__(self, host: str, port: int, identity: Identity | None) -> None:
-        self._host, self._port = host, port
+    def __init__(self, endpoint: Endpoint, identity: Identity | None, patience: float) -> None:
+        self._endpoint = endpoint
+        self._host, self._port = endpoint.host, endpoint.port
+        self._patience = patience
         self._identity = identity
         self._alerts: list[str] = []
         self.has_tls = False
@@ -40,18 +44,17 @@ class Dialer:
 
     async def connect(self) -> Any:
         """Returns the stream. Raises a `PinionError` or an `OSError`."""
-        connect = capnp.AsyncIoStream.create_connection
         if identity := self._identity:
             identity.context.sslobject_class = _checking(identity.certificate, self._alerts)
             try:
-                stream = await connect(self._host, self._port, ssl=identity.context)
+                stream = await self._open(ssl=identity.context, server_hostname=self._host)
             except (ssl.SSLError, ConnectionResetError, BrokenPipeError) as error:
                 if not (identity.allows_plain and _may_be_plain(error)):
                     raise self._explain(error) from None
             else:
                 self.has_tls = True
                 return stream
-        return await connect(self._host, self._port)
+        return await self._open()
 
     def explain_loss(self, message: str) -> PinionError:
         """Says why no first answer came. In TLS 1.3 a store refuses a certificate only then."""
@@ -69,6 +72,11 @@ class Dialer:
         else:
             why = f"it is not made for this use ({alert})"
         return TlsError(f"{self._host}:{self._port}: the store refuses this certificate: {why}")
+
+    async def _open(self, **tls: Any) -> Any:
+        connected = await asyncio.wait_for(connect(self._endpoint), self._patience)
+        opening = capnp.AsyncIoStream.create_connection(sock=connected, **tls)
+        return await asyncio.wait_for(opening, self._patience)
 
     def _explain(self, error: OSError) -> PinionError:
         name = f"{self._host}:{self._port}"
