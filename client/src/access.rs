@@ -23,8 +23,9 @@ impl Cluster {
     /// Changes users, roles or tokens, and returns all of them. The change then holds on every
     /// store that the leader of the system region reaches.
     pub async fn change_access(&self, change: Change) -> Result<Table, Error> {
-        let call = ChangeAccess(change);
-        self.at_system_region(async |connection| connection.ask(&call).await).await
+        let (is_change, call) = (!matches!(change, Change::None), ChangeAccess(change));
+        self.change_at_system_region(is_change, async |connection| connection.ask(&call).await)
+            .await
     }
 
     /// Who this client is, and what it may do.

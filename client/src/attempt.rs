@@ -9,6 +9,7 @@ use pinion_capnp::{Client as Connection, ClientError, RawReply, RawRequest, Regi
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
 use pinion_types::{CoreId, Region, StoreId};
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::rc::Rc;
@@ -78,6 +79,28 @@ impl Cluster {
         }
     }
 
+    /// Like [`Self::at_system_region`], for a call that changes something if `is_change`. It may be
+    /// repeated, but if no try gets a verdict, an earlier one may be done.
+    pub(crate) async fn change_at_system_region<T>(
+        &self,
+        is_change: bool,
+        call: impl AsyncFn(&Connection) -> Result<T, ClientError>,
+    ) -> Result<T, Error> {
+        let doubt = Cell::new(None);
+        let noting = async |connection: &Connection| {
+            // This stays if the try is given up.
+            let earlier = doubt.replace(Some(ClientError::TimedOut(self.options.call_timeout)));
+            let answer = call(connection).await;
+            doubt.set(answer.as_ref().err().filter(|why| why.may_be_done()).cloned().or(earlier));
+            answer
+        };
+        self.at_system_region(noting).await.map_err(|error| match (error, doubt.take()) {
+            (Error::Refused(verdict), _) if !verdict.may_be_done() => Error::Refused(verdict),
+            (_, Some(why)) if is_change => Error::Undetermined(why),
+            (error, _) => error,
+        })
+    }
+
     /// Waits for the answer of a call that is sent. When it takes long, later calls ask the others;
     /// this one, if it writes, waits on.
     async fn wait<T>(
@@ -137,33 +160,25 @@ impl Cluster {
         is_write: bool,
         error: ClientError,
     ) -> Failure {
-        let unknown = |error: ClientError| match is_write {
-            true => Failure::Final(Error::Undetermined(error)),
-            false => Failure::Again(error, Pause::Growing),
-        };
+        let is_lost =
+            matches!(error, ClientError::Closed(_) | ClientError::Io(_) | ClientError::TimedOut(_));
+        if is_lost {
+            entry.is_not_leader(store);
+        }
+        if is_write && error.may_be_done() {
+            return Failure::Final(Error::Undetermined(error));
+        }
         match error {
-            ClientError::Refused(refused) => self.judge_refusal(entry, store, is_write, refused),
+            ClientError::Refused(refused) => self.judge_refusal(entry, store, refused),
             ClientError::TooManyCalls(_) | ClientError::Overloaded(_) => {
                 Failure::Again(error, Pause::Growing)
             }
-            ClientError::Closed(_) | ClientError::Io(_) | ClientError::TimedOut(_) => {
-                entry.is_not_leader(store);
-                unknown(error)
-            }
-            ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
-            ClientError::Unimplemented(_) => Failure::Final(Error::Failed(error)),
-            other if is_write => Failure::Final(Error::Undetermined(other)),
-            other => Failure::Final(Error::Failed(other)),
+            _ if is_lost => Failure::Again(error, Pause::Growing),
+            other => Failure::Final(Error::from_failed(other)),
         }
     }
 
-    fn judge_refusal(
-        &self,
-        entry: &Rc<Entry>,
-        store: StoreId,
-        is_write: bool,
-        refused: Refusal,
-    ) -> Failure {
+    fn judge_refusal(&self, entry: &Rc<Entry>, store: StoreId, refused: Refusal) -> Failure {
         let pause = match &refused {
             Refusal::NotLeader { leader, .. } => {
                 entry.is_not_leader(store);
@@ -192,9 +207,6 @@ impl Cluster {
                 self.known.leaves(store);
                 entry.is_not_leader(store);
                 Pause::Growing
-            }
-            Refusal::TimedOut | Refusal::Undetermined | Refusal::Internal(_) if is_write => {
-                return Failure::Final(Error::Undetermined(refused.into()));
             }
             Refusal::StaleCommand | Refusal::TimedOut | Refusal::Undetermined => Pause::Growing,
             _ => return Failure::Final(Error::Refused(refused)),

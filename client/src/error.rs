@@ -1,7 +1,7 @@
 //! Why a call was not done, or may not have been.
 
 use pinion_capnp::txn::Failure;
-use pinion_capnp::{ClientError, Refusal};
+use pinion_capnp::{ClientError, OperationResult, Refusal, Results};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
 use pinion_types::key::Escaped;
@@ -40,7 +40,7 @@ pub enum Error {
     #[error("the keys are in several regions: change them in a transaction")]
     SeveralRegions,
     /// Nothing was done until the call's deadline.
-    #[error("not done within {after:?}; the last try ended with: {last}")]
+    #[error("not done within {after:?}; the last try ended with: {}", without_doubt(.last))]
     TimedOut {
         /// The time that the call had.
         after: Duration,
@@ -149,6 +149,27 @@ impl Error {
         }
     }
 
+    /// The failure of a call that was sent, and is not tried again.
+    pub(crate) fn from_sent(error: ClientError, is_write: bool) -> Self {
+        match error {
+            error if is_write && error.may_be_done() => Self::Undetermined(error),
+            ClientError::Refused(refusal) => Self::Refused(refusal),
+            other => Self::from_failed(other),
+        }
+    }
+
+    /// Fails if one of a batch's writes has. An unknown outcome matters more to the caller than a
+    /// refusal in another region.
+    #[doc(hidden)]
+    pub fn check_writes(results: &Results) -> Result<(), Self> {
+        let unknown = results.iter().find_map(|result| match result {
+            OperationResult::Error(why) if why.may_be_done() => Some(why),
+            _ => None,
+        });
+        let worst = unknown.or(results.first_error());
+        worst.map_or(Ok(()), |why| Err(Self::from_sent(why.clone().into(), true)))
+    }
+
     /// A transaction's refusal; what raw calls have too is the same error as theirs.
     pub(crate) fn from_txn(refusal: TxnRefusal) -> Self {
         match refusal {
@@ -166,6 +187,16 @@ impl Error {
             other => Self::Refused(Refusal::Internal(other.to_string())),
         }
     }
+}
+
+/// Why a try has failed, for a call that is known not to be done: it only reads, or it was rolled
+/// back. The store did not know that when it chose its words.
+fn without_doubt(last: &ClientError) -> String {
+    let mut text = last.to_string();
+    for doubt in [" while the write was under way", "; it may have been executed"] {
+        text.truncate(text.find(doubt).unwrap_or(text.len()));
+    }
+    text
 }
 
 fn listed(addresses: &[SocketAddr]) -> String {

@@ -72,13 +72,13 @@ impl Cluster {
             Err(ClientError::TimedOut(time))
         });
         answer.inspect(|_| retry.answered()).map_err(|error| match error {
-            ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
-            error if has_done_nothing(&error) => again(error),
-            error @ ClientError::Refused(Refusal::Undetermined) if is_write => {
+            error if is_write && error.may_be_committed() => {
                 Failure::Final(Error::Undetermined(error))
             }
-            ClientError::Refused(refusal) => Failure::Final(Error::Refused(refusal)),
-            error if is_write => Failure::Final(Error::Undetermined(error)),
+            ClientError::Denied(why) => Failure::Final(Error::Denied(why)),
+            ClientError::Refused(refusal) if !may_pass(&refusal) => {
+                Failure::Final(Error::Refused(refusal))
+            }
             error => again(error),
         })
     }
@@ -90,7 +90,7 @@ impl Cluster {
             let host = connection.with_timeout(time).host().await;
             // The call itself is not sent yet.
             let host = host.map_err(|error| match error {
-                ClientError::Denied(_) => error,
+                ClientError::Denied(_) | ClientError::Unimplemented(_) => error,
                 other => ClientError::Overloaded(other.to_string()),
             })?;
             match host.call(call.clone()).await? {
@@ -134,15 +134,10 @@ impl Cluster {
     }
 }
 
-/// Whether a hosted call has surely changed nothing, and may succeed elsewhere.
-fn has_done_nothing(error: &ClientError) -> bool {
-    use Refusal::{NotLeader, ServerBusy, ShuttingDown, TimedOut};
-    matches!(
-        error,
-        ClientError::Overloaded(_)
-            | ClientError::TooManyCalls(_)
-            | ClientError::Refused(ServerBusy { .. } | ShuttingDown | NotLeader { .. } | TimedOut)
-    )
+/// Whether a hosted call that has changed nothing may succeed at another store.
+fn may_pass(refusal: &Refusal) -> bool {
+    use Refusal::{NotLeader, ServerBusy, ShuttingDown, TimedOut, Undetermined};
+    matches!(refusal, ServerBusy { .. } | ShuttingDown | NotLeader { .. } | TimedOut | Undetermined)
 }
 
 /// Reads keys by as many calls as they need, and by one if there are none.

@@ -35,7 +35,7 @@ impl Cluster {
         };
         let mut retry = Retry::new(self.options.admin_timeout);
         loop {
-            let refusal = self.at_system_region(ask).await?;
+            let refusal = self.change_at_system_region(!call.dry_run, ask).await?;
             if refusal.is_none() && call.dry_run {
                 return Ok(united(left, right));
             }
@@ -64,15 +64,19 @@ impl Cluster {
         }
         let mut retry = self.retry();
         loop {
-            let asked = async { self.store_connection(store).await?.ask(&call).await };
+            let mut is_sent = false;
+            let asked = async {
+                let connection = self.store_connection(store).await?;
+                is_sent = true;
+                connection.ask(&call).await
+            };
             let answer = self.known.watch.until(retry.deadline, asked).await;
             match answer.unwrap_or(Err(ClientError::TimedOut(retry.timeout))) {
                 Ok(info) => return Ok(info),
                 Err(busy @ ClientError::Refused(Refusal::ServerBusy { .. })) => {
                     retry.after(Failure::Again(busy, Pause::Growing)).await?;
                 }
-                Err(ClientError::Refused(refusal)) => return Err(refusal.into()),
-                Err(error) => return Err(Error::Failed(error)),
+                Err(error) => return Err(Error::from_sent(error, is_sent)),
             }
         }
     }

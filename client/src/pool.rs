@@ -148,6 +148,7 @@ pub(crate) async fn connect(
         };
         let info = connection.ask(&admin::Info).await?;
         connection.check_is_store(info.store)?;
+        connection.name_store(&info);
         dialer.note(connection.identity());
         Ok((connection, info))
     };

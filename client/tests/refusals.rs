@@ -4,16 +4,21 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use bytes::Bytes;
-use pinion_capnp::admin::{AdminService, FindRegion, Info, RegionPage, Regions, Stores};
+use pinion_capnp::admin::{
+    AdminService, FindRegion, Info, LabelStore, RegionPage, Regions, Stores,
+};
 use pinion_capnp::server::{AnswerRoom, Pool, Services, serve};
+use pinion_capnp::txn::hosted::{self, Begin, Promise, Reply, Single, Step};
 use pinion_capnp::txn::{CommandResult, Commands, GetTimestamps, Issued, Resolved, SharedCommand};
 use pinion_capnp::{
     Limits, NoLinks, RawAnswer, RawCall, RawReply, RawRequest, RawService, TxnService,
 };
+use pinion_client::security::{Rights, Secret};
 use pinion_client::{
     Atomicity, Cluster, ColumnFamily, Error, Operations, Options, Refusal, RegionId, RegionInfo,
     StoreId, StoreInfo, StoreRecord, Timestamp, TxnOptions,
 };
+use pinion_client::{Changes, Credentials, ThinClient};
 use pinion_runtime::net::TcpListener;
 use pinion_runtime::sim::{Config, Host, Simulation, run};
 use pinion_runtime::{now, sleep, spawn};
@@ -51,6 +56,8 @@ struct State {
     commands: RefCell<Vec<usize>>,
     regions: RefCell<Vec<Region>>,
     store: Cell<u64>,
+    /// It does not know the interface `Txn`.
+    is_old: Cell<bool>,
     address: RefCell<String>,
     others: RefCell<Vec<StoreRecord>>,
 }
@@ -166,7 +173,58 @@ impl RawService for Fake {
     }
 }
 
+impl Fake {
+    /// A client whose transactions this store runs.
+    async fn user(&self) -> Cluster {
+        let address = self.0.address.borrow().parse().unwrap();
+        let token = Credentials::default().with_token(Secret::new("token"));
+        Cluster::connect_with(&[address], Options::default(), token).await.unwrap()
+    }
+
+    async fn thin(&self) -> Result<ThinClient, Error> {
+        let address = self.0.address.borrow().parse().unwrap();
+        ThinClient::connect(address, Duration::from_secs(3)).await
+    }
+
+    /// The answer to a commit that this store runs.
+    fn commit(&self) -> Promise {
+        let answer = match self.0.told.borrow_mut().pop_front() {
+            Some(Told::Refuse(refusal)) => Err(refusal.into()),
+            _ => Ok(Reply::Committed(Timestamp(2))),
+        };
+        Box::pin(async { answer })
+    }
+}
+
+impl hosted::Host for Fake {
+    fn begin(&self, _: Begin, _: Rc<Rights>) -> (Rc<dyn hosted::Transaction>, Promise) {
+        (Rc::new(self.clone()), Box::pin(async { Ok(Reply::Done) }))
+    }
+
+    fn call(&self, _: Single, _: Option<Duration>) -> Promise {
+        self.commit()
+    }
+}
+
+impl hosted::Transaction for Fake {
+    fn call(&self, step: Step) -> Promise {
+        match step {
+            Step::Get(_) => Box::pin(async { Ok(Reply::Found(Vec::new(), Timestamp(1))) }),
+            Step::Commit => self.commit(),
+            _ => Box::pin(async { Ok(Reply::Done) }),
+        }
+    }
+
+    fn fail(&self, refusal: Refusal) {
+        panic!("a write cannot be read: {refusal}");
+    }
+}
+
 impl TxnService for Fake {
+    fn host(&self, _: &AnswerRoom) -> Option<Rc<dyn hosted::Host>> {
+        if self.0.is_old.get() { None } else { Some(Rc::new(self.clone())) }
+    }
+
     async fn get_timestamps(&self, _: GetTimestamps) -> Result<Issued, Refusal> {
         Ok(Issued { first: Timestamp(1), ..Issued::default() })
     }
@@ -193,10 +251,15 @@ impl AdminService for Fake {
         Ok(StoreInfo {
             store: StoreId(self.0.store.get()),
             cluster: CLUSTER,
+            version: "0.0.7".to_owned(),
             cores: 1,
             addresses: vec![self.0.address.borrow().clone()],
             ..StoreInfo::default()
         })
+    }
+
+    async fn label_store(&self, _: LabelStore) -> Result<(), Refusal> {
+        std::future::pending().await
     }
 
     async fn stores(&self, _: Stores) -> Result<Vec<StoreRecord>, Refusal> {
@@ -308,6 +371,50 @@ fn a_write_of_unknown_outcome_is_sent_once() {
         assert!((3..4).contains(&begun.elapsed().as_secs()), "{:?}", begun.elapsed());
         // And the next one finds the store again.
         cluster.put(FAMILY, b"key", b"value", None).await.unwrap();
+    });
+}
+
+#[test]
+fn all_ways_to_write_agree_on_what_may_be_done() {
+    with_store(async |store: Fake, cluster: Cluster| {
+        let (user, thin) = (store.user().await, store.thin().await.unwrap());
+        let damage = Refusal::Corruption { file: "7".into(), offset: 0, message: String::new() };
+        let changes = || Changes::default().put(b"key", b"value");
+        for refusal in [Refusal::Internal("broken".into()), damage, Refusal::DiskFull] {
+            store.refuse(vec![refusal.clone(); 4]);
+            let transaction = user.begin(TxnOptions::default()).await.unwrap();
+            transaction.put(b"key", b"value").unwrap();
+            let errors = [
+                cluster.put(FAMILY, b"key", b"value", None).await.unwrap_err(),
+                user.atomic_write(changes()).await.unwrap_err(),
+                transaction.commit().await.unwrap_err(),
+                thin.atomic_write(changes()).await.unwrap_err(),
+            ];
+            let unknown = errors.each_ref().map(Error::is_undetermined);
+            assert_eq!(unknown, [refusal.may_be_done(); 4], "{errors:?}");
+        }
+    });
+}
+
+#[test]
+fn a_change_of_the_cluster_without_an_answer_is_undetermined() {
+    with_store(async |store: Fake, cluster: Cluster| {
+        let all = Region { start: Vec::new(), end: Vec::new(), ..region(1, "", "", 2) };
+        store.0.regions.replace(vec![all]);
+        let error = cluster.label_store(LabelStore::default()).await.unwrap_err();
+        assert!(error.is_undetermined(), "{error}");
+    });
+}
+
+#[test]
+fn a_store_that_does_not_know_a_call_is_named_with_its_version() {
+    with_store(async |store: Fake, _: Cluster| {
+        store.0.is_old.set(true);
+        let written = store.user().await.atomic_write(Changes::default().put(b"key", b"")).await;
+        for error in [written.unwrap_err(), store.thin().await.err().unwrap()] {
+            let text = error.to_string();
+            assert!(text.contains("store 1 at ") && text.contains("version 0.0.7"), "{text}");
+        }
     });
 }
 

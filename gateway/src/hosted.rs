@@ -120,14 +120,15 @@ impl Shared {
         let _permit = forwarding::admit(&self.shard, bytes)?;
         let cluster = self.cluster(deadline).await?;
         let written = cluster.edit_all(edits, deadline.since(now()), TIMEOUT).await;
-        written.map(Reply::Committed).map_err(refusal::of_hosted)
+        written.map(Reply::Committed).map_err(refusal::of_hosted).map_err(refusal::of_commit)
     }
 
     async fn delete_page(&self, start: &[u8], end: &[u8], deadline: Instant) -> Answer {
         let _permit = forwarding::admit(&self.shard, PAGE_BYTES_EXPECTED)?;
         let cluster = self.cluster(deadline).await?;
         let page = cluster.delete_txn_page(start, end, deadline.since(now())).await;
-        page.map(|(deleted, resume)| Reply::Deleted(deleted, resume)).map_err(refusal::of_hosted)
+        let (deleted, resume) = page.map_err(refusal::of_hosted).map_err(refusal::of_commit)?;
+        Ok(Reply::Deleted(deleted, resume))
     }
 
     /// Answers a read of `bytes`, once the connection has room for it. Returns its error.

@@ -16,8 +16,10 @@ pub(crate) async fn forward(gateway: Gateway, shard: Shard, request: RawRequest)
     }
     let cluster = gateway.client.get(&shard, request.deadline).await?;
     drop(shard);
+    let is_write = request.call.is_write();
     let cluster = match request.deadline.map(|deadline| deadline.since(now())) {
         None => cluster,
+        Some(Duration::ZERO) if is_write => return Err(NO_WAY),
         Some(Duration::ZERO) => return Err(Refusal::TimedOut),
         Some(left) => cluster.with_timeout(left),
     };
@@ -26,7 +28,7 @@ pub(crate) async fn forward(gateway: Gateway, shard: Shard, request: RawRequest)
         Ok(RawReply::Results(results)) => Ok(RawReply::Results(for_caller(results))),
         // Some regions may be done.
         Err(Error::TimedOut { .. }) if goes_in_steps => Err(Refusal::TimedOut),
-        outcome => outcome.map_err(refusal::of_forwarded),
+        outcome => outcome.map_err(|error| refusal::of_forwarded(error, is_write)),
     }
 }
 

@@ -116,7 +116,7 @@ where
                 }
                 let answer = outcome.map_err(|error| match error {
                     Error::Txn(refusal) => refusal,
-                    other => refusal::of_forwarded(other).into(),
+                    other => refusal::of_forwarded(other, C::KIND != Relayed::Read).into(),
                 });
                 if let Some(room) = &mut room {
                     room.resize(answer.words() * 8);

@@ -48,6 +48,6 @@ pub(crate) async fn next(
         Ok(batch) => Ok(Ok(batch)),
         Err(Error::WatchLost) => Ok(Err(Stop::Lost)),
         Err(Error::Txn(refusal)) => Ok(Err(refusal.into())),
-        Err(error) => Err(refusal::of_forwarded(error)),
+        Err(error) => Err(refusal::of_forwarded(error, false)),
     }
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from typing import Any
 
 from . import _errors as errors
@@ -27,6 +28,10 @@ _STOPPING = "the store is stopping; unanswered calls were not executed"
 # The library puts this before the reason of an exception or an `Abort` of the store.
 _REMOTE = "remote exception: "
 _DENIED = f"{_REMOTE}permission denied: "
+# A store adds these words without knowing whether the call writes.
+_DOUBT = re.compile(
+    "( while the write was under way|; a write may still be done|; it may have been executed).*"
+)
 
 _CLASSES: dict[str, type[errors.PinionError]] = {
     "batchSpansRegions": errors.BatchSpansRegionsError,
@@ -63,7 +68,7 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     message = error.get("message") or cause.get("message") or f"{kind}: {detail}"
     if kind == "tooLarge" and str(detail["limit"]) not in message:
         message += f": {detail['got']} is over the limit of {detail['limit']}"
-    exception = _CLASSES.get(kind, errors.StoreError)(message)
+    exception = _CLASSES.get(kind, errors.StoreError)(_DOUBT.sub("", message))
     exception.retryable |= error.get("retryable", False)
     if _may_be_done(kind, effect):
         exception = unanswered(exception, effect)
@@ -81,6 +86,7 @@ def from_exception(kind: str, reason: str, message: str, effect: Effect) -> erro
         return errors.UnavailableError(f"{message}: {_STOPPING}")
     if kind == "DISCONNECTED" and reason.startswith(_REMOTE):
         message += f": {reason.removeprefix(_REMOTE)}"
+    message = _DOUBT.sub("", message) if effect is Effect.READ else message
     if kind == "UNIMPLEMENTED":
         return errors.StoreError(f"the store is too old for this call: {message}")
     if kind == "OVERLOADED" and (effect is Effect.COMMIT or reason.startswith(_REMOTE)):
@@ -98,6 +104,7 @@ def unanswered(cause: errors.PinionError, effect: Effect) -> errors.PinionError:
 
 
 def _may_be_done(kind: str, effect: Effect) -> bool:
+    """Follows the table of errors in docs/clients/your-own.md. A test compares the two."""
     if effect is Effect.RANGE_WRITE:
         return kind not in ("invalidArgument", "tooLarge")
     if kind == "timedOut":

@@ -62,6 +62,7 @@ class Connection:
         self._credentials = credentials
         self._endpoint = endpoint
         self._name = f"{endpoint.host}:{endpoint.port}"
+        self._info: asyncio.Task[Struct | PinionError] | None = None
         self._failover_after = failover_after
         self._process = os.getpid()
         self._stream: Any = None
@@ -176,7 +177,7 @@ class Connection:
 
     def _capability(self, name: str) -> Any:
         if name not in self._capabilities:
-            # The methods `raw`, `txn` and `watch` have a result of their own name.
+            # The methods `raw`, `txn`, `watch` and `admin` have a result of their own name.
             self._capabilities[name] = getattr(getattr(self._capabilities["pinion"], name)(), name)
         return self._capabilities[name]
 
@@ -202,7 +203,8 @@ class Connection:
                 self.close("the connection was lost")
             if error.type == "OVERLOADED" and error.description.endswith(_RIGHTS_CHANGED):
                 self._is_retired = True
-            message = f"{self._name}: {self._end_reason or error.description}"
+            name = await self._name_and_version() if error.type == "UNIMPLEMENTED" else self._name
+            message = f"{name}: {self._end_reason or error.description}"
             return from_exception(error.type, error.description, message, effect)
         finally:
             promise.cancel()
@@ -214,6 +216,17 @@ class Connection:
         # The caller may have been cancelled.
         self._is_retired |= _retires(refusal, is_late=False)
         return refusal
+
+    async def _name_and_version(self) -> str:
+        """Names a store that does not know a call. It is asked for its version once."""
+        if self._info is None and self._is_open():
+            self._info = self.send("admin", "info", {}, Effect.READ)
+        if self._info is None or self._info is asyncio.current_task():
+            return self._name
+        info = await self._info
+        if isinstance(info, PinionError):
+            return self._name
+        return f"store {info['storeId']} at {self._name} has version {info.get('version')}"
 
     async def _probe(self) -> bool:
         """Returns whether the store answers on a second connection."""

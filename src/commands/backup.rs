@@ -18,6 +18,7 @@ use crate::cli::raw::{ConnectArguments, Output};
 use crate::failure::{Failure, warn};
 use indicatif::HumanBytes;
 use pinion_backup::{CreateOptions, Error, PruneOptions, Summary};
+use pinion_client::Cluster;
 use progress::Progress;
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -56,6 +57,7 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
     let made =
         pinion_backup::create(&cluster, &destination, options, &|it| progress.show(it)).await;
     let has_begun = progress.end();
+    check_versions(&cluster, made.as_ref().err()).await?;
     let summary = made.map_err(|error| match error {
         Error::NoBackup { .. } => failure(&error, "make the first one without --incremental"),
         Error::Format { .. } | Error::Missing { .. } | Error::MissingBase { .. } => {
@@ -108,6 +110,20 @@ async fn prune(arguments: &PruneArguments, output: Output) -> anyhow::Result<()>
         Output::Json => json_line(&json!({"name": id, "removed": !arguments.dry_run})),
         Output::Plain => line(format!("{verb} {id}").as_bytes()),
     })
+}
+
+/// Fails with the names and versions of the older stores, if one did not know a call.
+async fn check_versions(cluster: &Cluster, error: Option<&Error>) -> anyhow::Result<()> {
+    let Some(error @ Error::OldStore) = error else { return Ok(()) };
+    let mut older = Vec::new();
+    for record in cluster.stores().await.unwrap_or_default() {
+        if let Ok(info) = cluster.store(record.id).await
+            && info.version != env!("CARGO_PKG_VERSION")
+        {
+            older.push(format!("store {} has version {}", record.id, info.version));
+        }
+    }
+    Err(failure(error, &older.join(", ")))
 }
 
 /// An error with advice. Files and servers may have put any text into it.

@@ -5,7 +5,8 @@ use crate::key::Escaped;
 use crate::{Peer, Region, RegionId, StoreId};
 use std::time::Duration;
 
-/// Why a call was not done. A client acts on the variant; the text is for people.
+/// Why a call failed. A client acts on the variant; the text is for people. A write was not done,
+/// unless the variant says that it [may be](Self::may_be_done).
 ///
 /// The enum is exhaustive on purpose: the compiler then finds the conversions that lack a new
 /// variant.
@@ -94,7 +95,7 @@ pub enum Refusal {
     )]
     BatchSpansRegions,
     /// The call's time was over; a write may still be done.
-    #[error("the call's time was over; a write may still be done")]
+    #[error("the call's time was over")]
     TimedOut,
     /// The store is stopping.
     #[error("the store is stopping")]
@@ -123,6 +124,31 @@ impl Refusal {
     /// An `InvalidArgument` with this text.
     pub fn invalid(text: impl Into<String>) -> Self {
         Self::InvalidArgument(text.into())
+    }
+
+    /// Whether a write that a store has answered with this may be done, now or later.
+    ///
+    /// All parts of Pinion decide that here. Tests hold the manual and the Python package to it.
+    pub fn may_be_done(&self) -> bool {
+        match self {
+            // A failure or damage at one replica does not keep the others from applying the write.
+            Self::Internal(_) | Self::Corruption { .. } | Self::TimedOut | Self::Undetermined => {
+                true
+            }
+            Self::NotLeader { .. }
+            | Self::RegionNotFound(_)
+            | Self::KeyNotInRegion { .. }
+            | Self::EpochNotMatch { .. }
+            | Self::StaleCommand
+            | Self::StoreNotMatch { .. }
+            | Self::ServerBusy { .. }
+            | Self::DiskFull
+            | Self::InvalidArgument(_)
+            | Self::TooLarge { .. }
+            | Self::BatchSpansRegions
+            | Self::ShuttingDown
+            | Self::ClusterNotMatch { .. } => false,
+        }
     }
 }
 

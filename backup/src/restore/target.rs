@@ -116,7 +116,7 @@ impl<'a> Target<'a> {
             puts.put(family, pair.key, pair.value, ttl);
         }
         let results = self.cluster.batch(puts).await?;
-        results.first_error().map_or(Ok(()), |refusal| Err(refusal.clone().into()))
+        ClientError::check_writes(&results)
     }
 
     /// Writes transactional keys that have no value yet. A key with another value fails the batch.

@@ -20,7 +20,7 @@ pub use hosted::{RemoteHost, RemoteTransaction};
 pub use link::LinkClient;
 pub use load::BulkLoad;
 
-use crate::calls::admin::Admin;
+use crate::calls::admin::{Admin, StoreInfo};
 use crate::calls::raw::answer::read_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{method_of, request_words, write_request};
@@ -75,7 +75,7 @@ pub enum ClientError {
     #[error("the server does not speak this protocol: {0}")]
     Protocol(String),
     /// No answer came in time. A write may still be done.
-    #[error("no answer within {0:?}; a write may still be done")]
+    #[error("no answer within {0:?}")]
     TimedOut(Duration),
     /// This end has too many calls in flight.
     #[error("{0} calls are in flight already")]
@@ -86,6 +86,32 @@ pub enum ClientError {
     /// The two ends do not agree on TLS, or one refuses the other's certificate.
     #[error("{0}")]
     Tls(String),
+}
+
+impl ClientError {
+    /// Whether a write that was sent, and has ended with this, may be done, now or later.
+    pub fn may_be_done(&self) -> bool {
+        match self {
+            Self::Refused(refusal) => refusal.may_be_done(),
+            Self::Exception(_)
+            | Self::Closed(_)
+            | Self::Io(_)
+            | Self::Protocol(_)
+            | Self::TimedOut(_)
+            | Self::Tls(_) => true,
+            Self::Unimplemented(_)
+            | Self::Overloaded(_)
+            | Self::TooManyCalls(_)
+            | Self::Denied(_) => false,
+        }
+    }
+
+    /// The same for a commit that a store runs. That store answers `timedOut` only when it has made
+    /// sure that nothing is committed.
+    #[doc(hidden)]
+    pub fn may_be_committed(&self) -> bool {
+        self.may_be_done() && !matches!(self, Self::Refused(Refusal::TimedOut))
+    }
 }
 
 impl From<std::io::Error> for ClientError {
@@ -197,6 +223,14 @@ impl Client {
     /// Whether the connection has ended: a call would fail without having been sent.
     pub fn is_closed(&self) -> bool {
         self.handle.0.is_closed()
+    }
+
+    /// Lets the errors of calls that the store does not know name the store and its version.
+    #[doc(hidden)]
+    pub fn name_store(&self, info: &StoreInfo) {
+        let place = info.addresses.first().map(|it| format!(" at {it}")).unwrap_or_default();
+        let name = format!("store {}{place} has version {}", info.store, info.version);
+        self.handle.0.name_store(name);
     }
 
     /// The calls without an answer.

@@ -5,7 +5,7 @@
 
 use super::{Blocking, Client, block_on};
 use crate::txn::check_size;
-use crate::{ClientError, ColumnFamily, Error, OperationResult, Operations, Refusal};
+use crate::{ColumnFamily, Error, Operations};
 use futures_util::future::{BoxFuture, try_join};
 use futures_util::stream::{self, Peekable};
 use futures_util::{FutureExt as _, Stream, StreamExt as _};
@@ -81,16 +81,7 @@ impl Client {
     }
 
     async fn write_batch(&self, batch: Operations) -> Result<(), Error> {
-        let results = self.batch(batch).await?;
-        // An unknown outcome matters more to the caller than a refusal in another region.
-        for result in results.iter() {
-            if let OperationResult::Error(why @ (Refusal::Undetermined | Refusal::TimedOut)) =
-                result
-            {
-                return Err(Error::Undetermined(ClientError::Refused(why.clone())));
-            }
-        }
-        results.first_error().map_or(Ok(()), |refusal| Err(refusal.clone().into()))
+        Error::check_writes(&self.batch(batch).await?)
     }
 }
 

@@ -4,9 +4,9 @@
 //! the snapshot, takes the locks, and gets all writes with the commit. Until then a failure of the
 //! store has lost nothing, so it counts as a rollback and the transaction can be tried again.
 
-use super::{GRACE, KEYS_AT_ONCE, found, has_done_nothing, in_parts, page};
+use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, page};
 use crate::retry::Retry;
-use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnOptions, TxnPage, TxnRefusal};
+use crate::{ClientError, Cluster, Error, Timestamp, TxnOptions, TxnPage, TxnRefusal};
 use futures_util::future::{join, join_all};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::client::RemoteTransaction;
@@ -97,16 +97,13 @@ impl Hosted {
             Ok(Ok(Reply::Committed(commit_ts))) => Ok(commit_ts),
             Ok(Ok(_)) => unreachable!("an answer is read by its method"),
             Ok(Err(failure)) => Err(Error::from_hosted(failure)),
-            Err(ClientError::Refused(refusal)) if refusal != Refusal::Undetermined => {
+            Err(error) if error.may_be_committed() => Err(Error::Undetermined(error)),
+            Err(error) => {
                 // The commit does not know why a write was denied.
                 let mut errors = writes.into_iter().filter_map(Result::err);
                 let denied = errors.find(|error| matches!(error, ClientError::Denied(_)));
-                Err(before_commit(denied.unwrap_or(refusal.into())))
+                Err(before_commit(denied.unwrap_or(error)))
             }
-            Err(error @ (ClientError::Overloaded(_) | ClientError::Denied(_))) => {
-                Err(before_commit(error))
-            }
-            Err(error) => Err(Error::Undetermined(error)),
         }
     }
 
@@ -130,11 +127,12 @@ fn flatten(answer: Result<Answer, ClientError>) -> Result<Answer, ClientError> {
 /// The error of a step after which nothing is committed.
 fn before_commit(error: ClientError) -> Error {
     match error {
-        ClientError::Denied(why) => Error::Denied(why),
-        ClientError::Closed(_) | ClientError::Io(_) => Error::Txn(TxnRefusal::RolledBack),
-        error if has_done_nothing(&error) => Error::Txn(TxnRefusal::RolledBack),
-        ClientError::Refused(refusal) => Error::Refused(refusal),
-        error => Error::Failed(error),
+        ClientError::Closed(_)
+        | ClientError::Io(_)
+        | ClientError::Overloaded(_)
+        | ClientError::TooManyCalls(_) => Error::Txn(TxnRefusal::RolledBack),
+        ClientError::Refused(refusal) if may_pass(&refusal) => Error::Txn(TxnRefusal::RolledBack),
+        error => Error::from_sent(error, false),
     }
 }
 

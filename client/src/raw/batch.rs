@@ -205,11 +205,16 @@ fn set_errors(results: &mut Results, indexes: &[usize], error: &Refusal) {
 /// An error in the words of a list of results.
 fn wire_error(error: Error) -> Refusal {
     match error {
-        Error::Refused(refused) | Error::TimedOut { last: ClientError::Refused(refused), .. } => {
+        Error::Refused(refused)
+        | Error::Undetermined(ClientError::Refused(refused @ Refusal::Corruption { .. })) => {
             refused
         }
-        Error::Undetermined(_) | Error::Failed(_) => Refusal::Undetermined,
-        denied @ Error::Denied(_) => Refusal::invalid(denied.to_string()),
+        Error::TimedOut { last: ClientError::Refused(refused), .. } if !refused.may_be_done() => {
+            refused
+        }
+        Error::Undetermined(_) => Refusal::Undetermined,
+        Error::Failed(why) if why.may_be_done() => Refusal::Internal(why.to_string()),
+        Error::Failed(_) | Error::Denied(_) => Refusal::invalid(error.to_string()),
         // Nothing was done.
         _ => Refusal::ServerBusy { retry_after: RETRY_AFTER },
     }

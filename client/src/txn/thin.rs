@@ -3,13 +3,14 @@
 use super::{Changes, TxnRange, TxnScan};
 use crate::{ClientError, Credentials, Error};
 use bytes::Bytes;
+use pinion_capnp::admin::Info;
 use pinion_capnp::client::{RemoteHost, RemoteTransaction};
 use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step};
 use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
 use pinion_runtime::{Watch, now};
 use pinion_txn::compute::{Edit, Operation};
 use pinion_txn::{Change, Key, Mutation};
-use pinion_types::{Refusal, Timestamp};
+use pinion_types::Timestamp;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -47,6 +48,10 @@ impl ThinClient {
         let watch = Watch::default();
         let connect = async {
             let connection = Connection::connect_with(address, credentials).await?;
+            // Only error messages need the answer.
+            if let Ok(info) = connection.ask(&Info).await {
+                connection.name_store(&info);
+            }
             Ok(Self { host: connection.host().await?, connection, watch: watch.clone(), timeout })
         };
         let connected = watch.until(now() + timeout, connect).await;
@@ -88,7 +93,7 @@ impl ThinClient {
         match self.wait(true, commit).await?.map_err(Error::from_hosted) {
             Ok(Reply::Committed(commit_ts)) => Ok(commit_ts),
             Ok(_) => unreachable!("an answer is read by its method"),
-            Err(Error::Refused(why @ Refusal::Undetermined)) => {
+            Err(Error::Refused(why)) if ClientError::from(why.clone()).may_be_committed() => {
                 Err(Error::Undetermined(why.into()))
             }
             Err(error) => Err(error),
@@ -100,20 +105,13 @@ impl ThinClient {
         is_write: bool,
         call: impl Future<Output = Result<T, ClientError>>,
     ) -> Result<T, Error> {
-        use Refusal::{Internal, TimedOut, Undetermined};
         if self.connection.is_closed() {
             return Err(Error::Failed(ClientError::Closed("the call was not sent".to_owned())));
         }
         let answer = self.watch.until(now() + self.timeout, call).await;
         answer.unwrap_or(Err(ClientError::TimedOut(self.timeout))).map_err(|error| match error {
-            ClientError::Refused(Undetermined | TimedOut | Internal(_)) if is_write => {
-                Error::Undetermined(error)
-            }
-            ClientError::Refused(refusal) => Error::Refused(refusal),
-            ClientError::Denied(why) => Error::Denied(why),
-            error if is_write => Error::Undetermined(error),
-            last @ ClientError::TimedOut(after) => Error::TimedOut { after, last },
-            error => Error::Failed(error),
+            last @ ClientError::TimedOut(after) if !is_write => Error::TimedOut { after, last },
+            error => Error::from_sent(error, is_write),
         })
     }
 }

@@ -27,7 +27,8 @@ impl Cluster {
     /// Keeps what is visible at a timestamp, for as long as the owner renews the barrier. A
     /// `ttl_ms` of 0 removes it.
     pub async fn set_gc_barrier(&self, barrier: GcBarrier) -> Result<SafePointsReport, Error> {
-        self.ask_scheduler(&barrier).await
+        self.change_at_system_region(true, async |connection| connection.ask_txn(&barrier).await)
+            .await
     }
 
     /// The versions of a key that are still there, the newest first, `limit` at most.

@@ -340,6 +340,7 @@ fn answer_after(end: &Failure, step: &Step) -> Answer {
             Failure::Refused(TxnRefusal::Committed(_) | TxnRefusal::Store(Refusal::Undetermined)),
         ) => Err(end.clone()),
         (Step::Rollback, _) => Ok(Reply::Done),
+        (Step::Commit | Step::CommitSerializable, _) => Err(refusal::of_commit(end.clone())),
         _ => Err(end.clone()),
     }
 }

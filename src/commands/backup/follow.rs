@@ -1,6 +1,6 @@
 //! `pinion backup follow`: keeps a cluster's commits until a signal stops it.
 
-use super::{destination, failure};
+use super::{check_versions, destination, failure};
 use crate::cli::backup::FollowArguments;
 use crate::cli::raw::{ConnectArguments, Output};
 use crate::commands::printer::{json_line, line};
@@ -26,6 +26,7 @@ pub(super) async fn run(
         }
     };
     let kept = pinion_backup::follow(&cluster, &destination, options, &show, stop).await;
+    check_versions(&cluster, kept.as_ref().err()).await?;
     let kept = kept.map_err(|error| match error {
         Error::Storage { .. } | Error::Cluster(_) => {
             failure(&error, "the same command goes on after the last file")

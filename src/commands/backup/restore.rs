@@ -1,7 +1,7 @@
 //! `pinion restore`: writes a backup into a cluster.
 
 use super::progress::Progress;
-use super::{destination, failure, summary_json};
+use super::{check_versions, destination, failure, summary_json};
 use crate::cli::backup::{KeyKind, RestoreArguments};
 use crate::cli::exit;
 use crate::cli::raw::Output;
@@ -28,6 +28,7 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         let show = |event| progress.show(event);
         let restored = pinion_backup::restore(&cluster, &destination, &options, &show).await;
         let has_begun = progress.end();
+        check_versions(&cluster, restored.as_ref().err()).await?;
         restored.map_err(|error| failure(&error, advice(&error, has_begun)))
     })?;
     if prefix.is_some() && !continues && keys + expired + changes == 0 {

@@ -75,8 +75,5 @@ async fn remove_some(
     for record in records {
         operations.delete(ColumnFamily::Default, &key(*record));
     }
-    match cluster.batch(operations).await?.first_error() {
-        Some(refusal) => Err(refusal.clone().into()),
-        None => Ok(()),
-    }
+    Error::check_writes(&cluster.batch(operations).await?)
 }

@@ -114,7 +114,7 @@ pub(super) fn error_kind(error: &Error) -> &'static str {
         Error::Refused(Refusal::ServerBusy { .. }) => "server busy",
         Error::Refused(Refusal::DiskFull) => "disk full",
         Error::Refused(_) => "refused",
-        Error::Undetermined(_) | Error::TxnUndetermined { .. } => "outcome unknown",
+        _ if error.is_undetermined() => "outcome unknown",
         Error::Txn(_) if error.is_retryable() => "transaction conflict",
         Error::Txn(_) => "transaction refused",
         Error::TimedOut { .. } => "timed out",

@@ -290,10 +290,13 @@ impl Run {
         })
     }
 
-    fn note_reply(&self, reply: &RawReply) -> Result<(), Error> {
+    fn note_reply(&self, reply: &RawReply, is_write: bool) -> Result<(), Error> {
         match reply {
             RawReply::Value(None) => self.note_not_found(1),
             RawReply::Results(results) => {
+                if is_write {
+                    Error::check_writes(results)?;
+                }
                 for result in results.iter() {
                     match result {
                         OperationResult::Error(error) => return Err(error.clone().into()),
@@ -318,10 +321,12 @@ impl Run {
         calls: Vec<RawCall>,
     ) -> Result<(), Error> {
         for call in calls {
-            self.note_reply(&match thin {
+            let is_write = call.is_write();
+            let reply = match thin {
                 Some(thin) => thin.call(call).await?,
                 None => client.call(call).await?,
-            })?;
+            };
+            self.note_reply(&reply, is_write)?;
         }
         Ok(())
     }

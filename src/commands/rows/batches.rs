@@ -7,10 +7,7 @@ use super::Record;
 use crate::cli::file::FileArguments;
 use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
-use pinion_client::{
-    Atomicity, ClientError, Cluster, Error, OperationKind, OperationResult, Operations, Refusal,
-    TxnRefusal,
-};
+use pinion_client::{Atomicity, Cluster, Error, OperationKind, Operations, Refusal, TxnRefusal};
 use pinion_types::ColumnFamily;
 use std::io::{Read, Seek as _, SeekFrom};
 use std::time::Duration;
@@ -118,14 +115,7 @@ impl Batches {
 
     /// Writes the current batch as raw keys.
     pub(crate) async fn put(&self, client: &Cluster, atomicity: Atomicity) -> Result<(), Error> {
-        let results = client.run_batch(self.batch.clone(), atomicity).await?;
-        let is_unknown = |result| {
-            matches!(result, OperationResult::Error(Refusal::Undetermined | Refusal::TimedOut))
-        };
-        if results.iter().any(is_unknown) {
-            return Err(Error::Undetermined(ClientError::Refused(Refusal::Undetermined)));
-        }
-        results.first_error().map_or(Ok(()), |refusal| Err(refusal.clone().into()))
+        Error::check_writes(&client.run_batch(self.batch.clone(), atomicity).await?)
     }
 
     /// The line of the key or value that a store refused for its size.

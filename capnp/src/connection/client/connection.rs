@@ -71,6 +71,8 @@ struct State {
     backoffs: [SharingBackoff; Kind::ALL.len()],
     /// Bytes of the parts of a shared call at most. It is 0 if the server knows no such calls.
     shared_bytes_max: usize,
+    /// The store and its version, once they are known.
+    store: Option<String>,
     /// Why no call can be made any more.
     closed: Option<ClientError>,
     /// The last caller is gone: what is to be sent is sent, and that is all.
@@ -134,6 +136,10 @@ impl Shared {
         }
         state.push(&call_message(id, capability, target, words, write));
         Ok(Pending { shared: self.clone(), id })
+    }
+
+    pub(super) fn name_store(&self, name: String) {
+        self.0.borrow_mut().store = Some(name);
     }
 
     /// Allows shared calls whose parts have up to `bytes_max` bytes.
@@ -333,14 +339,16 @@ impl State {
         };
         match std::mem::replace(question, Question::Free) {
             Question::Shared { target, kind, parts } => {
-                self.answer_parts(kind, &parts, read_return(target, returned));
+                let reply = read_return(target, returned, self.store.as_deref());
+                self.answer_parts(kind, &parts, reply);
                 if !returned.get_no_finish_needed() {
                     self.finish(id);
                 }
                 self.free.push(id);
             }
             Question::Waiting { target: Some(target), waker } => {
-                *question = Question::Answered(read_return(target, returned));
+                *question =
+                    Question::Answered(read_return(target, returned, self.store.as_deref()));
                 waker.into_iter().for_each(Waker::wake);
                 if !returned.get_no_finish_needed() {
                     self.finish(id);
@@ -379,10 +387,19 @@ fn begin_call(builder: &mut Message, question: u32, target: Target) -> call::Bui
     call
 }
 
-fn read_return(target: Target, returned: return_::Reader<'_>) -> Result<Reply, ClientError> {
+fn read_return(
+    target: Target,
+    returned: return_::Reader<'_>,
+    store: Option<&str>,
+) -> Result<Reply, ClientError> {
     match returned.which()? {
         return_::Results(payload) => (target.read)(target.method, payload?),
-        return_::Exception(exception) => Err(exception_error(exception?)?),
+        return_::Exception(exception) => Err(match (exception_error(exception?)?, store) {
+            (ClientError::Unimplemented(why), Some(store)) => {
+                ClientError::Unimplemented(format!("{store} and needs an upgrade ({why})"))
+            }
+            (error, _) => error,
+        }),
         return_::Canceled(()) => {
             Err(ClientError::Protocol("the server canceled a call by itself".into()))
         }

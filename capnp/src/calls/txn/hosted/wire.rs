@@ -45,7 +45,7 @@ const ROLLBACK: u16 = 4;
 pub(crate) const LOCK: u16 = 5;
 pub(crate) const RESTART: u16 = 6;
 
-/// The usual text of `timedOut` says that a write may still be done.
+/// In other interfaces, `timedOut` leaves the outcome of a write unknown.
 const TIMED_OUT: &str = "the time is over, and nothing was committed";
 
 impl Begin {

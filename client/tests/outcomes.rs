@@ -1,0 +1,83 @@
+//! The manual's tables say whether a write is done after an error. These tests hold them to the
+//! code, and tests/interop/test_package_outcomes.py holds the Python package to them.
+
+use pinion_client::{ClientError, Error, Refusal, RegionId, Results, StoreId};
+use std::time::Duration;
+
+const MANUAL: &str = include_str!("../../docs/clients/your-own.md");
+
+/// The cell "is the write done?" in the first row of the section "Errors" that names a kind.
+fn is_done(kind: &str) -> Option<&'static str> {
+    let name = format!("`{}`", kind.to_lowercase());
+    MANUAL.split_once("\n## Errors\n")?.1.lines().find_map(|line| {
+        let (kinds, rest) = line.strip_prefix("| ")?.split_once(" | ")?;
+        kinds.to_lowercase().contains(&name).then_some(rest.split_once(" | ")?.0)
+    })
+}
+
+fn refusals() -> [Refusal; 17] {
+    let (region, store, text) = (RegionId(1), StoreId(1), String::new);
+    [
+        Refusal::NotLeader { region, leader: None },
+        Refusal::RegionNotFound(region),
+        Refusal::KeyNotInRegion { key: Vec::new(), region, start: Vec::new(), end: Vec::new() },
+        Refusal::EpochNotMatch { current: Vec::new() },
+        Refusal::StaleCommand,
+        Refusal::StoreNotMatch { requested: store, actual: store },
+        Refusal::ServerBusy { retry_after: Duration::ZERO },
+        Refusal::DiskFull,
+        Refusal::InvalidArgument(text()),
+        Refusal::TooLarge { what: text(), limit: 0, got: 0 },
+        Refusal::Corruption { file: text(), offset: 0, message: text() },
+        Refusal::BatchSpansRegions,
+        Refusal::TimedOut,
+        Refusal::ShuttingDown,
+        Refusal::Undetermined,
+        Refusal::ClusterNotMatch { requested: 0, actual: 0 },
+        Refusal::Internal(text()),
+    ]
+}
+
+#[test]
+fn the_manual_says_what_the_code_decides() {
+    let exceptions = [
+        ("disconnected".to_owned(), ClientError::Closed(String::new())),
+        ("overloaded".to_owned(), ClientError::Overloaded(String::new())),
+        ("unimplemented".to_owned(), ClientError::Unimplemented(String::new())),
+        ("failed".to_owned(), ClientError::Exception(String::new())),
+    ];
+    let named = |refusal: Refusal| {
+        let kind = format!("{refusal:?}").chars().take_while(char::is_ascii_alphabetic).collect();
+        (kind, refusal.into())
+    };
+    for (kind, error) in refusals().map(named).into_iter().chain(exceptions) {
+        let expected = match (error.may_be_done(), error.may_be_committed()) {
+            (true, true) => "unknown",
+            (true, false) => "unknown; no for `Txn` and `Transaction`",
+            (false, _) => "no",
+        };
+        assert_eq!(is_done(&kind), Some(expected), "{kind}");
+    }
+}
+
+#[test]
+fn a_call_that_was_not_done_never_says_that_it_may_be() {
+    let after = Duration::from_secs(1);
+    let stopped = "the store stopped during this call; it may have been executed";
+    let lost = [ClientError::TimedOut(after), ClientError::Closed(stopped.to_owned())];
+    for last in refusals().map(ClientError::from).into_iter().chain(lost) {
+        let text = Error::TimedOut { after, last }.to_string();
+        assert!(!text.contains(" may "), "{text}");
+    }
+}
+
+#[test]
+fn an_unknown_outcome_in_a_batch_hides_behind_no_refusal() {
+    for refusal in refusals() {
+        let mut results = Results::done(2);
+        results.set_error(0, Refusal::DiskFull);
+        results.set_error(1, refusal.clone());
+        let error = Error::check_writes(&results).unwrap_err();
+        assert_eq!(error.is_undetermined(), refusal.may_be_done(), "{refusal}");
+    }
+}

@@ -1,0 +1,82 @@
+"""Holds the package to the manual's tables, which client/tests/outcomes.rs holds to the store."""
+
+import asyncio
+import re
+
+import pinion_kv as kv
+import pytest
+from cluster import PATIENCE_SECONDS
+from conftest import IMPORTS, ROOT, SCHEMAS
+from pinion_kv._answers import Effect, from_error, from_exception
+from pinion_kv._connection import Connection
+from pinion_kv._credentials import Credentials
+from pinion_kv._race import open_first
+from pinion_kv._thread import run_async
+
+import capnp
+
+COMMON = capnp.load(str(SCHEMAS / "common.capnp"), imports=IMPORTS)
+ERRORS = (ROOT / "docs/clients/your-own.md").read_text().partition("\n## Errors\n")[2]
+
+
+def may_be_done(kind, effect):
+    cell = re.search(rf"^\| [^|]*`{kind}`[^|]* \| (no|unknown[^|]*) \|", ERRORS, re.MULTILINE)[1]
+    return cell == "unknown" if effect is Effect.COMMIT else cell != "no"
+
+
+@pytest.mark.parametrize("effect", [Effect.RAW_WRITE, Effect.COMMIT])
+def test_a_write_is_undetermined_where_the_table_says_so(effect):
+    for kind in COMMON.Error.schema.union_fields:
+        error = {kind: {"limit": 1, "got": 2}}
+        raised = from_error({"store": error} if effect is Effect.COMMIT else error, effect)
+        assert isinstance(raised, kv.UndeterminedError) == may_be_done(kind, effect), kind
+    for kind in "disconnected", "overloaded", "unimplemented", "failed":
+        raised = from_exception(kind.upper(), "remote exception: why", "store", effect)
+        assert isinstance(raised, kv.UndeterminedError) == may_be_done(kind, effect), kind
+    assert isinstance(from_error({"message": "a newer kind"}, effect), kv.UndeterminedError)
+
+
+def test_a_read_never_says_that_it_may_be_done():
+    for kind, message in [
+        ("timedOut", "the call's time was over; a write may still be done"),
+        ("undetermined", "stopped while the write was under way: it may or may not be done"),
+    ]:
+        assert " may " not in str(from_error({kind: None, "message": message}, Effect.READ))
+    reason = "remote exception: the store stopped during this call; it may have been executed"
+    assert " may " not in str(from_exception("DISCONNECTED", reason, "lost", Effect.READ))
+
+
+def old_store():
+    """A bootstrap object that has only the methods of an earlier release."""
+    folder, parser = ROOT / "tests/released/dee9144e/schema", capnp.SchemaParser()
+    pinion, admin = (
+        parser.load(str(folder / name), imports=IMPORTS) for name in ("pinion.capnp", "admin.capnp")
+    )
+
+    class Admin(admin.Admin.Server):
+        async def info(self, _context):
+            _context.results.storeId, _context.results.version = 7, "0.0.7"
+
+    class Store(pinion.Pinion.Server):
+        async def admin(self, _context):
+            _context.results.admin = Admin()
+
+    return Store()
+
+
+def test_a_store_that_does_not_know_a_call_is_named_with_its_version():
+    store = old_store()
+
+    async def serve(stream):
+        await capnp.TwoPartyServer(stream, bootstrap=store).on_disconnect()
+
+    def make(endpoint):
+        return Connection(endpoint, PATIENCE_SECONDS, Credentials("", ""))
+
+    async def test():
+        async with await capnp.AsyncIoStream.create_server(serve, "127.0.0.1", 0) as server:
+            port = server.sockets[0].getsockname()[1]
+            error = await run_async(open_first("127.0.0.1", port, PATIENCE_SECONDS, make))
+            assert f"store 7 at 127.0.0.1:{port} has version 0.0.7" in str(error)
+
+    asyncio.run(capnp.run(test()))
