@@ -301,7 +301,7 @@ impl Cluster {
         self.check_removal(store).await?;
         let leave = admin::Announce { store, leaves: true, ..Default::default() };
         // Asked twice, it is done once.
-        self.at_system_region(async |connection| connection.ask(&leave).await).await
+        self.change_at_system_region(true, async |connection| connection.ask(&leave).await).await
     }
 
     /// Fails if the store is unknown, or if no other store of the cluster answers. Clients have no
@@ -341,24 +341,34 @@ impl Cluster {
     /// Moves all replicas of a store to other stores, or ends that. The answer says what is still
     /// there.
     pub async fn drain_store(&self, call: DrainStore) -> Result<Drain, Error> {
-        self.at_system_region(async |connection| connection.ask(&call).await).await
+        self.change_at_system_region(!call.dry_run, async |connection| connection.ask(&call).await)
+            .await
     }
 
     /// Changes a setting of the scheduler, if one is named. All of them.
     pub async fn settings(&self, change: ChangeSetting) -> Result<Vec<SettingState>, Error> {
-        self.at_system_region(async |connection| connection.ask(&change).await).await
+        self.change_at_system_region(!change.name.is_empty(), async |connection| {
+            connection.ask(&change).await
+        })
+        .await
     }
 
     /// Changes the scheduler's rules for ranges of keys, if that is asked for. All of them. Regions
     /// have to be split where a rule begins or ends: see [`Self::split_in`].
     pub async fn rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Error> {
-        self.at_system_region(async |connection| connection.ask(&change).await).await
+        self.change_at_system_region(!matches!(change, ChangeRules::None), async |connection| {
+            connection.ask(&change).await
+        })
+        .await
     }
 
     /// Sets the options of a rule, if one is named. Returns those of all rules. A rule keeps its
     /// options until it is removed.
     pub async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Error> {
-        self.at_system_region(async |connection| connection.ask(&options).await).await
+        self.change_at_system_region(!options.name.is_empty(), async |connection| {
+            connection.ask(&options).await
+        })
+        .await
     }
 
     /// The rules, and the stores that have to meet them: see [`RuleCheck::unmet`].
@@ -378,20 +388,21 @@ impl Cluster {
 
     /// Says where a store stands. Voters of a region are kept apart by it.
     pub async fn label_store(&self, call: LabelStore) -> Result<(), Error> {
-        self.at_system_region(async |connection| connection.ask(&call).await).await
+        self.change_at_system_region(true, async |connection| connection.ask(&call).await).await
     }
 
     /// Ends what the scheduler does with a region.
     pub async fn cancel_operator(&self, region: RegionId) -> Result<(), Error> {
         let call = admin::CancelOperator(region);
-        self.at_system_region(async |connection| connection.ask(&call).await).await
+        self.change_at_system_region(true, async |connection| connection.ask(&call).await).await
     }
 
     /// Spreads the regions of a range of keys over the stores, or only says how they are spread. It
     /// goes on for some time after the answer; if the scheduler moves to another store meanwhile,
     /// it ends early.
     pub async fn scatter(&self, call: Scatter) -> Result<Spread, Error> {
-        self.at_system_region(async |connection| connection.ask(&call).await).await
+        self.change_at_system_region(!call.dry_run, async |connection| connection.ask(&call).await)
+            .await
     }
 
     /// Fails if a change would, and changes nothing. About how many regions would move because of
