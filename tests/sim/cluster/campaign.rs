@@ -75,8 +75,8 @@ const STORES_MAX: u64 = 5;
 /// Names, in the environment, that each seed is to be played in another process too, which must
 /// agree.
 const TWICE: &str = "PINION_SIM_TWICE";
-/// How much faster than the clock the world must go, on one processor. It is more than a hundred
-/// times; less makes long campaigns useless.
+/// How much faster than the clock the world must go, on one processor. Less makes long campaigns
+/// useless. It is a bound on the release build, which `cargo xtask sim` runs them with.
 const SPEED_MIN: f64 = 20.0;
 /// Seeds of a plain test.
 const FEW: u64 = 12;
@@ -311,7 +311,7 @@ fn clusters_in_trouble() {
     if reached.get("seeds") >= FEW {
         reached.demand_all();
         assert!(
-            reached.speed() >= SPEED_MIN,
+            cfg!(debug_assertions) || reached.speed() >= SPEED_MIN,
             "the simulator is slower than {SPEED_MIN} times the clock"
         );
     }
