@@ -14,6 +14,7 @@ use crate::{Certificate, Subject};
 use rustls::CertificateError as Fault;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
+use std::net::IpAddr;
 use std::time::Duration;
 use x509_parser::prelude::X509Certificate;
 
@@ -61,6 +62,7 @@ impl Chain {
         let (parsed, name) = (ParsedCertificate::try_from(&own.der), ServerName::try_from(host));
         if let (Ok(parsed), Ok(name), None) = (parsed, name, &self.flaw)
             && rustls::client::verify_server_name(&parsed, &name).is_err()
+            && !own.hosts.iter().any(|name| may_stand_for(name, host))
         {
             self.flaw = Some(format!(
                 "is for {}, and not for the advertised host {host}: renew it with `pinion cert \
@@ -282,4 +284,12 @@ fn authority_flaw(it: &X509Certificate<'_>, below: usize) -> Option<String> {
     let length = constraints?.value.path_len_constraint?;
     (below > length as usize)
         .then(|| format!("has the path length {length}, and {below} authorities below it"))
+}
+
+/// Whether a name may lead clients to an advertised IP address. Stores that advertise the address
+/// of a container often have a certificate for the name of their service.
+fn may_stand_for(name: &str, advertised: &str) -> bool {
+    let is_name = name.parse::<IpAddr>().is_err();
+    let fits = |address: IpAddr| address.is_loopback() == (name == "localhost");
+    is_name && advertised.parse().is_ok_and(fits)
 }

@@ -34,6 +34,7 @@ fn a_renewal_leaves_the_files_to_those_who_read_them() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn an_intermediate_signs_for_those_who_trust_only_its_root() {
     let home = Home::new();
     let run = |commands: &str| {

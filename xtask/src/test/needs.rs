@@ -10,7 +10,7 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 9] = [
+const NEEDS: [Need; 10] = [
     ("io_uring", io_uring),
     ("root", root),
     ("mounts", mounts),
@@ -20,6 +20,7 @@ const NEEDS: [Need; 9] = [
     ("small code", || Ok(())),
     ("Python", || setup::python(super::released::REQUIREMENTS).map(drop)),
     ("capnp", || setup::debian(&["capnproto"])),
+    ("openssl", || setup::debian(&["openssl"])),
     ("C++", || setup::debian(super::CPP_PACKAGES)),
 ];
 

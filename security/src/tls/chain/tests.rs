@@ -68,6 +68,7 @@ fn assert_says(said: Option<String>, part: &str) {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_store_that_cannot_start_names_the_cause() {
     for (commands, said) in [
         ("own", "lacks an intermediate: ca.crt does not have the authority \"CN=issuer\""),
@@ -93,6 +94,7 @@ fn a_store_that_cannot_start_names_the_cause() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_store_that_clients_must_refuse_starts_and_is_unfit() {
     let unfit = |commands| Gate::new(Made::new(commands).store().unwrap(), false).unfit();
     for commands in
@@ -117,6 +119,7 @@ fn a_store_that_clients_must_refuse_starts_and_is_unfit() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_chain_expires_with_its_first_certificate() {
     for (commands, name) in [
         ("from_issuer $is_ca -days 2", "issuer"),
@@ -136,6 +139,7 @@ fn a_chain_expires_with_its_first_certificate() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_client_does_not_open_a_folder_that_no_store_takes() {
     let client = |commands| Made::new(&format!("OWNER=/O=shop/OU=pinion-admin/CN=a; {commands}"));
     let open = |commands| Credentials::open(client(commands).0.path());
@@ -147,6 +151,7 @@ fn a_client_does_not_open_a_folder_that_no_store_takes() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn a_reload_does_not_replace_a_fit_certificate_by_an_unfit_one() {
     let made = Made::new("HOSTS=DNS:b.example own; pack");
     let credentials = made.store().unwrap();
@@ -162,6 +167,7 @@ fn a_reload_does_not_replace_a_fit_certificate_by_an_unfit_one() {
 }
 
 #[test]
+#[ignore = "needs openssl"]
 fn an_authority_signs_only_what_a_store_takes() {
     let sign = |commands: &str, host: &str| {
         let made = Made::new(&format!("{commands}; cp root.crt ca.crt; cp root.key ca.key"));
@@ -188,4 +194,18 @@ fn an_authority_signs_only_what_a_store_takes() {
         error("CURVE=P-521 root $is_ca", "a.example"),
         "ca.key has a key on the curve P-521",
     );
+}
+
+#[test]
+fn only_a_name_of_the_same_reach_may_stand_for_an_advertised_address() {
+    for (name, advertised, may) in [
+        ("store.example", "192.0.2.1", true),
+        ("localhost", "127.0.0.1", true),
+        ("localhost", "192.0.2.1", false),
+        ("store.example", "127.0.0.1", false),
+        ("192.0.2.2", "192.0.2.1", false),
+        ("store.example", "other.example", false),
+    ] {
+        assert_eq!(super::may_stand_for(name, advertised), may, "{name} {advertised}");
+    }
 }
