@@ -74,7 +74,9 @@ fn a_store_with_lost_tables_serves_what_is_left() {
         assert!(server.raw(&["delete", "key00000"]).status.success());
         // What the condition is about cannot be read.
         let swapped = server.raw(&["cas", "key01000", "b", "--expect", "a"]);
-        assert_eq!(swapped.status.code(), Some(3), "{}", text(&swapped.stderr));
+        // By the table of errors, `corruption` leaves the outcome of a write unknown.
+        assert_eq!(swapped.status.code(), Some(5), "{}", text(&swapped.stderr));
+        assert!(text(&swapped.stderr).contains("damaged data in"), "{}", text(&swapped.stderr));
         let status = cluster(&server, "status");
         assert_eq!(status.status.code(), Some(1));
         assert!(text(&status.stdout).contains("with damaged files"), "{}", text(&status.stdout));
