@@ -1,6 +1,7 @@
 //! Judges the health of a cluster, for `pinion cluster status` and the live view.
 
 pub(crate) mod clocks;
+mod lag;
 mod lines;
 mod maintenance;
 mod security;
@@ -9,7 +10,9 @@ mod seen;
 pub(crate) use seen::Seen;
 
 use crate::text;
-use pinion_client::{ClockReport, Cluster, RegionInfo, RuleCheck, SchedulerState, UnmetRule};
+use pinion_client::{
+    ClockReport, Cluster, RegionInfo, RuleCheck, SchedulerState, UnmetRule, Verdict,
+};
 use pinion_runtime::time;
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region};
@@ -37,6 +40,7 @@ pub(crate) struct Health {
     pub(crate) adapting: Vec<u64>,
     /// Ranges of keys that no store in reach has.
     pub(crate) missing: Vec<(String, String)>,
+    pub(crate) verdict: Verdict,
     pub(crate) clocks: ClockReport,
     pub(crate) security: security::Security,
     pub(crate) maintenance: maintenance::Maintenance,
@@ -55,8 +59,10 @@ impl Health {
             time::timeout(timeout, cluster.scheduler()),
             time::timeout(timeout, cluster.clock_report()),
         );
-        let regions = regions?;
         let (left, stores): (Vec<_>, Vec<_>) = stores?.into_iter().partition(Seen::has_left);
+        let present = stores.iter().filter(|seen| seen.info.is_some());
+        let present: Vec<_> = present.map(|seen| seen.record.id).collect();
+        let regions = lag::confirmed(cluster, regions?, &present).await?;
         let left: Vec<u64> = left.iter().map(|seen| seen.record.id.0).collect();
         let ids = |is_so: &dyn Fn(&&RegionInfo) -> bool| -> Vec<u64> {
             regions.iter().filter(is_so).map(|info| info.region.id.0).collect()
@@ -79,7 +85,8 @@ impl Health {
                 check.rules.iter().filter(|rule| rule.replicas.is_some() || rule.voters.is_some());
             counted.any(|rule| rule.covers(&region.start, &region.end))
         };
-        let (security, maintenance) = futures_util::join!(
+        let (verdict, security, maintenance) = futures_util::join!(
+            cluster.judge_health(&present, &regions),
             security::Security::of(cluster, &stores),
             maintenance::Maintenance::of(cluster, &stores),
         );
@@ -96,6 +103,7 @@ impl Health {
             unmet_rules: check.unmet_in(&ranges),
             adapting: ids(&|info| is_adapting(&info.region, &check, scheduler.as_ref())),
             missing: if all_answer { Vec::new() } else { text::missing_ranges(&regions) },
+            verdict,
             security,
             maintenance,
             clocks: clocks.and_then(Result::ok).unwrap_or_default(),
@@ -103,17 +111,6 @@ impl Health {
             left,
             regions,
         })
-    }
-
-    /// How many more stores can be lost, whichever they are, before a region stops.
-    pub(crate) fn stores_that_may_be_lost(&self) -> usize {
-        let absent = self.absent();
-        let spare = |info: &RegionInfo| {
-            let halves = halves(&info.region, &absent).into_iter().zip(halves(&info.region, &[]));
-            let spare = halves.map(|(there, all)| there.saturating_sub(all / 2 + 1)).min();
-            spare.filter(|_| info.is_leader).unwrap_or_default()
-        };
-        self.regions.iter().map(spare).min().unwrap_or_default()
     }
 
     pub(crate) fn largest_region(&self) -> Option<&RegionInfo> {
@@ -153,6 +150,7 @@ impl Health {
     pub(crate) fn is_well(&self) -> bool {
         self.is_watched()
             && self.down.is_empty()
+            && self.verdict.faults.is_empty()
             && self.leaderless.is_empty()
             && self.waiting.is_empty()
             && self.damaged.is_empty()
@@ -181,14 +179,10 @@ fn is_adapting(region: &Region, check: &RuleCheck, state: Option<&SchedulerState
 /// A region's voters that are not on absent stores. Of a joint configuration the weaker half
 /// counts.
 fn voters(region: &Region, absent: &[u64]) -> usize {
-    let [incoming, outgoing] = halves(region, absent);
+    let [incoming, outgoing] =
+        [PeerRole::is_voter_incoming, PeerRole::is_voter_outgoing].map(|votes| {
+            let voters = region.peers.iter().filter(|peer| votes(peer.role));
+            voters.filter(|peer| !absent.contains(&peer.store.0)).count()
+        });
     incoming.min(outgoing)
-}
-
-/// The same for each half. Outside of a joint configuration the two are equal.
-fn halves(region: &Region, absent: &[u64]) -> [usize; 2] {
-    [PeerRole::is_voter_incoming, PeerRole::is_voter_outgoing].map(|votes| {
-        let voters = region.peers.iter().filter(|peer| votes(peer.role));
-        voters.filter(|peer| !absent.contains(&peer.store.0)).count()
-    })
 }

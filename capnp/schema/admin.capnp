@@ -123,6 +123,10 @@ interface Admin {
 
   scrub @32 () -> Raw.DoneAnswer;
   # Lets the store begin a pass over its tables: now, or after the pass that is under way.
+
+  health @33 (wantsTicket :Bool) -> HealthAnswer;
+  # The faults that the store knows of first hand, as of the last second. Only another store may ask
+  # for a ticket, with which it reaches a third store through this one.
 }
 
 struct MergeRequest {
@@ -314,7 +318,8 @@ struct RegionInfo {
   # Of the data on disk and in memory.
   approximateKeys @6 :UInt64;
   peersPending @7 :List(UInt64);
-  # Peers that lag behind or wait for a snapshot, by their ids. Filled by the leader alone.
+  # Peers that lag behind or wait for a snapshot, by their ids. A peer that does not answer counts
+  # as lagging. Filled by the leader alone.
   isLeader @8 :Bool;
   # The store that answers leads the region.
   waitsForVoters @9 :Bool;
@@ -869,5 +874,24 @@ struct MaintenanceAnswer {
       # Why writers were slowed in the last seconds, for people. At most 8 texts.
     }
     error @6 :Common.Error;
+  }
+}
+
+struct HealthAnswer {
+  union {
+    report :group {
+      faults @0 :List(Fault);
+      ticket @1 :Data;
+    }
+    error @2 :Common.Error;
+  }
+
+  struct Fault {
+    storeId @0 :UInt64;
+    # The store that has the fault: the one that answers, or another that it cannot use.
+    cause @1 :Text;
+    # One of the names in docs/monitoring.md. Later releases may add some.
+    what @2 :Text;
+    # For people.
   }
 }

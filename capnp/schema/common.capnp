@@ -175,7 +175,7 @@ struct Error {
     }
 
     corruption :group {
-      # Stored data failed its checksum. Other data is served on.
+      # Stored data failed its checksum. Other data is served on. A write may have been done.
       file @18 :Text;
       offset @19 :UInt64;
     }

@@ -799,8 +799,9 @@ interface Txn {
   #
   # Of a header only `timeoutMs` counts here: 10 s if it is 0, and a minute at most.
   #
-  # After `undetermined`, or an exception that is not `overloaded`, a commit may have succeeded.
-  # After every other error it has not and never will, `timedOut` included.
+  # After `undetermined`, `internal` or `corruption`, a commit may have succeeded. So it may after
+  # an exception, unless that is `overloaded`, `unimplemented` or a denial. After every other error
+  # it has not and never will, `timedOut` included.
 
   begin @0 BeginRequest -> (transaction :Transaction);
   # Begins a transaction. Send its first calls at once, without waiting for this answer.

@@ -57,6 +57,8 @@ pub use calls::txn::{NoTxns, TxnAnswer, TxnService};
 pub use calls::{admin, identity, link, raw, txn, watch};
 pub use connection::client::{Client, ClientError, LinkClient};
 pub use connection::{client, frame, server};
+#[doc(hidden)]
+pub use connection::{dial, tunnel};
 pub use error::WireError;
 pub use limits::{
     ENTRY_BYTES_MAX, Limits, RequestLimits, SMALL_TXN_VALUE_BYTES_MAX, TXN_VALUE_BYTES_MAX,

@@ -21,14 +21,17 @@ pub use budget::LinkBudget;
 pub use limits::LinkLimits;
 
 use crate::calls::link::{Frame, Link, Liveness};
+use crate::dial::Connecting;
 use crate::interface::Method;
 use crate::{ClientError, LinkClient, LinkHello, RegionMessage};
 use budget::Account;
+use futures_util::FutureExt as _;
+use futures_util::future;
 use pinion_runtime::{Instant, now, random_u64, sleep, spawn};
 use pinion_security::Credentials;
 use pinion_types::{PeerId, RegionId};
 use queue::{Batch, Queue, Receiver};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::pin::pin;
@@ -86,7 +89,15 @@ struct Shared {
     state: RefCell<State>,
     /// The connection for everything but messages.
     second: RefCell<Option<(LinkClient, Instant)>>,
+    /// The task that opens it. It outlives callers who have less time than connecting takes.
+    opening: RefCell<Option<future::Shared<Connecting<'static, LinkClient>>>>,
+    /// Opens the connections, in place of `address` and `credentials`.
+    dialer: OnceCell<Box<Dialer>>,
+    /// Counts the calls of [`LinkSender::reconnect`].
+    route: Cell<u64>,
 }
+
+type Dialer = dyn Fn(LinkHello) -> Connecting<'static, LinkClient>;
 
 #[derive(Default)]
 struct State {
@@ -143,6 +154,9 @@ impl LinkSender {
             credentials: RefCell::default(),
             state: RefCell::default(),
             second: RefCell::new(None),
+            opening: RefCell::default(),
+            dialer: OnceCell::new(),
+            route: Cell::new(0),
         });
         spawn(run(shared.clone()));
         Self(Rc::new(Handle(shared)))
@@ -160,6 +174,26 @@ impl LinkSender {
     pub fn with_credentials(self, credentials: Credentials) -> Self {
         self.0.0.credentials.replace(credentials);
         self
+    }
+
+    /// Lets `dialer` open the connections. It must bound the time.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_dialer(
+        self,
+        dialer: impl Fn(LinkHello) -> Connecting<'static, LinkClient> + 'static,
+    ) -> Self {
+        self.0.0.dialer.get_or_init(|| Box::new(dialer));
+        self
+    }
+
+    /// Ends the connections, and what is under way on them: the store is reached by another route.
+    #[doc(hidden)]
+    pub fn reconnect(&self) {
+        self.0.0.route.update(|route| route + 1);
+        self.0.0.opening.take();
+        self.0.0.give_up_second();
+        self.reset_backoff();
     }
 
     /// Shares a budget with other links.
@@ -247,16 +281,24 @@ async fn run(shared: Rc<Shared>) {
         if std::mem::take(&mut shared.state.borrow_mut().may_be_back) {
             pause = shared.limits.backoff_min;
         }
+        let route = shared.route.get();
+        let is_rerouted = || shared.route.get() != route;
         let mut opening = pin!(shared.open_for_messages());
-        let Some(opened) = shared.attend(|context| opening.as_mut().poll(context)).await else {
-            return;
-        };
+        let opened = shared.attend(|context| match is_rerouted() {
+            true => Poll::Ready(Err(rerouted())),
+            false => opening.as_mut().poll(context),
+        });
+        let Some(opened) = opened.await else { return };
         let end = match opened {
             Err(error) => End::Failed { was_useful: false, error },
             Ok((client, has_frames)) => {
                 shared.state.borrow_mut().statistics.connections += 1;
                 let mut stream = Stream::new(&shared, client, has_frames);
-                let Some(end) = shared.attend(|context| stream.poll(context)).await else { return };
+                let end = shared.attend(|context| match is_rerouted() {
+                    true => Poll::Ready(stream.end(rerouted())),
+                    false => stream.poll(context),
+                });
+                let Some(end) = end.await else { return };
                 end
             }
         };
@@ -277,6 +319,10 @@ async fn run(shared: Rc<Shared>) {
         shared.state.borrow_mut().is_down = false;
         pause = (pause * 2).min(shared.limits.backoff_max);
     }
+}
+
+fn rerouted() -> ClientError {
+    ClientError::Closed("the store is reached by another route now".to_owned())
 }
 
 /// Between half of a pause and the whole: stores that lost the same one must not come back to it
@@ -328,6 +374,9 @@ impl Shared {
     }
 
     async fn open(&self) -> Result<LinkClient, ClientError> {
+        if let Some(dialer) = self.dialer.get() {
+            return dialer(self.hello.clone()).await;
+        }
         let Some(address) = (self.address)() else {
             return Err(ClientError::Closed(format!(
                 "no address of store {} is known",
@@ -393,7 +442,7 @@ impl Shared {
     }
 
     /// Makes a call on the second connection, which is opened when it is not there.
-    async fn ask<C: Method<Link>>(&self, call: &C) -> Result<C::Answer, ClientError> {
+    async fn ask<C: Method<Link>>(self: &Rc<Self>, call: &C) -> Result<C::Answer, ClientError> {
         let client = self.second().await?;
         let outcome = within(self.limits.call_timeout, client.ask(call)).await;
         let mut second = self.second.borrow_mut();
@@ -425,7 +474,7 @@ impl Shared {
     /// The second connection, or a new one where it was idle for as long as silence may last:
     /// whatever is between the stores may have forgotten an idle connection, or its other end may
     /// be gone, without a word to this one.
-    async fn second(&self) -> Result<LinkClient, ClientError> {
+    async fn second(self: &Rc<Self>) -> Result<LinkClient, ClientError> {
         let open = self.second.borrow().clone();
         let may_serve = |client: &LinkClient, used: Instant| {
             !client.is_closed() && used.elapsed() < self.limits.silence_max
@@ -433,9 +482,18 @@ impl Shared {
         if let Some((client, _)) = open.filter(|(client, used)| may_serve(client, *used)) {
             return Ok(client);
         }
-        let client = self.open().await?;
-        *self.second.borrow_mut() = Some((client.clone(), now()));
-        Ok(client)
+        let begin = || spawn(self.clone().open_second(self.route.get())).boxed_local().shared();
+        let opening = self.opening.borrow_mut().get_or_insert_with(begin).clone();
+        opening.await
+    }
+
+    async fn open_second(self: Rc<Self>, route: u64) -> Result<LinkClient, ClientError> {
+        let opened = self.open().await;
+        if self.route.get() == route {
+            self.opening.take();
+            *self.second.borrow_mut() = opened.clone().ok().map(|client| (client, now()));
+        }
+        opened
     }
 }
 

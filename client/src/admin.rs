@@ -82,7 +82,7 @@ impl Cluster {
     /// The cluster's stores, in order of their ids, whether or not they can be reached.
     pub async fn stores(&self) -> Result<Vec<StoreRecord>, Error> {
         let ask = async |connection: &Connection| connection.ask(&admin::Stores).await;
-        let answers = self.ask_around(ask, |_| false).await.map_err(Error::Failed)?;
+        let answers = self.ask_all(ask).await.map_err(Error::Failed)?;
         let mut stores = self.known.stores.borrow_mut();
         for record in answers.into_iter().flat_map(|(_, records)| records) {
             stores.note(record);
@@ -110,13 +110,13 @@ impl Cluster {
         self.ask_store(store, &admin::StartScrub).await
     }
 
-    async fn ask_store<C: Method<admin::Admin>>(
+    pub(crate) async fn ask_store<C: Method<admin::Admin>>(
         &self,
         store: StoreId,
         call: &C,
     ) -> Result<C::Answer, Error> {
-        let asked = async { self.store_connection(store).await?.ask(call).await };
-        let info = self.known.watch.until(now() + INFO_MAX, asked).await;
+        let connection = self.store_connection(store).await.map_err(Error::Failed)?;
+        let info = self.known.watch.until(now() + INFO_MAX, connection.ask(call)).await;
         info.unwrap_or(Err(ClientError::TimedOut(INFO_MAX))).map_err(Error::Failed)
     }
 
@@ -137,7 +137,7 @@ impl Cluster {
     #[compiled_once(?Send)]
     pub(crate) async fn every_region(&self) -> Result<Vec<RegionInfo>, Failure> {
         let ask = async |connection: &Connection| regions_of(connection).await;
-        let answers = self.ask_around(ask, |_| false).await;
+        let answers = self.ask_all(ask).await;
         let answers = answers.map_err(|error| Failure::Again(error, Pause::Growing))?;
         let mut best: BTreeMap<RegionId, RegionInfo> = BTreeMap::new();
         let (mut waiting, mut damaged) = (BTreeSet::new(), BTreeSet::new());

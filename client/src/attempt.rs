@@ -80,7 +80,7 @@ impl Cluster {
     }
 
     /// Like [`Self::at_system_region`], for a call that changes something if `is_change`. It may be
-    /// repeated, but if no try gets a verdict, an earlier one may be done.
+    /// repeated. If it fails, an earlier try may be done, and may even be why the last is refused.
     pub(crate) async fn change_at_system_region<T>(
         &self,
         is_change: bool,
@@ -95,7 +95,6 @@ impl Cluster {
             answer
         };
         self.at_system_region(noting).await.map_err(|error| match (error, doubt.take()) {
-            (Error::Refused(verdict), _) if !verdict.may_be_done() => Error::Refused(verdict),
             (_, Some(why)) if is_change => Error::Undetermined(why),
             (error, _) => error,
         })

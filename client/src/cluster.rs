@@ -8,12 +8,12 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
 use crate::txn::{Clocks, Replicas, SharedGets};
 use crate::{Error, Options};
-use futures_util::StreamExt as _;
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
+use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_capnp::admin;
+use pinion_capnp::dial::connect_any;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
-use pinion_runtime::net::resolve_all;
 use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
 use pinion_security::Credentials;
 use pinion_types::{CoreId, RegionId, StoreId};
@@ -81,6 +81,33 @@ impl Known {
     }
 }
 
+/// The answers of several stores to one question.
+struct Answers<T> {
+    answers: Vec<(StoreId, T)>,
+    last: ClientError,
+}
+
+impl<T> Default for Answers<T> {
+    fn default() -> Self {
+        Self { answers: Vec::new(), last: ClientError::Closed("no store is known".to_owned()) }
+    }
+}
+
+impl<T> Answers<T> {
+    fn add(&mut self, store: StoreId, answer: Result<T, ClientError>) {
+        match answer {
+            Ok(answer) => self.answers.push((store, answer)),
+            // A store that is down must not hide that the others refuse the call.
+            Err(_) if matches!(self.last, ClientError::Denied(_)) => {}
+            Err(error) => self.last = error,
+        }
+    }
+
+    fn end(self) -> Result<Vec<(StoreId, T)>, ClientError> {
+        if self.answers.is_empty() { Err(self.last) } else { Ok(self.answers) }
+    }
+}
+
 impl Cluster {
     /// Connects to the cluster of the first of these stores that can be reached, and that belongs
     /// to the cluster that the options name, if they name one. Each is tried once.
@@ -113,8 +140,8 @@ impl Cluster {
             // A store that is starting answers when it has started. Where there is no other one to
             // ask it is waited for.
             let is_last = place + 1 == addresses.len();
-            let timeout = if is_last { options.call_timeout } else { dialer.connect_max() };
-            let (connection, info) = match pool::connect(*address, timeout, &dialer).await {
+            let patience = if is_last { options.call_timeout } else { pool::STEP_MAX };
+            let (connection, info) = match pool::connect(*address, None, patience, &dialer).await {
                 Ok(reached) => reached,
                 Err(ClientError::Denied(why)) => {
                     other = Some(Error::Denied(why));
@@ -134,7 +161,7 @@ impl Cluster {
                 id: info.cluster,
                 given: addresses.to_vec(),
                 cache: RefCell::default(),
-                stores: StoreList::new(dialer.home.as_ref().map(|home| home.place)).into(),
+                stores: StoreList::new(dialer.home.clone()).into(),
                 watch: dialer.watch.clone(),
                 dialer,
                 host_turn: Cell::default(),
@@ -171,7 +198,7 @@ impl Cluster {
     /// The largest message that all reachable stores take, in bytes, if any of them tells it.
     pub async fn message_bytes_max(&self) -> Result<Option<usize>, Error> {
         let ask = async |connection: &Connection| connection.message_bytes_max().await;
-        let answers = self.ask_around(ask, |_| false).await.map_err(Error::Failed)?;
+        let answers = self.ask_all(ask).await.map_err(Error::Failed)?;
         Ok(answers.into_iter().filter_map(|(_, bytes)| bytes).min())
     }
 
@@ -250,7 +277,8 @@ impl Cluster {
         store: StoreId,
         region: RegionId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
-        let address = self.known.stores.borrow().fresh_address(store, region);
+        self.pool.follow_routes(&self.known.dialer);
+        let address = self.known.stores.borrow().first_address(store, region);
         match address.and_then(|address| Some((address, self.pool.ready(store, address)?))) {
             Some(open) => Ok(open),
             // This future is large, and would be part of every call's.
@@ -273,35 +301,67 @@ impl Cluster {
         store: StoreId,
         choose: impl FnOnce(&StoreList) -> CoreId,
     ) -> Result<(SocketAddr, Connection), ClientError> {
-        let names = self.known.stores.borrow_mut().take_turn_to_look_up(store);
-        if let Some(names) = names {
-            // If that fails, the last addresses may still be right.
-            let found = self.known.watch.until(now() + ASK_MAX, resolve_all(&names)).await;
-            if let Some(Ok(addresses)) = found {
-                self.known.stores.borrow_mut().looked_up(store, addresses);
+        self.pool.follow_routes(&self.known.dialer);
+        let core = choose(&self.known.stores.borrow());
+        let mut last = ClientError::Closed(format!("no address of store {store} is known"));
+        let (mut ways, mut endpoints) = (Vec::new(), None);
+        for is_repeated in [false, true] {
+            if is_repeated {
+                self.learn_stores().await;
+            }
+            endpoints = self.known.stores.borrow().endpoints(store);
+            if let Some(endpoints) = &endpoints
+                && let Err(error) = endpoints.refresh().await
+            {
+                last = error;
+            }
+            ways = self.known.stores.borrow().ways(store, core);
+            if !ways.is_empty() {
+                break;
             }
         }
-        let core = choose(&self.known.stores.borrow());
-        let mut addresses = self.known.stores.borrow().addresses(store, core);
-        if addresses.is_empty() {
-            self.learn_stores().await;
-            addresses = self.known.stores.borrow().addresses(store, core);
-        }
         let whom = Whom { cluster: self.known.id, store };
-        let mut last = ClientError::Closed(format!("no address of store {store} is known"));
-        for address in addresses {
-            match self.pool.get(address, whom, &self.known.dialer).await {
-                Ok(connection) => return Ok((address, connection)),
+        let connect = |address| self.pool.get(address, whom, &self.known.dialer).boxed_local();
+        for way in &ways {
+            match connect_any(way, connect).await {
+                Ok((address, connection)) => {
+                    endpoints.inspect(|endpoints| endpoints.prefer(address));
+                    return Ok((address, connection));
+                }
                 Err(error) => last = error,
             }
         }
-        Err(last)
+        let Some(&address) = ways.first().and_then(|way| way.first()) else { return Err(last) };
+        let connection = Box::pin(self.connect_by_tunnel(store)).await.ok_or(last)?;
+        self.pool.put(store, address, connection.clone());
+        Ok((address, connection))
     }
 
     /// A connection to a store, for what concerns all of it.
     #[compiled_once(?Send)]
     pub(crate) async fn store_connection(&self, store: StoreId) -> Result<Connection, ClientError> {
         self.connection(store, RegionId(0)).await.map(|(_, connection)| connection)
+    }
+
+    /// What all stores answer that can be reached, however far away they are. An error when none
+    /// does.
+    pub(crate) async fn ask_all<T>(
+        &self,
+        ask: impl AsyncFn(&Connection) -> Result<T, ClientError>,
+    ) -> Result<Vec<(StoreId, T)>, ClientError> {
+        let stores = self.known.stores.borrow().stores();
+        let one = async |store: StoreId| {
+            let connection = self.store_connection(store).await?;
+            let answer = self.known.watch.until(now() + ASK_MAX, ask(&connection)).await;
+            answer.unwrap_or(Err(ClientError::TimedOut(ASK_MAX)))
+        };
+        let mut answers = Answers::default();
+        for some in stores.chunks(ASKED_MAX) {
+            for (store, answer) in some.iter().zip(join_all(some.iter().map(|it| one(*it))).await) {
+                answers.add(*store, answer);
+            }
+        }
+        answers.end()
     }
 
     /// What the stores answer to a question: all that answer in time, or fewer once one answer is
@@ -312,8 +372,7 @@ impl Cluster {
         is_enough: impl Fn(&T) -> bool,
     ) -> Result<Vec<(StoreId, T)>, ClientError> {
         let stores = self.known.stores.borrow().stores();
-        let mut answers = Vec::new();
-        let mut last = ClientError::Closed("no store is known".to_owned());
+        let mut answers = Answers::default();
         for some in stores.chunks(ASKED_MAX) {
             let one = async |store: StoreId| {
                 let asked = async { ask(&self.store_connection(store).await?).await };
@@ -322,21 +381,14 @@ impl Cluster {
             };
             let mut asked: FuturesUnordered<_> = some.iter().map(|store| one(*store)).collect();
             while let Some((store, answer)) = asked.next().await {
-                match answer {
-                    Ok(answer) => {
-                        let enough = is_enough(&answer);
-                        answers.push((store, answer));
-                        if enough {
-                            return Ok(answers);
-                        }
-                    }
-                    // A store that is down must not hide that the others refuse the call.
-                    Err(_) if matches!(last, ClientError::Denied(_)) => {}
-                    Err(error) => last = error,
+                let enough = answer.as_ref().is_ok_and(&is_enough);
+                answers.add(store, answer);
+                if enough {
+                    return answers.end();
                 }
             }
         }
-        if answers.is_empty() { Err(last) } else { Ok(answers) }
+        answers.end()
     }
 
     /// Asks for the list of stores, unless that was done just now.

@@ -36,6 +36,7 @@ mod cluster;
 mod error;
 mod gathering;
 mod handle;
+mod health;
 mod hosted;
 mod lookup;
 mod merge;
@@ -55,6 +56,8 @@ pub use handle::{
     Blocking, BlockingSnapshot, BlockingTransaction, Client, ClientBuilder, LoadError, LoadOptions,
     ScanIter, ScanStream, SendSnapshot, SendTransaction, SendWatcher,
 };
+#[doc(hidden)]
+pub use health::Verdict;
 pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;

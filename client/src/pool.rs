@@ -15,8 +15,9 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How long connecting may take.
-pub(crate) const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// How long each round trip of connecting may take, and how many of them there are at most.
+pub(crate) const STEP_MAX: Duration = Duration::from_secs(1);
+const STEPS_MAX: u32 = 8;
 /// The pause before the next try, if a store cannot check users.
 const LOGIN_PAUSE: Duration = Duration::from_millis(200);
 
@@ -25,7 +26,11 @@ type Connecting = Shared<LocalBoxFuture<'static, Result<Connection, ClientError>
 /// The connections. Two stores of the list may have the same address, if one has replaced the
 /// other. A connection to one of them must not be taken for a connection to the other.
 #[derive(Default)]
-pub(crate) struct Pool(RefCell<BTreeMap<(StoreId, SocketAddr), Slot>>);
+pub(crate) struct Pool {
+    slots: RefCell<BTreeMap<(StoreId, SocketAddr), Slot>>,
+    /// The count of [`Home::routes`] when the connections were made.
+    routes: Cell<u64>,
+}
 
 enum Slot {
     Ready(Connection),
@@ -46,11 +51,6 @@ pub(crate) struct Dialer {
 }
 
 impl Dialer {
-    /// How long connecting may take. A store takes a second to say that a token is wrong.
-    pub(crate) fn connect_max(&self) -> Duration {
-        if self.credentials.token().is_some() { 2 * CONNECT_MAX } else { CONNECT_MAX }
-    }
-
     pub(crate) fn note(&self, identity: Option<&Identity>) {
         self.identity.replace(identity.cloned());
         self.is_confined.set(match identity.map(|identity| &identity.rights) {
@@ -74,9 +74,20 @@ pub(crate) struct Whom {
 }
 
 impl Pool {
+    /// Lets go of all connections if the routes of the client's home have changed. Calls that are
+    /// under way keep theirs.
+    pub(crate) fn follow_routes(&self, dialer: &Dialer) {
+        let Some(routes) = dialer.home.as_ref().and_then(|home| home.routes.as_ref()) else {
+            return;
+        };
+        if self.routes.replace(routes.get()) != routes.get() {
+            self.slots.take();
+        }
+    }
+
     /// The connection to the store at an address, if one is open.
     pub(crate) fn ready(&self, store: StoreId, address: SocketAddr) -> Option<Connection> {
-        match self.0.borrow().get(&(store, address))? {
+        match self.slots.borrow().get(&(store, address))? {
             Slot::Ready(connection) if !connection.is_closed() => Some(connection.clone()),
             _ => None,
         }
@@ -94,7 +105,7 @@ impl Pool {
         }
         let key = (whom.store, address);
         let connecting = {
-            let mut slots = self.0.borrow_mut();
+            let mut slots = self.slots.borrow_mut();
             match slots.get(&key) {
                 Some(Slot::Connecting(connecting)) => connecting.clone(),
                 _ => {
@@ -106,7 +117,7 @@ impl Pool {
             }
         };
         let connected = connecting.await;
-        let mut slots = self.0.borrow_mut();
+        let mut slots = self.slots.borrow_mut();
         // The first of those who waited puts it in its place.
         if let Some(Slot::Connecting(there)) = slots.get(&key)
             && there.peek().is_some()
@@ -121,42 +132,46 @@ impl Pool {
 
     /// Takes over a connection that was made already.
     pub(crate) fn put(&self, store: StoreId, address: SocketAddr, connection: Connection) {
-        self.0.borrow_mut().insert((store, address), Slot::Ready(connection));
+        self.slots.borrow_mut().insert((store, address), Slot::Ready(connection));
     }
 
     /// Lets go of a connection on which no answer came: the next call makes a new one.
     pub(crate) fn forget(&self, store: StoreId, address: SocketAddr) {
-        let (key, mut slots) = ((store, address), self.0.borrow_mut());
+        let (key, mut slots) = ((store, address), self.slots.borrow_mut());
         if matches!(slots.get(&key), Some(Slot::Ready(_))) {
             slots.remove(&key);
         }
     }
 }
 
-/// Connects, and asks who is there.
+/// Connects, and asks who is there. `store` is the one that is expected, if that is known. Each
+/// round trip may take `patience`.
 #[compiled_once(?Send)]
 pub(crate) async fn connect(
     address: SocketAddr,
-    timeout: Duration,
+    store: Option<StoreId>,
+    patience: Duration,
     dialer: &Dialer,
 ) -> Result<(Connection, StoreInfo), ClientError> {
-    let deadline = now() + timeout;
+    let (begun, timeout) = (now(), patience.max(STEPS_MAX * STEP_MAX));
+    let credentials = dialer.credentials.clone().with_step_max(patience);
     let connect = async || {
         let connection = match &dialer.home {
-            Some(home) if address == OWN_CORE => (home.open)().await?,
-            _ => Connection::connect_with(address, &dialer.credentials).await?,
+            Some(home) if address == OWN_CORE => (home.open)(store.unwrap_or(home.place.0)).await?,
+            _ => Connection::connect_with(address, &credentials).await?,
         };
-        let info = connection.ask(&admin::Info).await?;
+        let info = credentials.step(1, connection.ask(&admin::Info)).await??;
         connection.check_is_store(info.store)?;
         connection.name_store(&info);
         dialer.note(connection.identity());
         Ok((connection, info))
     };
+    let logins_end = begun + patience.max(2 * STEP_MAX);
     let connecting = async {
         loop {
             match connect().await {
                 // A store that has just started does not know the users yet.
-                Err(ClientError::Overloaded(_)) if now() + 2 * LOGIN_PAUSE < deadline => {
+                Err(ClientError::Overloaded(_)) if now() + 2 * LOGIN_PAUSE < logins_end => {
                     pinion_runtime::sleep(LOGIN_PAUSE).await;
                 }
                 connected => return connected,
@@ -164,7 +179,7 @@ pub(crate) async fn connect(
         }
     };
     let late = || Err(ClientError::Io(format!("no answer within {timeout:?}")));
-    dialer.watch.until(deadline, connecting).await.unwrap_or_else(late)
+    dialer.watch.until(begun + timeout, connecting).await.unwrap_or_else(late)
 }
 
 /// Connects to a store, and to no other one that may listen there by now.
@@ -173,7 +188,7 @@ async fn connect_to(
     whom: Whom,
     dialer: Dialer,
 ) -> Result<Connection, ClientError> {
-    let (connection, info) = connect(address, dialer.connect_max(), &dialer).await?;
+    let (connection, info) = connect(address, Some(whom.store), STEP_MAX, &dialer).await?;
     if info.cluster != whom.cluster {
         let (requested, actual) = (whom.cluster, info.cluster);
         return Err(Refusal::ClusterNotMatch { requested, actual }.into());

@@ -253,7 +253,7 @@ impl Cluster {
     #[compiled_once(?Send)]
     async fn find_given(&self) {
         let asked = self.known.given.iter().map(async |address| {
-            let found = pool::connect(*address, pool::CONNECT_MAX, &self.known.dialer).await;
+            let found = pool::connect(*address, None, pool::STEP_MAX, &self.known.dialer).await;
             if let Ok((_, info)) = found
                 && info.cluster == self.id()
             {

@@ -1,6 +1,7 @@
 //! What is known of stores: where each listens, and on which of its cores each region is.
 
-use crate::within::OWN_CORE;
+use crate::within::{Home, OWN_CORE};
+use pinion_capnp::dial::Endpoints;
 use pinion_capnp::{RegionInfo, StoreInfo, StoreRecord};
 use pinion_runtime::{Instant, now};
 use pinion_types::map::HashMap;
@@ -13,23 +14,17 @@ use std::time::Duration;
 /// telling clients, and a call that comes to the wrong core is passed on, at a cost.
 const CORES_FRESH: Duration = Duration::from_secs(10);
 
-/// How long the address counts that was found for a host's name.
-const NAMES_FRESH: Duration = Duration::from_secs(5);
-
 /// The cluster's stores.
-#[derive(Debug)]
 pub(crate) struct StoreList {
     known: BTreeMap<StoreId, Known>,
     /// The core that the client runs on, if it is [`within`](crate::within) a store.
-    home: Option<(StoreId, CoreId)>,
+    home: Option<Home>,
 }
 
-#[derive(Debug, Default)]
+#[derive(Default)]
 struct Known {
     record: StoreRecord,
-    addresses: Vec<SocketAddr>,
-    /// Set if the record has names of hosts in place of IP addresses: when they are looked up next.
-    lookup_at: Option<Instant>,
+    endpoints: Endpoints,
     /// Where it was reached, whatever it says of itself.
     reached: Option<SocketAddr>,
     cores: HashMap<RegionId, CoreId>,
@@ -60,21 +55,21 @@ impl Known {
 }
 
 impl StoreList {
-    pub(crate) fn new(home: Option<(StoreId, CoreId)>) -> Self {
+    pub(crate) fn new(home: Option<Home>) -> Self {
         Self { known: BTreeMap::new(), home }
     }
 
+    /// Whether the client's home opens the connections to a store.
     fn is_home(&self, store: StoreId) -> bool {
-        self.home.is_some_and(|(home, _)| home == store)
+        self.home.as_ref().is_some_and(|home| home.opens(store))
     }
 
-    /// Where the calls for a core of another store go.
-    fn address_for(&self, known: &Known, core: CoreId) -> Option<SocketAddr> {
-        let place = match self.home {
-            Some((_, own)) => usize::from(own.0).checked_rem(known.addresses.len())?,
+    /// The core of another store to which the calls for one of its cores go.
+    fn place_for(&self, known: &Known, core: CoreId) -> usize {
+        match &self.home {
+            Some(home) => usize::from(home.place.1.0) % known.endpoints.names().len().max(1),
             None => usize::from(core.0),
-        };
-        known.addresses.get(place).copied()
+        }
     }
 
     /// Notes a store of the cluster's list.
@@ -83,34 +78,19 @@ impl StoreList {
         let is_as_new = known.record.version == record.version;
         // The removal of a store that has left does not change its record's version.
         known.record.is_removed |= record.is_removed;
-        if (known.addresses.is_empty() && is_as_new) || known.record.version < record.version {
-            let parsed = record.addresses.iter().map(|text| text.parse()).collect();
-            known.lookup_at = None;
-            match parsed {
-                Ok(addresses) if !record.addresses.is_empty() => known.addresses = addresses,
-                Ok(_) => {}
-                Err(_) => known.lookup_at = Some(now()),
+        let names = known.endpoints.names();
+        if (names.is_empty() && is_as_new) || known.record.version < record.version {
+            // A store that has left may still lead regions.
+            if !record.addresses.is_empty() && record.addresses != names {
+                known.endpoints = Endpoints::new(&record.addresses);
             }
             known.record = record;
         }
     }
 
-    /// The names under which a store listens, if it is time to look them up. The caller does so.
-    pub(crate) fn take_turn_to_look_up(&mut self, store: StoreId) -> Option<Vec<String>> {
-        let is_home = self.is_home(store);
-        let known = self.known.get_mut(&store).filter(|_| !is_home)?;
-        let is_due = known.lookup_at.is_some_and(|at| at <= now());
-        if is_due {
-            known.lookup_at = Some(now() + NAMES_FRESH);
-        }
-        is_due.then(|| known.record.addresses.clone())
-    }
-
-    /// Notes the addresses that a store's names stand for.
-    pub(crate) fn looked_up(&mut self, store: StoreId, addresses: Vec<SocketAddr>) {
-        if let Some(known) = self.known.get_mut(&store) {
-            known.addresses = addresses;
-        }
+    /// Where a store listens, unless the client's home connects to it.
+    pub(crate) fn endpoints(&self, store: StoreId) -> Option<Endpoints> {
+        Some(self.known.get(&store).filter(|_| !self.is_home(store))?.endpoints.clone())
     }
 
     /// Notes what a store says of itself, and where it was asked.
@@ -148,28 +128,32 @@ impl StoreList {
 
     /// Where a core of a store listens, and where else the store may be reached.
     pub(crate) fn addresses(&self, store: StoreId, core: CoreId) -> Vec<SocketAddr> {
-        if self.is_home(store) {
-            return vec![OWN_CORE];
-        }
-        let Some(known) = self.known.get(&store) else { return Vec::new() };
-        let own = self.address_for(known, core);
-        let mut addresses: Vec<SocketAddr> = Vec::new();
-        for address in own.iter().chain(known.addresses.first()).chain(&known.reached) {
-            if !addresses.contains(address) {
-                addresses.push(*address);
-            }
-        }
-        addresses
+        self.ways(store, core).concat()
     }
 
-    /// Where the core of a region listens, unless the store's names are to be looked up first.
-    pub(crate) fn fresh_address(&self, store: StoreId, region: RegionId) -> Option<SocketAddr> {
+    /// The same in groups. The addresses of a group lead to the same core, and an earlier group is
+    /// better.
+    pub(crate) fn ways(&self, store: StoreId, core: CoreId) -> Vec<Vec<SocketAddr>> {
+        if self.is_home(store) {
+            return vec![vec![OWN_CORE]];
+        }
+        let Some(known) = self.known.get(&store) else { return Vec::new() };
+        let [own, first] = [self.place_for(known, core), 0].map(|it| known.endpoints.known(it));
+        let mut ways: Vec<Vec<SocketAddr>> = Vec::new();
+        for mut way in [own, first, known.reached.into_iter().collect()] {
+            way.retain(|address| !ways.iter().any(|earlier| earlier.contains(address)));
+            ways.extend(Some(way).filter(|way| !way.is_empty()));
+        }
+        ways
+    }
+
+    /// Where the core of a region was reached last, or is looked for first.
+    pub(crate) fn first_address(&self, store: StoreId, region: RegionId) -> Option<SocketAddr> {
         if self.is_home(store) {
             return Some(OWN_CORE);
         }
-        let known =
-            self.known.get(&store).filter(|known| known.lookup_at.is_none_or(|at| at > now()))?;
-        self.address_for(known, self.core_of(store, region))
+        let known = self.known.get(&store)?;
+        known.endpoints.first(self.place_for(known, self.core_of(store, region)))
     }
 
     /// The core of a store that a region is on; 0 where that is not known.
@@ -182,7 +166,7 @@ impl StoreList {
     pub(crate) fn take_turn_to_ask(&mut self, store: StoreId, region: RegionId) -> bool {
         let Some(known) = self.known.get_mut(&store) else { return false };
         // A store of one core has nothing to tell.
-        if known.addresses.len().max(known.record.addresses.len()) < 2 {
+        if known.endpoints.names().len() < 2 {
             return false;
         }
         let patience =

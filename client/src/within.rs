@@ -1,39 +1,79 @@
 //! A client that runs on a core of a store.
 //!
 //! It has one connection to each other store, to the core of its own number. It reaches its own
-//! store through its own core, without a socket. The core at the other end passes calls on.
+//! store through its own core, without a socket. The core at the other end passes calls on. The
+//! store opens these connections, because it knows by which route it reaches each other store.
 
 use crate::cluster::Cluster;
-use crate::pool::Dialer;
+use crate::pool::{self, Dialer, STEP_MAX};
 use crate::{Error, Options};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::{Client as Connection, ClientError};
+use pinion_capnp::{Client as Connection, ClientError, tunnel};
 use pinion_security::Credentials;
 use pinion_types::{CoreId, StoreId};
+use std::cell::Cell;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::rc::Rc;
 
-/// Stands for the client's own core where an address is needed. Nothing listens on port 0.
+/// Stands for the address of a store to which the client's home connects. Nothing listens on
+/// port 0.
 pub(crate) const OWN_CORE: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
-type Open = dyn Fn() -> LocalBoxFuture<'static, Result<Connection, ClientError>>;
+type Open = dyn Fn(StoreId) -> LocalBoxFuture<'static, Result<Connection, ClientError>>;
 
 /// Where the client runs, and how it connects to that core.
 #[derive(Clone)]
 pub(crate) struct Home {
     pub(crate) place: (StoreId, CoreId),
     pub(crate) open: Rc<Open>,
+    /// Grows when the route to another store changes. If it is set, `open` connects to all stores.
+    pub(crate) routes: Option<Rc<Cell<u64>>>,
+}
+
+impl Home {
+    /// Whether [`Self::open`] connects to this store.
+    pub(crate) fn opens(&self, store: StoreId) -> bool {
+        self.routes.is_some() || store == self.place.0
+    }
 }
 
 impl Cluster {
-    /// Connects from a core of one of the cluster's stores. `open` connects to that core.
+    /// Connects from a core of one of the cluster's stores. `open` connects to that core. With
+    /// `routes`, which counts their changes, it also connects to the other stores.
     #[doc(hidden)]
     pub fn within(
         place: (StoreId, CoreId),
         open: Rc<Open>,
+        routes: Option<Rc<Cell<u64>>>,
         credentials: Credentials,
     ) -> LocalBoxFuture<'static, Result<Self, Error>> {
-        let dialer = Dialer { credentials, home: Some(Home { place, open }), ..Dialer::default() };
+        let home = Some(Home { place, open, routes });
+        let dialer = Dialer { credentials, home, ..Dialer::default() };
         Box::pin(Self::connect_to_first(&[OWN_CORE], Options::default(), dialer))
+    }
+
+    /// Connects to a store through another one. Only a client does so that runs in a store, and
+    /// does not have that store's routes.
+    pub(crate) async fn connect_by_tunnel(&self, store: StoreId) -> Option<Connection> {
+        let dialer = &self.known.dialer;
+        let home = dialer.home.as_ref().filter(|home| !home.opens(store))?;
+        let others = self.known.stores.borrow().stores();
+        for other in others.into_iter().filter(|other| *other != store && !home.opens(*other)) {
+            let addresses = self.known.stores.borrow().addresses(other, CoreId(0));
+            let open = |address| Some((address, self.pool.ready(other, address)?));
+            let Some((address, helper)) = addresses.into_iter().find_map(open) else { continue };
+            let helper = helper.with_timeout(STEP_MAX);
+            let Some(credentials) = tunnel::through(&helper, store, &dialer.credentials).await
+            else {
+                continue;
+            };
+            let through = Dialer { credentials, ..dialer.clone() };
+            if let Ok((connection, info)) = pool::connect(address, None, STEP_MAX, &through).await
+                && (info.cluster, info.store) == (self.id(), store)
+            {
+                return Some(connection);
+            }
+        }
+        None
     }
 }

@@ -56,6 +56,26 @@ groups:
           description: >-
             `pinion cluster stores` names them. Start them again or check the network. `pinion
             cluster remove N --lost` replaces a store that will not return.
+      - alert: PinionStoreFaulty
+        expr: pinion_store_fault{cause!~"behind|disk_full"} == 1
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "regions cannot count on {{ $labels.instance }}: {{ $labels.cause }}"
+          description: >-
+            The store runs, but the cluster may not bear the loss of another one. `pinion cluster
+            status` and the stores' logs have the details. Stop no store until this is mended.
+      - alert: PinionStoreBehind
+        expr: pinion_store_fault{cause="behind"} == 1
+        for: 10m
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $labels.instance }} is behind its leaders"
+          description: >-
+            It catches up after an absence, or its disk or network is too slow. Stop no other store
+            until `pinion cluster status --wait` ends with 0.
       - alert: PinionVotersMissing
         expr: >-
           max by (job) (pinion_regions_with_missing_voters > 0 or pinion_regions_with_few_voters >

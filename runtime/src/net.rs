@@ -38,31 +38,42 @@ pub async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
     }
 }
 
-/// The address of each of these names, in their order. A host that several of them have is looked
-/// up once.
+/// The first address of each of these names, in their order. A host that several of them have is
+/// looked up once.
 ///
 /// # Errors
 /// Those of [`resolve`], for the first name that has one.
 pub async fn resolve_all(names: &[String]) -> io::Result<Vec<SocketAddr>> {
-    let mut addresses: Vec<SocketAddr> = Vec::with_capacity(names.len());
-    for (place, name) in names.iter().enumerate() {
-        let parts = |name: &str| {
-            let (host, port) = name.rsplit_once(':')?;
-            Some((host.to_owned(), port.parse::<u16>().ok()?))
-        };
-        let known = parts(name).and_then(|(host, port)| {
-            let same = names[..place]
-                .iter()
-                .position(|other| parts(other).is_some_and(|(other, _)| other == host))?;
-            Some(SocketAddr::new(addresses[same].ip(), port))
-        });
-        let address = match known {
-            Some(address) => address,
-            None => *resolve(name).await?.first().ok_or(io::ErrorKind::NotFound)?,
-        };
-        addresses.push(address);
+    Ok(resolve_each(names).await?.iter().filter_map(|found| found.first().copied()).collect())
+}
+
+/// The same with all addresses of each name.
+#[doc(hidden)]
+pub async fn resolve_each(names: &[String]) -> io::Result<Vec<Vec<SocketAddr>>> {
+    fn parts(name: &str) -> Option<(&str, u16)> {
+        let (host, port) = name.rsplit_once(':')?;
+        Some((host, port.parse().ok()?))
     }
-    Ok(addresses)
+    let mut all: Vec<Vec<SocketAddr>> = Vec::with_capacity(names.len());
+    for name in names {
+        let known = parts(name).and_then(|(host, port)| {
+            let is_same = |other: &String| parts(other).is_some_and(|(other, _)| other == host);
+            let mut found = all.get(names.iter().position(is_same)?)?.clone();
+            for address in &mut found {
+                address.set_port(port);
+            }
+            Some(found)
+        });
+        let found = match known {
+            Some(found) => found,
+            None => resolve(name).await?,
+        };
+        if found.is_empty() {
+            return Err(io::ErrorKind::NotFound.into());
+        }
+        all.push(found);
+    }
+    Ok(all)
 }
 
 /// A listening socket that owns its port alone: a second listener on it is refused, another
@@ -91,7 +102,7 @@ impl TcpListener {
     }
 }
 
-/// A connected socket, with TCP_NODELAY.
+/// A connected socket, with TCP_NODELAY and keepalives.
 pub struct TcpStream(Stream);
 
 per_machine!(enum Stream = net::TcpStream);
@@ -100,7 +111,11 @@ impl TcpStream {
     /// Connects to `address`.
     pub async fn connect(address: SocketAddr) -> io::Result<Self> {
         dispatch! {
-            real(machine) => Ok(Self(machine::net::TcpStream::connect(address).await?.into())),
+            real(machine) => {
+                let stream = machine::net::TcpStream::connect(address).await?;
+                crate::os::net::keep_alive(stream.descriptor())?;
+                Ok(Self(stream.into()))
+            },
             simulated(here) => Ok(Self(simulated::TcpStream::connect(here, address).await?.into())),
         }
     }

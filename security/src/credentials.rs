@@ -48,6 +48,8 @@ pub struct Credentials {
     routes: bool,
     /// Bytes that each connection begins with.
     preamble: Option<Arc<[u8]>>,
+    /// How long each round trip of connecting may take.
+    step_max: Option<Duration>,
 }
 
 #[derive(Default)]
@@ -132,6 +134,23 @@ impl Credentials {
         Self { preamble: Some(preamble.into()), ..self }
     }
 
+    /// The same with a limit on each round trip of connecting. A limit on all of them together would
+    /// either fail over a long distance, or wait long for a store that is silent.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_step_max(self, step_max: Duration) -> Self {
+        Self { step_max: Some(step_max), ..self }
+    }
+
+    /// Waits for a step of connecting, which may take as long as so many round trips.
+    #[doc(hidden)]
+    pub async fn step<T>(&self, trips: u32, step: impl Future<Output = T>) -> io::Result<T> {
+        let step = std::pin::pin!(step);
+        let Some(time) = self.step_max.map(|each| each * trips) else { return Ok(step.await) };
+        let late = || io::Error::new(ErrorKind::TimedOut, format!("no answer within {time:?}"));
+        timeout(time, step).await.ok_or_else(late)
+    }
+
     /// What the first message of a connection carries: see [`opening`](crate::opening).
     #[doc(hidden)]
     pub fn mark(&self) -> Option<&'static [u8]> {
@@ -140,7 +159,13 @@ impl Credentials {
 
     fn new(shared: Shared, state: State) -> Self {
         shared.state.store(Arc::new(state));
-        Self { shared: Arc::new(shared), token: None, routes: false, preamble: None }
+        Self {
+            shared: Arc::new(shared),
+            token: None,
+            routes: false,
+            preamble: None,
+            step_max: None,
+        }
     }
 
     fn replace(&self, state: State) {
@@ -314,7 +339,7 @@ impl Credentials {
         if state.mode() == Mode::Plain {
             return Ok(Stream::plain(socket, None));
         }
-        let error = match Box::pin(state.begin(socket, address, self)).await {
+        let error = match self.step(1, Box::pin(state.begin(socket, address, self))).await? {
             Ok(stream) => return Ok(stream),
             Err(error) => error,
         };
@@ -329,7 +354,7 @@ impl Credentials {
     }
 
     async fn dial(&self, address: SocketAddr) -> io::Result<TcpStream> {
-        let mut socket = TcpStream::connect(address).await?;
+        let mut socket = self.step(1, TcpStream::connect(address)).await??;
         if let Some(preamble) = &self.preamble {
             socket.write_all(preamble).await?;
             socket.flush().await?;

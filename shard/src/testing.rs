@@ -189,6 +189,11 @@ pub fn go_without_frames(shard: &Shard) {
     shard.0.links.lacks_frames.set(true);
 }
 
+/// Makes a store use no tunnels, as one of an earlier release.
+pub fn go_without_tunnels(shard: &Shard) {
+    shard.0.tunnels.are_unused.set(true);
+}
+
 /// Doubts the core's peer of a region, as damage does. The peer stops without a message.
 pub fn doubt(shard: &Shard, region: RegionId) {
     if let Some(peer) = shard.peer(region) {

@@ -11,7 +11,7 @@ impl Health {
         let mut lines = Vec::new();
         lines.push(format!("cluster  {:016x}", self.cluster));
         lines.push(format!("stores   {}{}", self.stores, named("down", down)));
-        lines.push(match self.stores_that_may_be_lost() {
+        lines.push(match self.verdict.stores_that_may_be_lost {
             0 => "         none may be lost: a region would stop".to_owned(),
             1 => "         any one may be lost".to_owned(),
             losable => format!("         any {losable} may be lost"),
@@ -36,6 +36,7 @@ impl Health {
             ));
         }
         lines.extend(self.maintenance.lines());
+        lines.extend(self.fault_lines());
         for (store, shortage) in self.shortages() {
             lines.push(format!("store {store}: {shortage}"));
         }
@@ -43,6 +44,11 @@ impl Health {
         lines.extend(self.security.lines());
         advise(self, &mut lines);
         lines
+    }
+
+    /// A line for each fault of a store that answers.
+    pub(crate) fn fault_lines(&self) -> Vec<String> {
+        self.verdict.faults.iter().map(|fault| text::name(&fault.to_string())).collect()
     }
 }
 

@@ -144,7 +144,10 @@ pub(crate) fn run(
         reporter: status.as_ref().map(StatusPort::reporter),
     };
     let mut first = Some((process, stop, announce));
-    let ports = ports(cores).into_iter().map(|port| port.with_gate(gate.clone()));
+    // Nothing could end the wait of a store in a user's process.
+    let waits = process == Process::Own;
+    let ports = ports(cores).into_iter();
+    let ports = ports.map(|port| port.with_gate(gate.clone()).waiting_for_cluster(waits));
     let kits = ports.zip(mailbox::mesh(cores, 2 * cores + 2));
     let kit = |(port, control)| CoreKit { port, control, access: access(), first: first.take() };
     let kits: Vec<_> = kits.map(kit).map(Some).collect();

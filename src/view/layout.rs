@@ -24,6 +24,7 @@ pub(super) fn view(summary: &Summary, round: &Round, keys: Keys) -> View {
         .into_iter()
         .flat_map(|state| state.operators.iter().chain(state.ended.iter().take(ENDED_MAX)));
     let mut notices = absences(summary, round);
+    notices.extend(summary.faults.iter().cloned());
     let is_well = summary.is_well && notices.is_empty();
     notices.extend(round.older.iter().map(|store| {
         format!("Store {store} has an earlier version: its calls and its load are missing here.")

@@ -14,7 +14,7 @@ pub(crate) struct View {
     pub(crate) status: Vec<String>,
     /// The age of the status, the operators and the list of regions.
     pub(crate) status_age_seconds: u64,
-    /// Each notice names a missing part of the view, and the reason.
+    /// Each notice names a fault of a store, or a missing part of the view and the reason.
     pub(crate) notices: Vec<String>,
     /// The scheduler's store, if it answers.
     pub(crate) scheduler: Option<u64>,

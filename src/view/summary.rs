@@ -8,6 +8,8 @@ use std::time::Duration;
 pub(crate) struct Summary {
     pub(crate) is_well: bool,
     pub(crate) lines: Vec<String>,
+    /// Those of the lines that name a fault of a store.
+    pub(crate) faults: Vec<String>,
     /// The stores that have not left, each with its answer.
     pub(crate) stores: Vec<(StoreRecord, Option<StoreInfo>)>,
     pub(crate) regions: Vec<RegionInfo>,
@@ -31,6 +33,7 @@ impl Summary {
         Ok(Self {
             is_well: health.is_well(),
             lines: health.lines(),
+            faults: health.fault_lines(),
             stores: stores.map(|seen| (seen.record, seen.info)).collect(),
             regions: health.regions,
             scheduler: health.scheduler,

@@ -138,6 +138,27 @@ fn stores_find_each_other_by_the_names_of_their_hosts() {
 }
 
 #[test]
+fn a_new_store_waits_for_a_founder_that_is_late_and_says_so() {
+    let home = scratch();
+    let [founder, _, _] = addresses(9);
+    let early = |name: &str| {
+        let log = home.path().join(format!("{name}.log"));
+        let mut command = server(&home.path().join(name), "127.0.0.1:0", &["--join", &founder]);
+        command.stderr(std::fs::File::create(&log).unwrap());
+        let process = pinion_harness::server::Server::launch(&mut command).unwrap();
+        (process, move || std::fs::read_to_string(&log).unwrap())
+    };
+    let ((mut patient, log), (stopped, _)) = (early("2"), early("3"));
+    // The second line comes later than a store that does not wait has given up.
+    let said = format!("waiting to join the cluster at {founder}: no store can be reached there");
+    wait_for("the store does not say twice that it waits", || log().matches(&said).count() >= 2);
+    stopped.stop().unwrap();
+    let first = Server::start_at(&home.path().join("1"), &founder, &[]);
+    patient.wait_until_ready(std::time::Duration::from_mins(1)).unwrap();
+    wait_until(&first.address, |status| status["stores"] == 2);
+}
+
+#[test]
 fn a_join_that_cannot_be_is_refused_and_leaves_the_directory_as_it_was() {
     let home = scratch();
     let founder = Server::start(&home.path().join("1"), &[]);
@@ -148,11 +169,6 @@ fn a_join_that_cannot_be_is_refused_and_leaves_the_directory_as_it_was() {
     let joins = |list: &str, more: &[&str]| {
         server(&fresh, "127.0.0.1:29753", &[&["--join", list], more].concat()).output().unwrap()
     };
-    assert_refused(
-        &joins("127.0.0.1:1", &[]),
-        3,
-        &["can't join", "127.0.0.1:1", "no store can be reached there"],
-    );
     assert_refused(&joins("127.0.0.1:29753", &[]), 3, &["this store's own address", "pinion init"]);
     assert_refused(&joins("nonsense", &[]), 2, &["--join", "nonsense", "HOST:PORT"]);
     let two = format!("{},{}", founder.address, other.address);

@@ -1,6 +1,8 @@
 //! A rolling restart or upgrade: the stores of a cluster stop and start, one after the other, under
 //! callers who must not notice.
 
+mod secure;
+
 use super::cluster::{cluster, put_in_term, region, three_of, wait_until};
 use super::process::{PINION, Server, run, scratch, text};
 use super::scheduler::wait_for;

@@ -263,3 +263,31 @@ tests:
         exp_samples:
           - labels: '{alertname="PinionCertificateExpires", instance="a"}'
             value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_store_fault{job="pinion", instance="a", cause="unreachable"}
+        values: 0 1 0 0 0 1x9
+      - series: pinion_store_fault{job="pinion", instance="a", cause="behind"}
+        values: 1x14
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 5m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 6m
+        exp_samples:
+          - labels: '{alertname="PinionStoreFaulty", instance="a", job="pinion"}'
+            value: 1
+  - interval: 1m
+    input_series:
+      - series: pinion_store_fault{job="pinion", instance="a", cause="behind"}
+        values: 0 1 0 1x14
+    promql_expr_test:
+      - expr: *has_fired
+        eval_time: 12m
+        exp_samples: []
+      - expr: *firing
+        eval_time: 13m
+        exp_samples:
+          - labels: '{alertname="PinionStoreBehind", instance="a", job="pinion"}'
+            value: 1

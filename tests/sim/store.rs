@@ -175,7 +175,10 @@ impl Life {
             let port = gate.iter().cloned().fold(port, CorePort::with_gate);
             let port = port.with_retention(RETENTION.get());
             let (started, address) = (started.clone(), host.address(first_port + core));
-            let (join, listen) = (join.clone(), addresses_from(host, first_port, cores));
+            let (join, mut listen) = (join.clone(), addresses_from(host, first_port, cores));
+            if join.addresses.iter().any(|name| name.parse::<SocketAddr>().is_err()) {
+                listen.clone_from(&join.addresses);
+            }
             // Nobody waits for a core: it ends with the host.
             drop(host.spawn_core(CoreId(core), async move {
                 match start(CoreId(core), port, &join, limits).await {

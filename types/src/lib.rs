@@ -5,6 +5,8 @@
 //! no clock.
 
 pub mod family;
+#[doc(hidden)]
+pub mod health;
 pub mod id;
 pub mod key;
 pub mod lives;

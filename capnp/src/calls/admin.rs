@@ -19,6 +19,7 @@ pub use pinion_types::{PeerChange, PeerChangeKind, StoreRecord};
 mod access;
 mod check;
 mod client;
+mod health;
 mod load;
 mod lost_logs;
 mod maintenance;
@@ -35,6 +36,7 @@ mod settings;
 mod stores;
 pub use access::{AskSecurity, ChangeAccess, SecurityState};
 pub use check::CheckChange;
+pub use health::{AskHealth, HealthReport};
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
 pub(crate) use load::{read_load, write_load};
 pub use lost_logs::{AskStandings, Introduce, Introduced, Standing};
@@ -130,6 +132,8 @@ interface! {
         @31 maintenance(AskMaintenance);
         /// Lets the store begin a pass of its scrub.
         @32 scrub(StartScrub);
+        /// The faults that the store knows of first hand.
+        @33 health(AskHealth);
     } and {
         /// Does what `join` does, for a caller whose certificate gives it this id.
         fn join_as(

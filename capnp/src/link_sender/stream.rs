@@ -227,7 +227,7 @@ impl<'s> Stream<'s> {
     }
 
     /// Counts what is under way as lost.
-    fn end(&mut self, error: ClientError) -> End {
+    pub(super) fn end(&mut self, error: ClientError) -> End {
         for flight in self.flights.drain(..) {
             self.shared.lose(flight.receivers);
         }

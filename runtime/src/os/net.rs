@@ -2,14 +2,22 @@
 
 use crate::compiled_once;
 use rustix::net::{RecvFlags, recv};
-use socket2::{Domain, Protocol, Socket, Type};
+use socket2::{Domain, Protocol, SockRef, Socket, TcpKeepalive, Type};
 use std::io;
 use std::net::{SocketAddr, ToSocketAddrs as _};
 use std::os::fd::BorrowedFd;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 /// Lookups of names at the same time, of the whole process; each has a thread.
 const LOOKUPS_MAX: usize = 16;
+
+/// An idle connection is probed after a minute, because address translators forget it after a few.
+/// It ends half a minute later if the other end is gone.
+const KEEPALIVE: TcpKeepalive = TcpKeepalive::new()
+    .with_time(Duration::from_mins(1))
+    .with_interval(Duration::from_secs(10))
+    .with_retries(3);
 
 static LOOKUPS: AtomicUsize = AtomicUsize::new(0);
 
@@ -46,6 +54,8 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
     // SO_REUSEPORT, which glommio's own bind sets, would let a second server steal connections
     // in silence.
     socket.set_reuse_address(true)?;
+    // Accepted sockets inherit it.
+    socket.set_tcp_keepalive(&KEEPALIVE)?;
     socket.bind(&address.into())?;
     socket.listen(crate::net::BACKLOG_MAX)?;
     let address = socket
@@ -53,6 +63,11 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
         .as_socket()
         .ok_or_else(|| io::Error::other("a TCP socket without an IP address"))?;
     Ok((socket, address))
+}
+
+/// Gives a socket that this process has connected its keepalives.
+pub(crate) fn keep_alive(socket: BorrowedFd<'_>) -> io::Result<()> {
+    SockRef::from(&socket).set_tcp_keepalive(&KEEPALIVE)
 }
 
 /// See [`TcpStream::peek`](crate::net::TcpStream::peek).

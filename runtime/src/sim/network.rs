@@ -66,6 +66,12 @@ impl Simulation {
 
     /// Gives a host's name an address from now on, for every host's resolver.
     pub fn set_name(&self, name: &str, ip: IpAddr) {
-        self.world.set_name(name, ip);
+        self.world.set_name(name, &[ip]);
+    }
+
+    /// The same with several addresses.
+    #[doc(hidden)]
+    pub fn set_addresses_of_name(&self, name: &str, ips: &[IpAddr]) {
+        self.world.set_name(name, ips);
     }
 }

@@ -40,6 +40,7 @@ on_both_machines! {
     a_port_has_one_listener,
     a_task_that_yields_lets_the_reactor_look,
     names_of_hosts_are_looked_up_and_a_wrong_one_is_an_error,
+    both_ends_of_a_connection_send_keepalives,
     a_panic_of_a_later_core_does_not_wait_for_the_first,
 }
 
@@ -158,6 +159,27 @@ fn a_task_that_yields_lets_the_reactor_look(io: Io) {
         .unwrap();
     // A task that only lets ready tasks run comes here some thousand times a millisecond.
     assert!(yields < 100 * 50, "{yields} yields in 100 waits of 5 us");
+}
+
+fn both_ends_of_a_connection_send_keepalives(io: Io) {
+    use pinion_runtime::net::{TcpListener, TcpStream};
+    io.block_on(async {
+        let listener = TcpListener::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let _near = TcpStream::connect(listener.local_addr()).await.unwrap();
+        let far = listener.accept().await.unwrap();
+        let ends = [listener.local_addr(), far.peer_addr().unwrap()];
+        let ends = ends.map(|address| format!("0100007F:{:04X}", address.port()));
+        #[expect(clippy::disallowed_methods, reason = "the kernel's table of sockets")]
+        let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
+        for (own, other) in [(0, 1), (1, 0)] {
+            let pair = format!("{} {}", ends[own], ends[other]);
+            let line = table.lines().find(|line| line.contains(&pair)).unwrap();
+            // The kind of its timer, and the hundredths of a second that are left of it.
+            let (kind, left) = line.split_whitespace().nth(5).unwrap().split_once(':').unwrap();
+            assert!(kind == "02" && u32::from_str_radix(left, 16).unwrap() <= 6000, "{line}");
+        }
+    })
+    .unwrap();
 }
 
 fn names_of_hosts_are_looked_up_and_a_wrong_one_is_an_error(io: Io) {

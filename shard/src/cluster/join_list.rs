@@ -3,14 +3,13 @@
 //!
 //! The list is the same on every store, so it also contains the store's own address.
 
-use crate::cluster::store_list::{ASK_TIMEOUT, connect};
+use crate::cluster::store_list::meet;
 use crate::core::Shard;
 use futures_util::future::join_all;
-use pinion_capnp::{ClientError, StoreInfo, admin};
-use pinion_runtime::net::{resolve, resolve_all};
-use pinion_runtime::time::timeout;
+use pinion_capnp::dial::Endpoints;
+use pinion_capnp::{ClientError, StoreInfo};
 use pinion_security::Credentials;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 /// A store that has answered.
 pub(crate) struct Listed {
@@ -25,7 +24,7 @@ pub(crate) struct Answers {
     pub(crate) stores: Vec<Listed>,
     /// How many of the addresses are the asking store's own.
     pub(crate) own: usize,
-    /// The error of the last store that did not answer.
+    /// Why a store did not answer.
     pub(crate) error: Option<ClientError>,
 }
 
@@ -36,19 +35,21 @@ pub(crate) async fn ask_all(
     own: &[String],
     credentials: &Credentials,
 ) -> Answers {
-    let own_addresses = resolve_all(own).await.unwrap_or_default();
+    let own_addresses = addresses_of(own).await;
     let asked = names.iter().map(async |name| {
         if own.contains(name) {
             return Ok(None);
         }
-        let answer = timeout(ASK_TIMEOUT, ask(name, &own_addresses, credentials)).await;
-        answer.unwrap_or(Err(ClientError::TimedOut(ASK_TIMEOUT)))
+        ask(name, &own_addresses, credentials).await
     });
     let mut answers = Answers { stores: Vec::new(), own: 0, error: None };
     for answer in join_all(asked).await {
         match answer {
             Ok(Some(store)) => answers.stores.push(store),
             Ok(None) => answers.own += 1,
+            // An answer says more than a store that is not there yet.
+            Err(_)
+                if matches!(answers.error, Some(ClientError::Denied(_) | ClientError::Tls(_))) => {}
             Err(error) => answers.error = Some(error),
         }
     }
@@ -61,24 +62,21 @@ async fn ask(
     own: &[SocketAddr],
     credentials: &Credentials,
 ) -> Result<Option<Listed>, ClientError> {
-    let unknown = |error: std::io::Error| ClientError::Io(format!("{name}: {error}"));
-    let addresses = resolve(name).await.map_err(unknown)?;
-    if addresses.iter().any(|address| own.contains(address)) {
+    // A name may stand for all stores, this one included.
+    let (ours, others): (Vec<_>, Vec<_>) =
+        addresses_of(&[name.to_owned()]).await.into_iter().partition(|it| own.contains(it));
+    if !ours.is_empty() && others.iter().all(|address| address.ip() == Ipv6Addr::LOCALHOST) {
         return Ok(None);
     }
-    let mut last = ClientError::Io(format!("{name} has no address"));
-    for address in addresses {
-        let asked = async {
-            let client = connect(address, credentials).await?;
-            let info = client.ask(&admin::Info).await?;
-            client.check_is_store(info.store).map(|()| info)
-        };
-        match asked.await {
-            Ok(info) => return Ok(Some(Listed { name: name.to_owned(), address, info })),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
+    let (address, _, info) = meet(name, credentials).await?;
+    Ok(Some(Listed { name: name.to_owned(), address, info }))
+}
+
+/// All addresses of these names. None if one of them cannot be looked up.
+async fn addresses_of(names: &[String]) -> Vec<SocketAddr> {
+    let endpoints = Endpoints::new(names);
+    drop(endpoints.refresh().await);
+    (0..names.len()).flat_map(|core| endpoints.known(core)).collect()
 }
 
 /// Whether an address means every address of its host. Nobody else can connect to such an address.

@@ -1,16 +1,17 @@
 //! Sending messages to other stores, and keeping their addresses up to date.
 
+use crate::cluster::dial::Dialer;
 use crate::cluster::metadata;
 use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
-use crate::core::{Inner, Shard};
+use crate::core::{Inner, Shard, health};
 use crate::error::ShardError;
+use futures_util::FutureExt as _;
 use pinion_capnp::link::{
     AllocateIds, FirstId, HoldRegion, LinkHello, LinkTimestamps, RegionMessage,
 };
 use pinion_capnp::{ClientError, LinkLimits, LinkSender, StoreRecord};
 use pinion_runtime::compiled_once;
-use pinion_runtime::net::resolve_all;
 use pinion_runtime::time::timeout;
 use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::{PeerId, Refusal, RegionId, StoreId};
@@ -18,39 +19,10 @@ use std::rc::{Rc, Weak};
 use std::time::Duration;
 
 /// How long a store may take to issue timestamps. Later, another one may lead the system region.
+/// A store that is far away has more.
 const TIMESTAMPS_MAX: Duration = Duration::from_millis(500);
 
 impl Shard {
-    /// Looks up the host names in the addresses of the other stores again. The IP addresses may
-    /// change.
-    pub(crate) async fn look_up_stores(&self) {
-        let wanted: Vec<(StoreId, Vec<String>)> = {
-            let known = self.0.links.known.borrow();
-            let named = known.iter().filter(|(_, listed)| listed.wants_lookup());
-            named.map(|(store, listed)| (*store, listed.record.addresses.clone())).collect()
-        };
-        for (store, texts) in wanted {
-            let found = timeout(ASK_TIMEOUT, resolve_all(&texts)).await;
-            let mut known = self.0.links.known.borrow_mut();
-            let Some(listed) =
-                known.get_mut(&store).filter(|listed| listed.record.addresses == texts)
-            else {
-                continue;
-            };
-            match found {
-                Some(Ok(addresses)) => {
-                    if listed.addresses != addresses {
-                        self.0.links.reset_backoff(store);
-                    }
-                    listed.addresses = addresses;
-                    listed.looked_up = Some(pinion_runtime::now());
-                }
-                // The last IP address may still be right.
-                _ => log::debug!("store {store}: cannot look up {}", texts.join(",")),
-            }
-        }
-    }
-
     /// Sets the addresses of the store's cores, in their order. Until then nothing is sent to other
     /// stores.
     pub(crate) fn set_addresses(&self, addresses: &[String]) {
@@ -134,16 +106,19 @@ impl Shard {
             to: store,
             addresses,
         };
-        let (known, core) = (links.known.clone(), self.0.core);
-        let address = move || known.borrow().get(&store)?.address(core);
         let weak: Weak<Inner> = Rc::downgrade(&self.0);
+        let core = weak.clone();
+        let dial = move |hello: LinkHello| {
+            let shard = core.upgrade().map(Self).ok_or(Refusal::ShuttingDown);
+            async move { Dialer::new(&shard?, store).link(&hello).await }.boxed_local()
+        };
         let lost = move |region: RegionId, to: PeerId| {
             if let Some(inner) = weak.upgrade() {
                 Self(inner).message_lost(region, to);
             }
         };
-        let link = LinkSender::new(hello, address, LinkLimits::default(), lost);
-        let link = link.with_credentials(self.0.security.credentials()).with_budget(&links.budget);
+        let link = LinkSender::new(hello, || None, LinkLimits::default(), lost);
+        let link = link.with_dialer(dial).with_budget(&links.budget);
         let link = if links.lacks_frames.get() { link } else { link.with_frames() };
         links.senders.borrow_mut().insert(store, link.clone());
         Some(link)
@@ -159,8 +134,10 @@ impl Shard {
                 first.map(|FirstId(first)| ClusterReply::Ids(first))
             }
             ClusterCall::Timestamps(call) => {
-                let issued = timeout(TIMESTAMPS_MAX, link.ask(&LinkTimestamps(*call))).await;
-                let late = || Err(ClientError::TimedOut(TIMESTAMPS_MAX));
+                let way = self.0.metrics.probed.borrow().round_trips.get(&store).copied();
+                let patience = TIMESTAMPS_MAX + 2 * way.unwrap_or_default();
+                let issued = timeout(patience, link.ask(&LinkTimestamps(*call))).await;
+                let late = || Err(ClientError::TimedOut(patience));
                 issued.unwrap_or_else(late).map(ClusterReply::Timestamps)
             }
             ClusterCall::ReportClean(report) => {
@@ -188,7 +165,13 @@ impl Shard {
             },
             _ => return Err(Refusal::Internal("a call that links do not have".to_owned())),
         };
-        reply.map_err(|error| asked(store, error))
+        reply.map_err(|error| match error {
+            ClientError::Unimplemented(_) => {
+                let store = health::with_version(self, store);
+                Refusal::invalid(format!("{store} does not know this call: upgrade it"))
+            }
+            error => asked(store, error),
+        })
     }
 }
 

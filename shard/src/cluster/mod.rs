@@ -2,6 +2,7 @@
 //!
 //! - `links`, `messages`, `message_checks`: how Raft messages leave, and which ones may arrive;
 //! - [`membership`]: changes of a region's members; `stale_peer`: how a removed peer finds out;
+//! - `dial`: how connections to the other stores are opened;
 //! - `quiet_leaders`: confirms them without waking their regions;
 //! - `features`: whether all stores know a feature;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
@@ -10,6 +11,7 @@
 //! - `newcomers`: stores that are members of regions here before they are on this store's list.
 
 pub(crate) mod borders;
+pub(crate) mod dial;
 pub(crate) mod features;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;

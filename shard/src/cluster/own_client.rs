@@ -1,5 +1,6 @@
 //! A store as a client of its own cluster.
 
+use crate::cluster::dial::Dialer;
 use crate::core::Shard;
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
@@ -12,9 +13,18 @@ use std::rc::Rc;
 pub fn connect(shard: &Shard) -> LocalBoxFuture<'_, Result<Cluster, Error>> {
     // The core may own the client.
     let core = Rc::downgrade(&shard.0);
-    let open = move || {
-        let pipe = core.upgrade().and_then(|core| Some(core.connections.server()?.open_pipe()));
-        async move { Client::over(pipe.ok_or(Refusal::ShuttingDown)?).await }.boxed_local()
+    let open = move |store| {
+        let shard = core.upgrade().map(Shard).ok_or(Refusal::ShuttingDown);
+        async move {
+            let shard = shard?;
+            if store != shard.store() {
+                return Ok(Dialer::new(&shard, store).client(shard.core()).await?.0);
+            }
+            let server = shard.0.connections.server().ok_or(Refusal::ShuttingDown)?;
+            Client::over(server.open_pipe()).await
+        }
+        .boxed_local()
     };
-    Cluster::within((shard.store(), shard.core()), Rc::new(open), shard.0.security.credentials())
+    let (place, routes) = ((shard.store(), shard.core()), shard.0.tunnels.changes.clone());
+    Cluster::within(place, Rc::new(open), Some(routes), shard.0.security.credentials())
 }

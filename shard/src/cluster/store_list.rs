@@ -1,10 +1,11 @@
 //! Reaching the other stores outside of links: to join them, and to find a twin of this store.
 
+use crate::cluster::dial::Dialer;
 use crate::core::Shard;
 use crate::error::ShardError;
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::{Client, ClientError, JoinRequest, Joined, admin};
-use pinion_runtime::net::resolve;
+use pinion_capnp::dial::connect_named;
+use pinion_capnp::{Client, ClientError, JoinRequest, Joined, StoreInfo, admin, tunnel};
 use pinion_runtime::time::timeout;
 use pinion_security::Credentials;
 use pinion_types::Refusal;
@@ -34,13 +35,9 @@ impl Shard {
     }
 
     async fn look_for_twin(&self, own: &[String]) -> Result<(), ShardError> {
-        let others =
-            self.0.links.stores().into_iter().filter_map(|store| self.0.links.address_of(store));
-        let asked: Vec<_> = others
-            .map(|address| {
-                Box::pin(async move { self.reach(address).await?.ask(&admin::Stores).await })
-            })
-            .collect();
+        let ask =
+            async |store| Dialer::direct(self, store).admin().await?.ask(&admin::Stores).await;
+        let asked: Vec<_> = self.0.links.stores().into_iter().map(|it| Box::pin(ask(it))).collect();
         if asked.is_empty() {
             return Ok(());
         }
@@ -56,14 +53,10 @@ impl Shard {
         if own.contains(&elsewhere) {
             return Ok(());
         }
-        let address = timeout(CHECK_MAX, resolve(&elsewhere)).await;
-        let Some(address) = address.and_then(|found| found.ok()?.first().copied()) else {
-            return Ok(());
-        };
-        let credentials = self.0.security.credentials();
-        let asked = async { connect(address, &credentials).await?.ask(&admin::Info).await };
-        match timeout(CHECK_MAX, asked).await {
-            Some(Ok(info)) if info.store == self.0.store && info.cluster == self.cluster() => {
+        match timeout(CHECK_MAX, meet(&elsewhere, &self.0.security.credentials())).await {
+            Some(Ok((_, _, info)))
+                if info.store == self.0.store && info.cluster == self.cluster() =>
+            {
                 Err(ShardError::Identity(format!(
                     "store {} of this cluster runs already, at {elsewhere}: this directory is a \
                      copy of its; \
@@ -72,18 +65,6 @@ impl Shard {
                 )))
             }
             _ => Ok(()),
-        }
-    }
-
-    /// Connects to a store if it is of this cluster. Another one may listen at the address by now.
-    pub(crate) async fn reach(&self, address: SocketAddr) -> Result<Client, ClientError> {
-        let client = connect(address, &self.0.security.credentials()).await?;
-        let cluster = client.ask(&admin::Info).await?.cluster;
-        match cluster == self.cluster() {
-            true => Ok(client),
-            false => {
-                Err(Refusal::invalid(format!("{address} is of cluster {cluster:016x}")).into())
-            }
         }
     }
 }
@@ -105,13 +86,19 @@ pub(crate) async fn ask_to_join(
     if let Refusal::NotLeader { leader: Some(leader), .. } = &last {
         stores.sort_by_key(|record| (record.id != leader.store, record.id));
     }
-    for name in stores.iter().filter_map(|record| record.addresses.first()) {
-        let found = timeout(ASK_TIMEOUT, resolve(name)).await.and_then(Result::ok);
-        let Some(address) = found.and_then(|found| found.first().copied()) else { continue };
-        if address == member {
-            continue;
-        }
-        let Ok(client) = connect(address, credentials).await else { continue };
+    let helper = client;
+    for (store, name) in stores.iter().filter_map(|it| Some((it.id, it.addresses.first()?))) {
+        let client = match meet(name, credentials).await {
+            Ok((address, ..)) if address == member => continue,
+            Ok((_, client, _)) => client,
+            Err(_) => {
+                let Some(through) = tunnel::through(&helper, store, credentials).await else {
+                    continue;
+                };
+                let Ok(client) = connect(member, &through).await else { continue };
+                client
+            }
+        };
         match client.ask(request).await {
             Err(ClientError::Refused(error)) if may_be_elsewhere(&error) => last = error,
             Err(ClientError::Refused(error)) => return Err(error.into()),
@@ -127,11 +114,23 @@ fn may_be_elsewhere(error: &Refusal) -> bool {
     matches!(error, Refusal::NotLeader { .. } | Refusal::RegionNotFound(_))
 }
 
-/// Connects to a store that may be down.
-pub(crate) async fn connect(
-    address: SocketAddr,
+/// Connects to the store that listens at any address of a name, and asks who it is.
+pub(crate) async fn meet(
+    name: &str,
     credentials: &Credentials,
-) -> Result<Client, ClientError> {
-    let connected = timeout(ASK_TIMEOUT, Client::connect_with(address, credentials)).await;
-    Ok(connected.unwrap_or(Err(ClientError::TimedOut(ASK_TIMEOUT)))?.with_timeout(ASK_TIMEOUT))
+) -> Result<(SocketAddr, Client, StoreInfo), ClientError> {
+    let met = connect_named(name, |address| {
+        Box::pin(async move {
+            let client = connect(address, credentials).await?;
+            let info = client.ask(&admin::Info).await?;
+            client.check_is_store(info.store).map(|()| (client, info))
+        })
+    });
+    met.await.map(|(address, (client, info))| (address, client, info))
+}
+
+/// Connects to a store that may be down.
+async fn connect(address: SocketAddr, credentials: &Credentials) -> Result<Client, ClientError> {
+    let credentials = credentials.clone().with_step_max(ASK_TIMEOUT);
+    Ok(Client::connect_with(address, &credentials).await?.with_timeout(ASK_TIMEOUT))
 }

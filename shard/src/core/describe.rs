@@ -6,9 +6,6 @@ use crate::replica::Peer;
 use pinion_capnp::admin::RegionInfo;
 use pinion_types::Refusal;
 
-/// A follower counts as pending if it lacks more entries than this.
-const PENDING_LAG: u64 = 1000;
-
 impl Shard {
     /// All regions of the store, in the order of their keys.
     pub(crate) async fn all_regions(&self) -> Result<Vec<RegionInfo>, Refusal> {
@@ -49,7 +46,7 @@ impl Shard {
             applied: peer.tree().applied().0,
             approximate_size_bytes: size.bytes(),
             approximate_keys: size.keys,
-            peers_pending: peer.lagging(PENDING_LAG),
+            peers_pending: peer.pending(),
             is_leader: peer.is_leader(),
             waits_for_voters: peer.is_doubted(),
             is_damaged: peer.tree().is_damaged(),

@@ -1,18 +1,20 @@
 //! The health of the cluster as one store sees it.
 //!
-//! A store judges by its own replicas and by the answers to its
-//! [probes](crate::probes). It needs neither a quorum nor the scheduler for that.
+//! A store applies the [judgement](pinion_types::health) to its own replicas and to the answers to
+//! its [probes](crate::probes). It needs neither a quorum nor the scheduler for that.
 //!
 //! Cost: one pass over a core's replicas for each [`CoreHealth::of`]. Calls pay nothing.
 
 use crate::core::Shard;
-use crate::core::metrics::{Sample, Samples};
+use crate::core::metrics::{Measured, Sample, Samples};
 use crate::replica::Peer;
 use pinion_scheduler::Rule;
+use pinion_types::health::{Cause, Fault, Judgement, spare_voters};
 use pinion_types::key::Zone;
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region, StoreId};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 /// A region without a leader for so many election timeouts has no quorum, even if the stores of
 /// its voters answer.
@@ -21,14 +23,49 @@ const ELECTIONS_MAX: usize = 10;
 /// The result of the probes. Every core has a copy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Probed {
-    /// Stores that belong to the cluster and do not answer.
-    pub(crate) down: BTreeSet<StoreId>,
+    /// The stores of the cluster that do not answer, and the reports of the others and this one.
+    pub(crate) judgement: Judgement,
     /// The store that leads the system region, while it confirms that with a quorum.
     pub(crate) scheduler: Option<StoreId>,
     /// The highest setting `replicas` of the stores that answer.
     pub(crate) replicas: usize,
+    /// The version of each other store, as it last told it.
+    pub(crate) versions: BTreeMap<StoreId, String>,
+    /// The round trips to the stores that are far away, in coarse steps.
+    pub(crate) round_trips: BTreeMap<StoreId, Duration>,
     /// The placement rules, as the scheduler last gave them.
     pub(crate) rules: Vec<Rule>,
+}
+
+impl Probed {
+    /// Makes this a core's copy.
+    pub(crate) fn install(self, shard: &Shard) {
+        let has_bad_disk = self.judgement.is_reported(shard.store(), shard.store(), Cause::Disk);
+        shard.0.links.is_withdrawn.set(has_bad_disk);
+        shard.0.metrics.probed.replace(self);
+    }
+
+    fn is_down(&self, store: StoreId) -> bool {
+        self.judgement.absent.contains(&store)
+    }
+}
+
+/// A store with its version, for the refusal of a call that it does not know.
+pub(crate) fn with_version(shard: &Shard, store: StoreId) -> String {
+    match shard.0.metrics.probed.borrow().versions.get(&store) {
+        Some(version) => format!("store {store} of version {version}"),
+        None => format!("store {store}"),
+    }
+}
+
+/// The faults that this store knows of first hand.
+pub(crate) fn report(shard: &Shard) -> Vec<Fault> {
+    let probed = shard.0.metrics.probed.borrow();
+    let mut faults = probed.judgement.reports.get(&shard.store()).cloned().unwrap_or_default();
+    if shard.0.shutdown.is_ending() {
+        faults.push(Fault::new(shard.store(), Cause::Stopping, "it is stopping"));
+    }
+    faults
 }
 
 /// The regions that have a replica on a core, counted by what is wrong with them.
@@ -37,6 +74,7 @@ struct RegionCounts {
     without_leader: usize,
     without_quorum: usize,
     missing_voters: usize,
+    unusable_voters: usize,
     few_voters: usize,
     waiting: usize,
     damaged: usize,
@@ -65,6 +103,8 @@ pub struct CoreHealth {
     /// `None` unless the scheduler runs on this core.
     scheduler: Option<SchedulerCounts>,
     shortages: Vec<String>,
+    /// What any store finds wrong with this one.
+    faults: Vec<Fault>,
 }
 
 impl CoreHealth {
@@ -73,10 +113,13 @@ impl CoreHealth {
         let (probed, links) = (shard.0.metrics.probed.borrow(), &shard.0.links);
         let listed = links.stores().into_iter().chain([shard.store()]);
         let stores = listed.filter(|store| !links.has_left(*store)).count();
+        let stores_down = probed.judgement.absent.len();
+        let faults = probed.judgement.faults().filter(|fault| fault.store == shard.store());
         let mut health = Self {
             stores,
-            stores_down: probed.down.len(),
-            spare_stores: stores.saturating_sub(probed.down.len() + 1) / 2,
+            stores_down,
+            spare_stores: stores.saturating_sub(stores_down + 1) / 2,
+            faults: faults.cloned().collect(),
             reaches_scheduler: probed.scheduler.is_some() || system_leader(shard).is_some(),
             scheduler: SchedulerCounts::of(shard, &probed),
             shortages: shard.0.engine.shortages(),
@@ -92,7 +135,7 @@ impl CoreHealth {
     fn count(&mut self, shard: &Shard, probed: &Probed, peer: &Peer) {
         let region = peer.region();
         let is_member = |store| !shard.0.links.has_left(store);
-        let is_up = |store| is_member(store) && !probed.down.contains(&store);
+        let is_up = |store| is_member(store) && !probed.is_down(store);
         let others_suffice =
             region.has_quorum(|voter| voter.store != shard.store() && is_up(voter.store));
         let has_majority = match peer.is_mute() {
@@ -122,9 +165,10 @@ impl CoreHealth {
         counts.waiting += usize::from(peer.is_doubted());
         counts.damaged += usize::from(peer.tree().is_damaged());
         self.dependent += usize::from(!others_suffice);
-        for (up, all) in up.into_iter().zip(all) {
-            self.spare_stores = self.spare_stores.min(up.saturating_sub(all / 2 + 1));
-        }
+        let usable = usable_voters(shard, &probed.judgement, peer);
+        let all = region.peers.iter().filter(|member| member.role != PeerRole::Learner).count();
+        counts.unusable_voters += usize::from(usable.len() < all);
+        self.spare_stores = self.spare_stores.min(spare_voters(&region, &usable));
     }
 
     /// Withdraws the findings that hold only while the core runs. The regions that cannot do
@@ -142,7 +186,7 @@ impl SchedulerCounts {
         let term = system_leader(shard)?;
         let present = shard.0.placement.scheduler.borrow();
         let view = &present.as_ref().filter(|present| present.term == term)?.view;
-        let down = view.stores().filter(|there| probed.down.contains(&there.store));
+        let down = view.stores().filter(|there| probed.is_down(there.store));
         let without_leader = down.map(|there| there.leaders).sum();
         Some(Self {
             defects: view.defects().count(),
@@ -151,6 +195,19 @@ impl SchedulerCounts {
             without_leader,
         })
     }
+}
+
+/// The voters on which a peer's region can count. A follower does not know in which regions a voter
+/// is behind, and takes the word of its leader's store for all of them.
+fn usable_voters(shard: &Shard, judgement: &Judgement, peer: &Peer) -> Vec<pinion_types::Peer> {
+    let (pending, leader) = (peer.pending(), peer.leader().filter(|_| !peer.is_leader()));
+    judgement.usable(&peer.region(), |voter| {
+        let is_unsound = || peer.is_doubted() || peer.tree().is_damaged();
+        pending.contains(&voter.id)
+            || leader.is_some_and(|it| judgement.is_reported(it.store, voter.store, Cause::Behind))
+            || shard.0.links.has_left(voter.store)
+            || (voter.id == peer.peer().id && is_unsound())
+    })
 }
 
 /// The term in which this core leads the system region, if it does.
@@ -193,6 +250,18 @@ impl StoreHealth {
         regions.into_iter().chain(system).collect()
     }
 
+    /// A sentence for each fault of this store for which callers should go elsewhere.
+    #[doc(hidden)]
+    pub fn unreadiness(&self) -> Vec<String> {
+        let faults =
+            self.faults().filter(|it| matches!(it.cause, Cause::Disk | Cause::Certificate));
+        faults.map(Fault::to_string).collect()
+    }
+
+    fn faults(&self) -> impl Iterator<Item = &Fault> {
+        self.0.first().into_iter().flat_map(|core| &core.faults)
+    }
+
     /// The gauges of the whole store. They are the same series whatever happens.
     pub fn samples(&self) -> Vec<Sample> {
         let mut samples = Samples::default();
@@ -216,6 +285,15 @@ impl StoreHealth {
         let shortages: BTreeSet<_> = self.0.iter().flat_map(|core| &core.shortages).collect();
         let help = "Shortages of this store, such as of disk space or file descriptors";
         samples.level("shortages", help, shortages.len());
+        for cause in Cause::ALL {
+            let is_found = self.faults().any(|fault| fault.cause == cause);
+            samples.0.push(Sample {
+                name: "store_fault",
+                help: "1 while regions cannot count on this store, by cause",
+                label: Some(("cause", cause.name())),
+                value: Measured::Level(f64::from(u8::from(is_found))),
+            });
+        }
     }
 
     fn add_regions(&self, samples: &mut Samples) {
@@ -228,6 +306,8 @@ impl StoreHealth {
         add("regions_without_quorum", help, |regions| regions.without_quorum);
         let help = "Regions of this store with a voter on a store that is down or has left";
         add("regions_with_missing_voters", help, |regions| regions.missing_voters);
+        let help = "Regions of this store with a voter that they cannot count on, for any cause";
+        add("regions_with_unusable_voters", help, |regions| regions.unusable_voters);
         let help = "Regions of this store with fewer voters than the setting replicas asks for";
         add("regions_with_few_voters", help, |regions| regions.few_voters);
         let help = "Replicas of this store that may have lost writes";

@@ -3,13 +3,12 @@
 
 use crate::core::catch_up::CatchUp;
 use crate::core::relay::Relay;
+use pinion_capnp::dial::Endpoints;
 use pinion_capnp::{LinkBudget, LinkSender};
-use pinion_runtime::Instant;
-use pinion_types::{CoreId, PeerId, StoreId, StoreRecord};
+use pinion_runtime::{Instant, now};
+use pinion_types::{PeerId, StoreId, StoreRecord};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
-use std::rc::Rc;
 use std::time::Duration;
 
 /// The links, and the addresses of the stores.
@@ -36,58 +35,45 @@ pub(crate) struct Links {
     pub(crate) join_list: RefCell<Vec<String>>,
     /// Set by tests: the core neither sends nor takes frames, like a store of an earlier release.
     pub(crate) lacks_frames: Cell<bool>,
+    /// The store's disk hangs or fails. It sends neither messages of Raft nor signs of life, so the
+    /// other stores go on as if it were down.
+    pub(crate) is_withdrawn: Cell<bool>,
     pub(crate) catch_up: CatchUp,
     /// The features that all stores know, as far as this core has found out.
     pub(crate) agreed_features: Cell<u64>,
     /// The features that each other store has named last.
     pub(crate) known_features: RefCell<BTreeMap<StoreId, u64>>,
     /// What is known of the other stores.
-    pub(crate) known: Rc<RefCell<BTreeMap<StoreId, Listed>>>,
+    pub(crate) known: RefCell<BTreeMap<StoreId, Listed>>,
     pub(crate) senders: RefCell<BTreeMap<StoreId, LinkSender>>,
     /// The memory of their messages.
     pub(crate) budget: LinkBudget,
     pub(crate) relay: Relay,
 }
 
-/// How long the address that was found for a host name is used.
-const NAME_FRESH: Duration = Duration::from_secs(5);
+/// How long a core tries only its own port of another store.
+const OWN_PORT_MAX: Duration = Duration::from_secs(5);
 
 /// What this core knows of another store.
-#[derive(Clone, Debug)]
 pub(crate) struct Listed {
     pub(crate) record: StoreRecord,
     /// Whether the store has left the cluster: its record in the metadata has no address.
     has_left: bool,
-    /// The socket addresses of the record's host names. Empty until they have been looked up.
-    pub(crate) addresses: Vec<SocketAddr>,
-    /// When the host names were last looked up. `None` if the record has IP addresses.
-    pub(crate) looked_up: Option<Instant>,
+    endpoints: Endpoints,
+    /// Since when this core has tried in vain to connect to the core of its own number.
+    unanswered: Option<Instant>,
 }
 
 impl Listed {
     /// A store whose addresses are not known yet.
     fn new(id: StoreId) -> Self {
         let record = StoreRecord { id, ..StoreRecord::default() };
-        Self { record, has_left: false, addresses: Vec::new(), looked_up: None }
+        Self { record, has_left: false, endpoints: Endpoints::default(), unanswered: None }
     }
 
     fn listen(&mut self, addresses: &[String]) {
         self.record.addresses = addresses.to_vec();
-        let parsed = addresses.iter().map(|text| text.parse()).collect::<Result<_, _>>();
-        self.addresses = parsed.unwrap_or_default();
-        self.looked_up = None;
-    }
-
-    /// Whether the host names should be looked up now.
-    pub(crate) fn wants_lookup(&self) -> bool {
-        let is_name = |text: &String| text.parse::<SocketAddr>().is_err();
-        let has_names = self.record.addresses.iter().any(is_name);
-        has_names && self.looked_up.is_none_or(|at| at.elapsed() > NAME_FRESH)
-    }
-
-    /// The address of a core, modulo the store's cores.
-    pub(crate) fn address(&self, core: CoreId) -> Option<SocketAddr> {
-        Some(self.addresses[usize::from(core.0).checked_rem(self.addresses.len())?])
+        (self.endpoints, self.unanswered) = (Endpoints::new(addresses), None);
     }
 }
 
@@ -127,9 +113,24 @@ impl Links {
         self.known.borrow().get(&store)?.record.addresses.first().cloned()
     }
 
-    /// The address of a store's core 0.
-    pub(crate) fn address_of(&self, store: StoreId) -> Option<SocketAddr> {
-        self.known.borrow().get(&store)?.address(CoreId(0))
+    /// Where a store's cores listen.
+    pub(crate) fn endpoints(&self, store: StoreId) -> Option<Endpoints> {
+        Some(self.known.borrow().get(&store)?.endpoints.clone())
+    }
+
+    /// Notes an attempt to connect to a store's core other than the first. Returns whether such
+    /// attempts have failed for long.
+    pub(crate) fn is_unanswered(&self, store: StoreId) -> bool {
+        let mut known = self.known.borrow_mut();
+        let since = known.get_mut(&store).map(|listed| *listed.unanswered.get_or_insert_with(now));
+        since.is_some_and(|since| since.elapsed() >= OWN_PORT_MAX)
+    }
+
+    /// Notes that such an attempt has succeeded.
+    pub(crate) fn note_answered(&self, store: StoreId) {
+        if let Some(listed) = self.known.borrow_mut().get_mut(&store) {
+            listed.unanswered = None;
+        }
     }
 
     /// The number of another store's cores.
@@ -184,6 +185,13 @@ impl Links {
             sender.reset_backoff();
         }
     }
+
+    /// Lets the link to a store connect again, by a new route.
+    pub(crate) fn reconnect(&self, store: StoreId) {
+        if let Some(sender) = self.senders.borrow().get(&store) {
+            sender.reconnect();
+        }
+    }
 }
 
 #[cfg(test)]
@@ -199,7 +207,7 @@ mod tests {
             version,
             ..StoreRecord::default()
         };
-        let port = || links.address_of(StoreId(2)).map(|address| address.port());
+        let port = || Some(links.endpoints(StoreId(2))?.first(0)?.port());
         assert!(links.learn(&record(4, 1)));
         // The store has moved, and there is no leader that could record it.
         assert!(links.hear(StoreId(2), &record(0, 2).addresses));

@@ -1,9 +1,9 @@
 //! Liveness between stores. It stands for the heartbeats of quiet regions, and never for a lease.
 //!
 //! Core 0 sends each other store a sign of life [`SIGNS_PER_TIMEOUT`] times in an election timeout,
-//! as long as all cores of its store are running. It takes a store for dead after an election
-//! timeout without one. It tells the other cores only of changes, and each core then wakes the
-//! regions that are concerned.
+//! as long as all cores of its store are running and its disk works. It takes a store for dead
+//! after an election timeout without one. It tells the other cores only of changes, and each core
+//! then wakes the regions that are concerned.
 //!
 //! Silence is counted in ticks, so that a store that was paused does not take the others for dead.
 
@@ -70,7 +70,7 @@ impl FailureDetector {
             return Vec::new();
         }
         let runs = |core| self.cores.borrow().get(&core).is_some_and(|at| now - at <= timeout / 2);
-        if !shard.other_cores().all(runs) {
+        if !shard.other_cores().all(runs) || shard.0.links.is_withdrawn.get() {
             return Vec::new();
         }
         let sign = |to| {

@@ -75,6 +75,7 @@ pub struct CorePort(
     pub(crate) mailbox::Receiver<Message>,
     pub(crate) Option<Gate>,
     pub(crate) Option<Retention>,
+    pub(crate) bool,
 );
 
 impl CorePort {
@@ -82,21 +83,29 @@ impl CorePort {
     /// store get the same gate. Without one, everybody may do anything.
     #[must_use]
     pub fn with_gate(self, gate: Gate) -> Self {
-        Self(self.0, self.1, Some(gate), self.3)
+        Self(self.0, self.1, Some(gate), self.3, self.4)
     }
 
     /// Lets the core's log have an archive, and keep entries for stores that are behind.
     #[doc(hidden)]
     #[must_use]
     pub fn with_retention(self, retention: Option<Retention>) -> Self {
-        Self(self.0, self.1, self.2, retention)
+        Self(self.0, self.1, self.2, retention, self.4)
+    }
+
+    /// Lets a new store wait for its cluster however long that takes. Otherwise its start fails
+    /// after a few tries.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn waiting_for_cluster(self, waits: bool) -> Self {
+        Self(self.0, self.1, self.2, self.3, waits)
     }
 }
 
 /// The ports of a store with so many cores.
 pub fn ports(cores: usize) -> Vec<CorePort> {
     let mesh = mailbox::mesh(cores, messages_of_core_max(cores)).into_iter();
-    mesh.map(|(sender, receiver)| CorePort(sender, receiver, None, None)).collect()
+    mesh.map(|(sender, receiver)| CorePort(sender, receiver, None, None, false)).collect()
 }
 
 /// Bytes that the mailboxes between so many cores take, empty or not. What a waiting message refers

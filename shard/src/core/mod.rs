@@ -7,6 +7,7 @@
 //! - `links`, `transfers`, `timestamps`, `placement`, `log_loss`: what the core keeps for its work
 //!   with other stores;
 //! - `connections`, `pipe`: how sockets of other cores, and its own calls, reach the core;
+//! - `tunnels`: the routes to stores that are not reached directly;
 //! - `relay`: the bound on messages of links for other cores;
 //! - `liveness`: which stores are live; `survey`: facts about the peers, for periodic work;
 //! - [`admission`], [`checks`]: which calls may run;
@@ -64,6 +65,7 @@ pub(crate) mod survey;
 pub(crate) mod timestamps;
 pub(crate) mod transfer_limits;
 pub(crate) mod transfers;
+pub(crate) mod tunnels;
 mod turns;
 mod under_way;
 pub mod waits;

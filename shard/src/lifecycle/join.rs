@@ -6,16 +6,19 @@ use crate::error::ShardError;
 use crate::records::identity::Identity;
 use pinion_capnp::{ClientError, JoinRequest, StoreRecord};
 use pinion_engine::Opening;
+use pinion_runtime::{Instant, now};
 use pinion_security::Credentials;
 use pinion_types::{Refusal, StoreId};
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-/// The most attempts to find the cluster, and then the most attempts to join it.
+/// The most attempts to find the cluster, and then to join it, of a store that does not wait.
 const TRIES_MAX: usize = 10;
 /// How long the store waits between two attempts to join.
 const TRY_EVERY: Duration = Duration::from_millis(500);
+/// How often a store that waits says so.
+const TELL_EVERY: Duration = Duration::from_secs(10);
 
 /// Where a store finds the others of its cluster.
 #[derive(Clone, Debug, Default)]
@@ -39,6 +42,7 @@ impl Join {
         kept: Option<Identity>,
         data_dir: &Path,
         credentials: &Credentials,
+        waits: bool,
     ) -> Result<(Identity, Vec<StoreRecord>), ShardError> {
         if let Some(address) = self.addresses.iter().find(|address| join_list::is_any(address)) {
             return Err(self.refused(format!(
@@ -47,7 +51,7 @@ impl Join {
             )));
         }
         // If no cluster is found, nothing is written to the directory.
-        let members = self.find_cluster(credentials).await?;
+        let mut members = self.find_cluster(credentials, Tries::new(self, waits)).await?;
         let token = match kept {
             Some(kept) => kept.token,
             None => {
@@ -58,22 +62,23 @@ impl Join {
             }
         };
         let request = JoinRequest { token, addresses: self.addresses.clone() };
-        let mut members = members.iter().cycle().take(TRIES_MAX).peekable();
+        let mut tries = Tries::new(self, waits);
         let joined = loop {
-            let Some(member) = members.next() else {
-                return Err(self.refused("the cluster did not answer".to_owned()));
-            };
-            match store_list::ask_to_join(*member, &request, credentials).await {
+            let member = members[tries.count % members.len()];
+            match store_list::ask_to_join(member, &request, credentials).await {
                 Ok(joined) => break joined,
                 Err(ClientError::Refused(error)) if !may_pass(&error) => {
                     return Err(self.refused(error.to_string()));
                 }
-                Err(error) if members.peek().is_none() => {
+                Err(error @ ClientError::Denied(_)) if tries.count >= TRIES_MAX => {
                     return Err(self.refused(error.to_string()));
                 }
-                Err(error) => log::info!("joining through {member}: {error}; asking again"),
+                Err(error) => tries.pause(error.to_string()).await?,
             }
-            pinion_runtime::sleep(TRY_EVERY).await;
+            if tries.count.is_multiple_of(TRIES_MAX) {
+                // The stores may have moved, or others may have come.
+                members = self.find_cluster(credentials, Tries::new(self, waits)).await?;
+            }
         };
         let identity = Identity { cluster: joined.cluster, store: joined.store, token };
         known_addresses::write(data_dir, &joined.stores).await?;
@@ -82,10 +87,12 @@ impl Join {
     }
 
     /// Waits until stores of the list answer, and returns where they do.
-    async fn find_cluster(&self, credentials: &Credentials) -> Result<Vec<SocketAddr>, ShardError> {
-        let mut tries = 0;
+    async fn find_cluster(
+        &self,
+        credentials: &Credentials,
+        mut tries: Tries<'_>,
+    ) -> Result<Vec<SocketAddr>, ShardError> {
         loop {
-            tries += 1;
             let Answers { stores, own, error } =
                 join_list::ask_all(&self.stores, &self.addresses, credentials).await;
             if let Some(first) = stores.first() {
@@ -109,16 +116,44 @@ impl Join {
                 let advice = "A new store of a secure cluster needs --join-token, or a certificate";
                 return Err(self.refused(format!("{denied}. {advice}")));
             }
-            if tries >= TRIES_MAX {
-                let error = error.map(|error| format!(": {error}")).unwrap_or_default();
-                return Err(self.refused(format!("no store can be reached there{error}")));
-            }
-            pinion_runtime::sleep(TRY_EVERY).await;
+            // Waiting does not mend certificates.
+            tries.waits &= !matches!(error, Some(ClientError::Tls(_)));
+            let error = error.map(|error| format!(": {error}")).unwrap_or_default();
+            tries.pause(format!("no store can be reached there{error}")).await?;
         }
     }
 
     fn refused(&self, what: String) -> ShardError {
         ShardError::Join { stores: self.stores.join(","), what }
+    }
+}
+
+/// The attempts of a new store to find its cluster, or to join it.
+struct Tries<'a> {
+    join: &'a Join,
+    /// Whether they have no bound.
+    waits: bool,
+    count: usize,
+    told: Option<Instant>,
+}
+
+impl<'a> Tries<'a> {
+    fn new(join: &'a Join, waits: bool) -> Self {
+        Self { join, waits, count: 0, told: None }
+    }
+
+    /// Waits until the next attempt is due, or gives up.
+    async fn pause(&mut self, why: String) -> Result<(), ShardError> {
+        self.count += 1;
+        if !self.waits && self.count >= TRIES_MAX {
+            return Err(self.join.refused(why));
+        }
+        if self.told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
+            self.told = Some(now());
+            log::warn!("waiting to join the cluster at {}: {why}", self.join.stores.join(","));
+        }
+        pinion_runtime::sleep(TRY_EVERY).await;
+        Ok(())
     }
 }
 

@@ -61,7 +61,7 @@ impl Shard {
         port: CorePort,
         join: &Join,
     ) -> Result<Self, ShardError> {
-        let CorePort(sender, receiver, gate, retention) = port;
+        let CorePort(sender, receiver, gate, retention, waits) = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
         let orphans = match core {
@@ -86,6 +86,7 @@ impl Shard {
             staged = StagedMerge::list(&data_dir).await?;
             early.stores = known_addresses::read(&data_dir).await?;
         }
+        early.waits_for_cluster = waits;
         early.credentials = gate.as_ref().map(Gate::credentials).cloned().unwrap_or_default();
         let identity = early
             .agree_on_identity(&sender, &opening, structures.identity, join, &data_dir)
@@ -207,6 +208,7 @@ struct Early {
     doubts: Doubts,
     /// What the store joins with.
     credentials: Credentials,
+    waits_for_cluster: bool,
 }
 
 impl Early {
@@ -219,6 +221,7 @@ impl Early {
             positions: LogPositions::default(),
             doubts: Doubts::default(),
             credentials: Credentials::default(),
+            waits_for_cluster: false,
         }
     }
 
@@ -330,8 +333,9 @@ impl Early {
             Some(_) if join.stores.is_empty() => return Err(ShardError::IsJoining),
             None if join.stores.is_empty() => return Err(ShardError::NoCluster),
             kept => {
+                let (credentials, waits) = (&self.credentials, self.waits_for_cluster);
                 let (identity, stores) =
-                    join.enter(opening, kept, data_dir, &self.credentials).await?;
+                    join.enter(opening, kept, data_dir, credentials, waits).await?;
                 self.stores = stores;
                 identity
             }

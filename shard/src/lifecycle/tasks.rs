@@ -8,6 +8,7 @@ use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
 use crate::driver::archive;
 use crate::places::Places;
+use crate::probes;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::scrub::{Scrub, ScrubOptions};
@@ -53,7 +54,6 @@ impl Tasks<'_> {
     pub(super) fn start_cluster(&self, listener: impl Future<Output = ()> + 'static) {
         let shard = || self.0.clone();
         self.start("listener", Phase::Stopped, listener);
-        self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
         if let Some(limits) = self.0.0.links.catch_up.limits.get() {
             self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
@@ -63,6 +63,8 @@ impl Tasks<'_> {
         self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);
         self.repeat("old snapshots", Shard::release_snapshots);
         if self.0.core() == CoreId(0) {
+            self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
+            self.start("probes", Phase::Ending, probes::run(shard()));
             self.start("log positions", Phase::Stopped, shard().tell_positions());
             self.start("heartbeats", Phase::Stopping, shard().report_to_scheduler());
             self.start("load", Phase::Ending, load::measure(shard()));

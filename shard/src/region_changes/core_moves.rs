@@ -14,9 +14,11 @@ const MOVING_MAX: usize = 4;
 const RETRY_AFTER: Duration = Duration::from_secs(5);
 
 impl Shard {
-    /// Whether this core should lead regions: it has room for writes, and does not stop.
+    /// Whether this core should lead regions: it can write, and does not stop.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
-        self.0.engine.accepts_writes() && !self.0.shutdown.is_ending()
+        self.0.engine.accepts_writes()
+            && !self.0.links.is_withdrawn.get()
+            && !self.0.shutdown.is_ending()
     }
 
     /// Gives the regions that a split has made and changed their loads and their cores.

@@ -13,7 +13,7 @@
 //! If a region has no leader without its doubted peers, [`recovery`](crate::repair::recovery)
 //! takes over. That includes regions whose only voter is on this store.
 
-use crate::cluster::store_list::connect;
+use crate::cluster::dial::Dialer;
 use crate::core::Shard;
 use crate::core::log_loss::PEERS_UNKNOWN;
 use crate::core::mailbox::NoAnswer;
@@ -137,9 +137,7 @@ impl Shard {
             }
             let asked = async {
                 if client.is_none() {
-                    let address = self.0.links.address_of(store);
-                    let address = address.ok_or(ClientError::Closed("it is not known".into()))?;
-                    client = Some(connect(address, &self.0.security.credentials()).await?);
+                    client = Some(Dialer::new(&self, store).admin().await?);
                 }
                 client.as_ref().expect("a client was just put there").ask(&present).await
             };

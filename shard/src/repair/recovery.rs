@@ -10,7 +10,7 @@
 //! may have forgotten a change of members: the latest configuration that any store knows decides
 //! who the voters are. The term of the new leader is higher than that of every entry on the disks.
 
-use crate::cluster::store_list::connect;
+use crate::cluster::dial::Dialer;
 use crate::core::Shard;
 use crate::replica::Peer;
 use pinion_capnp::admin::{AskStandings, Standing};
@@ -125,8 +125,7 @@ impl Shard {
             self.0.links.stores().into_iter().filter(|store| !self.0.links.has_left(*store));
         let asked = others.map(async |to| {
             let call = AskStandings { cluster: self.cluster(), to, regions: regions.clone() };
-            let credentials = self.0.security.credentials();
-            let client = connect(self.0.links.address_of(to)?, &credentials).await.ok()?;
+            let client = Dialer::new(self, to).admin().await.ok()?;
             client.ask(&call).await.ok().map(|standings| (to, standings))
         });
         let mut answers = futures_util::future::join_all(asked).await;

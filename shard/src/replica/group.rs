@@ -15,6 +15,9 @@ const STRANGERS_MAX: usize = 16;
 /// never learn whether the entries were committed: it may not hear from the new leader.
 const PROPOSALS_OUTLIVE_TICKS: u32 = 40;
 
+/// A follower counts as pending if it lacks more entries than this.
+pub(crate) const PENDING_LAG: u64 = 1000;
+
 /// The peer that a message comes from, and the core of its store that it is on.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sender {
@@ -288,6 +291,17 @@ impl Peer {
             .collect();
         behind.sort_unstable();
         behind
+    }
+
+    /// Members that this leader cannot use now: they lag, or it does not hear from them.
+    pub(crate) fn pending(&self) -> Vec<PeerId> {
+        if !self.is_leader() {
+            return Vec::new();
+        }
+        let mut pending = [self.lagging(PENDING_LAG), self.unreachable()].concat();
+        pending.sort_unstable();
+        pending.dedup();
+        pending
     }
 }
 

@@ -5,10 +5,11 @@ use crate::core::connections::Server;
 use crate::places::{Place, Places};
 use crate::services::server::CoreServer;
 use crate::services::spread::Spreader;
+use crate::services::tunnel;
 use futures_util::future::{Either, select};
 use pinion_capnp::server::Pool;
 use pinion_engine::{Patience, WaitingStep};
-use pinion_runtime::net::TcpListener;
+use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::time::timeout;
 use std::io;
 use std::rc::Rc;
@@ -102,6 +103,36 @@ impl Door {
     }
 }
 
+/// Gives each connection that has a place to whoever serves it.
+struct Entrance {
+    shard: Shard,
+    server: Rc<CoreServer>,
+    spreader: Option<Rc<Spreader>>,
+    places: Places,
+    /// Each connection whose first bytes are waited for holds a clone.
+    waiting: Rc<()>,
+}
+
+impl Entrance {
+    fn let_in(&self, stream: TcpStream, place: Place) {
+        match self.spreader.clone() {
+            Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, place))),
+            None => self.server.clone().take(stream, self.shard.core(), Box::new(place)),
+        }
+    }
+
+    /// The same while other stores may open tunnels through this one.
+    async fn sort(self: Rc<Self>, stream: TcpStream, place: Place) {
+        let waiting = self.waiting.clone();
+        let preamble = tunnel::preamble_of(&stream, Rc::strong_count(&waiting)).await;
+        drop(waiting);
+        match preamble {
+            Some(preamble) => tunnel::serve(&self.shard, preamble, stream, &self.places).await,
+            None => self.let_in(stream, place),
+        }
+    }
+}
+
 /// Lets a silent connection give its place, and waits until it has.
 async fn make_room(pool: &Pool) -> bool {
     let Some(leaving) = pool.make_room() else { return false };
@@ -119,18 +150,18 @@ impl Shard {
         server: Rc<CoreServer>,
         places: Places,
     ) {
-        let spreader = Spreader::new(&self, server.clone());
+        let entrance = Entrance {
+            shard: self.clone(),
+            server: server.clone(),
+            spreader: Spreader::new(&self, server.clone()),
+            places: places.clone(),
+            waiting: Rc::default(),
+        };
+        let entrance = Rc::new(entrance);
         let patience = self.0.engine.patience().clone();
         let shard = self.clone();
-        let mut door = Door {
-            shard,
-            server: server.clone(),
-            places,
-            in_a_row: 0,
-            refused: 0,
-            patience,
-            waiting: None,
-        };
+        let mut door =
+            Door { shard, server, places, in_a_row: 0, refused: 0, patience, waiting: None };
         let mut closing = std::pin::pin!(self.0.shutdown.until_closing());
         loop {
             let accepted = {
@@ -157,9 +188,9 @@ impl Shard {
             };
             door.in_a_row = 0;
             door.waiting = None;
-            match spreader.clone() {
-                Some(spreader) => drop(pinion_runtime::spawn(spreader.spread(stream, place))),
-                None => server.clone().take(stream, self.core(), Box::new(place)),
+            match self.0.tunnels.ticket() {
+                Some(_) => drop(pinion_runtime::spawn(entrance.clone().sort(stream, place))),
+                None => entrance.let_in(stream, place),
             }
         }
     }

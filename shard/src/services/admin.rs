@@ -3,20 +3,21 @@
 use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::mailbox::NoAnswer;
-use crate::core::{Shard, load};
+use crate::core::{Shard, health, load};
 use crate::region_changes::relocate;
-use crate::services::{maintenance, raw_cursor};
+use crate::services::{maintenance, raw_cursor, tunnel};
 use crate::system::access::AccessRecord;
 use crate::system::merges::MergeScheduler;
 use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
-    AdminService, Announce, AskLoad, AskMaintenance, AskOracle, AskScheduler, AskSecurity,
-    AskStandings, CancelOperator, ChangeAccess, ChangePeers, ChangeRules, ChangeSetting,
-    CheckChange, Drain, DrainStore, ExplainRegion, Explained, FindRegion, Info, Introduce,
-    Introduced, JoinRequest, Joined, LabelStore, MaintenanceState, MergeRegions, MoveToCore,
-    OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage, ReadRawCursor, Recover, RegionInfo,
-    RegionPage, Regions, Rule, RuleOptions, Scatter, SchedulerState, SecurityState, SettingState,
-    Split, Spread, Standing, StartScrub, Statistics, StoreInfo, StoreLoad, Stores, TransferLeader,
+    AdminService, Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
+    AskSecurity, AskStandings, CancelOperator, ChangeAccess, ChangePeers, ChangeRules,
+    ChangeSetting, CheckChange, Drain, DrainStore, ExplainRegion, Explained, FindRegion,
+    HealthReport, Info, Introduce, Introduced, JoinRequest, Joined, LabelStore, MaintenanceState,
+    MergeRegions, MoveToCore, OpenRawCursor, OpenedRawCursor, OracleState, RawCursorPage,
+    ReadRawCursor, Recover, RegionInfo, RegionPage, Regions, Rule, RuleOptions, Scatter,
+    SchedulerState, SecurityState, SettingState, Split, Spread, Standing, StartScrub, Statistics,
+    StoreInfo, StoreLoad, Stores, TransferLeader,
 };
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
@@ -119,6 +120,11 @@ impl AdminService for StoreAdmin {
 
     async fn maintenance(&self, _: AskMaintenance) -> Result<MaintenanceState, Refusal> {
         maintenance::state(&self.shard).await
+    }
+
+    async fn health(&self, call: AskHealth) -> Result<HealthReport, Refusal> {
+        let ticket = if call.wants_ticket { tunnel::give_ticket(&self.shard).await } else { None };
+        Ok(HealthReport { faults: health::report(&self.shard), ticket })
     }
 
     async fn scrub(&self, _: StartScrub) -> Result<(), Refusal> {

@@ -20,6 +20,7 @@ pub(crate) mod route;
 pub(crate) mod server;
 mod spread;
 mod tasks;
+mod tunnel;
 mod txn;
 mod watch;
 

@@ -95,20 +95,30 @@ impl Spreader {
 
 /// Whether the client has chosen core 0.
 async fn routes(socket: &TcpStream, patience: Duration) -> bool {
+    peek_until(socket, patience, opening::routes).await.unwrap_or(false)
+}
+
+/// Shows `judge` the first bytes of a connection as they arrive, until it knows enough. `None` if
+/// the connection ends before, or takes too long.
+pub(super) async fn peek_until<T>(
+    socket: &TcpStream,
+    patience: Duration,
+    judge: impl Fn(&[u8]) -> Option<T>,
+) -> Option<T> {
     let look = || {
         let mut first = [0; opening::SEARCHED_BYTES];
         match socket.peek(&mut first) {
-            Ok(count @ 1..) => opening::routes(&first[..count]),
-            Err(error) if error.kind() == ErrorKind::WouldBlock => None,
-            _ => Some(false),
+            Ok(count @ 1..) => Ok(judge(&first[..count])),
+            Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(None),
+            _ => Err(()),
         }
     };
     let begun = now();
     loop {
-        match look() {
-            Some(routes) => return routes,
-            None if begun.elapsed() >= patience => return false,
-            None => sleep(begun.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await,
+        match look().ok()? {
+            None if begun.elapsed() < patience => {}
+            found => return found,
         }
+        sleep(begun.elapsed().clamp(PAUSE_MIN, PAUSE_MAX)).await;
     }
 }

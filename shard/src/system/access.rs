@@ -6,8 +6,8 @@
 use super::oracle::damaged;
 use crate::cluster::system_region::{ClusterCall, RETRY_AFTER, TRIES_MAX};
 use crate::cluster::{features, metadata};
-use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
+use crate::core::{Shard, health};
 use crate::replica::Peer;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
@@ -80,9 +80,10 @@ impl AccessRecord<'_> {
             return Ok(());
         }
         features::require(self.shard, Features::USERS).await.map_err(|store| {
+            let store = health::with_version(self.shard, store);
             Refusal::invalid(format!(
-                "store {store} is of a release without users, or does not answer: upgrade or start \
-                 it first"
+                "{store} is of a release without users, or does not answer: upgrade or start it \
+                 first"
             ))
         })
     }

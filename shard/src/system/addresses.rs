@@ -1,42 +1,36 @@
 //! A store announces its addresses to the leader of the system region, and learns those of the
 //! other stores.
 
+use crate::cluster::dial::Dialer;
 use crate::cluster::known_addresses;
 use crate::cluster::links::asked;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::Shard;
 use pinion_capnp::{JoinRequest, StoreRecord, admin};
-use pinion_types::{CoreId, Refusal, StoreId};
-use std::net::SocketAddr;
+use pinion_types::{Refusal, StoreId};
 use std::time::Duration;
 
 /// How often the cluster metadata is checked.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
 impl Shard {
-    /// Keeps the addresses of the stores up to date.
+    /// Keeps the addresses of the stores up to date. Runs on core 0.
     pub(crate) async fn keep_place_in_cluster(self) {
         let (mut announced, mut kept) = (false, Vec::new());
         loop {
-            self.look_up_stores().await;
-            if self.0.core == CoreId(0) {
-                let addresses = self.own_addresses();
-                if !announced && !addresses.is_empty() {
-                    let call = ClusterCall::Announce { store: self.0.store, addresses };
-                    announced = self.cluster_anywhere(call).await.is_ok();
-                }
-                let stores = self.cluster_anywhere(ClusterCall::Stores).await;
-                if stores.is_err() {
-                    self.look_for_moved_stores().await;
-                }
-                if let Ok(ClusterReply::Stores(records)) = stores {
-                    self.learn_stores(&records);
-                }
+            let addresses = self.own_addresses();
+            if !announced && !addresses.is_empty() {
+                let call = ClusterCall::Announce { store: self.0.store, addresses };
+                announced = self.cluster_anywhere(call).await.is_ok();
             }
-            if self.0.core == CoreId(0) {
-                self.keep_stores(&mut kept).await;
+            let stores = self.cluster_anywhere(ClusterCall::Stores).await;
+            if stores.is_err() {
+                self.look_for_moved_stores().await;
             }
-
+            if let Ok(ClusterReply::Stores(records)) = stores {
+                self.learn_stores(&records);
+            }
+            self.keep_stores(&mut kept).await;
             pinion_runtime::pause(LOOK_EVERY).await;
         }
     }
@@ -71,8 +65,7 @@ impl Shard {
         };
         let mut last = refused;
         for store in asked.into_iter().filter(|store| *store != self.0.store) {
-            let Some(address) = self.0.links.address_of(store) else { continue };
-            match self.ask_store(store, address, &call).await {
+            match self.ask_store(store, &call).await {
                 Ok(reply) => return Ok(reply),
                 Err(error) => last = error,
             }
@@ -80,14 +73,9 @@ impl Shard {
         Err(last)
     }
 
-    async fn ask_store(
-        &self,
-        store: StoreId,
-        address: SocketAddr,
-        call: &ClusterCall,
-    ) -> Result<ClusterReply, Refusal> {
+    async fn ask_store(&self, store: StoreId, call: &ClusterCall) -> Result<ClusterReply, Refusal> {
         let failed = |error| asked(store, error);
-        let client = self.reach(address).await.map_err(failed)?;
+        let client = Dialer::new(self, store).admin().await.map_err(failed)?;
         match call {
             ClusterCall::AllocateIds(_)
             | ClusterCall::Timestamps(_)

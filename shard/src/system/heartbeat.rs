@@ -12,7 +12,7 @@ use crate::core::placement::{PeerSummary, StepUnderWay};
 use crate::core::survey::Survey;
 use crate::core::transfers::{RECEIVING_MAX, SENDING_MAX};
 use crate::options::ShardLimits;
-use crate::replica::Peer;
+use crate::replica::{PENDING_LAG, Peer};
 use futures_util::future::{Either, join_all, select};
 use pinion_capnp::link::HEARTBEAT_REGIONS_MAX;
 use pinion_runtime::mailbox::oneshot;
@@ -34,8 +34,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(200);
 const HEARTBEAT_PAUSE: Duration = Duration::from_millis(20);
 /// How much longer a store waits that the scheduler has asked to hurry.
 const HURRIED_WAIT: Duration = Duration::from_millis(30);
-/// A follower counts as pending if it lacks more entries than this.
-const PENDING_LAG: u64 = 1000;
 /// A change of a region's size is reported if it is at least so many bytes, and a twentieth.
 const SIZE_CHANGE_BYTES: u64 = 8 << 20;
 const SIZE_CHANGE_SHARE: u64 = 20;

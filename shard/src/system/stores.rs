@@ -2,12 +2,10 @@
 
 use crate::cluster::join_list::is_any;
 use crate::cluster::metadata::{self, StoreEntry};
-use crate::cluster::store_list::connect;
+use crate::cluster::store_list::meet;
 use crate::cluster::system_region::{RETRY_AFTER, TRIES_MAX, damaged};
 use crate::core::Shard;
 use crate::replica::Peer;
-use pinion_capnp::admin;
-use pinion_runtime::net::resolve;
 use pinion_runtime::time::timeout;
 use pinion_types::{Refusal, StoreId, StoreRecord};
 use std::rc::Rc;
@@ -113,16 +111,8 @@ impl Shard {
     /// The first of these addresses at which the store answers.
     async fn find_running(&self, store: StoreId, addresses: &[String]) -> Option<String> {
         let first = addresses.first()?;
-        let asked = async {
-            let address = *resolve(first).await.ok()?.first()?;
-            connect(address, &self.0.security.credentials())
-                .await
-                .ok()?
-                .ask(&admin::Info)
-                .await
-                .ok()
-        };
-        let info = timeout(RUNNING_MAX, asked).await.flatten()?;
+        let credentials = self.0.security.credentials();
+        let (_, _, info) = timeout(RUNNING_MAX, meet(first, &credentials)).await?.ok()?;
         (info.store == store && info.cluster == self.cluster()).then(|| first.clone())
     }
 

@@ -34,12 +34,16 @@ impl Call {
 
 fn json(health: &Health) -> Value {
     let Health { regions, down, leaderless, waiting, damaged, few, .. } = health;
+    let faults = health.verdict.faults.iter().map(
+        |fault| json!({ "store": fault.store.0, "cause": fault.cause.name(), "what": fault.what }),
+    );
     json!({
         "cluster": format!("{:016x}", health.cluster),
         "well": health.is_well(),
         "stores": health.stores,
         "stores_down": down,
-        "stores_that_may_be_lost": health.stores_that_may_be_lost(),
+        "stores_that_may_be_lost": health.verdict.stores_that_may_be_lost,
+        "faults": faults.collect::<Value>(),
         "replicas": health.replicas,
         "regions": regions.len(),
         "regions_without_leader": leaderless,

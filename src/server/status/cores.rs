@@ -9,7 +9,6 @@ use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, now, spawn};
 use pinion_shard::Shard;
 use pinion_shard::core::metrics::CoreReport;
-use pinion_shard::probes;
 use pinion_types::CoreId;
 use std::sync::{Arc, mpsc};
 use std::time::Duration;
@@ -35,9 +34,6 @@ impl Reporter {
     /// Reports now, and from now on whenever the core is asked. The first report of core 0 says
     /// that the store has started.
     pub(in crate::server) fn start(self, shard: &Shard) {
-        if shard.core() == CoreId(0) {
-            probes::start(shard);
-        }
         let (shard, mut asked) = (shard.clone(), self.report(shard));
         spawn(async move {
             while asked.await.is_ok() {

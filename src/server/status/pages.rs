@@ -16,7 +16,7 @@ pub(super) enum Page {
     Metrics,
     /// Whether every core answers.
     Health,
-    /// Whether the store also takes calls.
+    /// Whether the store also takes calls, and has a disk and a certificate that work.
     Ready,
     /// Whether the cluster also has its quorums.
     ClusterReady,
@@ -50,6 +50,9 @@ impl Page {
         let mut troubles = core_troubles(cores);
         if self != Self::Health && !first.takes_calls {
             troubles.push("the store is stopping".to_owned());
+        }
+        if self != Self::Health {
+            troubles.extend(health(cores).unreadiness());
         }
         if self == Self::ClusterReady {
             troubles.extend(health(cores).outages());

@@ -166,14 +166,14 @@ impl Gatherer {
         let &(store, address) = self.source.store.get()?;
         let credentials = self.source.gate.credentials().clone().routing();
         let own = credentials.clone();
-        let open = Rc::new(move || {
+        let open = Rc::new(move |_| {
             let credentials = own.clone();
             let connecting = async move { Connection::connect_with(address, &credentials).await };
             let late = || Err(ClientError::TimedOut(CONNECT_MAX));
             timeout(CONNECT_MAX, connecting).map(move |it| it.unwrap_or_else(late)).boxed_local()
         });
         let connected = async {
-            let cluster = Cluster::within((store, CoreId(0)), open, credentials).await?;
+            let cluster = Cluster::within((store, CoreId(0)), open, None, credentials).await?;
             Observer::new(cluster.with_timeout(CONNECT_MAX), self.source.keys).await
         };
         match connected.await {

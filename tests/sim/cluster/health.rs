@@ -13,29 +13,22 @@ use pinion_scheduler::Rule;
 use pinion_shard::ShardLimits;
 use pinion_shard::core::health::StoreHealth;
 use pinion_shard::core::metrics::{CoreReport, Measured};
-use pinion_shard::probes;
-use pinion_types::CoreId;
 use pinion_types::key::Zone;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// The metrics show a change within this time.
 const NOTICED: Duration = Duration::from_secs(5);
-/// The simulated core that runs a store's probes.
-const PROBER: CoreId = CoreId(200);
 
-fn start_probes(cluster: &Cluster<'_>) {
-    for store in &cluster.stores {
-        let first = store.shards().into_iter().find(|shard| shard.core() == CoreId(0)).unwrap();
-        drop(store.host.spawn_core(PROBER, async move {
-            probes::start(&first);
-            std::future::pending::<()>().await;
-        }));
-    }
+pub(super) fn health(store: &Store) -> StoreHealth {
+    store.shards().iter().map(|shard| CoreReport::of(shard).health).collect()
 }
 
-fn health(store: &Store) -> StoreHealth {
-    store.shards().iter().map(|shard| CoreReport::of(shard).health).collect()
+pub(super) fn gauge(health: &StoreHealth, name: &str) -> f64 {
+    match health.samples().into_iter().find(|sample| sample.name == name).unwrap().value {
+        Measured::Level(level) => level,
+        other => panic!("{name} is {other:?}"),
+    }
 }
 
 #[track_caller]
@@ -53,7 +46,6 @@ fn both_sides_of_a_partition_tell_what_they_have_lost() {
     run(Config::new(1), |simulation| {
         let cluster = Cluster::start(simulation, &[2; 3]);
         cluster.wait_for_voters(3);
-        start_probes(&cluster);
         for alone in 0..3 {
             simulation.heal_all();
             simulation.run_for(2 * NOTICED);
@@ -84,7 +76,6 @@ fn a_learner_and_a_store_without_replicas_notice_that_the_quorum_is_lost() {
     run(Config::new(1), |simulation| {
         let by_hand = ShardLimits { replicas: 0, ..limits() };
         let cluster = Cluster::start_with(simulation, &[1; 3], by_hand);
-        start_probes(&cluster);
         simulation.block_on(async {
             let region = region_of(&cluster, b"key").unwrap();
             let add = [PeerChange { store: Store::id(1), kind: PeerChangeKind::AddLearner }];
@@ -104,7 +95,6 @@ fn a_learner_and_a_store_without_replicas_notice_that_the_quorum_is_lost() {
 #[test]
 fn a_store_that_was_removed_is_not_down() {
     three(async |cluster| {
-        start_probes(&cluster);
         let client = connect(&cluster).await;
         cluster.cut_power(2);
         sleep(NOTICED).await;
@@ -118,7 +108,6 @@ fn a_store_that_was_removed_is_not_down() {
 #[test]
 fn a_rule_may_ask_for_one_voter_and_the_scheduler_sees_its_loss() {
     three(async |cluster| {
-        start_probes(&cluster);
         let client = connect(&cluster).await;
         let (start, end) = (vec![Zone::Raw.prefix()], vec![Zone::Transactional.prefix()]);
         let rule = Rule { name: "one".into(), start, end, replicas: Some(1), ..Rule::default() };
@@ -149,7 +138,6 @@ fn a_rule_may_ask_for_one_voter_and_the_scheduler_sees_its_loss() {
 #[test]
 fn a_rule_that_needs_more_stores_is_counted() {
     three(async |cluster| {
-        start_probes(&cluster);
         let start = vec![Zone::Transactional.prefix()];
         let rule = Rule { name: "five".into(), start, replicas: Some(5), ..Rule::default() };
         connect(&cluster).await.rules(ChangeRules::Set(rule)).await.unwrap();

@@ -57,6 +57,7 @@ mod garbage;
 mod gateway;
 mod group_commit;
 mod growth;
+mod half_failures;
 mod healing;
 mod health;
 mod hot_keys;

@@ -23,29 +23,32 @@ use std::time::Duration;
 const SECOND: Duration = Duration::from_secs(1);
 const FAMILY: ColumnFamily = ColumnFamily::Default;
 
-fn gates() -> Vec<Gate> {
+pub(super) fn gates() -> Vec<Gate> {
     GATES.with_borrow(|gates| gates.iter().flatten().map(|(_, gate)| gate.clone()).collect())
 }
 
-fn subject(kind: Kind, name: &str) -> Subject {
+pub(super) fn subject(kind: Kind, name: &str) -> Subject {
     Subject::new("test", kind, name).unwrap()
 }
 
-fn credentials(subject: Option<Subject>) -> Credentials {
+pub(super) fn credentials(subject: Option<Subject>) -> Credentials {
     let credentials = Credentials::default();
     credentials.simulate(subject, Mode::Tls);
     credentials
 }
 
-fn of(kind: Kind, name: &str) -> Credentials {
+pub(super) fn of(kind: Kind, name: &str) -> Credentials {
     credentials(Some(subject(kind, name)))
 }
 
-fn set_mode(place: usize, mode: Mode) {
+pub(super) fn set_mode(place: usize, mode: Mode) {
     gates()[place].credentials().simulate(Some(subject(Kind::Store(Store::id(place)), "")), mode);
 }
 
-async fn connect(cluster: &Cluster<'_>, credentials: Credentials) -> Result<Client, Error> {
+pub(super) async fn connect(
+    cluster: &Cluster<'_>,
+    credentials: Credentials,
+) -> Result<Client, Error> {
     let addresses: Vec<_> = cluster.stores.iter().map(Store::address).collect();
     Client::connect_with(&addresses, Options::default(), credentials).await
 }
@@ -88,7 +91,7 @@ fn with_secure_stores<T: Send>(
     })
 }
 
-async fn add_user(admin: &Client, name: &str, read: &[&str], write: &[&str]) {
+pub(super) async fn add_user(admin: &Client, name: &str, read: &[&str], write: &[&str]) {
     let list = |list: &[&str]| list.iter().map(|prefix| prefix.as_bytes().to_vec()).collect();
     let keys = Prefixes::new(list(read), list(write));
     admin.change_access(Change::SetRole(name.into(), keys)).await.unwrap();
@@ -330,6 +333,6 @@ fn there_are_no_users_while_a_store_is_of_an_earlier_release() {
         let old = (super::timestamps::next_oracle(cluster, None).await + 1) % 3;
         cluster.stores[old].shards().iter().for_each(pinion_shard::testing::go_without_frames);
         let refusal = client.change_access(Change::SetUser("app".into(), [].into())).await;
-        assert!(refusal.unwrap_err().to_string().contains("release without users"));
+        assert!(refusal.unwrap_err().to_string().contains("version test is of a release without"));
     });
 }

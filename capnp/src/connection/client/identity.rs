@@ -21,15 +21,16 @@ impl Client {
     ) -> Result<Self, ClientError> {
         let stream = credentials.connect(address).await?;
         let store = proved_store(&stream);
-        let mut client = Self::bootstrap(stream, credentials.mark()).await?;
+        let mut client = credentials.step(1, Self::bootstrap(stream, credentials.mark())).await??;
         if let Some(store) = store {
             let identity = match credentials.token() {
-                Some(token) => client.ask_bootstrap(&Login(token)).await?,
-                None => client.ask_bootstrap(&Identify).await?,
+                // A store takes a second to say that a token is wrong.
+                Some(token) => credentials.step(2, client.ask_bootstrap(&Login(token))).await??,
+                None => credentials.step(1, client.ask_bootstrap(&Identify)).await??,
             };
             client.proved = Some(Rc::new(Proved { store, identity }));
         }
-        client.with_interfaces().await
+        credentials.step(1, client.with_interfaces()).await?
     }
 
     /// Makes a call of the bootstrap object.

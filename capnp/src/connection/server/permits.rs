@@ -110,7 +110,7 @@ fn admin_need(method: u16) -> Need {
         () if is!(Regions, FindRegion) => Need::Regions,
         () if is!(Statistics, AskOracle, AskScheduler, ExplainRegion, AskLoad) => Need::Monitor,
         () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
-        () if is!(AskMaintenance) => Need::Monitor,
+        () if is!(AskMaintenance, AskHealth) => Need::Monitor,
         () if is!(JoinRequest, Introduce) => Need::Store,
         () if is!(Announce, AskStandings) => Need::StoreOrAdmin,
         () => Need::Admin,
@@ -231,6 +231,9 @@ pub(super) fn admin(rights: &Rights, call: &AdminCall) -> Permit {
         }
         (Rights::Store(own), AdminCall::Announce(call)) => own_name(*own, call.store),
         (Rights::Store(own), AdminCall::Introduce(call)) => own_name(*own, call.store),
+        (Rights::User { .. }, AdminCall::AskHealth(call)) if call.wants_ticket => {
+            Err("connect through a store".to_owned())
+        }
         _ => change_of(call).map_or(Ok(()), |_| Err("change settings or rules".to_owned())),
     }
 }
@@ -292,6 +295,7 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         | AdminCall::CheckChange(_)
         | AdminCall::AskLoad(_)
         | AdminCall::AskMaintenance(_)
+        | AdminCall::AskHealth(_)
         | AdminCall::ReadRawCursor(_)
         | AdminCall::AskSecurity(_) => return None,
         AdminCall::JoinRequest(call) => return Some(format!("Join from {:?}", call.addresses)),

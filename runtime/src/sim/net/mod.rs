@@ -47,7 +47,7 @@ struct State {
     blocked: BTreeSet<Link>,
     delays: BTreeMap<Link, Range<Duration>>,
     /// What the hosts' resolver knows.
-    names: BTreeMap<String, IpAddr>,
+    names: BTreeMap<String, Vec<IpAddr>>,
     last_id: u64,
     last_port: u16,
 }

@@ -8,20 +8,20 @@ use std::time::Duration;
 /// How long a lookup takes.
 const LOOKUP: Duration = Duration::from_millis(2);
 
-/// The address that a host's name and a port stand for when the lookup ends.
+/// The addresses that a host's name and a port stand for when the lookup ends.
 pub(crate) async fn resolve(here: Here, name: &str) -> io::Result<Vec<SocketAddr>> {
     let wrong = |what| io::Error::new(io::ErrorKind::InvalidInput, what);
     let (host, port) = name.rsplit_once(':').ok_or(wrong("the port is missing"))?;
     let port = port.parse().map_err(|_| wrong("the port is not a number"))?;
     here.clone().sleep(LOOKUP).await;
     let state = here.world.network.state.borrow();
-    let ip = state.names.get(host).ok_or(io::ErrorKind::NotFound)?;
-    Ok(vec![SocketAddr::new(*ip, port)])
+    let ips = state.names.get(host).ok_or(io::ErrorKind::NotFound)?;
+    Ok(ips.iter().map(|ip| SocketAddr::new(*ip, port)).collect())
 }
 
 impl World {
-    /// Gives a name an address, in place of the one that it had.
-    pub(in super::super) fn set_name(&self, name: &str, ip: IpAddr) {
-        self.network.state.borrow_mut().names.insert(name.to_owned(), ip);
+    /// Gives a name addresses, in place of those that it had.
+    pub(in super::super) fn set_name(&self, name: &str, ips: &[IpAddr]) {
+        self.network.state.borrow_mut().names.insert(name.to_owned(), ips.to_vec());
     }
 }

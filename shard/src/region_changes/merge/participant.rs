@@ -2,6 +2,7 @@
 
 use super::{BUSY, Merger, can_merge, staged};
 use crate::cluster::links::asked;
+use crate::core::{Shard, health};
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
 use crate::replica::{Peer, Proposal};
@@ -35,7 +36,7 @@ impl Merger {
             }
             let link = self.0.link(store).ok_or(BUSY)?;
             link.ask(&step).await.map_err(|error| match error {
-                ClientError::Unimplemented(_) => too_old(store),
+                ClientError::Unimplemented(_) => too_old(&self.0, store),
                 error => asked(store, error),
             })
         };
@@ -46,7 +47,7 @@ impl Merger {
     pub(crate) fn take(&self, step: MergeStep) -> LocalBoxFuture<'_, Result<MergeFate, Refusal>> {
         Box::pin(async move {
             if self.0.0.links.lacks_frames.get() {
-                return Err(too_old(self.0.store()));
+                return Err(too_old(&self.0, self.0.store()));
             }
             let MergeStep { kind, merge, .. } = step;
             let (source, target) = (merge.source.id, merge.target);
@@ -185,6 +186,7 @@ fn fate_by(left: &Peer, merge: &Merge) -> MergeFate {
     }
 }
 
-fn too_old(store: StoreId) -> Refusal {
-    Refusal::invalid(format!("store {store} runs a version without merges: upgrade all stores"))
+fn too_old(shard: &Shard, store: StoreId) -> Refusal {
+    let store = health::with_version(shard, store);
+    Refusal::invalid(format!("{store} does not know merges: upgrade all stores"))
 }

@@ -7,7 +7,7 @@
 use super::facts::has_read_too_much;
 use super::run::Started;
 use crate::cluster::features;
-use crate::core::Shard;
+use crate::core::{Shard, health};
 use pinion_capnp::SMALL_TXN_VALUE_BYTES_MAX;
 use pinion_capnp::link::Features;
 use pinion_capnp::txn::Header;
@@ -26,8 +26,9 @@ pub(super) async fn check_values(shard: &Shard, mutations: &[Mutation]) -> Resul
         return Ok(());
     };
     Box::pin(features::require(shard, Features::LARGE_TXN_VALUES)).await.map_err(|store| {
+        let store = health::with_version(shard, store);
         let what = format!(
-            "the bytes of a transactional value (while store {store} is of an earlier release, or \
+            "the bytes of a transactional value (while {store} is of an earlier release, or \
              does not answer)"
         );
         Refusal::TooLarge { what, limit: SMALL_TXN_VALUE_BYTES_MAX as u64, got: got as u64 }

@@ -40,8 +40,8 @@ const WRITER: &str = "Raw.put Raw.delete Raw.batchPut Raw.batchDelete Raw.delete
     Txn.deleteRange Transaction.lock";
 const MONITOR: &str = "Pinion.txnKv Admin.regions Admin.region Admin.statistics \
     Admin.timestampOracle Admin.scheduler Admin.explainRegion Admin.settings Admin.rules \
-    Admin.load Admin.ruleOptions Admin.security Admin.maintenance TxnKv.safePoints \
-    TxnKv.clockReport";
+    Admin.load Admin.ruleOptions Admin.security Admin.maintenance Admin.health \
+    TxnKv.safePoints TxnKv.clockReport";
 const ONLY_STORES: &str = "Pinion.link Admin.join Admin.introduce";
 
 /// Whether a method is due to somebody. A new one is due only to administrators, or to stores.

@@ -1,0 +1,153 @@
+//! The faults that a store finds in itself, and in the voters of the regions that it leads.
+//!
+//! Cost: once a second, a pass over the peers that are awake. The voters of a quiet leader are
+//! up to date, unless their store sends no signs of life.
+
+use super::PROBE_EVERY;
+use super::pulse::Pulse;
+use crate::core::Shard;
+use pinion_runtime::{Instant, now, pause, spawn};
+use pinion_types::health::{Cause, Fault};
+use pinion_types::{CoreId, PeerRole, RegionId, StoreId};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// A disk hangs if a write takes so long. Too short: a busy disk costs its store all its leaders.
+/// Too long: the regions that it leads wait.
+pub(super) const HANGS_AFTER: Duration = Duration::from_secs(10);
+/// A core has stalled if it takes so long to answer.
+const STALLED_AFTER: Duration = Duration::from_secs(5);
+
+/// For each store, how many of its voters are behind, and the region of one of them.
+type Behind = BTreeMap<StoreId, (usize, RegionId)>;
+
+/// What a core has found in its last look.
+#[derive(Default)]
+struct Look {
+    log_hangs: bool,
+    is_full: bool,
+    /// The last durable group of its log.
+    durable: u64,
+    behind: Behind,
+}
+
+#[derive(Default)]
+struct CoreState {
+    look: Look,
+    /// The look before. Each election and each split makes voters pending for a moment.
+    was_behind: Behind,
+    /// Since when the core owes an answer.
+    asked: Option<Instant>,
+}
+
+/// Watches the cores and the disk of a store, from core 0.
+pub(super) struct OwnFaults {
+    shard: Shard,
+    cores: RefCell<BTreeMap<CoreId, CoreState>>,
+    pulse: Pulse,
+    /// The store's own faults that were logged last.
+    logged: RefCell<Vec<Fault>>,
+}
+
+impl OwnFaults {
+    pub(super) fn watch(shard: &Shard) -> Rc<Self> {
+        let (cores, pulse, logged) = Default::default();
+        let own = Rc::new(Self { shard: shard.clone(), cores, pulse, logged });
+        for core in shard.all_cores() {
+            spawn(own.clone().watch_core(core));
+        }
+        let watcher = own.clone();
+        spawn(async move {
+            let written = || watcher.cores.borrow().values().map(|core| core.look.durable).sum();
+            watcher.pulse.run(&watcher.shard, written).await;
+        });
+        own
+    }
+
+    async fn watch_core(self: Rc<Self>, core: CoreId) {
+        while !self.shard.0.shutdown.is_ending() {
+            self.cores.borrow_mut().entry(core).or_default().asked.get_or_insert_with(now);
+            if let Ok(look) = self.shard.call(core, async |shard| look(&shard)).await {
+                let mut cores = self.cores.borrow_mut();
+                let was_behind = cores.remove(&core).unwrap_or_default().look.behind;
+                cores.insert(core, CoreState { look, was_behind, asked: None });
+            }
+            pause(PROBE_EVERY).await;
+        }
+    }
+
+    /// The faults as of the last looks.
+    pub(super) fn faults(&self) -> Vec<Fault> {
+        let mut behind = Behind::new();
+        for CoreState { look, was_behind, .. } in self.cores.borrow().values() {
+            let lasting = look.behind.iter().filter(|(store, _)| was_behind.contains_key(store));
+            for (store, (regions, first)) in lasting {
+                behind.entry(*store).or_insert((0, *first)).0 += regions;
+            }
+        }
+        let mut faults = self.of_this_store();
+        self.log(&faults);
+        let of_store = |(store, (regions, first))| Fault::behind(store, regions, first);
+        faults.extend(behind.into_iter().map(of_store));
+        faults
+    }
+
+    fn of_this_store(&self) -> Vec<Fault> {
+        let cores = self.cores.borrow();
+        let hangs = self.pulse.hangs() || cores.values().any(|core| core.look.log_hangs);
+        let disk = match hangs {
+            true => Some(format!("its disk has not finished a write for {HANGS_AFTER:?} or more")),
+            false => self.pulse.error().map(|error| format!("its disk fails writes: {error}")),
+        };
+        let is_full = !hangs && cores.values().any(|core| core.look.is_full);
+        let is_stalled =
+            |core: &CoreState| core.asked.is_some_and(|at| at.elapsed() > STALLED_AFTER);
+        let stalled = cores.iter().find(|(_, state)| is_stalled(state));
+        let found = [
+            (Cause::Disk, disk),
+            (Cause::DiskFull, is_full.then(|| "it has no room for writes".to_owned())),
+            (Cause::Core, stalled.map(|(core, _)| format!("its core {core} does not answer"))),
+            (Cause::Certificate, self.shard.0.security.gate.get().and_then(|gate| gate.unfit())),
+        ];
+        let fault =
+            |(cause, what): (_, Option<_>)| Some(Fault::new(self.shard.store(), cause, what?));
+        found.into_iter().filter_map(fault).collect()
+    }
+
+    /// Logs the changes of the faults that no other part of the store logs.
+    fn log(&self, faults: &[Fault]) {
+        let is_logged = |fault: &&Fault| matches!(fault.cause, Cause::Disk | Cause::Core);
+        let faults: Vec<Fault> = faults.iter().filter(is_logged).cloned().collect();
+        let before = self.logged.replace(faults.clone());
+        for fault in faults.iter().filter(|fault| !before.contains(fault)) {
+            log::error!("{fault}");
+        }
+        for fault in before.iter().filter(|fault| !faults.contains(fault)) {
+            log::info!("this is over: {fault}");
+        }
+    }
+}
+
+fn look(shard: &Shard) -> Look {
+    let (log, mut behind) = (shard.engine().log(), Behind::new());
+    let is_mute = |store: &StoreId| {
+        *store != shard.store()
+            && !shard.0.regions.roster().store(*store).is_some_and(|it| it.is_live)
+    };
+    let answers_only = shard.0.metrics.probed.borrow().judgement.reports.keys().any(is_mute);
+    for peer in if answers_only { shard.peers() } else { shard.0.regions.awake() } {
+        let (pending, region) = (peer.pending(), peer.region());
+        let voters = region.peers.iter().filter(|member| member.role != PeerRole::Learner);
+        for voter in voters.filter(|voter| pending.contains(&voter.id)) {
+            behind.entry(voter.store).or_insert((0, region.id)).0 += 1;
+        }
+    }
+    Look {
+        log_hangs: log.write_time().is_some_and(|time| time >= HANGS_AFTER),
+        is_full: !shard.engine().accepts_writes(),
+        durable: log.durable_through(),
+        behind,
+    }
+}

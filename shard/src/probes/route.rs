@@ -1,0 +1,283 @@
+//! The probes of one other store, and the choice of the route to it.
+//!
+//! The direct route is probed all the time. While it is down, connections go through a
+//! [tunnel](crate::core::tunnels), if a third store answers and reaches the target.
+
+use super::{PROBE_EVERY, Probes};
+use crate::cluster::dial::Dialer;
+use crate::cluster::store_list::ASK_TIMEOUT;
+use crate::core::Shard;
+use crate::core::tunnels::Tunnel;
+use pinion_capnp::admin::{AskHealth, Info};
+use pinion_capnp::{Client, ClientError, StoreInfo};
+use pinion_runtime::{Instant, now, pause};
+use pinion_types::health::{Cause, Fault};
+use pinion_types::{CoreId, StoreId};
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The direct route is down if a probe fails and its last answer is at least so old.
+const DOWN_AFTER: Duration = Duration::from_secs(2);
+/// Probes in a row that must succeed before a tunnel is given up. Each change of the route ends
+/// connections, so each relapse doubles the number. It is the least again after so many good probes.
+const STEADY_PROBES_MIN: u32 = 3;
+const STEADY_PROBES_MAX: u32 = 60;
+const FORGIVEN_PROBES: u32 = 300;
+/// Round trips are published in these steps, so that they rarely change.
+const ROUND_TRIP_STEP: Duration = Duration::from_millis(100);
+/// How long a probe's connection is used. A firewall or a certificate may let old connections live
+/// and refuse new ones, which the loss of a store calls for.
+const RENEW_AFTER: Duration = Duration::from_secs(15);
+
+pub(super) struct Route {
+    store: StoreId,
+    /// The connections that have answered their last probes.
+    direct: RefCell<Option<Probe>>,
+    tunnelled: RefCell<Option<Probe>>,
+    /// Why the direct route is down.
+    error: RefCell<Option<ClientError>>,
+    /// The store's last report, and what it has last said of itself.
+    report: RefCell<Vec<Fault>>,
+    info: RefCell<Option<StoreInfo>>,
+    round_trip: Cell<Duration>,
+}
+
+/// A connection for probes.
+#[derive(Clone)]
+struct Probe {
+    client: Client,
+    opened: Instant,
+    /// False for a store of an earlier release.
+    reports_faults: bool,
+}
+
+impl Route {
+    pub(super) fn new(store: StoreId) -> Self {
+        let (direct, tunnelled, error, report, info, round_trip) = Default::default();
+        Self { store, direct, tunnelled, error, report, info, round_trip }
+    }
+
+    /// Whether the store answers by no route.
+    pub(super) fn is_down(&self) -> bool {
+        self.error.borrow().is_some() && self.client().is_none()
+    }
+
+    pub(super) fn client(&self) -> Option<Client> {
+        let of = |kept: &RefCell<Option<Probe>>| Some(kept.borrow().as_ref()?.client.clone());
+        of(&self.tunnelled).or_else(|| of(&self.direct))
+    }
+
+    pub(super) fn report(&self) -> Vec<Fault> {
+        self.report.borrow().clone()
+    }
+
+    pub(super) fn info(&self) -> Option<StoreInfo> {
+        self.info.borrow().clone()
+    }
+
+    /// The time of the last probe, unless it was short.
+    pub(super) fn round_trip(&self) -> Option<Duration> {
+        let steps = self.round_trip.get().as_millis() / ROUND_TRIP_STEP.as_millis();
+        u32::try_from(steps).ok().filter(|steps| *steps > 0).map(|steps| ROUND_TRIP_STEP * steps)
+    }
+
+    /// The fault, while the direct route is down or has not been seen to work yet.
+    pub(super) fn fault(&self, shard: &Shard) -> Option<Fault> {
+        let Some(error) = self.error.borrow().clone() else {
+            let what = format!("store {} has not reached it yet", shard.store());
+            let is_new = self.info.borrow().is_none();
+            return is_new.then(|| Fault::new(self.store, Cause::Unreachable, what));
+        };
+        let (own, at) = (shard.store(), shard.0.links.advertised(self.store).unwrap_or_default());
+        let detour = match shard.0.tunnels.to(self.store) {
+            Some(tunnel) => format!(", and goes through store {}", tunnel.through),
+            None => String::new(),
+        };
+        let what = format!("store {own} cannot reach it at {at}{detour}: {error}");
+        Some(Fault::new(self.store, Cause::Unreachable, what))
+    }
+
+    /// Probes the direct route and chooses the route, as long as the store belongs to the cluster.
+    pub(super) async fn keep_probing(self: Rc<Self>, probes: Rc<Probes>) {
+        let (shard, mut heard, mut tunnel_heard) = (&probes.shard, now(), now());
+        let (mut steady, mut needed) = (0_u32, STEADY_PROBES_MIN);
+        while probes.is_probed(self.store) {
+            // They are chosen first: a store that has just come back needs no tunnel.
+            let (helpers, had_fault) = (self.helpers(&probes), self.fault(shard).is_some());
+            match self.probe(&self.direct, Dialer::direct(shard, self.store)).await {
+                Ok(()) => (heard, steady) = (now(), steady.saturating_add(1)),
+                Err(error) if heard.elapsed() >= DOWN_AFTER => {
+                    steady = 0;
+                    self.set_error(shard, Some(error));
+                }
+                Err(_) => steady = 0,
+            }
+            let is_live = |it: Tunnel| {
+                shard.0.regions.roster().store(it.through).is_some_and(|it| it.is_live)
+            };
+            let has_tunnel = shard.0.tunnels.to(self.store).is_some_and(is_live);
+            if steady >= if has_tunnel { needed } else { 1 } {
+                self.set_error(shard, None);
+                self.set_tunnel(shard, None);
+                needed = match steady {
+                    FORGIVEN_PROBES.. => STEADY_PROBES_MIN,
+                    _ if has_tunnel => (2 * needed).min(STEADY_PROBES_MAX),
+                    _ => needed,
+                };
+            } else if self.error.borrow().is_some() {
+                match self.find_tunnel(shard, helpers).await {
+                    Some(tunnel) => {
+                        tunnel_heard = now();
+                        self.set_tunnel(shard, Some(tunnel));
+                    }
+                    None if tunnel_heard.elapsed() >= 2 * DOWN_AFTER => {
+                        self.set_tunnel(shard, None)
+                    }
+                    None => {}
+                }
+            }
+            if had_fault != self.fault(shard).is_some() {
+                probes.publish();
+            }
+            pause(PROBE_EVERY).await;
+        }
+        // A store that stops needs its routes for the calls that are under way.
+        if !shard.0.shutdown.is_ending() {
+            self.set_tunnel(shard, None);
+            probes.routes.borrow_mut().remove(&self.store);
+        }
+    }
+
+    /// Probes a route. A connection that fails may only be an old one, so a new one decides.
+    async fn probe(
+        &self,
+        kept: &RefCell<Option<Probe>>,
+        dialer: Dialer<'_>,
+    ) -> Result<(), ClientError> {
+        let open = kept.borrow().clone().filter(|probe| probe.opened.elapsed() < RENEW_AFTER);
+        if let Some(probe) = open {
+            if self.ask(probe, kept).await.is_ok() {
+                return Ok(());
+            }
+            kept.take();
+        }
+        let probed = async {
+            let (client, info) = dialer.client(CoreId(0)).await?;
+            self.info.replace(Some(info));
+            let client = client.with_timeout(ASK_TIMEOUT);
+            self.ask(Probe { client, opened: now(), reports_faults: true }, kept).await
+        };
+        probed.await.inspect_err(|_| drop(kept.take()))
+    }
+
+    /// Gets the store's report, and keeps a connection that answers.
+    async fn ask(
+        &self,
+        mut probe: Probe,
+        kept: &RefCell<Option<Probe>>,
+    ) -> Result<(), ClientError> {
+        let asked = now();
+        self.report.replace(probe.ask().await?);
+        self.round_trip.set(asked.elapsed());
+        kept.replace(Some(probe));
+        Ok(())
+    }
+
+    /// The stores that have last said that they reach this one. That of the present tunnel is the
+    /// first, and other pairs of stores begin with other ones.
+    fn helpers(&self, probes: &Probes) -> Vec<Rc<Self>> {
+        let shard = &probes.shard;
+        if shard.0.tunnels.are_unused.get() {
+            return Vec::new();
+        }
+        let routes = probes.routes.borrow();
+        let others = routes.values().filter(|other| other.store != self.store);
+        let mut helpers: Vec<_> =
+            others.filter(|other| other.leads_to(self.store)).cloned().collect();
+        let pair = usize::try_from(shard.store().0 ^ self.store.0).unwrap_or(0);
+        let first = pair.checked_rem(helpers.len()).unwrap_or(0);
+        helpers.rotate_left(first);
+        let present = shard.0.tunnels.to(self.store).map(|tunnel| tunnel.through);
+        helpers.sort_by_key(|helper| Some(helper.store) != present);
+        helpers
+    }
+
+    /// Whether this store answers directly, and could pass on a tunnel to `target`.
+    fn leads_to(&self, target: StoreId) -> bool {
+        let objects = |fault: &Fault| match fault.cause {
+            Cause::Unreachable => fault.store == target,
+            Cause::Stopping | Cause::Core => true,
+            _ => false,
+        };
+        self.direct.borrow().as_ref().is_some_and(|probe| probe.reports_faults)
+            && !self.report.borrow().iter().any(objects)
+    }
+
+    /// A tunnel through which the store answers. The ticket of the present one is renewed.
+    async fn find_tunnel(&self, shard: &Shard, helpers: Vec<Rc<Self>>) -> Option<Tunnel> {
+        for helper in helpers {
+            let Some(Probe { client, .. }) = helper.direct.borrow().clone() else { continue };
+            let Ok(answer) = client.ask(&AskHealth { wants_ticket: true }).await else { continue };
+            helper.report.replace(answer.faults);
+            let Some(ticket) = answer.ticket.filter(|_| helper.leads_to(self.store)) else {
+                continue;
+            };
+            let tunnel = Tunnel { through: helper.store, ticket };
+            if shard.0.tunnels.to(self.store) != Some(tunnel) {
+                self.tunnelled.take();
+            }
+            if self.probe(&self.tunnelled, Dialer::through(shard, self.store, tunnel)).await.is_ok()
+            {
+                return Some(tunnel);
+            }
+        }
+        None
+    }
+
+    /// Logs each new kind of error once.
+    fn set_error(&self, shard: &Shard, error: Option<ClientError>) {
+        let (store, kind) = (self.store, |it: &ClientError| std::mem::discriminant(it));
+        let before = self.error.replace(error.clone());
+        match error {
+            _ if before.as_ref().map(kind) == error.as_ref().map(kind) => {}
+            Some(error) => {
+                let at = shard.0.links.advertised(store).unwrap_or_default();
+                log::warn!("cannot connect to store {store} at {at}: {error}");
+            }
+            None => log::info!("store {store} is reached directly again"),
+        }
+    }
+
+    fn set_tunnel(&self, shard: &Shard, tunnel: Option<Tunnel>) {
+        let store = self.store;
+        if shard.0.tunnels.to(store) == tunnel {
+            return;
+        }
+        match tunnel {
+            Some(it) => log::info!("connections to store {store} go through store {}", it.through),
+            None => drop(self.tunnelled.take()),
+        }
+        let reroute = move |shard: &Shard| {
+            shard.0.tunnels.set(store, tunnel);
+            shard.0.links.reconnect(store);
+        };
+        reroute(shard);
+        shard.tell_others(reroute);
+    }
+}
+
+impl Probe {
+    async fn ask(&mut self) -> Result<Vec<Fault>, ClientError> {
+        if self.reports_faults {
+            match self.client.ask(&AskHealth::default()).await {
+                // A secure store denies the calls that it does not know.
+                Err(ClientError::Unimplemented(_) | ClientError::Denied(_)) => {
+                    self.reports_faults = false;
+                }
+                answer => return answer.map(|report| report.faults),
+            }
+        }
+        self.client.ask(&Info).await.map(|_| Vec::new())
+    }
+}
