@@ -134,7 +134,7 @@ impl Credentials {
         Self { preamble: Some(preamble.into()), ..self }
     }
 
-    /// The same with a limit on each round trip of connecting. A limit on all of them together would
+    /// The same with a limit on each round trip of connecting. A limit on their sum would
     /// either fail over a long distance, or wait long for a store that is silent.
     #[doc(hidden)]
     #[must_use]

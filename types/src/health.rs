@@ -14,7 +14,7 @@ use std::fmt;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub enum Cause {
-    /// The reporter cannot connect to the store.
+    /// The reporter cannot connect to the store, or is too far from it to elect a leader with it.
     Unreachable,
     /// The reporter leads regions whose voters on the store lag or are silent.
     Behind,

@@ -20,8 +20,8 @@ const HEAD_START: Duration = Duration::from_millis(250);
 /// not repeated.
 const FRESH: Duration = Duration::from_secs(5);
 const FAILURE_FRESH: Duration = Duration::from_millis(500);
-/// How long callers wait for the first lookup, and for one after a success. The lookup goes on. They
-/// do not wait for one after a failure: they may have another way to the store.
+/// How long callers wait for the first lookup, and for one after a success. The lookup goes on.
+/// They do not wait for one after a failure: they may have another way to the store.
 const FIRST_LOOKUP_MAX: Duration = Duration::from_secs(2);
 const LOOKUP_MAX: Duration = Duration::from_millis(250);
 /// The pause while the process has too many lookups under way.

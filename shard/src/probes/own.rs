@@ -6,11 +6,12 @@
 use super::PROBE_EVERY;
 use super::pulse::Pulse;
 use crate::core::Shard;
+use crate::replica::Peer;
 use pinion_runtime::{Instant, now, pause, spawn};
 use pinion_types::health::{Cause, Fault};
 use pinion_types::{CoreId, PeerRole, RegionId, StoreId};
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -31,6 +32,8 @@ struct Look {
     /// The last durable group of its log.
     durable: u64,
     behind: Behind,
+    /// The stores with which it would have to elect leaders, and that are too far away for that.
+    far: BTreeSet<StoreId>,
 }
 
 #[derive(Default)]
@@ -91,6 +94,11 @@ impl OwnFaults {
         self.log(&faults);
         let of_store = |(store, (regions, first))| Fault::behind(store, regions, first);
         faults.extend(behind.into_iter().map(of_store));
+        let cores = self.cores.borrow();
+        let far: BTreeSet<_> = cores.values().flat_map(|core| &core.look.far).collect();
+        let what =
+            format!("its round trip from store {} is too long for elections", self.shard.store());
+        faults.extend(far.into_iter().map(|store| Fault::new(*store, Cause::Unreachable, &what)));
         faults
     }
 
@@ -149,5 +157,20 @@ fn look(shard: &Shard) -> Look {
         is_full: !shard.engine().accepts_writes(),
         durable: log.durable_through(),
         behind,
+        far: far_voters(shard),
     }
+}
+
+/// A new leader steps down unless it hears from a quorum within an election timeout.
+fn far_voters(shard: &Shard) -> BTreeSet<StoreId> {
+    let (raft, probed) = (shard.0.limits.raft, shard.0.metrics.probed.borrow());
+    let timeout = raft.tick.saturating_mul(u32::try_from(raft.election_ticks).unwrap_or(u32::MAX));
+    let votes = |peer: &Peer, store| {
+        peer.region().peer_on(store).is_some_and(|member| member.role != PeerRole::Learner)
+    };
+    let is_fellow = |store: &StoreId| {
+        shard.peers().iter().any(|peer| votes(peer, *store) && votes(peer, shard.store()))
+    };
+    let far = probed.round_trips.iter().filter(|(_, time)| **time >= timeout * 2 / 3);
+    far.map(|(store, _)| *store).filter(is_fellow).collect()
 }

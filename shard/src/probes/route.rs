@@ -20,7 +20,7 @@ use std::time::Duration;
 /// The direct route is down if a probe fails and its last answer is at least so old.
 const DOWN_AFTER: Duration = Duration::from_secs(2);
 /// Probes in a row that must succeed before a tunnel is given up. Each change of the route ends
-/// connections, so each relapse doubles the number. It is the least again after so many good probes.
+/// connections, so each relapse doubles the number. A long run of good probes resets it.
 const STEADY_PROBES_MIN: u32 = 3;
 const STEADY_PROBES_MAX: u32 = 60;
 const FORGIVEN_PROBES: u32 = 300;
@@ -40,7 +40,8 @@ pub(super) struct Route {
     /// The store's last report, and what it has last said of itself.
     report: RefCell<Vec<Fault>>,
     info: RefCell<Option<StoreInfo>>,
-    round_trip: Cell<Duration>,
+    /// The times of the last probes. One may be slow because a core was busy.
+    round_trip: Cell<[Duration; 3]>,
 }
 
 /// A connection for probes.
@@ -76,9 +77,9 @@ impl Route {
         self.info.borrow().clone()
     }
 
-    /// The time of the last probe, unless it was short.
+    /// The least time of the last probes, unless it is short.
     pub(super) fn round_trip(&self) -> Option<Duration> {
-        let steps = self.round_trip.get().as_millis() / ROUND_TRIP_STEP.as_millis();
+        let steps = self.round_trip.get().iter().min()?.as_millis() / ROUND_TRIP_STEP.as_millis();
         u32::try_from(steps).ok().filter(|steps| *steps > 0).map(|steps| ROUND_TRIP_STEP * steps)
     }
 
@@ -179,7 +180,7 @@ impl Route {
     ) -> Result<(), ClientError> {
         let asked = now();
         self.report.replace(probe.ask().await?);
-        self.round_trip.set(asked.elapsed());
+        self.round_trip.update(|[_, second, third]| [second, third, asked.elapsed()]);
         kept.replace(Some(probe));
         Ok(())
     }

@@ -124,6 +124,9 @@ fn commits_work_over_a_link_that_is_slower_than_an_election() {
         let (host, key) = (client.host().await.unwrap(), Key::new(b"a"));
         let put = Single::AtomicWrite(vec![Mutation::new(key, pinion_txn::Change::Delete)]);
         host.call(put).await.unwrap().unwrap();
+        let verdict = stage.verdict().await;
+        assert!(verdict.faults.iter().any(|it| it.what.contains("too long for elections")));
+        assert_eq!(verdict.stores_that_may_be_lost, 0);
     });
 }
 
