@@ -235,7 +235,7 @@ impl Credentials {
         match Error::within(error).filter(|_| self.shared.is_store) {
             Some(Error::Tls(why)) if why.contains(tls::REFUSES) => self.note_refusal(why),
             Some(Error::Tls(why)) => {
-                self.shared.discord.note(why.clone(), false, pinion_runtime::now())
+                self.shared.discord.note(why.clone(), false, pinion_runtime::now());
             }
             _ => {}
         }

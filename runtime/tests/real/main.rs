@@ -169,7 +169,6 @@ fn both_ends_of_a_connection_send_keepalives(io: Io) {
         let far = listener.accept().await.unwrap();
         let ends = [listener.local_addr(), far.peer_addr().unwrap()];
         let ends = ends.map(|address| format!("0100007F:{:04X}", address.port()));
-        #[expect(clippy::disallowed_methods, reason = "the kernel's table of sockets")]
         let table = std::fs::read_to_string("/proc/net/tcp").unwrap();
         for (own, other) in [(0, 1), (1, 0)] {
             let pair = format!("{} {}", ends[own], ends[other]);

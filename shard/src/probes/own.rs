@@ -8,6 +8,7 @@ use super::pulse::Pulse;
 use crate::core::Shard;
 use crate::replica::Peer;
 use pinion_runtime::{Instant, now, pause, spawn};
+use pinion_security::Gate;
 use pinion_types::health::{Cause, Fault};
 use pinion_types::{CoreId, PeerRole, RegionId, StoreId};
 use std::cell::RefCell;
@@ -117,7 +118,7 @@ impl OwnFaults {
             (Cause::Disk, disk),
             (Cause::DiskFull, is_full.then(|| "it has no room for writes".to_owned())),
             (Cause::Core, stalled.map(|(core, _)| format!("its core {core} does not answer"))),
-            (Cause::Certificate, self.shard.0.security.gate.get().and_then(|gate| gate.unfit())),
+            (Cause::Certificate, self.shard.0.security.gate.get().and_then(Gate::unfit)),
         ];
         let fault =
             |(cause, what): (_, Option<_>)| Some(Fault::new(self.shard.store(), cause, what?));

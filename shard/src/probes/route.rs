@@ -133,7 +133,7 @@ impl Route {
                         self.set_tunnel(shard, Some(tunnel));
                     }
                     None if tunnel_heard.elapsed() >= 2 * DOWN_AFTER => {
-                        self.set_tunnel(shard, None)
+                        self.set_tunnel(shard, None);
                     }
                     None => {}
                 }

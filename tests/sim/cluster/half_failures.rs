@@ -211,7 +211,7 @@ fn play(seed: u64, fault: Fault, has_tunnels: bool) -> Result<Coverage, String> 
             let (deadline, is_idle) = (now() + WITHIN, random.below(2) == 0);
             if BEARABLE.contains(&fault) {
                 // The regions of an idle cluster are quiet, and nothing tries its disks.
-                sleep(if is_idle { WITHIN - 5 * SECOND } else { Duration::ZERO }).await;
+                sleep(if is_idle { 25 * SECOND } else { Duration::ZERO }).await;
                 calls
                     .all(deadline)
                     .await
@@ -265,7 +265,7 @@ fn a_store_that_may_be_lost_is_not_needed() {
 #[test]
 fn without_tunnels_a_cut_link_fails_the_check() {
     for (seed, fault) in [(1, Fault::Cut), (2, Fault::OneWayCut)] {
-        let error = play(seed, fault, false).err().expect("some call needs a tunnel");
+        let error = play(seed, fault, false).map(drop).expect_err("some call needs a tunnel");
         println!("{error}");
     }
 }

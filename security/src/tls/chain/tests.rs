@@ -64,7 +64,8 @@ impl Made {
 
 #[track_caller]
 fn assert_says(said: Option<String>, part: &str) {
-    assert!(said.as_ref().is_some_and(|said| said.contains(part)), "{part:?} is not in {said:?}");
+    let said = said.unwrap_or_default();
+    assert!(said.contains(part), "{part:?} is not in {said:?}");
 }
 
 #[test]

@@ -10,8 +10,8 @@ use pinion_capnp::{Client as Connection, admin};
 use pinion_client::{Changes, Cluster as Client, ColumnFamily};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, random_u64, sleep};
-use pinion_security::Secret;
 use pinion_security::table::Change as AccessChange;
+use pinion_security::{Prefixes, Secret};
 use pinion_txn::{Change, Key, Mutation};
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ pub(super) async fn write_everywhere(client: &Client, deadline: Instant) -> Resu
             client.put(FAMILY, key.as_bytes(), b"value", None).await?;
             client.atomic_write(Changes::default().put(key.as_bytes(), b"value")).await?;
         }
-        let role = AccessChange::SetRole(format!("r{}", random_u64()), Default::default());
+        let role = AccessChange::SetRole(format!("r{}", random_u64()), Prefixes::default());
         Ok(client.change_access(role).await.map(drop)?)
     };
     until_done("a write to each region".to_owned(), deadline, write).await

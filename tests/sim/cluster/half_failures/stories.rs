@@ -13,8 +13,8 @@ use pinion_client::{Cluster as Client, ColumnFamily, MergeRegions, Options, Stor
 use pinion_runtime::net::TcpStream;
 use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, sleep};
-use pinion_security::Secret;
 use pinion_security::table::Change;
+use pinion_security::{Credentials, Secret};
 use pinion_shard::{Join, ShardLimits};
 use pinion_txn::{Key, Mutation};
 use pinion_types::CoreId;
@@ -51,7 +51,8 @@ impl Stage<'_> {
     fn demand(&self, spare: u8, unready: &[usize]) {
         for (place, store) in self.cluster.stores.iter().enumerate() {
             let health = health(store);
-            assert!(gauge(&health, "stores_that_may_be_lost") == f64::from(spare), "{health:#?}");
+            let found = gauge(&health, "stores_that_may_be_lost");
+            assert_eq!(found.to_string(), spare.to_string(), "{health:#?}");
             assert_eq!(health.unreadiness().is_empty(), !unready.contains(&place), "{health:#?}");
             assert!(unready.contains(&place) || health.outages().is_empty(), "{health:#?}");
         }
@@ -94,7 +95,7 @@ fn regions_change_and_a_store_joins_while_links_are_cut() {
         stage.cluster.expect_store();
         simulation.block_on(async {
             let (cluster, admin) = (&stage.cluster, stage.admin.with_timeout(WITHIN));
-            stage.lead(|region, _| if region == 0 { 1 } else { 0 }).await;
+            stage.lead(|region, _| usize::from(region == 0)).await;
             let system = admin.regions().await.unwrap()[0].leader.unwrap().store;
             assert_eq!(system, Store::id(1));
             stage.begin(Fault::Cut, [0, 1, 2]);
@@ -155,7 +156,7 @@ fn the_view_of_a_store_sees_beyond_its_cut_link() {
         let viewed = stage.cluster.stores[0].host.spawn_core(CoreId(200), async move {
             let open = std::rc::Rc::new(move |_| Connection::connect(own).boxed_local());
             let place = (Store::id(0), CoreId(0));
-            let view = Client::within(place, open, None, Default::default()).await.unwrap();
+            let view = Client::within(place, open, None, Credentials::default()).await.unwrap();
             view.regions().await.unwrap()
         });
         assert!(viewed.await.unwrap().iter().all(|info| info.is_leader));
@@ -251,7 +252,7 @@ fn a_store_that_needs_a_snapshot_does_not_count_until_it_has_it() {
         let cluster = super::Cluster::start_with(simulation, &[1; 3], slow);
         cluster.wait_for_voters(3);
         simulation.block_on(async {
-            let admin = connect(&cluster, Default::default()).await.unwrap();
+            let admin = connect(&cluster, Credentials::default()).await.unwrap();
             cluster.stop(2).await;
             for key in 0..=u8::MAX {
                 let value: Vec<u8> =
@@ -260,7 +261,8 @@ fn a_store_that_needs_a_snapshot_does_not_count_until_it_has_it() {
             }
             sleep(WITHIN / 3).await;
             cluster.restart(2, 1).await;
-            let stage = Stage { cluster, admin, credentials: Default::default(), is_secure: false };
+            let stage =
+                Stage { cluster, admin, credentials: Credentials::default(), is_secure: false };
             sleep(5 * SECOND).await;
             assert_eq!(stage.found().await, (vec![(3, Cause::Behind)], 0));
             stage.demand(0, &[]);
