@@ -14,7 +14,7 @@ use crate::{Certificate, Subject};
 use rustls::CertificateError as Fault;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::time::Duration;
 use x509_parser::prelude::X509Certificate;
 
@@ -290,6 +290,9 @@ fn authority_flaw(it: &X509Certificate<'_>, below: usize) -> Option<String> {
 /// of a container often have a certificate for the name of their service.
 fn may_stand_for(name: &str, advertised: &str) -> bool {
     let is_name = name.parse::<IpAddr>().is_err();
-    let fits = |address: IpAddr| address.is_loopback() == (name == "localhost");
+    let fits = |address: IpAddr| match name {
+        "localhost" => address == Ipv4Addr::LOCALHOST || address == Ipv6Addr::LOCALHOST,
+        _ => !address.is_loopback(),
+    };
     is_name && advertised.parse().is_ok_and(fits)
 }

@@ -202,6 +202,7 @@ fn only_a_name_of_the_same_reach_may_stand_for_an_advertised_address() {
     for (name, advertised, may) in [
         ("store.example", "192.0.2.1", true),
         ("localhost", "127.0.0.1", true),
+        ("localhost", "127.0.0.2", false),
         ("localhost", "192.0.2.1", false),
         ("store.example", "127.0.0.1", false),
         ("192.0.2.2", "192.0.2.1", false),
