@@ -12,7 +12,7 @@ use std::path::Path;
 
 /// Bytes of a line at most: the largest value that a store can allow, with every byte escaped.
 pub(crate) const LINE_BYTES_MAX: usize = 256 << 20;
-const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+pub(crate) const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
 
 /// Reads a whole file as text, with an LF after every line.
 #[expect(clippy::disallowed_types, reason = "the command line reads its input; no core runs")]
@@ -38,6 +38,11 @@ pub(crate) struct Lines {
     pub(crate) number: u64,
     /// Whether the input so far had only LF, no byte order mark and no wide encoding.
     pub(crate) is_plain: bool,
+    /// The first line that ends otherwise than the one before. Ends within quotes do not count.
+    pub(crate) odd_end: Option<u64>,
+    /// The end of the line before the last one, and of the latest line that ended a row.
+    previous_end: &'static [u8],
+    row_end: &'static [u8],
     after_cr: bool,
     ended: bool,
 }
@@ -48,19 +53,59 @@ impl Lines {
         let (input, is_wide) =
             encoding::decode(input).with_context(|| format!("cannot read {name}"))?;
         let name = name.to_owned();
-        Ok(Self { input, name, number: 0, is_plain: !is_wide, after_cr: false, ended: false })
+        Ok(Self {
+            input,
+            name,
+            number: 0,
+            is_plain: !is_wide,
+            odd_end: None,
+            previous_end: b"",
+            row_end: b"",
+            after_cr: false,
+            ended: false,
+        })
     }
 
     /// Returns the next line without its end, also if it is blank.
     pub(crate) fn read(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        let mut line = self.read_to_line_end().with_context(|| self.place(self.number + 1))?;
-        // Files that were joined with `cat` have marks in the middle too.
+        let line = self.read_with_marks()?;
+        let line = line.map(|line| self.without_marks(line));
+        Ok(line.filter(|line| !self.is_padding(line)))
+    }
+
+    /// Drops the byte order marks that begin the last line. Files that were joined with `cat` have
+    /// them in the middle too.
+    pub(crate) fn without_marks(&mut self, mut line: Vec<u8>) -> Vec<u8> {
         while line.starts_with(BYTE_ORDER_MARK) {
             line.drain(..BYTE_ORDER_MARK.len());
             self.is_plain = false;
         }
-        // The `copy` command of Windows appends a Ctrl-Z.
-        if self.ended && matches!(line[..], [] | [0x1a]) {
+        line
+    }
+
+    /// Returns the next line of a quoted cell as it is. Appends the line end before it to `cell`.
+    pub(crate) fn read_within(&mut self, cell: &mut Vec<u8>) -> anyhow::Result<Option<Vec<u8>>> {
+        let line = self.read_to_line_end().with_context(|| self.place(self.number + 1))?;
+        cell.extend_from_slice(self.previous_end);
+        if self.ended && line.is_empty() {
+            return Ok(None);
+        }
+        self.number += 1;
+        Ok(Some(line))
+    }
+
+    /// Like [`Self::read`], but drops only the byte order mark that begins the file.
+    pub(crate) fn read_with_marks(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+        let mut line = self.read_to_line_end().with_context(|| self.place(self.number + 1))?;
+        if self.number == 0 && line.starts_with(BYTE_ORDER_MARK) {
+            line.drain(..BYTE_ORDER_MARK.len());
+            self.is_plain = false;
+        }
+        let before = std::mem::replace(&mut self.row_end, self.previous_end);
+        if !(before.is_empty() || self.row_end.is_empty() || before == self.row_end) {
+            self.odd_end.get_or_insert(self.number);
+        }
+        if self.is_padding(&line) {
             return Ok(None);
         }
         self.number += 1;
@@ -72,12 +117,23 @@ impl Lines {
         format!("line {number} of {}", self.name)
     }
 
+    /// Whether nothing follows the last line. The `copy` command of Windows appends a Ctrl-Z.
+    fn is_padding(&self, line: &[u8]) -> bool {
+        self.ended && matches!(line, [] | [0x1a])
+    }
+
     fn read_to_line_end(&mut self) -> anyhow::Result<Vec<u8>> {
+        self.previous_end = match self.after_cr {
+            _ if self.number == 0 || self.ended => b"",
+            true => b"\r",
+            false => b"\n",
+        };
         let mut line = Vec::new();
         while !self.ended {
             let buffer = self.input.fill_buf()?;
             self.ended = buffer.is_empty();
             if std::mem::take(&mut self.after_cr) && buffer.starts_with(b"\n") {
+                self.previous_end = b"\r\n";
                 self.input.consume(1);
                 continue;
             }

@@ -12,7 +12,11 @@ pub(crate) struct FileArguments {
     /// The character between cells, or `tab` or `space`. The default is a tab, or a comma in CSV.
     #[arg(long, value_parser = separator, value_name = "CHARACTER", help_heading = HEADING)]
     pub(crate) separator: Option<u8>,
-    /// Backslashes are ordinary characters.
+    /// Backslashes begin the escapes that `export` and `scan` write. This is the default, with a
+    /// warning.
+    #[arg(long, conflicts_with = "no_escapes", help_heading = HEADING)]
+    pub(crate) escapes: bool,
+    /// Backslashes are ordinary characters: cells are stored as other programs wrote them.
     #[arg(long, help_heading = HEADING)]
     pub(crate) no_escapes: bool,
     /// Cells may stand in double quotes, as spreadsheets write them.

@@ -10,20 +10,26 @@ mod record;
 mod table;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 pub(super) use batches::{BatchOptions, Batches, Records, progress_bar};
 pub(super) use record::{Record, Title};
 pub(super) use table::Table;
+pub(super) use warnings::Warnings;
 
 use super::text::{Notation, excerpt};
 use crate::cli::file::{ExtraCells, FileArguments};
-use crate::failure::warn;
-use crate::lines::Lines;
+use crate::lines::{BYTE_ORDER_MARK, Lines};
 use anyhow::{Context as _, bail, ensure};
 use doubts::Doubts;
 use pinion_capnp::limits::KEY_BYTES_MAX;
 use std::io::Read;
 use std::os::fd::AsFd as _;
+
+const QUOTES: &str = "a cell begins with a quote, which is kept; pass --quotes if cells are \
+    quoted and may span lines, or --no-quotes if the quotes are data";
+const ODD_END: &str = "the line ends otherwise than the one before; if a CR or LF there is part \
+    of a cell, put that cell in quotes and pass --quotes";
 
 /// The cells of a row, without their quotes but still escaped.
 pub(super) type Cells = Vec<Vec<u8>>;
@@ -60,14 +66,14 @@ pub(super) struct Rows {
     notation: Notation,
     /// Whether cells after the value may be part of it without `--extra-cells keep`.
     may_join_cells: bool,
+    /// The index of the key's cell.
+    key_column: usize,
     /// The line on which the current row begins.
     pub(super) line: u64,
     /// Rows read so far, the header included.
     count: u64,
     doubts: Doubts,
-    /// Each kind of warning with its first line, and how many of them were printed.
-    warnings: Vec<(&'static str, u64)>,
-    warned: usize,
+    warnings: Warnings,
 }
 
 impl Rows {
@@ -83,11 +89,11 @@ impl Rows {
             separator: format.separator.unwrap_or(b'\t'),
             notation,
             may_join_cells: true,
+            key_column: 0,
             line: 0,
             count: 0,
             doubts: Doubts::default(),
-            warnings: Vec::new(),
-            warned: 0,
+            warnings: Warnings::default(),
         })
     }
 
@@ -136,10 +142,13 @@ impl Rows {
                     .with_context(|| self.lines.place(self.line))?,
                 false => line.split(|&byte| byte == self.separator).map(<[u8]>::to_vec).collect(),
             };
-            // A dump may have a key that consists of spaces.
-            let may_be_pair = self.is_plain() && cells.len() == 2 && !cells[0].is_empty();
-            if !may_be_pair && cells.iter().all(|cell| cell.trim_ascii().is_empty()) {
+            if self.is_blank(&cells) {
                 continue;
+            }
+            // Also a cell that is left out may go on in the next line, which looks like a row then.
+            let is_decided = self.format.quotes || self.format.no_quotes;
+            if !is_decided && cells.iter().any(|cell| cell.starts_with(b"\"")) {
+                self.note(QUOTES);
             }
             self.count += 1;
             if !(self.format.header && self.count == 1) {
@@ -152,19 +161,16 @@ impl Rows {
     /// Fails if the rows so far can mean two things. Otherwise it prints the new warnings.
     pub(super) fn settled(&mut self) -> anyhow::Result<()> {
         self.refuse_doubt()?;
-        for (warning, line) in &self.warnings[self.warned..] {
-            warn(format_args!("warning: {}: {warning}", self.lines.place(*line)));
+        if let Some(line) = self.lines.odd_end {
+            self.warnings.note(ODD_END, line);
         }
-        self.warned = self.warnings.len();
+        self.warnings.print(&self.lines);
         Ok(())
     }
 
     /// Notes cells, the first of which is a key, that a spreadsheet may have quoted.
     pub(super) fn look_for_quotes(&mut self, cells: &[Vec<u8>], may_be_dump: bool) {
         if !(self.format.quotes || self.format.no_quotes) {
-            if cells.iter().any(|cell| quotes::content(cell).is_some()) {
-                self.note("the quotes around a cell are kept; --quotes removes them");
-            }
             self.doubts.look_for_quotes(self.line, cells, self.is_plain());
             self.doubts.is_dump &= may_be_dump;
         }
@@ -192,7 +198,7 @@ impl Rows {
             advice.push(format!("if the cells are separated by {name}, pass --separator {name}"));
         }
         let has_quotes = cells.iter().any(|cell| cell.starts_with(b"\"") || cell.ends_with(b"\""));
-        if has_quotes && !self.format.quotes {
+        if (has_quotes || self.warnings.has(QUOTES)) && !self.format.quotes {
             advice.push("if cells are quoted, pass --quotes".to_owned());
         }
         if self.count == 1 {
@@ -202,7 +208,40 @@ impl Rows {
     }
 
     fn next_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        self.unread.take().map_or_else(|| self.lines.read(), |line| Ok(Some(line)))
+        self.unread.take().map_or_else(|| self.read_line(), |line| Ok(Some(line)))
+    }
+
+    /// Reads a line. A byte order mark before it is from a joined file, or is part of a key.
+    fn read_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+        let Some(line) = self.lines.read_with_marks()? else { return Ok(None) };
+        let Some(rest) = line.strip_prefix(BYTE_ORDER_MARK) else { return Ok(Some(line)) };
+        let is_quoted = self.format.quotes && rest.starts_with(b"\"");
+        let may_be_data = !is_quoted && rest.contains(&self.separator);
+        if may_be_data && self.format.no_escapes {
+            self.warnings.note("the line begins with U+FEFF, which is kept", self.lines.number);
+            return Ok(Some(line));
+        }
+        if may_be_data && !self.format.escapes {
+            let warning = "a byte order mark before the line is dropped; --no-escapes keeps it";
+            self.warnings.note(warning, self.lines.number);
+        }
+        Ok(Some(self.lines.without_marks(line)))
+    }
+
+    /// Whether a row is skipped. A key may consist of spaces in a dump, and in a file that has no
+    /// escapes to write it otherwise.
+    fn is_blank(&mut self, cells: &[Vec<u8>]) -> bool {
+        if cells.iter().any(|cell| !cell.trim_ascii().is_empty()) {
+            return false;
+        }
+        if cells.len() < 2 || cells.get(self.key_column).is_none_or(Vec::is_empty) {
+            return true;
+        }
+        let is_pair = self.format.no_escapes || self.is_plain() && cells.len() == 2;
+        if !is_pair {
+            self.note("a row of spaces is skipped; with --no-escapes they are a key");
+        }
+        !is_pair
     }
 
     fn field(&mut self, cell: &[u8]) -> anyhow::Result<Vec<u8>> {
@@ -214,9 +253,12 @@ impl Rows {
         match self.notation {
             Notation::Hex | Notation::Escaped => self.notation.field(cell),
             Notation::Plain if self.format.no_escapes => Ok(cell.to_vec()),
-            Notation::Plain => self.notation.field(cell).map_err(|error| {
-                anyhow::anyhow!("{error}; write a backslash as `\\\\`, or pass --no-escapes")
-            }),
+            Notation::Plain => {
+                self.warnings.look_for_escapes(cell, &self.format, self.line);
+                self.notation.field(cell).map_err(|error| {
+                    anyhow::anyhow!("{error}; write a backslash as `\\\\`, or pass --no-escapes")
+                })
+            }
         }
     }
 
@@ -233,9 +275,7 @@ impl Rows {
     }
 
     fn note(&mut self, warning: &'static str) {
-        if self.warnings.iter().all(|(known, _)| *known != warning) {
-            self.warnings.push((warning, self.line));
-        }
+        self.warnings.note(warning, self.line);
     }
 }
 

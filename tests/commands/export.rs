@@ -96,7 +96,7 @@ fn binary_pairs_of_several_regions_come_back_from_each_format() {
             assert!(said.starts_with(&format!("exported {} pairs", pairs.len())), "{said}");
             place.told(&format!("{kind} delete-range  {family}"));
             assert_eq!(place.told(&format!("{kind} scan{family}")), "");
-            place.told(&format!("import {kind} {kind}-{file}{family}"));
+            place.told(&format!("import {kind} {kind}-{file}{family} --escapes"));
             assert_eq!(place.told(&format!("{kind} scan --hex --limit 1000{family}")), dump);
         }
     }
@@ -113,7 +113,9 @@ fn an_export_has_its_range_as_text_and_times_to_live_on_request() {
     assert_eq!(place.told("export raw - --start v"), "{\"key\":\"v\",\"value\":\"3\"}\n");
     assert_eq!(place.told("export raw - --format tsv --start w"), "key\tvalue\n");
     assert_eq!(place.told("export raw all.tsv --with-ttl --output json"), "{\"exported\":3}\n");
-    place.told("import raw all.tsv --cf write");
+    let warned = ["line 3 of all.tsv", "--no-escapes", "--escapes"];
+    assert_refused(&place.run("import raw all.tsv --cf write"), 0, &warned);
+    assert_eq!(place.told("raw get u/2 --cf write"), "=A1\n");
     assert_eq!(place.told("raw ttl v --cf write"), "forever\n");
     let ttl_ms: u64 = place.told("raw ttl u/2 --cf write").trim().parse().unwrap();
     assert!((1..=3_600_000).contains(&ttl_ms), "{ttl_ms}");

@@ -1,7 +1,7 @@
 //! Reads JSON Lines, as `pinion export` and `scan --output json` write them.
 
 use crate::cli::file::{ExtraCells, FileArguments};
-use crate::commands::rows::{Record, Records, Title, checked_key};
+use crate::commands::rows::{Record, Records, Title, Warnings, checked_key};
 use crate::commands::text::{Notation, excerpt, printable};
 use crate::lines::Lines;
 use anyhow::{Context as _, anyhow, bail, ensure};
@@ -14,6 +14,7 @@ pub(super) struct JsonLines {
     lines: Lines,
     options: FileArguments,
     notation: Notation,
+    warnings: Warnings,
 }
 
 impl JsonLines {
@@ -27,10 +28,11 @@ impl JsonLines {
             separator.is_none() && !(quotes || no_quotes || header || no_header),
             "JSON Lines have no separator, quotes or header; for a table, pass --format csv or tsv"
         );
-        Ok(Self { lines: Lines::new(input, &options.name())?, options: options.clone(), notation })
+        let lines = Lines::new(input, &options.name())?;
+        Ok(Self { lines, options: options.clone(), notation, warnings: Warnings::default() })
     }
 
-    fn parse(&self, line: &[u8]) -> anyhow::Result<Record> {
+    fn parse(&mut self, line: &[u8]) -> anyhow::Result<Record> {
         let (mut key, mut value, mut ttl) = (None, None, None);
         for (name, json) in fields(line)? {
             let is_repeated = match Title::parse(name.as_bytes()) {
@@ -64,7 +66,7 @@ impl JsonLines {
         })
     }
 
-    fn bytes(&self, name: &str, json: Value, is_hex: bool) -> anyhow::Result<Vec<u8>> {
+    fn bytes(&mut self, name: &str, json: Value, is_hex: bool) -> anyhow::Result<Vec<u8>> {
         let text = match json {
             Value::String(text) => text,
             Value::Bool(truth) => truth.to_string(),
@@ -78,9 +80,12 @@ impl JsonLines {
         match self.notation {
             _ if is_hex => Notation::Hex.field(text.as_bytes()),
             Notation::Plain if self.options.no_escapes => Ok(text.into_bytes()),
-            Notation::Plain => self.notation.field(text.as_bytes()).map_err(|error| {
-                anyhow!("{error}; pass --no-escapes if backslashes are ordinary characters")
-            }),
+            Notation::Plain => {
+                self.warnings.look_for_escapes(text.as_bytes(), &self.options, self.lines.number);
+                self.notation.field(text.as_bytes()).map_err(|error| {
+                    anyhow!("{error}; pass --no-escapes if backslashes are ordinary characters")
+                })
+            }
             Notation::Hex | Notation::Escaped => self.notation.field(text.as_bytes()),
         }
     }
@@ -99,6 +104,7 @@ impl Records for JsonLines {
     }
 
     fn settle(&mut self) -> anyhow::Result<()> {
+        self.warnings.print(&self.lines);
         Ok(())
     }
 }

@@ -85,6 +85,27 @@ fn any_export_is_read_back_byte_for_byte() {
 }
 
 #[test]
+fn text_that_is_quoted_only_where_it_must_be_is_read_as_it_is() {
+    for seed in 0..600 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (separator, end) = ([",", "\t"][random.usize(..2)], ["\n", "\r\n"][random.usize(..2)]);
+        let quoted = |cell: &str| match cell.contains(['"', '\r', '\n']) || cell.contains(separator)
+        {
+            true => format!("\"{}\"", cell.replace('"', "\"\"")),
+            false => cell.to_owned(),
+        };
+        let mut cell = || String::from_utf8_lossy(&random_bytes(&mut random)).into_owned();
+        let (mut text, mut written) = (["key", separator, "value", end].concat(), Vec::new());
+        for (key, value) in (0..5).map(|_| (cell(), cell())).filter(|(key, _)| !key.is_empty()) {
+            text.extend([&quoted(&key), separator, &quoted(&value), end]);
+            written.push(Record::new(key.into(), value.into()));
+        }
+        let read = records(&text, "f.tsv --quotes --no-escapes");
+        assert_eq!(read.map_err(|it| format!("{it:#}")), Ok(written), "seed {seed}: {text:?}");
+    }
+}
+
+#[test]
 fn a_header_settles_the_separator_and_the_columns() {
     for (text, file, expected) in [
         ("Key;Value\r\na;1,5\r\n;\r\nb;\"x;y\"\r\n", "f.csv", "a=1,5&b=x;y"),

@@ -1,5 +1,7 @@
-//! Quoted cells, as in RFC 4180. Unlike most CSV readers, this one refuses a quote that is never
-//! closed: it would turn the rest of the file into one value.
+//! Quoted cells, as in RFC 4180. A cell keeps its line ends as they are.
+//!
+//! The crate `csv` is not used, because it never refuses a row: it turns the rest of the file into
+//! one value after a quote that is never closed, and joins text after a closing quote to the cell.
 
 use super::Cells;
 use crate::lines::{LINE_BYTES_MAX, Lines};
@@ -16,8 +18,7 @@ pub(super) fn split(mut line: Vec<u8>, separator: u8, lines: &mut Lines) -> anyh
                 if let Some(length) = unquote(&line[at..], &mut cell) {
                     break length;
                 }
-                cell.push(b'\n');
-                let next = lines.read()?.filter(|_| cell.len() <= LINE_BYTES_MAX);
+                let next = lines.read_within(&mut cell)?.filter(|_| cell.len() <= LINE_BYTES_MAX);
                 (line, at) = (next.context("a quote is opened and never closed")?, 0);
             };
             ensure!(

@@ -6,6 +6,7 @@
 use super::{EXTRA_CELLS, Record, Records, Rows, Title, quotes, separator_name};
 use crate::cli::file::{ExtraCells, FileArguments};
 use crate::commands::text::{Notation, excerpt};
+use crate::lines::BYTE_ORDER_MARK;
 use anyhow::{Context as _, bail, ensure};
 use std::io::Read;
 
@@ -104,7 +105,7 @@ impl Records for Table {
 impl Rows {
     /// The first line that is neither skipped, blank nor a comment.
     fn first_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        while let Some(line) = self.lines.read()? {
+        while let Some(line) = self.read_line()? {
             let is_blank = line.trim_ascii().is_empty() && !line.contains(&b'\t')
                 || line.iter().all(|byte| *byte == self.separator);
             let is_skipped = self.lines.number <= self.format.skip_lines;
@@ -131,7 +132,7 @@ impl Rows {
             );
             let is_quoted = cells().any(|cell| cell.starts_with(b"\""));
             self.format.quotes |= !self.format.no_quotes && (is_quoted || separator != b'\t');
-            (self.separator, self.count) = (separator, 1);
+            (self.separator, self.count, self.key_column) = (separator, 1, columns.key.index);
             return Ok(Some(columns));
         }
         Ok(None)
@@ -139,6 +140,7 @@ impl Rows {
 }
 
 fn unquoted(cell: &[u8]) -> Vec<u8> {
+    let cell = cell.strip_prefix(BYTE_ORDER_MARK).unwrap_or(cell);
     quotes::content(cell.trim_ascii()).unwrap_or(cell.into())
 }
 

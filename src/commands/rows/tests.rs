@@ -31,7 +31,7 @@ fn an_ambiguous_file_is_refused_with_the_option_that_settles_it() {
         ("\"a\"\t1\n\"b\"\t2\n", 1, "--quotes", "a=1&b=2"),
         ("a\t1\nb\t\"5\"\" disk\"\n", 2, "--quotes", "a=1&b=5\" disk"),
         ("a\t\"x\ty\"\n", 1, "--quotes", "a=x\ty"),
-        ("a\t\"x\r\n\r\ny\"\r\nb\t\r\n", 1, "--quotes", "a=x\n\ny&b="),
+        ("a\t\"x\r\n\r\ny\"\r\nb\t\r\n", 1, "--quotes", "a=x\r\n\r\ny&b="),
         ("a\t\"x\ny\"\n", 2, "--quotes", "a=x\ny"),
         ("Key\tValue\na\t1\n", 1, "--header", "a=1"),
         ("Key\tValue\na\t1\n", 1, "--no-header", "Key=Value&a=1"),
