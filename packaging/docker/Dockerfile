@@ -6,6 +6,10 @@ COPY . .
 RUN cargo build --release --locked --package pinion
 
 FROM debian:bookworm-slim
+# Backups need the certificates to trust S3.
+RUN apt-get update \
+    && apt-get install --yes --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
 RUN groupadd --gid 10001 pinion \
     && useradd --uid 10001 --gid pinion --home-dir /var/lib/pinion --no-create-home pinion \
     && install -d -o pinion -g pinion -m 0750 /var/lib/pinion
