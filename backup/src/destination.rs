@@ -5,6 +5,7 @@ mod directory;
 #[cfg(feature = "s3")]
 mod s3;
 mod s3_options;
+mod temporary;
 mod threads;
 
 pub use s3_options::S3Options;
@@ -94,6 +95,11 @@ impl Destination {
             let _ = (url, options);
             Err(Error::Destination("this program is built without the feature `s3`".to_owned()))
         }
+    }
+
+    /// A temporary file, to which each write is appended.
+    pub(crate) fn temporary() -> Result<Self, Error> {
+        temporary::open()
     }
 
     pub(crate) fn is_stream(&self) -> bool {

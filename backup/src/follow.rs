@@ -3,17 +3,20 @@
 //! The follower watches all those keys, and writes what the marks complete. A GC barrier stands at
 //! the end of the last file, so that a follower which starts again finds the versions after it.
 
-use crate::format::changes::{Change, ChangeFile, FOLDER, Span};
+mod backlog;
+
+use crate::format::changes::{ChangeFile, FOLDER, Span};
 use crate::format::manifest::Start;
 use crate::format::names::START;
 use crate::history::{History, time_of};
 use crate::progress::Observer;
-use crate::retry::{is_passing, patiently};
+use crate::retry::{is_outage, is_passing, patiently};
 use crate::{Destination, Error, Event};
-use futures_util::future::{Either, select};
+use backlog::Backlog;
+use bytes::Bytes;
+use futures_util::future::{Either, FutureExt as _, select};
 use pinion_client::{
-    Cluster, Commit, Commits, Error as ClientError, EventKind, GcBarrier, Refusal, Timestamp,
-    WatchFrom, WatchRange,
+    Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, WatchFrom, WatchRange,
 };
 use pinion_runtime::{now, random_u64, sleep};
 use std::pin::pin;
@@ -26,6 +29,8 @@ const ID_SUFFIX: &str = ".id";
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// How often a follower says that its files do not get further.
 const STALL_TELL: Duration = Duration::from_mins(1);
+/// How long a follower that is told to stop waits for its last files.
+const STOP_WAIT_MAX: Duration = Duration::from_secs(20);
 
 /// How [`follow`] works.
 #[derive(Clone, Copy, Debug)]
@@ -56,12 +61,30 @@ impl FollowOptions {
 }
 
 /// Adds the cluster's commits to a destination until `stop` ends. Returns the timestamp up to which
-/// they are kept.
+/// they are kept. It waits for a destination that is out of reach as long as its hold lasts.
 pub async fn follow(
     cluster: &Cluster,
     destination: &Destination,
     options: FollowOptions,
     observer: &dyn Fn(Event),
+    stop: impl Future<Output = ()>,
+) -> Result<Timestamp, Error> {
+    let stop = stop.shared();
+    let overdue = stop.clone().then(|()| sleep(STOP_WAIT_MAX));
+    let following = Box::pin(follow_until(cluster, destination, options, observer, stop));
+    if let Either::Left((ended, _)) = select(following, pin!(overdue)).await {
+        return ended;
+    }
+    let why = format!("it was not done {} s after the stop", STOP_WAIT_MAX.as_secs());
+    let error = std::io::Error::new(std::io::ErrorKind::TimedOut, why);
+    Err(Error::Storage { action: "write the last changes to", file: destination.locate(""), error })
+}
+
+async fn follow_until(
+    cluster: &Cluster,
+    destination: &Destination,
+    options: FollowOptions,
+    observer: Observer<'_>,
     stop: impl Future<Output = ()>,
 ) -> Result<Timestamp, Error> {
     if destination.is_stream() {
@@ -70,7 +93,7 @@ pub async fn follow(
     let mut follower = Follower::begin(cluster, destination, options, observer).await?;
     let (range, from) = (WatchRange::txn(b"", b""), WatchFrom::After(follower.written));
     let mut watcher = patiently(async || cluster.watch(&range, from.clone()).await).await?;
-    let (mut commits, mut stop, mut last_write) = (Commits::default(), pin!(stop), now());
+    let (mut backlog, mut stop, mut last_write) = (Backlog::new(observer), pin!(stop), now());
     let mut progress = (follower.complete, now());
     loop {
         let polled = match select(stop.as_mut(), pin!(watcher.poll(options.every))).await {
@@ -79,9 +102,8 @@ pub async fn follow(
         };
         match polled {
             Ok(batch) => {
-                for commit in commits.push(batch) {
-                    follower.add(&commit).await?;
-                }
+                backlog.push(&batch);
+                follower.take(&mut backlog).await?;
                 follower.complete = watcher.mark();
             }
             Err(error) if is_passing(&error) => {
@@ -95,8 +117,8 @@ pub async fn follow(
         } else if progress.1.elapsed() >= STALL_TELL.max(2 * options.every) {
             progress.1 = now();
             observer(Event::Notice(format!(
-                "no commit after {} is kept yet, and later ones wait in memory: the follower is \
-                 catching up, a region has no leader, or a lock lives long (`pinion txn locks`)",
+                "no commit after {} is kept yet, and later ones wait: the follower is catching \
+                 up, a region has no leader, or a lock lives long (`pinion txn locks`)",
                 time_of(follower.complete)
             )));
         }
@@ -111,6 +133,7 @@ pub async fn follow(
 struct Follower<'a> {
     cluster: &'a Cluster,
     destination: &'a Destination,
+    observer: Observer<'a>,
     /// The name of its GC barrier.
     owner: String,
     hold: Duration,
@@ -130,7 +153,7 @@ impl<'a> Follower<'a> {
         cluster: &'a Cluster,
         destination: &'a Destination,
         options: FollowOptions,
-        observer: Observer<'_>,
+        observer: Observer<'a>,
     ) -> Result<Self, Error> {
         let history = History::of(destination).await?;
         let mut times = Vec::new();
@@ -139,7 +162,10 @@ impl<'a> Follower<'a> {
         }
         for id in destination.backups().await? {
             // A damaged backup is no reason to lose the changes after the others.
-            let start = destination.record::<Start>(id, START).await.ok().flatten();
+            let start = match destination.record::<Start>(id, START).await {
+                Err(error) if is_outage(&error) => return Err(error),
+                read => read.ok().flatten(),
+            };
             times.extend(start.map(|start| (start.cluster, Timestamp(start.timestamp))));
         }
         if let Some(&(theirs, _)) = times.iter().find(|(theirs, _)| *theirs != cluster.id()) {
@@ -159,6 +185,7 @@ impl<'a> Follower<'a> {
         let mut new = Self {
             cluster,
             destination,
+            observer,
             owner,
             hold,
             written: zero,
@@ -188,18 +215,13 @@ impl<'a> Follower<'a> {
         Ok(new)
     }
 
-    /// Takes the next commit.
-    async fn add(&mut self, commit: &Commit) -> Result<(), Error> {
-        // Commits that share a timestamp stay in one file.
-        if self.plain.len() >= FILE_BYTES && commit.commit_ts > self.complete {
-            self.write().await?;
-        }
-        self.complete = commit.commit_ts;
-        for event in &commit.events {
-            let value =
-                if let EventKind::Put(value) = &event.kind { Some(&value[..]) } else { None };
-            let (commit_ts, start_ts) = (commit.commit_ts, commit.start_ts);
-            Change { commit_ts, start_ts, key: &event.key, value }.append_to(&mut self.plain);
+    /// Takes the commits that are complete. Those that share a timestamp stay in one file.
+    async fn take(&mut self, backlog: &mut Backlog<'_>) -> Result<(), Error> {
+        while let Some(commit_ts) = backlog.pop(&mut self.plain).await? {
+            self.complete = commit_ts;
+            if self.plain.len() >= FILE_BYTES {
+                self.write().await?;
+            }
         }
         Ok(())
     }
@@ -212,15 +234,36 @@ impl<'a> Follower<'a> {
             let after = replaced.map_or(self.written, |span| span.after);
             let span = Span { after, through: self.complete, is_empty: plain.is_empty() };
             let file = ChangeFile { cluster: self.cluster.id(), span, plain };
-            self.destination.put(&span.path(), file.encode()).await?;
+            let bytes = Bytes::from(file.encode());
+            drop(file);
+            self.outlast(async || self.destination.put(&span.path(), bytes.clone()).await).await?;
             if let Some(replaced) = replaced {
-                self.destination.delete_path(&replaced.path()).await?;
+                self.outlast(async || self.destination.delete_path(&replaced.path()).await).await?;
             }
             (self.written, self.empty) = (span.through, span.is_empty.then_some(span));
         }
         // Without its barrier the watch still ends with an error before it loses a change.
         drop(self.renew_barrier().await);
         Ok(())
+    }
+
+    /// Repeats an operation during an outage of the destination. The barrier is not renewed
+    /// meanwhile, so a destination that never comes back does not keep old versions for ever.
+    async fn outlast(&self, operation: impl AsyncFn() -> Result<(), Error>) -> Result<(), Error> {
+        let (begun, mut told) = (now(), None);
+        loop {
+            match operation().await {
+                Err(error) if is_outage(&error) && begun.elapsed() < self.hold => {
+                    if told.is_none_or(|told| begun.elapsed() >= told + STALL_TELL) {
+                        told = Some(begun.elapsed());
+                        let notice = format!("waiting for the destination: {error}");
+                        (self.observer)(Event::Notice(notice));
+                    }
+                }
+                done => return done,
+            }
+            sleep(AFTER_FAILURE).await;
+        }
     }
 
     async fn renew_barrier(&self) -> Result<(), ClientError> {

@@ -2,8 +2,13 @@
 
 use crate::format::changes::{ChangeFile, FOLDER, Span};
 use crate::{Destination, Error, FormatError};
+use bytes::Bytes;
+use futures_util::{Stream, StreamExt as _, stream};
 use pinion_types::Timestamp;
 use std::time::{Duration, UNIX_EPOCH};
+
+/// Change files that are read at the same time. Each has up to about 8 MiB.
+const READ_AHEAD_MAX: usize = 8;
 
 /// The change files, by their names.
 pub(crate) struct History<'a> {
@@ -57,7 +62,21 @@ impl<'a> History<'a> {
     /// Reads and checks a file.
     pub(crate) async fn read(&self, span: Span) -> Result<ChangeFile, Error> {
         let file = self.destination.get(&span.path(), None).await?;
-        ChangeFile::decode(&file, span).map_err(|why| self.destination.damaged(&span.path(), why))
+        self.decode(&file, span)
+    }
+
+    pub(crate) fn decode(&self, file: &[u8], span: Span) -> Result<ChangeFile, Error> {
+        ChangeFile::decode(file, span).map_err(|why| self.destination.damaged(&span.path(), why))
+    }
+
+    /// The unchecked bytes of some files, in their order. It reads several at a time.
+    pub(crate) fn read_ahead(
+        &self,
+        spans: impl Iterator<Item = Span>,
+    ) -> impl Stream<Item = (Span, Result<Bytes, Error>)> + Unpin {
+        let read =
+            move |span: Span| async move { (span, self.destination.get(&span.path(), None).await) };
+        stream::iter(spans).map(read).buffered(READ_AHEAD_MAX)
     }
 
     /// Checks that the files of a chain are whole, and are of this cluster.
@@ -66,16 +85,28 @@ impl<'a> History<'a> {
         chain: &[(Timestamp, Span)],
         cluster: u64,
     ) -> Result<(), Error> {
-        for (_, span) in chain {
-            match self.read(*span).await {
+        self.check_and_keep(chain, cluster, async |_, _| {}).await
+    }
+
+    /// Checks like [`Self::check`], and gives each file to `keep`.
+    pub(crate) async fn check_and_keep(
+        &self,
+        chain: &[(Timestamp, Span)],
+        cluster: u64,
+        mut keep: impl AsyncFnMut(Span, Bytes),
+    ) -> Result<(), Error> {
+        let mut files = self.read_ahead(chain.iter().map(|(_, span)| *span));
+        while let Some((span, read)) = files.next().await {
+            let bytes = match read {
                 // The follower has replaced it by a longer one.
-                Err(error) if span.is_empty && error.is_not_found() => {}
-                Ok(file) if file.cluster != cluster => {
-                    let why = FormatError::invalid("it is of another cluster than the backup");
-                    return Err(self.destination.damaged(&span.path(), why));
-                }
-                read => drop(read?),
+                Err(error) if span.is_empty && error.is_not_found() => continue,
+                read => read?,
+            };
+            if self.decode(&bytes, span)?.cluster != cluster {
+                let why = FormatError::invalid("it is of another cluster than the backup");
+                return Err(self.destination.damaged(&span.path(), why));
             }
+            keep(span, bytes).await;
         }
         Ok(())
     }

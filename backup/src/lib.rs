@@ -29,6 +29,7 @@ mod range;
 mod reader;
 mod restore;
 mod retry;
+mod spool;
 mod verify;
 
 pub use catalog::{Listed, State, Summary, list};

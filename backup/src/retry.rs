@@ -2,6 +2,7 @@
 //! one region had no leader for a while.
 
 use pinion_client::{ClientError, Error, Refusal, TxnRefusal};
+use std::io::ErrorKind;
 use std::time::Duration;
 
 /// Tries of one call at most. Each may take the client's call timeout.
@@ -18,6 +19,21 @@ pub(crate) async fn patiently<T>(call: impl AsyncFn() -> Result<T, Error>) -> Re
         pinion_runtime::sleep(FIRST_PAUSE * (1 << tries)).await;
     }
     call().await
+}
+
+/// Whether a destination cannot be reached or is overloaded, and may serve again later.
+pub(crate) fn is_outage(error: &crate::Error) -> bool {
+    let crate::Error::Storage { error, .. } = error else { return false };
+    matches!(
+        error.kind(),
+        ErrorKind::TimedOut
+            | ErrorKind::NotConnected
+            | ErrorKind::ConnectionAborted
+            | ErrorKind::ConnectionReset
+            | ErrorKind::HostUnreachable
+            | ErrorKind::NetworkUnreachable
+            | ErrorKind::StaleNetworkFileHandle
+    )
 }
 
 /// Whether the same call may succeed later.

@@ -1,28 +1,30 @@
 //! A prefix of an S3 bucket as a destination. `object_store` needs tokio, which runs on one thread
 //! of this destination and nowhere else.
 
+mod patience;
+
 use super::{Destination, Pending, S3Options, Storage, failed};
 use crate::Error;
 use bytes::Bytes;
 use futures_channel::oneshot;
-use object_store::aws::{AmazonS3, AmazonS3Builder};
+use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
-use object_store::{GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode, RetryConfig};
+use object_store::{ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode};
+use patience::{Link, RETRY_MAX, SILENCE_MAX, is_passing, quick_tries, repeat};
 use std::io;
 use std::ops::Range;
-use std::time::Duration;
+use std::sync::Arc;
 
 const KEY_ID: &str = "AWS_ACCESS_KEY_ID";
 const SECRET_KEY: &str = "AWS_SECRET_ACCESS_KEY";
+const CHECKSUM: &str = "AWS_CHECKSUM_ALGORITHM";
 /// The value of a variable with one of these words in its name appears in no message.
 const SECRET_WORDS: [&str; 4] = ["KEY", "TOKEN", "SECRET", "PROXY_URL"];
-/// How long one request is tried again.
-const RETRY_MAX: Duration = Duration::from_mins(1);
 /// Characters of a server's message that are shown at most.
 const MESSAGE_CHARS_MAX: usize = 600;
 
 impl S3Options {
-    fn builder(&self) -> Result<AmazonS3Builder, String> {
+    fn builder(&self, bucket: &str, client: ClientOptions) -> Result<AmazonS3Builder, String> {
         let has = |name| self.variables.contains_key(name);
         if !(self.instance_credentials || has(KEY_ID) && has(SECRET_KEY)) {
             return Err(format!(
@@ -30,13 +32,23 @@ impl S3Options {
                  --instance-credentials to use the role of this machine"
             ));
         }
-        let mut builder = AmazonS3Builder::new();
+        // Not every server has the bulk delete, and each request removes only one file anyway.
+        let mut builder = AmazonS3Builder::new()
+            .with_client_options(client.with_timeout_disabled())
+            .with_disable_bulk_delete(true);
+        // A bucket with Object Lock refuses a write without a checksum.
+        if !has(CHECKSUM) {
+            builder = builder.with_checksum_algorithm(Checksum::SHA256);
+        }
         for (name, value) in &self.variables {
+            if name == CHECKSUM && value.eq_ignore_ascii_case("none") {
+                continue;
+            }
             let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
             self.check(name, value)?;
             builder = builder.with_config(key, value);
         }
-        Ok(builder.with_retry(RetryConfig { retry_timeout: RETRY_MAX, ..RetryConfig::default() }))
+        Ok(builder.with_bucket_name(bucket).with_retry(quick_tries()))
     }
 
     /// Refuses values with which no request can be made. The message never has the value.
@@ -75,11 +87,20 @@ impl S3Options {
 struct S3 {
     url: String,
     prefix: Path,
-    store: AmazonS3,
+    bucket: Arc<Bucket>,
     secrets: Vec<String>,
     runtime: tokio::runtime::Handle,
     /// The thread ends when this is dropped.
     _alive: oneshot::Sender<()>,
+}
+
+/// The clients of a bucket. No request has a limit for its whole time, since a link may be slow.
+struct Bucket {
+    /// Its requests fail when the server is silent.
+    store: AmazonS3,
+    /// The library takes the time of an upload for silence, so `link` limits these requests.
+    uploader: AmazonS3,
+    link: Link,
 }
 
 pub(super) fn open(url: &str, options: &S3Options) -> Result<Destination, Error> {
@@ -87,7 +108,8 @@ pub(super) fn open(url: &str, options: &S3Options) -> Result<Destination, Error>
         // A wrong URL may have a password.
         Error::Destination("write S3 as s3://BUCKET/PREFIX, without credentials or options".into())
     })?;
-    let builder = options.builder().map_err(Error::Destination)?.with_bucket_name(bucket);
+    let builder = |client| options.builder(bucket, client).map_err(Error::Destination);
+    let reading = builder(ClientOptions::new().with_read_timeout(SILENCE_MAX))?;
     // The process may have chosen its provider before.
     #[expect(
         deprecated,
@@ -95,10 +117,16 @@ pub(super) fn open(url: &str, options: &S3Options) -> Result<Destination, Error>
     )]
     drop(rustls::crypto::ring::default_provider().install_default());
     let secrets = options.secrets();
-    let store = builder.build().map_err(|error| failed("use", url)(hidden(&error, &secrets)))?;
+    let build = |builder: AmazonS3Builder| {
+        builder.build().map_err(|error| failed("use", url)(hidden(&error, &secrets)))
+    };
+    let store = build(reading)?;
+    let credentials = store.credentials().clone();
+    let uploader = build(builder(ClientOptions::new())?.with_credentials(credentials))?;
+    let bucket = Arc::new(Bucket { store, uploader, link: Link::default() });
     let (runtime, alive) = start_tokio().map_err(failed("use", url))?;
     let url = url.trim_end_matches('/').to_owned();
-    Ok(Destination::new(S3 { url, prefix, store, secrets, runtime, _alive: alive }))
+    Ok(Destination::new(S3 { url, prefix, bucket, secrets, runtime, _alive: alive }))
 }
 
 fn parse(url: &str) -> Option<(&str, Path)> {
@@ -129,23 +157,29 @@ fn hidden(error: &object_store::Error, secrets: &[String]) -> io::Error {
     for secret in secrets {
         text = text.replace(secret, "(hidden)");
     }
+    if is_passing(error) {
+        text = format!("all tries of {} s have failed; the last one: {text}", RETRY_MAX.as_secs());
+    }
     let shown = text.split("</Message>").next().unwrap_or_default().replace('\n', " ");
     let kind = match error {
         object_store::Error::NotFound { .. } => io::ErrorKind::NotFound,
+        _ if is_passing(error) => io::ErrorKind::TimedOut,
         _ => io::ErrorKind::Other,
     };
     io::Error::new(kind, shown.chars().take(MESSAGE_CHARS_MAX).collect::<String>())
 }
 
 impl S3 {
-    /// Runs a request for a path on tokio's thread.
+    /// Runs a request for a path on tokio's thread, and repeats it after a passing failure.
     fn run<T: Send + 'static, F: Future<Output = object_store::Result<T>> + Send + 'static>(
         &self,
         path: &str,
-        request: impl FnOnce(AmazonS3, Path) -> F,
+        request: impl Fn(Arc<Bucket>, Path) -> F + Send + 'static,
     ) -> Pending<'_, T> {
         let path = Path::parse(format!("{}/{path}", self.prefix));
-        let task = path.map(|path| self.runtime.spawn(request(self.store.clone(), path)));
+        let bucket = self.bucket.clone();
+        let task = path
+            .map(|path| self.runtime.spawn(repeat(move || request(bucket.clone(), path.clone()))));
         Box::pin(async {
             let ended = task.map_err(io::Error::other)?.await;
             let answer = ended.map_err(|_| io::Error::other("the request could not be made"))?;
@@ -154,24 +188,30 @@ impl S3 {
     }
 }
 
-async fn put_new(store: AmazonS3, path: Path, bytes: Bytes) -> object_store::Result<()> {
+/// Writes a file unless it exists. It may exist with the same bytes, since an earlier try may have
+/// succeeded without an answer.
+async fn put_new(bucket: Arc<Bucket>, path: Path, bytes: Bytes) -> object_store::Result<()> {
     use object_store::Error::{AlreadyExists, NotFound, NotImplemented};
-    match store.put_opts(&path, bytes.clone().into(), PutMode::Create.into()).await {
-        // An earlier try may have succeeded without an answer.
-        Err(exists @ AlreadyExists { .. }) => {
-            if store.get(&path).await?.bytes().await? == bytes {
-                Ok(())
-            } else {
-                Err(exists)
-            }
-        }
+    let put = |mode: PutMode| {
+        let upload = bucket.uploader.put_opts(&path, bytes.clone().into(), mode.into());
+        bucket.link.upload(bytes.len(), upload)
+    };
+    let refusal = match put(PutMode::Create).await {
+        Err(refusal @ (AlreadyExists { .. } | NotImplemented { .. })) => refusal,
+        done => return done.map(drop),
+    };
+    let found = match (bucket.store.get(&path).await, refusal) {
         // The user has switched conditional writes off.
-        Err(NotImplemented { .. }) => match store.head(&path).await {
-            Err(NotFound { .. }) => store.put(&path, bytes.into()).await.map(drop),
-            Err(error) => Err(error),
-            Ok(_) => Err(AlreadyExists { path: path.to_string(), source: "it exists".into() }),
-        },
-        done => done.map(drop),
+        (Err(NotFound { .. }), NotImplemented { .. }) => {
+            return put(PutMode::Overwrite).await.map(drop);
+        }
+        // The write was in conflict with an earlier try that has not ended.
+        (Err(NotFound { .. }), conflict) => return Err(conflict),
+        (found, _) => found?.bytes().await?,
+    };
+    match found == bytes {
+        true => Ok(()),
+        false => Err(AlreadyExists { path: path.to_string(), source: "it has other bytes".into() }),
     }
 }
 
@@ -181,33 +221,34 @@ impl Storage for S3 {
     }
 
     fn put(&self, path: String, bytes: Bytes) -> Pending<'_, ()> {
-        self.run(&path, |store, path| put_new(store, path, bytes))
+        self.run(&path, move |bucket, path| put_new(bucket, path, bytes.clone()))
     }
 
     fn get(&self, path: String, range: Option<Range<u64>>) -> Pending<'_, Bytes> {
         let options = GetOptions::default().with_range(range);
-        self.run(&path, async move |store, path| {
-            store.get_opts(&path, options).await?.bytes().await
+        self.run(&path, move |bucket, path| {
+            let options = options.clone();
+            async move { bucket.store.get_opts(&path, options).await?.bytes().await }
         })
     }
 
     fn folders(&self) -> Pending<'_, Vec<String>> {
-        self.run("", async move |store, path| {
-            let folders = store.list_with_delimiter(Some(&path)).await?.common_prefixes;
+        self.run("", async move |bucket, path| {
+            let folders = bucket.store.list_with_delimiter(Some(&path)).await?.common_prefixes;
             Ok(folders.iter().filter_map(Path::filename).map(str::to_owned).collect())
         })
     }
 
     fn list(&self, folder: String) -> Pending<'_, Vec<(String, u64)>> {
-        self.run(&folder, async move |store, path| {
-            let files = store.list_with_delimiter(Some(&path)).await?.objects;
+        self.run(&folder, async move |bucket, path| {
+            let files = bucket.store.list_with_delimiter(Some(&path)).await?.objects;
             let named = files.iter().filter_map(|it| Some((it.location.filename()?, it.size)));
             Ok(named.map(|(name, size)| (name.to_owned(), size)).collect())
         })
     }
 
     fn delete(&self, path: String) -> Pending<'_, ()> {
-        self.run(&path, async move |store, path| match store.delete(&path).await {
+        self.run(&path, async move |bucket, path| match bucket.store.delete(&path).await {
             Err(object_store::Error::NotFound { .. }) => Ok(()),
             done => done,
         })

@@ -2,16 +2,21 @@
 //!
 //! Each file is applied as its final state, after the one before. Applying all of them again gives
 //! the same result, which is how a restore is continued.
+//!
+//! All files are checked before the first write. The replay keeps copies of them from that check,
+//! and reads only those again for which it had no room.
 
 use super::target::PAIR_OVERHEAD_BYTES;
-use crate::format::changes::Span;
+use crate::format::changes::{ChangeFile, Span};
 use crate::format::manifest::Manifest;
 use crate::history::{History, time_of};
 use crate::pace::Pace;
 use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::retry::patiently;
+use crate::spool::{Spool, Spooled};
 use crate::{BackupId, Destination, Error, State, catalog};
+use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
 use pinion_types::map::HashSet;
@@ -19,6 +24,9 @@ use std::collections::BTreeMap;
 
 /// Keys of one transaction at most.
 const BATCH_KEYS_MAX: usize = 256;
+/// Bytes of change files that are kept in memory at most, and that are kept at all.
+const MEMORY_BYTES_MAX: usize = 16 << 20;
+const KEPT_BYTES_MAX: usize = 1 << 30;
 
 /// The time to which the transactional keys are restored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,8 +45,15 @@ type Last<'a> = (&'a [u8], Option<&'a [u8]>);
 pub(super) struct Replay<'a> {
     history: History<'a>,
     chain: Vec<(Timestamp, Span)>,
+    kept: BTreeMap<Span, Kept>,
     range: KeyRange,
     pub(super) until: Timestamp,
+}
+
+/// The copy of a change file.
+enum Kept {
+    InMemory(Vec<u8>),
+    Spooled(Spooled),
 }
 
 /// The keys that a replay changes and the pairs that it writes, by their hashes.
@@ -103,9 +118,22 @@ impl<'a> Replay<'a> {
         }
         let mut chain = history.chain(from);
         chain.retain(|(after, _)| *after < until);
-        history.check(&chain, manifest.start.cluster).await?;
+        let (mut kept, mut spool, mut total) = (BTreeMap::new(), Spool::default(), 0_usize);
+        let keep = async |span: Span, bytes: Bytes| {
+            total = total.saturating_add(bytes.len());
+            if total <= MEMORY_BYTES_MAX {
+                kept.insert(span, Kept::InMemory(bytes.to_vec()));
+            } else if total <= KEPT_BYTES_MAX {
+                match spool.write(bytes).await {
+                    Ok(spooled) => drop(kept.insert(span, Kept::Spooled(spooled))),
+                    // The destination still has this file and the later ones.
+                    Err(_) => total = KEPT_BYTES_MAX,
+                }
+            }
+        };
+        history.check_and_keep(&chain, manifest.start.cluster, keep).await?;
         chain.retain(|(_, span)| !span.is_empty);
-        Ok(Self { history, chain, range: range.clone(), until })
+        Ok(Self { history, chain, kept, range: range.clone(), until })
     }
 
     /// Gives the final state of each file to `take`, in their order.
@@ -113,8 +141,17 @@ impl<'a> Replay<'a> {
         &self,
         mut take: impl AsyncFnMut(Vec<Last<'_>>) -> Result<(), Error>,
     ) -> Result<(), Error> {
+        let spans = self.chain.iter().map(|(_, span)| *span);
+        let mut others = self.history.read_ahead(spans.filter(|it| !self.kept.contains_key(it)));
         for (after, span) in &self.chain {
-            let file = self.history.read(*span).await?;
+            let file = match self.kept.get(span) {
+                Some(Kept::InMemory(bytes)) => self.history.decode(bytes, *span)?,
+                Some(Kept::Spooled(copy)) => copy.read(|it| ChangeFile::decode(it, *span)).await?,
+                None => {
+                    let (_, read) = others.next().await.expect("each file without a copy is read");
+                    self.history.decode(&read?, *span)?
+                }
+            };
             let mut changes = file.changes().expect("the file was checked when it was read");
             changes.retain(|it| {
                 *after < it.commit_ts && it.commit_ts <= self.until && self.range.contains(it.key)

@@ -1,5 +1,6 @@
 //! Backups of clusters in trouble, restored on other clusters.
 
+mod outage;
 mod until;
 
 use super::reshaper::reshape;
