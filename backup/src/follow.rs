@@ -235,7 +235,10 @@ impl<'a> Follower<'a> {
             let span = Span { after, through: self.complete, is_empty: plain.is_empty() };
             let file = ChangeFile { cluster: self.cluster.id(), span, plain };
             let bytes = Bytes::from(file.encode());
-            drop(file);
+            // A buffer that grows anew for each file would leave its earlier sizes behind.
+            self.plain = file.plain;
+            self.plain.clear();
+            self.plain.shrink_to(2 * FILE_BYTES);
             self.outlast(async || self.destination.put(&span.path(), bytes.clone()).await).await?;
             if let Some(replaced) = replaced {
                 self.outlast(async || self.destination.delete_path(&replaced.path()).await).await?;

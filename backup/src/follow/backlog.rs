@@ -13,19 +13,22 @@ use pinion_client::{EventKind, Timestamp, WatchBatch};
 use std::collections::BTreeMap;
 
 /// Bytes of changes in memory at most, besides those of one batch or one commit timestamp.
-const HELD_BYTES_MAX: usize = 16 << 20;
+const HELD_BYTES_MAX: usize = 8 << 20;
 /// Bytes that a change takes in memory beyond its key and value.
 const CHANGE_OVERHEAD_BYTES: usize = 160;
 /// A block has so many bytes at most, unless its only change is larger.
 const BLOCK_BYTES_MAX: usize = 64 << 10;
+
+/// The `commit_ts`, the `start_ts` and the key of a change.
+type Place = (Timestamp, Timestamp, Vec<u8>);
 
 /// The changes that are in no file of the destination yet.
 pub(super) struct Backlog<'a> {
     observer: Observer<'a>,
     /// All changes up to this timestamp have come.
     mark: Timestamp,
-    /// By `commit_ts`, `start_ts` and key. A change that comes again replaces itself.
-    held: BTreeMap<(Timestamp, Timestamp, Vec<u8>), Option<Vec<u8>>>,
+    /// The values, or `None` for deletions. A change that comes again replaces itself.
+    held: BTreeMap<Place, Option<Vec<u8>>>,
     held_bytes: usize,
     /// It grows while no temporary file can be written.
     held_bytes_max: usize,

@@ -70,8 +70,10 @@ fn any_export_is_read_back_byte_for_byte() {
                 (false, false) => "--no-header",
                 (false, true) => "--no-header --hex",
             };
+            // The option only spares the warning, which would fill the output of the tests.
+            let escapes = if seed % 100 == 1 { "" } else { "--escapes" };
             for text in [text.clone(), text.replace('\n', "\r\n")] {
-                let read = records(&text, &format!("{file} {options}"));
+                let read = records(&text, &format!("{file} {options} {escapes}"));
                 assert_eq!(
                     read.map_err(|it| format!("{it:#}")),
                     Ok(written.clone()),

@@ -84,10 +84,10 @@ fn is_passing_answer(status: u16, body: &str) -> bool {
 }
 
 /// The link that the uploads of a destination share.
-#[derive(Clone, Default)]
+#[derive(Default)]
 pub(super) struct Link {
     /// Each upload under way has a clone.
-    uploads: Arc<Arc<()>>,
+    uploads: Arc<()>,
 }
 
 impl Link {
@@ -98,7 +98,7 @@ impl Link {
         mut bytes: usize,
         upload: impl Future<Output = Result<T>>,
     ) -> Result<T> {
-        let uploads = Arc::clone(&*self.uploads);
+        let uploads = Arc::clone(&self.uploads);
         let overdue = async {
             while bytes > 0 {
                 let share = BYTES_PER_SECOND_MIN.div_ceil(Arc::strong_count(&uploads) - 1);
