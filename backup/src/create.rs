@@ -103,6 +103,7 @@ pub async fn create(
     }
     let backup = Backup { cluster, destination, options, observer };
     let unfinished = backup.survey().await?;
+    crate::lineage::check_newest(cluster, destination).await?;
     let base = match options.incremental {
         true => Some(catalog::choose(destination, None, &drop).await?),
         false => None,
@@ -114,6 +115,8 @@ pub async fn create(
     let (start, barrier) = backup.begin(unfinished, base.as_ref().map(Manifest::id)).await?;
     let work = async {
         let parts = backup.read_all(&start, base.as_ref()).await?;
+        // The cluster may have gone back while it was read.
+        crate::lineage::check(cluster, destination, Timestamp(start.timestamp)).await?;
         backup.finish(&Manifest { start: start.clone(), configuration, parts }).await
     };
     let Either::Left((outcome, _)) = select(pin!(work), pin!(barrier.keep())).await;

@@ -40,7 +40,7 @@ pub enum Error {
     )]
     Gap { from: String, to: String, file: String },
     #[error(
-        "{destination} has changes until {end}, which is later than the cluster's time: a cluster \
+        "{destination} reaches until {end}, and that is not of this cluster's history: a cluster \
          that has gone back to copies of its directories needs a new destination"
     )]
     WentBack { destination: String, end: String },

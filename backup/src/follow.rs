@@ -110,7 +110,7 @@ async fn follow_until(
                 observer(Event::Notice(format!("still following, but delayed: {error}")));
                 sleep(AFTER_FAILURE).await;
             }
-            Err(error) => return Err(error.into()),
+            Err(error) => return Err(crate::lineage::explain(error, destination, watcher.mark())),
         }
         if follower.complete > progress.0 {
             progress = (follower.complete, now());
@@ -173,10 +173,7 @@ impl<'a> Follower<'a> {
             return Err(Error::OtherCluster { destination, theirs, ours: cluster.id() });
         }
         let end = history.last().map(|last| last.through);
-        let present = patiently(async || cluster.timestamp().await).await?;
-        if let Some(end) = end.filter(|end| *end > present) {
-            return Err(Error::WentBack { destination: destination.locate(""), end: time_of(end) });
-        }
+        crate::lineage::check_newest(cluster, destination).await?;
         destination.check_room(FOLDER, FILE_BYTES).await?;
         let mut times = times.into_iter().map(|(_, time)| time).filter(|time| Some(*time) >= end);
         let hold = options.hold.max(3 * options.every).max(3 * AFTER_FAILURE);

@@ -22,6 +22,7 @@ mod error;
 mod follow;
 mod format;
 mod history;
+mod lineage;
 mod pace;
 mod progress;
 mod prune;

@@ -107,6 +107,17 @@ interface Link {
 
   access @18 AccessRequest -> AccessReply;
   # Keeps the stores' copies of users, roles and tokens up to date.
+
+  timeSpans @19 () -> TimeSpansAnswer;
+  # Asks the leader of the system region which timestamps belong to the cluster's history.
+}
+
+struct TimeSpansAnswer {
+  union {
+    record @0 :Data;
+    # The oracle's record as it is stored. Empty if no timestamp was ever issued.
+    error @1 :Common.Error;
+  }
 }
 
 struct ReadIndexAt {

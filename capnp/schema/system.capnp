@@ -71,6 +71,21 @@ struct TimestampBound {
 
   time @1 :TimeRecord;
   # Absent if only stores that do not know it have written the bound.
+
+  cluster @2 :UInt64;
+  spans @3 :List(TimeSpan);
+  # The times in which the cluster of this id has issued timestamps, the oldest first. A store that
+  # does not know them raises only the bound; the time up to the bound then counts as a span.
+}
+
+struct TimeSpan {
+  fromMs @0 :UInt64;
+  toMs @1 :UInt64;
+  # `[fromMs, toMs)`, by the oracle's time.
+
+  name @2 :UInt16;
+  # If it is not 0, the logical part of the span's timestamps divided by 256 is this, or at least
+  # 512.
 }
 
 struct TimeRecord {

@@ -75,7 +75,8 @@ struct NextAnswer {
     }
 
     lost @3 :Void;
-    # The logs no longer have the raw changes after the position. Begin anew, and scan the range.
+    # The logs no longer have the raw changes after the position, or the position or timestamp is
+    # not of this cluster's history. Begin anew, and scan the range.
 
     error @4 :Txn.Error;
     # After `tooOld`, the versions after the mark are removed. Begin anew, and scan the range.
@@ -133,6 +134,10 @@ struct LogPlace {
 
   operations @5 :UInt64;
   # So many operations of the next entry were read too.
+
+  witnessTs @6 :UInt64;
+  # A timestamp that was issued after the entry's term had begun, or 0. A cluster that has gone back
+  # can have another entry of this index and term, but has not issued this timestamp.
 }
 
 struct CatchUp {

@@ -104,10 +104,11 @@ pub enum Error {
     /// The transaction waited for a lock in a cycle, and has ended so that the others can go on.
     #[error(transparent)]
     Deadlock(Deadlock),
-    /// The logs no longer have the raw changes after a watch's position.
+    /// The logs no longer have the raw changes after a watch's position, or its position or mark is
+    /// not of the cluster's history.
     #[error(
-        "the stores no longer have the changes after this position: begin a new watch, and scan \
-         the range again"
+        "the stores no longer have the changes after this position, or the cluster has gone back, \
+         was restored or was recovered since: begin a new watch, and scan the range again"
     )]
     WatchLost,
     /// The client lacks a right, or the cluster refuses its identity.

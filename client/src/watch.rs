@@ -5,10 +5,12 @@
 //!
 //! - `round`: the calls of one round;
 //! - `confined`: the watch of a client with prefixes, which a store reads for it;
+//! - `replaced`: notices another cluster at the stores' addresses;
 //! - `commits`: whole transactions from the events.
 
 mod commits;
 mod confined;
+mod replaced;
 mod round;
 
 pub use commits::{Commit, Commits};
@@ -109,7 +111,9 @@ fn checked(position: Position, wanted: &Position) -> Result<Position, Refusal> {
     let range =
         |it: &Position| Some((it.pieces.first()?.start.clone(), it.pieces.last()?.end.clone()));
     if position.cluster != wanted.cluster {
-        return Err(Refusal::invalid("the position is of another cluster: begin a new watch"));
+        return Err(Refusal::invalid(
+            "the position is of another cluster: begin a new watch, and scan the range again",
+        ));
     }
     if (position.keys, range(&position)) != (wanted.keys, range(wanted)) {
         return Err(Refusal::invalid("the position is of a watch of other keys"));
@@ -121,7 +125,9 @@ impl Watcher {
     /// Waits for events or a later mark. A transactional watch gets a mark about once a second.
     ///
     /// # Errors
-    /// - [`Error::WatchLost`]: a raw watch is too far behind.
+    /// - [`Error::WatchLost`]: a raw watch is too far behind, or the cluster has lost the history
+    ///   that the watch has read.
+    /// - [`Error::OtherCluster`]: another cluster has taken the place of the client's.
     /// - [`TxnRefusal::TooOld`]: a transactional one is behind by more than the retention.
     /// - [`Error::TimedOut`]: a region of the range has no leader. The watch can go on.
     pub async fn next(&mut self) -> Result<WatchBatch, Error> {
@@ -159,6 +165,15 @@ impl Watcher {
 
     /// Reads the changes that are there, about 1 MiB at most. It fails like [`Self::next`].
     pub async fn read(&mut self) -> Result<WatchBatch, Error> {
+        match self.read_changes().await {
+            Err(error @ (Error::TimedOut { .. } | Error::Refused(_))) => {
+                Err(replaced::by_another(&self.cluster).await.unwrap_or(error))
+            }
+            read => read,
+        }
+    }
+
+    async fn read_changes(&mut self) -> Result<WatchBatch, Error> {
         if let Some((range, wait)) = &mut self.hosted {
             let (from, wait) = (WatchFrom::Position(self.position.encode()), std::mem::take(wait));
             let batch;

@@ -46,7 +46,7 @@ pub(crate) async fn next(
     });
     match time::timeout(deadline.since(now()), read).await.ok_or(Refusal::TimedOut)? {
         Ok(batch) => Ok(Ok(batch)),
-        Err(Error::WatchLost) => Ok(Err(Stop::Lost)),
+        Err(Error::WatchLost | Error::OtherCluster { .. }) => Ok(Err(Stop::Lost)),
         Err(Error::Txn(refusal)) => Ok(Err(refusal.into())),
         Err(error) => Err(refusal::of_forwarded(error, false)),
     }

@@ -79,4 +79,4 @@ class StoreError(PinionError):
 
 
 class WatchLostError(PinionError):
-    """A watch is too far behind, and its next changes are gone. Begin anew, and scan the range."""
+    """A watch is too far behind, or the cluster has gone back. Begin anew, and scan the range."""

@@ -87,7 +87,10 @@ class AsyncWatch:
 
 def _batch_of(answer: Struct) -> Struct:
     if "lost" in answer:
-        raise WatchLostError("the stores no longer have the changes after this position")
+        raise WatchLostError(
+            "the stores no longer have the changes after this position, or the cluster has gone "
+            "back, was restored or was recovered since: begin a new watch, and scan the range again"
+        )
     batch: Struct = answer["batch"]
     return batch
 

@@ -11,6 +11,7 @@
 //! - [`tso`]: the timestamp oracle;
 //! - [`steady_clock`]: the time by which it issues;
 //! - [`timekeeper`]: how far it believes the wall clocks; [`timeline`]: how old a timestamp is;
+//! - `spans`: which timestamps belong to the cluster's history;
 //! - [`safe_points`]: which transactions are still served, and which versions may be removed;
 //! - [`clean_ranges`]: where no older transaction is left.
 //!
@@ -32,6 +33,8 @@ pub mod plan;
 pub mod rules;
 pub mod safe_points;
 pub mod settings;
+#[doc(hidden)]
+pub mod spans;
 pub mod steady_clock;
 pub mod timekeeper;
 pub mod timeline;

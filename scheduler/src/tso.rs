@@ -5,6 +5,7 @@
 //! oracle, on another store or after a restart, begins at that bound. So no timestamp is issued
 //! twice, even while an earlier oracle does not know yet that it was replaced.
 
+use crate::spans::{self, Span};
 use crate::steady_clock::SteadyClock;
 use pinion_types::Timestamp;
 use std::time::Duration;
@@ -16,6 +17,10 @@ pub const BOUND_AHEAD_MS: u64 = 1000;
 /// The bound is set anew when less than this is left, in milliseconds: so it is written at most
 /// four times a second.
 const BOUND_LEFT_MS: u64 = 750;
+
+/// For how long a span has a name after the clock was set, in milliseconds. Each quick restart can
+/// have put a lost history a second further ahead of the wall clocks.
+const NAMED_MS: u64 = 5000;
 
 /// The most timestamps of one call.
 pub const COUNT_MAX: u32 = 1 << 16;
@@ -32,6 +37,11 @@ pub struct TimestampOracle {
     is_set: bool,
     /// How many timestamps it has issued.
     issued: u64,
+    /// Its time when the clock was set.
+    set_ms: u64,
+    /// The name of its first timestamps, or 0, and the end of the span that has it.
+    name: u16,
+    named_until_ms: u64,
 }
 
 impl TimestampOracle {
@@ -42,7 +52,40 @@ impl TimestampOracle {
     pub fn new(bound_ms: u64, now: Duration) -> Self {
         let last = Timestamp(Timestamp::from_ms(bound_ms).0.saturating_sub(1));
         let clock = SteadyClock::new(bound_ms, now);
-        Self { last, bound_ms, clock, is_set: false, issued: 0 }
+        Self {
+            last,
+            bound_ms,
+            clock,
+            is_set: false,
+            issued: 0,
+            set_ms: 0,
+            name: 0,
+            named_until_ms: 0,
+        }
+    }
+
+    /// Says that this oracle may be the first one of a cluster that has gone back to a copy.
+    #[doc(hidden)]
+    pub fn take_name(&mut self, wall_ms: u64) {
+        self.name = spans::name_at(wall_ms);
+    }
+
+    /// The span that a new upper bound adds. It must be durable together with that bound.
+    #[doc(hidden)]
+    pub fn span_to(&self, bound_ms: u64) -> Span {
+        let goes_on = self.name == 0 && self.bound_ms > 0;
+        let from_ms = if goes_on { self.bound_ms } else { self.bound_ms.max(self.set_ms) };
+        let is_named = !self.is_set || from_ms < self.set_ms.saturating_add(NAMED_MS);
+        Span::new(from_ms..bound_ms, if is_named { self.name } else { 0 })
+    }
+
+    /// Uses a span that is durable by now.
+    #[doc(hidden)]
+    pub fn enter(&mut self, span: Span) {
+        self.set_bound_ms(span.to_ms);
+        if span.name != 0 {
+            self.named_until_ms = span.to_ms;
+        }
     }
 
     /// Reserves `count` consecutive timestamps and returns the first of them. `None` if they would
@@ -59,6 +102,9 @@ impl TimestampOracle {
         let mut first = of_clock.max(self.last.next());
         if first.logical() + u64::from(count) > 1 << Timestamp::LOGICAL_BITS {
             first = Timestamp::from_ms(first.physical_ms() + 1);
+        }
+        if first.physical_ms() < self.named_until_ms {
+            first = spans::named(self.name, first, count);
         }
         let last = Timestamp(first.0 + u64::from(count) - 1);
         if last.physical_ms() >= self.bound_ms {
@@ -110,8 +156,11 @@ impl TimestampOracle {
     /// Draws the oracle's time towards the one that most stores agree about. The first time it
     /// jumps forward to it: the cluster may have stood still for long.
     pub fn approach(&mut self, wall_ms: u64, now: Duration) {
-        if !self.is_set && wall_ms > self.clock.ms(now) {
-            self.clock = SteadyClock::new(wall_ms, now);
+        if !self.is_set {
+            if wall_ms > self.clock.ms(now) {
+                self.clock = SteadyClock::new(wall_ms, now);
+            }
+            self.set_ms = self.clock.ms(now);
         }
         self.is_set = true;
         self.clock.approach(wall_ms, now);

@@ -54,12 +54,17 @@ async fn watch(
     saved: Option<Saved>,
 ) -> anyhow::Result<ExitCode> {
     let cluster = arguments.connection.open().await?;
+    let is_resumed = saved.is_some();
     let from = match (saved, arguments.after) {
         (Some(saved), _) => saved.resume_in(cluster.id())?,
         (None, Some(after)) => WatchFrom::After(Timestamp(after)),
         (None, None) => WatchFrom::Now,
     };
-    let mut watcher = cluster.watch(range, from).await?;
+    let mut watcher = match cluster.watch(range, from).await {
+        // The cluster had issued the mark in the file, so it has gone back.
+        Err(Error::Txn(TxnRefusal::FromFuture(_))) if is_resumed => Err(Error::WatchLost),
+        begun => begun,
+    }?;
     let mut save =
         |watcher: &Watcher| file.as_mut().map_or(Ok(()), |it| it.save(cluster.id(), watcher));
     save(&watcher)?;
@@ -73,6 +78,10 @@ async fn watch(
             Err(error @ Error::TimedOut { .. }) => {
                 warn(format_args!("still watching, but a region is not reached: {error}"));
                 continue;
+            }
+            Err(Error::OtherCluster { address, .. }) => {
+                warn(format_args!("the store at {address} now belongs to another cluster"));
+                return Err(Error::WatchLost.into());
             }
             batch => batch?,
         };

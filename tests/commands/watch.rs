@@ -60,4 +60,13 @@ fn a_transactional_watch_begins_after_a_timestamp() {
     );
     assert!(mark["ts"].as_u64() >= events[2]["commit_ts"].as_u64());
     assert_refused(&watch(&server, &["--txn", "--after", &u64::MAX.to_string()]), 2, &["future"]);
+
+    // A mark in a position file was issued, so a cluster that has not reached it has gone back.
+    let file = home.path().join("position");
+    let line = ["--txn", "k", "--position-file", file.to_str().unwrap(), "--limit", "0"];
+    assert!(watch(&server, &line).status.success());
+    let mut saved: serde_json::Value = std::fs::read_to_string(&file).unwrap().parse().unwrap();
+    saved["mark"] = u64::MAX.into();
+    std::fs::write(&file, saved.to_string()).unwrap();
+    assert_refused(&watch(&server, &line), 4, &["gone back", "remove"]);
 }

@@ -26,6 +26,7 @@ mod merge;
 mod read_index;
 mod report;
 mod snapshot;
+mod spans;
 mod terms;
 pub use access::{AccessReply, AccessRequest};
 pub use features::{AskFeatures, Features};
@@ -37,6 +38,8 @@ pub use snapshot::{
     SNAPSHOT_CHUNK_BYTES_MAX, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotKey,
     SnapshotOffer,
 };
+#[doc(hidden)]
+pub use spans::{AskSpans, SpansRecord};
 pub use terms::{ConfirmTerms, Confirmed};
 
 interface! {
@@ -83,6 +86,8 @@ interface! {
         @17 read_index_at(ReadIndexAt);
         /// Reads the table of users, roles and tokens, or spends a join token.
         @18 access(AccessRequest);
+        /// Says which timestamps belong to the cluster's history.
+        @19 time_spans(AskSpans);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;

@@ -2,6 +2,7 @@
 
 use super::{BarrierRecord, SystemRecord, schema};
 use crate::convert::list_length;
+use pinion_scheduler::spans::{Span, Spans};
 use pinion_scheduler::timekeeper::{Jump, TimeRecord};
 use pinion_scheduler::timeline::{Mark, Timeline};
 
@@ -73,6 +74,32 @@ fn read_time(reader: schema::time_record::Reader<'_>, bound_ms: u64) -> Option<T
     Some(time)
 }
 
+/// The spans are a part of the record of the upper bound.
+impl SystemRecord for Spans {
+    type Schema = schema::timestamp_bound::Owned;
+
+    fn write(&self, mut builder: schema::timestamp_bound::Builder<'_>) {
+        builder.set_cluster(self.cluster);
+        let mut list = builder.init_spans(list_length(self.list().len()));
+        for (index, span) in (0..).zip(self.list()) {
+            let mut there = list.reborrow().get(index);
+            there.set_from_ms(span.from_ms);
+            there.set_to_ms(span.to_ms);
+            there.set_name(span.name);
+        }
+    }
+
+    fn read(reader: schema::timestamp_bound::Reader<'_>) -> Self {
+        let mut spans = Self::new(reader.get_cluster());
+        for it in reader.get_spans().into_iter().flatten() {
+            spans.add(Span::new(it.get_from_ms()..it.get_to_ms(), it.get_name()));
+        }
+        // An oracle that keeps no spans may have raised the bound.
+        spans.add(Span::new(spans.end_ms()..reader.get_bound_ms(), 0));
+        spans
+    }
+}
+
 /// A GC barrier that ends by uptime.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct TimedBarrier {
@@ -117,6 +144,25 @@ mod tests {
         let bytes = TimestampBound { bound_ms: 93_000 }.encode_over(Some(&bytes)).unwrap();
         let last = OracleRecord::decode(Some(&bytes)).unwrap().time.timeline.last();
         assert_eq!((last.oracle_ms, last.uptime_ms), (92_000, 6100));
+    }
+
+    #[test]
+    fn the_time_of_an_oracle_without_spans_counts_as_a_span() {
+        let raised = |bound_ms, over| TimestampBound { bound_ms }.encode_over(over).unwrap();
+        let bytes = raised(5000, None);
+        let mut spans = Spans::decode(Some(&bytes)).unwrap().of_cluster(7);
+        spans.add(Span::new(8000..9000, 3));
+        let bytes = spans.encode_over(Some(&bytes)).unwrap();
+        let spans = Spans::decode(Some(&raised(12_000, Some(&bytes)))).unwrap();
+        let all = [Span::new(0..5000, 0), Span::new(8000..9000, 3), Span::new(9000..12_000, 0)];
+        assert_eq!((spans.cluster, spans.list()), (7, &all[..]));
+    }
+
+    #[test]
+    fn the_first_stored_spans_are_read() {
+        let spans = Spans::decode(Some(include_bytes!("spans-1.record"))).unwrap();
+        let all = [Span::new(1000..5000, 0), Span::new(8000..9000, 3)];
+        assert_eq!((spans.cluster, spans.list()), (7, &all[..]));
     }
 
     #[test]

@@ -8,8 +8,11 @@ use crate::core::{Inner, Shard, health};
 use crate::error::ShardError;
 use futures_util::FutureExt as _;
 use pinion_capnp::link::{
-    AllocateIds, FirstId, HoldRegion, LinkHello, LinkTimestamps, RegionMessage,
+    AllocateIds, AskSpans, FirstId, HoldRegion, LinkHello, LinkTimestamps, RegionMessage,
+    SpansRecord,
 };
+use pinion_capnp::system_records::{SystemRecord as _, TimestampBound};
+use pinion_capnp::txn::GetTimestamps;
 use pinion_capnp::{ClientError, LinkLimits, LinkSender, StoreRecord};
 use pinion_runtime::compiled_once;
 use pinion_runtime::time::timeout;
@@ -154,6 +157,17 @@ impl Shard {
             ClusterCall::HoldRegion(region) => {
                 link.ask(&HoldRegion(*region)).await.map(|()| ClusterReply::Held)
             }
+            ClusterCall::Spans => match link.ask(&AskSpans).await {
+                // An oracle of an earlier version keeps no spans, so all time counts.
+                Err(ClientError::Unimplemented(_)) => {
+                    let issued = link.ask(&LinkTimestamps(GetTimestamps { count: 1 })).await;
+                    issued.map(|issued| {
+                        let bound = TimestampBound { bound_ms: issued.first.physical_ms() + 1 };
+                        ClusterReply::Spans(SpansRecord(bound.encode_over(None).ok()))
+                    })
+                }
+                record => record.map(ClusterReply::Spans),
+            },
             ClusterCall::Access(request) => link.ask(request).await.map(ClusterReply::Access),
             ClusterCall::MarkBorders(marks) => match link.ask(marks).await {
                 // A scheduler of an earlier version keeps all borders.

@@ -12,7 +12,7 @@ use crate::records::value;
 use crate::replica::{Peer, Proposal, ScanLimits};
 use bytes::Bytes;
 use pinion_capnp::RawReply;
-use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders};
+use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders, SpansRecord};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
 use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::key::Zone;
@@ -54,6 +54,8 @@ pub(crate) enum ClusterCall {
     MarkBorders(MarkBorders),
     /// Reads users, roles and tokens, or spends a join token.
     Access(AccessRequest),
+    /// Reads the oracle's record, for its spans of time.
+    Spans,
 }
 
 /// The answer to a [`ClusterCall`].
@@ -79,6 +81,8 @@ pub(crate) enum ClusterReply {
     Marked,
     /// The answer about users, roles and tokens.
     Access(AccessReply),
+    /// The oracle's record.
+    Spans(SpansRecord),
 }
 
 pub(crate) type ClusterAnswer = Result<ClusterReply, Refusal>;
@@ -110,6 +114,13 @@ impl ClusterReply {
         match self {
             Self::Access(reply) => Ok(reply),
             _ => Err(other_than("users")),
+        }
+    }
+
+    pub(crate) fn spans(self) -> Result<SpansRecord, Refusal> {
+        match self {
+            Self::Spans(record) => Ok(record),
+            _ => Err(other_than("spans of time")),
         }
     }
 

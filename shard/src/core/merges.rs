@@ -1,5 +1,6 @@
 //! What a core keeps of the merges in which its regions take part, and as the scheduler.
 
+use crate::replica::feed::Tails;
 use pinion_engine::StagedMerge;
 use pinion_scheduler::merge::MergePlanner;
 use pinion_types::{RegionId, StoreId};
@@ -12,6 +13,8 @@ pub(crate) struct MergesUnderWay {
     pub(crate) coordinated: RefCell<BTreeSet<RegionId>>,
     /// The staged tables that this core has to remove when their merges are over.
     pub(crate) staged: RefCell<Vec<StagedMerge>>,
+    /// The ends of the logs that merges have removed.
+    pub(crate) tails: Tails,
     /// The merges that leaders on this core have applied, and those that they have rolled back.
     pub(crate) merged: Cell<u64>,
     pub(crate) rolled_back: Cell<u64>,

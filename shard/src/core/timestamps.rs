@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
+use pinion_scheduler::spans::Spans;
 use pinion_scheduler::timekeeper::Timekeeper;
 use pinion_scheduler::{CleanRanges, SafePoints, TimestampOracle, WallClocks};
 use pinion_types::{Issued, Refusal, StoreId, Term, Timestamp};
@@ -16,6 +17,8 @@ pub(crate) struct TimestampQueue {
     pub(crate) is_asking: Cell<bool>,
     /// The latest timestamp that the core was given, and when.
     pub(crate) latest: Cell<Option<(Timestamp, Instant)>>,
+    /// The cluster's spans of time, as the core has last read them.
+    pub(crate) spans: RefCell<Spans>,
 }
 
 /// The oracle of this store, if it leads the system region.
@@ -49,6 +52,8 @@ pub(crate) struct PresentSafePoints {
 /// The oracle of one term.
 pub(crate) struct PresentOracle {
     pub(crate) term: Term,
+    /// The cluster's id when it began.
+    pub(crate) cluster: u64,
     pub(crate) oracle: TimestampOracle,
     pub(crate) keeper: Timekeeper,
     /// The keeper's `ages_from_ms` in the stored record.

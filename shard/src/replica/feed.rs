@@ -4,15 +4,17 @@
 //! region goes on. Every peer remembers the latest of both. While its region is watched, it also
 //! keeps the latest entries from compaction.
 
+mod tail;
 mod waiters;
 
+pub(crate) use tail::{Tail, Tails};
 pub(crate) use waiters::{Registered, Waiter, Woken};
 
 use super::Peer;
 use pinion_capnp::watch::LogPlace;
 use pinion_engine::batch::BatchView;
 use pinion_runtime::{Instant, now};
-use pinion_types::{LogIndex, RegionId, Term};
+use pinion_types::{LogIndex, RegionId, Term, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -36,6 +38,8 @@ pub(crate) struct Feed {
     known_after: Cell<LogIndex>,
     merges: RefCell<VecDeque<Merged>>,
     watched: Cell<Option<Watched>>,
+    /// The cluster's id and a term, and a timestamp that was issued after both had begun.
+    pub(crate) witness: Cell<Option<((u64, Term), Timestamp)>>,
 }
 
 /// What a feed takes along to another core.
@@ -73,6 +77,7 @@ impl Feed {
             known_after: Cell::new(applied),
             merges: RefCell::default(),
             watched: Cell::new(None),
+            witness: Cell::new(None),
         }
     }
 

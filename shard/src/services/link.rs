@@ -7,10 +7,10 @@ use crate::core::liveness::FailureDetector;
 use crate::region_changes::merge::Merger;
 use crate::system::access;
 use pinion_capnp::link::{
-    AccessReply, AccessRequest, AllocateIds, AskFeatures, CleanReport, ConfirmTerms, Confirmed,
-    Features, FirstId, Frame, HoldRegion, LinkHello, LinkService, LinkTimestamps, MarkBorders,
-    MergeFate, MergeStep, Messages, ReadIndex, ReadIndexAt, SnapshotAbort, SnapshotChunk,
-    SnapshotDone, SnapshotOffer, Taken,
+    AccessReply, AccessRequest, AllocateIds, AskFeatures, AskSpans, CleanReport, ConfirmTerms,
+    Confirmed, Features, FirstId, Frame, HoldRegion, LinkHello, LinkService, LinkTimestamps,
+    MarkBorders, MergeFate, MergeStep, Messages, ReadIndex, ReadIndexAt, SnapshotAbort,
+    SnapshotChunk, SnapshotDone, SnapshotOffer, SpansRecord, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
@@ -113,6 +113,10 @@ impl LinkService for Shard {
             AccessRequest::Refresh => access::refresh(self).await.map(|()| AccessReply::Unchanged),
             _ => self.cluster_call(ClusterCall::Access(request)).await?.access(),
         }
+    }
+
+    async fn time_spans(&self, _: AskSpans) -> Result<SpansRecord, Refusal> {
+        self.cluster_call(ClusterCall::Spans).await?.spans()
     }
 
     async fn hold_region(&self, HoldRegion(region): HoldRegion) -> Result<(), Refusal> {

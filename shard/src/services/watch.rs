@@ -1,10 +1,12 @@
 //! Calls of watches. A store keeps nothing for a reader between its calls.
 //!
+//! - `history`: refuses a piece that is not of the cluster's history;
 //! - `log`: follows a piece through the logs of regions;
 //! - `read` and `wait`: the two calls, on the core of their regions;
 //! - `events`: the bounds of an answer.
 
 mod events;
+mod history;
 mod log;
 mod read;
 mod wait;

@@ -84,6 +84,7 @@ impl Shard {
             | ClusterCall::Heartbeat(_)
             | ClusterCall::MarkBorders(_)
             | ClusterCall::Access(_)
+            | ClusterCall::Spans
             | ClusterCall::HoldRegion(_) => self.ask_by_link(store, call).await,
             ClusterCall::Join { token, addresses, .. } => {
                 let request = JoinRequest { token: *token, addresses: addresses.clone() };

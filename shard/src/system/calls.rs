@@ -2,10 +2,11 @@
 
 use super::access::AccessRecord;
 use crate::cluster::borders::Borders;
+use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
-use pinion_capnp::link::CleanReport;
+use pinion_capnp::link::{CleanReport, SpansRecord};
 use pinion_capnp::txn::GetTimestamps;
 use pinion_runtime::compiled_once;
 use pinion_types::key::Zone;
@@ -68,6 +69,10 @@ impl Shard {
             }
             ClusterCall::MarkBorders(marks) => {
                 Borders { shard: self, system: &peer }.mark(marks).await
+            }
+            ClusterCall::Spans => {
+                let record = self.read_metadata(&peer, &metadata::timestamp_bound_key()).await?;
+                Ok(ClusterReply::Spans(SpansRecord(record)))
             }
             ClusterCall::HoldRegion(region) => {
                 self.hold_region_here(&peer, region).await.map(|()| ClusterReply::Held)

@@ -13,10 +13,12 @@ use crate::core::Shard;
 use crate::core::timestamps::PresentOracle;
 use crate::replica::Peer;
 use crate::system::oracle::clocks::ClusterClock;
+use bytes::Bytes;
 use pinion_capnp::admin::OracleState;
 use pinion_capnp::system_records::{MalformedRecord, OracleRecord, SystemRecord};
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::TimestampOracle;
+use pinion_scheduler::spans::Spans;
 use pinion_scheduler::timekeeper::Timekeeper;
 use pinion_types::{Issued, Refusal, Term};
 use std::rc::Rc;
@@ -57,6 +59,8 @@ impl Shard {
     /// Reserves timestamps below the durable upper bound. Also says whether that is near.
     fn reserve_timestamps(&self, term: Term, count: u32) -> Option<(Issued, bool)> {
         let mut present = self.0.oracle.present.borrow_mut();
+        // A cluster with a new id begins a new history, and so a new oracle.
+        present.take_if(|present| present.cluster != self.cluster());
         let present = present.as_mut().filter(|present| present.term == term)?;
         let safe_points = self.0.oracle.safe_points.borrow();
         let safe_points = safe_points.as_ref().filter(|present| present.term == term)?;
@@ -107,34 +111,22 @@ impl Shard {
         self.load_safe_points(peer).await?;
         let clock = ClusterClock::new(self, peer);
         clock.read();
+        let cluster = self.cluster();
+        self.0.oracle.present.borrow_mut().take_if(|present| present.cluster != cluster);
         let known = clock.with_oracle(|present| {
             (present.oracle.clone(), present.keeper.clone(), Some(present.record.clone()))
         });
         let (oracle, keeper, record) = match known {
             Some(known) => known,
-            None => {
-                let record = self.read_metadata(peer, &key).await?;
-                let stored =
-                    OracleRecord::decode(record.as_deref()).map_err(|error| damaged(&error))?;
-                let now = monotonic();
-                let mut oracle = TimestampOracle::new(stored.bound_ms, now);
-                let mut keeper = Timekeeper::new(stored.time, &oracle, now);
-                // The first oracle of a cluster has nothing else to go by. Where the cluster has
-                // gone on without a majority, the bound may be an old one.
-                let is_alone = stored.bound_ms == 0 || self.0.ids.floor() > 0;
-                if let Some(ms) = self.agreed_ms().or_else(|| is_alone.then(wall_ms)) {
-                    keeper.read_clocks(&mut oracle, ms, now);
-                }
-                if is_alone {
-                    keeper.follow(&mut oracle, now);
-                }
-                (oracle, keeper, record)
-            }
+            None => self.next_oracle(self.read_metadata(peer, &key).await?)?,
         };
         let bound_ms = oracle.wanted_bound_ms(monotonic()).unwrap_or(oracle.bound_ms());
-        let ages_from_ms = keeper.ages_from_ms();
+        let (ages_from_ms, span) = (keeper.ages_from_ms(), oracle.span_to(bound_ms));
+        let mut spans = spans_of(record.as_deref(), cluster)?;
+        spans.add(span);
         let new = OracleRecord { bound_ms, time: keeper.record() }
             .encode_over(record.as_deref())
+            .and_then(|new| spans.encode_over(Some(&new)))
             .map_err(|error| damaged(&error))?;
         if !self.swap(peer, key, record, new.clone()).await? || peer.term() != term {
             return Err(peer.not_leader());
@@ -143,10 +135,38 @@ impl Shard {
         let there = self.0.oracle.present.take().filter(|there| there.term == term);
         let (mut oracle, keeper) =
             there.map_or((oracle, keeper), |there| (there.oracle, there.keeper));
-        oracle.set_bound_ms(bound_ms);
-        let present = PresentOracle { term, oracle, keeper, ages_from_ms, record: new };
+        oracle.enter(span);
+        let present = PresentOracle { term, cluster, oracle, keeper, ages_from_ms, record: new };
         self.0.oracle.present.replace(Some(present));
         Ok(())
+    }
+
+    /// The oracle that goes on from a stored record.
+    fn next_oracle(
+        &self,
+        record: Option<Bytes>,
+    ) -> Result<(TimestampOracle, Timekeeper, Option<Bytes>), Refusal> {
+        let stored = OracleRecord::decode(record.as_deref()).map_err(|error| damaged(&error))?;
+        let now = monotonic();
+        let mut oracle = TimestampOracle::new(stored.bound_ms, now);
+        // Going back restarts the stores. So it has not happened since this core got a timestamp.
+        let last = spans_of(record.as_deref(), self.cluster())?.list().last().copied();
+        let goes_on =
+            self.0.timestamps.latest.get().is_some() && last.is_some_and(|span| span.name == 0);
+        if stored.bound_ms > 0 && !goes_on {
+            oracle.take_name(wall_ms());
+        }
+        let mut keeper = Timekeeper::new(stored.time, &oracle, now);
+        // The first oracle of a cluster has nothing else to go by. Where the cluster has gone on
+        // without a majority, the bound may be an old one.
+        let is_alone = stored.bound_ms == 0 || self.0.ids.floor() > 0;
+        if let Some(ms) = self.agreed_ms().or_else(|| is_alone.then(wall_ms)) {
+            keeper.read_clocks(&mut oracle, ms, now);
+        }
+        if is_alone {
+            keeper.follow(&mut oracle, now);
+        }
+        Ok((oracle, keeper, record))
     }
 
     /// The time that the wall clocks of most stores agree about.
@@ -184,6 +204,11 @@ impl Shard {
             clocks: ClusterClock::new(self, &peer).offsets(now_ms),
         })
     }
+}
+
+/// The spans of time that the oracle's record has for the cluster of this id.
+pub(crate) fn spans_of(record: Option<&[u8]>, cluster: u64) -> Result<Spans, Refusal> {
+    Ok(Spans::decode(record).map_err(|error| damaged(&error))?.of_cluster(cluster))
 }
 
 /// Monotonic time, as the oracle wants it.

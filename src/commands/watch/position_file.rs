@@ -91,7 +91,10 @@ impl Saved {
     pub(super) fn resume_in(self, cluster: u64) -> Result<WatchFrom, Failure> {
         let wrong = |why: &str| Failure::new(exit::USAGE, format!("the position file {why}"));
         match self.place {
-            _ if self.cluster != cluster => Err(wrong("is of another cluster")),
+            _ if self.cluster != cluster => Err(wrong(
+                "is of another cluster: connect to that one, or else remove the file, begin a new \
+                 watch, and scan the range again",
+            )),
             Place::Mark(mark) => Ok(WatchFrom::After(Timestamp(mark))),
             Place::Position(text) => {
                 STANDARD.decode(text).map(WatchFrom::Position).map_err(|_| wrong("is damaged"))

@@ -1,6 +1,8 @@
 //! Watches: what they deliver across changes of regions, and what they tell readers who are late.
 
 mod campaign;
+pub(super) mod history;
+mod merges;
 
 use super::contention::{put, with_two_regions};
 use super::stores::{Cluster, Store};

@@ -52,7 +52,7 @@ pub struct WatchBatch {
 /// Why a watch gets no further.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Stop {
-    /// The logs no longer have the raw changes after its position.
+    /// The logs no longer have the raw changes after its position, or that is of another history.
     Lost,
     /// Any other reason.
     Refused(TxnRefusal),

@@ -56,6 +56,9 @@ pub struct LogPlace {
     pub entry: (LogIndex, Term),
     /// So many operations of the next entry were read too.
     pub operations: u64,
+    /// A timestamp that was issued after the entry's term had begun, or 0.
+    #[doc(hidden)]
+    pub witness: Timestamp,
 }
 
 /// How far the versions of a piece were read.
@@ -113,7 +116,8 @@ impl Keys {
 impl LogPlace {
     /// The place after an entry of a region that begins at a stored key.
     pub fn after(entry: (LogIndex, Term), region: RegionId, region_start: &[u8]) -> Self {
-        Self { region, region_start: region_start.to_vec(), version: 0, entry, operations: 0 }
+        let region_start = region_start.to_vec();
+        Self { region, region_start, version: 0, entry, operations: 0, witness: Timestamp::ZERO }
     }
 }
 
@@ -159,6 +163,7 @@ impl Piece {
             builder.set_index(place.entry.0.0);
             builder.set_term(place.entry.1.0);
             builder.set_operations(place.operations);
+            builder.set_witness_ts(place.witness.0);
         }
         if let Some(catch_up) = &self.catch_up {
             let mut builder = builder.init_catch_up();
@@ -178,6 +183,7 @@ impl Piece {
             piece.log = Some(LogPlace {
                 version: place.get_version(),
                 operations: place.get_operations(),
+                witness: Timestamp(place.get_witness_ts()),
                 ..LogPlace::after(entry, RegionId(place.get_region()), start)
             });
         }

@@ -265,6 +265,7 @@ pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
         | LinkCall::MergeStep(_)
         | LinkCall::MarkBorders(_)
         | LinkCall::AskFeatures(_)
+        | LinkCall::AskSpans(_)
         | LinkCall::ReadIndexAt(_)
         | LinkCall::AccessRequest(_) => Ok(()),
     }

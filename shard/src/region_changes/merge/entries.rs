@@ -5,6 +5,7 @@ use super::Merger;
 use crate::error::ShardError;
 use crate::records::merge::{MergeEntry, MergeState};
 use crate::records::meta::Meta;
+use crate::replica::feed::Tail;
 use crate::replica::locks::read_locks;
 use crate::replica::{Applying, Peer};
 use pinion_engine::{NewTree, StagedMerge};
@@ -28,6 +29,9 @@ impl Merger {
         log::debug!("core {}: region {}: {entry:?} at {}", shard.core(), peer.id(), position.0);
         if let MergeEntry::Merge { source, version, .. } = entry {
             peer.feed.note_merge(source, version, position);
+            let (log, after) = (shard.engine().log(), (position, region.epoch.version));
+            let tail = Tail::of_target(peer, log, after, (source, version)).await;
+            shard.0.regions.merges.tails.keep(tail);
         }
         self.commit(peer, position, &region, state).await?;
         shard.announce(peer);

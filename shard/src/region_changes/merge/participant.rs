@@ -5,6 +5,7 @@ use crate::cluster::links::asked;
 use crate::core::{Shard, health};
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
+use crate::replica::feed::Tail;
 use crate::replica::{Peer, Proposal};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::ClientError;
@@ -129,6 +130,8 @@ impl Merger {
         if source.merge_state().frozen != Some(name) || self.has_ended(name) {
             return Err(BUSY);
         }
+        let tail = Tail::of_source(&source, self.0.engine().log()).await;
+        self.0.0.regions.merges.tails.keep(tail);
         let done = self.0.engine().stage_merge(source.id(), name).await;
         let mut listed = self.0.0.regions.merges.staged.borrow_mut();
         if !listed.contains(&name) {

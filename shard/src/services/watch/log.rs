@@ -6,12 +6,14 @@
 use super::events::{Events, version_event};
 use super::is_within;
 use crate::core::Shard;
+use crate::core::mailbox::NoAnswer;
 use crate::core::propose::RETRY_AFTER;
 use crate::error::ShardError;
-use crate::records::command::{self, Body, Command, Header, NewRegion};
+use crate::records::command::{self, Body, Command, NewRegion};
 use crate::records::merge::MergeEntry;
 use crate::records::value;
 use crate::replica::Peer;
+use crate::replica::feed::Tail;
 use crate::replica::storage::raft_entry;
 use bytes::Bytes;
 use pinion_capnp::watch::{Event, EventKind, Keys, LogPlace, Piece, Stop};
@@ -27,6 +29,10 @@ use std::rc::Rc;
 
 /// Bytes of entries that are taken from the log at a time.
 const CHUNK_BYTES_MAX: usize = 256 << 10;
+
+/// Whether an entry has had its effect, if that is known, and the version of the region's epoch at
+/// the end of its log.
+type Effect = (Option<bool>, u64);
 
 /// Where following a log has ended.
 pub(super) enum End {
@@ -102,16 +108,9 @@ impl LogReader<'_> {
                 return Err(self.gap());
             }
             for entry in self.entries_after(index).await? {
-                events.count_work(entry.data.len());
-                let read = self.read_entry(piece, &entry, events);
-                let end = match read.map_err(|error| error.refusal())? {
-                    Continue(()) => None,
-                    Break(Ok(End::Split(parts))) => Some(End::Split(parts)),
-                    Break(end) => return end,
-                };
-                let place = place_of(piece);
-                (place.entry, place.operations) = ((entry.index, entry.term), 0);
-                if let Some(end) = end {
+                let effect =
+                    (self.peer.feed.had_effect(entry.index), self.peer.region().epoch.version);
+                if let Some(end) = self.pass(piece, &entry, effect, events)? {
                     return Ok(end);
                 }
             }
@@ -119,6 +118,55 @@ impl LogReader<'_> {
                 pinion_runtime::yield_now().await;
             }
         }
+    }
+
+    /// Like [`Self::follow`], for a place that a merge has taken out of the logs. Each step ends
+    /// the answer, since the piece may go on in another region.
+    pub(super) async fn follow_tail(
+        &self,
+        piece: &mut Piece,
+        events: &mut Events,
+    ) -> Result<End, Stop> {
+        let tail = self.tail_after(place_of(piece)).await?;
+        for (entry, had_effect) in tail.after(place_of(piece)).ok_or(Stop::Lost)? {
+            if let Some(end) = self.pass(piece, entry, (*had_effect, tail.version), events)? {
+                return Ok(end);
+            }
+        }
+        piece.log = Some(tail.end);
+        Ok(End::Paused)
+    }
+
+    /// Looks for a tail on all cores: the region that has left it may have been on any.
+    async fn tail_after(&self, place: &LogPlace) -> Result<Tail, Stop> {
+        for core in [self.shard.core()].into_iter().chain(self.shard.other_cores()) {
+            let place = place.clone();
+            let find = async move |shard: Shard| shard.0.regions.merges.tails.find(&place);
+            if let Some(tail) = self.shard.call(core, find).await.map_err(NoAnswer::for_read)? {
+                return Ok(tail);
+            }
+        }
+        Err(Stop::Lost)
+    }
+
+    /// Reads an entry, and moves the piece's place past it. Returns an end if the reading has one.
+    fn pass(
+        &self,
+        piece: &mut Piece,
+        entry: &Entry,
+        effect: Effect,
+        events: &mut Events,
+    ) -> Result<Option<End>, Stop> {
+        events.count_work(entry.data.len());
+        let read = self.read_entry(piece, entry, effect, events);
+        let end = match read.map_err(|error| error.refusal())? {
+            Continue(()) => None,
+            Break(Ok(End::Split(parts))) => Some(End::Split(parts)),
+            Break(end) => return end.map(Some),
+        };
+        let place = place_of(piece);
+        (place.entry, place.operations) = ((entry.index, entry.term), 0);
+        Ok(end)
     }
 
     /// Why the log has no entries after a place.
@@ -152,15 +200,16 @@ impl LogReader<'_> {
         &self,
         piece: &mut Piece,
         entry: &Entry,
+        (had_effect, version): Effect,
         events: &mut Events,
     ) -> Result<ControlFlow<Result<End, Stop>>, ShardError> {
-        let had_effect = self.peer.feed.had_effect(entry.index);
         if entry.kind.is_conf_change() || entry.data.is_empty() || had_effect == Some(false) {
             return Ok(Continue(()));
         }
         if let Some((header, batches)) = command::decode_writes(&entry.data) {
             let batches: Vec<_> = batches.map(WriteBatch::decode).collect::<Result<_, _>>()?;
-            let is_certain = had_effect.is_some() || self.is_of_present_range(header);
+            // Writes are refused only if the version has changed since they were proposed.
+            let is_certain = had_effect.is_some() || header.epoch.version == version;
             return self.read_operations(piece, batches.iter().flatten(), is_certain, events);
         }
         let (region, index) = (self.peer.id(), entry.index);
@@ -178,11 +227,6 @@ impl LogReader<'_> {
             }
             Body::Split(_) | Body::Compact(..) => Ok(Continue(())),
         }
-    }
-
-    /// Writes are refused only if the version has changed since they were proposed.
-    fn is_of_present_range(&self, header: Header) -> bool {
-        header.epoch.version == self.peer.region().epoch.version
     }
 
     /// Reads the operations of an entry. `is_certain` says that the entry has had its effect.

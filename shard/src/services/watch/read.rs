@@ -1,6 +1,7 @@
 //! The call `read`: the next changes of some pieces, and new marks for transactional ones.
 
 use super::events::Events;
+use super::history::History;
 use super::log::{End, LogReader, after_split};
 use super::{Outcome, advanced, is_within, leader_of};
 use crate::core::Shard;
@@ -24,6 +25,8 @@ enum Prepared {
     Ready(Ready),
     /// It has got its first place, or lost its place. That is the answer.
     Changed(Piece),
+    /// Its place is in the log of a region that was merged.
+    Merged(Rc<Peer>, Piece),
 }
 
 struct Ready {
@@ -36,6 +39,7 @@ pub(super) async fn read(
     shard: &Shard,
     ReadPieces(keys, pieces, bytes_max): ReadPieces,
 ) -> PieceResults {
+    let history = History::of(shard, &pieces).await;
     let deadline = now() + PATIENCE;
     let issued = match pieces.iter().any(|(_, piece)| has_marks(keys, piece)) {
         true => shard.0.watch.until(deadline, shard.timestamp()).await.unwrap_or(Err(BUSY)),
@@ -45,6 +49,7 @@ pub(super) async fn read(
     let at = issued.ok().map(|issued| issued.first);
     let preparations = pieces.into_iter().map(async |(region, piece)| {
         let reader = LogReader { shard, peer: &leader_of(shard, region, &piece)?, keys };
+        history.check(reader.peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
         let ready = shard.0.watch.until(deadline, prepare(&reader, piece, at)).await;
         ready.unwrap_or(Err(Refusal::TimedOut.into())).map_err(|stop| Box::new(Err(stop)))
     });
@@ -52,6 +57,9 @@ pub(super) async fn read(
     for ready in join_all(preparations).await {
         outcomes.push(match ready {
             Ok(Prepared::Changed(piece)) => Ok(advanced(shard, vec![piece], true)),
+            Ok(Prepared::Merged(peer, piece)) => {
+                read_tail(&LogReader { shard, peer: &peer, keys }, piece, &mut events).await
+            }
             Ok(Prepared::Ready(ready)) => {
                 let is_fenced = ready.mark.is_some();
                 read_piece(shard, keys, ready, &mut events).await.map(|mut advanced| {
@@ -62,7 +70,7 @@ pub(super) async fn read(
             Err(outcome) => *outcome,
         });
     }
-    PieceResults(outcomes, events.finish())
+    PieceResults(history.witnessed(outcomes), events.finish())
 }
 
 /// A transactional watch first gets its places in the logs, and then its first mark.
@@ -82,6 +90,11 @@ async fn prepare(
         let is_moved = piece.log.as_ref().is_some_and(|place| place.region != peer.id());
         let restarts = piece.catch_up.is_some() && (is_moved || !is_within(&piece, peer));
         match reader.enter(&mut piece).await {
+            // The log has fewer entries than the reader has seen.
+            Err(Stop::Lost) if !is_moved => return Err(Stop::Lost),
+            Err(Stop::Lost) if keys != Keys::Transactional => {
+                return Ok(Prepared::Merged(peer.clone(), piece));
+            }
             Err(Stop::Lost) if has_marks => return Ok(Prepared::Changed(unplaced(&piece))),
             _ if restarts => return Ok(Prepared::Changed(unplaced(&piece))),
             entered => entered?,
@@ -132,7 +145,8 @@ async fn read_piece(shard: &Shard, keys: Keys, ready: Ready, events: &mut Events
         piece.mark = piece.mark.max(complete);
     }
     let count = events.count();
-    let ended = LogReader { shard, peer: &peer, keys }.follow(&mut piece, events).await;
+    let reader = LogReader { shard, peer: &peer, keys };
+    let ended = reader.follow(&mut piece, events).await;
     let (pieces, has_more) = match ended {
         Ok(End::Split(parts)) => (after_split(piece, parts), true),
         Ok(end) => {
@@ -145,9 +159,21 @@ async fn read_piece(shard: &Shard, keys: Keys, ready: Ready, events: &mut Events
         Err(Stop::Lost) if keys == Keys::Transactional => (vec![unplaced(&piece)], true),
         // The reader gets the events first, and the error with its next call.
         Err(_) if events.count() > count => (vec![piece], true),
+        Err(Stop::Lost) => return read_tail(&reader, piece, events).await,
         Err(stop) => return Err(stop),
     };
     let mut advanced = advanced(shard, pieces, has_more);
     advanced.expired_lock = mark.and_then(|mark| mark.expired_lock);
     Ok(advanced)
+}
+
+/// Reads a raw piece whose place is in no log any more.
+async fn read_tail(reader: &LogReader<'_>, mut piece: Piece, events: &mut Events) -> Outcome {
+    let count = events.count();
+    let pieces = match reader.follow_tail(&mut piece, events).await {
+        Ok(End::Split(parts)) => after_split(piece, parts),
+        Err(stop) if events.count() == count => return Err(stop),
+        _ => vec![piece],
+    };
+    Ok(advanced(reader.shard, pieces, true))
 }

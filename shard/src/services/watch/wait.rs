@@ -2,6 +2,7 @@
 //! that a reader of rare keys never has to read those.
 
 use super::events::Events;
+use super::history::History;
 use super::log::{End, LogReader, after_split, family_of, has_applied};
 use super::{Outcome, advanced, leader_of};
 use crate::core::Shard;
@@ -21,25 +22,29 @@ pub(super) async fn wait(
     WaitForPieces(keys, pieces, time): WaitForPieces,
 ) -> PieceResults {
     let (deadline, mut no_events) = (now() + time, Events::new(0));
+    let history = History::of(shard, &pieces).await;
     let mut all = Vec::with_capacity(pieces.len());
     for (region, piece) in pieces {
-        all.push(park(shard, keys, (region, piece), &mut no_events).await);
+        all.push(park(shard, keys, &history, (region, piece), &mut no_events).await);
     }
     let any_ended = poll_fn(|context| {
         let waits = |it: &Parked| it.as_ref().is_ok_and(|it| it.1.woken(context.waker()).is_none());
         if all.iter().all(waits) { Poll::Pending } else { Poll::Ready(()) }
     });
     timeout(deadline.since(now()), any_ended).await;
-    PieceResults(all.into_iter().map(|parked| outcome(shard, parked)).collect(), Vec::new())
+    let outcomes = all.into_iter().map(|parked| outcome(shard, parked)).collect();
+    PieceResults(history.witnessed(outcomes), Vec::new())
 }
 
 async fn park(
     shard: &Shard,
     keys: Keys,
+    history: &History<'_>,
     (region, mut piece): (RegionId, Piece),
     no_events: &mut Events,
 ) -> Parked {
     let peer = leader_of(shard, region, &piece)?;
+    history.check(&peer, &piece).map_err(|stop| Box::new(Err(stop)))?;
     let mut end = None;
     if piece.log.as_ref().is_some_and(|place| has_applied(&peer, place)) && piece.catch_up.is_none()
     {

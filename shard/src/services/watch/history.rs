@@ -1,0 +1,130 @@
+//! Refuses pieces that are not of the cluster's history, as after it has gone back to a copy.
+//!
+//! A mark must lie in the cluster's spans of time. An index and a term do not name an entry across
+//! two histories, since both count their terms on from the copy. So a place in a log has a
+//! *witness*: a timestamp that was issued after the entry's term had begun. If the witness is of
+//! this history, then so is the term.
+
+use super::Outcome;
+use crate::cluster::system_region::ClusterCall;
+use crate::core::Shard;
+use crate::core::propose::RETRY_AFTER;
+use crate::replica::Peer;
+use crate::system::oracle::spans_of;
+use futures_util::future::join;
+use pinion_capnp::watch::{LogPlace, Piece, Pieces, Stop};
+use pinion_runtime::{now, spawn};
+use pinion_types::{Refusal, RegionId, Timestamp};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// How long a call waits for the system region. The answer is kept for later calls if it is late.
+const PATIENCE: Duration = Duration::from_millis(250);
+
+/// The check of one call's pieces.
+pub(super) struct History<'a> {
+    shard: &'a Shard,
+    /// The region of each piece, and the witness that it came with.
+    pieces: Vec<(RegionId, Timestamp)>,
+    /// Whether the core's spans were read after the call had come.
+    is_fresh: bool,
+}
+
+impl<'a> History<'a> {
+    /// Asks the system region for what the core lacks to judge these pieces and to witness them.
+    pub(super) async fn of(shard: &'a Shard, pieces: &Pieces) -> Self {
+        let came_with = pieces.iter().map(|(region, piece)| (*region, witness_in(piece)));
+        let mut history = Self { shard, pieces: came_with.collect(), is_fresh: false };
+        let mut times = pieces.iter().flat_map(|(_, piece)| times_of(piece));
+        let lacks_spans = times.any(|ts| history.has(ts).is_none());
+        let peers = pieces.iter().filter_map(|(region, _)| shard.peer(*region));
+        let peers: Vec<_> =
+            peers.filter(|it| it.is_leader() && witness_of(shard, it).is_none()).collect();
+        if lacks_spans || !peers.is_empty() {
+            let core = shard.clone();
+            let asked = spawn(async move {
+                let spans = async { lacks_spans && read_spans(&core).await.is_ok() };
+                join(spans, witness(&core, peers)).await.0
+            });
+            history.is_fresh = shard.0.watch.until(now() + PATIENCE, asked).await == Some(true);
+        }
+        history
+    }
+
+    /// Refuses a piece of another history. `peer` leads its region.
+    pub(super) fn check(&self, peer: &Peer, piece: &Piece) -> Result<(), Stop> {
+        let applied =
+            |place: &&LogPlace| place.region == peer.id() && place.entry.0 <= peer.applied().0;
+        if let Some((index, term)) = piece.log.as_ref().filter(applied).map(|place| place.entry)
+            && self.shard.engine().log().term(peer.id(), index).is_some_and(|own| own != term)
+        {
+            return Err(Stop::Lost);
+        }
+        times_of(piece).try_for_each(|ts| match self.has(ts) {
+            Some(true) => Ok(()),
+            Some(false) => Err(Stop::Lost),
+            None => Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into()),
+        })
+    }
+
+    /// Gives the places in the outcomes of the call's pieces their witnesses. While the oracle does
+    /// not answer, a piece keeps the one that it has.
+    pub(super) fn witnessed(self, mut outcomes: Vec<Outcome>) -> Vec<Outcome> {
+        for (&(region, came_with), outcome) in self.pieces.iter().zip(&mut outcomes) {
+            // A piece of another core comes back unchecked.
+            let is_own = came_with == Timestamp::ZERO || self.has(came_with) == Some(true);
+            let peer = self.shard.peer(region).filter(|peer| is_own && peer.is_leader());
+            let Ok(advanced) = outcome else { continue };
+            let own = peer.and_then(|peer| witness_of(self.shard, &peer));
+            for place in advanced.pieces.iter_mut().filter_map(|piece| piece.log.as_mut()) {
+                place.witness = own.unwrap_or(came_with);
+            }
+        }
+        outcomes
+    }
+
+    /// Whether a timestamp is of this history. `None` if the core's spans are too old to tell.
+    fn has(&self, ts: Timestamp) -> Option<bool> {
+        let spans = self.shard.0.timestamps.spans.borrow();
+        let reaches = self.is_fresh || ts.physical_ms() < spans.end_ms();
+        (reaches && spans.cluster == self.shard.cluster()).then(|| spans.has(ts))
+    }
+}
+
+fn witness_in(piece: &Piece) -> Timestamp {
+    piece.log.as_ref().map_or(Timestamp::ZERO, |place| place.witness)
+}
+
+/// The timestamps that tie a piece to a history.
+fn times_of(piece: &Piece) -> impl Iterator<Item = Timestamp> {
+    [piece.mark, witness_in(piece)].into_iter().filter(|ts| ts.physical_ms() > 0)
+}
+
+/// The witness of a peer's present term.
+fn witness_of(shard: &Shard, peer: &Peer) -> Option<Timestamp> {
+    let (term, ts) = peer.feed.witness.get()?;
+    (term == (shard.cluster(), peer.term())).then_some(ts)
+}
+
+/// Gets a witness for the terms of some peers.
+async fn witness(shard: &Shard, peers: Vec<Rc<Peer>>) {
+    let terms: Vec<_> = peers.iter().map(|peer| (shard.cluster(), peer.term())).collect();
+    if !peers.is_empty()
+        && let Ok(issued) = shard.timestamp().await
+    {
+        for (peer, term) in peers.iter().zip(terms) {
+            peer.feed.witness.set(Some((term, issued.first)));
+        }
+    }
+}
+
+async fn read_spans(shard: &Shard) -> Result<(), Refusal> {
+    let record = shard.ask_system_region(ClusterCall::Spans).await?.spans()?;
+    let read = spans_of(record.0.as_deref(), shard.cluster())?;
+    let mut spans = shard.0.timestamps.spans.borrow_mut();
+    // Answers may overtake each other.
+    if read.cluster != spans.cluster || read.end_ms() >= spans.end_ms() {
+        *spans = read;
+    }
+    Ok(())
+}
