@@ -4,7 +4,7 @@ use super::{FAMILY, events_of, watch_now};
 use crate::cluster::contention::put;
 use crate::cluster::stores::{Cluster, Store};
 use crate::cluster::transactions::{Client, connect};
-use pinion_capnp::watch::{Next, Position, Stop};
+use pinion_capnp::watch::Position;
 use pinion_client::{Error, Options, Timestamp, WatchFrom, WatchRange, Watcher};
 use pinion_runtime::sim::{Config, DiskCopy, run};
 use pinion_runtime::{now, sleep};
@@ -95,9 +95,8 @@ fn watches_go_on_after_a_restart_and_end_after_going_back() {
             let after_mark = client.watch(&txn, WatchFrom::After(watchers[1].mark())).await;
             assert_eq!(end_of(after_mark.unwrap()).await, Error::WatchLost);
             for (range, watcher) in ranges().into_iter().zip(watchers) {
-                let next = Next::new(range, WatchFrom::Position(watcher.position()));
-                let store = cluster.client(0).await;
-                assert_eq!(store.ask_watch(&next).await.unwrap(), Err(Stop::Lost));
+                let resumed = client.watch(&range, WatchFrom::Position(watcher.position())).await;
+                assert_eq!(end_of(resumed.unwrap()).await, Error::WatchLost);
                 assert_eq!(end_of(watcher).await, Error::WatchLost);
             }
             let mut earlier = client.watch(&txn, WatchFrom::After(shared)).await.unwrap();
