@@ -127,6 +127,13 @@ interface Admin {
   health @33 (wantsTicket :Bool) -> HealthAnswer;
   # The faults that the store knows of first hand, as of the last second. Only another store may ask
   # for a ticket, with which it reaches a third store through this one.
+
+  borders @34 BordersRequest -> BordersAnswer;
+  # Why the borders were made at which some regions begin. The leader of the system region answers.
+
+  restores @35 RestoresRequest -> RestoresAnswer;
+  # Adds or removes the record of an unfinished restore, if one is named. The leader of the system
+  # region answers with all of them.
 }
 
 struct MergeRequest {
@@ -134,6 +141,43 @@ struct MergeRequest {
   otherRegionId @1 :UInt64;
   dryRun @2 :Bool;
   # Only check the merge.
+}
+
+enum BorderCause {
+  none @0;
+  # The border stays.
+  size @1;
+  load @2;
+  # A store has split there by itself, and the scheduler may merge there.
+}
+
+struct BordersRequest {
+  regionIds @0 :List(UInt64);
+  # 256 at most.
+  newCause @1 :BorderCause;
+  # Unless it is `none`, the borders first get this cause. `split` makes a border stay.
+}
+
+struct BordersAnswer {
+  union {
+    causes @0 :List(BorderCause);
+    # One for each region of the request.
+    error @1 :Common.Error;
+  }
+}
+
+struct RestoresRequest {
+  record @0 :Text;
+  # One word of ASCII that says what is restored; none if empty.
+  isUnfinished @1 :Bool;
+  # Whether to add the record. Otherwise it is removed.
+}
+
+struct RestoresAnswer {
+  union {
+    records @0 :List(Text);
+    error @1 :Common.Error;
+  }
 }
 
 struct MoveToCoreRequest {

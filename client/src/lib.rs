@@ -44,6 +44,7 @@ mod options;
 mod pool;
 mod raw;
 mod recover;
+mod restores;
 mod retry;
 mod store_list;
 mod txn;
@@ -61,6 +62,8 @@ pub use health::Verdict;
 pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;
+#[doc(hidden)]
+pub use pinion_capnp::admin::SplitCause;
 pub use pinion_capnp::admin::{
     BALANCE_OFF_FOR, CallTimes, ChangePeers, ChangeRules, ChangeSetting, CheckChange, CoreLoad,
     DefectInfo, Drain, DrainStore, Explained, HotKey, LabelStore, Load, MergeRegions, MoveToCore,

@@ -5,7 +5,7 @@ use crate::handle::handles;
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Error, Refusal, RegionId, RegionInfo, StoreId};
 use pinion_capnp::Client as Connection;
-use pinion_capnp::admin::{MergeRegions, MoveToCore};
+use pinion_capnp::admin::{BorderCauses, MergeRegions, MoveToCore, SplitCause};
 use std::time::Duration;
 
 /// The pause between two tries of a merge. Each lists all regions.
@@ -50,6 +50,23 @@ impl Cluster {
                 }
             }
         }
+    }
+
+    /// Why the borders were made at which these regions begin; `None` for one that stays. With
+    /// `set`, they first get that cause.
+    #[doc(hidden)]
+    pub async fn border_causes(
+        &self,
+        regions: &[RegionId],
+        set: Option<SplitCause>,
+    ) -> Result<Vec<Option<SplitCause>>, Error> {
+        let mut causes = Vec::new();
+        for regions in regions.chunks(BorderCauses::REGIONS_MAX as usize) {
+            let call = BorderCauses::new(regions, set);
+            let ask = async |connection: &Connection| connection.ask(&call).await;
+            causes.extend(self.change_at_system_region(set.is_some(), ask).await?);
+        }
+        Ok(causes)
     }
 
     /// Moves a store's replica of a region to another core of that store, while the region serves.

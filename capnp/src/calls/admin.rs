@@ -10,6 +10,8 @@ use pinion_types::StoreId;
 use std::time::Duration;
 
 pub use pinion_scheduler::load::{HotKey, Load};
+#[doc(hidden)]
+pub use pinion_scheduler::merge::SplitCause;
 pub use pinion_scheduler::plan::{Share, Spread};
 pub use pinion_scheduler::rules::{RuleCheck, UnmetRule};
 pub use pinion_scheduler::settings::{BALANCE_OFF_FOR, SPLIT_BY_LOAD, Unit as SettingUnit};
@@ -17,6 +19,7 @@ pub use pinion_scheduler::{Placement, Rule};
 pub use pinion_types::{PeerChange, PeerChangeKind, StoreRecord};
 
 mod access;
+mod borders;
 mod check;
 mod client;
 mod health;
@@ -28,6 +31,7 @@ mod oracle;
 mod raw_cursor;
 mod recover;
 mod regions;
+mod restores;
 mod rule_options;
 mod rules;
 mod scatter;
@@ -35,6 +39,8 @@ mod scheduler;
 mod settings;
 mod stores;
 pub use access::{AskSecurity, ChangeAccess, SecurityState};
+#[doc(hidden)]
+pub use borders::BorderCauses;
 pub use check::CheckChange;
 pub use health::{AskHealth, HealthReport};
 pub use load::{AskLoad, CallTimes, CoreLoad, ReplicaLoad, StoreLoad};
@@ -49,6 +55,8 @@ pub use regions::{
     ChangePeers, FindRegion, RegionInfo, RegionPage, Regions, Split, TransferLeader,
 };
 pub(crate) use regions::{read_changes, write_changes};
+#[doc(hidden)]
+pub use restores::RecordRestore;
 pub use rule_options::RuleOptions;
 pub use rules::ChangeRules;
 pub use scatter::Scatter;
@@ -134,6 +142,10 @@ interface! {
         @32 scrub(StartScrub);
         /// The faults that the store knows of first hand.
         @33 health(AskHealth);
+        /// Why borders of regions were made. It can also give them a cause.
+        @34 borders(BorderCauses);
+        /// Adds or removes the record of an unfinished restore, if one is named. All of them.
+        @35 restores(RecordRestore);
     } and {
         /// Does what `join` does, for a caller whose certificate gives it this id.
         fn join_as(

@@ -7,6 +7,7 @@ use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply, RE
 use crate::core::Shard;
 use crate::records::value;
 use crate::replica::{Peer, Proposal, ScanLimits};
+use pinion_capnp::admin::BorderCauses;
 use pinion_capnp::link::MarkBorders;
 use pinion_engine::batch::WriteBatch;
 use pinion_scheduler::merge::{MergePlanner, SplitCause};
@@ -28,6 +29,26 @@ pub(crate) async fn mark(shard: &Shard, marks: MarkBorders) -> Result<(), Refusa
         shard.at_system_leader(mark).await
     };
     shard.ask_system_leader(ClusterCall::MarkBorders(marks.clone()), here).await.map(drop)
+}
+
+/// Serves `Admin.borders`, if this store leads the system region.
+pub(crate) async fn causes(
+    shard: &Shard,
+    BorderCauses { regions, set, .. }: BorderCauses,
+) -> Result<Vec<Option<SplitCause>>, Refusal> {
+    let serve = async move |shard: Shard, system: Rc<Peer>| {
+        if set.is_some() && !regions.is_empty() {
+            let marks = MarkBorders { regions: regions.clone(), cause: set };
+            Borders { shard: &shard, system: &system }.mark(marks).await?;
+        }
+        let mut causes = Vec::new();
+        for key in regions.into_iter().map(metadata::border_key) {
+            let record = shard.read_metadata(&system, &key).await?;
+            causes.push(record.and_then(|value| Some(metadata::border(&key, &value)?.1)));
+        }
+        Ok(causes)
+    };
+    shard.at_system_leader(serve).await
 }
 
 /// The records of borders, on the core that leads the system region.

@@ -11,6 +11,7 @@
 //! | `\0f` | 1, if the cluster has known splits by load from its first start on: 1 |
 //! | `\0m`, region id (8, big-endian) | a store has split it off by size (1) or by load (2): 1 |
 //! | `\0p` | the scheduler's rules for ranges of keys: `system.capnp` |
+//! | `\0r` | the records of unfinished restores: lines of text |
 //! | `\0t` | the upper bound of the issued timestamps: `system.capnp` |
 //! | `\0g` | the safe points: `system.capnp` |
 //! | `\0u` | users, roles, tokens and revoked certificates: `AccessTable` of `admin.capnp` |
@@ -69,6 +70,11 @@ pub(crate) fn timestamp_bound_key() -> Bytes {
 /// The key of users, roles and tokens.
 pub(crate) fn access_key() -> Bytes {
     Zone::System.stored(b"u").into()
+}
+
+/// The key of the records of unfinished restores.
+pub(crate) fn restores_key() -> Bytes {
+    Zone::System.stored(b"r").into()
 }
 
 /// The key of the safe points.

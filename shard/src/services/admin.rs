@@ -1,13 +1,14 @@
 //! The calls of an administrator: list regions, split them, change their members.
 
-use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
+use crate::cluster::{borders, leader_transfer};
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, health, load};
 use crate::region_changes::relocate;
 use crate::services::{maintenance, raw_cursor, tunnel};
 use crate::system::access::AccessRecord;
 use crate::system::merges::MergeScheduler;
+use crate::system::restores;
 use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
     AdminService, Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
@@ -19,6 +20,7 @@ use pinion_capnp::admin::{
     SchedulerState, SecurityState, SettingState, Split, Spread, Standing, StartScrub, Statistics,
     StoreInfo, StoreLoad, Stores, TransferLeader,
 };
+use pinion_capnp::admin::{BorderCauses, RecordRestore, SplitCause};
 use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
 use pinion_runtime::Instant;
@@ -233,6 +235,15 @@ impl AdminService for StoreAdmin {
     async fn merge(&self, call: MergeRegions) -> Result<(), Refusal> {
         let merge = async move |shard, system| MergeScheduler::new(shard, system).merge(call).await;
         self.shard.at_system_leader(merge).await
+    }
+
+    async fn borders(&self, call: BorderCauses) -> Result<Vec<Option<SplitCause>>, Refusal> {
+        borders::causes(&self.shard, call).await
+    }
+
+    async fn restores(&self, call: RecordRestore) -> Result<Vec<String>, Refusal> {
+        let record = async |shard, system| restores::record(&shard, &system, call).await;
+        self.shard.at_system_leader(record).await
     }
 
     async fn move_to_core(&self, call: MoveToCore) -> Result<RegionInfo, Refusal> {

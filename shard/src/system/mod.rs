@@ -17,6 +17,7 @@ mod garbage;
 mod heartbeat;
 pub(crate) mod merges;
 pub(crate) mod oracle;
+pub(crate) mod restores;
 mod safe_points;
 mod scheduler;
 mod scheduler_admin;

@@ -111,6 +111,7 @@ fn admin_need(method: u16) -> Need {
         () if is!(Statistics, AskOracle, AskScheduler, ExplainRegion, AskLoad) => Need::Monitor,
         () if is!(AskSecurity, ChangeSetting, ChangeRules, RuleOptions) => Need::Monitor,
         () if is!(AskMaintenance, AskHealth) => Need::Monitor,
+        () if is!(RecordRestore) => Need::Monitor,
         () if is!(JoinRequest, Introduce) => Need::Store,
         () if is!(Announce, AskStandings) => Need::StoreOrAdmin,
         () => Need::Admin,
@@ -280,6 +281,8 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
     let call: &dyn std::fmt::Debug = match call {
         AdminCall::ChangeSetting(call) if call.name.is_empty() => return None,
         AdminCall::RuleOptions(call) if call.name.is_empty() => return None,
+        AdminCall::BorderCauses(call) if call.set.is_none() => return None,
+        AdminCall::RecordRestore(call) if call.record.is_empty() => return None,
         AdminCall::Split(call) => return Some(format!("Split at {} keys", call.keys.len())),
         AdminCall::ChangeAccess(call) => return access_change(&call.0),
         AdminCall::ChangeRules(ChangeRules::None)
@@ -315,6 +318,8 @@ pub(super) fn change_of(call: &AdminCall) -> Option<String> {
         AdminCall::Scatter(call) => call,
         AdminCall::RuleOptions(call) => call,
         AdminCall::MergeRegions(call) => call,
+        AdminCall::BorderCauses(call) => call,
+        AdminCall::RecordRestore(call) => call,
         AdminCall::MoveToCore(call) => call,
         AdminCall::StartScrub(call) => call,
     };

@@ -41,7 +41,7 @@ const WRITER: &str = "Raw.put Raw.delete Raw.batchPut Raw.batchDelete Raw.delete
 const MONITOR: &str = "Pinion.txnKv Admin.regions Admin.region Admin.statistics \
     Admin.timestampOracle Admin.scheduler Admin.explainRegion Admin.settings Admin.rules \
     Admin.load Admin.ruleOptions Admin.security Admin.maintenance Admin.health \
-    TxnKv.safePoints TxnKv.clockReport";
+    Admin.restores TxnKv.safePoints TxnKv.clockReport";
 const ONLY_STORES: &str = "Pinion.link Admin.join Admin.introduce";
 
 /// Whether a method is due to somebody. A new one is due only to administrators, or to stores.
@@ -227,6 +227,8 @@ fn no_way_leads_to_the_keys_of_others() {
         assert_denied(app.raw_cursor(b"m/", b"m0").await, "Admin.open_raw_cursor");
 
         let monitor = connect(cluster, of(Kind::Monitor, "monitor")).await.unwrap();
+        assert_eq!(monitor.unfinished_restores().await, Ok(Vec::new()));
+        assert_denied(monitor.record_restore("x", true).await, "may not change");
         let setting = ChangeSetting { name: "merge_after".into(), value: Some(1) };
         assert_denied(monitor.settings(setting).await, "change settings");
         assert_denied(monitor.rules(ChangeRules::Remove("a".into())).await, "change settings");
