@@ -6,6 +6,7 @@
 mod barrier;
 mod destination;
 mod encoder;
+mod omissions;
 
 use super::connection::block_on;
 use super::printer::{json_line, line};
@@ -23,6 +24,7 @@ use destination::Destination;
 pub(super) use encoder::Encoder;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use indicatif::ProgressBar;
+use omissions::Expiry;
 use pinion_client::{Cluster, Remaining, Scan, Snapshot, TxnRange};
 use pinion_types::ColumnFamily;
 use serde_json::json;
@@ -96,7 +98,12 @@ impl Plan {
         let mut writer = Writer::start(file, &destination, head, self.encoder)?;
         let ended = match source {
             Source::Raw { family, with_ttl } => {
-                let copy = self.copy_raw(client, *family, *with_ttl, &mut writer);
+                let is_reported = destination.is_file() && output == Output::Plain;
+                let copy = async {
+                    self.copy_raw(client, *family, *with_ttl, &mut writer).await?.warn(is_reported);
+                    let range = (self.start.as_slice(), self.end.as_slice());
+                    Ok(omissions::warn_of_families(client, *family, range).await?)
+                };
                 signals.cancel(copy).await
             }
             Source::Txn(snapshot) => {
@@ -134,8 +141,8 @@ impl Plan {
         family: ColumnFamily,
         with_ttl: bool,
         writer: &mut Writer,
-    ) -> anyhow::Result<()> {
-        let mut rest = Some(self.start.clone());
+    ) -> anyhow::Result<Expiry> {
+        let (mut rest, mut expiry) = (Some(self.start.clone()), Expiry::None(0));
         while let Some(start) = rest {
             let (end, limit) = (self.end.clone(), PAGE_PAIRS_MAX);
             let page = client.scan(Scan { family, start, end, limit, ..Scan::default() }).await?;
@@ -145,9 +152,12 @@ impl Plan {
                 false => pairs.collect(),
             };
             writer.write(records).await?;
+            if !with_ttl {
+                expiry = expiry.after(client, family, page.pairs.iter().map(|it| it.0)).await?;
+            }
             rest = page.resume.filter(|resume| self.end.is_empty() || *resume < self.end);
         }
-        writer.finish().await
+        writer.finish().await.map(|()| expiry)
     }
 
     async fn copy_txn(&self, snapshot: &Snapshot, writer: &mut Writer) -> anyhow::Result<()> {

@@ -109,13 +109,16 @@ fn an_export_has_its_range_as_text_and_times_to_live_on_request() {
     place.write("in.csv", "key,value,ttl_ms\nu/1,\"Köln, =\",\nu/2,=A1,3600000\nv,3,\n");
     place.told("import raw in.csv");
     let csv = "key,value\nu/1,\"Köln, =\"\nu/2,\\x3dA1\n";
-    assert_eq!(place.told("export raw - --format csv --prefix u/"), csv);
+    let expiring = place.run("export raw - --format csv --prefix u/");
+    assert_refused(&expiring, 0, &["times to live are not exported", "--with-ttl"]);
+    assert_eq!(text(&expiring.stdout), csv);
     assert_eq!(place.told("export raw - --start v"), "{\"key\":\"v\",\"value\":\"3\"}\n");
     assert_eq!(place.told("export raw - --format tsv --start w"), "key\tvalue\n");
     assert_eq!(place.told("export raw all.tsv --with-ttl --output json"), "{\"exported\":3}\n");
     let warned = ["line 3 of all.tsv", "--no-escapes", "--escapes"];
     assert_refused(&place.run("import raw all.tsv --cf write"), 0, &warned);
     assert_eq!(place.told("raw get u/2 --cf write"), "=A1\n");
+    assert_refused(&place.run("export raw - --start v"), 0, &["--cf write"]);
     assert_eq!(place.told("raw ttl v --cf write"), "forever\n");
     let ttl_ms: u64 = place.told("raw ttl u/2 --cf write").trim().parse().unwrap();
     assert!((1..=3_600_000).contains(&ttl_ms), "{ttl_ms}");
