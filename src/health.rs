@@ -4,6 +4,7 @@ pub(crate) mod clocks;
 mod lag;
 mod lines;
 mod maintenance;
+pub(crate) mod restores;
 mod security;
 mod seen;
 
@@ -44,6 +45,8 @@ pub(crate) struct Health {
     pub(crate) clocks: ClockReport,
     pub(crate) security: security::Security,
     pub(crate) maintenance: maintenance::Maintenance,
+    /// The records of the unfinished restores.
+    pub(crate) restores: Vec<String>,
     /// What the scheduler says. `None` if it cannot be reached.
     pub(crate) scheduler: Option<SchedulerState>,
 }
@@ -52,12 +55,13 @@ impl Health {
     /// Asks all stores and the scheduler.
     pub(crate) async fn of(cluster: &Cluster, timeout: Duration) -> anyhow::Result<Self> {
         let timeout = timeout.max(SCHEDULER_MIN);
-        let (stores, regions, check, scheduler, clocks) = futures_util::join!(
+        let (stores, regions, check, scheduler, clocks, restores) = futures_util::join!(
             Seen::all(cluster),
             cluster.regions(),
             time::timeout(timeout, cluster.rule_check()),
             time::timeout(timeout, cluster.scheduler()),
             time::timeout(timeout, cluster.clock_report()),
+            time::timeout(timeout, cluster.unfinished_restores()),
         );
         let (left, stores): (Vec<_>, Vec<_>) = stores?.into_iter().partition(Seen::has_left);
         let present = stores.iter().filter(|seen| seen.info.is_some());
@@ -107,6 +111,7 @@ impl Health {
             security,
             maintenance,
             clocks: clocks.and_then(Result::ok).unwrap_or_default(),
+            restores: restores.and_then(Result::ok).unwrap_or_default(),
             scheduler,
             left,
             regions,

@@ -4,6 +4,7 @@ use crate::format::manifest::Manifest;
 use crate::format::names::MANIFEST;
 use crate::history::History;
 use crate::progress::Observer;
+use crate::reader::Reader;
 use crate::{BackupId, Destination, Error, Event};
 use pinion_types::Timestamp;
 
@@ -23,7 +24,7 @@ pub struct Listed {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum State {
-    /// It has a manifest, and so have the backups that it needs.
+    /// It has a manifest, and all files that it needs are there.
     Complete(Summary),
     /// It has a manifest, but needs this backup, which has none.
     WithoutBase(Summary, BackupId),
@@ -31,6 +32,29 @@ pub enum State {
     Unfinished,
     /// Its manifest is damaged, or has a newer format.
     Unreadable(Error),
+    /// It has a manifest, but a file that it needs is missing or cut short, or an index is damaged.
+    Broken(Summary, Error),
+}
+
+impl State {
+    /// What the manifest says, if there is one that can be read.
+    #[doc(hidden)]
+    pub fn summary(&self) -> Option<&Summary> {
+        match self {
+            Self::Complete(it) | Self::WithoutBase(it, _) | Self::Broken(it, _) => Some(it),
+            Self::Unfinished | Self::Unreadable(_) => None,
+        }
+    }
+
+    /// Why a backup that has a manifest cannot be restored.
+    #[doc(hidden)]
+    pub fn fault(&self) -> Option<String> {
+        match self {
+            Self::Complete(_) | Self::Unfinished => None,
+            Self::WithoutBase(it, base) => Some(format!("{} needs the missing {base}", it.id)),
+            Self::Unreadable(error) | Self::Broken(_, error) => Some(error.to_string()),
+        }
+    }
 }
 
 /// What a manifest says.
@@ -81,7 +105,7 @@ pub async fn list(destination: &Destination) -> Result<Vec<Listed>, Error> {
                 };
                 match manifest.needs().into_iter().find(|base| !has_manifest(base)) {
                     Some(base) => State::WithoutBase(Summary::of(&manifest), base),
-                    None => State::Complete(Summary::of(&manifest)),
+                    None => state_of(Reader { destination, manifest: &manifest }).await?,
                 }
             }
             // Some servers list a folder for a while after its last file is removed.
@@ -95,6 +119,19 @@ pub async fn list(destination: &Destination) -> Result<Vec<Listed>, Error> {
         listed.push(Listed { id, state, until });
     }
     Ok(listed)
+}
+
+async fn state_of(reader: Reader<'_>) -> Result<State, Error> {
+    let summary = Summary::of(reader.manifest);
+    match reader.check_files().await {
+        Ok(_) => Ok(State::Complete(summary)),
+        Err(error) if !error.is_damage() => Err(error),
+        Err(error) => match reader.destination.record::<Manifest>(summary.id, MANIFEST).await? {
+            Some(_) => Ok(State::Broken(summary, error)),
+            // Another command is pruning it.
+            None => Ok(State::Unfinished),
+        },
+    }
 }
 
 /// The manifest of the named backup, or else the newest one. A damaged manifest is an error: an
@@ -112,9 +149,13 @@ pub(crate) async fn choose(
         if let Some(manifest) = destination.record(id, MANIFEST).await? {
             return Ok(manifest);
         }
-        observer(Event::Notice(format!("backup {id} is unfinished, and does not count")));
+        observer(does_not_count(id));
     }
     Err(Error::NoBackup { destination: destination.locate("") })
+}
+
+pub(crate) fn does_not_count(id: BackupId) -> Event {
+    Event::Notice(format!("backup {id} is unfinished, and does not count"))
 }
 
 /// Adds numbers from a file, which may be anything.

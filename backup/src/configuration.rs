@@ -1,8 +1,10 @@
-//! The cluster's rules and settings, as a backup keeps them.
+//! The cluster's rules, settings, users and borders, as a backup keeps them.
 
 use crate::Error;
+use crate::borders::{self, Border};
 use crate::format::base64_bytes;
 use crate::retry::patiently;
+use crate::users::Users;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeRules, ChangeSetting, Cluster, Rule, RuleOptions, SPLIT_BY_LOAD,
 };
@@ -14,6 +16,9 @@ pub(crate) struct Configuration {
     rules: Vec<SavedRule>,
     /// The settings that differ from their defaults.
     settings: BTreeMap<String, u64>,
+    /// Backups of earlier releases lack this and the next field.
+    pub(crate) access: Option<Users>,
+    pub(crate) regions: Option<Vec<Border>>,
 }
 
 /// A [`Rule`] with its options.
@@ -61,6 +66,8 @@ impl Configuration {
         Ok(Self {
             rules: rules.into_iter().map(save).collect(),
             settings: kept.map(|setting| (setting.name, setting.value)).collect(),
+            access: Some(Users::read(cluster).await?),
+            regions: borders::read(cluster).await?,
         })
     }
 

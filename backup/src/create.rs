@@ -1,7 +1,7 @@
 //! Making a backup.
 //!
 //! 1. Take a timestamp, hold it with a GC barrier, and write the start record. Or find an
-//!    unfinished backup whose barrier still holds.
+//!    unfinished backup whose barrier still holds, and whose command has ended.
 //! 2. Read the ranges that no part covers yet, several regions at a time. Each gets its data files
 //!    and indexes, and then the record of its part.
 //! 3. Check that all files are there, write the manifest, and release the barrier.
@@ -24,7 +24,7 @@ use crate::range::{KeyRange, border_in, gaps};
 use crate::reader::Reader;
 use crate::retry::patiently;
 use crate::{BackupId, Destination, Error, Event, Summary, catalog};
-use barrier::Barrier;
+use barrier::{Barrier, Owner, RENEW_EVERY_MS};
 use base::Base;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -92,6 +92,7 @@ impl CreateOptions {
 }
 
 /// Adds a backup of the cluster to the destination, or continues the one that was interrupted.
+/// Beside a backup that still runs, it makes one of its own.
 pub async fn create(
     cluster: &Cluster,
     destination: &Destination,
@@ -109,9 +110,13 @@ pub async fn create(
         false => None,
     };
     if let Some(manifest) = &base {
+        crate::unread::tell(destination, observer).await;
         Reader { destination, manifest }.check_files().await?;
     }
     let configuration = Configuration::read(cluster).await?;
+    for restore in crate::restore::unfinished::read(cluster).await? {
+        observer(Event::Notice(format!("{restore} is unfinished, so the cluster lacks keys")));
+    }
     let (start, barrier) = backup.begin(unfinished, base.as_ref().map(Manifest::id)).await?;
     let work = async {
         let parts = backup.read_all(&start, base.as_ref()).await?;
@@ -168,7 +173,7 @@ impl<'a> Backup<'a> {
         }
     }
 
-    /// Two commands that run at the same time work on one backup. The first that finishes removes
+    /// Two commands may continue one backup at the same time. The first that finishes removes
     /// the other's files, so that one fails although the backup is there.
     async fn finished_by_another(&self, id: BackupId, error: Error) -> Result<Summary, Error> {
         let may_have_lost = match &error {
@@ -192,30 +197,50 @@ impl<'a> Backup<'a> {
     ) -> Result<(Start, Barrier<'a>), Error> {
         let Self { cluster, destination, options, observer } = *self;
         let is_same = |it: &Start| !options.fresh && it.cluster == cluster.id() && it.base == base;
-        if let Some(start) = unfinished.filter(is_same) {
-            let (id, timestamp) = (start.id, Timestamp(start.timestamp));
+        if let Some(start) = unfinished.filter(is_same)
+            && let Some(barrier) = self.take_over(&start).await?
+        {
+            return Ok((start, barrier));
+        }
+        let barrier = Barrier::new(cluster, options.hold).await?;
+        let (id, timestamp) = (BackupId::at(barrier.timestamp()), barrier.timestamp().0);
+        let renew_every_ms = Some(RENEW_EVERY_MS);
+        let start = Start { id, cluster: cluster.id(), timestamp, base, renew_every_ms };
+        if let Err(error) = destination.put(&id.path(START), start.encode()).await {
+            barrier.release(observer).await;
+            return Err(error);
+        }
+        Ok((start, barrier))
+    }
+
+    /// The barrier of an unfinished backup, if that is to be continued. One that still runs is not
+    /// joined: it lacks what was written between its start and that of this command.
+    async fn take_over(&self, start: &Start) -> Result<Option<Barrier<'a>>, Error> {
+        let Self { cluster, destination, options, observer } = *self;
+        let (id, timestamp) = (start.id, Timestamp(start.timestamp));
+        let owner = Barrier::owner(cluster, start).await?;
+        if owner == Owner::Running {
+            observer(Event::Notice(format!("backup {id} is still running; making another one")));
+            return Ok(None);
+        }
+        if owner == Owner::Interrupted {
             match destination.check_room(&id.to_string(), writer::DATA_BYTES_MAX).await {
                 // Another command has finished this backup, and has removed the file.
                 Err(error) if error.is_not_found() => {}
                 checked => checked?,
             }
             if let Some(barrier) = Barrier::resume(cluster, timestamp, options.hold).await? {
+                observer(Event::Continued);
                 observer(Event::Notice(format!(
-                    "continuing the unfinished backup {id}, which lacks the commits after {}",
+                    "continuing the unfinished backup {id}, which lacks the commits after {}, and \
+                     may lack the raw writes since then; --fresh makes a backup of the present",
                     crate::time_of(timestamp)
                 )));
-                return Ok((start, barrier));
+                return Ok(Some(barrier));
             }
-            observer(Event::Notice(format!("the hold of the unfinished backup {id} has ended")));
         }
-        let barrier = Barrier::new(cluster, options.hold).await?;
-        let (id, timestamp) = (BackupId::at(barrier.timestamp()), barrier.timestamp().0);
-        let start = Start { id, cluster: cluster.id(), timestamp, base };
-        if let Err(error) = destination.put(&id.path(START), start.encode()).await {
-            barrier.release(observer).await;
-            return Err(error);
-        }
-        Ok((start, barrier))
+        observer(Event::Notice(format!("the hold of the unfinished backup {id} has ended")));
+        Ok(None)
     }
 
     /// Reads all ranges that are not done yet. Returns all parts, in order.

@@ -49,6 +49,12 @@ pub trait Storage {
     fn is_stream(&self) -> bool {
         false
     }
+
+    /// A sentence for each thing that may be of a backup, and that `folders` and `list` leave out.
+    #[doc(hidden)]
+    fn passed_over(&self) -> LocalBoxFuture<'_, Vec<String>> {
+        Box::pin(std::future::ready(Vec::new()))
+    }
 }
 
 /// A place for backups. Its errors name the file.
@@ -145,9 +151,17 @@ impl Destination {
         }
     }
 
+    pub(crate) async fn folders(&self) -> Result<Vec<String>, Error> {
+        self.0.folders().await.map_err(failed("list", self.locate("")))
+    }
+
+    pub(crate) async fn passed_over(&self) -> Vec<String> {
+        self.0.passed_over().await
+    }
+
     /// The complete and the unfinished backups, the oldest first. Other folders are ignored.
     pub(crate) async fn backups(&self) -> Result<Vec<BackupId>, Error> {
-        let folders = self.0.folders().await.map_err(failed("list", self.locate("")))?;
+        let folders = self.folders().await?;
         let mut backups: Vec<BackupId> = folders.iter().flat_map(|name| name.parse()).collect();
         backups.sort_unstable();
         Ok(backups)

@@ -53,6 +53,14 @@ pub enum Error {
         Escaped(.key)
     )]
     Differs { keys: &'static str, key: Vec<u8> },
+    #[error("the cluster has {what} with other rights than the backup; nothing was written")]
+    OtherRights { what: String },
+    #[error("backup {0} has no users and roles: an earlier release has made it")]
+    NoUsers(BackupId),
+    #[error("it is not clear which unfinished restore to continue: {}", .0.join(", "))]
+    WhichRestore(Vec<String>),
+    #[error("the cluster refuses {:?} of the {keys}: {why}", Escaped(.key))]
+    TooLarge { keys: &'static str, key: Vec<u8>, why: String },
     #[error("cannot restore {what}: {error}")]
     Configuration { what: String, error: Box<pinion_client::Error> },
     #[error(transparent)]
@@ -69,6 +77,12 @@ impl From<pinion_client::Error> for Error {
 }
 
 impl Error {
+    /// Whether a file is lost or wrong, so that another try fails too.
+    pub(crate) fn is_damage(&self) -> bool {
+        matches!(self, Self::Format { .. } | Self::Missing { .. } | Self::MissingBase { .. })
+            || self.is_not_found()
+    }
+
     pub(crate) fn is_not_found(&self) -> bool {
         matches!(self, Self::Storage { error, .. } if error.kind() == io::ErrorKind::NotFound)
     }

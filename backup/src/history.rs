@@ -30,6 +30,11 @@ impl<'a> History<'a> {
         self.spans.iter().copied().max_by_key(|span| span.through)
     }
 
+    /// The end of the last file that has commits.
+    pub(crate) fn end_of_commits(&self) -> Option<Timestamp> {
+        self.spans.iter().filter(|span| !span.is_empty).map(|span| span.through).max()
+    }
+
     /// The files that follow a timestamp without a gap, each with where the one before has ended.
     pub(crate) fn chain(&self, mut after: Timestamp) -> Vec<(Timestamp, Span)> {
         let mut chain = Vec::new();

@@ -14,6 +14,7 @@
 //!
 //! docs/formats.md describes the files, and docs/decisions/0041-backups.md gives the reasons.
 
+mod borders;
 mod catalog;
 mod configuration;
 mod create;
@@ -31,6 +32,8 @@ mod reader;
 mod restore;
 mod retry;
 mod spool;
+mod unread;
+mod users;
 mod verify;
 
 pub use catalog::{Listed, State, Summary, list};
@@ -41,6 +44,12 @@ pub use follow::{FollowOptions, follow};
 pub use format::{BackupId, FormatError};
 pub use history::time_of;
 pub use progress::Event;
+#[doc(hidden)]
+pub use prune::prune_observed;
 pub use prune::{PruneOptions, prune};
+#[doc(hidden)]
+pub use restore::Omission;
 pub use restore::{RestoreOptions, Restored, Until, restore};
+#[doc(hidden)]
+pub use unread::unread;
 pub use verify::verify;

@@ -11,6 +11,9 @@ pub enum Event {
     Advanced(u64),
     /// A backup has read so many more bytes of keys and values.
     Read(u64),
+    /// A backup that was interrupted is continued, and keeps its timestamp.
+    #[doc(hidden)]
+    Continued,
     /// Something that the user should know, as a sentence.
     Notice(String),
 }

@@ -1,9 +1,15 @@
 //! Removing old backups, but none that a remaining one needs.
+//!
+//! An old backup goes only if those that take its place can be restored. So a backup counts as
+//! kept only after its data was read.
 
-use crate::format::manifest::Start;
+use crate::format::manifest::{Manifest, Start};
 use crate::format::names::{MANIFEST, START};
 use crate::history::History;
-use crate::{BackupId, Destination, Error, Listed, State, list};
+use crate::progress::Observer;
+use crate::reader::Reader;
+use crate::verify::Verified;
+use crate::{BackupId, Destination, Error, Event, Listed, State, list};
 use pinion_types::Timestamp;
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -20,15 +26,17 @@ pub struct PruneOptions {
     keep: NonZeroUsize,
     keep_within: Option<Duration>,
     dry_run: bool,
+    verify: bool,
 }
 
 impl PruneOptions {
-    /// Keeps so many of the newest complete backups.
+    /// Keeps so many of the newest backups that can be restored.
     pub fn keep(keep: NonZeroUsize) -> Self {
-        Self { keep, keep_within: None, dry_run: false }
+        Self { keep, keep_within: None, dry_run: false, verify: true }
     }
 
-    /// Also keeps all backups that are at most so old, by this machine's clock.
+    /// Also keeps all backups that are at most so old, by this machine's clock, and the older one
+    /// from which the changes lead into that time.
     pub fn keep_within(self, age: Duration) -> Self {
         Self { keep_within: Some(age), ..self }
     }
@@ -36,6 +44,13 @@ impl PruneOptions {
     /// Whether only to say what would be removed.
     pub fn dry_run(self, dry_run: bool) -> Self {
         Self { dry_run, ..self }
+    }
+
+    /// Whether to read the data of the backups that take the place of older ones. Default true.
+    /// Otherwise a backup counts if its files are there and are long enough.
+    #[doc(hidden)]
+    pub fn verify(self, verify: bool) -> Self {
+        Self { verify, ..self }
     }
 }
 
@@ -48,36 +63,123 @@ pub async fn prune(
     destination: &Destination,
     options: PruneOptions,
 ) -> Result<Vec<BackupId>, Error> {
-    let (abandoned, recent) = (id_ago(ABANDONED_AFTER), options.keep_within.map(id_ago));
-    let (mut needed, mut complete, mut removed) = (BTreeSet::new(), 0, Vec::new());
-    let mut oldest = None;
-    // A backup needs only earlier ones, so one pass from the newest finds all that are needed.
-    for Listed { id, state, .. } in list(destination).await?.into_iter().rev() {
-        let is_wanted = complete < options.keep.get() || recent.is_some_and(|first| id >= first);
-        complete += usize::from(matches!(state, State::Complete(_)));
-        match state {
+    prune_observed(destination, options, &drop).await
+}
+
+/// Does what [`prune`] does, and names the backups that do not count.
+#[doc(hidden)]
+pub async fn prune_observed(
+    destination: &Destination,
+    options: PruneOptions,
+    observer: &dyn Fn(Event),
+) -> Result<Vec<BackupId>, Error> {
+    crate::unread::tell(destination, observer).await;
+    let mut listed = Vec::new();
+    for backup in list(destination).await? {
+        match backup.state {
             State::Unreadable(error) => return Err(error),
-            State::Complete(summary) | State::WithoutBase(summary, _)
-                if is_wanted || needed.contains(&id) =>
-            {
-                oldest = Some(summary.timestamp);
-                needed.extend(summary.needs);
-            }
-            State::Unfinished if complete == 0 || id > abandoned || needed.contains(&id) => {
-                needed.extend(destination.record::<Start>(id, START).await?.and_then(|it| it.base));
-            }
-            _ => removed.push(id),
+            _ => listed.push(backup),
         }
+    }
+    let history = History::of(destination).await?;
+    let planner = Planner { destination, listed: &listed, history: &history, options };
+    let mut plan = planner.plan(None, observer).await?;
+    if options.verify && !plan.removed.is_empty() {
+        plan = planner.plan(Some(Verified::default()), observer).await?;
     }
     if !options.dry_run {
         // The newest goes first, so that an interruption leaves no backup without its base.
-        for id in &removed {
+        for id in &plan.removed {
             remove(destination, *id).await?;
         }
-        History::of(destination).await?.remove_through(oldest.unwrap_or_default()).await?;
+        history.remove_through(plan.oldest.unwrap_or_default()).await?;
     }
-    removed.reverse();
-    Ok(removed)
+    plan.removed.reverse();
+    Ok(plan.removed)
+}
+
+struct Planner<'a> {
+    destination: &'a Destination,
+    listed: &'a [Listed],
+    history: &'a History<'a>,
+    options: PruneOptions,
+}
+
+#[derive(Default)]
+struct Plan {
+    /// The newest first.
+    removed: Vec<BackupId>,
+    /// The timestamp of the oldest backup that stays.
+    oldest: Option<Timestamp>,
+}
+
+impl Planner<'_> {
+    /// With `verified`, it reads each backup before that counts, and tells only of what it finds
+    /// there. Without, it tells of the backups that are listed as broken.
+    async fn plan(
+        &self,
+        mut verified: Option<Verified>,
+        observer: Observer<'_>,
+    ) -> Result<Plan, Error> {
+        let abandoned = BackupId::at(ago(ABANDONED_AFTER));
+        let window = self.options.keep_within.map(ago);
+        let (mut needed, mut counted, mut plan) = (BTreeSet::new(), 0, Plan::default());
+        // The start of the window, until a backup from before it is found that can be restored.
+        let mut uncovered = window;
+        // A backup needs only earlier ones, so one pass from the newest finds all that are needed.
+        for Listed { id, state, .. } in self.listed.iter().rev() {
+            let is_recent = window.is_some_and(|start| *id >= BackupId::at(start));
+            let Some(summary) = state.summary() else {
+                if counted == 0 || *id > abandoned || is_recent || needed.contains(id) {
+                    let start = self.destination.record::<Start>(*id, START).await?;
+                    needed.extend(start.as_ref().and_then(|it| it.base));
+                    plan.oldest = plan
+                        .oldest
+                        .map(|later| start.map_or(later, |it| later.min(Timestamp(it.timestamp))));
+                } else {
+                    plan.removed.push(*id);
+                }
+                continue;
+            };
+            let reaches = |start| self.history.reach(summary.timestamp) >= start;
+            let opens_window = !is_recent && uncovered.is_some_and(reaches);
+            let is_wanted = counted < self.options.keep.get() || opens_window;
+            let fault = match (state, &mut verified) {
+                (State::Complete(_), Some(verified)) if is_wanted => {
+                    self.damage(*id, verified).await?
+                }
+                (_, None) => state.fault(),
+                _ => None,
+            };
+            if is_wanted && fault.is_none() && matches!(state, State::Complete(_)) {
+                counted += 1;
+                uncovered = uncovered.filter(|_| is_recent);
+            }
+            if is_wanted || is_recent || needed.contains(id) {
+                plan.oldest = Some(summary.timestamp);
+                needed.extend(&summary.needs);
+                if let Some(fault) = fault {
+                    observer(Event::Notice(format!("backup {id} does not count: {fault}")));
+                }
+            } else {
+                plan.removed.push(*id);
+            }
+        }
+        Ok(plan)
+    }
+
+    /// What is wrong with the data of a backup, if anything.
+    async fn damage(&self, id: BackupId, verified: &mut Verified) -> Result<Option<String>, Error> {
+        let destination = self.destination;
+        let Some(manifest) = destination.record::<Manifest>(id, MANIFEST).await? else {
+            return Ok(Some("its manifest has gone".to_owned()));
+        };
+        match verified.read_rest(Reader { destination, manifest: &manifest }).await {
+            Ok(()) => Ok(None),
+            Err(error) if error.is_damage() => Ok(Some(error.to_string())),
+            Err(error) => Err(error),
+        }
+    }
 }
 
 async fn remove(destination: &Destination, id: BackupId) -> Result<(), Error> {
@@ -86,8 +188,8 @@ async fn remove(destination: &Destination, id: BackupId) -> Result<(), Error> {
     destination.delete(id, &files).await
 }
 
-/// The name of a backup of this age.
-fn id_ago(age: Duration) -> BackupId {
+/// The timestamp of this age.
+fn ago(age: Duration) -> Timestamp {
     let ms = pinion_runtime::wall_clock().saturating_sub(age).as_millis();
-    BackupId::at(Timestamp::from_ms(u64::try_from(ms).unwrap_or(u64::MAX)))
+    Timestamp::from_ms(u64::try_from(ms).unwrap_or(u64::MAX))
 }

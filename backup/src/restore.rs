@@ -2,16 +2,22 @@
 //!
 //! 1. Check that all files are there.
 //! 2. Check that the cluster has no keys in the range. A restore that is continued accepts keys
-//!    that equal the backup's, and so learns where to go on. No state is kept anywhere else.
-//! 3. Set rules and settings, split at the borders of the backup's regions, and scatter.
+//!    that equal the backup's, and so learns where to go on.
+//! 3. Set rules, settings and users. Record in the cluster which restore this is. Split at the
+//!    borders of the backup's regions, and scatter.
 //! 4. Write the pairs, several indexes at a time.
 //! 5. For a later time, write the changes since the backup.
+//! 6. Let the borders go that could go in the old cluster, and remove the record.
 
+mod choice;
 mod existing;
 mod layout;
+mod omissions;
 mod replay;
 mod target;
+pub(crate) mod unfinished;
 
+pub use omissions::Omission;
 pub use replay::Until;
 
 use crate::format::Keyspace;
@@ -28,6 +34,7 @@ use pinion_client::{Cluster, Timestamp, Zone};
 use replay::{Changed, Replay};
 use std::num::NonZeroUsize;
 use target::Target;
+use unfinished::UnfinishedRestore;
 
 /// What [`restore`] writes, and how.
 #[derive(Clone, Debug)]
@@ -38,6 +45,7 @@ pub struct RestoreOptions {
     prefix: Option<Vec<u8>>,
     zone: Option<Zone>,
     settings: bool,
+    users: bool,
     continues: bool,
     bytes_per_second: u64,
     parallel: usize,
@@ -51,6 +59,7 @@ impl Default for RestoreOptions {
             prefix: None,
             zone: None,
             settings: true,
+            users: false,
             continues: false,
             bytes_per_second: 0,
             parallel: 4,
@@ -85,7 +94,14 @@ impl RestoreOptions {
         Self { settings, ..self }
     }
 
+    /// Whether to add the backup's users, roles and revoked certificates. Default false.
+    #[doc(hidden)]
+    pub fn users(self, users: bool) -> Self {
+        Self { users, ..self }
+    }
+
     /// Whether the cluster may have keys already, if they equal those of the backup. Default false.
+    /// The backup, the time and the keys are then by default those of the unfinished restore.
     pub fn continues(self, continues: bool) -> Self {
         Self { continues, ..self }
     }
@@ -120,6 +136,12 @@ pub struct Restored {
     pub timestamp: Timestamp,
     /// The changes after the backup that it has written.
     pub changes: u64,
+    /// The time that was asked for, in this run or in the one that it has continued.
+    #[doc(hidden)]
+    pub until: Option<Until>,
+    /// What it has left out, though the old cluster had it.
+    #[doc(hidden)]
+    pub left_out: Vec<Omission>,
 }
 
 /// Writes a backup into a cluster that has no keys in the restored range. Nobody else may write
@@ -130,9 +152,11 @@ pub async fn restore(
     options: &RestoreOptions,
     observer: &dyn Fn(Event),
 ) -> Result<Restored, Error> {
-    let manifest = replay::choose(destination, options.backup, options.until, observer).await?;
+    crate::unread::tell(destination, observer).await;
+    let earlier = unfinished::read(cluster).await?;
+    let options = &unfinished::complete(options, &earlier, observer)?;
+    let manifest = choice::choose(destination, options.backup, options.until, observer).await?;
     let reader = Reader { destination, manifest: &manifest };
-    reader.check_files().await?;
     let range = KeyRange::of_prefix(options.prefix.as_deref().unwrap_or_default());
     let target = Target::new(cluster, Pace::new(options.bytes_per_second)).await?;
     let replay = match options.until.filter(|_| options.zone != Some(Zone::Raw)) {
@@ -145,27 +169,37 @@ pub async fn restore(
     };
     let restore = Restore { cluster, reader, target, options, observer, changed };
     let segments = restore.plan(&range).await?;
+    let left_out = omissions::find(cluster, reader, options).await?;
     let has_settings = options.settings && options.prefix.is_none() && options.zone.is_none();
-    if has_settings {
-        manifest.configuration.apply(cluster).await?;
-    }
+    restore.configure(has_settings).await?;
+    let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
+    let is_repeated = record.begin(cluster, &earlier).await? || options.continues;
     observer(Event::Planned(catalog::sum(segments.iter().map(|it| it.index.bytes))));
+    let mut made = Vec::new();
     for zone in options.zones() {
-        let borders = layout::borders(&manifest, zone, &range, has_settings);
-        layout::prepare(cluster, zone, &range, &borders, observer).await?;
+        let mut borders = layout::borders(&manifest, zone, &range, has_settings);
+        let new = layout::prepare(cluster, zone, &range, &borders, observer).await?;
+        // A border that the cluster had before the restore stays as it is.
+        borders.retain(|key, _| is_repeated || new.binary_search(key).is_ok());
+        made.push((zone, borders));
     }
     let segments = stream::iter(&segments).map(Ok);
     segments.try_for_each_concurrent(options.parallel, |it| restore.write(it)).await?;
     let (mut timestamp, mut replayed) = (Timestamp(manifest.start.timestamp), 0);
     if let Some(replay) = replay {
         let pace = Pace::new(options.bytes_per_second);
-        let bytes_max = restore.target.batch_bytes_max();
-        replayed = replay.apply(cluster, &pace, options.parallel, bytes_max).await?;
+        replayed = replay.apply(cluster, &pace, options.parallel, &restore.target).await?;
         timestamp = replay.until;
     }
     cluster.finish_cleanups().await?;
-    let (keys, expired) = restore.target.counts();
-    Ok(Restored { backup: Summary::of(&manifest), keys, expired, timestamp, changes: replayed })
+    // Any earlier, the scheduler would merge the regions that are still empty.
+    for (zone, borders) in &made {
+        layout::release(cluster, *zone, borders, observer).await?;
+    }
+    record.end(cluster).await?;
+    let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));
+    let until = options.until;
+    Ok(Restored { backup, keys, expired, timestamp, changes: replayed, until, left_out })
 }
 
 struct Restore<'a> {
@@ -179,6 +213,23 @@ struct Restore<'a> {
 }
 
 impl<'a> Restore<'a> {
+    /// Sets the rules and settings if `has_settings`, and the users if they are asked for.
+    async fn configure(&self, has_settings: bool) -> Result<(), Error> {
+        let (cluster, manifest) = (self.cluster, self.reader.manifest);
+        let saved = manifest.configuration.access.as_ref().ok_or(Error::NoUsers(manifest.id()));
+        let users = self.options.users.then_some(saved).transpose()?;
+        if let Some(users) = users {
+            users.check(cluster).await?;
+        }
+        if has_settings {
+            manifest.configuration.apply(cluster).await?;
+        }
+        if let Some(users) = users {
+            users.apply(cluster).await?;
+        }
+        Ok(())
+    }
+
     fn is_changed(&self, keyspace: Keyspace, key: &[u8]) -> bool {
         keyspace == Keyspace::Transactional && self.changed.has_key(key)
     }

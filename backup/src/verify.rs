@@ -1,12 +1,15 @@
 //! Checking that a backup can be restored, without a cluster.
 
+use crate::format::index::Chunk;
 use crate::format::manifest::Segment;
+use crate::format::names::DataFile;
 use crate::format::{HEADER_BYTES, Keyspace, Kind};
 use crate::history::History;
 use crate::progress::Observer;
 use crate::reader::{Reader, plain_bytes, windows};
 use crate::{BackupId, Destination, Error, Event, FormatError, Summary, catalog};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use std::collections::BTreeMap;
 
 /// Indexes or headers that are read at the same time.
 const PARALLEL: usize = 4;
@@ -18,6 +21,7 @@ pub async fn verify(
     backup: Option<BackupId>,
     observer: &dyn Fn(Event),
 ) -> Result<Summary, Error> {
+    crate::unread::tell(destination, observer).await;
     let manifest = catalog::choose(destination, backup, observer).await?;
     let (reader, summary) = (Reader { destination, manifest: &manifest }, Summary::of(&manifest));
     let files = reader.check_files().await?;
@@ -63,4 +67,33 @@ async fn check_segment(
     }
     let why = FormatError::invalid("its chunks do not have the keys that the manifest describes");
     Err(reader.destination.damaged(&reader.manifest.id().path(index.file), why))
+}
+
+/// The ranges of data files that were read and found right, each by its file and its start.
+/// Backups share most of their chunks, and these are read once.
+#[derive(Default)]
+pub(crate) struct Verified(BTreeMap<(DataFile, u64), u64>);
+
+impl Verified {
+    /// Reads those chunks of a backup that were not read yet, and checks their hashes.
+    pub(crate) async fn read_rest(&mut self, reader: Reader<'_>) -> Result<(), Error> {
+        for index in reader.manifest.indexes() {
+            let mut chunks = reader.index(index).await?;
+            chunks.retain(|chunk| self.before(chunk).is_none_or(|(_, end)| end < chunk.span().end));
+            let check = async |chunks| reader.window(chunks).await?.check_hashes();
+            stream::iter(windows(&chunks)).map(Ok).try_for_each_concurrent(PARALLEL, check).await?;
+            for chunk in &chunks {
+                let span = chunk.span();
+                let joined = self.before(chunk).filter(|(_, end)| *end == span.start);
+                self.0.insert((chunk.file, joined.map_or(span.start, |it| it.0)), span.end);
+            }
+        }
+        Ok(())
+    }
+
+    /// The last range of a chunk's file that does not begin after the chunk.
+    fn before(&self, chunk: &Chunk) -> Option<(u64, u64)> {
+        let mut ranges = self.0.range((chunk.file, 0)..=(chunk.file, chunk.span().start));
+        ranges.next_back().map(|((_, start), end)| (*start, *end))
+    }
 }

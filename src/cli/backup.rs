@@ -14,7 +14,7 @@ const PARALLEL_MAX: usize = 32;
 /// Options of `pinion backup`.
 #[derive(Debug, Args)]
 pub(crate) struct BackupArguments {
-    /// How to reach the cluster. Only `create` and `follow` need one.
+    /// How to reach the cluster. `list`, `verify` and `prune` need none.
     #[command(flatten)]
     pub(crate) connection: ConnectArguments,
     /// What to do.
@@ -35,6 +35,8 @@ pub(crate) enum BackupCommand {
     Verify(VerifyArguments),
     /// Removes old backups, but none that a remaining one needs.
     Prune(PruneArguments),
+    /// Lets the cluster forget its unfinished restores. The keys that they have written stay.
+    AbandonRestore,
 }
 
 /// Where backups are.
@@ -106,12 +108,15 @@ pub(crate) struct PruneArguments {
     /// Where the backups are.
     #[command(flatten)]
     pub(crate) destination: DestinationArguments,
-    /// How many of the newest complete backups to keep; at least 1.
+    /// How many of the newest backups that can be restored to keep; at least 1.
     #[arg(long, value_name = "COUNT")]
     pub(crate) keep: NonZeroUsize,
-    /// Also keeps all backups that are at most so old.
+    /// Also keeps all backups that are at most so old, and all followed times since then.
     #[arg(long, value_parser = super::duration, value_name = "TIME")]
     pub(crate) keep_within: Option<Duration>,
+    /// Does not read the data of the kept backups. One that is damaged may then count as kept.
+    #[arg(long)]
+    pub(crate) no_verify: bool,
     /// Prints what would be removed, and removes nothing.
     #[arg(long)]
     pub(crate) dry_run: bool,
@@ -119,6 +124,7 @@ pub(crate) struct PruneArguments {
 
 /// Options of `pinion restore`.
 #[derive(Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct RestoreArguments {
     /// How to reach the cluster.
     #[command(flatten)]
@@ -145,7 +151,11 @@ pub(crate) struct RestoreArguments {
     /// Leaves the cluster's rules and settings alone.
     #[arg(long)]
     pub(crate) no_settings: bool,
-    /// Continues an interrupted restore: the cluster may have keys that equal the backup's.
+    /// Also adds the backup's users, roles and revoked certificates. Tokens are in no backup.
+    #[arg(long)]
+    pub(crate) users: bool,
+    /// Finishes the interrupted restore, with its backup, time and keys. The cluster may have keys
+    /// that equal the backup's.
     #[arg(long = "continue")]
     pub(crate) continues: bool,
     /// Bytes of keys and values to write in a second at most; 0 for no limit.

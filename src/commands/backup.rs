@@ -17,10 +17,11 @@ use crate::cli::exit;
 use crate::cli::raw::{ConnectArguments, Output};
 use crate::failure::{Failure, warn};
 use indicatif::HumanBytes;
-use pinion_backup::{CreateOptions, Error, PruneOptions, Summary};
+use pinion_backup::{CreateOptions, Error, Event, PruneOptions, Summary, time_of};
 use pinion_client::Cluster;
 use progress::Progress;
 use serde_json::{Value, json};
+use std::cell::Cell;
 use std::process::ExitCode;
 
 /// Runs a command of `pinion backup`.
@@ -34,6 +35,7 @@ pub(crate) fn run(arguments: BackupArguments) -> anyhow::Result<ExitCode> {
             BackupCommand::List(arguments) => list::run(&arguments, connection.output).await,
             BackupCommand::Verify(arguments) => verify(&arguments, connection.output).await,
             BackupCommand::Prune(arguments) => prune(&arguments, connection.output).await,
+            BackupCommand::AbandonRestore => abandon_restore(&connection).await,
         }
     })?;
     Ok(ExitCode::SUCCESS)
@@ -54,8 +56,12 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
         .parallel(arguments.parallel)
         .hold(arguments.hold);
     let progress = Progress::new("backup {wide_bar} {pos}/{len} regions, {msg}")?;
-    let made =
-        pinion_backup::create(&cluster, &destination, options, &|it| progress.show(it)).await;
+    let is_continued = Cell::new(false);
+    let show = |event| match event {
+        Event::Continued => is_continued.set(true),
+        event => progress.show(event),
+    };
+    let made = pinion_backup::create(&cluster, &destination, options, &show).await;
     let has_begun = progress.end();
     check_versions(&cluster, made.as_ref().err()).await?;
     let summary = made.map_err(|error| match error {
@@ -70,7 +76,11 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
         _ => failure(&error, ""),
     })?;
     let text = match connection.output {
-        Output::Json => summary_json(&summary).to_string(),
+        Output::Json => {
+            let mut object = summary_json(&summary);
+            object["continued"] = is_continued.get().into();
+            object.to_string()
+        }
         Output::Plain => format!("created {}", described(&summary)),
     };
     if is_stream {
@@ -95,21 +105,39 @@ async fn verify(arguments: &VerifyArguments, output: Output) -> anyhow::Result<(
 async fn prune(arguments: &PruneArguments, output: Output) -> anyhow::Result<()> {
     let destination = destination::for_reading(&arguments.destination)?;
     let mut options = PruneOptions::keep(arguments.keep).dry_run(arguments.dry_run);
+    options = options.verify(!arguments.no_verify);
     if let Some(age) = arguments.keep_within {
         options = options.keep_within(age);
     }
-    let removed =
-        pinion_backup::prune(&destination, options).await.map_err(|error| match error {
-            Error::Format { .. } => {
-                failure(&error, "nothing was removed: move that folder away first")
-            }
-            _ => failure(&error, ""),
-        })?;
+    let show = |event| {
+        if let Event::Notice(text) = event {
+            warn(printable(text.as_bytes()));
+        }
+    };
+    let removed = pinion_backup::prune_observed(&destination, options, &show).await;
+    let removed = removed.map_err(|error| match error {
+        Error::Format { .. } => failure(&error, "nothing was removed: move that folder away first"),
+        _ => failure(&error, ""),
+    })?;
     let verb = if arguments.dry_run { "would remove" } else { "removed" };
     removed.iter().try_for_each(|id| match output {
         Output::Json => json_line(&json!({"name": id, "removed": !arguments.dry_run})),
         Output::Plain => line(format!("{verb} {id}").as_bytes()),
     })
+}
+
+async fn abandon_restore(connection: &ConnectArguments) -> anyhow::Result<()> {
+    let cluster = connection.open().await?;
+    for record in cluster.unfinished_restores().await? {
+        cluster.record_restore(&record, false).await?;
+        match connection.output {
+            Output::Json => json_line(&json!({ "abandoned": record }))?,
+            Output::Plain => {
+                line(format!("abandoned {}", printable(record.as_bytes())).as_bytes())?
+            }
+        }
+    }
+    Ok(())
 }
 
 /// Fails with the names and versions of the older stores, if one did not know a call.
@@ -146,6 +174,7 @@ fn summary_json(summary: &Summary) -> Value {
         "cluster_id": format!("{:016x}", summary.cluster),
         "ts": summary.timestamp.0,
         "ts_string": summary.timestamp.0.to_string(),
+        "time": time_of(summary.timestamp),
         "base": summary.base,
         "needs": summary.needs,
         "keys": summary.keys,

@@ -1,6 +1,6 @@
 //! The health of a cluster in words.
 
-use super::{Health, clocks};
+use super::{Health, clocks, restores};
 use crate::text::{self, named};
 use pinion_client::{RegionInfo, StorePlacement};
 
@@ -42,6 +42,7 @@ impl Health {
         }
         lines.extend(clocks::lines(&self.clocks));
         lines.extend(self.security.lines());
+        lines.extend(restores::lines(&self.restores));
         advise(self, &mut lines);
         lines
     }

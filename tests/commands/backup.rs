@@ -1,7 +1,9 @@
 //! `pinion backup` and `pinion restore` with real stores, directories and pipes.
 
 mod bad_input;
+mod choice;
 mod follow;
+mod left_out;
 
 use super::cluster::{cluster, three};
 use super::process::{PINION, Server, assert_refused, scratch, text};

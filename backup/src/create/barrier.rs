@@ -2,7 +2,10 @@
 //!
 //! A backup is right even if its barrier ends too early: stores refuse reads whose versions they
 //! may have removed, and the backup fails then.
+//!
+//! Its renewals also show that the command still runs.
 
+use crate::format::manifest::Start;
 use crate::progress::Observer;
 use crate::retry::patiently;
 use crate::{BackupId, Error, Event};
@@ -10,7 +13,22 @@ use pinion_client::{Cluster, GcBarrier, Refusal, Timestamp};
 use std::convert::Infallible;
 use std::time::Duration;
 
-const RENEW_EVERY_MAX: Duration = Duration::from_secs(30);
+/// A barrier is renewed at least so often.
+pub(super) const RENEW_EVERY_MS: u64 = 1000;
+/// The same for the backups whose start does not say.
+const EARLIER_RENEW_EVERY_MS: u64 = 30_000;
+/// A command whose renewal is so late counts as interrupted.
+const LATE_MS: u64 = 4000;
+const LOOK_EVERY_MS: u64 = 100;
+
+/// What has become of the command that began an unfinished backup.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Owner {
+    Running,
+    Interrupted,
+    /// Its barrier has ended.
+    Gone,
+}
 
 pub(super) struct Barrier<'a> {
     cluster: &'a Cluster,
@@ -31,6 +49,31 @@ impl<'a> Barrier<'a> {
         }
     }
 
+    /// Watches the barrier of an unfinished backup until it is renewed, or until that is overdue.
+    pub(super) async fn owner(cluster: &'a Cluster, start: &Start) -> Result<Owner, Error> {
+        let barrier = Self::at(cluster, Timestamp(start.timestamp), Duration::ZERO);
+        let mut left_ms = barrier.left_ms().await?;
+        let every_ms = start.renew_every_ms.unwrap_or(u64::MAX).min(EARLIER_RENEW_EVERY_MS);
+        // A command renews a short barrier after a quarter of its time.
+        let watch_ms = (every_ms + LATE_MS).min(left_ms / 2);
+        // It counts looks and not time: while the cluster does not answer, nobody can renew.
+        for _ in 0..watch_ms.div_ceil(LOOK_EVERY_MS) {
+            pinion_runtime::sleep(Duration::from_millis(LOOK_EVERY_MS)).await;
+            match barrier.left_ms().await? {
+                0 => return Ok(Owner::Gone),
+                now_ms if now_ms > left_ms => return Ok(Owner::Running),
+                now_ms => left_ms = now_ms,
+            }
+        }
+        Ok(if left_ms == 0 { Owner::Gone } else { Owner::Interrupted })
+    }
+
+    /// How long the cluster still keeps it; 0 if it has ended.
+    async fn left_ms(&self) -> Result<u64, Error> {
+        let all = patiently(async || self.cluster.safe_points().await).await?.barriers;
+        Ok(all.iter().find(|it| it.owner == self.held.owner).map_or(0, |it| it.ttl_ms))
+    }
+
     /// Takes over the barrier of an interrupted backup. `None` if it has ended.
     pub(super) async fn resume(
         cluster: &'a Cluster,
@@ -38,8 +81,7 @@ impl<'a> Barrier<'a> {
         hold: Duration,
     ) -> Result<Option<Self>, Error> {
         let barrier = Self::at(cluster, timestamp, hold);
-        let there = patiently(async || cluster.safe_points().await).await?.barriers;
-        if !there.iter().any(|it| it.owner == barrier.held.owner && it.ttl_ms > 0) {
+        if barrier.left_ms().await? == 0 {
             return Ok(None);
         }
         match barrier.renew().await {
@@ -63,7 +105,7 @@ impl<'a> Barrier<'a> {
 
     /// Renews the barrier until this future is dropped.
     pub(super) async fn keep(&self) -> Infallible {
-        let every = RENEW_EVERY_MAX.min(Duration::from_millis(self.held.ttl_ms / 4));
+        let every = Duration::from_millis(RENEW_EVERY_MS.min(self.held.ttl_ms / 4));
         loop {
             pinion_runtime::sleep(every).await;
             // The next round may succeed in time.

@@ -1,11 +1,14 @@
 //! A backup as one tar archive, whose last file is the manifest. Unpacked, it is a directory like
 //! any other destination. It is read in place: no file of it is ever written to a disk by its name.
+//!
+//! An archive that `tar` has made of a whole destination is read too, under whatever path.
 #![expect(clippy::disallowed_types, reason = "the files are real, and have their own threads")]
 
 use super::threads::{self, Blocking, read_range};
 use super::{Destination, failed};
-use crate::format::names::MANIFEST;
-use crate::{Error, FormatError};
+use crate::format::changes::FOLDER;
+use crate::format::names::{MANIFEST, has_backup_name};
+use crate::{BackupId, Error, FormatError};
 use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -24,6 +27,18 @@ struct Reader {
     archive: File,
     /// The place of each file in the archive.
     files: BTreeMap<String, Range<u64>>,
+    /// Sentences about what is not read.
+    passed_over: Vec<String>,
+}
+
+/// What an archive has, by the paths in it.
+#[derive(Default)]
+struct Contents {
+    files: BTreeMap<String, Range<u64>>,
+    /// The entries that are neither files nor folders.
+    others: Vec<String>,
+    /// Where the last entry ends.
+    end: u64,
 }
 
 pub(super) fn standard_output() -> io::Result<Destination> {
@@ -47,9 +62,10 @@ fn read(mut archive: File, name: &str) -> Result<Destination, Error> {
     }
     let wrong = |error| Error::Format { file: name.to_owned(), error };
     let len = archive.metadata().map_err(failed("read", name))?.len();
-    let mut files = BTreeMap::new();
+    let mut contents = Contents::default();
     // The library's message would quote the bytes of a file that is no archive.
-    let is_read = find_files(&archive, &mut files).is_ok();
+    let is_read = contents.find(&archive).is_ok();
+    let files = &contents.files;
     if !is_read && files.is_empty() {
         return Err(wrong(FormatError::invalid("it is not the tar archive of a backup")));
     }
@@ -58,7 +74,19 @@ fn read(mut archive: File, name: &str) -> Result<Destination, Error> {
         let why = "it has no whole manifest, so it is cut short or damaged";
         return Err(wrong(FormatError::invalid(why)));
     }
-    threads::start(Reader { name: name.to_owned(), archive, files }).map_err(failed("read", name))
+    let (root, mut passed_over) = (contents.root(name)?, Vec::new());
+    // An archive ends with blocks of zeros.
+    if !is_read || len <= contents.end.next_multiple_of(BLOCK_BYTES as u64) {
+        passed_over.push(format!(
+            "{name} is cut short or damaged after byte {}: it may have had later backups",
+            contents.end
+        ));
+    }
+    passed_over.extend(contents.beside(&root).map(|it| format!("{it} in {name} is not read")));
+    let files = contents.files.into_iter();
+    let files = files.filter_map(|(path, at)| Some((path.strip_prefix(&root)?.to_owned(), at)));
+    let reader = Reader { name: name.to_owned(), archive, files: files.collect(), passed_over };
+    threads::start(reader).map_err(failed("read", name))
 }
 
 fn spool(mut input: File) -> io::Result<File> {
@@ -68,17 +96,72 @@ fn spool(mut input: File) -> io::Result<File> {
     Ok(copy)
 }
 
-fn find_files(archive: &File, files: &mut BTreeMap<String, Range<u64>>) -> io::Result<()> {
-    for entry in tar::Archive::new(archive).entries_with_seek()? {
-        let entry = entry?;
-        if entry.header().entry_type().is_file() {
-            let path = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
+impl Contents {
+    fn find(&mut self, archive: &File) -> io::Result<()> {
+        let mut archive = tar::Archive::new(archive);
+        // This reads on where one archive was appended to another.
+        archive.set_ignore_zeros(true);
+        for entry in archive.entries_with_seek()? {
+            let entry = entry?;
+            let (path, kind) = (plain_path(&entry.path_bytes()), entry.header().entry_type());
             let start = entry.raw_file_position();
-            let place = start..start.saturating_add(entry.size());
-            files.insert(path.trim_start_matches("./").to_owned(), place);
+            self.end = start.saturating_add(entry.size());
+            let target = entry.link_name_bytes().filter(|_| kind.is_hard_link());
+            let linked = target.and_then(|target| self.files.get(&plain_path(&target)).cloned());
+            match linked.or(kind.is_file().then_some(start..self.end)) {
+                Some(place) => drop(self.files.insert(path, place)),
+                None if kind.is_dir() => {}
+                None => self.others.push(path),
+            }
+        }
+        Ok(())
+    }
+
+    /// The folder of the destination, with its last `/`: the uppermost one that has backups.
+    fn root(&self, name: &str) -> Result<String, Error> {
+        let depth = |root: &str| root.matches('/').count();
+        let roots: BTreeSet<_> = self.files.keys().filter_map(|path| root_of(path)).collect();
+        let least = roots.iter().map(|root| depth(root)).min();
+        let roots: Vec<_> = roots.into_iter().filter(|root| Some(depth(root)) == least).collect();
+        match roots[..] {
+            [] => Ok(String::new()),
+            [root] => Ok(root.to_owned()),
+            [first, second, ..] => {
+                let why = format!("it has backups in {first} and in {second}: unpack one of them");
+                Err(Error::Format { file: name.to_owned(), error: FormatError::Invalid(why) })
+            }
         }
     }
-    Ok(())
+
+    /// The paths of backups and of changes that are not directly in the root, or are no files.
+    fn beside(&self, root: &str) -> impl Iterator<Item = &str> {
+        let folders = self.files.keys().filter_map(|path| {
+            let (folder, file) = path.rsplit_once('/')?;
+            let (parent, name) = split_last(folder);
+            let is_ours = file == MANIFEST || name == FOLDER || has_backup_name(name);
+            (is_ours && parent != root).then_some(folder)
+        });
+        let is_ours = |path: &&str| has_backup_name(path) || path.split('/').any(|it| it == FOLDER);
+        let others = self.others.iter().map(String::as_str).filter(is_ours);
+        folders.chain(others).collect::<BTreeSet<_>>().into_iter()
+    }
+}
+
+/// A path without empty parts and without `.`.
+fn plain_path(bytes: &[u8]) -> String {
+    let path = String::from_utf8_lossy(bytes);
+    path.split('/').filter(|part| !matches!(*part, "" | ".")).collect::<Vec<_>>().join("/")
+}
+
+/// Divides a path after its last `/`.
+fn split_last(path: &str) -> (&str, &str) {
+    path.split_at(path.rfind('/').map_or(0, |place| place + 1))
+}
+
+/// The destination's folder, if this is the path of a backup's file.
+fn root_of(path: &str) -> Option<&str> {
+    let (root, folder) = split_last(path.rsplit_once('/')?.0);
+    folder.parse::<BackupId>().is_ok().then_some(root)
 }
 
 impl Blocking for Writer {
@@ -130,9 +213,13 @@ impl Blocking for Reader {
 
     fn list(&self, folder: &str) -> io::Result<Vec<(String, u64)>> {
         let file = |(path, place): (&String, &Range<u64>)| {
-            let name = path.strip_prefix(folder)?.strip_prefix('/')?;
-            Some((name.to_owned(), place.end - place.start))
+            let (parent, name) = path.rsplit_once('/').unwrap_or(("", path));
+            (parent == folder).then(|| (name.to_owned(), place.end - place.start))
         };
         Ok(self.files.iter().filter_map(file).collect())
+    }
+
+    fn passed_over(&self) -> Vec<String> {
+        self.passed_over.clone()
     }
 }

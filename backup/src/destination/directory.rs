@@ -7,12 +7,19 @@
 
 use super::Destination;
 use super::threads::{self, Blocking, read_range};
-use crate::format::names::TEMPORARY_SUFFIX;
+use crate::BackupId;
+use crate::format::changes::FOLDER;
+use crate::format::names::{MANIFEST, TEMPORARY_SUFFIX, has_backup_name};
 use bytes::Bytes;
+use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
 use std::ops::Range;
 use std::path::{Path, PathBuf};
+
+/// The search for backups in other folders goes so deep, and into so many folders at most.
+const DEPTH_MAX: usize = 4;
+const FOLDERS_MAX: usize = 1000;
 
 struct Directory(PathBuf);
 
@@ -43,6 +50,17 @@ fn entries(path: &Path) -> io::Result<Vec<(String, fs::Metadata)>> {
         }
     }
     Ok(entries)
+}
+
+impl Directory {
+    /// Whether a link leads to a backup that is read anyway, as one named `latest` may.
+    fn has_backup_at(&self, link: &Path) -> bool {
+        let (Ok(target), Ok(own)) = (link.canonicalize(), self.0.canonicalize()) else {
+            return false;
+        };
+        let name = target.strip_prefix(own).ok().and_then(Path::to_str);
+        name.is_some_and(|name| name.parse::<BackupId>().is_ok())
+    }
 }
 
 impl Blocking for Directory {
@@ -83,6 +101,28 @@ impl Blocking for Directory {
         };
         let files = entries.into_iter().filter(|(_, metadata)| metadata.is_file());
         Ok(files.map(|(name, metadata)| (name, metadata.len())).collect())
+    }
+
+    fn passed_over(&self) -> Vec<String> {
+        let (mut found, mut folders) = (Vec::new(), VecDeque::from([(self.0.clone(), 0)]));
+        for _ in 0..FOLDERS_MAX {
+            let Some((folder, depth)) = folders.pop_front() else { break };
+            for (name, metadata) in entries(&folder).unwrap_or_default() {
+                let path = folder.join(&name);
+                let is_backup = || has_backup_name(&name) || path.join(MANIFEST).exists();
+                if metadata.is_symlink() {
+                    if (is_backup() || folder.ends_with(FOLDER)) && !self.has_backup_at(&path) {
+                        found.push(format!("{} is not read: it is a link", path.display()));
+                    }
+                } else if metadata.is_dir() && depth > 0 && has_backup_name(&name) {
+                    found.push(format!("{} is not read: it is in another folder", path.display()));
+                } else if metadata.is_dir() && depth < DEPTH_MAX {
+                    folders.push_back((path, depth + 1));
+                }
+            }
+        }
+        found.sort_unstable();
+        found
     }
 
     fn delete(&self, path: &str) -> io::Result<()> {

@@ -35,6 +35,10 @@ pub(super) trait Blocking: Send + Sync + 'static {
         Ok(Vec::new())
     }
 
+    fn passed_over(&self) -> Vec<String> {
+        Vec::new()
+    }
+
     fn delete(&self, _path: &str) -> io::Result<()> {
         Err(refused())
     }
@@ -105,6 +109,10 @@ impl<B: Blocking> Storage for Threads<B> {
 
     fn delete(&self, path: String) -> Pending<'_, ()> {
         self.run(move |files| files.delete(&path))
+    }
+
+    fn passed_over(&self) -> futures_util::future::LocalBoxFuture<'_, Vec<String>> {
+        Box::pin(async { self.run(|files| Ok(files.passed_over())).await.unwrap_or_default() })
     }
 
     fn is_stream(&self) -> bool {

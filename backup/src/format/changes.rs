@@ -55,6 +55,12 @@ impl Span {
         (after < through && span.name() == name).then_some(span)
     }
 
+    /// Whether a name begins like that of a change file, and is none.
+    pub(crate) fn is_renamed(name: &str) -> bool {
+        let stem = name.get(..41).and_then(|stem| Self::of_name(&format!("{stem}.none")));
+        stem.is_some() && Self::of_name(name).is_none()
+    }
+
     fn name(self) -> String {
         let suffix = if self.is_empty { "none" } else { "changes" };
         format!("{:020}-{:020}.{suffix}", self.after.0, self.through.0)

@@ -38,6 +38,8 @@ pub(crate) struct Start {
     pub(crate) timestamp: u64,
     /// The backup with which an incremental one is compared.
     pub(crate) base: Option<BackupId>,
+    /// The command that began it renews its barrier at least so often. Earlier releases do not say.
+    pub(crate) renew_every_ms: Option<u64>,
 }
 
 /// A range of one zone that was read as a whole: a region, or a part of one.

@@ -130,6 +130,12 @@ impl fmt::Display for IndexName {
     }
 }
 
+/// Whether a backup's name is a part of this one, in capitals or not.
+pub(crate) fn has_backup_name(name: &str) -> bool {
+    let (name, pattern) = (name.to_ascii_lowercase(), ID_PATTERN.to_ascii_lowercase());
+    name.as_bytes().windows(pattern.len()).any(|part| fits(part, &pattern))
+}
+
 fn fits(name: &[u8], pattern: &[u8]) -> bool {
     let is_allowed = |(byte, wanted): (&u8, &u8)| match wanted {
         b'9' => byte.is_ascii_digit(),

@@ -52,7 +52,13 @@ fn manifest() -> Manifest {
         ..Part::default()
     };
     Manifest {
-        start: Start { id: id(), cluster: 1, timestamp: 2, base: Some(id()) },
+        start: Start {
+            id: id(),
+            cluster: 1,
+            timestamp: 2,
+            base: Some(id()),
+            renew_every_ms: Some(1),
+        },
         configuration: Configuration::default(),
         parts: vec![part(b"", b"m"), part(b"m", b"")],
     }

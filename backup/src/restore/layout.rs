@@ -1,14 +1,15 @@
 //! Splitting and scattering the regions of a restore while they are empty, so that all stores take
 //! the writes, and no data has to move afterwards.
 
+use crate::borders::Cause;
 use crate::format::manifest::Manifest;
 use crate::progress::Observer;
 use crate::range::{KeyRange, border_in};
 use crate::retry::{is_passing, patiently};
 use crate::{Error, Event};
-use pinion_client::{Cluster, Refusal, Scatter, Zone};
+use pinion_client::{Cluster, Refusal, Scatter, SplitCause, Zone};
 use pinion_runtime::{now, sleep};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 /// Keys of one split at most. A store takes 256.
@@ -19,36 +20,80 @@ const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// The restore goes on if the scheduler makes no progress for so long.
 const STUCK_AFTER: Duration = Duration::from_secs(20);
 
-/// The keys at which to split: where the backup's regions with keys begin, and where rules begin
-/// and end.
+/// Callers' keys at which regions begin.
+pub(super) type Borders = BTreeMap<Vec<u8>, Cause>;
+
+/// The keys at which to split: where the backup's regions with keys begin, where the old cluster
+/// had borders that stay, and where rules begin and end.
 pub(super) fn borders(
     manifest: &Manifest,
     zone: Zone,
     range: &KeyRange,
     has_rules: bool,
-) -> BTreeSet<Vec<u8>> {
+) -> Borders {
+    let saved = manifest.configuration.regions.as_ref();
+    // A part may begin at a border that was made while the backup ran.
+    let unlisted = if saved.is_some() { Cause::Size } else { Cause::Kept };
     let parts = manifest.parts.iter().filter(|part| part.zone() == zone);
-    let starts = parts.map(|part| part.range.start.clone());
+    let mut all: Borders = parts.map(|part| (part.range.start.clone(), unlisted)).collect();
+    for border in saved.into_iter().flatten() {
+        if let Some(key) = border_in(zone, &border.key)
+            && (border.cause == Cause::Kept || all.contains_key(&key))
+        {
+            all.insert(key, border.cause);
+        }
+    }
     let rules = manifest.configuration.borders().filter(|_| has_rules);
-    let all = starts.chain(rules.filter_map(|stored| border_in(zone, stored)));
-    all.filter(|key| !key.is_empty() && range.contains(key)).collect()
+    all.extend(rules.filter_map(|stored| Some((border_in(zone, stored)?, Cause::Kept))));
+    all.retain(|key, _| !key.is_empty() && range.contains(key));
+    all
 }
 
-/// Splits a zone at these keys, and spreads the regions of the range over the stores.
+/// Lets the scheduler merge at those of these borders at which the old cluster's could.
+pub(super) async fn release(
+    cluster: &Cluster,
+    zone: Zone,
+    borders: &Borders,
+    observer: Observer<'_>,
+) -> Result<(), Error> {
+    if borders.values().all(|cause| *cause == Cause::Kept) {
+        return Ok(());
+    }
+    let regions = patiently(async || cluster.regions().await).await?;
+    for (saved, cause) in [(Cause::Size, SplitCause::Size), (Cause::Load, SplitCause::Load)] {
+        let has_cause = |key: Vec<u8>| borders.get(&key) == Some(&saved);
+        let ours =
+            regions.iter().filter(|it| border_in(zone, &it.region.start).is_some_and(has_cause));
+        let ids: Vec<_> = ours.map(|info| info.region.id).collect();
+        let set = patiently(async || cluster.border_causes(&ids, Some(cause)).await).await;
+        match set.map_err(Error::from) {
+            Err(Error::OldStore) => {
+                let text = "the stores have an earlier release, so the restore's splits stay";
+                observer(Event::Notice(text.to_owned()));
+                break;
+            }
+            set => drop(set?),
+        }
+    }
+    Ok(())
+}
+
+/// Splits a zone at these keys, and spreads the regions of the range over the stores. Returns the
+/// keys that were no borders before, in their order.
 pub(super) async fn prepare(
     cluster: &Cluster,
     zone: Zone,
     range: &KeyRange,
-    borders: &BTreeSet<Vec<u8>>,
+    borders: &Borders,
     observer: Observer<'_>,
-) -> Result<(), Error> {
+) -> Result<Vec<Vec<u8>>, Error> {
     if borders.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
-    split(cluster, zone, borders).await?;
+    let new = split(cluster, zone, borders).await?;
     let stores = patiently(async || cluster.stores().await).await?;
     if stores.iter().filter(|store| !store.addresses.is_empty()).count() == 1 {
-        return Ok(());
+        return Ok(new);
     }
     let end =
         if range.end.is_empty() { zone.end().to_vec() } else { zone.stored_start(&range.end) };
@@ -56,12 +101,13 @@ pub(super) async fn prepare(
     if let Err(why) = scatter(cluster, call, borders.len()).await {
         observer(Event::Notice(format!("the restore goes on before regions are spread: {why}")));
     }
-    Ok(())
+    Ok(new)
 }
 
-async fn split(cluster: &Cluster, zone: Zone, borders: &BTreeSet<Vec<u8>>) -> Result<(), Error> {
+async fn split(cluster: &Cluster, zone: Zone, borders: &Borders) -> Result<Vec<Vec<u8>>, Error> {
     let mut failures = 0;
     let mut missing = missing_borders(cluster, zone, borders).await?;
+    let new = missing.clone();
     while !missing.is_empty() {
         let count = missing.len().min(SPLIT_KEYS_MAX);
         match cluster.split_in(zone, &missing[..count]).await {
@@ -82,17 +128,18 @@ async fn split(cluster: &Cluster, zone: Zone, borders: &BTreeSet<Vec<u8>>) -> Re
             Err(error) => return Err(error.into()),
         }
     }
-    Ok(())
+    Ok(new)
 }
 
 async fn missing_borders(
     cluster: &Cluster,
     zone: Zone,
-    borders: &BTreeSet<Vec<u8>>,
+    borders: &Borders,
 ) -> Result<Vec<Vec<u8>>, Error> {
     let regions = patiently(async || cluster.regions().await).await?;
-    let there = regions.iter().filter_map(|info| border_in(zone, &info.region.start)).collect();
-    Ok(borders.difference(&there).cloned().collect())
+    let there: BTreeSet<_> =
+        regions.iter().filter_map(|info| border_in(zone, &info.region.start)).collect();
+    Ok(borders.keys().filter(|key| !there.contains(*key)).cloned().collect())
 }
 
 /// Waits until the scheduler knows the new regions, asks it to scatter them, and waits for that.

@@ -6,16 +6,16 @@
 //! All files are checked before the first write. The replay keeps copies of them from that check,
 //! and reads only those again for which it had no room.
 
-use super::target::PAIR_OVERHEAD_BYTES;
+use super::target::{PAIR_OVERHEAD_BYTES, Target, refused};
+use crate::format::Keyspace;
 use crate::format::changes::{ChangeFile, Span};
 use crate::format::manifest::Manifest;
 use crate::history::{History, time_of};
 use crate::pace::Pace;
-use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::retry::patiently;
 use crate::spool::{Spool, Spooled};
-use crate::{BackupId, Destination, Error, State, catalog};
+use crate::{Destination, Error};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
@@ -77,24 +77,6 @@ impl Changed {
     pub(super) fn has_pair(&self, key: &[u8], value: &[u8]) -> bool {
         self.has_key(key) && self.0.contains(&Self::hash(key, Some(value)))
     }
-}
-
-/// The manifest of the named backup, or else of the newest one that is not later than `until`.
-pub(super) async fn choose(
-    destination: &Destination,
-    mut named: Option<BackupId>,
-    until: Option<Until>,
-    observer: Observer<'_>,
-) -> Result<Manifest, Error> {
-    if let (None, Some(Until::Timestamp(until))) = (named, until) {
-        let listed = catalog::list(destination).await?.into_iter().rev();
-        let finished: Vec<_> = listed.filter(|it| !matches!(it.state, State::Unfinished)).collect();
-        let is_earlier = |id: &BackupId| *id <= BackupId::at(until);
-        // If all are later, the oldest one says how far back the destination reaches.
-        named =
-            finished.iter().map(|it| it.id).find(is_earlier).or(finished.last().map(|it| it.id));
-    }
-    catalog::choose(destination, named, observer).await
 }
 
 impl<'a> Replay<'a> {
@@ -181,17 +163,19 @@ impl<'a> Replay<'a> {
         cluster: &Cluster,
         pace: &Pace,
         parallel: usize,
-        batch_bytes_max: usize,
+        target: &Target<'_>,
     ) -> Result<u64, Error> {
         let mut count = 0;
         let write = async |changes: Vec<Last<'_>>| {
             count += changes.len() as u64;
             let write = async |batch: &[Last<'_>]| {
-                patiently(async || commit(cluster, batch).await).await?;
+                target.check_fits(Keyspace::Transactional, batch[0].0, bytes_of(&batch[0]))?;
+                let committed = patiently(async || commit(cluster, batch).await).await;
+                committed.map_err(|error| refused(batch, error))?;
                 pace.take(batch.iter().map(bytes_of).sum()).await;
                 Ok(())
             };
-            stream::iter(batches(&changes, batch_bytes_max))
+            stream::iter(batches(&changes, target.batch_bytes_max()))
                 .map(Ok)
                 .try_for_each_concurrent(parallel, &write)
                 .await

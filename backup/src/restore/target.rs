@@ -17,6 +17,8 @@ use std::time::Duration;
 const BATCH_BYTES_MAX: usize = 1 << 20;
 /// Bytes that a pair takes in a message beside its key and its value, at most.
 pub(super) const PAIR_OVERHEAD_BYTES: usize = 96;
+/// Bytes that a message takes beside its pairs, at most. A store leaves more room than this.
+const MESSAGE_OVERHEAD_BYTES: usize = 2048;
 /// Pairs of a raw batch at most, and of a transactional one.
 const RAW_PAIRS_MAX: usize = 8192;
 const TXN_PAIRS_MAX: usize = 1024;
@@ -29,6 +31,7 @@ pub(super) struct Target<'a> {
     clock: (u64, Instant),
     /// It is halved when a store refuses a batch for its size.
     batch_bytes_max: Cell<usize>,
+    message_bytes_max: usize,
     written: Cell<u64>,
     expired: Cell<u64>,
 }
@@ -45,6 +48,7 @@ impl<'a> Target<'a> {
             pace,
             clock,
             batch_bytes_max: Cell::new(BATCH_BYTES_MAX.min(fitting)),
+            message_bytes_max: message_bytes_max.unwrap_or(usize::MAX),
             written: Cell::new(0),
             expired: Cell::new(0),
         })
@@ -52,6 +56,19 @@ impl<'a> Target<'a> {
 
     pub(super) fn batch_bytes_max(&self) -> usize {
         self.batch_bytes_max.get()
+    }
+
+    /// Fails for a pair that fits into no message. A store would only close the connection.
+    pub(super) fn check_fits(
+        &self,
+        keyspace: Keyspace,
+        key: &[u8],
+        bytes: usize,
+    ) -> Result<(), Error> {
+        if bytes + MESSAGE_OVERHEAD_BYTES <= self.message_bytes_max {
+            return Ok(());
+        }
+        Err(too_large(keyspace, key, &format!("its {bytes} bytes do not fit into a message")))
     }
 
     pub(super) fn now_ms(&self) -> u64 {
@@ -83,6 +100,7 @@ impl<'a> Target<'a> {
             });
             let (batch, after) = rest.split_at(fitting.count().max(1));
             let bytes = batch.iter().map(Pair::size_bytes).sum();
+            self.check_fits(keyspace, batch[0].key, bytes)?;
             let written = match keyspace.family() {
                 Some(family) => patiently(async || self.put_raw(family, batch, bytes).await).await,
                 None => self.insert(batch).await,
@@ -92,6 +110,9 @@ impl<'a> Target<'a> {
                 Err(error) if batch.len() > 1 && is_too_large(&error) => {
                     self.batch_bytes_max.set(bytes / 2);
                     continue;
+                }
+                Err(error) if is_too_large(&error) => {
+                    return Err(too_large(keyspace, batch[0].key, &error));
                 }
                 Err(ClientError::Txn(TxnRefusal::ConditionFailed(key))) => {
                     return Err(Error::Differs { keys: keyspace.keys(), key });
@@ -143,6 +164,24 @@ impl<'a> Target<'a> {
         };
         patiently(async || self.cluster.transact(TxnOptions::default(), &put_missing).await).await
     }
+}
+
+/// The error for changes that were not written. If one was too large, it names the key.
+pub(super) fn refused(changes: &[(&[u8], Option<&[u8]>)], error: ClientError) -> Error {
+    let (ClientError::Refused(Refusal::TooLarge { what, .. })
+    | ClientError::Txn(TxnRefusal::TooLarge { what, .. })) = &error
+    else {
+        return error.into();
+    };
+    let largest = changes.iter().max_by_key(|(key, value)| match what.contains("key") {
+        true => key.len(),
+        false => value.map_or(0, <[u8]>::len),
+    });
+    too_large(Keyspace::Transactional, largest.map_or(&[][..], |change| change.0), &error)
+}
+
+fn too_large(keyspace: Keyspace, key: &[u8], why: &dyn std::fmt::Display) -> Error {
+    Error::TooLarge { keys: keyspace.keys(), key: key.to_vec(), why: why.to_string() }
 }
 
 fn is_too_large(error: &ClientError) -> bool {

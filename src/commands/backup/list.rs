@@ -20,17 +20,17 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
         Table::new(&["backup", "state", "keys", "size", "stored", "base", "changes until"]);
     let mut problems = Vec::new();
     for Listed { id, state, until, .. } in listed {
-        let (name, summary, problem) = match state {
-            State::Complete(summary) => ("complete", Some(summary), None),
-            State::WithoutBase(summary, base) => {
-                ("without-base", Some(summary), Some(format!("{id} needs the missing {base}")))
-            }
-            State::Unreadable(error) => ("unreadable", None, Some(error.to_string())),
-            _ => ("unfinished", None, None),
+        let name = match state {
+            State::Complete(_) => "complete",
+            State::Broken(..) => "broken",
+            State::WithoutBase(..) => "without-base",
+            State::Unreadable(_) => "unreadable",
+            _ => "unfinished",
         };
-        problems.extend(problem);
+        let summary = state.summary();
+        problems.extend(state.fault());
         if output == Output::Json {
-            let mut object = summary.as_ref().map_or_else(|| json!({"name": id}), summary_json);
+            let mut object = summary.map_or_else(|| json!({"name": id}), summary_json);
             object["state"] = name.into();
             object["changes_until"] = until.map(time_of).into();
             json_line(&object)?;
@@ -49,7 +49,7 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
     if output == Output::Plain {
         print(table.text().as_bytes())?;
     }
-    for problem in &problems {
+    for problem in pinion_backup::unread(&destination).await.iter().chain(&problems) {
         warn(printable(problem.as_bytes()));
     }
     ensure!(problems.is_empty(), "{} of the backups cannot be restored", problems.len());

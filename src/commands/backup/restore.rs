@@ -20,9 +20,9 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
     crate::allocator::begin_streaming();
     let options = options(&arguments)?;
     let destination = destination::for_reading(&arguments.destination)?;
-    let RestoreArguments { connection, prefix, continues, until, .. } = arguments;
+    let RestoreArguments { connection, prefix, continues, .. } = arguments;
     let output = connection.output;
-    let Restored { backup, keys, expired, timestamp, changes, .. } = block_on(async move {
+    let restored = block_on(async move {
         let cluster = connection.open().await?;
         let progress = Progress::new("restore {wide_bar} {bytes}/{total_bytes}, {eta} left")?;
         let show = |event| progress.show(event);
@@ -31,6 +31,11 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
         check_versions(&cluster, restored.as_ref().err()).await?;
         restored.map_err(|error| failure(&error, advice(&error, has_begun)))
     })?;
+    let Restored { backup, keys, expired, timestamp, changes, until, left_out, .. } = restored;
+    for omission in &left_out {
+        warn(format_args!("warning: {}", omission.text));
+    }
+    let omitted: Vec<_> = left_out.iter().map(|omission| omission.kind).collect();
     if prefix.is_some() && !continues && keys + expired + changes == 0 {
         warn("warning: the backup has no key with this prefix");
     }
@@ -52,6 +57,7 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
                 "keys": keys,
                 "expired": expired,
                 "changes": changes,
+                "left_out": omitted,
                 "ts": timestamp.0,
                 "ts_string": timestamp.to_string(),
             }))?;
@@ -66,6 +72,7 @@ pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
 fn options(arguments: &RestoreArguments) -> Result<RestoreOptions, Failure> {
     let mut options = RestoreOptions::default()
         .settings(!arguments.no_settings)
+        .users(arguments.users)
         .continues(arguments.continues)
         .bytes_per_second(arguments.rate)
         .parallel(arguments.parallel);
@@ -108,6 +115,15 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
              --no-settings"
         }
         Error::Differs { .. } => "",
+        Error::OtherRights { .. } => "remove it from the cluster, or restore without --users",
+        Error::WhichRestore(_) => "give its --prefix and --only again",
+        Error::TooLarge { .. } => {
+            "raise limits.value_max or limits.message_max in the stores' configuration, and \
+             --continue goes on from there"
+        }
+        Error::Missing { .. } | Error::MissingBase { .. } if !has_begun => {
+            "`pinion backup list` shows the backups that --backup can take in its place"
+        }
         Error::OutOfReach { .. } => "`pinion backup list` shows the times that can be restored",
         _ if has_begun => "some keys may be restored; --continue goes on from there",
         _ => "",

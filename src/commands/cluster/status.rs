@@ -4,7 +4,7 @@ use super::{Call, say};
 use crate::cli::cluster::ClusterOutput;
 use crate::cli::exit;
 use crate::commands::region;
-use crate::health::{Health, clocks};
+use crate::health::{Health, clocks, restores};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;
@@ -58,6 +58,7 @@ fn json(health: &Health) -> Value {
         "security": health.security.json(),
         "scrub": health.maintenance.scrub_json(),
         "writers_slowed": health.maintenance.slowed_json(),
+        "unfinished_restores": restores::json(&health.restores),
         "operators": health.scheduler.as_ref().map_or(0, |state| state.operators.len()),
         "shortages": health
             .shortages()

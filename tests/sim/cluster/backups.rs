@@ -1,5 +1,6 @@
 //! Backups of clusters in trouble, restored on other clusters.
 
+mod borders;
 mod going_back;
 mod outage;
 mod until;

@@ -1,0 +1,77 @@
+//! What the old cluster had and a restore leaves out, though its caller may count on it.
+
+use super::RestoreOptions;
+use crate::Error;
+use crate::history::{History, time_of};
+use crate::reader::Reader;
+use crate::users::Users;
+use pinion_client::{Cluster, Timestamp, Zone};
+
+/// Something that a restore has left out.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[doc(hidden)]
+pub struct Omission {
+    /// `later_commits`, `later_raw_writes`, `users` or `tokens`.
+    pub kind: &'static str,
+    /// A sentence that says how to get it, if there is a way.
+    pub text: String,
+}
+
+pub(super) async fn find(
+    cluster: &Cluster,
+    Reader { destination, manifest }: Reader<'_>,
+    options: &RestoreOptions,
+) -> Result<Vec<Omission>, Error> {
+    let mut found = Vec::new();
+    let mut add = |kind, text| found.push(Omission { kind, text });
+    let made = Timestamp(manifest.start.timestamp);
+    let (time, has) = (time_of(made), |zone| options.zones().any(|it| it == zone));
+    if options.until.is_none()
+        && has(Zone::Transactional)
+        && let Some(end) = History::of(destination).await?.end_of_commits()
+        && end > made
+    {
+        let text = format!(
+            "the commits after {time} are not restored; the destination has commits until {}, \
+             which --until restores",
+            time_of(end)
+        );
+        add("later_commits", text);
+    }
+    if options.until.is_some() && has(Zone::Raw) {
+        let text = format!(
+            "the raw keys are those of the backup of {time}: later raw writes are not restored"
+        );
+        add("later_raw_writes", text);
+    }
+    if !options.users && (options.prefix.is_some() || options.zone.is_some()) {
+        return Ok(found);
+    }
+    let Some(users) = &manifest.configuration.access else {
+        let text = "if the old cluster had users and roles, they are not restored: an earlier \
+                    release has made this backup";
+        add("users", text.to_owned());
+        return Ok(found);
+    };
+    if !options.users && *users != Users::default() {
+        // A caller who may not see the cluster's users is told of all.
+        let there = Users::read(cluster).await.unwrap_or_default();
+        let [users, roles, revoked] = users.missing_in(&there);
+        if users + roles + revoked > 0 {
+            let text = format!(
+                "the backup's users ({users}), roles ({roles}) and revoked certificates \
+                 ({revoked}) are not restored; the same command with --continue --users adds them"
+            );
+            add("users", text);
+        }
+    }
+    if users.tokens > 0 {
+        let text = format!(
+            "the users' tokens ({}) are in no backup; `pinion token create` makes new ones",
+            users.tokens
+        );
+        add("tokens", text);
+    }
+    Ok(found)
+}

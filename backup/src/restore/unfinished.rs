@@ -1,0 +1,164 @@
+//! The record that a cluster has of a restore, from before its first key until after its last one.
+//!
+//! It says what is restored: `BACKUP[.until-TIMESTAMP][.raw|.txn][.no-settings][.prefix-HEX]`.
+
+use super::{RestoreOptions, Until};
+use crate::progress::Observer;
+use crate::retry::patiently;
+use crate::{BackupId, Error, Event, time_of};
+use pinion_client::{Cluster, Error as ClientError, Timestamp, Zone};
+use std::fmt::{self, Write as _};
+
+/// A restore that runs, or was interrupted.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct UnfinishedRestore {
+    /// The backup from which it began.
+    backup: BackupId,
+    /// The time to which it brings the transactional keys.
+    until: Option<Timestamp>,
+    zone: Option<Zone>,
+    prefix: Option<Vec<u8>>,
+    settings: bool,
+}
+
+impl UnfinishedRestore {
+    pub(super) fn new(backup: BackupId, until: Option<Timestamp>, asked: &RestoreOptions) -> Self {
+        let prefix = asked.prefix.clone();
+        Self { backup, until, zone: asked.zone, prefix, settings: asked.settings }
+    }
+
+    fn name(&self) -> String {
+        let until = self.until.map(|until| format!(".until-{}", until.0)).unwrap_or_default();
+        let zone = self.zone.map_or("", |zone| if zone == Zone::Raw { ".raw" } else { ".txn" });
+        let settings = if self.settings { "" } else { ".no-settings" };
+        let word = if self.prefix.is_some() { ".prefix-" } else { "" };
+        let mut name = format!("{}{until}{zone}{settings}{word}", self.backup);
+        for byte in self.prefix.iter().flatten() {
+            write!(name, "{byte:02x}").expect("a string takes any text");
+        }
+        name
+    }
+
+    fn of_name(name: &str) -> Option<Self> {
+        let mut words = name.split('.');
+        let mut found = Self::new(words.next()?.parse().ok()?, None, &RestoreOptions::default());
+        for word in words {
+            match word.split_once('-').unwrap_or((word, "")) {
+                ("until", number) => found.until = Some(Timestamp(number.parse().ok()?)),
+                ("raw", "") => found.zone = Some(Zone::Raw),
+                ("txn", "") => found.zone = Some(Zone::Transactional),
+                ("no", "settings") => found.settings = false,
+                ("prefix", digits) => found.prefix = Some(from_hex(digits)?),
+                _ => return None,
+            }
+        }
+        (found.name() == name).then_some(found)
+    }
+
+    /// Whether this restore has all keys that the other one writes.
+    fn covers(&self, other: &Self) -> bool {
+        let theirs = other.prefix.as_deref().unwrap_or_default();
+        let has_prefix = theirs.starts_with(self.prefix.as_deref().unwrap_or_default());
+        has_prefix && self.zone.is_none_or(|zone| other.zone == Some(zone))
+    }
+
+    /// Records it in the place of the earlier ones that it covers. Returns whether there was one.
+    pub(super) async fn begin(&self, cluster: &Cluster, earlier: &[Self]) -> Result<bool, Error> {
+        self.set(cluster, true).await?;
+        for other in earlier.iter().filter(|other| *other != self && self.covers(other)) {
+            other.end(cluster).await?;
+        }
+        Ok(earlier.iter().any(|other| self.covers(other)))
+    }
+
+    pub(super) async fn end(&self, cluster: &Cluster) -> Result<(), Error> {
+        self.set(cluster, false).await
+    }
+
+    async fn set(&self, cluster: &Cluster, is_unfinished: bool) -> Result<(), Error> {
+        let name = self.name();
+        unless_unable(patiently(async || cluster.record_restore(&name, is_unfinished).await).await)
+            .map(drop)
+    }
+}
+
+impl fmt::Display for UnfinishedRestore {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the restore of ")?;
+        if self.zone.is_some() || self.prefix.is_some() {
+            write!(f, "a part of ")?;
+        }
+        write!(f, "backup {}", self.backup)?;
+        self.until.map_or(Ok(()), |until| write!(f, " until {}", time_of(until)))
+    }
+}
+
+/// The unfinished restores of a cluster.
+pub(crate) async fn read(cluster: &Cluster) -> Result<Vec<UnfinishedRestore>, Error> {
+    let all = unless_unable(patiently(async || cluster.unfinished_restores().await).await)?;
+    Ok(all.iter().filter_map(|name| UnfinishedRestore::of_name(name)).collect())
+}
+
+/// A restore goes on without records if the stores have an earlier release, or if its caller has
+/// the rights to only a prefix.
+fn unless_unable(answer: Result<Vec<String>, ClientError>) -> Result<Vec<String>, Error> {
+    if matches!(answer, Err(ClientError::Denied(_))) {
+        return Ok(Vec::new());
+    }
+    match answer.map_err(Error::from) {
+        Err(Error::OldStore) => Ok(Vec::new()),
+        answer => answer,
+    }
+}
+
+/// Adds what the options of a continued restore leave open, from the restore that they fit.
+pub(super) fn complete(
+    asked: &RestoreOptions,
+    all: &[UnfinishedRestore],
+    observer: Observer<'_>,
+) -> Result<RestoreOptions, Error> {
+    let (mut options, prefix) = (asked.clone(), asked.prefix.clone());
+    let fits = |it: &&UnfinishedRestore| {
+        asked.continues
+            && asked.backup.is_none_or(|backup| backup == it.backup)
+            && (prefix.is_none() || prefix == it.prefix)
+            && (asked.zone.is_none() || asked.zone == it.zone)
+            && (asked.until.is_none() || it.zone != Some(Zone::Raw))
+    };
+    let fitting: Vec<_> = all.iter().filter(fits).collect();
+    let same = fitting.iter().find(|it| it.prefix == prefix && it.zone == asked.zone);
+    let found = match (same, &fitting[..]) {
+        (_, []) => return Ok(options),
+        (Some(found), _) | (None, [found]) => *found,
+        _ => return Err(Error::WhichRestore(fitting.iter().map(|it| it.name()).collect())),
+    };
+    observer(Event::Notice(format!("continuing {found}")));
+    options.prefix.clone_from(&found.prefix);
+    options.backup = Some(found.backup);
+    options.until = asked.until.or(found.until.map(Until::Timestamp));
+    options.zone = found.zone;
+    options.settings &= found.settings;
+    Ok(options)
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_reads_back() {
+        let name = "20261229T014506Z-0a40001.until-9.txn.no-settings.prefix-612f";
+        let backup = "20261229T014506Z-0a40001".parse().unwrap();
+        let options = RestoreOptions::default().only(Zone::Transactional).settings(false);
+        let record = UnfinishedRestore::new(backup, Some(Timestamp(9)), &options.prefix(b"a/"));
+        assert_eq!(UnfinishedRestore::of_name(name), Some(record));
+        for foreign in ["drill", &format!("{name}0"), &format!("{name}é")] {
+            assert_eq!(UnfinishedRestore::of_name(foreign), None);
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The cluster's users and roles, as a backup keeps them. No store gives the hashes of tokens away,
+//! so a backup has only their number.
+
+use crate::Error;
+use crate::format::base64_bytes;
+use crate::retry::patiently;
+use pinion_client::Cluster;
+use pinion_client::security::table::Change;
+use pinion_client::security::{Access, Digest, Prefixes, Table};
+use serde::{Deserialize, Serialize};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Users {
+    roles: BTreeMap<String, Role>,
+    /// The roles of each user.
+    #[serde(rename = "users")]
+    members: BTreeMap<String, BTreeSet<String>>,
+    /// The keys whose certificates are revoked.
+    revoked: Vec<KeyId>,
+    /// How many tokens the users had.
+    pub(crate) tokens: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Role {
+    read: Vec<Prefix>,
+    write: Vec<Prefix>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct Prefix(#[serde(with = "base64_bytes")] Vec<u8>);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct KeyId([u8; 32]);
+
+impl Role {
+    fn of(keys: &Prefixes) -> Self {
+        let list = |access| keys.list(access).iter().cloned().map(Prefix).collect();
+        Self { read: list(Access::Read), write: list(Access::Write) }
+    }
+
+    fn keys(&self) -> Prefixes {
+        let list = |prefixes: &[Prefix]| prefixes.iter().map(|it| it.0.clone()).collect();
+        Prefixes::new(list(&self.read), list(&self.write))
+    }
+}
+
+impl Users {
+    pub(crate) async fn read(cluster: &Cluster) -> Result<Self, Error> {
+        let table = patiently(async || cluster.change_access(Change::None).await).await;
+        let table = match table.map_err(Error::from) {
+            // Such a release has no users.
+            Err(Error::OldStore) => Table::default(),
+            table => table?,
+        };
+        Ok(Self {
+            roles: table.roles.iter().map(|(name, keys)| (name.clone(), Role::of(keys))).collect(),
+            revoked: table.revoked.iter().map(|key| KeyId(key.0)).collect(),
+            tokens: table.tokens.values().filter(|token| token.user.is_some()).count() as u64,
+            members: table.users,
+        })
+    }
+
+    /// The numbers of the users, roles and revocations that `other` does not have like this.
+    pub(crate) fn missing_in(&self, other: &Self) -> [usize; 3] {
+        [
+            self.members.iter().filter(|(name, it)| other.members.get(*name) != Some(it)).count(),
+            self.roles.iter().filter(|(name, it)| other.roles.get(*name) != Some(it)).count(),
+            self.revoked.iter().filter(|key| !other.revoked.contains(key)).count(),
+        ]
+    }
+
+    /// Fails if the cluster has one of these names with other rights. A restore replaces none: it
+    /// could shut its own caller out, or give the cluster's users other keys.
+    pub(crate) async fn check(&self, cluster: &Cluster) -> Result<(), Error> {
+        let there = Self::read(cluster).await?;
+        let role = differing("role", &self.roles, &there.roles);
+        match role.or_else(|| differing("user", &self.members, &there.members)) {
+            Some(what) => Err(Error::OtherRights { what }),
+            None => Ok(()),
+        }
+    }
+
+    /// Adds them to the cluster. Revocations come first, so that no revoked certificate works
+    /// meanwhile.
+    pub(crate) async fn apply(&self, cluster: &Cluster) -> Result<(), Error> {
+        let revoked = self.revoked.iter().map(|key| Change::Revoke(Digest(key.0)));
+        let roles = self.roles.iter().map(|(name, it)| Change::SetRole(name.clone(), it.keys()));
+        let users = self.members.iter().map(|(name, it)| Change::SetUser(name.clone(), it.clone()));
+        for change in revoked.chain(roles).chain(users) {
+            patiently(async || cluster.change_access(change.clone()).await).await?;
+        }
+        Ok(())
+    }
+}
+
+fn differing<T: PartialEq>(
+    kind: &str,
+    ours: &BTreeMap<String, T>,
+    theirs: &BTreeMap<String, T>,
+) -> Option<String> {
+    let found = ours.iter().find(|(name, it)| theirs.get(*name).is_some_and(|other| other != *it));
+    found.map(|(name, _)| format!("the {kind} {name:?}"))
+}
