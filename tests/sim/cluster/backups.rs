@@ -3,6 +3,7 @@
 mod borders;
 mod going_back;
 mod outage;
+mod sequences;
 mod until;
 
 use super::reshaper::reshape;
