@@ -1,5 +1,6 @@
-//! Random sequences of writes, backups, followers, prunes, kills and lost files. Each restore gives
-//! a state that the cluster had, and the one that was asked for, or it fails with the cause.
+//! Random sequences of writes, backups, followers, prunes, kills, lost files and going back to a
+//! copy of the store's disk. Each restore gives a state that the cluster had, and the one that was
+//! asked for, or it fails with the cause.
 
 mod judge;
 
@@ -78,6 +79,46 @@ impl Story<'_> {
         if let Either::Right((ended, steps)) = select(pin!(steps), pin!(follow)).await {
             self.failed(&ended.unwrap_err());
             steps.await;
+        }
+    }
+
+    /// Copies the store's disk, plays on, and goes back to that copy. The backups and the changes
+    /// must then either be refused, or be right for the history that goes on.
+    async fn go_back(&self) {
+        let copied = self.now().await;
+        self.cluster.cut_power(0);
+        let copy = self.cluster.stores[0].host.copy_disk();
+        self.restart().await;
+        match below(3) {
+            0 => self.write().await,
+            _ => Box::pin(self.round()).await,
+        }
+        let lost = self.now().await;
+        self.cluster.cut_power(0);
+        self.cluster.stores[0].host.restore_disk(&copy);
+        // After a start the oracle is ahead of the clock. The judge needs ascending timestamps.
+        sleep(10 * SECOND).await;
+        self.restart().await;
+        self.note(lost).await;
+        self.write().await;
+        let options = FollowOptions::default().every(SECOND);
+        let (client, destination) = (self.client, &self.destination);
+        let kept = pinion_backup::follow(client, destination, options, &drop, sleep(3 * SECOND));
+        let kept = kept.await.map(drop);
+        let made = pinion_backup::create(client, destination, CreateOptions::default(), &drop);
+        let errors = [kept.err(), made.await.err()];
+        let (refusals, others): (Vec<_>, Vec<_>) =
+            errors.iter().flatten().partition(|error| matches!(error, Error::WentBack { .. }));
+        others.into_iter().for_each(|error| self.failed(error));
+        if refusals.is_empty() {
+            self.past.borrow_mut().forget(copied, lost);
+        }
+        for asked in [Asked::Latest, Asked::Newest, Asked::Until(lost)] {
+            self.ask_for(asked);
+        }
+        if !refusals.is_empty() {
+            // The user takes a new destination, as the error says.
+            self.memory.0.take();
         }
     }
 
@@ -227,31 +268,38 @@ impl Story<'_> {
             2 => Asked::Latest,
             _ => Asked::Until(Timestamp(time.0.saturating_sub(below(2)))),
         };
-        self.questions.borrow_mut().push(Question { files: self.files(), asked });
+        self.ask_for(asked);
+    }
+
+    fn ask_for(&self, asked: Asked) {
+        let past = self.past.borrow().clone();
+        self.questions.borrow_mut().push(Question { files: self.files(), asked, past });
     }
 }
 
 #[test]
 fn each_restore_after_a_random_sequence_is_the_one_asked_for_or_names_the_cause() {
     let restored: u64 = seeds::play("each_restore_after_a_random_sequence", 3, 20, |seed| {
-        let (past, questions) =
-            super::with_cluster(seed, (&[1], limits()), async |cluster, client| {
-                let memory = Memory::default();
-                let destination = Destination::new(memory.clone());
-                let (past, questions) = (RefCell::default(), RefCell::default());
-                let story = Story { cluster, client, memory, destination, past, questions };
-                story.note(Timestamp::ZERO).await;
-                story.write().await;
-                for _ in 0..ROUNDS {
-                    Box::pin(story.round()).await;
-                    story.ask();
+        let questions = super::with_cluster(seed, (&[1], limits()), async |cluster, client| {
+            let memory = Memory::default();
+            let destination = Destination::new(memory.clone());
+            let (past, questions) = (RefCell::default(), RefCell::default());
+            let story = Story { cluster, client, memory, destination, past, questions };
+            story.note(Timestamp::ZERO).await;
+            story.write().await;
+            for _ in 0..ROUNDS {
+                match below(5) {
+                    0 => Box::pin(story.go_back()).await,
+                    _ => Box::pin(story.round()).await,
                 }
-                (story.past.take(), story.questions.take())
-            });
+                story.ask();
+            }
+            story.questions.take()
+        });
         super::with_cluster(seed, (&[1], limits()), async |_, client| {
             let mut restored = 0;
             for question in &questions {
-                restored += u64::from(Box::pin(question.judge(client, &past)).await);
+                restored += u64::from(Box::pin(question.judge(client)).await);
             }
             restored
         })

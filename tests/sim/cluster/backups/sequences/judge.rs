@@ -7,7 +7,7 @@ use pinion_client::{At, ColumnFamily, Timestamp};
 use pinion_runtime::time::timeout;
 use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Past {
     /// The transactional and the raw keys from each timestamp on.
     pub(super) states: Vec<(Timestamp, Pairs, Pairs)>,
@@ -29,6 +29,7 @@ pub(super) enum Asked {
 pub(super) struct Question {
     pub(super) files: Files,
     pub(super) asked: Asked,
+    pub(super) past: Past,
 }
 
 /// The backups that have a manifest, the oldest first.
@@ -67,6 +68,15 @@ impl Past {
         self.states.iter().map(|state| state.0).collect()
     }
 
+    /// Takes back the commits between two timestamps: the cluster has lost them, and no file has
+    /// them. Their raw keys stay, since a continued backup may have read them.
+    pub(super) fn forget(&mut self, after: Timestamp, before: Timestamp) {
+        let kept = self.since(after)[0].1.clone();
+        for state in self.states.iter_mut().filter(|it| after < it.0 && it.0 < before) {
+            state.1.clone_from(&kept);
+        }
+    }
+
     /// The state of a timestamp, and all later ones.
     fn since(&self, time: Timestamp) -> &[(Timestamp, Pairs, Pairs)] {
         &self.states[self.states.partition_point(|state| state.0 <= time) - 1..]
@@ -84,7 +94,8 @@ impl Past {
 
 impl Question {
     /// Restores into an empty cluster, and empties that again. Returns whether it has succeeded.
-    pub(super) async fn judge(&self, client: &Client, past: &Past) -> bool {
+    pub(super) async fn judge(&self, client: &Client) -> bool {
+        let past = &self.past;
         let (source, plain) = (Memory::of(&self.files), RestoreOptions::default());
         let mut options = match self.asked {
             Asked::Newest => plain,
@@ -147,7 +158,9 @@ impl Question {
         if matches!(self.asked, Asked::Newest | Asked::Named(_)) {
             assert_eq!(*timestamp, backup.timestamp);
             let is_kept = |state: &(Timestamp, _, _)| state.0 <= followed(&self.files, *timestamp);
-            assert!(says("later_commits") || !past.since(*timestamp).get(1).is_some_and(is_kept));
+            let later = past.since(*timestamp);
+            let changed = later.iter().find(|state| state.1 != later[0].1);
+            assert!(says("later_commits") || !changed.is_some_and(is_kept));
         } else {
             assert!(says("later_raw_writes"));
         }
