@@ -9,6 +9,7 @@ use crate::format::changes::{ChangeFile, FOLDER, Span};
 use crate::format::manifest::Start;
 use crate::format::names::START;
 use crate::history::{History, time_of};
+use crate::lineage::BackupTimes;
 use crate::progress::Observer;
 use crate::retry::{is_outage, is_passing, patiently};
 use crate::{Destination, Error, Event};
@@ -144,6 +145,7 @@ struct Follower<'a> {
     plain: Vec<u8>,
     /// The last file, if it has no changes.
     empty: Option<Span>,
+    backups: BackupTimes,
 }
 
 impl<'a> Follower<'a> {
@@ -189,6 +191,7 @@ impl<'a> Follower<'a> {
             complete: zero,
             plain,
             empty: None,
+            backups: BackupTimes::default(),
         };
         let is_known = loop {
             let known = times.next();
@@ -226,6 +229,11 @@ impl<'a> Follower<'a> {
     /// Writes the commits that are complete, and moves the barrier behind them.
     async fn write(&mut self) -> Result<(), Error> {
         if self.complete > self.written {
+            let new = (self.written, self.complete);
+            self.outlast(async || {
+                self.backups.check_span(self.cluster, self.destination, new).await
+            })
+            .await?;
             let plain = std::mem::take(&mut self.plain);
             let replaced = self.empty.take().filter(|_| plain.is_empty());
             let after = replaced.map_or(self.written, |span| span.after);

@@ -4,9 +4,11 @@
 use crate::format::manifest::Start;
 use crate::format::names::START;
 use crate::history::{History, time_of};
-use crate::retry::patiently;
-use crate::{Destination, Error};
+use crate::retry::{is_outage, patiently};
+use crate::{BackupId, Destination, Error};
 use pinion_client::{Cluster, Error as ClientError, Timestamp, TxnRefusal, WatchFrom, WatchRange};
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 
 /// Refuses a destination whose last changes or newest backup the cluster has lost.
 pub(crate) async fn check_newest(
@@ -17,11 +19,50 @@ pub(crate) async fn check_newest(
         check(cluster, destination, last.through).await?;
     }
     for id in destination.backups().await?.into_iter().rev() {
-        if let Ok(Some(start)) = destination.record::<Start>(id, START).await {
-            return check(cluster, destination, Timestamp(start.timestamp)).await;
+        if let Some(time) = time_of_backup(destination, id).await? {
+            return check(cluster, destination, time).await;
         }
     }
     Ok(())
+}
+
+/// The times of a destination's backups, as a follower has read them.
+#[derive(Default)]
+pub(crate) struct BackupTimes(RefCell<BTreeMap<BackupId, Timestamp>>);
+
+impl BackupTimes {
+    /// Refuses changes that would reach over a backup of a lost history. The follower's own mark
+    /// shows nothing if it has not read since before the copy.
+    pub(crate) async fn check_span(
+        &self,
+        cluster: &Cluster,
+        destination: &Destination,
+        (after, through): (Timestamp, Timestamp),
+    ) -> Result<(), Error> {
+        let mut times = BTreeMap::new();
+        for id in destination.backups().await? {
+            let known = self.0.borrow().get(&id).copied();
+            let time =
+                if known.is_some() { known } else { time_of_backup(destination, id).await? };
+            if let Some(time) = time.filter(|time| after < *time && *time <= through) {
+                check(cluster, destination, time).await?;
+            }
+            times.extend(time.map(|time| (id, time)));
+        }
+        self.0.replace(times);
+        Ok(())
+    }
+}
+
+/// `None` if the backup's first file is missing or damaged.
+async fn time_of_backup(
+    destination: &Destination,
+    id: BackupId,
+) -> Result<Option<Timestamp>, Error> {
+    match destination.record::<Start>(id, START).await {
+        Err(error) if is_outage(&error) => Err(error),
+        read => Ok(read.ok().flatten().map(|start| Timestamp(start.timestamp))),
+    }
 }
 
 /// Refuses a timestamp of another history. A store checks that first when a watch reads.

@@ -95,6 +95,16 @@ impl Spans {
         }
     }
 
+    /// The timestamp that stands for a millisecond. In a span with a name it has that name, so that
+    /// it is of this history.
+    pub fn at(&self, ms: u64) -> Timestamp {
+        let span = self.list.iter().find(|span| (span.from_ms..span.to_ms).contains(&ms));
+        match span.filter(|span| span.name != 0) {
+            Some(span) => named(span.name, Timestamp::from_ms(ms), 1),
+            None => Timestamp::from_ms(ms),
+        }
+    }
+
     /// Whether a timestamp is of this history. A mark may be one less than an issued timestamp, and
     /// the first millisecond stands for the beginning of every history.
     pub fn has(&self, ts: Timestamp) -> bool {
@@ -156,6 +166,7 @@ mod tests {
             let own = run(&mut spans, 121_000, is_late);
             let is_own = |ts: &Timestamp| [ts.0 - 1, ts.0, ts.0 + 1].map(Timestamp);
             assert!(shared.iter().chain(&own).flat_map(is_own).all(|ts| spans.has(ts)));
+            assert!(own.iter().all(|ts| spans.has(spans.at(ts.physical_ms()))));
             assert!(!lost.iter().any(|ts| spans.has(*ts)), "{is_lost_late} {is_late}");
         }
     }

@@ -133,7 +133,7 @@ async fn abandon_restore(connection: &ConnectArguments) -> anyhow::Result<()> {
         match connection.output {
             Output::Json => json_line(&json!({ "abandoned": record }))?,
             Output::Plain => {
-                line(format!("abandoned {}", printable(record.as_bytes())).as_bytes())?
+                line(format!("abandoned {}", printable(record.as_bytes())).as_bytes())?;
             }
         }
     }

@@ -31,9 +31,13 @@ fn a_value_over_the_limit_is_named_and_continue_finishes_that_restore() {
         done(home, &source, "txn run put");
     };
     let sizes = [("a/value", 100_000), ("b/message", 300_000)];
-    sizes.into_iter().for_each(|(key, bytes)| put(key, bytes));
+    for (key, bytes) in sizes {
+        put(key, bytes);
+    }
     let first = create(home, &source, "b");
-    sizes.into_iter().for_each(|(key, bytes)| put(&format!("later/{key}"), bytes));
+    for (key, bytes) in sizes {
+        put(&format!("later/{key}"), bytes);
+    }
     follow(home, &source);
 
     let config = home.join("small.toml");

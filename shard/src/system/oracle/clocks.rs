@@ -4,7 +4,7 @@
 use crate::core::Shard;
 use crate::core::timestamps::PresentOracle;
 use crate::replica::Peer;
-use crate::system::oracle::{monotonic, wall_ms};
+use crate::system::oracle::{monotonic, spans_of, wall_ms};
 use pinion_capnp::admin::StoreClock;
 use pinion_capnp::txn::{ClockJump, ClockReport};
 use pinion_scheduler::timekeeper::{AgeError, ClockEvent, JUMP_MS_MIN, Jump, Timekeeper};
@@ -79,7 +79,10 @@ impl<'a> ClusterClock<'a> {
         }
         self.read();
         match self.with_oracle(|present| present.keeper.ms_ago(age)) {
-            Some(Ok(then_ms)) => Ok(Timestamp::from_ms(then_ms).min(latest)),
+            Some(Ok(then_ms)) => {
+                let record = self.with_oracle(|present| present.record.clone());
+                Ok(spans_of(record.as_deref(), self.shard.cluster())?.at(then_ms).min(latest))
+            }
             Some(Err(AgeError::InDoubt)) => Err(Refusal::invalid(format!(
                 "the cluster cannot tell which state is {age:?} old: since then it was down for \
                  long, or its clocks were set; give a smaller age, or a timestamp"

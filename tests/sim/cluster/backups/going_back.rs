@@ -39,3 +39,28 @@ fn nothing_is_added_to_the_changes_or_the_backups_of_a_lost_history() {
         });
     }
 }
+
+#[test]
+fn changes_do_not_reach_over_an_older_backup_of_a_lost_history() {
+    with_cluster(1, (&[1], limits()), async |cluster, client| {
+        let (memory, other) = (Memory::default(), Memory::default());
+        let destination = Destination::new(memory.clone());
+        let full = CreateOptions::default();
+        put(client, b"a", b"shared").await;
+        create(client, &destination, full, &drop).await.unwrap();
+        let copies = restart_all(cluster, SECOND, &[]).await;
+        sleep(10 * SECOND).await;
+        // A read finds that the client's connection is gone.
+        client.timestamp().await.unwrap();
+        put(client, b"a", b"lost").await;
+        create(client, &destination, full, &drop).await.unwrap();
+        restart_all(cluster, 8 * SECOND, &copies).await;
+        sleep(10 * SECOND).await;
+        // A program of an earlier release adds a backup without a check.
+        create(client, &Destination::new(other.clone()), full, &drop).await.unwrap();
+        memory.0.borrow_mut().extend(other.0.take());
+        let every = FollowOptions::default().every(SECOND);
+        let followed = follow(client, &destination, every, &drop, sleep(5 * SECOND)).await;
+        assert!(matches!(followed, Err(Error::WentBack { .. })), "{followed:?}");
+    });
+}

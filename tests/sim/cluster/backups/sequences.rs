@@ -109,7 +109,9 @@ impl Story<'_> {
         let errors = [kept.err(), made.await.err()];
         let (refusals, others): (Vec<_>, Vec<_>) =
             errors.iter().flatten().partition(|error| matches!(error, Error::WentBack { .. }));
-        others.into_iter().for_each(|error| self.failed(error));
+        for error in others {
+            self.failed(error);
+        }
         if refusals.is_empty() {
             self.past.borrow_mut().forget(copied, lost);
         }
