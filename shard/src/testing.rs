@@ -191,7 +191,7 @@ pub fn go_without_frames(shard: &Shard) {
 
 /// Makes a store use no tunnels, as one of an earlier release.
 pub fn go_without_tunnels(shard: &Shard) {
-    shard.0.tunnels.are_unused.set(true);
+    shard.0.links.tunnels.are_unused.set(true);
 }
 
 /// Doubts the core's peer of a region, as damage does. The peer stops without a message.

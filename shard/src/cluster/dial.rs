@@ -28,7 +28,7 @@ pub(crate) struct Dialer<'a> {
 impl<'a> Dialer<'a> {
     /// Takes the present route.
     pub(crate) fn new(shard: &'a Shard, store: StoreId) -> Self {
-        Self { shard, store, tunnel: shard.0.tunnels.to(store) }
+        Self { shard, store, tunnel: shard.0.links.tunnels.to(store) }
     }
 
     /// Tries a tunnel.

@@ -25,6 +25,6 @@ pub fn connect(shard: &Shard) -> LocalBoxFuture<'_, Result<Cluster, Error>> {
         }
         .boxed_local()
     };
-    let (place, routes) = ((shard.store(), shard.core()), shard.0.tunnels.changes.clone());
+    let (place, routes) = ((shard.store(), shard.core()), shard.0.links.tunnels.changes.clone());
     Cluster::within(place, Rc::new(open), Some(routes), shard.0.security.credentials())
 }

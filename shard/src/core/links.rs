@@ -3,6 +3,7 @@
 
 use crate::core::catch_up::CatchUp;
 use crate::core::relay::Relay;
+use crate::core::tunnels::Tunnels;
 use pinion_capnp::dial::Endpoints;
 use pinion_capnp::{LinkBudget, LinkSender};
 use pinion_runtime::{Instant, now};
@@ -49,6 +50,7 @@ pub(crate) struct Links {
     /// The memory of their messages.
     pub(crate) budget: LinkBudget,
     pub(crate) relay: Relay,
+    pub(crate) tunnels: Tunnels,
 }
 
 /// How long a core tries only its own port of another store.

@@ -21,7 +21,6 @@ use crate::core::security::Security;
 use crate::core::shutdown::Shutdown;
 use crate::core::timestamps::{OracleState, TimestampQueue};
 use crate::core::transfers::SnapshotTransfers;
-use crate::core::tunnels::Tunnels;
 use crate::core::turns::{Turns, Writes};
 use crate::core::under_way::UnderWay;
 use crate::options::ShardLimits;
@@ -60,7 +59,6 @@ pub(crate) struct Inner {
     pub(crate) budgets: ReadBudgets,
     pub(crate) expected_keys: ExpectedKeys,
     pub(crate) links: Links,
-    pub(crate) tunnels: Tunnels,
     pub(crate) security: Security,
     pub(crate) liveness: FailureDetector,
     /// The timestamp oracle, on the core that leads the system region.
@@ -99,7 +97,6 @@ impl Shard {
             budgets: ReadBudgets::default(),
             expected_keys: ExpectedKeys::default(),
             links: Links::default(),
-            tunnels: Tunnels::default(),
             security: Security::default(),
             liveness: FailureDetector::new(),
             oracle: OracleState::default(),

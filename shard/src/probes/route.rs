@@ -91,7 +91,7 @@ impl Route {
             return is_new.then(|| Fault::new(self.store, Cause::Unreachable, what));
         };
         let (own, at) = (shard.store(), shard.0.links.advertised(self.store).unwrap_or_default());
-        let detour = match shard.0.tunnels.to(self.store) {
+        let detour = match shard.0.links.tunnels.to(self.store) {
             Some(tunnel) => format!(", and goes through store {}", tunnel.through),
             None => String::new(),
         };
@@ -117,7 +117,7 @@ impl Route {
             let is_live = |it: Tunnel| {
                 shard.0.regions.roster().store(it.through).is_some_and(|it| it.is_live)
             };
-            let has_tunnel = shard.0.tunnels.to(self.store).is_some_and(is_live);
+            let has_tunnel = shard.0.links.tunnels.to(self.store).is_some_and(is_live);
             if steady >= if has_tunnel { needed } else { 1 } {
                 self.set_error(shard, None);
                 self.set_tunnel(shard, None);
@@ -189,7 +189,7 @@ impl Route {
     /// first, and other pairs of stores begin with other ones.
     fn helpers(&self, probes: &Probes) -> Vec<Rc<Self>> {
         let shard = &probes.shard;
-        if shard.0.tunnels.are_unused.get() {
+        if shard.0.links.tunnels.are_unused.get() {
             return Vec::new();
         }
         let routes = probes.routes.borrow();
@@ -199,7 +199,7 @@ impl Route {
         let pair = usize::try_from(shard.store().0 ^ self.store.0).unwrap_or(0);
         let first = pair.checked_rem(helpers.len()).unwrap_or(0);
         helpers.rotate_left(first);
-        let present = shard.0.tunnels.to(self.store).map(|tunnel| tunnel.through);
+        let present = shard.0.links.tunnels.to(self.store).map(|tunnel| tunnel.through);
         helpers.sort_by_key(|helper| Some(helper.store) != present);
         helpers
     }
@@ -225,7 +225,7 @@ impl Route {
                 continue;
             };
             let tunnel = Tunnel { through: helper.store, ticket };
-            if shard.0.tunnels.to(self.store) != Some(tunnel) {
+            if shard.0.links.tunnels.to(self.store) != Some(tunnel) {
                 self.tunnelled.take();
             }
             if self.probe(&self.tunnelled, Dialer::through(shard, self.store, tunnel)).await.is_ok()
@@ -252,7 +252,7 @@ impl Route {
 
     fn set_tunnel(&self, shard: &Shard, tunnel: Option<Tunnel>) {
         let store = self.store;
-        if shard.0.tunnels.to(store) == tunnel {
+        if shard.0.links.tunnels.to(store) == tunnel {
             return;
         }
         match tunnel {
@@ -260,7 +260,7 @@ impl Route {
             None => drop(self.tunnelled.take()),
         }
         let reroute = move |shard: &Shard| {
-            shard.0.tunnels.set(store, tunnel);
+            shard.0.links.tunnels.set(store, tunnel);
             shard.0.links.reconnect(store);
         };
         reroute(shard);

@@ -25,9 +25,9 @@ const BUFFER_BYTES: usize = 32 << 10;
 /// it.
 pub(super) async fn give_ticket(shard: &Shard) -> Option<u128> {
     let given = shard.call(CoreId(0), async |shard: Shard| {
-        let ticket = shard.0.tunnels.next_ticket();
-        shard.0.tunnels.admit(ticket);
-        shard.tell_others(move |shard| shard.0.tunnels.admit(ticket));
+        let ticket = shard.0.links.tunnels.next_ticket();
+        shard.0.links.tunnels.admit(ticket);
+        shard.tell_others(move |shard| shard.0.links.tunnels.admit(ticket));
         ticket
     });
     given.await.ok()
@@ -46,7 +46,7 @@ pub(super) async fn preamble_of(socket: &TcpStream, waiting: usize) -> Option<Pr
 
 /// Serves a tunnel until one of its ends closes it. It leads only to a store of the cluster.
 pub(super) async fn serve(shard: &Shard, preamble: Preamble, near: TcpStream, places: &Places) {
-    if shard.0.tunnels.ticket() != Some(preamble.ticket) {
+    if shard.0.links.tunnels.ticket() != Some(preamble.ticket) {
         return;
     }
     let Some(_place) = places.take() else { return };
