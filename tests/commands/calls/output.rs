@@ -41,7 +41,7 @@ fn a_terminal_gets_letters_and_no_control_characters() {
     let server = Server::start(&home.path().join("store"), &[]);
     let file = home.path().join("file");
     std::fs::write(&file, "ü\t東\\x1b\\\\\n").unwrap();
-    let load = format!("raw batch-put --per-region {}", file.display());
+    let load = format!("raw batch-put --per-region --escapes {}", file.display());
     assert!(on_terminal(&server, &load).contains("/1 pairs"));
     assert_eq!(command(&server.address, &load).output().unwrap().stderr, b"");
     assert_eq!(on_terminal(&server, "raw scan"), "ü\t東\\x1b\\\\\n");
