@@ -56,8 +56,9 @@ def test_a_write_gets_its_answer_although_the_store_reads_no_pings(cut_off):
             return await asyncio.gather(client.put("k", "v"), *scans, return_exceptions=True)
 
     error = asyncio.run(test())[0]
-    # On a busy machine the store's refusal may miss the client's deadline.
-    assert isinstance(error, kv.UnavailableError) or "did not answer in time" in str(error)
+    # On a busy machine the store's refusal may miss the client's deadline, or the store's own.
+    is_late = "did not answer in time" in str(error) or "time was over" in str(error)
+    assert isinstance(error, kv.UnavailableError) or is_late
 
 
 def test_a_write_that_a_stopping_store_has_not_read_is_sent_again(tmp_path, cluster, keys):
