@@ -11,7 +11,7 @@ use crate::records::command;
 use crate::records::value;
 use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
 use crate::services::route::{
-    RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_met_change, is_unsettled,
+    RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
 use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup, raw_relay};
 use bytes::Bytes;
@@ -122,6 +122,7 @@ impl Shard {
                 Ok(answer) => return answer,
                 Err(Moved) => {}
             }
+            check_may_settle(self, region)?;
             pinion_runtime::sleep(ROUTE_WAIT).await;
         }
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })

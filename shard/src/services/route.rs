@@ -34,6 +34,15 @@ pub(super) fn is_unsettled(peer: &Peer) -> bool {
     peer.is_leaving() || (peer.is_merging() && peer.is_leader())
 }
 
+/// Fails if it is no use to wait for a region that has left its core. A move or a removal does not
+/// end while the disk hangs, and a caller who is told to come back would never ask another store.
+pub(super) fn check_may_settle(shard: &Shard, region: RegionId) -> Result<(), Refusal> {
+    match shard.0.links.is_withdrawn.get() {
+        true => Err(Refusal::RegionNotFound(region)),
+        false => Ok(()),
+    }
+}
+
 /// Whether a call has done nothing, because its region has left this core or is unsettled.
 pub(super) fn has_met_change(shard: &Shard, region: RegionId, refusal: &Refusal) -> bool {
     matches!(

@@ -39,7 +39,9 @@ use crate::core::metrics::CallKind;
 use crate::core::waits::Waits;
 use crate::replica::Peer;
 use crate::services::checks;
-use crate::services::route::{ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, has_met_change, is_unsettled};
+use crate::services::route::{
+    ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
+};
 use crate::services::watch::Watches;
 use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
@@ -355,6 +357,7 @@ impl Shard {
                 };
             }
             call.header.context.take_if(|_| !has_context);
+            check_may_settle(self, region)?;
             pinion_runtime::sleep(ROUTE_WAIT).await;
         }
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER }.into())

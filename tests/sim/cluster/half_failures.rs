@@ -262,6 +262,12 @@ fn a_store_that_may_be_lost_is_not_needed() {
     campaign("a_store_that_may_be_lost_is_not_needed", 24, &OTHERS);
 }
 
+/// With this seed a replica is removed from the store while its disk hangs.
+#[test]
+fn a_removal_that_hangs_sends_callers_elsewhere() {
+    play(770, Fault::DiskHangs, true).map(drop).unwrap();
+}
+
 #[test]
 fn without_tunnels_a_cut_link_fails_the_check() {
     for (seed, fault) in [(1, Fault::Cut), (2, Fault::OneWayCut)] {
