@@ -7,7 +7,7 @@ use pinion_client::{Cluster, SplitCause, Zone};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 
-/// Where a region begins.
+/// The border at which a region begins.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Border {
     /// A stored key.

@@ -5,7 +5,7 @@ use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::RecordRestore;
 
 impl Cluster {
-    /// What each unfinished restore has recorded. It needs the rights of a monitor.
+    /// Returns the record of each unfinished restore. It needs the rights of a monitor.
     #[doc(hidden)]
     pub async fn unfinished_restores(&self) -> Result<Vec<String>, Error> {
         self.record_restore("", false).await

@@ -1,4 +1,4 @@
-//! What the old cluster had and a restore leaves out, though its caller may count on it.
+//! Lists the parts of the old cluster that a restore leaves out. Its caller may count on them.
 
 use super::RestoreOptions;
 use crate::Error;

@@ -45,7 +45,7 @@ pub(super) fn of_private_key(key: &PrivateKeyDer<'_>) -> Option<String> {
     }
 }
 
-/// What the key of a certificate is, if that is not supported.
+/// Names the kind of a certificate's key, if that kind is not supported.
 pub(super) fn of_public_key(certificate: &X509Certificate<'_>) -> Option<String> {
     let key = certificate.public_key();
     let modulus = elements(&key.subject_public_key.data).and_then(|it| it.first().copied());

@@ -118,7 +118,7 @@ pub(crate) fn after_revocation(
     notes
 }
 
-/// What a user may still do, and by which roles.
+/// Describes the rights that a user still has, and the roles that give them.
 pub(super) fn of_user(table: &Table, name: &str) -> Option<String> {
     let (roles, rights) = (table.users.get(name)?, table.rights_of(name)?);
     let keys = |(verb, access)| {
