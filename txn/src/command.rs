@@ -226,13 +226,25 @@ fn commit_lock<V: Deref<Target = [u8]>>(
     let start_ts = lock.summary.start_ts;
     to.delete(ColumnFamily::Lock, key.stored());
     if lock.summary.kind == LockKind::Check {
-        put_outcome(key, start_ts, OutcomeRecord::Committed(commit_ts), to);
-        // The key was as it is at `commit_ts`, and must not change below it.
-        clock.raise_read(commit_ts);
-        return;
+        return commit_check(key, start_ts, commit_ts, clock, to);
     }
     let new = NewVersion { start_ts, other_ts: commit_ts, value: lock.value() };
     replace_version(key, newest, new, to);
+}
+
+/// Records the commit of a transaction on a key that it does not change.
+fn commit_check(
+    key: &Key,
+    start_ts: Timestamp,
+    commit_ts: Timestamp,
+    clock: &mut Clock,
+    to: &mut impl WriteSink,
+) {
+    for name in [start_ts, OutcomeRecord::LAST_CHECK] {
+        put_outcome(key, name, OutcomeRecord::Committed(commit_ts), to);
+    }
+    // The key was as it is at `commit_ts`, and must not change below it.
+    clock.raise_read(commit_ts);
 }
 
 /// Leaves a rollback record on a key, in the place of the transaction's lock if there is one.

@@ -5,11 +5,12 @@
 //! | --- | --- | --- |
 //! | past version | `end_ts <= S` | dropped: no read would use an older copy that came back |
 //! | outcome record | `start_ts < S` | dropped; at `S`, a late prewrite is still accepted |
+//! | that of the last check | `commit_ts <= S` | dropped |
 //! | newest version, a delete | `commit_ts <= S` | a tombstone stays: older records may be below |
 //! | lock, any other newest version | never | |
 
 use crate::Key;
-use crate::record::Version;
+use crate::record::{OutcomeRecord, Version};
 use pinion_types::{ColumnFamily, Timestamp};
 
 /// What becomes of a record in a compaction.
@@ -48,6 +49,12 @@ pub fn end_of_life(
         (ColumnFamily::Default, (_, Some(commit_ts))) => {
             Some((Version::past(commit_ts, value).ok()?.end_ts, Verdict::Drop))
         }
+        (ColumnFamily::Lock, (_, Some(OutcomeRecord::LAST_CHECK))) => {
+            let OutcomeRecord::Committed(commit_ts) = OutcomeRecord::decode(value).ok()? else {
+                return None;
+            };
+            Some((commit_ts, Verdict::Drop))
+        }
         (ColumnFamily::Lock, (_, Some(start_ts))) => Some((start_ts.next(), Verdict::Drop)),
         (ColumnFamily::Write, (_, None)) => {
             let newest = Version::newest(value).ok().filter(|newest| newest.is_delete)?;
@@ -60,7 +67,7 @@ pub fn end_of_life(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::record::{NewVersion, OutcomeRecord};
+    use crate::record::NewVersion;
 
     fn version(value: Option<&[u8]>, other_ts: u64) -> Vec<u8> {
         let (start_ts, other_ts) = (Timestamp(1), Timestamp(other_ts));
@@ -82,6 +89,9 @@ mod tests {
         let outcome = OutcomeRecord::RolledBack.encode();
         assert_eq!(judge(ColumnFamily::Lock, &at(9), &outcome), Verdict::Drop);
         assert_eq!(judge(ColumnFamily::Lock, &at(10), &outcome), Verdict::Keep);
+        let checked = |ts| OutcomeRecord::Committed(Timestamp(ts)).encode();
+        assert_eq!(judge(ColumnFamily::Lock, &at(0), &checked(10)), Verdict::Drop);
+        assert_eq!(judge(ColumnFamily::Lock, &at(0), &checked(11)), Verdict::Keep);
         let newest = ColumnFamily::Write;
         assert_eq!(judge(newest, key.stored(), &version(None, 10)), Verdict::Delete);
         assert_eq!(judge(newest, key.stored(), &version(None, 11)), Verdict::Keep);

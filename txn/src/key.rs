@@ -9,6 +9,7 @@
 //! | past version | `default` | `x U !commit_ts` |
 //! | lock | `lock` | `x U` |
 //! | outcome record | `lock` | `x U !start_ts` |
+//! | outcome record of the last committed check | `lock` | `x U !0` |
 //!
 //! `!ts` is a timestamp with all bits inverted, big-endian: later timestamps sort first.
 

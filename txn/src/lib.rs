@@ -15,6 +15,7 @@
 //! - [`command`]: prewrite, commit, rollback, and what others do about a transaction's locks;
 //! - [`compute`]: changes that follow from a key's newest value;
 //! - [`lock_queue`]: pessimistic locks, and [`deadlock`], who waits for whom;
+//! - `lease`: the records of leases, and the count of their time;
 //! - [`grace`]: time for a commit that readers keep pushing;
 //! - [`garbage`]: what compaction may remove.
 //!
@@ -36,6 +37,8 @@ pub mod garbage;
 pub mod grace;
 pub mod key;
 pub mod latches;
+#[doc(hidden)]
+pub mod lease;
 pub mod lock_queue;
 pub mod lock_table;
 pub mod read;

@@ -157,6 +157,14 @@ impl LockQueues {
         self.0.borrow().queues.is_empty()
     }
 
+    /// Whether a transaction would get a key without waiting.
+    #[doc(hidden)]
+    pub fn is_free_for(&self, start_ts: Timestamp, key: &Key, now_ms: u64) -> bool {
+        let mut table = self.0.borrow_mut();
+        table.expire_owners(key, now_ms);
+        table.queues.get(key).is_none_or(|queue| queue.owner == Some(start_ts))
+    }
+
     /// The first lock on `keys` that a commit of this transaction must not pass.
     pub fn obstacle<'a>(
         &self,

@@ -251,7 +251,8 @@ pub async fn refresh<R: Reader>(
 }
 
 /// A key's newest version.
-pub(crate) async fn newest<R: Reader>(
+#[doc(hidden)]
+pub async fn newest<R: Reader>(
     region: &R,
     key: &Key,
 ) -> Result<Option<Version<R::Value>>, R::Error> {

@@ -1,4 +1,6 @@
 //! A prewrite some of whose values the leader computes. It records plain puts.
+//!
+//! It also serves the owners of pessimistic locks: it refuses one that had a successor.
 
 use super::{Command, Decided, Facts, OnePhase, Prewrite, Prewritten, Undecided, Writer};
 use crate::compute::{self, ComputeError, Edit, Operation};
@@ -18,6 +20,8 @@ pub struct ComputedPrewrite {
     /// The operations of each change; none for a change that is given.
     operations: Vec<Vec<Operation>>,
     value_bytes_max: usize,
+    /// Keys that the transaction has locked, each with the timestamp that came with its lock.
+    owned: BTreeMap<Key, Timestamp>,
 }
 
 impl ComputedPrewrite {
@@ -31,7 +35,36 @@ impl ComputedPrewrite {
             operations
         };
         let operations = prewrite.mutations.iter_mut().map(of).collect();
-        Self { prewrite, operations, value_bytes_max: usize::MAX }
+        Self { prewrite, operations, value_bytes_max: usize::MAX, owned: BTreeMap::new() }
+    }
+
+    /// The same, which fails if others have committed a change or a check of one of these keys
+    /// after its timestamp.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_owned(self, owned: &BTreeMap<Key, Timestamp>) -> Self {
+        let owned = self.keys().filter_map(|key| Some((key.clone(), *owned.get(key)?))).collect();
+        Self { owned, ..self }
+    }
+
+    /// Those keys of [`Self::with_owned`] that the prewrite has.
+    #[doc(hidden)]
+    pub fn owned(&self) -> &BTreeMap<Key, Timestamp> {
+        &self.owned
+    }
+
+    /// Whether any value is computed.
+    #[doc(hidden)]
+    pub fn computes(&self) -> bool {
+        self.operations.iter().any(|operations| !operations.is_empty())
+    }
+
+    /// A key whose lock the transaction has lost to one that has committed.
+    fn lost_key<V: Deref<Target = [u8]>>(&self, facts: &[Facts<V>]) -> Option<&Key> {
+        let is_lost = |(key, facts): &(&Key, &Facts<V>)| {
+            self.owned.get(*key).is_some_and(|since| facts.last_commit_ts() > *since)
+        };
+        self.keys().zip(facts).find(is_lost).map(|(key, _)| key)
     }
 
     /// The same, which refuses to compute a larger value.
@@ -108,6 +141,10 @@ impl Command for ComputedPrewrite {
         self.prewrite.value_bytes()
     }
 
+    fn only_deletes(&self) -> bool {
+        self.prewrite.only_deletes()
+    }
+
     fn adds_data(&self) -> bool {
         true
     }
@@ -125,7 +162,13 @@ impl Command for ComputedPrewrite {
     }
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
-        self.prewrite.read(region).await
+        let mut facts = self.prewrite.read(region).await?;
+        for (key, facts) in self.keys().zip(&mut facts) {
+            if self.owned.contains_key(key) {
+                facts.read_last_check(region, key).await?;
+            }
+        }
+        Ok(facts)
     }
 
     fn decide<V: Deref<Target = [u8]>>(
@@ -139,6 +182,10 @@ impl Command for ComputedPrewrite {
         // locked, or in conflict, is not the one that they are about.
         let check =
             || self.prewrite.decide_with(facts, &mut clock.clone(), &mut Discard, is_computed);
+        if let Some(key) = self.lost_key(facts) {
+            check()?;
+            return Err(TxnRefusal::RefreshFailed(key.caller_key()).into());
+        }
         let values = match self.values(facts) {
             Ok(values) => values,
             Err(error) => return check().map(|_| Decided::invisible(Err(error))),

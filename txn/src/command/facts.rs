@@ -2,7 +2,7 @@
 
 use crate::record::{Lock, LockSummary, NewVersion, OutcomeRecord, Version};
 use crate::{Key, Reader, read};
-use pinion_types::Timestamp;
+use pinion_types::{ColumnFamily, Timestamp};
 use std::ops::Deref;
 
 /// The facts about one key. Locks are boxed, because most keys have none.
@@ -16,6 +16,8 @@ pub struct Facts<V> {
     pub(super) own_lock: Option<Box<Lock<V>>>,
     /// What became of the command's own transaction on the key.
     pub(super) outcome: Option<OutcomeRecord>,
+    /// When the last check of the key was committed, if the command needs that.
+    checked_ts: Timestamp,
 }
 
 /// Which facts a command needs of a key that its own transaction has locked. Of other keys it needs
@@ -41,7 +43,8 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         needs: Needs,
     ) -> Result<Self, R::Error> {
         let lock = region.locks(|locks| locks.get(key).cloned().map(Box::new));
-        let mut facts = Self { newest: None, lock, own_lock: None, outcome: None };
+        let mut facts =
+            Self { newest: None, lock, own_lock: None, outcome: None, checked_ts: Timestamp::ZERO };
         if !facts.is_own(start_ts) {
             facts.newest = read::newest(region, key).await?;
             let versions = facts
@@ -67,7 +70,28 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
     ) -> Result<Self, R::Error> {
         let lock = region.locks(|locks| locks.get(key).cloned().map(Box::new));
         let newest = read::newest(region, key).await?;
-        Ok(Self { newest, lock, own_lock: None, outcome: None })
+        Ok(Self { newest, lock, own_lock: None, outcome: None, checked_ts: Timestamp::ZERO })
+    }
+
+    /// Adds what [`Self::last_commit_ts`] needs.
+    pub(super) async fn read_last_check<R: Reader<Value = V>>(
+        &mut self,
+        region: &R,
+        key: &Key,
+    ) -> Result<(), R::Error> {
+        let stored = key.at_inline(OutcomeRecord::LAST_CHECK);
+        let Some(record) = region.get(ColumnFamily::Lock, &stored).await? else { return Ok(()) };
+        match OutcomeRecord::decode(&record) {
+            Ok(OutcomeRecord::Committed(commit_ts)) => self.checked_ts = commit_ts,
+            Ok(OutcomeRecord::RolledBack) => {}
+            Err(error) => return Err(read::damaged(&stored, error)),
+        }
+        Ok(())
+    }
+
+    /// When a change or a check of the key was last committed.
+    pub(super) fn last_commit_ts(&self) -> Timestamp {
+        self.newest.as_ref().map_or(Timestamp::ZERO, |it| it.commit_ts).max(self.checked_ts)
     }
 
     /// Treats a version that is not applied yet as the newest one.

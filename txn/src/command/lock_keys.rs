@@ -31,7 +31,7 @@ pub struct LockKeys {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Newest {
     /// A read at this timestamp gives these versions. It is the transaction's `read_ts`, unless a
-    /// version is later.
+    /// version or the commit of an earlier owner is later.
     pub read_ts: Timestamp,
     /// The value and the `commit_ts` of the first keys, as many as fit an answer.
     pub versions: Vec<(Option<Bytes>, Timestamp)>,
@@ -60,7 +60,9 @@ impl Command for LockKeys {
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = Vec::with_capacity(self.keys.len());
         for key in &self.keys {
-            facts.push(Facts::read(region, key, self.start_ts, Needs::Lock).await?);
+            let mut found = Facts::read(region, key, self.start_ts, Needs::Lock).await?;
+            found.read_last_check(region, key).await?;
+            facts.push(found);
         }
         Ok(facts)
     }
@@ -89,7 +91,7 @@ impl Command for LockKeys {
         let newest = || facts.iter().map(|there| there.newest.as_ref());
         let commit_ts =
             |version: Option<&Version<V>>| version.map_or(Timestamp::ZERO, |it| it.commit_ts);
-        let read_ts = match newest().map(commit_ts).max().unwrap_or_default() {
+        let read_ts = match facts.iter().map(Facts::last_commit_ts).max().unwrap_or_default() {
             // The later the snapshot, the fewer of the next keys move it again.
             last if last > self.read_ts => last.max(clock.issued_ts()),
             _ => self.read_ts,

@@ -2,7 +2,7 @@
 
 use super::facts::Needs;
 use super::{
-    Command, Decided, Facts, OnePhase, Undecided, Writer, ended, put_lock, put_outcome,
+    Command, Decided, Facts, OnePhase, Undecided, Writer, commit_check, ended, put_lock,
     replace_version,
 };
 use crate::record::{LockSummary, NewLock, NewVersion, OutcomeRecord};
@@ -251,8 +251,7 @@ impl Prewrite {
         for (mutation, facts) in self.mutations.iter().zip(facts) {
             let key = &mutation.key;
             if mutation.change == Change::Check {
-                put_outcome(key, self.start_ts, OutcomeRecord::Committed(commit_ts), to);
-                clock.raise_read(commit_ts);
+                commit_check(key, self.start_ts, commit_ts, clock, to);
                 continue;
             }
             let value = mutation.change.value();

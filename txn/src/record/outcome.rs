@@ -18,6 +18,10 @@ pub enum OutcomeRecord {
 }
 
 impl OutcomeRecord {
+    /// A key's last committed check has a second record under this start, which no transaction has.
+    /// It tells the owners of a lock of each other, even if they do not change the key.
+    pub(crate) const LAST_CHECK: Timestamp = Timestamp::ZERO;
+
     /// Decodes an outcome record.
     pub fn decode(bytes: &[u8]) -> Result<Self, RecordError> {
         let mut parts = Parts::new("outcome record", bytes);

@@ -1,0 +1,138 @@
+//! Leases: what callers ask about them, and what they are told.
+//!
+//! - [`record`]: the transactional keys in which leases are stored;
+//! - [`table`]: the time that each lease has left, in the memory of the lease keeper.
+
+pub mod record;
+pub mod table;
+
+use pinion_types::Refusal;
+use std::fmt;
+use std::num::ParseIntError;
+use std::str::FromStr;
+use std::time::Duration;
+
+/// The shortest and the longest time to live.
+pub const TTL_MIN: Duration = Duration::from_secs(1);
+/// See [`TTL_MIN`].
+pub const TTL_MAX: Duration = Duration::from_hours(30 * 24);
+/// Keys of one lease at most. One transaction deletes them all.
+pub const KEYS_MAX: usize = 1024;
+/// Leases of a cluster at most. Each takes about 200 bytes of the keeper's memory.
+pub const LEASES_MAX: usize = 100_000;
+/// Leases in one call or answer at most.
+pub const AT_ONCE_MAX: usize = 4096;
+
+/// The number of a lease. A cluster uses none twice.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[non_exhaustive]
+pub struct LeaseId(u64);
+
+/// A lease that lives.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct LeaseInfo {
+    /// Its number.
+    pub id: LeaseId,
+    /// For how long each keep-alive prolongs it.
+    pub ttl: Duration,
+    /// It lives at least so long without a keep-alive.
+    pub left: Duration,
+    /// The user who has asked for it; empty for an administrator.
+    pub owner: String,
+    /// Its keys, if the call lists them.
+    pub keys: Vec<Vec<u8>>,
+}
+
+/// Why a lease cannot be used. Nothing was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum LeaseError {
+    /// It has expired, was revoked, or was never granted. That is final.
+    #[error("lease {0} has ended, or was never granted")]
+    Ended(LeaseId),
+    /// It is another user's.
+    #[error("lease {0} is another user's")]
+    Foreign(LeaseId),
+}
+
+/// What an answer says of one lease.
+pub type LeaseState = Result<LeaseInfo, LeaseError>;
+
+/// A call about leases.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LeaseCall {
+    /// What it asks for.
+    pub action: LeaseAction,
+    /// Who asks; empty for an administrator.
+    pub user: String,
+}
+
+/// The members of the schema's `LeaseRequest`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum LeaseAction {
+    /// Prolongs leases.
+    KeepAlive(Vec<LeaseId>),
+    /// Makes a lease with this time to live.
+    Grant(Duration),
+    /// Ends a lease.
+    Revoke(LeaseId),
+    /// Describes a lease.
+    Describe(LeaseId),
+    /// Lists the leases after this one.
+    ListAfter(LeaseId),
+    /// Reads the records anew.
+    Reload,
+}
+
+impl LeaseAction {
+    /// The leases that it names.
+    pub fn ids(&self) -> &[LeaseId] {
+        match self {
+            Self::KeepAlive(ids) => ids,
+            Self::Revoke(id) | Self::Describe(id) => std::slice::from_ref(id),
+            Self::Grant(_) | Self::ListAfter(_) | Self::Reload => &[],
+        }
+    }
+}
+
+/// Refuses a time to live that is out of bounds.
+pub fn check_ttl(ttl: Duration) -> Result<Duration, Refusal> {
+    let refusal =
+        || Refusal::invalid(format!("a lease lives for a second to 30 days, not for {ttl:?}"));
+    (TTL_MIN..=TTL_MAX).contains(&ttl).then_some(ttl).ok_or_else(refusal)
+}
+
+impl LeaseError {
+    /// The lease.
+    pub fn id(self) -> LeaseId {
+        let (Self::Ended(id) | Self::Foreign(id)) = self;
+        id
+    }
+}
+
+impl From<u64> for LeaseId {
+    fn from(number: u64) -> Self {
+        Self(number)
+    }
+}
+
+impl From<LeaseId> for u64 {
+    fn from(id: LeaseId) -> Self {
+        id.0
+    }
+}
+
+impl fmt::Display for LeaseId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.0.fmt(f)
+    }
+}
+
+impl FromStr for LeaseId {
+    type Err = ParseIntError;
+
+    fn from_str(text: &str) -> Result<Self, ParseIntError> {
+        text.parse().map(Self)
+    }
+}

@@ -1,0 +1,152 @@
+//! When each lease is due to end. Times are those of the keeper's monotonic clock.
+//!
+//! The table counts only the time in which it gets its ticks. So a keeper that was paused or cut
+//! off does not end the leases whose keep-alives it could not answer.
+
+use super::record::Grant;
+use super::{AT_ONCE_MAX, LeaseError, LeaseId, LeaseInfo, LeaseState};
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Bound;
+use std::time::Duration;
+
+/// How much of the time after a tick counts at most.
+const TICK_MAX: Duration = Duration::from_millis(500);
+
+/// The leases that live, and those whose end is being written.
+#[derive(Default)]
+pub struct LeaseTable {
+    leases: BTreeMap<LeaseId, Entry>,
+    by_end: BTreeSet<(Duration, LeaseId)>,
+    /// The time that has counted up to the last tick, and when that was.
+    counted: Duration,
+    ticked: Duration,
+}
+
+struct Entry {
+    grant: Grant,
+    /// In counted time. `None` once its end is decided.
+    end: Option<Duration>,
+}
+
+impl LeaseTable {
+    /// How many leases there are.
+    pub fn count(&self) -> usize {
+        self.leases.len()
+    }
+
+    /// Adds a lease that lives for its time to live and `grace`.
+    pub fn insert(&mut self, id: LeaseId, grant: Grant, now: Duration, grace: Duration) {
+        let end = self.time(now) + with_drift(grant.ttl) + grace;
+        self.leases.entry(id).or_insert(Entry { grant, end: None });
+        self.set_end(id, Some(end));
+    }
+
+    /// Prolongs a lease of this user, unless its end is decided.
+    pub fn keep_alive(&mut self, id: LeaseId, user: &str, now: Duration) {
+        if let Some(Entry { grant, end: Some(_) }) = self.leases.get(&id)
+            && grant.check_user(id, user).is_ok()
+        {
+            self.set_end(id, Some(self.time(now) + with_drift(grant.ttl)));
+        }
+    }
+
+    /// Decides the end of a lease. It stays until it is [removed](Self::remove).
+    pub fn end(&mut self, id: LeaseId) {
+        self.set_end(id, None);
+    }
+
+    /// Forgets a lease whose end is durable.
+    pub fn remove(&mut self, id: LeaseId) {
+        self.end(id);
+        self.leases.remove(&id);
+    }
+
+    /// Whether a lease's end is decided and not durable. Nobody may be told of it yet.
+    pub fn is_ending(&self, id: LeaseId) -> bool {
+        self.leases.get(&id).is_some_and(|entry| entry.end.is_none())
+    }
+
+    /// What a user is told of a lease that [is not ending](Self::is_ending).
+    pub fn state(&self, id: LeaseId, user: &str, now: Duration) -> LeaseState {
+        let Some(Entry { grant, end: Some(end) }) = self.leases.get(&id) else {
+            return Err(LeaseError::Ended(id));
+        };
+        grant.check_user(id, user)?;
+        let left = end.saturating_sub(self.time(now) + drift(grant.ttl)).min(grant.ttl);
+        Ok(LeaseInfo { id, ttl: grant.ttl, left, owner: grant.owner.clone(), keys: Vec::new() })
+    }
+
+    /// A user's next leases after an id.
+    pub fn list(&self, after: LeaseId, user: &str, now: Duration) -> Vec<LeaseState> {
+        let later = self.leases.range((Bound::Excluded(after), Bound::Unbounded));
+        let states = later.map(|(id, _)| self.state(*id, user, now));
+        states.flatten().take(AT_ONCE_MAX).map(Ok).collect()
+    }
+
+    /// Counts the time up to `now`, and decides the end of up to `count` leases that are due.
+    pub fn tick(&mut self, now: Duration, count: usize) -> Vec<LeaseId> {
+        (self.counted, self.ticked) = (self.time(now), now);
+        let due = self.by_end.iter().take_while(|(end, _)| *end <= self.counted);
+        let due: Vec<LeaseId> = due.map(|(_, id)| *id).take(count).collect();
+        for id in &due {
+            self.end(*id);
+        }
+        due
+    }
+
+    fn time(&self, now: Duration) -> Duration {
+        self.counted + now.saturating_sub(self.ticked).min(TICK_MAX)
+    }
+
+    fn set_end(&mut self, id: LeaseId, end: Option<Duration>) {
+        let Some(entry) = self.leases.get_mut(&id) else { return };
+        if let Some(before) = std::mem::replace(&mut entry.end, end) {
+            self.by_end.remove(&(before, id));
+        }
+        self.by_end.extend(end.map(|end| (end, id)));
+    }
+}
+
+/// A holder's clock may be a tenth slower than the keeper's, as the leases of leaders assume.
+fn drift(ttl: Duration) -> Duration {
+    ttl / 9
+}
+
+fn with_drift(ttl: Duration) -> Duration {
+    ttl + drift(ttl)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const ID: LeaseId = LeaseId(7);
+
+    fn table() -> LeaseTable {
+        let mut table = LeaseTable::default();
+        let grant = Grant { ttl: Duration::from_secs(9), owner: "ann".into() };
+        table.insert(ID, grant, Duration::ZERO, Duration::ZERO);
+        table
+    }
+
+    fn end_within(table: &mut LeaseTable, ms: std::ops::Range<u64>) -> Option<u64> {
+        ms.step_by(100).find(|ms| table.tick(Duration::from_millis(*ms), 1) == [ID])
+    }
+
+    #[test]
+    fn a_lease_outlasts_its_owners_last_keep_alive_by_the_drift() {
+        let mut table = table();
+        assert_eq!(end_within(&mut table, 0..5000), None);
+        table.keep_alive(ID, "ann", Duration::from_secs(5));
+        assert_eq!(end_within(&mut table, 5000..8000), None);
+        table.keep_alive(ID, "ben", Duration::from_secs(8));
+        assert_eq!(end_within(&mut table, 8000..30_000), Some(15_000));
+        table.keep_alive(ID, "ann", Duration::from_secs(15));
+        assert!(table.is_ending(ID));
+    }
+
+    #[test]
+    fn a_pause_of_the_keeper_does_not_count() {
+        assert_eq!(end_within(&mut table(), 60_000..90_000), Some(69_500));
+    }
+}
