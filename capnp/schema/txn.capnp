@@ -122,6 +122,14 @@ interface TxnKv {
 
   prewriteComputed @24 PrewriteRequest -> PrewriteAnswer;
   # Like `prewrite`, and takes changes that the store computes. Their keys cause no conflict.
+
+  claimKeys @25 ClaimRequest -> ClaimAnswer;
+  # Takes the pessimistic locks of the first keys that have a value and that no other transaction
+  # has or wants. It never waits. Read them with `lockKeys`. Only the region's leader answers.
+
+  lease @26 LeaseRequest -> LeaseAnswer;
+  # The part of `Txn.lease` that the store which leads the system region does. It lists no keys,
+  # and `revoke` does not wait until they are deleted.
 }
 
 struct Header {
@@ -248,6 +256,12 @@ struct Error {
       cycle @23 :List(UInt64);
       # The transactions of the cycle. Each waits for the next one.
     }
+
+    leaseEnded @24 :UInt64;
+    # This lease has ended, or was never granted.
+
+    leaseForeign @25 :UInt64;
+    # This lease is another user's.
   }
 
   retryable @16 :Bool;
@@ -283,6 +297,10 @@ struct GetAnswer {
 
   readTs @2 :UInt64;
   # The timestamp of the snapshot that was read. Only `Txn` and `Transaction` set it.
+
+  startTs @3 :UInt64;
+  # From `Transaction`: the start of its present try, for `Txn.outcome`. 0 from a store that lacks
+  # that call.
 }
 
 struct Found {
@@ -359,6 +377,7 @@ struct ScanAnswer {
   }
 
   readTs @3 :UInt64;
+  startTs @4 :UInt64;
   # As in `GetAnswer`.
 }
 
@@ -387,8 +406,23 @@ struct Mutation {
     min @8 :Int64;
     # The key keeps the larger, or the smaller, of its number and this one. A key without a value
     # gets this one.
+
+    # Only `Txn` and `Transaction` take the following changes. The commit fails with `leaseEnded` or
+    # `leaseForeign` unless the lease lives and is the caller's.
+
+    putLeased @9 :LeasedValue;
+    # The key gets this value, and is deleted when the lease ends. Any later change of the key takes
+    # it from the lease. A commit that gives a lease more than 1,024 keys is `tooLarge`.
+
+    demandLease @10 :UInt64;
+    # Changes nothing. `key` and `condition` must not be set.
   }
   condition @4 :Condition;
+}
+
+struct LeasedValue {
+  value @0 :Data;
+  lease @1 :UInt64;
 }
 
 struct Addition {
@@ -439,6 +473,11 @@ struct PrewriteRequest {
     onePhase @8 :Void;
     # The call names all keys of the transaction.
   }
+
+  owned @9 :List(KeyAt);
+  # Only for `prewriteComputed`: keys of `mutations` that the transaction has locked, each with the
+  # `readTs` that came with its lock. The answer is `refreshFailed` if another transaction has
+  # committed a change or a check of one since.
 }
 
 struct PrewriteAnswer {
@@ -767,6 +806,23 @@ struct LockAnswer {
   }
 }
 
+struct ClaimRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  keys @2 :List(Data);
+  # At most 256, in the order in which they are tried.
+
+  count @3 :UInt32;
+  # How many of them the transaction wants.
+}
+
+struct ClaimAnswer {
+  union {
+    keys @0 :List(Data);
+    error @1 :Error;
+  }
+}
+
 struct HeldLocksRequest {
   header @0 :Header;
   startTs @1 :UInt64;
@@ -805,8 +861,10 @@ interface Txn {
 
   begin @0 BeginRequest -> (transaction :Transaction);
   # Begins a transaction. Send its first calls at once, without waiting for this answer.
-  # A connection may hold 1,024 transactions, ended or not. Beyond that, `begin` and the calls that
-  # are pipelined on it fail with an exception of the type `overloaded`.
+  # A connection may hold 1,024 open transactions. Beyond that, `begin` and the calls that are
+  # pipelined on it fail with an exception of the type `overloaded`. Of ended transactions that the
+  # client has not released, the store keeps the last 1,024. A call on an older one fails with an
+  # exception of the type `failed`, which says nothing about its commit.
 
   get @1 GetRequest -> GetAnswer;
   # Reads keys from one snapshot: that of `readTs`, or of now if it is 0.
@@ -823,6 +881,94 @@ interface Txn {
   deleteRange @5 DeleteRangeRequest -> DeleteRangeAnswer;
   # Deletes the first page of a range, in one transaction. Call again for the rest: the whole is not
   # atomic.
+
+  outcome @6 OutcomeRequest -> CommitAnswer;
+  # Finds out whether a transaction is committed, whichever store has run it. The error `rolledBack`
+  # says that it is not and never will be: the question bars a commit that has not reached the key.
+  # So it takes the right to write that key. No other error says anything about the transaction;
+  # after the retention the answer may be `tooOld`.
+
+  reserve @7 (header :Header) -> ReserveAnswer;
+  # Issues a `startTs` for a later `begin` on this connection. So a transaction that reads nothing
+  # has its name before its first call. The store keeps the last 1,024 that are unused.
+
+  lease @8 LeaseRequest -> LeaseAnswer;
+  # Grants, prolongs, ends or describes leases. docs/leases.md explains them. Each call may be sent
+  # again: a lease whose grant was not heard ends by itself.
+}
+
+struct OutcomeRequest {
+  header @0 :Header;
+  startTs @1 :UInt64;
+  key @2 :Data;
+  # Any key that the transaction changes. The two together are its name. At another key, the answer
+  # is `rolledBack` even for a committed transaction.
+}
+
+struct ReserveAnswer {
+  union {
+    startTs @0 :UInt64;
+    error @1 :Error;
+  }
+}
+
+struct LeaseRequest {
+  header @0 :Header;
+  union {
+    keepAlive @1 :List(UInt64);
+    # Up to 4,096 leases. Each that is answered with `alive` lives for its time to live from when
+    # the call was sent, unless it is revoked.
+
+    grant @2 :UInt32;
+    # A new lease with this time to live in milliseconds: a second to 30 days.
+
+    revoke @3 :UInt64;
+    # Ends a lease and deletes its keys. The answer describes it as it was before.
+
+    describe @4 :UInt64;
+    # A lease with its keys.
+
+    listAfter @5 :UInt64;
+    # The caller's next leases after this id, 4,096 at most, without their keys.
+
+    reload @6 :Void;
+    # Makes the cluster read the records of leases anew, after a restore. Only for administrators.
+  }
+
+  user @7 :Text;
+  # Only for `TxnKv.lease`: the user for whom the caller acts. Empty for an administrator, who may
+  # use all leases.
+}
+
+struct LeaseAnswer {
+  union {
+    leases @0 :List(Lease);
+    # Those that the request names, in their order, or the new one.
+
+    error @1 :Error;
+  }
+}
+
+struct Lease {
+  id @0 :UInt64;
+  union {
+    ended @1 :Void;
+    # It has ended, or was never granted. That is final.
+
+    foreign @2 :Void;
+    # It is another user's, and the call has not changed it.
+
+    alive :group {
+      ttlMs @3 :UInt32;
+      leftMs @4 :UInt32;
+      # It lives at least so long without a keep-alive.
+
+      owner @5 :Text;
+      # The user who has asked for it; empty for an administrator.
+
+      keys @6 :List(Data);
+    }
+  }
 }
 
 struct DeleteRangeRequest {
@@ -881,12 +1027,20 @@ interface Transaction {
   # Waits in line for up to 256 keys, and reads their newest values. Nobody else changes them before
   # the commit, or else it fails; a commit without writes checks no locks. The snapshot moves
   # forward if it must; the answer is `refreshFailed` if what was read before has changed by then.
-  # An error ends the transaction.
+  # It then has all that earlier owners have committed. An owner that has lost a lock cannot commit
+  # writes once a later owner has. An error ends the transaction.
+  #
+  # While a connection has as many calls in flight as it may, those that wait in line get `locked`.
 
   restart @6 () -> DoneAnswer;
   # Begins the next try of a transaction that has ended with a `retryable` error. It first waits in
   # line for every key that earlier tries have read or written, so it does not lose to others again.
-  # All tries share one `timeoutMs`.
+  # All tries share one `timeoutMs`. Each has its own `startTs`.
+
+  lockFree @7 ScanRequest -> ScanAnswer;
+  # Locks the first `limit` keys of a range that nobody has locked, 1 to 256, and reads their newest
+  # values. It does not wait in line, so there may be fewer or none. It is like `lock` otherwise.
+  # `header`, `readTs` and `bytesMax` are ignored, and the answer has no `resumeKey`.
 }
 
 struct BeginRequest {
@@ -907,4 +1061,13 @@ struct BeginRequest {
 
   fromReplica @4 :Bool;
   # Any replica may answer its reads. The results are the same as the leader's.
+
+  signsOfLife @5 :Bool;
+  # The client sends something on the connection once a second, such as `Pinion.limits`. The
+  # transaction loses its locks 3 s after the last message. Without this option it keeps them until
+  # its timeout or the end of the connection.
+
+  startTs @6 :UInt64;
+  # From `Txn.reserve`, or 0. Use it within seconds: the retention counts from its issue. The
+  # snapshot is still taken now. With any other timestamp the transaction is `rolledBack`.
 }

@@ -3,10 +3,11 @@
 use crate::attempt;
 use crate::cache::{Cache, Entry};
 use crate::gathering::Gathering;
+use crate::lease::Renewals;
 use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
-use crate::txn::{Clocks, Replicas, SharedGets};
+use crate::txn::{Clocks, Lines, Replicas, SharedGets};
 use crate::{Error, Options};
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
@@ -41,6 +42,8 @@ pub struct Cluster {
     /// Gets that go over the pool's connections together.
     pub(crate) shared_gets: Rc<SharedGets>,
     pub(crate) options: Rc<Options>,
+    /// Whether scans and watches show the records of leases.
+    pub(crate) shows_leases: bool,
 }
 
 /// What is known of the cluster.
@@ -64,6 +67,8 @@ pub(crate) struct Known {
     pub(crate) cleanups: Cell<usize>,
     pub(crate) gathering: Gathering,
     pub(crate) replicas: Replicas,
+    pub(crate) lines: Lines,
+    pub(crate) renewals: Renewals,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,
 }
@@ -172,13 +177,16 @@ impl Cluster {
                 cleanups: Cell::default(),
                 gathering: Gathering::default(),
                 replicas: Replicas::default(),
+                lines: Lines::default(),
+                renewals: Renewals::default(),
                 watch_pool: Rc::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
             let pool = Rc::new(Pool::default());
             pool.put(info.store, *address, connection);
             let (known, options) = (Rc::new(known), Rc::new(options));
-            let cluster = Self { known, pool, shared_gets: Rc::default(), options };
+            let cluster =
+                Self { known, pool, shared_gets: Rc::default(), options, shows_leases: false };
             cluster.learn_stores().await;
             return Ok(cluster);
         }

@@ -4,6 +4,7 @@ use pinion_capnp::txn::Failure;
 use pinion_capnp::{ClientError, OperationResult, Refusal, Results};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
+use pinion_txn::lease::LeaseError;
 use pinion_types::key::Escaped;
 use pinion_types::{RegionId, StoreId, Timestamp, TxnRefusal};
 use std::net::SocketAddr;
@@ -114,6 +115,12 @@ pub enum Error {
     /// The client lacks a right, or the cluster refuses its identity.
     #[error("permission denied: {0}")]
     Denied(String),
+    /// A lease has ended, or is another user's.
+    #[error(transparent)]
+    Lease(#[from] LeaseError),
+    /// Somebody else still had the lock of this name when the time to wait was over.
+    #[error("the lock {:?} is held by somebody else", Escaped(.0))]
+    LockHeld(Vec<u8>),
 }
 
 impl Error {
@@ -135,6 +142,11 @@ impl Error {
                 | TxnRefusal::RefreshFailed(_)
                 | TxnRefusal::TooOld(_)
         )
+    }
+
+    /// The failure of a call that has changed nothing, and got no answer in its time.
+    pub(crate) fn timed_out(after: Duration) -> Self {
+        Self::TimedOut { after, last: ClientError::TimedOut(after) }
     }
 
     /// Replaces a try's timeout by the error that has left it too little time, if there is one.
@@ -185,6 +197,7 @@ impl Error {
             Failure::Refused(refusal) => Self::from_txn(refusal),
             Failure::Compute(error) => Self::Compute(error),
             Failure::Deadlock(deadlock) => Self::Deadlock(deadlock),
+            Failure::Lease(error) => Self::Lease(error),
             other => Self::Refused(Refusal::Internal(other.to_string())),
         }
     }

@@ -3,6 +3,7 @@
 
 mod blocking;
 mod builder;
+mod lease;
 mod load;
 mod scan;
 mod snapshot;
@@ -199,6 +200,8 @@ fn run(
             Ok(cluster) => {
                 let _ = ready.send(Ok(cluster.id()));
                 serve(&cluster, jobs, calls_max).await;
+                // Locks that stay after this expire.
+                drop(cluster.finish_cleanups().await);
             }
             Err(error) => drop(ready.send(Err(error))),
         }

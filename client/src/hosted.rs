@@ -3,11 +3,11 @@
 //! Such a client gets neither `TxnKv` nor the pieces of watches. So one core of one store runs its
 //! transactions and watches, until that fails and the next one takes over.
 //!
-//! - `transaction`: the store's half of a [`Transaction`](crate::Transaction).
+//! - `transaction`: a transaction that a store runs, for these clients and for thin ones.
 
 mod transaction;
 
-pub(crate) use transaction::Hosted;
+pub(crate) use transaction::{Hosted, or_rolled_back, outcome};
 
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error, Refusal, Timestamp, TxnPage};
@@ -84,8 +84,11 @@ impl Cluster {
     }
 
     #[compiled_once(?Send)]
-    async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
-        let is_write = !matches!(call, Single::Get(..) | Single::Scan(..));
+    pub(crate) async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
+        let is_write = !matches!(
+            call,
+            Single::Get(..) | Single::Scan(..) | Single::Outcome(..) | Single::Lease(_)
+        );
         let ask = async |connection: Connection, time| {
             let host = connection.with_timeout(time).host().await;
             // The call itself is not sent yet.
@@ -127,10 +130,7 @@ impl Cluster {
         edits: Vec<Edit>,
         timeout: Duration,
     ) -> Result<Timestamp, Error> {
-        match self.single(Single::AtomicEdit(edits), &mut Retry::new(timeout)).await? {
-            Reply::Committed(commit_ts) => Ok(commit_ts),
-            _ => unreachable!("an answer is read by its method"),
-        }
+        self.single(Single::AtomicEdit(edits), &mut Retry::new(timeout)).await.map(committed)
     }
 }
 
@@ -168,14 +168,21 @@ async fn in_parts(
     }
 }
 
-fn found(reply: Reply) -> (Vec<Found>, Timestamp) {
+pub(crate) fn found(reply: Reply) -> (Vec<Found>, Timestamp) {
     let Reply::Found(found, read_ts) = reply else {
         unreachable!("an answer is read by its method")
     };
     (found, read_ts)
 }
 
-fn page(reply: Reply) -> TxnPage {
+pub(crate) fn page(reply: Reply) -> TxnPage {
     let Reply::Page(page, _) = reply else { unreachable!("an answer is read by its method") };
     page
+}
+
+pub(crate) fn committed(reply: Reply) -> Timestamp {
+    match reply {
+        Reply::Committed(commit_ts) => commit_ts,
+        other => unreachable!("an answer is read by its method, and not as {other:?}"),
+    }
 }

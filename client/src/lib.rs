@@ -7,8 +7,8 @@
 //! Start with [`Client::builder`]. [`Client::transact_with`], [`Client::begin`] and
 //! [`Client::snapshot`] are for transactional keys. [`Client::get`], [`Client::put`],
 //! [`Client::scan_stream`] and [`Client::bulk_load`] are for raw keys. [`Client::watch`] tells of
-//! the changes of either. [`Client::blocking`] has the same calls for programs without an
-//! executor.
+//! the changes of either. [`Client::hold_lease`] and [`Client::lock`] are for leases, locks and
+//! elections. [`Client::blocking`] has the same calls for programs without an executor.
 //!
 //! [`ThinClient`] leaves routing and transactions to one store. Two clients do both themselves:
 //! - [`Cluster`] runs on `pinion_runtime`: on a core, and in the simulator. It knows which region a
@@ -38,6 +38,7 @@ mod gathering;
 mod handle;
 mod health;
 mod hosted;
+mod lease;
 mod lookup;
 mod merge;
 mod options;
@@ -59,6 +60,7 @@ pub use handle::{
 };
 #[doc(hidden)]
 pub use health::Verdict;
+pub use lease::{Lease, Lock, LockOptions};
 pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;
@@ -88,10 +90,15 @@ pub use pinion_security::Credentials;
 pub use pinion_txn::Condition;
 pub use pinion_txn::compute::{ComputeError, Operation};
 pub use pinion_txn::deadlock::Deadlock;
+#[doc(hidden)]
+pub use pinion_txn::lease::record as lease_record;
+pub use pinion_txn::lease::{LeaseError, LeaseId, LeaseInfo};
 pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
 pub use raw::RawCursor;
 pub use recover::{RegionRemains, Remains, uncovered_ranges};
+#[doc(hidden)]
+pub use txn::Caller;
 pub use txn::{
     At, Changes, Footprint, Relayed, Snapshot, ThinClient, ThinTransaction, Transaction,
     TxnOptions, TxnOutcome, TxnRange, TxnScan, Version,

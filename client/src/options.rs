@@ -17,7 +17,7 @@ pub struct Options {
     /// data. Default 10 minutes.
     pub admin_timeout: Duration,
     /// Calls in flight at most; the next one waits. Default 4096. Smaller bounds throttle, larger
-    /// ones take memory.
+    /// ones take memory. The steps of a [`SendTransaction`](crate::SendTransaction) do not count.
     pub calls_max: usize,
     /// The name of a [`Client`](crate::Client)'s thread. Default `pinion-client`.
     pub name: String,

@@ -16,20 +16,31 @@
 //! - `shared_gets`: one call for the gets of many transactions;
 //! - `versions`: which versions are kept, and what they are;
 //! - `pessimistic`: waiting in line for keys; `held`: keeping those locks, and giving them up;
+//! - `lines`: the waiters of one client; `caller`: when a store stops waiting for somebody;
+//! - `free`: locking the first free keys of a range;
+//! - `leased`: keys with leases, and demands that leases live;
+//! - `limits`: how much a transaction may write;
+//! - `outcome`: whether a transaction is committed, by its name;
 //! - `tries`: running a transaction until it commits;
 //! - `computed`: changes that the store computes;
 //! - `refresh`: whether what was read is still the same later;
 //! - `delete_range`: deleting a range, a page at a time;
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
+mod caller;
 mod clocks;
 mod commit;
 mod computed;
 mod confined;
 mod delete_range;
+mod free;
 mod held;
+mod leased;
+mod limits;
+mod lines;
 mod locks;
 mod mutations;
+mod outcome;
 mod pessimistic;
 mod range;
 mod refresh;
@@ -46,6 +57,10 @@ mod timestamps;
 mod tries;
 mod versions;
 
+pub use caller::Caller;
+pub(crate) use caller::Patience;
+pub(crate) use limits::{Size, check_size};
+pub(crate) use lines::Lines;
 pub use range::TxnRange;
 pub use relay::Relayed;
 pub(crate) use replicas::Replicas;
@@ -74,15 +89,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
-
-/// Bytes of keys and values that a transaction may write: 256 MiB.
-pub(crate) const BYTES_MAX: usize = 256 << 20;
-/// Keys that a transaction may write. The room for locks on a store's core may allow fewer.
-pub(crate) const KEYS_MAX: usize = 200_000;
-/// Bytes of a caller's key at most. The stores' setting may allow less.
-pub(crate) const KEY_BYTES_MAX: usize = 16 << 10;
-/// Bytes of a transactional value at most. The stores' setting may allow less.
-pub(crate) const VALUE_BYTES_MAX: usize = pinion_capnp::TXN_VALUE_BYTES_MAX;
 
 /// How transactions run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -246,13 +252,14 @@ impl Cluster {
         Ok(Transaction {
             start_ts,
             begun: pinion_runtime::now(),
-            waits_until: None,
+            patience: Patience::default(),
+            leasing: leased::Leasing::default(),
             snapshot,
             options,
             writes: RefCell::default(),
             conditions: RefCell::default(),
             values: RefCell::default(),
-            bytes: Cell::default(),
+            size: Cell::default(),
             seen: RefCell::default(),
             computed: RefCell::default(),
             is_serializable: Cell::new(false),
@@ -341,8 +348,8 @@ impl Cluster {
 pub struct Transaction {
     start_ts: Timestamp,
     begun: pinion_runtime::Instant,
-    /// From when on its commit does not wait for the locks of living transactions.
-    waits_until: Option<pinion_runtime::Instant>,
+    patience: Patience,
+    leasing: leased::Leasing,
     snapshot: Snapshot,
     options: TxnOptions,
     /// What it does to keys.
@@ -351,10 +358,9 @@ pub struct Transaction {
     conditions: RefCell<BTreeMap<Key, Condition>>,
     /// The memory of the values in `writes`.
     values: RefCell<ValueBuffer>,
-    /// Bytes of keys and values in `writes`.
-    bytes: Cell<usize>,
+    size: Cell<Size>,
     /// What it has read, to find out whether others have changed it.
-    pub(crate) seen: RefCell<Seen>,
+    seen: RefCell<Seen>,
     /// What the store is to compute. Each of these keys has a check in `writes`.
     computed: RefCell<BTreeMap<Key, Vec<Operation>>>,
     is_serializable: Cell<bool>,
@@ -365,8 +371,8 @@ pub struct Transaction {
 
 /// Keys and ranges that a transaction has read.
 #[derive(Clone, Default)]
-pub(crate) struct Seen {
-    pub(crate) keys: BTreeSet<Key>,
+struct Seen {
+    keys: BTreeSet<Key>,
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
 }
 
@@ -392,6 +398,14 @@ impl Transaction {
     #[must_use]
     pub fn with_deadline(self, deadline: pinion_runtime::Instant) -> Self {
         Self { snapshot: self.snapshot.with_deadline(deadline), ..self }
+    }
+
+    /// Fails if it has a deadline, and that has passed.
+    pub(crate) fn check_deadline(&self) -> Result<(), Error> {
+        match self.snapshot.deadline.is_some_and(|deadline| pinion_runtime::now() >= deadline) {
+            true => Err(Error::timed_out(self.options.timeout)),
+            false => Ok(()),
+        }
     }
 
     /// The timestamp of its snapshot. That moves forward when it locks a key that has changed.
@@ -450,8 +464,7 @@ impl Transaction {
     /// # Errors
     /// At once if the key, the value or the transaction is too large.
     pub fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        check_size("a transactional value's bytes", VALUE_BYTES_MAX, value.len())?;
-        self.write(key, |others| {
+        self.write(key, (value.len(), 0), |others| {
             Change::Put(match others {
                 Some(others) => self.values.borrow_mut().copy(value, others),
                 // A value that is replaced again and again must not fill shared memory.
@@ -465,7 +478,7 @@ impl Transaction {
     /// # Errors
     /// As [`Self::put`].
     pub fn delete(&self, key: &[u8]) -> Result<(), Error> {
-        self.write(key, |_| Change::Delete)
+        self.write(key, (0, 0), |_| Change::Delete)
     }
 
     /// Demands that nobody else changes a key between the transaction's snapshot and its commit.
@@ -477,32 +490,29 @@ impl Transaction {
     pub fn check(&self, key: &[u8]) -> Result<(), Error> {
         let is_written = self.writes.borrow().contains_key(&Key::new(key));
         if !is_written {
-            self.write(key, |_| Change::Check)?;
+            self.write(key, (0, 0), |_| Change::Check)?;
         }
-        self.seen.borrow_mut().keys.insert(Key::new(key));
+        self.note_checked(Key::new(key));
         Ok(())
     }
 
-    /// `change` gets the number of keys written so far, or `None` if this key is among them.
-    fn write(&self, key: &[u8], change: impl FnOnce(Option<usize>) -> Change) -> Result<(), Error> {
-        if key.is_empty() {
-            return Err(Refusal::invalid("the key is empty").into());
-        }
-        check_size("a key's bytes", KEY_BYTES_MAX, key.len())?;
-        let size = |change: &Change| key.len() + change.value().map_or(0, <[u8]>::len);
+    /// Writes a value of `bytes`, and counts `more` besides. `change` gets the number of keys
+    /// written so far, or `None` if this key is among them.
+    fn write(
+        &self,
+        key: &[u8],
+        (bytes, more): (usize, usize),
+        change: impl FnOnce(Option<usize>) -> Change,
+    ) -> Result<(), Error> {
         let mut writes = self.writes.borrow_mut();
         let count = writes.len();
         let entry = writes.entry(Key::new(key));
-        let (before, count, change) = match &entry {
-            Entry::Occupied(written) => (size(written.get()), count, change(None)),
-            Entry::Vacant(_) => (0, count + 1, change(Some(count))),
-        };
-        let bytes = self.bytes.get() - before + size(&change);
-        check_size("a transaction's bytes", BYTES_MAX, bytes)?;
-        check_size("the number of a transaction's keys", KEYS_MAX, count)?;
-        self.bytes.set(bytes);
+        let before =
+            if let Entry::Occupied(it) = &entry { Some(value_len(it.get())) } else { None };
+        self.size.set(self.size.get().with_write(key, before, bytes)?.with_bytes(more)?);
         self.computed.borrow_mut().remove(entry.key());
-        entry.insert_entry(change);
+        self.leasing.detach(entry.key());
+        entry.insert_entry(change(before.is_none().then_some(count)));
         Ok(())
     }
 
@@ -510,16 +520,24 @@ impl Transaction {
     pub(crate) fn take_over(&self, changes: BTreeMap<Key, Change>) {
         let mut writes = self.writes.borrow_mut();
         for (key, change) in changes {
-            let value_len = |change: &Change| change.value().map_or(0, <[u8]>::len);
-            let (added, removed) = match writes.get(&key) {
-                Some(_) if change == Change::Check => continue,
-                Some(before) => (value_len(&change), value_len(before)),
-                None => (key.caller_key_inline().len() + value_len(&change), 0),
-            };
-            self.bytes.update(|bytes| bytes + added - removed);
+            let before = writes.get(&key).map(value_len);
+            if before.is_some() && change == Change::Check {
+                continue;
+            }
+            let (key_len, bytes) = (key.caller_key_inline().len(), value_len(&change));
+            self.size.update(|size| size.unchecked(key_len, before, bytes));
             self.computed.borrow_mut().remove(&key);
+            self.leasing.detach(&key);
             writes.insert(key, change);
         }
+    }
+
+    /// Counts a key as read, because the caller has checked it.
+    pub(crate) fn note_checked(&self, key: Key) {
+        if let Some(hosted) = &self.snapshot.hosted {
+            hosted.checked.borrow_mut().insert(key.clone());
+        }
+        self.seen.borrow_mut().keys.insert(key);
     }
 
     /// Gives the transaction up. Its pessimistic locks end in the background.
@@ -539,21 +557,11 @@ fn without_transaction(error: Error, after: Duration) -> Error {
     }
 }
 
-fn has_passed(time: Option<pinion_runtime::Instant>) -> bool {
-    time.is_some_and(|time| pinion_runtime::now() >= time)
-}
-
 /// Whether a transaction may still commit.
 fn is_alive(fate: Fate) -> bool {
     matches!(fate, Fate::NotUntil(ts) if ts < Timestamp::MAX)
 }
 
-pub(crate) fn check_size(what: &str, limit: usize, got: usize) -> Result<(), Error> {
-    match got > limit {
-        true => {
-            Err(Refusal::TooLarge { what: what.to_owned(), limit: limit as u64, got: got as u64 }
-                .into())
-        }
-        false => Ok(()),
-    }
+fn value_len(change: &Change) -> usize {
+    change.value().map_or(0, <[u8]>::len)
 }

@@ -19,6 +19,7 @@ use crate::retry::{Failure, Pause};
 use crate::{Cluster, Error};
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
 use pinion_runtime::compiled_once;
+use pinion_txn::lease::record::is_reserved;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use round::{FENCED, Round};
 use std::time::Duration;
@@ -185,8 +186,11 @@ impl Watcher {
             let mut round = Round::new(&self.cluster, &self.position, &retry);
             round.read(|_| true).await?;
             let failure = round.failure.take();
-            let events;
+            let mut events;
             (self.position, events) = round.finish();
+            if self.position.keys == Keys::Transactional && !self.cluster.shows_leases {
+                events.retain(|event| !is_reserved(&event.key));
+            }
             match failure.filter(|_| events.is_empty()) {
                 Some(failure) => retry.after(failure).await?,
                 None => return Ok(WatchBatch::new(events, self.mark(), self.position())),

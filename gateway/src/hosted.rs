@@ -1,21 +1,27 @@
 //! Hosted transactions: the interface `Txn` for one connection.
 //!
 //! - `transaction`: the task that runs a transaction's steps in their order;
+//! - `caller`: whether its caller is silent, crowded or gone;
+//! - `reserved`: timestamps for the starts of later transactions;
 //! - `holding`: the bound on the memory of open transactions.
 //!
 //! All work runs in tasks. A connection does not poll its calls while its peer takes no answers,
 //! and a commit must neither pause with its locks nor end with its connection.
 
+mod caller;
 mod holding;
+mod reserved;
 mod transaction;
 
 use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT};
 use crate::{Gateway, refusal};
+use caller::Remote;
+use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
 use holding::Holdings;
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::hosted::{Answer, Begin, Host, Promise, Reply, Single, Source, Transaction};
-use pinion_capnp::txn::{Failure, ScanKeys};
+use pinion_capnp::txn::{Failure, LeasedEdit, Leases, ScanKeys};
 use pinion_client::security::Rights;
 use pinion_client::{At, Cluster, Error, Refusal, Snapshot, Timestamp, TxnRange, TxnRefusal};
 use pinion_runtime::mailbox::oneshot;
@@ -24,6 +30,9 @@ use pinion_shard::Shard;
 use pinion_shard::core::forwarding;
 use pinion_txn::Mutation;
 use pinion_txn::compute::Edit;
+use pinion_txn::lease::{LeaseAction, LeaseCall};
+use reserved::Reserved;
+use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
@@ -32,6 +41,8 @@ use std::time::Duration;
 const TIMEOUT_MAX: Duration = Duration::from_mins(10);
 /// Bytes that the deletion of a page of keys is admitted with.
 const PAGE_BYTES_EXPECTED: usize = 64 << 10;
+/// Bytes that a call about leases or about a name is admitted with.
+const QUESTION_BYTES: usize = 1 << 10;
 
 /// What the calls of one connection share.
 pub(crate) struct Session(Rc<Shared>);
@@ -41,6 +52,9 @@ struct Shared {
     shard: Shard,
     room: AnswerRoom,
     holdings: Holdings,
+    reserved: Reserved,
+    /// How many tries of its transactions have ended.
+    ends: Cell<u64>,
 }
 
 /// The way back to a call's connection. A large answer keeps its room until it is written.
@@ -49,7 +63,14 @@ struct Responder(oneshot::Sender<(Answer, Option<TakenRoom>)>);
 impl Session {
     pub(crate) fn new(gateway: Gateway, shard: Shard, room: AnswerRoom) -> Self {
         let holdings = Holdings::new(room.clone(), gateway.message_bytes_max);
-        Self(Rc::new(Shared { gateway, shard, room, holdings }))
+        Self(Rc::new(Shared {
+            gateway,
+            shard,
+            room,
+            holdings,
+            reserved: Reserved::default(),
+            ends: Cell::new(0),
+        }))
     }
 }
 
@@ -78,16 +99,37 @@ impl Host for Session {
                 };
                 session.read(responder, holding::of_range(&scan), deadline, page).await;
             })),
-            Single::AtomicWrite(mutations) => drop(spawn(async move {
-                responder.send(session.atomic_write(&edits_of(mutations), deadline).await);
-            })),
-            Single::AtomicEdit(edits) => drop(spawn(async move {
-                responder.send(session.atomic_write(&edits, deadline).await);
-            })),
+            Single::AtomicWrite(mutations) => {
+                session.write(edits_of(mutations), String::new(), responder, deadline);
+            }
+            Single::AtomicEdit(edits) => {
+                session.write(without_leases(edits), String::new(), responder, deadline);
+            }
+            Single::AtomicLeased(edits, user) => session.write(edits, user, responder, deadline),
             Single::DeleteRange(start, end) => drop(spawn(async move {
                 responder.send(session.delete_page(&start, &end, deadline).await);
             })),
-            _ => responder.send(Err(unknown_call())),
+            Single::Lease(LeaseCall {
+                action: LeaseAction::Describe(_) | LeaseAction::ListAfter(_),
+                ..
+            }) => {
+                drop(spawn(async move {
+                    session
+                        .read(responder, 0, deadline, Box::pin(session.ask(call, deadline)))
+                        .await;
+                }));
+            }
+            // These have small answers, and must not wait for the room of slow reads.
+            _ => drop(spawn(async move {
+                let answer = session
+                    .gateway
+                    .watch
+                    .until(deadline, Box::pin(session.ask(call, deadline)))
+                    .await;
+                responder.send(
+                    answer.unwrap_or(Err(Refusal::TimedOut.into())).map_err(refusal::of_hosted),
+                );
+            })),
         }
         promise
     }
@@ -114,13 +156,41 @@ impl Shared {
         Ok(snapshot.with_deadline(deadline))
     }
 
-    async fn atomic_write(&self, edits: &[Edit], deadline: Instant) -> Answer {
-        let bytes = holding::of_edits(edits);
-        self.holdings.check_size(bytes)?;
-        let _permit = forwarding::admit(&self.shard, bytes)?;
-        let cluster = self.cluster(deadline).await?;
-        let written = cluster.edit_all(edits, deadline.since(now()), TIMEOUT).await;
-        written.map(Reply::Committed).map_err(refusal::of_hosted).map_err(refusal::of_commit)
+    /// Starts an atomic write.
+    fn write(
+        self: Rc<Self>,
+        edits: Vec<LeasedEdit>,
+        user: String,
+        responder: Responder,
+        deadline: Instant,
+    ) {
+        let write = async move {
+            let bytes = edits.iter().map(holding::of_edit).sum();
+            self.holdings.check_size(bytes)?;
+            let _permit = forwarding::admit(&self.shard, bytes)?;
+            let cluster = self.cluster(deadline).await?;
+            let caller = Remote::new(self, false);
+            let written = cluster
+                .edit_for((Some(caller), &user), &edits, deadline.since(now()), TIMEOUT)
+                .await;
+            written.map(Reply::Committed).map_err(refusal::of_hosted).map_err(refusal::of_commit)
+        };
+        drop(spawn(write.map(|answer| responder.send(answer))));
+    }
+
+    /// Does a call that its caller may send again.
+    async fn ask(&self, call: Single, deadline: Instant) -> Result<Reply, Error> {
+        let _permit = forwarding::admit(&self.shard, QUESTION_BYTES)?;
+        let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
+        match call {
+            Single::Reserve => self.reserved.issue(&cluster).await.map(Reply::Reserved),
+            Single::Lease(call) => cluster.lease_call(call).await.map(Leases).map(Reply::Leases),
+            Single::Outcome(start_ts, key) => {
+                let outcome = cluster.commit_outcome(start_ts, &key.caller_key()).await?;
+                outcome.map(Reply::Committed).ok_or(Error::Txn(TxnRefusal::RolledBack))
+            }
+            _ => Err(unknown_call().into()),
+        }
     }
 
     async fn delete_page(&self, start: &[u8], end: &[u8], deadline: Instant) -> Answer {
@@ -196,10 +266,14 @@ fn range_of(scan: &ScanKeys) -> TxnRange {
     range.reverse(scan.is_reverse).keys_only(scan.keys_only)
 }
 
-fn edits_of(mutations: Vec<Mutation>) -> Vec<Edit> {
-    mutations.into_iter().map(Edit::Given).collect()
+fn edits_of(mutations: Vec<Mutation>) -> Vec<LeasedEdit> {
+    without_leases(mutations.into_iter().map(Edit::Given))
 }
 
-fn unknown_call() -> Failure {
-    Refusal::invalid("this store does not know the call").into()
+fn without_leases(edits: impl IntoIterator<Item = Edit>) -> Vec<LeasedEdit> {
+    edits.into_iter().map(LeasedEdit::from).collect()
+}
+
+fn unknown_call() -> Refusal {
+    Refusal::invalid("this store does not know the call")
 }

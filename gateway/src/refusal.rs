@@ -36,6 +36,7 @@ pub(crate) fn of_hosted(error: Error) -> Failure {
         Error::Txn(refusal) => refusal.into(),
         Error::Compute(error) => Failure::Compute(error),
         Error::Deadlock(deadlock) => Failure::Deadlock(deadlock),
+        Error::Lease(error) => Failure::Lease(error),
         Error::TimedOut { .. } => Refusal::TimedOut.into(),
         error if error.is_undetermined() => Refusal::Undetermined.into(),
         other => of_forwarded(other, false).into(),

@@ -7,12 +7,15 @@
 //! - `get_each`: the gets of many transactions in one call;
 //! - `each`: the commands of many regions in one call;
 //! - `pessimistic`: locks in the leader's memory, and deadlocks;
+//! - `claim`: the locks of free keys;
+//! - `lease`: leases, and the changes that name them;
 //! - `computed`: changes that the store computes;
 //! - [`hosted`]: transactions that the store runs;
 //! - `clocks`: timestamps of the past, and trouble with clocks;
 //! - `error`: why a call was refused, and locks.
 
 mod answer;
+mod claim;
 mod clocks;
 mod computed;
 mod each;
@@ -21,6 +24,7 @@ mod garbage;
 mod get_each;
 pub mod hosted;
 mod in_region;
+mod lease;
 mod parts;
 mod pessimistic;
 mod request;
@@ -29,12 +33,16 @@ mod scan;
 mod tests;
 
 pub use answer::{Found, LockPage, Resolved, TxnPage, TxnPair};
+#[doc(hidden)]
+pub use claim::Claim;
 pub use clocks::{AskClocks, ClockJump, ClockReport, PastTimestamp, TimestampAgo};
 pub use each::{CommandResult, Commands, SharedCommand};
 pub use error::Failure;
 pub use garbage::{BARRIERS_MAX, GcBarrier, GetSafePoints, SafePointsReport};
 pub use get_each::KeysAt;
 pub use in_region::{Header, InRegion, Place, TxnCommand};
+#[doc(hidden)]
+pub use lease::{LeasedEdit, Leases};
 pub use pessimistic::{Cycle, HeldLocks, LockOutcome};
 pub use request::{GetKeys, GetTimestamps, RefreshKeys, ResolveLocks, ScanLocks, TIMESTAMPS_MAX};
 pub use scan::ScanKeys;
@@ -46,10 +54,12 @@ use crate::interface::DecodeError;
 use crate::interface::interface;
 use crate::server::{AnswerRoom, Ticket};
 use pinion_txn::deadlock::Wait;
+use pinion_txn::lease::LeaseCall;
 use pinion_txn::{Key, Mutation, command};
 pub use pinion_types::Issued;
 use pinion_types::TxnRefusal;
 use std::rc::Rc;
+use std::time::Duration;
 
 /// Reads keys.
 pub type Get = InRegion<GetKeys>;
@@ -85,6 +95,9 @@ pub type RenewLocks = InRegion<HeldLocks<false>>;
 pub type UnlockKeys = InRegion<HeldLocks<true>>;
 /// A prewrite with changes that the store computes.
 pub type PrewriteComputed = InRegion<command::ComputedPrewrite>;
+/// Takes the pessimistic locks of free keys.
+#[doc(hidden)]
+pub type ClaimKeys = InRegion<Claim>;
 
 interface! {
     /// The calls of transactions, as a store serves them. The inner error says that a rule of
@@ -140,6 +153,10 @@ interface! {
         @23 report_wait(Wait);
         /// A prewrite with changes that the store computes.
         @24 prewrite_computed(PrewriteComputed);
+        /// Takes the pessimistic locks of free keys.
+        @25 claim_keys(ClaimKeys);
+        /// Asks the lease keeper, if the store leads the system region.
+        @26 lease(LeaseCall);
     }
     and {
         /// Serves the interface `Txn` to the connection that has this room, if the store can.
@@ -190,6 +207,17 @@ pub enum TxnKv {
 }
 
 impl TxnCall {
+    /// Lets the call wait for a lock only as long as a commit takes.
+    pub(crate) fn shorten_wait(&mut self) {
+        if let Self::LockKeys(InRegion { header, .. })
+        | Self::Prewrite(InRegion { header, .. })
+        | Self::PrewriteComputed(InRegion { header, .. })
+        | Self::AtomicWrite(InRegion { header, .. }) = self
+        {
+            header.lock_wait = header.lock_wait.min(Duration::from_millis(10));
+        }
+    }
+
     /// The header and the key of a get or a write of a single key.
     pub(crate) fn single_key(&self) -> Option<(&Header, &Key)> {
         let (header, mutations) = match self {

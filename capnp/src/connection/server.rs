@@ -33,6 +33,7 @@ mod hosted;
 mod permits;
 mod plain_get;
 mod pool;
+mod presence;
 mod room;
 mod tickets;
 mod turns;
@@ -48,6 +49,8 @@ pub use gets::ReadyGets;
 pub use permits::check_range;
 use pinion_security::{Barred, Session};
 pub use pool::{Crowded, Pool, Traffic};
+#[doc(hidden)]
+pub use presence::Presence;
 pub use room::{AnswerRoom, TakenRoom};
 use std::future::poll_fn;
 use std::io;

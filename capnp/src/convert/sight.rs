@@ -41,6 +41,12 @@ fn seen<T: Clone>(error: &T, hide: impl FnOnce(&Prefixes, &mut T)) -> Cow<'_, T>
     Cow::Owned(error)
 }
 
+/// Whether an answer may name a key that its call has not named.
+pub(crate) fn is_visible(key: &[u8]) -> bool {
+    let may_read = |keys: &Prefixes| keys.has_key(Access::Read, key);
+    LENT.with_borrow(|rights| rights.as_ref().is_none_or(|it| it.prefixes().is_some_and(may_read)))
+}
+
 pub(crate) fn refusal(error: &Refusal) -> Cow<'_, Refusal> {
     seen(error, hide_in_refusal)
 }
@@ -57,7 +63,7 @@ pub(crate) fn failure(error: &Failure) -> Cow<'_, Failure> {
             hide_key(keys, key);
         }
         // These are about the caller's own changes.
-        Failure::Compute(_) => {}
+        Failure::Compute(_) | Failure::Lease(_) => {}
     })
 }
 

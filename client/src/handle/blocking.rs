@@ -1,9 +1,9 @@
 //! Transactions and snapshots for programs without an executor.
 
-use super::transaction::Tries;
 use super::{Blocking, ScanIter, SendSnapshot, SendTransaction, block_on};
-use crate::{At, Error, Operation, Timestamp, TxnOptions, TxnRange};
+use crate::{At, Error, LeaseId, Operation, Timestamp, TxnOptions, TxnRange};
 use bytes::Bytes;
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// A [`SendTransaction`] whose reads and commit block the thread.
@@ -27,12 +27,13 @@ impl Blocking<'_> {
         options: TxnOptions,
         mut work: impl FnMut(&BlockingTransaction) -> Result<T, E>,
     ) -> Result<T, E> {
-        let mut tries = Tries::new(self.0, options);
+        let mut transaction =
+            BlockingTransaction(block_on(SendTransaction::first_try(self.0, options))?);
         loop {
-            let transaction = BlockingTransaction(block_on(tries.begin())?);
             let result = work(&transaction);
-            if let Some(result) = block_on(tries.finish(transaction.0, result)) {
-                return result;
+            match block_on(transaction.0.finish(result)) {
+                ControlFlow::Continue(next) => transaction.0 = next,
+                ControlFlow::Break(result) => return result,
             }
         }
     }
@@ -100,6 +101,21 @@ impl BlockingTransaction {
     /// Waits in line for keys, and returns their newest values; see [`SendTransaction::lock`].
     pub fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         block_on(self.0.lock(keys))
+    }
+
+    /// Locks the first free keys of a range; see [`SendTransaction::lock_free`].
+    pub fn lock_free(&self, range: &TxnRange) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
+        block_on(self.0.lock_free(range))
+    }
+
+    /// Gives a key a value until a lease ends; see [`SendTransaction::put_leased`].
+    pub fn put_leased(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Result<(), Error> {
+        block_on(self.0.put_leased(key, value, lease))
+    }
+
+    /// Makes the commit fail unless a lease lives; see [`SendTransaction::demand_lease`].
+    pub fn demand_lease(&self, lease: LeaseId) {
+        self.0.demand_lease(lease);
     }
 
     /// Whether the transaction is serializable; see [`SendTransaction::set_serializable`].

@@ -1,21 +1,17 @@
 //! A transaction that any thread can use.
 //!
-//! A task on the client's thread owns the [`Transaction`] (`owner`). A read or a commit is a call
-//! of the client, and counts towards `calls_max` only while it runs. Writes wait in a `buffer`
-//! until the next call.
+//! A task on the client's thread owns the [`Transaction`] (`owner`), and runs its tries. Writes
+//! wait in a `buffer` until the next read or the commit.
 
 mod buffer;
 mod owner;
 
 use super::{Client, ScanStream};
-use crate::retry::{Failure, Pause, Retry};
-use crate::{
-    ClientError, Error, Footprint, Operation, Refusal, Timestamp, Transaction, TxnOptions, TxnPage,
-    TxnRange,
-};
+use crate::{Error, LeaseId, Operation, Timestamp, Transaction, TxnOptions, TxnPage, TxnRange};
 use bytes::Bytes;
-use owner::Owner;
-use std::sync::atomic::{AtomicBool, Ordering};
+use owner::{Next, Owner};
+use std::ops::ControlFlow;
+use std::sync::OnceLock;
 
 /// A transaction for any thread and any executor. It reads the snapshot of its beginning and its
 /// own writes. No store sees a write before the commit, so dropping the transaction rolls it back.
@@ -24,17 +20,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[must_use = "dropping a transaction rolls it back"]
 pub struct SendTransaction {
     owner: Owner,
-    client: Client,
-    /// Whether a read has failed with an error that a new transaction may not get.
-    is_retryable: AtomicBool,
+    /// The first error of a read that a new transaction may not get.
+    retryable: OnceLock<Error>,
 }
 
 impl Client {
     /// Begins a transaction. Nothing runs it again after a conflict; [`Self::transact_with`] does.
     /// `options.timeout` applies to the beginning, to each read, and to the commit.
     pub async fn begin(&self, options: TxnOptions) -> Result<SendTransaction, Error> {
-        let owner = self.run(move |cluster| Owner::begin(cluster, options, None)).await?;
-        Ok(SendTransaction::new(self, owner))
+        SendTransaction::start(self, options, false).await
     }
 
     /// Runs `work` in a transaction on the caller's executor, and commits if it returns `Ok`.
@@ -48,29 +42,25 @@ impl Client {
     /// reads and commits fail.
     ///
     /// # Errors
-    /// The error of the last try. [`Error::TxnUndetermined`] is never retried.
+    /// The error of the last try. It is undetermined only if the cluster stays away.
     // With `AsyncFn` or `AsyncFnMut`, rustc cannot prove the future `Send` if `work` borrows.
     pub async fn transact_with<T, E: From<Error>>(
         &self,
         options: TxnOptions,
         work: impl AsyncFnOnce(&SendTransaction) -> Result<T, E> + Clone,
     ) -> Result<T, E> {
-        let mut tries = Tries::new(self, options);
+        let mut transaction = SendTransaction::first_try(self, options).await?;
         loop {
-            let transaction = tries.begin().await?;
             let result = work.clone()(&transaction).await;
-            if let Some(result) = tries.finish(transaction, result).await {
-                return result;
+            match transaction.finish(result).await {
+                ControlFlow::Continue(next) => transaction = next,
+                ControlFlow::Break(result) => return result,
             }
         }
     }
 }
 
 impl SendTransaction {
-    fn new(client: &Client, owner: Owner) -> Self {
-        Self { owner, client: client.clone(), is_retryable: AtomicBool::new(false) }
-    }
-
     /// The timestamp that identifies the transaction.
     pub fn start_ts(&self) -> Timestamp {
         self.owner.start_ts
@@ -116,7 +106,10 @@ impl SendTransaction {
     /// Commits, and returns the timestamp; see [`Transaction::commit`]. If the future is dropped
     /// after its first poll, the transaction may still commit.
     pub async fn commit(self) -> Result<Timestamp, Error> {
-        self.commit_or_footprint().await?.map_err(|(error, _)| error)
+        match self.owner.end(Ok(())).await {
+            Next::Done(done) => done,
+            Next::Try(_) => unreachable!("a closure only borrows its transaction"),
+        }
     }
 
     /// Lets the store compute a key's value; see [`Transaction::compute`].
@@ -129,6 +122,23 @@ impl SendTransaction {
     pub async fn lock(&self, keys: &[impl AsRef<[u8]>]) -> Result<Vec<Option<Bytes>>, Error> {
         let keys = super::owned(keys);
         self.read(async move |transaction| transaction.lock(&keys).await).await
+    }
+
+    /// Locks the first free keys of a range; see [`Transaction::lock_free`].
+    pub async fn lock_free(&self, range: &TxnRange) -> Result<Vec<(Vec<u8>, Bytes)>, Error> {
+        let range = range.clone();
+        self.read(async move |transaction| transaction.lock_free(&range).await).await
+    }
+
+    /// Gives a key a value until a lease ends; see [`Transaction::put_leased`].
+    pub async fn put_leased(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Result<(), Error> {
+        let (key, value) = (key.to_vec(), value.to_vec());
+        self.read(async move |transaction| transaction.put_leased(&key, &value, lease)).await
+    }
+
+    /// Makes the commit fail unless a lease lives; see [`Transaction::demand_lease`].
+    pub fn demand_lease(&self, lease: LeaseId) {
+        self.owner.buffer.set(move |transaction| transaction.demand_lease(lease));
     }
 
     /// Whether the transaction is serializable; see [`Transaction::set_serializable`].
@@ -146,11 +156,6 @@ impl SendTransaction {
         self.owner.buffer.set(move |transaction| transaction.set_from_replicas(from_replicas));
     }
 
-    async fn commit_or_footprint(self) -> Result<Result<Timestamp, (Error, Footprint)>, Error> {
-        let Self { owner, client, .. } = self;
-        client.run(move |_| owner.commit()).await
-    }
-
     /// Discards the writes, as dropping the transaction does.
     pub fn rollback(self) {
         drop(self);
@@ -164,91 +169,44 @@ impl SendTransaction {
         &self,
         read: impl AsyncFnOnce(&Transaction) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        let owner = self.owner.clone();
-        let result = self.client.run(move |_| owner.read(read)).await;
-        if result.as_ref().is_err_and(Error::is_retryable) {
-            self.is_retryable.store(true, Ordering::Relaxed);
+        let result = self.owner.read(read).await;
+        if let Err(error) = &result
+            && error.is_retryable()
+        {
+            self.retryable.get_or_init(|| error.clone());
         }
         result
     }
-}
 
-/// The tries of one `transact_with`. They use the clock and the timers of the client's thread,
-/// because the caller's executor is unknown.
-pub(super) struct Tries<'a> {
-    client: &'a Client,
-    options: TxnOptions,
-    /// `None` before the first try.
-    retry: Option<Retry>,
-    footprint: Option<Footprint>,
-}
-
-impl<'a> Tries<'a> {
-    pub(super) fn new(client: &'a Client, options: TxnOptions) -> Self {
-        Self { client, options, retry: None, footprint: None }
-    }
-
-    /// Begins the transaction of the next try.
-    pub(super) async fn begin(&mut self) -> Result<SendTransaction, Error> {
-        // The error of the last wait in line, if it has left little time for the present one.
-        let mut cause = None;
-        loop {
-            let begun = self.begin_without_locks().await;
-            let transaction = begun.map_err(|error| error.unless_late_for(cause.take()))?;
-            let Some(footprint) = self.footprint.take() else { return Ok(transaction) };
-            let follow = async move |transaction: &Transaction| transaction.follow(footprint).await;
-            let Err(error) = transaction.read(follow).await else { return Ok(transaction) };
-            if self.finish::<(), Error>(transaction, Err(error.clone())).await.is_some() {
-                return Err(error.unless_late_for(cause));
-            }
-            cause = self.retry.as_ref().is_some_and(Retry::had_little_time).then_some(error);
+    async fn start(client: &Client, options: TxnOptions, repeats: bool) -> Result<Self, Error> {
+        match Owner::start(client, options, repeats).await {
+            Next::Try(owner) => Ok(Self { owner, retryable: OnceLock::new() }),
+            Next::Done(done) => Err(done.expect_err("no try has run")),
         }
     }
 
-    async fn begin_without_locks(&mut self) -> Result<SendTransaction, Error> {
-        let (options, retry) = (self.options.clone(), self.retry.take());
-        let begun = self.client.run(move |cluster| async move {
-            let retry = retry.unwrap_or_else(|| Retry::new(options.timeout));
-            Ok((Owner::begin(cluster, options, Some(retry.deadline)).await?, retry))
-        });
-        let (owner, retry) = begun.await?;
-        self.retry = Some(retry);
-        Ok(SendTransaction::new(self.client, owner))
+    /// The first try of a transaction that runs until it commits.
+    pub(super) async fn first_try(client: &Client, options: TxnOptions) -> Result<Self, Error> {
+        Self::start(client, options, true).await
     }
 
-    /// Commits or rolls back, as the closure's `result` demands. Returns the caller's result, or
-    /// `None` when the next try is due.
+    /// Commits or rolls back, as the closure's `result` demands. Goes on with the next try, or
+    /// ends with the caller's result.
     pub(super) async fn finish<T, E: From<Error>>(
-        &mut self,
-        transaction: SendTransaction,
+        self,
         result: Result<T, E>,
-    ) -> Option<Result<T, E>> {
-        let (footprint, error) = match result {
-            Ok(value) => match transaction.commit_or_footprint().await {
-                Ok(Ok(_)) => return Some(Ok(value)),
-                Ok(Err((error, used))) => (error.is_retryable().then_some(used), error.into()),
-                Err(error) => (None, error.into()),
-            },
-            Err(error) if transaction.is_retryable.into_inner() => {
-                let owner = transaction.owner;
-                (self.client.run(move |_| owner.give_up()).await.ok(), error)
-            }
-            Err(error) => (None, error),
+    ) -> ControlFlow<Result<T, E>, Self> {
+        let end = match (result.is_ok(), self.retryable.into_inner()) {
+            (true, _) => Ok(()),
+            (false, Some(retryable)) => Err(retryable),
+            (false, None) => return ControlFlow::Break(result),
         };
-        self.footprint = footprint;
-        if self.footprint.is_some() && self.back_off().await { None } else { Some(Err(error)) }
-    }
-
-    /// Waits until the next try is due. Returns false if no try or no time is left.
-    async fn back_off(&mut self) -> bool {
-        let retry = self.retry.take().filter(|retry| retry.tries + 1 < self.options.tries_max);
-        let Some(mut retry) = retry else { return false };
-        let waited = self.client.run(move |_| async move {
-            let why = ClientError::Refused(Refusal::TimedOut);
-            retry.after(Failure::Again(why, Pause::None)).await?;
-            Ok(retry)
-        });
-        self.retry = waited.await.ok();
-        self.retry.is_some()
+        match self.owner.end(end.clone()).await {
+            Next::Try(owner) => ControlFlow::Continue(Self { owner, retryable: OnceLock::new() }),
+            Next::Done(Err(error)) if end.as_ref() != Err(&error) => {
+                ControlFlow::Break(Err(error.into()))
+            }
+            Next::Done(_) => ControlFlow::Break(result),
+        }
     }
 }

@@ -1,35 +1,62 @@
-//! The store's half of a transaction.
+//! This end of a transaction that a store runs.
 //!
-//! The client keeps the writes, and merges them into its reads, as it always does. The store reads
-//! the snapshot, takes the locks, and gets all writes with the commit. Until then a failure of the
-//! store has lost nothing, so it counts as a rollback and the transaction can be tried again.
+//! A thin client sends its writes with the next step. A client with prefixes keeps them, merges
+//! them into its reads as it always does, and sends them with the commit. Until then a failure of
+//! the store has lost nothing, so it counts as a rollback and the transaction can be tried again.
 
 use super::{GRACE, KEYS_AT_ONCE, found, in_parts, may_pass, page};
 use crate::retry::Retry;
 use crate::{ClientError, Cluster, Error, Timestamp, TxnOptions, TxnPage, TxnRefusal};
 use futures_util::future::{join, join_all};
 use pinion_capnp::Client as Connection;
-use pinion_capnp::client::RemoteTransaction;
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Step};
-use pinion_capnp::txn::{Failure, Found, ScanKeys};
-use pinion_runtime::Watch;
-use pinion_runtime::compiled_once;
+use pinion_capnp::client::{RemoteHost, RemoteTransaction};
+use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Step, message_bytes};
+use pinion_capnp::txn::{Failure, Found, LeasedEdit, ScanKeys};
+use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{Watch, compiled_once, now, spawn};
 use pinion_txn::Key;
-use pinion_txn::compute::Edit;
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::time::Duration;
 
 /// The longest time that a store gives a transaction. The client's own deadlines come first.
 const LIFE_MAX: Duration = Duration::from_mins(10);
 /// Bytes of one call's changes at most, unless its only change has more. They fit any message.
 const WRITE_BYTES_MAX: usize = 32 << 10;
+/// Bytes that a lease adds to a change.
+const LEASE_BYTES: usize = 64;
+/// How often the store hears from a transaction that may have locks.
+const SIGN_EVERY: Duration = Duration::from_secs(1);
 
 pub(crate) struct Hosted {
     remote: RemoteTransaction,
+    connection: Connection,
     watch: Watch,
+    /// Dropping it ends the task that gives signs of life.
+    signs: OnceCell<oneshot::Sender<()>>,
+    /// The keys that the caller has checked. The store must hear of that even if they are written.
+    pub(crate) checked: RefCell<BTreeSet<Key>>,
 }
 
 impl Hosted {
-    /// Begins a transaction, and returns the timestamp of its snapshot too.
+    /// Begins a transaction without waiting for the store.
+    pub(crate) fn open(
+        (connection, host): (&Connection, &RemoteHost),
+        watch: &Watch,
+        mut options: Begin,
+    ) -> Result<Self, ClientError> {
+        options.has_signs_of_life = true;
+        let (remote, connection, watch) = (host.begin(options)?, connection.clone(), watch.clone());
+        let hosted =
+            Self { remote, connection, watch, signs: OnceCell::new(), checked: RefCell::default() };
+        if options.is_pessimistic {
+            hosted.give_signs_of_life();
+        }
+        Ok(hosted)
+    }
+
+    /// Begins a transaction at any store, and returns the timestamp of its snapshot too.
     #[compiled_once(?Send)]
     pub(crate) async fn begin(
         cluster: &Cluster,
@@ -38,13 +65,13 @@ impl Hosted {
         let mut begin = Begin::within(LIFE_MAX);
         begin.is_strict = options.strict;
         let call = async |connection: Connection, _| {
-            let remote = connection.host().await?.begin(begin)?;
-            let answer = flatten(remote.call(&Step::Get(Vec::new())).await)?;
-            Ok((remote, answer))
+            let hosted =
+                Self::open((&connection, &connection.host().await?), &cluster.known.watch, begin)?;
+            let answer = flatten(hosted.remote.call(&Step::Get(Vec::new())).await)?;
+            Ok((hosted, answer))
         };
-        let (remote, answer) = cluster.at_host(false, &mut cluster.retry(), call).await?;
-        let (_, start_ts) = found(answer.map_err(Error::from_hosted)?);
-        Ok((Self { remote, watch: cluster.known.watch.clone() }, start_ts))
+        let (hosted, answer) = cluster.at_host(false, &mut cluster.retry(), call).await?;
+        Ok((hosted, found(answer.map_err(Error::from_hosted)?).1))
     }
 
     /// Reads keys from the snapshot, and returns its timestamp too.
@@ -75,44 +102,73 @@ impl Hosted {
         Ok(read_ts)
     }
 
-    /// Sends the changes and the commit, in one round trip.
-    #[compiled_once(?Send)]
-    pub(crate) async fn commit(
-        &self,
-        edits: Vec<Edit>,
-        is_serializable: bool,
-        retry: &Retry,
-    ) -> Result<Timestamp, Error> {
-        if self.remote.is_closed() {
-            return Err(Error::Txn(TxnRefusal::RolledBack));
-        }
-        let writes = parts(edits).into_iter().map(|part| self.remote.call(&Step::Edit(part)));
-        let writes = join_all(writes);
-        let step = if is_serializable { Step::CommitSerializable } else { Step::Commit };
-        let both = join(writes, self.remote.call(&step));
-        let Some((writes, commit)) = self.watch.until(retry.deadline + GRACE, both).await else {
-            return Err(Error::Undetermined(ClientError::TimedOut(retry.timeout)));
-        };
-        match flatten(commit) {
-            Ok(Ok(Reply::Committed(commit_ts))) => Ok(commit_ts),
-            Ok(Ok(_)) => unreachable!("an answer is read by its method"),
-            Ok(Err(failure)) => Err(Error::from_hosted(failure)),
-            Err(error) if error.may_be_committed() => Err(Error::Undetermined(error)),
-            Err(error) => {
-                // The commit does not know why a write was denied.
-                let mut errors = writes.into_iter().filter_map(Result::err);
-                let denied = errors.find(|error| matches!(error, ClientError::Denied(_)));
-                Err(before_commit(denied.unwrap_or(error)))
-            }
-        }
+    /// Does a step without writes.
+    pub(crate) async fn step(&self, step: &Step, retry: &Retry) -> Result<Reply, Error> {
+        self.exchange(Vec::new(), step, retry).await.map_err(or_rolled_back)
     }
 
+    /// Begins the next try, without a round trip of its own.
+    pub(crate) fn restart(&self) {
+        self.give_signs_of_life();
+        drop(self.remote.call(&Step::Restart));
+    }
+
+    /// Sends changes and a step, in one round trip.
     #[compiled_once(?Send)]
-    async fn step(&self, step: &Step, retry: &Retry) -> Result<Reply, Error> {
-        let after = retry.timeout;
-        let answer = self.watch.until(retry.deadline, self.remote.call(step)).await;
-        let answer = answer.ok_or(Error::TimedOut { after, last: ClientError::TimedOut(after) })?;
-        flatten(answer).map_err(before_commit)?.map_err(Error::from_hosted)
+    pub(crate) async fn exchange(
+        &self,
+        edits: Vec<LeasedEdit>,
+        step: &Step,
+        retry: &Retry,
+    ) -> Result<Reply, Error> {
+        if self.remote.is_closed() {
+            return Err(Error::Failed(ClientError::Closed("the call was not sent".to_owned())));
+        }
+        if matches!(step, Step::Lock(_) | Step::LockFree(_)) {
+            self.give_signs_of_life();
+        }
+        let is_commit = matches!(step, Step::Commit | Step::CommitSerializable);
+        let deadline = if is_commit { retry.deadline + GRACE } else { retry.deadline };
+        let write = |part| self.remote.call(&Step::EditLeased(part, String::new()));
+        let mut both =
+            pin!(join(join_all(parts(edits).into_iter().map(write)), self.remote.call(step)));
+        let mut answers = self.watch.until(deadline.min(now() + SIGN_EVERY), both.as_mut()).await;
+        if answers.is_none() {
+            // A commit may be waiting in line.
+            self.give_signs_of_life();
+            answers = self.watch.until(deadline, both).await;
+        }
+        let (writes, answer) =
+            answers.unwrap_or((Vec::new(), Err(ClientError::TimedOut(retry.timeout))));
+        // The step does not know why a write was denied.
+        let denied = writes.into_iter().find(|it| matches!(it, Err(ClientError::Denied(_))));
+        outcome(denied.unwrap_or(answer), is_commit)
+    }
+
+    fn give_signs_of_life(&self) {
+        self.signs.get_or_init(|| {
+            let (is_open, mut ended) = oneshot::channel();
+            let (connection, watch) = (self.connection.clone(), self.watch.clone());
+            drop(spawn(async move {
+                while watch.until(now() + SIGN_EVERY, &mut ended).await.is_none() {
+                    watch.until(now() + GRACE, connection.message_bytes_max()).await;
+                }
+            }));
+            is_open
+        });
+    }
+}
+
+/// What the answer to a call of `Txn` or `Transaction` means for its caller.
+pub(crate) fn outcome(
+    answer: Result<Answer, ClientError>,
+    is_commit: bool,
+) -> Result<Reply, Error> {
+    match flatten(answer) {
+        Ok(answer) => answer.map_err(Error::from_hosted),
+        Err(error) if is_commit && error.may_be_committed() => Err(Error::Undetermined(error)),
+        Err(ClientError::TimedOut(after)) => Err(Error::timed_out(after)),
+        Err(error) => Err(Error::from_sent(error, false)),
     }
 }
 
@@ -124,23 +180,24 @@ fn flatten(answer: Result<Answer, ClientError>) -> Result<Answer, ClientError> {
     }
 }
 
-/// The error of a step after which nothing is committed.
-fn before_commit(error: ClientError) -> Error {
+/// Makes an error retryable after which nothing is committed, and another store may do better.
+pub(crate) fn or_rolled_back(error: Error) -> Error {
+    use ClientError::{Closed, Io, Overloaded, TooManyCalls};
     match error {
-        ClientError::Closed(_)
-        | ClientError::Io(_)
-        | ClientError::Overloaded(_)
-        | ClientError::TooManyCalls(_) => Error::Txn(TxnRefusal::RolledBack),
-        ClientError::Refused(refusal) if may_pass(&refusal) => Error::Txn(TxnRefusal::RolledBack),
-        error => Error::from_sent(error, false),
+        Error::Failed(Closed(_) | Io(_) | Overloaded(_) | TooManyCalls(_)) => {
+            Error::Txn(TxnRefusal::RolledBack)
+        }
+        Error::Refused(refusal) if may_pass(&refusal) => Error::Txn(TxnRefusal::RolledBack),
+        error => error,
     }
 }
 
 /// Divides changes into calls.
-fn parts(edits: Vec<Edit>) -> Vec<Vec<Edit>> {
-    let (mut parts, mut bytes) = (Vec::<Vec<Edit>>::new(), WRITE_BYTES_MAX);
+fn parts(edits: Vec<LeasedEdit>) -> Vec<Vec<LeasedEdit>> {
+    let (mut parts, mut bytes) = (Vec::<Vec<LeasedEdit>>::new(), WRITE_BYTES_MAX);
     for edit in edits {
-        let size = pinion_capnp::txn::hosted::message_bytes(&edit);
+        let size =
+            edit.edit.as_ref().map_or(0, message_bytes) + edit.lease.map_or(0, |_| LEASE_BYTES);
         if bytes + size > WRITE_BYTES_MAX {
             parts.push(Vec::new());
             bytes = 0;

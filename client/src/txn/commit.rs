@@ -11,7 +11,7 @@
 //! whose region was split has written nothing, and goes on by another path.
 //!
 //! The client says that a transaction is aborted only if it can never commit: a rollback record
-//! stands on one of its keys, or one of them has a version that is later than its snapshot.
+//! stands on one of its keys, or every prewrite of one of them was refused.
 
 mod blocked;
 mod refresh;
@@ -29,11 +29,9 @@ use futures_util::{StreamExt as _, stream};
 use pinion_capnp::ClientError;
 use pinion_capnp::txn::InRegion;
 use pinion_runtime::{Instant, boxed, compiled_once, now};
-use pinion_txn::command::{
-    self, BatchRollback, CheckTxnStatus, CommitPath, ComputedPrewrite, Prewritten, TxnStatus,
-};
+use pinion_txn::command::{self, BatchRollback, CommitPath, ComputedPrewrite, Prewritten};
 use pinion_txn::compute::ComputeError;
-use pinion_txn::read::Fate;
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::cell::Cell;
@@ -111,6 +109,9 @@ impl Transaction {
         if let Some(host) = &self.snapshot.hosted {
             return self.commit_at_host(host).await;
         }
+        if self.leasing.is_in_use() {
+            return self.commit_with_leases().await;
+        }
         let locked = match self.reads_slowly() {
             true => self.prepare_commit().await?,
             false => Vec::new(),
@@ -123,7 +124,7 @@ impl Transaction {
             true => {
                 let Retry { deadline, timeout: after, .. } = self.snapshot.retry();
                 let issued = cluster.known.watch.until(deadline, cluster.timestamp()).await;
-                issued.ok_or(Error::TimedOut { after, last: ClientError::TimedOut(after) })??
+                issued.ok_or(Error::timed_out(after))??
             }
             false => cluster.known.clocks.observed(),
         };
@@ -195,7 +196,7 @@ impl<'a> Committing<'a> {
 
     fn fits_one_phase(&self, keys: usize) -> bool {
         keys <= KEYS_AT_ONCE_MAX
-            && self.transaction.bytes.get() <= ONE_PHASE_BYTES_MAX
+            && self.transaction.size.get().bytes <= ONE_PHASE_BYTES_MAX
             && self.reads_to_validate.is_none()
     }
 
@@ -377,9 +378,13 @@ impl<'a> Committing<'a> {
         (call.command.mutations, answer)
     }
 
+    /// Whether a prewrite has computed changes, or keys whose locks the caller relies on.
     fn has_computed(&self, prewrite: &command::Prewrite) -> bool {
         let computed = self.transaction.computed.borrow();
-        !computed.is_empty() && prewrite.mutations.iter().any(|it| computed.contains_key(&it.key))
+        let owned = self.transaction.locking.promised.borrow();
+        let is_named =
+            |it: &Mutation| computed.contains_key(&it.key) || owned.contains_key(&it.key);
+        computed.len() + owned.len() > 0 && prewrite.mutations.iter().any(is_named)
     }
 
     async fn send_computed(
@@ -388,6 +393,7 @@ impl<'a> Committing<'a> {
         InRegion { header, command }: &InRegion<command::Prewrite>,
     ) -> Result<Result<Result<Prewritten, ComputeError>, TxnRefusal>, ClientError> {
         let command = ComputedPrewrite::new(command.clone(), &self.transaction.computed.borrow());
+        let command = command.with_owned(&self.transaction.locking.promised.borrow());
         connection.ask_txn(&InRegion { header: header.clone(), command }).await
     }
 
@@ -497,8 +503,14 @@ impl<'a> Committing<'a> {
         let mut retry = Retry::new(Duration::from_secs(1));
         let refused = refused_key(&refusal).filter(|key| keys.contains(key));
         self.transaction.footprint.borrow_mut().of_commit = keys.to_vec();
-        // Every copy of the prewrite would have the same conflict.
-        if !self.is_doubtful && matches!(refusal, TxnRefusal::Conflict { .. }) {
+        // Every prewrite has its answer, and one was refused. The rollback records of a key's
+        // waiters would hold up its owner.
+        let needs_no_record = matches!(
+            refusal,
+            TxnRefusal::Conflict { .. }
+                | TxnRefusal::Locked(LockInfo { ttl_ms: PESSIMISTIC_TTL_MS, .. })
+        );
+        if !self.is_doubtful && needs_no_record {
             if self.may_have_locks.get() {
                 self.cluster.resolve_regions(start_ts, None, keys.to_vec());
             }
@@ -546,6 +558,7 @@ impl<'a> Committing<'a> {
 fn refused_key(refusal: &TxnRefusal) -> Option<Key> {
     match refusal {
         TxnRefusal::ConditionFailed(key)
+        | TxnRefusal::RefreshFailed(key)
         | TxnRefusal::Conflict { key, .. }
         | TxnRefusal::Locked(LockInfo { key, .. }) => Some(Key::new(key)),
         _ => None,
@@ -577,45 +590,5 @@ async fn signs_of_life(
         let mut retry = Retry::new(HEARTBEAT_EVERY);
         // If none arrives, others end the transaction, and its commit finds that.
         drop(Box::pin(cluster.txn_at(primary.stored(), &mut retry, &heartbeat)).await);
-    }
-}
-
-impl Cluster {
-    /// What became of a transaction, by its start and its primary key, as
-    /// [`Error::TxnUndetermined`] names them: when it was committed, or `None` if it was not and
-    /// never will be.
-    pub async fn txn_outcome(
-        &self,
-        start_ts: Timestamp,
-        primary: &[u8],
-    ) -> Result<Option<Timestamp>, Error> {
-        let key = Key::new(primary);
-        let mut retry = self.retry();
-        loop {
-            let question = CheckTxnStatus { start_ts, primary: key.clone(), reader: None };
-            let status = self.txn_at(key.stored(), &mut retry, &question).await?;
-            let lock = match status.map_err(Error::from_txn)? {
-                TxnStatus::Committed(commit_ts) => {
-                    self.known.clocks.observe(commit_ts);
-                    return Ok(Some(commit_ts));
-                }
-                TxnStatus::RolledBack => return Ok(None),
-                TxnStatus::Locked(lock) | TxnStatus::LockedAsync(lock, _) => lock,
-                TxnStatus::NotLocked => {
-                    // Nothing may come any more, or late: then it is refused.
-                    let rollback = BatchRollback { start_ts, keys: vec![key.clone()] };
-                    drop(self.txn_at(key.stored(), &mut retry, &rollback).await?);
-                    continue;
-                }
-            };
-            match self.get_past(&lock, None, &mut retry).await? {
-                Fate::Committed(commit_ts) => {
-                    self.known.clocks.observe(commit_ts);
-                    return Ok(Some(commit_ts));
-                }
-                Fate::NotUntil(Timestamp::MAX) => return Ok(None),
-                Fate::NotUntil(_) => self.wait_for(&lock, &mut retry).await?,
-            }
-        }
     }
 }

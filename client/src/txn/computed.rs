@@ -3,7 +3,8 @@
 //! A transaction that reads such a key must see the result, and must commit what it has seen. So it
 //! computes the value itself from its snapshot, and the key becomes an ordinary put.
 
-use super::{BYTES_MAX, Transaction, VALUE_BYTES_MAX, check_size};
+use super::Transaction;
+use super::limits::check_value;
 use crate::Error;
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::{self, Edit, Operation};
@@ -38,11 +39,9 @@ impl Transaction {
             let value = compute::apply(&key, own.value.as_deref(), &[operation])?;
             return self.mutate(Mutation { key, change: Change::Put(value), condition });
         }
-        check_size("a transactional value's bytes", VALUE_BYTES_MAX, operation.byte_len())?;
+        check_value(operation.byte_len())?;
         let bytes = operation.byte_len() + OPERATION_BYTES;
-        check_size("a transaction's bytes", BYTES_MAX, self.bytes.get() + bytes)?;
-        self.mutate_blindly(Mutation { key: key.clone(), change: Change::Check, condition })?;
-        self.bytes.update(|before| before + bytes);
+        self.mutate_with(Mutation { key: key.clone(), change: Change::Check, condition }, bytes)?;
         self.computed.borrow_mut().entry(key).or_default().push(operation);
         Ok(())
     }

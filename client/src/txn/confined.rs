@@ -3,13 +3,14 @@
 use super::pessimistic::unasked;
 use super::{Snapshot, Transaction, TxnRange};
 use crate::Error;
-use crate::hosted::Hosted;
+use crate::hosted::{Hosted, committed, or_rolled_back};
 use crate::retry::Retry;
-use pinion_capnp::txn::{Found, ScanKeys, TxnPage};
+use pinion_capnp::txn::hosted::{Reply, Step};
+use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
 use pinion_runtime::compiled_once;
 use pinion_security::{Access, Rights};
 use pinion_txn::compute::Edit;
-use pinion_txn::{Key, Mutation};
+use pinion_txn::{Change, Key, Mutation};
 use pinion_types::Timestamp;
 use std::rc::Rc;
 
@@ -79,16 +80,55 @@ impl Transaction {
             unasked(self.lock_at_host(host, self.writable(written.clone())).await)?;
         }
         self.footprint.borrow_mut().of_commit = written;
-        let (mut computed, mut edits) = (self.computed.take(), Vec::new());
-        for mutation in self.take_mutations() {
-            let Some(operations) = computed.remove(&mutation.key) else {
-                edits.push(Edit::Given(mutation));
+        let step = if self.is_serializable.get() { Step::CommitSerializable } else { Step::Commit };
+        let reply = host.exchange(self.take_edits(host), &step, &self.snapshot.retry()).await;
+        reply.map(committed).map_err(or_rolled_back)
+    }
+
+    /// Takes all that the store needs for the commit.
+    fn take_edits(&self, host: &Hosted) -> Vec<LeasedEdit> {
+        let (mut computed, leases, checked) =
+            (self.computed.take(), self.leasing.take(), host.checked.take());
+        let demand = |lease: &_| LeasedEdit { edit: None, lease: Some(*lease) };
+        let mut edits: Vec<LeasedEdit> = leases.demanded.iter().map(demand).collect();
+        for mut mutation in self.take_mutations() {
+            let key = mutation.key.clone();
+            if mutation.change != Change::Check && checked.contains(&key) {
+                let (change, condition) = (Change::Check, mutation.condition.take());
+                edits.push(Edit::Given(Mutation { key: key.clone(), change, condition }).into());
+            }
+            let Some(operations) = computed.remove(&key) else {
+                let lease = leases.attached.get(&key).copied();
+                edits.push(LeasedEdit { edit: Some(Edit::Given(mutation)), lease });
                 continue;
             };
-            let Mutation { key, mut condition, .. } = mutation;
-            let edit = |operation| Edit::Computed(key.clone(), operation, condition.take());
-            edits.extend(operations.into_iter().map(edit));
+            let edit =
+                |operation| Edit::Computed(key.clone(), operation, mutation.condition.take());
+            edits.extend(operations.into_iter().map(edit).map(LeasedEdit::from));
         }
-        host.commit(edits, self.is_serializable.get(), &self.snapshot.retry()).await
+        edits
+    }
+
+    pub(super) async fn lock_free_at_host(
+        &self,
+        host: &Hosted,
+        range: &TxnRange,
+    ) -> Result<Vec<TxnPair>, Error> {
+        let (mut pairs, retry) = (Vec::new(), self.snapshot.retry());
+        while let limit @ 1.. = range.0.limit.saturating_sub(pairs.len()) {
+            let step = Step::LockFree(ScanKeys { limit, ..range.0.clone() });
+            let Reply::Page(mut page, read_ts) = host.step(&step, &retry).await? else {
+                unreachable!("an answer is read by its method")
+            };
+            self.snapshot.read_ts.update(|known| known.max(read_ts));
+            let is_last = page.pairs.len() < limit;
+            // The store does not know the writes yet.
+            page.pairs.retain(|pair| !self.writes.borrow().contains_key(&Key::new(&pair.key)));
+            pairs.append(&mut page.pairs);
+            if is_last {
+                break;
+            }
+        }
+        Ok(pairs)
     }
 }

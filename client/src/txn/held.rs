@@ -1,5 +1,6 @@
 //! The task that prolongs a transaction's pessimistic locks, and ends them after the transaction.
 
+use super::Transaction;
 use super::commit::CALLS_MAX;
 use crate::Cluster;
 use crate::retry::Retry;
@@ -7,7 +8,7 @@ use futures_util::{StreamExt as _, stream};
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{HeldLocks, InRegion, TxnKv};
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, now, spawn};
+use pinion_runtime::{now, spawn};
 use pinion_txn::Key;
 use pinion_types::{Timestamp, TxnRefusal};
 use std::cell::RefCell;
@@ -17,6 +18,8 @@ use std::time::Duration;
 
 /// How often the locks are prolonged. A store keeps them three times as long.
 const RENEW_EVERY: Duration = Duration::from_secs(1);
+/// How soon a caller's sign of life is passed on. Its locks outlast its silence by this much.
+const LISTEN_EVERY: Duration = Duration::from_millis(400);
 
 /// The keys that a transaction has asked for. Dropping this gives them up.
 pub(super) struct Held {
@@ -26,14 +29,21 @@ pub(super) struct Held {
 }
 
 impl Held {
-    /// Starts the task. After `deadline` it lets the locks expire.
-    pub(super) fn new(cluster: &Cluster, start_ts: Timestamp, deadline: Option<Instant>) -> Self {
+    /// Starts the task. It lets the locks expire after the transaction's deadline, and while its
+    /// caller is silent.
+    pub(super) fn new(Transaction { snapshot, start_ts, patience, .. }: &Transaction) -> Self {
+        let (cluster, deadline, start_ts) =
+            (snapshot.cluster().clone(), snapshot.deadline, *start_ts);
         let (is_alive, mut ended) = oneshot::channel();
         let held = Self { cluster: cluster.clone(), keys: Rc::default(), _is_alive: is_alive };
-        let (cluster, keys) = (cluster.clone(), held.keys.clone());
+        let (keys, caller) = (held.keys.clone(), patience.caller.clone());
+        let silence = move || caller.as_ref()?.silence();
+        let every = if silence().is_some() { LISTEN_EVERY } else { RENEW_EVERY };
         drop(spawn(async move {
-            while cluster.known.watch.until(now() + RENEW_EVERY, &mut ended).await.is_none() {
-                if deadline.is_none_or(|deadline| now() < deadline) {
+            let mut looked = now();
+            while cluster.known.watch.until(now() + every, &mut ended).await.is_none() {
+                let is_heard = silence() <= Some(std::mem::replace(&mut looked, now()).elapsed());
+                if is_heard && deadline.is_none_or(|deadline| now() < deadline) {
                     let keys = keys.borrow().iter().cloned().collect();
                     Box::pin(tell::<false>(&cluster, start_ts, keys)).await;
                 }

@@ -1,13 +1,14 @@
 //! Reads and changes in the terms of the wire: keys with their versions, changes with conditions.
 
-use super::{BYTES_MAX, Snapshot, Transaction, TxnOptions, VALUE_BYTES_MAX, check_size};
+use super::{Caller, Patience, Snapshot, Transaction, TxnOptions, value_len};
 use crate::{Cluster, Error};
 use futures_util::future::try_join_all;
-use pinion_capnp::txn::Found;
+use pinion_capnp::txn::{Found, LeasedEdit};
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Up to so many keys join the gets of other transactions. More keys fill calls of their own.
@@ -102,15 +103,21 @@ impl Transaction {
     /// As [`Self::put`], and for a condition on a key that the transaction has changed already.
     pub fn mutate(&self, mutation: Mutation) -> Result<(), Error> {
         if mutation.change == Change::Check {
-            self.seen.borrow_mut().keys.insert(mutation.key.clone());
+            self.note_checked(mutation.key.clone());
         }
         self.mutate_blindly(mutation)
     }
 
     /// The same, but a check does not depend on the snapshot.
-    pub(super) fn mutate_blindly(
+    pub(super) fn mutate_blindly(&self, mutation: Mutation) -> Result<(), Error> {
+        self.mutate_with(mutation, 0)
+    }
+
+    /// The same, and counts `more` bytes.
+    pub(super) fn mutate_with(
         &self,
         Mutation { key, change, condition }: Mutation,
+        more: usize,
     ) -> Result<(), Error> {
         let is_written = self.writes.borrow().contains_key(&key);
         if is_written && condition.is_some() {
@@ -118,16 +125,19 @@ impl Transaction {
             return Err(Refusal::invalid(text).into());
         }
         if is_written && change == Change::Check {
+            self.size.set(self.size.get().with_bytes(more)?);
             return Ok(());
         }
-        let value_bytes = change.value().map_or(0, <[u8]>::len);
-        check_size("a transactional value's bytes", VALUE_BYTES_MAX, value_bytes)?;
-        let compared = condition_bytes(condition.as_ref());
-        check_size("a transaction's bytes", BYTES_MAX, self.bytes.get() + compared)?;
-        self.write(&key.caller_key_inline(), |_| change)?;
-        self.bytes.update(|bytes| bytes + compared);
+        let bytes = (value_len(&change), more + condition_bytes(condition.as_ref()));
+        self.write(&key.caller_key_inline(), bytes, |_| change)?;
         self.conditions.borrow_mut().extend(condition.map(|condition| (key, condition)));
         Ok(())
+    }
+
+    /// Bytes of the value that the transaction has for a key, if it changes or checks the key.
+    #[doc(hidden)]
+    pub fn written_bytes(&self, key: &Key) -> Option<usize> {
+        self.writes.borrow().get(key).map(value_len)
     }
 
     /// Takes the changes with their conditions, in the order of their keys.
@@ -169,21 +179,36 @@ impl Cluster {
         timeout: Duration,
         lock_wait: Duration,
     ) -> Result<Timestamp, Error> {
+        if self.is_confined() && !edits.is_empty() {
+            return Box::pin(self.hosted_write(edits.to_vec(), timeout)).await;
+        }
+        let edits: Vec<LeasedEdit> = edits.iter().cloned().map(LeasedEdit::from).collect();
+        self.edit_for((None, ""), &edits, timeout, lock_wait).await
+    }
+
+    /// Like [`Self::edit_all`], for a caller of a store and its user.
+    #[doc(hidden)]
+    pub async fn edit_for(
+        &self,
+        (caller, user): (Option<Rc<dyn Caller>>, &str),
+        edits: &[LeasedEdit],
+        timeout: Duration,
+        lock_wait: Duration,
+    ) -> Result<Timestamp, Error> {
         if edits.is_empty() {
             return Err(Refusal::invalid("there is nothing to change").into());
-        }
-        if self.is_confined() {
-            return Box::pin(self.hosted_write(edits.to_vec(), timeout)).await;
         }
         let options = TxnOptions { timeout, ..TxnOptions::default() };
         let write = async |transaction: &Transaction| {
             edits.iter().try_for_each(|edit| match edit.clone() {
-                Edit::Given(mutation) => transaction.mutate_blindly(mutation),
-                computed @ Edit::Computed(..) => transaction.edit(computed),
+                LeasedEdit { edit: Some(Edit::Given(mutation)), lease: None } => {
+                    transaction.mutate_blindly(mutation)
+                }
+                other => transaction.edit_leased(other, user),
             })
         };
-        let waits_until = Some(pinion_runtime::now() + lock_wait);
-        let written = self.run_until_committed(options, waits_until, write).await;
+        let patience = Patience::until(pinion_runtime::now() + lock_wait, caller);
+        let written = self.run_until_committed(options, patience, write).await;
         // What this client writes next follows the change that was in the way.
         if matches!(written, Err(Error::Txn(TxnRefusal::ConditionFailed(_)) | Error::Compute(_)))
             && let Ok(now) = self.timestamp().await

@@ -2,18 +2,20 @@
 //!
 //! A lock comes with the key's newest version. If that is later than the snapshot, the snapshot
 //! moves forward, provided that nothing which was read has changed. So the transaction still reads
-//! one snapshot, and its commit checks for conflicts as any other does. A lock that is lost costs
-//! another try at most.
+//! one snapshot, and its commit checks for conflicts as any other does. The commit also names when each
+//! lock was taken, and fails if the lock has had a later owner that committed.
 
 use super::commit::KEYS_AT_ONCE_MAX;
 use super::held::Held;
+use super::lines::Place;
 use super::refresh::{AtLock, Refresh};
 use super::reported_wait::ReportedWait;
-use super::{Transaction, has_passed, is_alive};
+use super::{Transaction, is_alive};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Error};
 use bytes::Bytes;
 use futures_util::lock::Mutex;
+use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::{Found, LockOutcome};
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_security::Rights;
@@ -23,8 +25,8 @@ use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
-use std::mem::take;
+use std::collections::BTreeMap;
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -46,6 +48,8 @@ pub(super) struct Locking {
     is_pessimistic: Cell<bool>,
     /// The rights of the caller for whom a store runs it.
     pub(super) for_whom: RefCell<Option<Rc<Rights>>>,
+    /// The keys that the caller has asked for, each with the timestamp that came with its lock.
+    pub(super) promised: RefCell<BTreeMap<Key, Timestamp>>,
     /// `None` until it asks for a lock.
     state: RefCell<Option<Box<State>>>,
     /// A transaction waits for one key at a time.
@@ -55,11 +59,9 @@ pub(super) struct Locking {
 struct State {
     /// The locks, or the error with which they and the transaction have ended.
     held: Result<Held, Error>,
-    /// The keys that it has got, with their versions at a timestamp where those were sent.
-    locked: BTreeMap<Key, Option<(Found, Timestamp)>>,
+    /// The keys that it has, each with the timestamp of its lock, and its version if that was sent.
+    locked: BTreeMap<Key, (Option<Found>, Timestamp)>,
     kept_bytes: usize,
-    /// Those that the caller has asked for.
-    promised: BTreeSet<Key>,
     /// The snapshot must move here. A caller may drop a wait before it has.
     newest_ts: Timestamp,
 }
@@ -77,6 +79,9 @@ struct Waiting<'a> {
     /// The lock that the last answer has named.
     in_the_way: Option<LockInfo>,
     reported: ReportedWait,
+    begun: Instant,
+    /// Its place among the client's waiters for its first key, until it has that.
+    place: Option<Place<'a>>,
 }
 
 impl Locking {
@@ -99,7 +104,7 @@ impl Locking {
         let state = self.state.borrow();
         let locked = &state.as_ref()?.locked;
         let version = |key| match locked.get(key)? {
-            Some((found, ts)) if *ts == read_ts => Some(found.clone()),
+            (Some(found), ts) if *ts == read_ts => Some(found.clone()),
             _ => None,
         };
         Some(keys.iter().map(version).collect())
@@ -113,16 +118,13 @@ impl Locking {
     }
 
     /// Notes that the transaction is going to ask for keys.
-    fn ask_for(&self, transaction: &Transaction, keys: &[Key]) {
-        let snapshot = &transaction.snapshot;
+    pub(super) fn ask_for(&self, transaction: &Transaction, keys: &[Key]) {
         let mut state = self.state.borrow_mut();
         let state = state.get_or_insert_with(|| {
-            let held = Held::new(snapshot.cluster(), transaction.start_ts, snapshot.deadline);
             Box::new(State {
-                held: Ok(held),
+                held: Ok(Held::new(transaction)),
                 locked: BTreeMap::new(),
                 kept_bytes: 0,
-                promised: BTreeSet::new(),
                 newest_ts: Timestamp::ZERO,
             })
         });
@@ -140,17 +142,25 @@ impl Locking {
                 state.kept_bytes += value.as_ref().map_or(0, Bytes::len);
                 state.kept_bytes <= KEPT_BYTES_MAX
             });
-            let found = version.map(|(value, commit_ts)| (Found { value, commit_ts }, read_ts));
-            state.locked.insert(key.clone(), found);
+            let found = version.map(|(value, commit_ts)| Found { value, commit_ts });
+            state.locked.insert(key.clone(), (found, read_ts));
         }
     }
 
+    /// Notes that the caller relies on the locks of these keys. It may have waited for them before,
+    /// unknown to it: what others have committed since then fails its commit too.
+    pub(super) fn promise(&self, keys: Vec<Key>) {
+        let Some(state) = &*self.state.borrow() else { return };
+        let since = |key| state.locked.get(&key).map(|(_, since)| (key, *since));
+        self.promised.borrow_mut().extend(keys.into_iter().filter_map(since));
+    }
+
     /// Whether `is_so` holds for the keys that it has got.
-    fn has(&self, is_so: impl FnOnce(&BTreeMap<Key, Option<(Found, Timestamp)>>) -> bool) -> bool {
+    fn has(&self, is_so: impl FnOnce(&BTreeMap<Key, (Option<Found>, Timestamp)>) -> bool) -> bool {
         self.state.borrow().as_ref().is_some_and(|state| is_so(&state.locked))
     }
 
-    fn end(&self, error: &Error) {
+    pub(super) fn end(&self, error: &Error) {
         if let Some(state) = &mut *self.state.borrow_mut() {
             state.held = Err(error.clone());
         }
@@ -165,8 +175,8 @@ impl Transaction {
     }
 
     /// Waits in line for keys, and returns their newest values, in their order. Nobody else changes
-    /// them between then and the commit, or else the commit fails. A commit without writes
-    /// checks no locks.
+    /// them between then and the commit, or else the commit fails. The snapshot then has all that
+    /// earlier owners have committed. A commit without writes checks no locks.
     ///
     /// # Errors
     /// [`Error::Deadlock`], [`TxnRefusal::Locked`] if the time ends in line, and
@@ -186,9 +196,7 @@ impl Transaction {
     /// Like [`Self::lock`], without the values.
     pub async fn wait_for_locks(&self, keys: Vec<Key>) -> Result<(), Error> {
         self.lock_and_move(keys.clone()).await.inspect_err(|error| self.locking.end(error))?;
-        if let Some(state) = &mut *self.locking.state.borrow_mut() {
-            state.promised.extend(keys);
-        }
+        self.locking.promise(keys);
         Ok(())
     }
 
@@ -201,9 +209,8 @@ impl Transaction {
 
     /// Adds a check for each key that the caller has locked and not written.
     pub(super) fn check_locked_keys(&self) -> Result<(), Error> {
-        let keys = self.locking.state.borrow_mut().as_mut().map(|it| take(&mut it.promised));
         let check = |key| self.mutate_blindly(Mutation::new(key, Change::Check));
-        keys.into_iter().flatten().try_for_each(check)
+        self.locking.promised.borrow().keys().cloned().try_for_each(check)
     }
 
     /// Locks keys, and moves the snapshot to where it has their newest versions.
@@ -274,6 +281,8 @@ impl<'a> Waiting<'a> {
             behind: None,
             in_the_way: None,
             reported: ReportedWait::default(),
+            begun: now(),
+            place: None,
         }
     }
 
@@ -287,6 +296,7 @@ impl<'a> Waiting<'a> {
         keys.sort_unstable();
         keys.dedup();
         let (mut rest, mut at_once) = (keys.as_slice(), KEYS_AT_ONCE_MAX);
+        let mut turn = self.line_up(keys.first()).await?;
         while let Some(first) = rest.first() {
             locking.ask_for(self.transaction, &[]);
             let entry = match cluster.locate(first.stored()).await {
@@ -302,7 +312,8 @@ impl<'a> Waiting<'a> {
             let has_locks = locking.has(|locked| !locked.is_empty());
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
             // The store's answer names the lock, and must come before the deadline.
-            let wait = wait.min(self.retry.deadline.since(now()) / 2);
+            let wait =
+                self.transaction.patience.shorten(wait).min(self.retry.deadline.since(now()) / 2);
             let mut request = LockKeys::new(*start_ts, self.read_ts, part.to_vec());
             request.keys_only = self.keys_only;
             let (header, sent) = (cluster.txn_header(&entry, &self.retry, wait), now());
@@ -310,6 +321,9 @@ impl<'a> Waiting<'a> {
                 Ok(Ok(LockOutcome::Locked(newest))) => {
                     self.in_the_way = None;
                     self.reported.forget();
+                    if let Some((place, _)) = self.place.take().zip(turn.take()) {
+                        place.arrive();
+                    }
                     self.read_ts = self.read_ts.max(newest.read_ts);
                     locking.note_locked(part, newest);
                     (rest, self.wait) = (&rest[part.len()..], REPORT_AFTER);
@@ -332,6 +346,26 @@ impl<'a> Waiting<'a> {
             }
         }
         Ok(())
+    }
+
+    /// Waits behind the client's other waiters for a key. A transaction that may have locks does
+    /// not, because the deadlock detector must hear of its wait.
+    async fn line_up(&mut self, key: Option<&Key>) -> Result<Option<TakenRoom>, Error> {
+        let Transaction { locking, snapshot, patience, .. } = self.transaction;
+        let Some(key) = key.filter(|_| locking.state.borrow().is_none()) else { return Ok(None) };
+        locking.ask_for(self.transaction, &[]);
+        let known = &snapshot.cluster().known;
+        let place = &*self.place.insert(known.lines.enter(key));
+        let (mut turn, mut look) = (pin!(place.turn()), now());
+        loop {
+            if let Some(turn) = known.watch.until(look, turn.as_mut()).await {
+                return Ok(Some(turn));
+            }
+            if !patience.lasts(self.begun, place.moved())? || now() >= self.retry.deadline {
+                return Err(Error::Txn(TxnRefusal::Locked(marker(key, None))));
+            }
+            look = self.retry.deadline.min(now() + patience.shorten(WAIT_ALONE));
+        }
     }
 
     /// Asks the deadlock detector whether the transaction must give way. Without an answer it waits
@@ -363,7 +397,8 @@ impl<'a> Waiting<'a> {
     /// Fails if the transaction may not wait any longer for a lock.
     async fn go_on(&mut self, lock: LockInfo, pauses: bool) -> Result<(), Error> {
         self.wait = REPORT_EVERY.min(2 * self.wait);
-        if has_passed(self.transaction.waits_until) {
+        let moved = self.place.as_ref().map_or(self.begun, Place::moved);
+        if !self.transaction.patience.lasts(self.begun, moved)? {
             return Err(Error::Txn(TxnRefusal::Locked(lock)));
         }
         if pauses || now() + self.wait >= self.retry.deadline {

@@ -8,6 +8,7 @@ use bytes::Bytes;
 use pinion_capnp::txn::{ScanKeys, TxnCommand as _, TxnPage, TxnPair};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
+use pinion_txn::lease::record;
 use pinion_txn::{Change, Key};
 use pinion_types::Timestamp;
 use std::collections::BTreeMap;
@@ -72,6 +73,21 @@ impl TxnRange {
 
     fn is_empty(&self) -> bool {
         self.0.limit == 0 || (!self.0.end.is_empty() && self.0.start >= self.0.end)
+    }
+
+    /// A page without the records of leases. The range goes on behind the last of them.
+    fn without_leases(&self, mut page: TxnPage) -> TxnPage {
+        page.pairs.retain(|pair| !record::is_reserved(&pair.key));
+        if page.resume.as_deref().is_some_and(record::is_reserved) {
+            let ScanKeys { start, end, is_reverse, .. } = &self.0;
+            page.resume = match is_reverse {
+                true => (start.as_slice() < record::PREFIX).then(|| record::PREFIX.to_vec()),
+                false => {
+                    (end.is_empty() || record::END < end.as_slice()).then(|| record::END.to_vec())
+                }
+            };
+        }
+        page
     }
 
     /// The changes within the range, in the order of the scan.
@@ -166,7 +182,8 @@ impl Snapshot {
             let found = match self.page_of_region(&part, retry).await {
                 // The caller gets the pairs that were read, and can go on behind them.
                 Err(Error::TimedOut { .. }) if !page.pairs.is_empty() => break,
-                found => found?,
+                found if self.cluster().shows_leases => found?,
+                found => part.without_leases(found?),
             };
             bytes += found.pairs.iter().map(pair_bytes).sum::<usize>();
             let goes_on = bytes < range.0.bytes_max && begun.elapsed() < PAGE_TIME;

@@ -1,11 +1,14 @@
 //! A client that knows no regions and leaves all to one store, as those in other languages do.
 
 use super::{Changes, TxnRange, TxnScan};
+use crate::hosted::{Hosted, committed, found, outcome, page};
+use crate::retry::Retry;
 use crate::{ClientError, Credentials, Error};
 use bytes::Bytes;
 use pinion_capnp::admin::Info;
-use pinion_capnp::client::{RemoteHost, RemoteTransaction};
-use pinion_capnp::txn::hosted::{Answer, Begin, Reply, Single, Step};
+use pinion_capnp::client::RemoteHost;
+use pinion_capnp::txn::LeasedEdit;
+use pinion_capnp::txn::hosted::{Begin, Reply, Single, Step};
 use pinion_capnp::{Client as Connection, RawCall, RawReply, RawRequest};
 use pinion_runtime::{Watch, now};
 use pinion_txn::compute::{Edit, Operation};
@@ -28,9 +31,9 @@ pub struct ThinClient {
 /// A transaction that the store runs. Dropping it rolls it back.
 pub struct ThinTransaction<'a> {
     client: &'a ThinClient,
-    remote: RemoteTransaction,
+    hosted: Hosted,
     /// Changes that leave with the next read, or with the commit.
-    unsent: RefCell<Vec<Edit>>,
+    unsent: RefCell<Vec<LeasedEdit>>,
 }
 
 impl ThinClient {
@@ -67,7 +70,7 @@ impl ThinClient {
     /// Changes keys of any regions if all conditions hold. Returns the timestamp of the commit.
     pub async fn atomic_write(&self, changes: Changes) -> Result<Timestamp, Error> {
         let call = changes.given().map_or_else(Single::AtomicEdit, Single::AtomicWrite);
-        self.committed(self.host.call(call)).await
+        outcome(Ok(self.wait(true, self.host.call(call)).await?), true).map(committed)
     }
 
     /// Begins a transaction, without a round trip of its own.
@@ -82,22 +85,9 @@ impl ThinClient {
     ) -> Result<ThinTransaction<'_>, Error> {
         let mut options = Begin::within(self.timeout);
         choose(&mut options);
-        let remote = self.host.begin(options).map_err(Error::Failed)?;
-        Ok(ThinTransaction { client: self, remote, unsent: RefCell::default() })
-    }
-
-    async fn committed(
-        &self,
-        commit: impl Future<Output = Result<Answer, ClientError>>,
-    ) -> Result<Timestamp, Error> {
-        match self.wait(true, commit).await?.map_err(Error::from_hosted) {
-            Ok(Reply::Committed(commit_ts)) => Ok(commit_ts),
-            Ok(_) => unreachable!("an answer is read by its method"),
-            Err(Error::Refused(why)) if ClientError::from(why.clone()).may_be_committed() => {
-                Err(Error::Undetermined(why.into()))
-            }
-            Err(error) => Err(error),
-        }
+        let hosted = Hosted::open((&self.connection, &self.host), &self.watch, options)
+            .map_err(Error::Failed)?;
+        Ok(ThinTransaction { client: self, hosted, unsent: RefCell::default() })
     }
 
     async fn wait<T>(
@@ -119,9 +109,7 @@ impl ThinClient {
 impl ThinTransaction<'_> {
     /// The values of up to 256 keys, in their order.
     pub async fn get<const N: usize>(&self, keys: [&[u8]; N]) -> Result<[Option<Bytes>; N], Error> {
-        let Reply::Found(found, _) = self.read(Step::Get(keys.map(Key::new).into())).await? else {
-            unreachable!("an answer is read by its method")
-        };
+        let (found, _) = found(self.step(Step::Get(keys.map(Key::new).into())).await?);
         let found = <[_; N]>::try_from(found).map_err(|found| {
             Error::Failed(ClientError::Protocol(format!("{} results for {N} keys", found.len())))
         })?;
@@ -133,22 +121,19 @@ impl ThinTransaction<'_> {
         if scan.limit == 0 {
             return Ok(Vec::new());
         }
-        let page = async |range: &TxnRange| match self.read(Step::Scan(range.0.clone())).await? {
-            Reply::Page(page, _) => Ok(page),
-            _ => unreachable!("an answer is read by its method"),
-        };
-        TxnRange::from(scan).collect(page).await
+        let read = async |range: &TxnRange| self.step(Step::Scan(range.0.clone())).await.map(page);
+        TxnRange::from(scan).collect(read).await
     }
 
     /// Gives a key a value. If the store refuses that, the next read or the commit fails.
     pub fn put(&self, key: &[u8], value: &[u8]) {
         let change = Change::Put(Bytes::copy_from_slice(value));
-        self.unsent.borrow_mut().push(Edit::Given(Mutation::new(Key::new(key), change)));
+        self.unsent.borrow_mut().push(Edit::Given(Mutation::new(Key::new(key), change)).into());
     }
 
     /// Lets the store compute a key's value from its newest one. It fails like [`Self::put`].
     pub fn compute(&self, key: &[u8], operation: Operation) {
-        self.unsent.borrow_mut().push(Edit::Computed(Key::new(key), operation, None));
+        self.unsent.borrow_mut().push(Edit::Computed(Key::new(key), operation, None).into());
     }
 
     /// Commits, and returns the timestamp of the commit.
@@ -159,24 +144,17 @@ impl ThinTransaction<'_> {
     /// Commits. After an error that [is retryable](Error::is_retryable), [`Self::restart`] begins
     /// the next try.
     pub async fn try_commit(&self) -> Result<Timestamp, Error> {
-        self.client.committed(self.after_writes(Step::Commit)).await
+        self.step(Step::Commit).await.map(committed)
     }
 
     /// Begins the next try, without a round trip of its own. The store first locks the keys of the
     /// earlier tries. If that fails, the next read or the commit does.
     pub fn restart(&self) {
         self.unsent.take();
-        drop(self.remote.call(&Step::Restart));
+        self.hosted.restart();
     }
 
-    async fn read(&self, step: Step) -> Result<Reply, Error> {
-        self.client.wait(false, self.after_writes(step)).await?.map_err(Error::from_hosted)
-    }
-
-    async fn after_writes(&self, step: Step) -> Result<Answer, ClientError> {
-        let unsent = self.unsent.take();
-        let write = |unsent| Changes(unsent).given().map_or_else(Step::Edit, Step::Write);
-        let _written = (!unsent.is_empty()).then(|| self.remote.call(&write(unsent)));
-        self.remote.call(&step).await
+    async fn step(&self, step: Step) -> Result<Reply, Error> {
+        self.hosted.exchange(self.unsent.take(), &step, &Retry::new(self.client.timeout)).await
     }
 }

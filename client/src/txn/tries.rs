@@ -3,12 +3,13 @@
 //! The first try is optimistic. Each later one first waits in line for the keys that the earlier
 //! ones have used, in their order, so it cannot lose them to others again.
 
+use super::limits::KEYS_MAX;
 use super::pessimistic::unasked;
-use super::{KEYS_MAX, Transaction, TxnOptions, TxnRange, has_passed};
+use super::{Patience, Transaction, TxnOptions, TxnRange};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error};
-use pinion_runtime::Instant;
 use pinion_txn::Key;
+use pinion_txn::lease::record::is_reserved;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::collections::BTreeSet;
 
@@ -90,7 +91,9 @@ impl Transaction {
             }
         }
         self.footprint.borrow_mut().range_key_bytes = bytes;
-        let keys = self.footprint.borrow().keys.iter().cloned().collect();
+        let mut keys: Vec<Key> = self.footprint.borrow().keys.iter().cloned().collect();
+        // The lock of a lease's record would keep the lease from ending while the try runs.
+        keys.retain(|key| !is_reserved(&key.caller_key_inline()));
         unasked(self.lock_and_move(self.writable(keys)).await)
     }
 }
@@ -102,21 +105,22 @@ impl Cluster {
     /// After a conflict, the next try first waits in line for the keys that were read or written.
     ///
     /// # Errors
-    /// What `work` returns, unless another try may help ([`Error::is_retryable`]). An outcome that
-    /// nobody knows is [`Error::TxnUndetermined`], and is not tried again.
+    /// What `work` returns, unless another try may help ([`Error::is_retryable`]). It asks for the
+    /// outcome of a commit whose answer was lost, so an error is undetermined only if the cluster
+    /// stays away until the timeout.
     pub async fn transact<T>(
         &self,
         options: TxnOptions,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<T, Error> {
-        Ok(self.run_until_committed(options, None, work).await?.0)
+        Ok(self.run_until_committed(options, Patience::default(), work).await?.0)
     }
 
-    /// The same, with the timestamp of the commit. It waits for no lock after `waits_until`.
-    pub(super) async fn run_until_committed<T>(
+    /// The same, with the timestamp of the commit. Every kind of client runs its tries here.
+    pub(crate) async fn run_until_committed<T>(
         &self,
         options: TxnOptions,
-        waits_until: Option<Instant>,
+        patience: Patience,
         work: impl AsyncFn(&Transaction) -> Result<T, Error>,
     ) -> Result<(T, Timestamp), Error> {
         let (mut retry, mut footprint) = (Retry::new(options.timeout), None);
@@ -124,23 +128,30 @@ impl Cluster {
         let mut cause = None;
         loop {
             let begun = self.known.watch.until(retry.deadline, self.begin(options.clone())).await;
-            let transaction = begun.unwrap_or_else(|| {
-                let (after, last) = (options.timeout, ClientError::TimedOut(options.timeout));
-                Err(Error::TimedOut { after, last })
-            });
+            let transaction = begun.unwrap_or_else(|| Err(Error::timed_out(options.timeout)));
             let transaction = transaction.map_err(|error| error.unless_late_for(cause.take()))?;
-            let transaction =
-                Transaction { waits_until, ..transaction.with_deadline(retry.deadline) };
+            let transaction = Transaction {
+                patience: patience.clone(),
+                ..transaction.with_deadline(retry.deadline)
+            };
             let done = async {
                 if let Some(footprint) = footprint.take() {
                     Box::pin(transaction.follow(footprint)).await?;
                 }
                 let value = work(&transaction).await?;
-                Ok::<_, Error>((value, transaction.try_commit().await?))
+                let key = transaction.key_at_host();
+                match transaction.try_commit().await {
+                    Err(doubt) if doubt.is_undetermined() => {
+                        Ok((value, transaction.find_out(doubt, key).await?))
+                    }
+                    committed => Ok::<_, Error>((value, committed?)),
+                }
             };
             let done = done.await;
             let error = match done {
-                Err(Error::Txn(TxnRefusal::Locked(_))) if has_passed(waits_until) => return done,
+                Err(Error::Txn(TxnRefusal::Locked(_))) if transaction.patience.is_over() => {
+                    return done;
+                }
                 Err(error) if error.is_retryable() && retry.tries + 1 < options.tries_max => error,
                 done => return done.map_err(|error| error.unless_late_for(cause)),
             };

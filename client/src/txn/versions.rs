@@ -52,7 +52,7 @@ impl Cluster {
     }
 
     /// Asks whoever leads the system region.
-    pub(super) async fn ask_scheduler<C: Method<TxnKv>>(
+    pub(crate) async fn ask_scheduler<C: Method<TxnKv>>(
         &self,
         call: &C,
     ) -> Result<C::Answer, Error> {

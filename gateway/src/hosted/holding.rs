@@ -1,8 +1,8 @@
 //! The memory that the open transactions of a connection hold.
 
 use pinion_capnp::server::{AnswerRoom, TakenRoom};
-use pinion_capnp::txn::ScanKeys;
-use pinion_client::{Condition, Refusal, TxnRefusal};
+use pinion_capnp::txn::{LeasedEdit, ScanKeys};
+use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Key, Mutation};
 use std::cell::Cell;
@@ -84,16 +84,27 @@ pub(super) fn of_range(scan: &ScanKeys) -> usize {
     scan.start.len() + scan.end.len() + ENTRY_BYTES
 }
 
-pub(super) fn of_edits(edits: &[Edit]) -> usize {
-    let bytes = |edit: &Edit| {
-        let (key, operand, condition) = match edit {
-            Edit::Given(Mutation { key, change, condition }) => {
-                (key, change.value().map_or(0, <[u8]>::len), condition)
-            }
-            Edit::Computed(key, operation, condition) => (key, operation.byte_len(), condition),
-        };
-        let compared = if let Some(Condition::Equals(value)) = condition { value.len() } else { 0 };
-        key.stored().len() + operand + compared + ENTRY_BYTES
+pub(super) fn of_edit(LeasedEdit { edit, lease }: &LeasedEdit) -> usize {
+    let (key, operand, condition) = match edit {
+        Some(Edit::Given(Mutation { key, change, condition })) => {
+            (key, change.value().map_or(0, <[u8]>::len), condition)
+        }
+        Some(Edit::Computed(key, operation, condition)) => (key, operation.byte_len(), condition),
+        None => return ENTRY_BYTES,
     };
-    edits.iter().map(bytes).sum()
+    let compared = if let Some(Condition::Equals(value)) = condition { value.len() } else { 0 };
+    // A put with a lease also has a member.
+    let copies = if lease.is_some() { 2 } else { 1 };
+    copies * (key.stored().len() + ENTRY_BYTES) + operand + compared
+}
+
+/// The same, less the bytes of the change that it replaces in a transaction.
+pub(super) fn growth(transaction: &Transaction, edit: &LeasedEdit) -> usize {
+    let replaced = match &edit.edit {
+        Some(Edit::Given(Mutation { key, .. })) => {
+            transaction.written_bytes(key).map(|value| key.stored().len() + value + ENTRY_BYTES)
+        }
+        _ => None,
+    };
+    of_edit(edit).saturating_sub(replaced.unwrap_or(0))
 }

@@ -8,20 +8,20 @@
 //!
 //! The queue is bounded by the connection: each step in it is a call in flight.
 
+use super::caller::Remote;
 use super::holding::{self, Holding};
-use super::{Responder, Shared, deadline_after, edits_of, range_of, unknown_call};
+use super::{Responder, Shared, deadline_after, edits_of, range_of, unknown_call, without_leases};
 use crate::refusal;
 use futures_channel::mpsc::{UnboundedReceiver, UnboundedSender, unbounded};
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
-use pinion_capnp::txn::Failure;
 use pinion_capnp::txn::hosted::{self, Answer, Begin, Promise, Reply, Step};
+use pinion_capnp::txn::{Failure, LeasedEdit, ScanKeys, TxnPage};
 use pinion_client::security::Rights;
-use pinion_client::{Error, Footprint, Refusal, Transaction, TxnOptions, TxnRefusal};
+use pinion_client::{Error, Footprint, Refusal, Timestamp, Transaction, TxnOptions, TxnRefusal};
 use pinion_runtime::{Instant, boxed, now, spawn};
 use pinion_shard::core::forwarding;
 use pinion_txn::Key;
-use pinion_txn::compute::Edit;
 use std::cell::Cell;
 use std::future::poll_fn;
 use std::pin::pin;
@@ -36,6 +36,7 @@ pub(super) struct Handle {
     queue: UnboundedSender<Queued>,
     /// Whether the step that ends the transaction is queued.
     is_ending: Cell<bool>,
+    caller: Rc<Remote>,
 }
 
 /// A step, or the error of a write that could not be read.
@@ -67,22 +68,27 @@ pub(super) fn start(
     rights: Rc<Rights>,
     begun: Responder,
 ) -> Handle {
-    let (queue, mut steps) = unbounded();
+    let ((queue, mut steps), caller) =
+        (unbounded(), Remote::new(session, options.has_signs_of_life));
+    let handle = Handle { queue, is_ending: Cell::new(false), caller: caller.clone() };
     drop(spawn(async move {
+        let session = &*caller.session;
         let _charge = session.room.charge(TASK_BYTES);
         let deadline = deadline_after(options.timeout);
         let mut next = Some((begun, None));
         while let Some((begun, footprint)) = next {
+            caller.ended_as.set(None);
             let _kept = footprint.as_ref().map(|it: &Footprint| session.room.charge(it.byte_len()));
             let ended =
-                match Open::begin(&session, (options, &rights), deadline, begun, footprint).await {
+                match Open::begin(&caller, (options, &rights), deadline, begun, footprint).await {
                     Ok(open) => open.run(&mut steps).await,
                     Err(ended) => ended,
                 };
-            next = ended.answer_until_restart(&session, &mut steps).await;
+            caller.ended_as.set(Some(session.ends.replace(session.ends.get() + 1)));
+            next = ended.answer_until_restart(session, &mut steps).await;
         }
     }));
-    Handle { queue, is_ending: Cell::new(false) }
+    handle
 }
 
 impl Ended {
@@ -113,8 +119,12 @@ impl Ended {
 impl hosted::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
         match step {
-            Step::Commit | Step::CommitSerializable | Step::Rollback => self.is_ending.set(true),
-            Step::Restart => self.is_ending.set(false),
+            Step::Commit | Step::CommitSerializable => self.is_ending.set(true),
+            Step::Rollback => self.give_up(),
+            Step::Restart => {
+                self.is_ending.set(false);
+                self.caller.has_given_up.set(false);
+            }
             // It will be refused, and a slow commit would keep its memory beyond the connection.
             _ if self.is_ending.get() => step = Step::Write(Vec::new()),
             _ => {}
@@ -129,18 +139,39 @@ impl hosted::Transaction for Handle {
             drop(self.queue.unbounded_send(Err(refusal)));
         }
     }
+
+    fn ended_as(&self) -> Option<u64> {
+        self.caller.ended_as.get()
+    }
+}
+
+impl Handle {
+    /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
+    /// queued behind it.
+    fn give_up(&self) {
+        if !self.is_ending.replace(true) {
+            self.caller.has_given_up.set(true);
+        }
+    }
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        self.give_up();
+    }
 }
 
 impl<'a> Open<'a> {
     /// Begins a try. All but the first have a footprint, and wait in line for its keys.
     async fn begin(
-        session: &'a Shared,
+        caller: &'a Rc<Remote>,
         (options, rights): (Begin, &Rc<Rights>),
         deadline: Instant,
         mut begun: Responder,
         footprint: Option<Footprint>,
     ) -> Result<Self, Ended> {
         let (mut transaction, is_first) = (None, footprint.is_none());
+        let session = &*caller.session;
         let holding = session.holdings.begin();
         let opened = {
             let opening = pin!(async {
@@ -148,6 +179,11 @@ impl<'a> Open<'a> {
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
                 let new = session.cluster(deadline).await?.begin(strict).await?;
                 let new = transaction.insert(new.with_deadline(deadline));
+                let reserved = options.start_ts.filter(|_| is_first);
+                new.serve(
+                    caller.clone(),
+                    reserved.map(|ts| session.reserved.take(ts)).transpose()?,
+                );
                 new.set_serializable(options.is_serializable);
                 new.set_pessimistic(options.is_pessimistic);
                 new.act_for(rights.clone());
@@ -183,12 +219,17 @@ impl<'a> Open<'a> {
                 Ok(other) => other,
                 Err(end) => return self.end(end),
             };
-            let edits = match step {
+            let (edits, user) = match step {
                 _ if now() >= self.deadline => {
                     return self.answer_last(Refusal::TimedOut.into(), &step, responder);
                 }
-                Step::Write(mutations) => edits_of(mutations),
-                Step::Edit(edits) => edits,
+                Step::Write(mutations) => (edits_of(mutations), String::new()),
+                Step::Edit(edits) => (without_leases(edits), String::new()),
+                Step::EditLeased(edits, user) => (edits, user),
+                Step::LockFree(scan) => match boxed(|| self.lock_free(&scan, responder)).await {
+                    Some(end) => return self.end(end),
+                    None => continue,
+                },
                 Step::Get(_) | Step::Lock(_) => match boxed(|| self.read(step, responder)).await {
                     Some(end) => return self.end(end),
                     None => continue,
@@ -208,9 +249,9 @@ impl<'a> Open<'a> {
                     let ended = self.end(TxnRefusal::RolledBack.into());
                     return Ended { restart: Some(responder), ..ended };
                 }
-                _ => return self.answer_last(unknown_call(), &step, responder),
+                _ => return self.answer_last(unknown_call().into(), &step, responder),
             };
-            if let Err(end) = self.write(edits) {
+            if let Err(end) = self.write(edits, &user) {
                 responder.send(Err(end.clone()));
                 return self.end(end);
             }
@@ -299,19 +340,42 @@ impl<'a> Open<'a> {
                     let page = boxed(|| transaction.scan_page(&range)).await?;
                     // The transaction remembers where the page has ended.
                     self.holding.count(page.resume.as_ref().map_or(0, Vec::len));
-                    return Ok(Reply::Page(page, transaction.read_ts()));
+                    return Ok(self.reply(|read_ts| Reply::Page(page, read_ts)));
                 }
                 _ => unreachable!("the step is a read"),
             };
-            Ok(Reply::Found(found, transaction.read_ts()))
+            Ok(self.reply(|read_ts| Reply::Found(found, read_ts)))
         });
         self.session.read(responder, bytes, self.deadline, read).await
     }
 
-    fn write(&self, edits: Vec<Edit>) -> Result<(), Failure> {
-        self.holding.add(holding::of_edits(&edits))?;
-        let keep = |edit| self.transaction.edit(edit);
-        edits.into_iter().try_for_each(keep).map_err(refusal::of_hosted)
+    /// Answers a request for the free keys of a range, and returns its error.
+    async fn lock_free(&self, scan: &ScanKeys, responder: Responder) -> Option<Failure> {
+        let lock = pin!(async {
+            let before = self.transaction.kept_bytes();
+            let pairs = self.transaction.lock_free_versions(&range_of(scan)).await?;
+            let keys: Vec<Key> = pairs.iter().map(|pair| Key::new(&pair.key)).collect();
+            let kept = 3 * holding::of_keys(&keys) + self.transaction.kept_bytes() - before;
+            self.holding.add(kept).map_err(Error::Txn)?;
+            Ok(self.reply(|read_ts| Reply::Page(TxnPage { pairs, resume: None }, read_ts)))
+        });
+        self.session.read(responder, holding::of_range(scan), self.deadline, lock).await
+    }
+
+    /// The reply to a read, with the transaction's timestamps.
+    fn reply(&self, read: impl FnOnce(Timestamp) -> Reply) -> Reply {
+        match (self.transaction.start_ts(), self.transaction.read_ts()) {
+            (start_ts, read_ts) if start_ts == read_ts => read(read_ts),
+            (start_ts, read_ts) => Reply::Started(start_ts, Box::new(read(read_ts))),
+        }
+    }
+
+    /// Takes changes one by one, so that it does not matter how they are packed into calls.
+    fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
+        edits.into_iter().try_for_each(|edit| {
+            self.holding.add(holding::growth(&self.transaction, &edit))?;
+            self.transaction.edit_leased(edit, user).map_err(refusal::of_hosted)
+        })
     }
 
     async fn commit(self) -> Ended {

@@ -16,6 +16,7 @@ use std::time::Duration;
 /// The features of this release.
 const KNOWN: u64 = Features::LARGE_TXN_VALUES
     | Features::USERS
+    | Features::LEASES
     | Features::LOG_ARCHIVE
     | Features::SNAPSHOT_WINDOW;
 /// How long a store may take to answer. A client waits a second before it asks another store.

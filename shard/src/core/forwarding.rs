@@ -94,6 +94,12 @@ pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
     Ok(Permit { _admitted: admitted, _under_way: shard.0.calls_of_others.enter() })
 }
 
+/// Whether forwarded calls take more than half of their room.
+#[doc(hidden)]
+pub fn is_half_full(shard: &Shard) -> bool {
+    shard.0.forwarding.admission.is_half_full()
+}
+
 /// Refuses further forwarded calls on all cores, and waits for those in progress. They may need
 /// regions that this core could not hand over, so it must still serve.
 pub(crate) async fn close(shard: &Shard) {

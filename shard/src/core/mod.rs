@@ -40,6 +40,7 @@ mod failure;
 pub mod forwarding;
 mod group_commit;
 pub mod health;
+pub(crate) mod leases;
 pub(crate) mod links;
 pub(crate) mod liveness;
 pub(crate) mod load;

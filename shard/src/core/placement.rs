@@ -2,6 +2,7 @@
 //! scheduler, and as the scheduler.
 
 use crate::core::event::Event;
+use crate::core::leases::LeaseKeeping;
 use crate::core::load::LoadState;
 use crate::core::merges::ScheduledMerges;
 use crate::core::operator_log::OperatorLog;
@@ -35,6 +36,7 @@ pub(crate) struct PlacementState {
     pub(crate) scheduler: RefCell<Option<PresentScheduler>>,
     /// Transactions report their waits here while this core leads the system region.
     pub(crate) deadlocks: RefCell<Detector>,
+    pub(crate) leases: LeaseKeeping,
 }
 
 /// A peer's part in the totals of its store's heartbeat.

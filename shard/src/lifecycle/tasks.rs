@@ -12,8 +12,8 @@ use crate::probes;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::scrub::{Scrub, ScrubOptions};
-use crate::system::access;
 use crate::system::merges::MergeScheduler;
+use crate::system::{access, leases};
 use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;
@@ -58,6 +58,7 @@ impl Tasks<'_> {
         if let Some(limits) = self.0.0.links.catch_up.limits.get() {
             self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
         }
+        self.start("leases", Phase::Ending, leases::keep(shard()));
         self.repeat("doubted peers", Shard::remove_doubted_peers);
         self.start("merge plans", Phase::Stopping, MergeScheduler::run(shard()));
         self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);

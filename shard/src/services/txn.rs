@@ -43,16 +43,18 @@ use crate::services::route::{
     ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
 use crate::services::watch::Watches;
+use crate::system::leases::LeaseService;
 use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
-    AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClockReport,
-    CommandResult, Commands, Commit, Cycle, Found, GcBarrier, Get, GetEach, GetSafePoints,
-    GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, LockKeys, LockOutcome, LockPage, Locks,
-    PastTimestamp, Place, Prewrite, PrewriteComputed, Refresh, RenewLocks, ResolveLock, Resolved,
-    SafePointsReport, ScanCall, TimestampAgo, TxnCommand, TxnPage, UnlockKeys, answer_of,
+    AskClocks, AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, ClaimKeys,
+    ClockReport, CommandResult, Commands, Commit, Cycle, Found, GcBarrier, Get, GetEach,
+    GetSafePoints, GetTimestamps, Header, Heartbeat, HeldLocks, InRegion, Leases, LockKeys,
+    LockOutcome, LockPage, Locks, PastTimestamp, Place, Prewrite, PrewriteComputed, Refresh,
+    RenewLocks, ResolveLock, Resolved, SafePointsReport, ScanCall, TimestampAgo, TxnCommand,
+    TxnPage, UnlockKeys, answer_of,
 };
 use pinion_capnp::watch::WatchService;
 use pinion_capnp::{TxnAnswer, TxnService};
@@ -61,6 +63,7 @@ use pinion_txn::Key;
 use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Wait;
+use pinion_txn::lease::LeaseCall;
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::ops::ControlFlow;
@@ -142,6 +145,18 @@ impl TxnService for Shard {
         let bytes = call.command.keys.iter().map(|key| key.stored().len()).sum();
         let here = |call| self.at_region(call, bytes, Effect::Reads, pessimistic::lock_keys);
         anywhere(self, call, None, here).await
+    }
+
+    async fn claim_keys(&self, call: ClaimKeys) -> TxnAnswer<Vec<Key>> {
+        let bytes = call.command.keys.iter().map(|key| key.stored().len()).sum();
+        self.at_region(call, bytes, Effect::Reads, pessimistic::claim).await
+    }
+
+    async fn lease(&self, call: LeaseCall) -> TxnAnswer<Leases> {
+        let answer = async move |shard: Self, peer| {
+            LeaseService { shard: &shard, system: &peer }.answer(call).await
+        };
+        self.at_system_leader(answer).await.map(|states| Ok(Leases(states)))
     }
 
     async fn renew_locks(&self, call: RenewLocks) -> TxnAnswer<()> {

@@ -6,6 +6,7 @@
 //! - `safe_points`: decides which versions may be removed; `garbage`: removes them;
 //! - `scheduler`, `scheduler_admin`: decide which stores keep and lead regions; `heartbeat`:
 //!   reports to the scheduler, and executes its steps; `dry_run`: checks a change;
+//! - `leases`: grants, prolongs and ends leases;
 //! - `merges`: decides which regions merge;
 //! - `settings`: the settings of the cluster, and the options of rules.
 
@@ -15,6 +16,7 @@ mod calls;
 mod dry_run;
 mod garbage;
 mod heartbeat;
+pub(crate) mod leases;
 pub(crate) mod merges;
 pub(crate) mod oracle;
 pub(crate) mod restores;

@@ -33,6 +33,9 @@ impl Features {
     /// The archive of a core's log.
     #[doc(hidden)]
     pub const LOG_ARCHIVE: u64 = 4;
+    /// The records of leases.
+    #[doc(hidden)]
+    pub const LEASES: u64 = 16;
 }
 
 impl Call for AskFeatures {

@@ -4,7 +4,7 @@ use super::answer::Payload;
 use super::error::{Failure, read_failure, write_failure, write_txn_error};
 use super::in_region::{Header, InRegion, Place, TxnCommand};
 use super::parts::{
-    check_value, key_within, mutation_words, normalized, read_condition, read_mutation,
+    check_key, check_value, key_within, mutation_words, normalized, read_condition, read_mutation,
     write_condition, write_mutation,
 };
 use super::read_list;
@@ -16,8 +16,8 @@ use bytes::Bytes;
 use capnp::struct_list;
 use pinion_txn::command::{ComputedPrewrite, Prewritten};
 use pinion_txn::compute::{ComputeError, Edit, Operation};
-use pinion_txn::{Change, Key, Mutation, ValueBuffer};
-use pinion_types::{Refusal, TxnRefusal};
+use pinion_txn::{Change, Key, Mutation};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::collections::BTreeMap;
 
 /// Words of a computed change without its key and its operand.
@@ -30,6 +30,12 @@ impl TxnCommand for ComputedPrewrite {
     fn write(&self, header: &Header, mut params: schema::prewrite_request::Builder<'_>) {
         let edits = self.edits();
         write_edits(params.reborrow().init_mutations(list_length(edits.len())), &edits);
+        let mut list = params.reborrow().init_owned(list_length(self.owned().len()));
+        for (index, (key, since)) in (0..).zip(self.owned()) {
+            let mut owned = list.reborrow().get(index);
+            owned.set_key(&key.caller_key_inline());
+            owned.set_read_ts(since.0);
+        }
         write_prewrite(self.prewrite(), header, params);
     }
 
@@ -66,7 +72,12 @@ impl TxnCommand for ComputedPrewrite {
             }
         }
         let InRegion { header, command } = read_prewrite(params, normalized(mutations)?, limits)?;
-        let command = Self::new(command, &operations);
+        let read = |owned: schema::key_at::Reader<'_>| {
+            Ok((Key::new(check_key(owned.get_key()?, limits)?), Timestamp(owned.get_read_ts())))
+        };
+        let (list, limit) = (params.get_owned()?, command.mutations.len());
+        let owned = read_list("the number of owned keys", list.len(), limit, list.iter(), read)?;
+        let command = Self::new(command, &operations).with_owned(&owned.into_iter().collect());
         Ok(InRegion { header, command: command.with_value_bytes_max(limits.txn_value_bytes_max) })
     }
 
@@ -75,7 +86,8 @@ impl TxnCommand for ComputedPrewrite {
     }
 
     fn words(&self) -> usize {
-        self.prewrite().words() + self.operand_bytes() / 8 + EDIT_WORDS
+        let owned: usize = self.owned().keys().map(|key| key.stored().len() / 8 + 3).sum();
+        self.prewrite().words() + owned + self.operand_bytes() / 8 + EDIT_WORDS
     }
 }
 
@@ -126,29 +138,29 @@ pub(super) fn write_edits(
     edits: &[Edit],
 ) {
     for (index, edit) in (0..).zip(edits) {
-        let mut builder = list.reborrow().get(index);
-        let (key, operation, condition) = match edit {
-            Edit::Computed(key, operation, condition) => (key, operation, condition),
-            Edit::Given(mutation) => {
-                write_mutation(builder, mutation);
-                continue;
-            }
-        };
-        builder.set_key(&key.caller_key_inline());
-        match operation {
-            Operation::Add(amount, bounds) => {
-                let mut addition = builder.reborrow().init_add();
-                addition.set_amount(*amount);
-                addition.set_min(*bounds.start());
-                addition.set_max(*bounds.end());
-            }
-            Operation::Append(suffix) => builder.set_append(suffix),
-            Operation::Max(number) => builder.set_max(*number),
-            Operation::Min(number) => builder.set_min(*number),
-            other => unreachable!("the schema has no place for {other:?}"),
-        }
-        write_condition(builder, condition.as_ref());
+        write_edit(list.reborrow().get(index), edit);
     }
+}
+
+pub(super) fn write_edit(mut builder: schema::mutation::Builder<'_>, edit: &Edit) {
+    let (key, operation, condition) = match edit {
+        Edit::Computed(key, operation, condition) => (key, operation, condition),
+        Edit::Given(mutation) => return write_mutation(builder, mutation),
+    };
+    builder.set_key(&key.caller_key_inline());
+    match operation {
+        Operation::Add(amount, bounds) => {
+            let mut addition = builder.reborrow().init_add();
+            addition.set_amount(*amount);
+            addition.set_min(*bounds.start());
+            addition.set_max(*bounds.end());
+        }
+        Operation::Append(suffix) => builder.set_append(suffix),
+        Operation::Max(number) => builder.set_max(*number),
+        Operation::Min(number) => builder.set_min(*number),
+        other => unreachable!("the schema has no place for {other:?}"),
+    }
+    write_condition(builder, condition.as_ref());
 }
 
 /// Reads changes of any kind, and keeps their order.
@@ -156,24 +168,28 @@ pub(super) fn read_edits(
     list: struct_list::Reader<'_, schema::mutation::Owned>,
     limits: &RequestLimits,
 ) -> Result<Vec<Edit>, DecodeError> {
-    let mut values = ValueBuffer::default();
-    let read = |reader: schema::mutation::Reader<'_>| {
-        let operation = match reader.which()? {
-            schema::mutation::Add(addition) => {
-                let addition = addition?;
-                let bounds = addition.get_min()..=addition.get_max();
-                if bounds.is_empty() {
-                    return Err(Refusal::invalid("an addition's min is above its max").into());
-                }
-                Operation::add_within(addition.get_amount(), bounds)
-            }
-            schema::mutation::Append(suffix) => Operation::append(check_value(suffix?, limits)?),
-            schema::mutation::Max(number) => Operation::max(number),
-            schema::mutation::Min(number) => Operation::min(number),
-            _ => return read_mutation(reader, limits, |it| values.copy(it, 0)).map(Edit::Given),
-        };
-        let key = Key::new(key_within(reader.get_key()?, limits.key_bytes_max)?);
-        Ok(Edit::Computed(key, operation, read_condition(reader, limits)?))
-    };
+    let read = |reader| read_edit(reader, limits);
     read_list("the number of changes", list.len(), limits.operations_max, list.iter(), read)
+}
+
+pub(super) fn read_edit(
+    reader: schema::mutation::Reader<'_>,
+    limits: &RequestLimits,
+) -> Result<Edit, DecodeError> {
+    let operation = match reader.which()? {
+        schema::mutation::Add(addition) => {
+            let addition = addition?;
+            let bounds = addition.get_min()..=addition.get_max();
+            if bounds.is_empty() {
+                return Err(Refusal::invalid("an addition's min is above its max").into());
+            }
+            Operation::add_within(addition.get_amount(), bounds)
+        }
+        schema::mutation::Append(suffix) => Operation::append(check_value(suffix?, limits)?),
+        schema::mutation::Max(number) => Operation::max(number),
+        schema::mutation::Min(number) => Operation::min(number),
+        _ => return read_mutation(reader, limits, Bytes::copy_from_slice).map(Edit::Given),
+    };
+    let key = Key::new(key_within(reader.get_key()?, limits.key_bytes_max)?);
+    Ok(Edit::Computed(key, operation, read_condition(reader, limits)?))
 }

@@ -6,6 +6,7 @@ use crate::convert::{DecodeError, list_length, sight, text};
 use crate::generated::txn_capnp as schema;
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Deadlock;
+use pinion_txn::lease::LeaseError;
 use pinion_types::{LockInfo, Refusal, Timestamp, TxnRefusal};
 
 /// Every kind of the schema's `Error`.
@@ -21,6 +22,9 @@ pub enum Failure {
     /// The transaction gave way in a deadlock.
     #[error(transparent)]
     Deadlock(Deadlock),
+    /// The transaction names a lease that it cannot use.
+    #[error(transparent)]
+    Lease(LeaseError),
 }
 
 impl From<Refusal> for Failure {
@@ -42,6 +46,8 @@ pub(super) fn write_failure(mut builder: schema::error::Builder<'_>, failure: &F
         Failure::Compute(other) => {
             write_txn_error(builder, &Refusal::invalid(other.to_string()).into());
         }
+        Failure::Lease(LeaseError::Foreign(id)) => builder.set_lease_foreign((*id).into()),
+        Failure::Lease(ended) => builder.set_lease_ended(ended.id().into()),
         Failure::Deadlock(Deadlock { key, cycle }) => {
             let mut group = builder.init_deadlock();
             group.set_key(key);
@@ -64,6 +70,8 @@ pub(super) fn read_failure(reader: schema::error::Reader<'_>) -> Result<Failure,
             key: group.get_key()?.to_vec(),
             cycle: read_cycle(group.get_cycle()?)?,
         }),
+        Ok(schema::error::LeaseEnded(id)) => Failure::Lease(LeaseError::Ended(id.into())),
+        Ok(schema::error::LeaseForeign(id)) => Failure::Lease(LeaseError::Foreign(id.into())),
         _ => Failure::Refused(read_txn_error(reader)?),
     })
 }
@@ -122,6 +130,8 @@ pub(crate) fn read_txn_error(reader: schema::error::Reader<'_>) -> Result<TxnRef
         },
         schema::error::NotANumber(_)
         | schema::error::OutOfBounds(_)
+        | schema::error::LeaseEnded(_)
+        | schema::error::LeaseForeign(_)
         | schema::error::Deadlock(_) => {
             Refusal::Internal("an error that this call cannot have".to_owned()).into()
         }

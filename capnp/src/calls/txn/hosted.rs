@@ -3,16 +3,17 @@
 
 pub(crate) mod wire;
 
-use super::{Failure, Found, ScanKeys, TxnPage};
+use super::{Failure, Found, LeasedEdit, Leases, ScanKeys, TxnPage};
 use futures_util::future::LocalBoxFuture;
 use pinion_security::Rights;
 use pinion_txn::compute::Edit;
+use pinion_txn::lease::LeaseCall;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// Transactions whose capabilities a connection's peer holds, at most.
+/// Open transactions of a connection at most. It keeps as many ended ones.
 pub const TRANSACTIONS_MAX: usize = 1024;
 
 /// The options of a hosted transaction.
@@ -30,6 +31,12 @@ pub struct Begin {
     pub is_pessimistic: bool,
     /// Whether any replica may answer its reads.
     pub from_replica: bool,
+    /// Whether it loses its locks when its connection is silent.
+    #[doc(hidden)]
+    pub has_signs_of_life: bool,
+    /// The timestamp that was reserved for its first try.
+    #[doc(hidden)]
+    pub start_ts: Option<Timestamp>,
 }
 
 impl Begin {
@@ -71,6 +78,12 @@ pub enum Step {
     CommitSerializable,
     /// Gives the transaction up.
     Rollback,
+    /// Keeps changes some of which name leases. The connection adds the name of its user.
+    #[doc(hidden)]
+    EditLeased(Vec<LeasedEdit>, String),
+    /// Locks the first free keys of a range.
+    #[doc(hidden)]
+    LockFree(ScanKeys),
 }
 
 /// A call of `Txn` that needs no `Transaction`. A timestamp of 0 reads the state of now.
@@ -87,6 +100,18 @@ pub enum Single {
     AtomicEdit(Vec<Edit>),
     /// Deletes the first page of the range from a key up to another.
     DeleteRange(Vec<u8>, Vec<u8>),
+    /// Commits changes some of which name leases. The connection adds the name of its user.
+    #[doc(hidden)]
+    AtomicLeased(Vec<LeasedEdit>, String),
+    /// Finds out whether the transaction with this start, which changes this key, is committed.
+    #[doc(hidden)]
+    Outcome(Timestamp, Key),
+    /// Issues the start of a later transaction.
+    #[doc(hidden)]
+    Reserve,
+    /// A call about leases. The connection sets its user.
+    #[doc(hidden)]
+    Lease(LeaseCall),
 }
 
 /// The result of a call that has succeeded.
@@ -103,6 +128,15 @@ pub enum Reply {
     Committed(Timestamp),
     /// How many keys are deleted, and where the range goes on.
     Deleted(u64, Option<Vec<u8>>),
+    /// The read of a transaction whose start is not its snapshot, with that start.
+    #[doc(hidden)]
+    Started(Timestamp, Box<Self>),
+    /// The start of a later transaction.
+    #[doc(hidden)]
+    Reserved(Timestamp),
+    /// The states of leases.
+    #[doc(hidden)]
+    Leases(Leases),
 }
 
 /// A call's reply, or why it has none.
@@ -128,6 +162,12 @@ pub trait Transaction {
 
     /// Ends the transaction in the place of a write that could not be read.
     fn fail(&self, refusal: Refusal);
+
+    /// How many tries of its connection had ended before its last one. `None` while it is open.
+    #[doc(hidden)]
+    fn ended_as(&self) -> Option<u64> {
+        None
+    }
 }
 
 /// Bytes that a change takes in a message, roughly.
@@ -156,7 +196,9 @@ impl Reply {
         8 * match self {
             Self::Found(found, _) => found.words(),
             Self::Page(page, _) => page.words(),
-            Self::Done | Self::Committed(_) | Self::Deleted(..) => 0,
+            Self::Started(_, read) => return read.size_bytes(),
+            Self::Leases(leases) => leases.words(),
+            Self::Done | Self::Committed(_) | Self::Deleted(..) | Self::Reserved(_) => 0,
         }
     }
 }

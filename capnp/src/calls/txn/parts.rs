@@ -141,6 +141,15 @@ pub(super) fn read_mutations(
     normalized(mutations)
 }
 
+/// Reads changes that take effect one after the other, so a key may have several.
+pub(super) fn read_in_order(
+    list: capnp::struct_list::Reader<'_, schema::mutation::Owned>,
+    limits: &RequestLimits,
+) -> Result<Vec<Mutation>, DecodeError> {
+    let read = |reader| read_mutation(reader, limits, Bytes::copy_from_slice);
+    read_list("the number of changes", list.len(), limits.operations_max, list.iter(), read)
+}
+
 pub(super) fn normalized(mutations: Vec<Mutation>) -> Result<Vec<Mutation>, DecodeError> {
     Mutation::normalized(mutations).map_err(|refusal| match refusal {
         TxnRefusal::Store(refusal) => refusal.into(),
@@ -153,11 +162,14 @@ pub(super) fn read_mutation(
     limits: &RequestLimits,
     copy: impl FnOnce(&[u8]) -> Bytes,
 ) -> Result<Mutation, DecodeError> {
-    use schema::mutation::{Add, Append, Check, Delete, Max, Min, Put};
+    use schema::mutation::{Add, Append, Check, Delete, DemandLease, Max, Min, Put, PutLeased};
     let change = match reader.which()? {
         Put(value) => Change::Put(copy(check_value(value?, limits)?)),
         Delete(()) => Change::Delete,
         Check(()) => Change::Check,
+        PutLeased(_) | DemandLease(_) => {
+            return Err(Refusal::invalid("this call takes no lease: use the interface Txn").into());
+        }
         Add(_) | Append(_) | Max(_) | Min(_) => {
             let text = "this call takes no computed change: use the interface Txn, or \
                         TxnKv.prewriteComputed";

@@ -243,6 +243,7 @@ where
         context: &mut Context<'_>,
         now: Instant,
     ) -> Result<bool, ConnectionError> {
+        self.room.presence().set_full(self.is_full(), now);
         if self.is_at_bound() {
             self.watch.held_back = now;
             return Ok(false);
@@ -259,6 +260,7 @@ where
                 self.membership.received(count);
                 self.usage.add_bytes(count);
                 self.watch.received = now;
+                self.room.presence().hear(now);
                 Ok(true)
             }
             Poll::Ready(Err(error)) => Err(error.into()),
@@ -280,9 +282,12 @@ where
     }
 
     fn is_at_bound(&self) -> bool {
+        self.is_full() || self.send.len() >= self.limits.answer_bytes_max
+    }
+
+    fn is_full(&self) -> bool {
         self.calls_in_flight() >= self.limits.calls_in_flight_max
             || self.calls.bytes() >= self.limits.bytes_in_flight_max
-            || self.send.len() >= self.limits.answer_bytes_max
     }
 
     /// Handles the messages that are there whole, up to a bound. Says whether there were any.
@@ -325,7 +330,13 @@ where
     }
 
     /// Starts a call that is charged `bytes` bytes.
-    pub(super) fn start(&mut self, question: u32, bytes: usize, task: Task) {
+    pub(super) fn start(&mut self, question: u32, bytes: usize, mut task: Task) {
+        // The last places are for calls that end soon: the owner of a lock may be behind them.
+        if let Task::Txn(call) = &mut task
+            && 8 * self.calls.len() >= 7 * self.limits.calls_in_flight_max
+        {
+            call.shorten_wait();
+        }
         // A wrong token must not keep a place that a caller with an identity needs.
         if !self.guard.is_anonymous() {
             self.membership.called(self.watch.received);

@@ -11,7 +11,7 @@ use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::{read_get, read_pairs, read_request};
-use crate::calls::txn::hosted::wire::{BEGIN, LOCK, REGIONS, TRANSACTION, TXN, WRITE};
+use crate::calls::txn::hosted::wire::{BEGIN, LOCK, LOCK_FREE, REGIONS, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::{Watch, WatchCall};
 use crate::connection::frame::MessageReader;
@@ -179,7 +179,7 @@ where
                 (Err(_), Target::Transaction(transaction), (TRANSACTION, WRITE)) => {
                     transaction.fail(Refusal::invalid("a write is malformed or denied"));
                 }
-                (Err(_), Target::Transaction(transaction), (TRANSACTION, LOCK)) => {
+                (Err(_), Target::Transaction(transaction), (TRANSACTION, LOCK | LOCK_FREE)) => {
                     transaction.fail(Refusal::invalid("a lock request is malformed or denied"));
                 }
                 _ => {}

@@ -5,7 +5,7 @@
 //! holds a reference to it, or has not finished the call that made it.
 
 use super::work::Loader;
-use crate::calls::txn::hosted::{Host, Transaction};
+use crate::calls::txn::hosted::{Host, TRANSACTIONS_MAX, Transaction};
 use crate::connection::rpc;
 use crate::generated::{admin_capnp, link_capnp, pinion_capnp, raw_capnp, txn_capnp, watch_capnp};
 use capnp::message::{Builder, HeapAllocator};
@@ -78,8 +78,8 @@ struct Opened {
     target: Target,
     /// References that the peer holds.
     references: u32,
-    /// Whether the peer may still address it by the call that made it.
-    by_answer: bool,
+    /// The call that made it, while the peer may still address it by that.
+    question: Option<u32>,
 }
 
 /// The capabilities that the peer holds, and the calls by which it may address them.
@@ -137,32 +137,56 @@ impl Exports {
 
     /// Opens a bulk load for the call `question`.
     pub(super) fn open(&mut self, question: u32, loader: Loader) -> Grant {
-        let grant = Grant::Loader(self.export(Target::Loader(Rc::new(loader))));
+        let grant = Grant::Loader(self.export(question, Target::Loader(Rc::new(loader))));
         self.grant(question, grant);
         grant
     }
 
     /// Hands out a transaction with the call `question`.
     pub(super) fn open_transaction(&mut self, question: u32, it: Rc<dyn Transaction>) -> Grant {
-        let grant = Grant::Transaction(self.export(Target::Transaction(it)));
+        let grant = Grant::Transaction(self.export(question, Target::Transaction(it)));
         self.transactions += 1;
         self.begins += 1;
         self.grant(question, grant);
         grant
     }
 
-    /// How many transactions the peer holds.
-    pub(super) fn transactions(&self) -> usize {
-        self.transactions
+    /// Whether the peer may begin a transaction. Some libraries release no capability, so this
+    /// forgets all but the last [`TRANSACTIONS_MAX`] of those that have ended.
+    pub(super) fn make_room_for_transaction(&mut self) -> bool {
+        if self.transactions < TRANSACTIONS_MAX {
+            return true;
+        }
+        let ended = self.opened.iter().filter_map(|(export, open)| match &open.target {
+            Target::Transaction(transaction) => Some((transaction.ended_as()?, *export)),
+            _ => None,
+        });
+        let mut ended: Vec<(u64, u32)> = ended.collect();
+        let open = self.transactions - ended.len();
+        if let Some(surplus) = ended.len().checked_sub(TRANSACTIONS_MAX) {
+            for (_, export) in &*ended.select_nth_unstable(surplus).0 {
+                self.forget(*export);
+            }
+        }
+        open < TRANSACTIONS_MAX
     }
 
-    fn export(&mut self, target: Target) -> u32 {
+    /// Acts as if the peer had given up a capability.
+    fn forget(&mut self, export: u32) {
+        if let Some(question) = self.opened.get(&export).and_then(|open| open.question) {
+            self.finish(question, false);
+        }
+        self.release(export, u32::MAX);
+    }
+
+    fn export(&mut self, question: u32, target: Target) -> u32 {
         loop {
             let export = self.next;
             self.next = self.next.wrapping_add(1).max(FIRST_OPENED);
             // The numbers wrap around, and the peer may keep one for ever.
             if self.imported(export).is_none() {
-                self.opened.insert(export, Opened { target, references: 1, by_answer: true });
+                self.opened
+                    .insert(export, Opened { target, references: 1, question: Some(question) });
                 return export;
             }
         }
@@ -224,7 +248,7 @@ impl Exports {
         if let Some(Grant::Loader(export) | Grant::Transaction(export)) = grant
             && let Some(open) = self.opened.get_mut(&export)
         {
-            open.by_answer = false;
+            open.question = None;
             open.references = open.references.saturating_sub(u32::from(release));
             self.close_unused(export);
         }
@@ -239,7 +263,11 @@ impl Exports {
     }
 
     fn close_unused(&mut self, export: u32) {
-        if self.opened.get(&export).is_some_and(|open| open.references == 0 && !open.by_answer) {
+        if self
+            .opened
+            .get(&export)
+            .is_some_and(|open| open.references == 0 && open.question.is_none())
+        {
             let closed = self.opened.remove(&export).map(|open| open.target);
             self.transactions -= usize::from(matches!(closed, Some(Target::Transaction(_))));
         }

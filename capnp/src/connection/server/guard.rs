@@ -75,6 +75,13 @@ impl Guard {
         self.rights.clone()
     }
 
+    /// The name by which the peer owns leases. It is empty if the peer has all keys.
+    pub(super) fn user(&self) -> String {
+        let session = self.session.as_ref().filter(|_| !self.rights.has_all_keys());
+        let who = session.map_or("", Session::who);
+        who.strip_prefix("user ").unwrap_or(who).to_owned()
+    }
+
     #[inline]
     pub(super) fn is_anonymous(&self) -> bool {
         *self.rights == Rights::Anonymous

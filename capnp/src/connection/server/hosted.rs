@@ -6,7 +6,7 @@ use super::guard::Guard;
 use super::permits;
 use super::work::Task;
 use crate::RequestLimits;
-use crate::calls::txn::hosted::wire::{LOCK, Results, TRANSACTION, TXN, WRITE};
+use crate::calls::txn::hosted::wire::{LOCK, LOCK_FREE, Results, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::hosted::{
     Begin, Host, Promise, Single, Step, TRANSACTIONS_MAX, Transaction,
 };
@@ -16,6 +16,7 @@ use crate::interface::Message;
 use capnp::any_pointer::Reader;
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::FutureExt as _;
+use pinion_txn::lease::LeaseCall;
 
 /// A call's task, and the bytes that its answer is charged in advance. An error is its answer.
 pub(super) type Started = Result<(Task, usize), Message>;
@@ -29,8 +30,10 @@ pub(super) fn begin(
     params: Reader<'_>,
 ) -> Started {
     let options = Begin::read(params).map_err(|error| rpc::malformed(question, &error))?;
-    if exports.transactions() >= TRANSACTIONS_MAX {
-        let reason = format!("this connection holds {TRANSACTIONS_MAX} transactions: drop some");
+    if !exports.make_room_for_transaction() {
+        let reason = format!(
+            "this connection holds {TRANSACTIONS_MAX} transactions that are open: end some"
+        );
         return Err(rpc::exception(question, exception::Type::Overloaded, &reason));
     }
     let (transaction, begun) = host.begin(options, guard.rights());
@@ -47,9 +50,12 @@ pub(super) fn single(
     limits: &RequestLimits,
 ) -> Started {
     let results = Results::of((TXN, method)).ok_or_else(|| rpc::no_such_method(question))?;
-    let (call, timeout) =
+    let (mut call, timeout) =
         Single::read(method, params, limits).map_err(|error| refuse(question, results, error))?;
     guard.check_keys(question, |keys| permits::single(keys, &call))?;
+    if let Single::AtomicLeased(_, user) | Single::Lease(LeaseCall { user, .. }) = &mut call {
+        *user = guard.user();
+    }
     let bytes = if let Single::Scan(scan, _) = &call { scan.bytes_max } else { 0 };
     Ok((task(question, results, host.call(call, timeout)), bytes))
 }
@@ -64,13 +70,16 @@ pub(super) fn step(
 ) -> Started {
     let results =
         Results::of((TRANSACTION, method)).ok_or_else(|| rpc::no_such_method(question))?;
-    let step = Step::read(method, params, limits).map_err(|error| {
-        if let (DecodeError::Refused(refusal), WRITE | LOCK) = (&error, method) {
+    let mut step = Step::read(method, params, limits).map_err(|error| {
+        if let (DecodeError::Refused(refusal), WRITE | LOCK | LOCK_FREE) = (&error, method) {
             transaction.fail(refusal.clone());
         }
         refuse(question, results, error)
     })?;
     guard.check_keys(question, |keys| permits::step(keys, &step))?;
+    if let Step::EditLeased(_, user) = &mut step {
+        *user = guard.user();
+    }
     let bytes = if let Step::Scan(scan) = &step { scan.bytes_max } else { 0 };
     Ok((task(question, results, transaction.call(step)), bytes))
 }

@@ -7,10 +7,11 @@ use crate::calls::admin::{self, Admin, AdminCall, ChangeRules};
 use crate::calls::link::{Link, LinkCall};
 use crate::calls::raw::method::RawMethod;
 use crate::calls::txn::hosted::wire::{
-    ATOMIC_WRITE, BEGIN, DELETE_RANGE, GET, LOCK, RESTART, TRANSACTION, TXN, TXN_GET, TXN_SCAN,
+    ATOMIC_WRITE, BEGIN, DELETE_RANGE, GET, LEASE, LOCK, LOCK_FREE, OUTCOME, RESERVE, RESTART,
+    TRANSACTION, TXN, TXN_GET, TXN_SCAN,
 };
 use crate::calls::txn::hosted::{Single, Step};
-use crate::calls::txn::{AskClocks, GetSafePoints, TxnCall, TxnKv};
+use crate::calls::txn::{AskClocks, GetSafePoints, LeasedEdit, TxnCall, TxnKv};
 use crate::calls::watch::{Next, Watch, WatchCall};
 use crate::connection::methods::{
     BULK_LOAD, LOADER, LOADER_DONE, LOADER_PUT, PINION, PINION_ADMIN, PINION_ENROLL, PINION_HOST,
@@ -23,6 +24,7 @@ use pinion_security::Access::{self, Read, Write};
 use pinion_security::table::Change as AccessChange;
 use pinion_security::{Prefixes, Rights};
 use pinion_txn::compute::Edit;
+use pinion_txn::lease::{LeaseAction, record};
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::StoreId;
 use pinion_types::key::Escaped;
@@ -83,11 +85,11 @@ fn need((interface, method): (u64, u16)) -> Need {
         (PINION, PINION_LINK) | (Link::ID, _) => Need::Store,
         (RAW, BULK_LOAD | RAW_OUTCOME)
         | (LOADER, LOADER_PUT | LOADER_DONE)
-        | (TXN, ATOMIC_WRITE | DELETE_RANGE)
-        | (TRANSACTION, LOCK) => Need::SomeKey(Write),
+        | (TXN, ATOMIC_WRITE | DELETE_RANGE | OUTCOME | LEASE)
+        | (TRANSACTION, LOCK | LOCK_FREE) => Need::SomeKey(Write),
         (PINION, PINION_RAW | PINION_HOST | PINION_WATCH)
         | (RAW, RAW_EACH)
-        | (TXN, BEGIN | TXN_GET | TXN_SCAN)
+        | (TXN, BEGIN | TXN_GET | TXN_SCAN | RESERVE)
         | (TRANSACTION, GET..=RESTART)
         | (Watch::ID, <Next as Method<Watch>>::NUMBER) => Need::SomeKey(Read),
         (RAW, method) => match RawMethod::of(method) {
@@ -187,20 +189,33 @@ pub(super) fn raw(keys: &Prefixes, call: &RawCall) -> Permit {
     }
 }
 
+/// No prefix gives a right to the records of leases: with them, a user could delete any key.
+fn txn_key(keys: &Prefixes, access: Access, it: &Key) -> Permit {
+    let it = it.caller_key_inline();
+    match record::is_reserved(&it) {
+        true => Err(format!("{} the records of leases", verb(access))),
+        false => key(keys, access, &it),
+    }
+}
+
 fn txn_keys(keys: &Prefixes, access: Access, list: &[Key]) -> Permit {
-    list.iter().try_for_each(|it| key(keys, access, &it.caller_key_inline()))
+    list.iter().try_for_each(|it| txn_key(keys, access, it))
 }
 
 fn mutation(keys: &Prefixes, mutation: &Mutation) -> Permit {
     let access = if mutation.change == Change::Check { Read } else { Write };
-    key(keys, access, &mutation.key.caller_key_inline())
+    txn_key(keys, access, &mutation.key)
 }
 
 fn edits(keys: &Prefixes, list: &[Edit]) -> Permit {
     list.iter().try_for_each(|edit| match edit {
         Edit::Given(given) => mutation(keys, given),
-        Edit::Computed(it, ..) => key(keys, Write, &it.caller_key_inline()),
+        Edit::Computed(it, ..) => txn_key(keys, Write, it),
     })
+}
+
+fn leased_edits(keys: &Prefixes, list: &[LeasedEdit]) -> Permit {
+    list.iter().try_for_each(|it| edits(keys, it.edit.as_slice()))
 }
 
 pub(super) fn single(keys: &Prefixes, call: &Single) -> Permit {
@@ -209,6 +224,12 @@ pub(super) fn single(keys: &Prefixes, call: &Single) -> Permit {
         Single::Scan(scan, _) => check_range(keys, Read, &scan.start, &scan.end),
         Single::AtomicWrite(list) => list.iter().try_for_each(|it| mutation(keys, it)),
         Single::AtomicEdit(list) => edits(keys, list),
+        Single::AtomicLeased(list, _) => leased_edits(keys, list),
+        Single::Outcome(_, it) => txn_key(keys, Write, it),
+        Single::Lease(call) if call.action == LeaseAction::Reload => {
+            Err("reload leases".to_owned())
+        }
+        Single::Lease(_) | Single::Reserve => Ok(()),
         Single::DeleteRange(start, end) => check_range(keys, Write, start, end),
     }
 }
@@ -220,6 +241,8 @@ pub(super) fn step(keys: &Prefixes, step: &Step) -> Permit {
         Step::Scan(scan) => check_range(keys, Read, &scan.start, &scan.end),
         Step::Write(list) => list.iter().try_for_each(|it| mutation(keys, it)),
         Step::Edit(list) => edits(keys, list),
+        Step::EditLeased(list, _) => leased_edits(keys, list),
+        Step::LockFree(scan) => check_range(keys, Write, &scan.start, &scan.end),
         Step::Restart | Step::Commit | Step::CommitSerializable | Step::Rollback => Ok(()),
     }
 }

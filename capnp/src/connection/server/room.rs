@@ -5,7 +5,7 @@
 //! once. So a caller takes room before it fetches a large answer. A core bounds its reads from disk
 //! in the same way.
 
-use super::Tickets;
+use super::{Presence, Tickets};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -26,6 +26,7 @@ struct Inner {
     waiting: RefCell<VecDeque<(u64, Waker)>>,
     next: Cell<u64>,
     tickets: Tickets,
+    presence: Presence,
 }
 
 impl AnswerRoom {
@@ -38,12 +39,19 @@ impl AnswerRoom {
             waiting: RefCell::default(),
             next: Cell::new(0),
             tickets: Tickets::default(),
+            presence: Presence::default(),
         }))
     }
 
     /// The results that the connection's peer has yet to ask for.
     pub fn tickets(&self) -> &Tickets {
         &self.0.tickets
+    }
+
+    /// The state of the connection that has this room.
+    #[doc(hidden)]
+    pub fn presence(&self) -> &Presence {
+        &self.0.presence
     }
 
     /// Waits until there is room for `bytes` more bytes, and takes it until the returned value is

@@ -5,8 +5,8 @@
 
 #![expect(clippy::disallowed_types, reason = "neither of the two threads is a store's core")]
 
-use crate::txn::{BYTES_MAX, KEY_BYTES_MAX, KEYS_MAX, VALUE_BYTES_MAX, check_size};
-use crate::{Error, Refusal, Transaction};
+use crate::txn::Size;
+use crate::{Error, Transaction};
 use bytes::Bytes;
 use pinion_txn::{Change, Key};
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,17 +25,15 @@ struct Writes {
     changes: BTreeMap<Key, Change>,
     /// Checked keys that the transaction does not count as read yet.
     checked: BTreeSet<Key>,
-    /// Bytes of key and value for every key written so far, moved or not.
+    /// Bytes of the value of every key written so far, moved or not.
     sizes: BTreeMap<Key, usize>,
-    /// The sum of `sizes`.
-    bytes: usize,
+    size: Size,
     /// Options that the transaction does not have yet.
     options: Vec<SetOption>,
 }
 
 impl Buffer {
     pub(super) fn put(&self, key: &[u8], value: &[u8]) -> Result<(), Error> {
-        check_size("a transactional value's bytes", VALUE_BYTES_MAX, value.len())?;
         let change = Change::Put(Bytes::copy_from_slice(value));
         self.lock().insert(key, change)
     }
@@ -65,7 +63,9 @@ impl Buffer {
             (take(&mut writes.changes), take(&mut writes.checked))
         };
         transaction.take_over(changes);
-        transaction.seen.borrow_mut().keys.extend(checked);
+        for key in checked {
+            transaction.note_checked(key);
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, Writes> {
@@ -75,19 +75,10 @@ impl Buffer {
 
 impl Writes {
     fn insert(&mut self, key: &[u8], change: Change) -> Result<(), Error> {
-        if key.is_empty() {
-            return Err(Refusal::invalid("the key is empty").into());
-        }
-        check_size("a key's bytes", KEY_BYTES_MAX, key.len())?;
-        let (size, key) = (key.len() + change.value().map_or(0, <[u8]>::len), Key::new(key));
-        let before = self.sizes.get(&key).copied();
-        let bytes = self.bytes - before.unwrap_or(0) + size;
-        check_size("a transaction's bytes", BYTES_MAX, bytes)?;
-        let count = self.sizes.len() + usize::from(before.is_none());
-        check_size("the number of a transaction's keys", KEYS_MAX, count)?;
-        self.bytes = bytes;
-        self.sizes.insert(key.clone(), size);
-        self.changes.insert(key, change);
+        let (bytes, stored) = (change.value().map_or(0, <[u8]>::len), Key::new(key));
+        self.size = self.size.with_write(key, self.sizes.get(&stored).copied(), bytes)?;
+        self.sizes.insert(stored.clone(), bytes);
+        self.changes.insert(stored, change);
         Ok(())
     }
 }

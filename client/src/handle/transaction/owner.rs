@@ -1,124 +1,135 @@
-//! The task that owns a transaction on the client's thread. It ends with the commit, or when its
-//! last handle is dropped.
+//! The task that owns a transaction on the client's thread. It ends with the last commit, or when
+//! the handle of a try is dropped.
+//!
+//! Requests do not pass the client's queue: that may be full of calls which wait for this
+//! transaction's locks. Each has a caller that waits for it, and that bounds them.
 
 use super::buffer::Buffer;
 use crate::handle::catch_panic;
-use crate::{ClientError, Cluster, Error, Footprint, Timestamp, Transaction, TxnOptions};
+use crate::txn::Patience;
+use crate::{Client, ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
 use futures_channel::{mpsc, oneshot};
-use futures_util::future::LocalBoxFuture;
+use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
-use pinion_runtime::{Instant, now, spawn};
-use std::time::Duration;
+use pinion_runtime::{now, spawn};
+use std::cell::Cell;
+use std::pin::pin;
 
-/// A handle of the task. Any thread may hold or drop it; its methods run on the client's thread.
-#[derive(Clone)]
+/// The handle of one try. Any thread may use or drop it.
 pub(super) struct Owner {
     pub(super) start_ts: Timestamp,
     pub(super) buffer: Buffer,
-    /// `calls_max` bounds this queue, because a running call waits for each request.
     requests: mpsc::UnboundedSender<Request>,
-    deadline: Option<Instant>,
-    timeout: Duration,
 }
 
-type Answer<T> = oneshot::Sender<Result<T, Error>>;
+/// What the task has for its caller.
+pub(super) enum Next {
+    Try(Owner),
+    Done(Result<Timestamp, Error>),
+}
+
 type Read = Box<dyn FnOnce(&Transaction) -> LocalBoxFuture<'_, ()> + Send>;
+/// Where the caller waits between two tries.
+type Caller = Cell<Option<oneshot::Sender<Next>>>;
 
 enum Request {
     Read(Read),
-    Commit(Answer<Result<Timestamp, (Error, Footprint)>>),
-    GiveUp(Answer<Footprint>),
+    /// Commits the try, or fails it with this error.
+    End(Result<(), Error>, oneshot::Sender<Next>),
 }
 
 impl Owner {
-    /// Begins a transaction and starts its task. Without a `deadline`, each call has the timeout.
-    pub(super) async fn begin(
-        cluster: Cluster,
-        options: TxnOptions,
-        deadline: Option<Instant>,
-    ) -> Result<Self, Error> {
-        let timeout = options.timeout;
-        let until = deadline.unwrap_or_else(|| now() + timeout);
-        let begun = cluster.known.watch.until(until, cluster.begin(options)).await;
-        let mut transaction = begun.ok_or_else(|| timed_out(timeout))??;
-        if let Some(deadline) = deadline {
-            transaction = transaction.with_deadline(deadline);
-        }
-        let (start_ts, buffer) = (transaction.start_ts(), Buffer::default());
-        let (requests, received) = mpsc::unbounded();
-        drop(spawn(serve(transaction, buffer.clone(), received)));
-        Ok(Self { start_ts, buffer, requests, deadline, timeout })
+    /// Starts the task. If it `repeats`, all tries share the timeout; otherwise each call has it.
+    pub(super) async fn start(client: &Client, options: TxnOptions, repeats: bool) -> Next {
+        let ((caller, next), kept) = (oneshot::channel(), client.clone());
+        let task = async move |cluster: Cluster| {
+            let caller = Cell::new(Some(caller));
+            let done = catch_panic(run(&cluster, options, repeats, &caller)).await;
+            if let Some(caller) = caller.take() {
+                drop(caller.send(Next::Done(done)));
+            }
+            // The client's thread must outlast a commit whose caller is gone.
+            drop(kept);
+        };
+        let started = client.run(async move |cluster| {
+            drop(spawn(task(cluster)));
+            Ok(())
+        });
+        // If that fails, it drops the sender.
+        drop(started.await);
+        next.await.unwrap_or(Next::Done(Err(Error::Ended)))
     }
 
     pub(super) async fn read<T: Send + 'static>(
-        self,
+        &self,
         read: impl AsyncFnOnce(&Transaction) -> Result<T, Error> + Send + 'static,
     ) -> Result<T, Error> {
-        self.check_deadline()?;
-        let request = |answer: Answer<T>| {
-            Request::Read(Box::new(move |transaction| {
-                catch_panic(read(transaction)).map(|result| drop(answer.send(result))).boxed_local()
-            }))
-        };
-        self.ask(request).await
-    }
-
-    pub(super) async fn give_up(self) -> Result<Footprint, Error> {
-        self.ask(Request::GiveUp).await
-    }
-
-    pub(super) async fn commit(self) -> Result<Result<Timestamp, (Error, Footprint)>, Error> {
-        // A commit that is sent with no time left for its answer would have an unknown outcome.
-        self.check_deadline()?;
-        self.ask(Request::Commit).await
-    }
-
-    fn check_deadline(&self) -> Result<(), Error> {
-        match self.deadline {
-            Some(deadline) if now() >= deadline => Err(timed_out(self.timeout)),
-            _ => Ok(()),
-        }
-    }
-
-    async fn ask<T>(self, request: impl FnOnce(Answer<T>) -> Request) -> Result<T, Error> {
-        let (answer, answered) = oneshot::channel();
-        self.requests.unbounded_send(request(answer)).map_err(|_| Error::Ended)?;
-        // A read that its caller has abandoned must not keep the transaction open.
-        drop(self);
+        let (mut answer, answered) = oneshot::channel();
+        let request = Request::Read(Box::new(move |transaction| {
+            async move {
+                let read = pin!(catch_panic(async {
+                    transaction.check_deadline()?;
+                    read(transaction).await
+                }));
+                if let Either::Left((result, _)) = select(read, answer.cancellation()).await {
+                    drop(answer.send(result));
+                }
+            }
+            .boxed_local()
+        }));
+        self.requests.unbounded_send(request).map_err(|_| Error::Ended)?;
         answered.await.map_err(|_| Error::Ended)?
     }
-}
 
-async fn serve(
-    transaction: Transaction,
-    buffer: Buffer,
-    mut requests: mpsc::UnboundedReceiver<Request>,
-) {
-    let mut reads = FuturesUnordered::new();
-    let end = loop {
-        let request = select_biased! {
-            () = reads.select_next_some() => continue,
-            request = requests.next() => request,
-        };
-        let Some(request) = request else { return };
-        buffer.move_to(&transaction);
-        match request {
-            Request::Read(read) => reads.push(read(&transaction)),
-            end => break end,
+    /// Commits the try, or fails it.
+    pub(super) async fn end(self, result: Result<(), Error>) -> Next {
+        let (caller, next) = oneshot::channel();
+        if self.requests.unbounded_send(Request::End(result, caller)).is_err() {
+            return Next::Done(Err(Error::Ended));
         }
-    };
-    // A commit consumes the caller's transaction, so nobody waits for these reads any more.
-    drop(reads);
-    match end {
-        Request::Commit(answer) => {
-            drop(answer.send(catch_panic(transaction.commit_or_footprint().map(Ok)).await));
-        }
-        Request::GiveUp(answer) => drop(answer.send(Ok(transaction.into_footprint()))),
-        Request::Read(_) => unreachable!("a read ends nothing"),
+        let gone =
+            |_| ClientError::Closed("the client's thread ended during the commit".to_owned());
+        next.await.map_err(gone).unwrap_or_else(|why| Next::Done(Err(Error::Undetermined(why))))
     }
 }
 
-fn timed_out(after: Duration) -> Error {
-    Error::TimedOut { after, last: ClientError::TimedOut(after) }
+async fn run(
+    cluster: &Cluster,
+    options: TxnOptions,
+    repeats: bool,
+    caller: &Caller,
+) -> Result<Timestamp, Error> {
+    let work = async |transaction: &Transaction| serve(transaction, caller).await;
+    if repeats {
+        return Ok(cluster.run_until_committed(options, Patience::default(), work).await?.1);
+    }
+    let timeout = options.timeout;
+    let begun = cluster.known.watch.until(now() + timeout, cluster.begin(options)).await;
+    let transaction = begun.ok_or(Error::timed_out(timeout))??;
+    work(&transaction).await?;
+    transaction.commit().await
+}
+
+/// Hands a try to the caller, and does its reads until it is to be committed.
+async fn serve(transaction: &Transaction, caller: &Caller) -> Result<(), Error> {
+    let (buffer, (requests, mut received)) = (Buffer::default(), mpsc::unbounded());
+    let owner = Owner { start_ts: transaction.start_ts(), buffer: buffer.clone(), requests };
+    caller.take().ok_or(Error::Ended)?.send(Next::Try(owner)).map_err(|_| Error::Ended)?;
+    let mut reads = FuturesUnordered::new();
+    loop {
+        let request = select_biased! {
+            () = reads.select_next_some() => continue,
+            request = received.next() => request.ok_or(Error::Ended)?,
+        };
+        buffer.move_to(transaction);
+        match request {
+            Request::Read(read) => reads.push(read(transaction)),
+            Request::End(result, next) => {
+                caller.set(Some(next));
+                // A commit with no time left for its answer would have an unknown outcome.
+                return result.and(transaction.check_deadline());
+            }
+        }
+    }
 }

@@ -1,7 +1,7 @@
 //! A prewrite that meets a lock: the commit resolves it, waits for it, or gives way.
 
 use super::Committing;
-use crate::txn::{has_passed, is_alive};
+use crate::txn::is_alive;
 use pinion_txn::Key;
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_types::{LockInfo, Timestamp, TxnRefusal};
@@ -28,7 +28,7 @@ impl Committing<'_> {
         let gives_way = self.has_locks() && lock.start_ts < self.transaction.start_ts;
         match is_alive {
             Ok(false) => Ok(()),
-            Ok(true) if !gives_way && !has_passed(self.transaction.waits_until) => {
+            Ok(true) if !gives_way && !self.transaction.patience.is_over() => {
                 let waited = self.cluster.wait_for(&lock, &mut self.retry).await;
                 waited.map_err(|_| TxnRefusal::Locked(lock))
             }
@@ -43,7 +43,7 @@ impl Committing<'_> {
         let gives_way = self.has_locks()
             || self.transaction.locking.is_in_use()
             || self.transaction.seen.borrow().keys.contains(&key)
-            || has_passed(self.transaction.waits_until);
+            || self.transaction.patience.is_over();
         match gives_way || self.transaction.lock_for_writing(vec![key]).await.is_err() {
             true => Err(TxnRefusal::Locked(lock)),
             false => Ok(()),

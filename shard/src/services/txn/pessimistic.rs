@@ -4,20 +4,21 @@
 //! owner expires. So whoever waits looks again every [`LOOK_EVERY`].
 
 use super::RETRY_AFTER;
+use super::reader::PeerReader;
 use super::run::{Started, patience_ends};
 use crate::core::Shard;
 use crate::core::waits::Stage;
 use crate::replica::{Leadership, Peer};
 use crate::services::checks;
-use pinion_capnp::txn::{Cycle, Header, HeldLocks, LockOutcome};
+use pinion_capnp::txn::{Claim, Cycle, Header, HeldLocks, LockOutcome};
 use pinion_runtime::{Instant, now};
-use pinion_txn::Key;
 use pinion_txn::command::{Command, LockKeys, Writer};
 use pinion_txn::deadlock::Wait;
 use pinion_txn::lock_queue::{Acquired, LockQueues, Turn};
+use pinion_txn::{Key, read};
 use pinion_types::{LockInfo, Refusal, TxnRefusal};
 use std::future::poll_fn;
-use std::task::Poll;
+use std::task::{Poll, Waker};
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -73,6 +74,43 @@ pub(super) async fn lock_keys(
         }
         newest => Ok(Started::Done(LockOutcome::Locked(newest?))),
     }
+}
+
+/// Takes the locks of the first keys that have a value and that nobody else has or changes.
+pub(super) async fn claim(
+    shard: &Shard,
+    header: &Header,
+    claim: &Claim,
+) -> Result<Started<Vec<Key>>, TxnRefusal> {
+    shard.check_header(header, claim.start_ts).await?;
+    let peer = shard.txn_peer(header)?;
+    let (leadership, start_ts, mut taken) = (peer.leadership(), claim.start_ts, Vec::new());
+    let wanted = claim.keys.iter().take(claim.count).cloned().collect();
+    check_room(shard, &LockKeys::new(start_ts, start_ts, wanted))?;
+    let is_free = |key: &Key| {
+        // Whoever takes a key resolves the prewritten lock of a client that is gone.
+        let prewritten = peer.with_locks(|locks| locks.get(key).map(|lock| lock.info(key)));
+        prewritten.is_none_or(|lock| lock.is_expired(header.issued_ts))
+            && leadership.latches.is_free(key)
+            && leadership.lock_queues.is_free_for(start_ts, key, now_ms())
+    };
+    for key in &claim.keys {
+        checks::key_in_region(&peer.region(), key.stored())?;
+        if taken.len() == claim.count || !is_free(key) {
+            continue;
+        }
+        let newest =
+            read::newest(&PeerReader(&peer), key).await.map_err(|error| error.refusal())?;
+        // The read may have waited for the disk.
+        if newest.is_some_and(|newest| !newest.is_delete)
+            && is_free(key)
+            && leadership.lock_queues.acquire(start_ts, key, now_ms(), Waker::noop())
+                == Acquired::Yes
+        {
+            taken.push(key.clone());
+        }
+    }
+    Ok(Started::Done(taken))
 }
 
 /// Takes keys in their order until it is time to look again. Returns the first that it has not got.

@@ -17,6 +17,7 @@ use pinion_txn::command::{
     SecondaryLocks,
 };
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use std::collections::BTreeMap;
 
 /// Refuses values of more than 64 KiB until all stores know them. A store of an earlier release
 /// would not bound the memory of the calls that read them.
@@ -45,7 +46,8 @@ pub(super) async fn start_prewrite(
         Err(TxnRefusal::Store(refusal))
             if prewrite.path != CommitPath::OnePhase && has_read_too_much(&refusal) =>
         {
-            Box::pin(in_pieces(shard, header, prewrite)).await.map(Started::Done)
+            let whole = ComputedPrewrite::new(prewrite.clone(), &BTreeMap::new());
+            Box::pin(in_pieces(shard, header, &whole)).await.map(Started::Done)
         }
         started => started,
     }
@@ -66,20 +68,30 @@ pub(super) async fn start_computed(
             return started;
         }
     }
-    shard.start_command(header, prewrite).await
+    let is_divisible = !prewrite.computes() && prewrite.prewrite().path != CommitPath::OnePhase;
+    match shard.start_command(header, prewrite).await {
+        Err(TxnRefusal::Store(refusal)) if is_divisible && has_read_too_much(&refusal) => {
+            Box::pin(in_pieces(shard, header, prewrite)).await.map(|done| Started::Done(Ok(done)))
+        }
+        started => started,
+    }
 }
 
+/// Runs a prewrite that computes nothing.
 async fn in_pieces(
     shard: &Shard,
     header: &Header,
-    prewrite: &Prewrite,
+    whole: &ComputedPrewrite,
 ) -> Result<Prewritten, TxnRefusal> {
-    let (mut rest, mut piece) = (prewrite.mutations.as_slice(), prewrite.clone());
+    let (mut rest, mut piece) = (whole.prewrite().mutations.as_slice(), whole.prewrite().clone());
     let (mut count, mut min_commit_ts) = (rest.len().div_ceil(2), Timestamp::ZERO);
     while !rest.is_empty() {
         count = count.min(rest.len());
         piece.mutations = rest[..count].to_vec();
-        match shard.finish(shard.start_command(header, &piece).await).await {
+        let piece =
+            ComputedPrewrite::new(piece.clone(), &BTreeMap::new()).with_owned(whole.owned());
+        let done = shard.finish(shard.start_command(header, &piece).await).await;
+        match done.map(|done| done.expect("nothing is computed")) {
             Ok(Prewritten::Locked(ts)) => {
                 min_commit_ts = min_commit_ts.max(ts);
                 rest = &rest[count..];

@@ -34,10 +34,10 @@ const USER: &str = "Pinion.admin Admin.info Admin.stores";
 const READER: &str = "Pinion.raw Pinion.txn Pinion.watch Admin.regions Admin.region Raw.get \
     Raw.batch Raw.batchGet Raw.scan Raw.getTtl Raw.each Txn.begin Txn.get Txn.scan Watch.next \
     Transaction.get Transaction.scan Transaction.write Transaction.commit Transaction.rollback \
-    Transaction.restart";
+    Transaction.restart Txn.reserve";
 const WRITER: &str = "Raw.put Raw.delete Raw.batchPut Raw.batchDelete Raw.deleteRange \
     Raw.compareAndSwap Raw.bulkLoad Raw.outcome BulkLoader.put BulkLoader.done Txn.atomicWrite \
-    Txn.deleteRange Transaction.lock";
+    Txn.deleteRange Transaction.lock Transaction.lockFree Txn.outcome Txn.lease";
 const MONITOR: &str = "Pinion.txnKv Admin.regions Admin.region Admin.statistics \
     Admin.timestampOracle Admin.scheduler Admin.explainRegion Admin.settings Admin.rules \
     Admin.load Admin.ruleOptions Admin.security Admin.maintenance Admin.health \

@@ -1,30 +1,34 @@
-//! The calls of `Txn` and `Transaction`, and their answers, as messages.
+//! The calls of `Txn` and `Transaction` as messages. `results` has their answers.
 
-use super::{Answer, Begin, Reply, Single, Source, Step, is_retryable};
+mod results;
+
+pub(crate) use results::Results;
+
+use super::{Begin, Single, Source, Step};
 use crate::RequestLimits;
-use crate::calls::txn::answer::Payload;
 use crate::calls::txn::computed::{edit_words, has_computed, read_edits, write_edits};
-use crate::calls::txn::error::{read_failure, write_failure};
+use crate::calls::txn::lease::{has_leased, leased_words, read_leased, write_leased};
 use crate::calls::txn::parts::{
-    key_words, mutation_words, read_keys, read_mutations, write_keys, write_mutations,
+    check_key, key_words, mutation_words, read_in_order, read_keys, read_mutations, read_start_ts,
+    write_keys, write_mutations,
 };
 use crate::calls::txn::request::KEYS_AT_ONCE_MAX;
-use crate::calls::txn::{Failure, Found, GetKeys, Header, InRegion, ScanKeys, TxnCommand, TxnPage};
-use crate::connection::rpc;
-use crate::convert::{DecodeError, check_length, list_length, millis32, sight, too_large};
+use crate::calls::txn::{GetKeys, Header, InRegion, ScanKeys, TxnCommand};
+use crate::convert::{DecodeError, check_length, list_length, millis32, too_large};
 use crate::generated::txn_capnp::transaction::{
     commit_params, get_params, lock_params, write_params,
 };
 use crate::generated::txn_capnp::{
-    atomic_write_request, begin_request, commit_answer, delete_range_answer, delete_range_request,
-    done_answer, error, get_answer, get_request, scan_answer, scan_request, transaction, txn,
+    atomic_write_request, begin_request, delete_range_request, get_request, lease_request,
+    outcome_request, scan_request, transaction, txn,
 };
-use crate::interface::{MESSAGE_WORDS, Message};
+use crate::interface::Call as _;
 use crate::limits::BOUND_BYTES_MAX;
 use capnp::any_pointer::{Builder, Reader};
 use capnp::traits::HasTypeId;
 use pinion_txn::Key;
 use pinion_txn::command::AtomicWrite;
+use pinion_txn::lease::LeaseCall;
 use pinion_types::{Refusal, Timestamp};
 use std::time::Duration;
 
@@ -35,6 +39,9 @@ pub(crate) const TXN_SCAN: u16 = 2;
 pub(crate) const ATOMIC_WRITE: u16 = 3;
 pub(crate) const REGIONS: u16 = 4;
 pub(crate) const DELETE_RANGE: u16 = 5;
+pub(crate) const OUTCOME: u16 = 6;
+pub(crate) const RESERVE: u16 = 7;
+pub(crate) const LEASE: u16 = 8;
 
 pub(crate) const TRANSACTION: u64 = transaction::Client::TYPE_ID;
 pub(crate) const GET: u16 = 0;
@@ -44,9 +51,7 @@ const COMMIT: u16 = 3;
 const ROLLBACK: u16 = 4;
 pub(crate) const LOCK: u16 = 5;
 pub(crate) const RESTART: u16 = 6;
-
-/// In other interfaces, `timedOut` leaves the outcome of a write unknown.
-const TIMED_OUT: &str = "the time is over, and nothing was committed";
+pub(crate) const LOCK_FREE: u16 = 7;
 
 impl Begin {
     pub(crate) fn read(params: Reader<'_>) -> capnp::Result<Self> {
@@ -58,6 +63,8 @@ impl Begin {
             is_serializable: params.get_serializable(),
             is_pessimistic: params.get_pessimistic(),
             from_replica: params.get_from_replica(),
+            has_signs_of_life: params.get_signs_of_life(),
+            start_ts: read_start_ts(params.get_start_ts()).ok(),
         })
     }
 
@@ -68,6 +75,8 @@ impl Begin {
         params.set_serializable(self.is_serializable);
         params.set_pessimistic(self.is_pessimistic);
         params.set_from_replica(self.from_replica);
+        params.set_signs_of_life(self.has_signs_of_life);
+        params.set_start_ts(self.start_ts.unwrap_or_default().0);
     }
 }
 
@@ -96,10 +105,14 @@ impl Step {
             WRITE => {
                 let mutations = params.get_as::<write_params::Reader<'_>>()?.get_mutations()?;
                 match has_computed(mutations) {
+                    _ if has_leased(mutations) => {
+                        Self::EditLeased(read_leased(mutations, limits)?, String::new())
+                    }
                     true => Self::Edit(read_edits(mutations, limits)?),
-                    false => Self::Write(read_mutations(mutations, limits)?),
+                    false => Self::Write(read_in_order(mutations, limits)?),
                 }
             }
+            LOCK_FREE => Self::LockFree(read_scan(params, limits)?.command),
             RESTART => Self::Restart,
             COMMIT => match params.get_as::<commit_params::Reader<'_>>()?.get_serializable() {
                 true => Self::CommitSerializable,
@@ -118,6 +131,8 @@ impl Step {
             Self::Write(mutations) => (WRITE, mutation_words(mutations)),
             Self::Edit(edits) => (WRITE, edit_words(edits)),
             Self::Lock(keys) => (LOCK, key_words(keys)),
+            Self::EditLeased(edits, _) => (WRITE, leased_words(edits)),
+            Self::LockFree(_) => (LOCK_FREE, 0),
             Self::Restart => (RESTART, 0),
             Self::Commit | Self::CommitSerializable => (COMMIT, 0),
             Self::Rollback => (ROLLBACK, 0),
@@ -130,7 +145,13 @@ impl Step {
                 let params: get_params::Builder<'_> = params.init_as();
                 write_keys(params.init_keys(list_length(keys.len())), keys);
             }
-            Self::Scan(scan) => scan.write(&Header::default(), params.init_as()),
+            Self::EditLeased(edits, _) => {
+                let params: write_params::Builder<'_> = params.init_as();
+                write_leased(params.init_mutations(list_length(edits.len())), edits);
+            }
+            Self::Scan(scan) | Self::LockFree(scan) => {
+                scan.write(&Header::default(), params.init_as());
+            }
             Self::Write(mutations) => {
                 let params: write_params::Builder<'_> = params.init_as();
                 write_mutations(params.init_mutations(list_length(mutations.len())), mutations);
@@ -178,6 +199,9 @@ impl Single {
                 let write: atomic_write_request::Reader<'_> = params.get_as()?;
                 let mutations = write.get_mutations()?;
                 let call = match has_computed(mutations) {
+                    _ if has_leased(mutations) => {
+                        Self::AtomicLeased(read_leased(mutations, limits)?, String::new())
+                    }
                     true => Self::AtomicEdit(read_edits(mutations, limits)?),
                     false => Self::AtomicWrite(read_mutations(mutations, limits)?),
                 };
@@ -189,6 +213,21 @@ impl Single {
                 check_range(start, end)?;
                 let timeout = Header::read(range.get_header()?)?.timeout;
                 (Self::DeleteRange(start.to_vec(), end.to_vec()), timeout)
+            }
+            OUTCOME => {
+                let name: outcome_request::Reader<'_> = params.get_as()?;
+                let key = Key::new(check_key(name.get_key()?, limits)?);
+                let timeout = Header::read(name.get_header()?)?.timeout;
+                (Self::Outcome(read_start_ts(name.get_start_ts())?, key), timeout)
+            }
+            RESERVE => {
+                let params: txn::reserve_params::Reader<'_> = params.get_as()?;
+                (Self::Reserve, Header::read(params.get_header()?)?.timeout)
+            }
+            LEASE => {
+                let call: lease_request::Reader<'_> = params.get_as()?;
+                let timeout = Header::read(call.get_header()?)?.timeout;
+                (Self::Lease(LeaseCall::read(call, limits)?), timeout)
             }
             _ => return Err(capnp::NotInSchema(method).into()),
         })
@@ -202,6 +241,10 @@ impl Single {
             Self::AtomicWrite(mutations) => (ATOMIC_WRITE, mutation_words(mutations)),
             Self::AtomicEdit(edits) => (ATOMIC_WRITE, edit_words(edits)),
             Self::DeleteRange(..) => (DELETE_RANGE, 0),
+            Self::AtomicLeased(edits, _) => (ATOMIC_WRITE, leased_words(edits)),
+            Self::Outcome(..) => (OUTCOME, 0),
+            Self::Reserve => (RESERVE, 0),
+            Self::Lease(call) => (LEASE, call.words()),
         }
     }
 
@@ -233,6 +276,25 @@ impl Single {
                 let mut params: delete_range_request::Builder<'_> = params.init_as();
                 params.set_start(&start);
                 params.set_end(&end);
+                header.write(params.init_header());
+            }
+            Self::AtomicLeased(edits, _) => {
+                let mut params: atomic_write_request::Builder<'_> = params.init_as();
+                write_leased(params.reborrow().init_mutations(list_length(edits.len())), &edits);
+                header.write(params.init_header());
+            }
+            Self::Outcome(start_ts, key) => {
+                let mut params: outcome_request::Builder<'_> = params.init_as();
+                params.set_start_ts(start_ts.0);
+                params.set_key(&key.caller_key_inline());
+                header.write(params.init_header());
+            }
+            Self::Reserve => {
+                header.write(params.init_as::<txn::reserve_params::Builder<'_>>().init_header());
+            }
+            Self::Lease(call) => {
+                let mut params: lease_request::Builder<'_> = params.init_as();
+                call.write(params.reborrow());
                 header.write(params.init_header());
             }
         }
@@ -267,131 +329,10 @@ fn check_range(start: &[u8], end: &[u8]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The schema's struct of a method's results.
-#[derive(Clone, Copy)]
-pub(crate) enum Results {
-    Get,
-    Scan,
-    Done,
-    Commit,
-    DeleteRange,
-}
-
-impl Results {
-    /// `None` for a method that is unknown or returns a capability.
-    pub(crate) fn of(method: (u64, u16)) -> Option<Self> {
-        match method {
-            (TXN, TXN_GET) | (TRANSACTION, GET | LOCK) => Some(Self::Get),
-            (TXN, TXN_SCAN) | (TRANSACTION, SCAN) => Some(Self::Scan),
-            (TRANSACTION, WRITE | ROLLBACK | RESTART) => Some(Self::Done),
-            (TXN, DELETE_RANGE) => Some(Self::DeleteRange),
-            (TXN, ATOMIC_WRITE) | (TRANSACTION, COMMIT) => Some(Self::Commit),
-            _ => None,
-        }
-    }
-
-    /// The message that answers the call `question`.
-    pub(crate) fn write(self, question: u32, answer: &Answer) -> Message {
-        let bytes = answer.as_ref().map_or(0, Reply::size_bytes);
-        let mut message = rpc::message(MESSAGE_WORDS + bytes / 8);
-        let results = rpc::begin_results(&mut message, question);
-        match answer {
-            Ok(Reply::Found(found, read_ts)) => {
-                let mut results: get_answer::Builder<'_> = results.init_as();
-                results.set_read_ts(read_ts.0);
-                found.write(results);
-            }
-            Ok(Reply::Page(page, read_ts)) => {
-                let mut results: scan_answer::Builder<'_> = results.init_as();
-                results.set_read_ts(read_ts.0);
-                page.write(results);
-            }
-            Ok(Reply::Done) => ().write(results.init_as()),
-            Ok(Reply::Committed(commit_ts)) => commit_ts.write(results.init_as()),
-            Ok(Reply::Deleted(count, resume)) => {
-                let mut page = results.init_as::<delete_range_answer::Builder<'_>>().init_page();
-                page.set_deleted(*count);
-                if let Some(resume) = resume {
-                    page.set_resume_key(resume);
-                }
-            }
-            Err(refusal) => {
-                let refusal = &*sight::failure(refusal);
-                let mut error = match self {
-                    Self::Get => results.init_as::<get_answer::Builder<'_>>().init_error(),
-                    Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),
-                    Self::Done => results.init_as::<done_answer::Builder<'_>>().init_error(),
-                    Self::Commit => results.init_as::<commit_answer::Builder<'_>>().init_error(),
-                    Self::DeleteRange => {
-                        results.init_as::<delete_range_answer::Builder<'_>>().init_error()
-                    }
-                };
-                error.set_retryable(is_retryable(refusal));
-                if *refusal == Refusal::TimedOut.into() {
-                    error.set_message(TIMED_OUT);
-                    let mut error = error.init_store();
-                    error.set_message(TIMED_OUT);
-                    error.set_timed_out(());
-                } else {
-                    error.set_message(refusal.to_string());
-                    write_failure(error, refusal);
-                }
-            }
-        }
-        message
-    }
-
-    pub(crate) fn read(self, results: Reader<'_>) -> Result<Answer, DecodeError> {
-        if let Some(error) = self.error(results)? {
-            return Ok(Err(read_failure(error)?));
-        }
-        let reply = match self {
-            Self::Get => {
-                let results: get_answer::Reader<'_> = results.get_as()?;
-                let read_ts = Timestamp(results.get_read_ts());
-                Vec::<Found>::read(results)?.map(|found| Reply::Found(found, read_ts))
-            }
-            Self::Scan => {
-                let results: scan_answer::Reader<'_> = results.get_as()?;
-                let read_ts = Timestamp(results.get_read_ts());
-                TxnPage::read(results)?.map(|page| Reply::Page(page, read_ts))
-            }
-            Self::Done => Ok(Reply::Done),
-            Self::Commit => Timestamp::read(results.get_as()?)?.map(Reply::Committed),
-            Self::DeleteRange => {
-                let results: delete_range_answer::Reader<'_> = results.get_as()?;
-                let delete_range_answer::Page(page) = results.which()? else {
-                    unreachable!("the answer is no error")
-                };
-                let resume = page.has_resume_key().then(|| page.get_resume_key()).transpose()?;
-                Ok(Reply::Deleted(page.get_deleted(), resume.map(<[u8]>::to_vec)))
-            }
-        };
-        Ok(reply.map_err(Failure::from))
-    }
-
-    fn error(self, results: Reader<'_>) -> Result<Option<error::Reader<'_>>, DecodeError> {
-        macro_rules! error_of {
-            ($answer:ident) => {
-                match results.get_as::<$answer::Reader<'_>>()?.which()? {
-                    $answer::Error(error) => Some(error?),
-                    _ => None,
-                }
-            };
-        }
-        Ok(match self {
-            Self::Get => error_of!(get_answer),
-            Self::Scan => error_of!(scan_answer),
-            Self::Done => error_of!(done_answer),
-            Self::Commit => error_of!(commit_answer),
-            Self::DeleteRange => error_of!(delete_range_answer),
-        })
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::txn::LeasedEdit;
     use capnp::message::{self, ReaderOptions};
     use pinion_txn::compute::{Edit, Operation};
     use pinion_txn::{Change, Condition, Mutation};
@@ -401,7 +342,7 @@ mod tests {
         let (mut random, limits) = (fastrand::Rng::with_seed(1), RequestLimits::default());
         for _ in 0..2000 {
             let bytes: Vec<u8> = (0..random.usize(1..40)).map(|_| random.u8(..)).collect();
-            let step = match random.u8(..5) {
+            let step = match random.u8(..6) {
                 0 => Step::Get(vec![Key::new(&bytes); random.usize(..4)]),
                 1 => Step::Write(vec![Mutation {
                     key: Key::new(&bytes),
@@ -423,6 +364,16 @@ mod tests {
                     let given = Edit::Given(Mutation::new(key, Change::Delete));
                     Step::Edit(computed.into_iter().chain([given]).collect())
                 }
+                4 => {
+                    let put =
+                        Edit::Given(Mutation::new(Key::new(&bytes), Change::Put(bytes.into())));
+                    let lease = Some(random.u64(..).into());
+                    let leased = [Some(put.clone()), None].map(|edit| LeasedEdit { edit, lease });
+                    Step::EditLeased(
+                        leased.into_iter().chain([put.into()]).collect(),
+                        String::new(),
+                    )
+                }
                 _ => Step::Scan(ScanKeys {
                     start: bytes,
                     end: Vec::new(),
@@ -442,7 +393,7 @@ mod tests {
             let place = random.usize(8..bytes.len());
             bytes[place] = random.u8(..);
             let damaged = capnp::serialize::read_message(&bytes[..], ReaderOptions::new()).unwrap();
-            for method in 0..=RESTART {
+            for method in 0..=LEASE {
                 drop(Step::read(method, damaged.get_root().unwrap(), &limits));
                 drop(Single::read(method, damaged.get_root().unwrap(), &limits));
             }

@@ -1,0 +1,176 @@
+//! The answers of `Txn` and `Transaction` as messages.
+
+use super::{
+    ATOMIC_WRITE, COMMIT, DELETE_RANGE, GET, LEASE, LOCK, LOCK_FREE, OUTCOME, RESERVE, RESTART,
+    ROLLBACK, SCAN, TRANSACTION, TXN, TXN_GET, TXN_SCAN, WRITE,
+};
+use crate::calls::txn::answer::Payload;
+use crate::calls::txn::error::{read_failure, write_failure};
+use crate::calls::txn::hosted::{Answer, Reply, is_retryable};
+use crate::calls::txn::{Failure, Found, Leases, TxnPage};
+use crate::connection::rpc;
+use crate::convert::{DecodeError, sight};
+use crate::generated::txn_capnp::{
+    commit_answer, delete_range_answer, done_answer, error, get_answer, lease_answer,
+    reserve_answer, scan_answer,
+};
+use crate::interface::{MESSAGE_WORDS, Message};
+use capnp::any_pointer::{Builder, Reader};
+use pinion_types::{Refusal, Timestamp};
+
+/// In other interfaces, `timedOut` leaves the outcome of a write unknown.
+const TIMED_OUT: &str = "the time is over, and nothing was committed";
+
+/// The schema's struct of a method's results.
+#[derive(Clone, Copy)]
+pub(crate) enum Results {
+    Get,
+    Scan,
+    Done,
+    Commit,
+    DeleteRange,
+    Outcome,
+    Reserve,
+    Lease,
+}
+
+impl Results {
+    /// `None` for a method that is unknown or returns a capability.
+    pub(crate) fn of(method: (u64, u16)) -> Option<Self> {
+        match method {
+            (TXN, TXN_GET) | (TRANSACTION, GET | LOCK) => Some(Self::Get),
+            (TXN, TXN_SCAN) | (TRANSACTION, SCAN | LOCK_FREE) => Some(Self::Scan),
+            (TRANSACTION, WRITE | ROLLBACK | RESTART) => Some(Self::Done),
+            (TXN, DELETE_RANGE) => Some(Self::DeleteRange),
+            (TXN, ATOMIC_WRITE) | (TRANSACTION, COMMIT) => Some(Self::Commit),
+            (TXN, OUTCOME) => Some(Self::Outcome),
+            (TXN, RESERVE) => Some(Self::Reserve),
+            (TXN, LEASE) => Some(Self::Lease),
+            _ => None,
+        }
+    }
+
+    /// The message that answers the call `question`.
+    pub(crate) fn write(self, question: u32, answer: &Answer) -> Message {
+        let bytes = answer.as_ref().map_or(0, Reply::size_bytes);
+        let mut message = rpc::message(MESSAGE_WORDS + bytes / 8);
+        let results = rpc::begin_results(&mut message, question);
+        match answer {
+            Ok(reply) => write_reply(results, reply, None),
+            Err(refusal) => {
+                let refusal = &*sight::failure(refusal);
+                let mut error = match self {
+                    Self::Get => results.init_as::<get_answer::Builder<'_>>().init_error(),
+                    Self::Scan => results.init_as::<scan_answer::Builder<'_>>().init_error(),
+                    Self::Done => results.init_as::<done_answer::Builder<'_>>().init_error(),
+                    Self::Reserve => results.init_as::<reserve_answer::Builder<'_>>().init_error(),
+                    Self::Lease => results.init_as::<lease_answer::Builder<'_>>().init_error(),
+                    Self::Commit | Self::Outcome => {
+                        results.init_as::<commit_answer::Builder<'_>>().init_error()
+                    }
+                    Self::DeleteRange => {
+                        results.init_as::<delete_range_answer::Builder<'_>>().init_error()
+                    }
+                };
+                // The failure of these calls does not say that nothing was committed.
+                let is_of_transaction = !matches!(self, Self::Outcome | Self::Lease);
+                error.set_retryable(is_of_transaction && is_retryable(refusal));
+                if is_of_transaction && *refusal == Refusal::TimedOut.into() {
+                    error.set_message(TIMED_OUT);
+                    let mut error = error.init_store();
+                    error.set_message(TIMED_OUT);
+                    error.set_timed_out(());
+                } else {
+                    error.set_message(refusal.to_string());
+                    write_failure(error, refusal);
+                }
+            }
+        }
+        message
+    }
+
+    pub(crate) fn read(self, results: Reader<'_>) -> Result<Answer, DecodeError> {
+        if let Some(error) = self.error(results)? {
+            return Ok(Err(read_failure(error)?));
+        }
+        let reply = match self {
+            Self::Get => {
+                let results: get_answer::Reader<'_> = results.get_as()?;
+                let read_ts = Timestamp(results.get_read_ts());
+                Vec::<Found>::read(results)?.map(|found| Reply::Found(found, read_ts))
+            }
+            Self::Scan => {
+                let results: scan_answer::Reader<'_> = results.get_as()?;
+                let read_ts = Timestamp(results.get_read_ts());
+                TxnPage::read(results)?.map(|page| Reply::Page(page, read_ts))
+            }
+            Self::Done => Ok(Reply::Done),
+            Self::Lease => Leases::read(results.get_as()?)?.map(Reply::Leases),
+            Self::Reserve => match results.get_as::<reserve_answer::Reader<'_>>()?.which()? {
+                reserve_answer::StartTs(ts) => Ok(Reply::Reserved(Timestamp(ts))),
+                reserve_answer::Error(_) => unreachable!("the answer is no error"),
+            },
+            Self::Commit | Self::Outcome => {
+                Timestamp::read(results.get_as()?)?.map(Reply::Committed)
+            }
+            Self::DeleteRange => {
+                let results: delete_range_answer::Reader<'_> = results.get_as()?;
+                let delete_range_answer::Page(page) = results.which()? else {
+                    unreachable!("the answer is no error")
+                };
+                let resume = page.has_resume_key().then(|| page.get_resume_key()).transpose()?;
+                Ok(Reply::Deleted(page.get_deleted(), resume.map(<[u8]>::to_vec)))
+            }
+        };
+        Ok(reply.map_err(Failure::from))
+    }
+
+    fn error(self, results: Reader<'_>) -> Result<Option<error::Reader<'_>>, DecodeError> {
+        macro_rules! error_of {
+            ($answer:ident) => {
+                match results.get_as::<$answer::Reader<'_>>()?.which()? {
+                    $answer::Error(error) => Some(error?),
+                    _ => None,
+                }
+            };
+        }
+        Ok(match self {
+            Self::Get => error_of!(get_answer),
+            Self::Scan => error_of!(scan_answer),
+            Self::Done => error_of!(done_answer),
+            Self::Commit | Self::Outcome => error_of!(commit_answer),
+            Self::Reserve => error_of!(reserve_answer),
+            Self::Lease => error_of!(lease_answer),
+            Self::DeleteRange => error_of!(delete_range_answer),
+        })
+    }
+}
+
+fn write_reply(results: Builder<'_>, reply: &Reply, start_ts: Option<Timestamp>) {
+    match reply {
+        Reply::Found(found, read_ts) => {
+            let mut results: get_answer::Builder<'_> = results.init_as();
+            results.set_read_ts(read_ts.0);
+            results.set_start_ts(start_ts.unwrap_or(*read_ts).0);
+            found.write(results);
+        }
+        Reply::Page(page, read_ts) => {
+            let mut results: scan_answer::Builder<'_> = results.init_as();
+            results.set_read_ts(read_ts.0);
+            results.set_start_ts(start_ts.unwrap_or(*read_ts).0);
+            page.write(results);
+        }
+        Reply::Done => ().write(results.init_as()),
+        Reply::Committed(commit_ts) => commit_ts.write(results.init_as()),
+        Reply::Deleted(count, resume) => {
+            let mut page = results.init_as::<delete_range_answer::Builder<'_>>().init_page();
+            page.set_deleted(*count);
+            if let Some(resume) = resume {
+                page.set_resume_key(resume);
+            }
+        }
+        Reply::Started(start_ts, read) => write_reply(results, read, Some(*start_ts)),
+        Reply::Reserved(ts) => results.init_as::<reserve_answer::Builder<'_>>().set_start_ts(ts.0),
+        Reply::Leases(leases) => leases.write(results.init_as()),
+    }
+}

@@ -1,0 +1,136 @@
+//! A lease that its client keeps alive. Each has a task, and those that are due share a call.
+
+use crate::handle::block_on;
+use crate::{Client, Cluster, Error};
+use futures_channel::oneshot;
+use futures_util::FutureExt as _;
+use futures_util::future::{Either, Shared, select};
+use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, now, sleep, spawn};
+use pinion_txn::lease::LeaseId;
+use std::cell::RefCell;
+use std::pin::pin;
+use std::time::Duration;
+
+/// How long a keep-alive waits for others: a tenth of the shortest time to live.
+const GATHER_FOR: Duration = Duration::from_millis(100);
+
+type Revoked = oneshot::Sender<Result<(), Error>>;
+
+/// A lease that is kept alive until it is lost, revoked or dropped. Any thread may use it.
+///
+/// A program may be paused between any check and its next step. So let each transaction that
+/// depends on the lease [demand](crate::Transaction::demand_lease) it.
+#[derive(Debug)]
+#[must_use = "dropping a lease revokes it"]
+#[non_exhaustive]
+pub struct Lease {
+    id: LeaseId,
+    lost: Shared<oneshot::Receiver<()>>,
+    revoke: oneshot::Sender<Revoked>,
+}
+
+/// The keep-alives that have not left yet. Each is told when its call was sent if the lease lives,
+/// and nothing if the call has failed.
+#[derive(Default)]
+pub(crate) struct Renewals(RefCell<Vec<(LeaseId, oneshot::Sender<Option<Instant>>)>>);
+
+impl Cluster {
+    /// Grants a lease of a second to 30 days, and prolongs it after each third of that time.
+    pub async fn hold_lease(&self, ttl: Duration) -> Result<Lease, Error> {
+        Lease::hold(self, ttl, None).await
+    }
+}
+
+impl Lease {
+    /// The thread of `client` runs until the lease is revoked.
+    pub(crate) async fn hold(
+        cluster: &Cluster,
+        ttl: Duration,
+        client: Option<Client>,
+    ) -> Result<Self, Error> {
+        let (mut asked, id) = (now(), cluster.grant_lease(ttl).await?);
+        // The grant may have waited for an election.
+        if asked.elapsed() > ttl / 3 {
+            asked = now();
+            cluster.keep_alive(&[id]).await?.remove(0)?;
+        }
+        let ((is_held, lost), (revoke, mut revoked)) =
+            (oneshot::channel(), oneshot::channel::<Revoked>());
+        let cluster = cluster.clone();
+        drop(spawn(async move {
+            let caller = match select(&mut revoked, pin!(keep(&cluster, id, ttl, asked))).await {
+                Either::Left((caller, _)) => Some(caller),
+                Either::Right(_) => None,
+            };
+            drop(is_held);
+            let caller = if let Some(caller) = caller { caller } else { revoked.await };
+            let done = cluster.revoke_lease(id).await;
+            drop((caller.map(|caller| caller.send(done)), client));
+        }));
+        Ok(Self { id, lost: lost.shared(), revoke })
+    }
+
+    /// Its number.
+    pub fn id(&self) -> LeaseId {
+        self.id
+    }
+
+    /// Whether it has ended, or may have because no keep-alive was answered in its time to live.
+    /// It is not prolonged after that.
+    pub fn is_lost(&self) -> bool {
+        self.lost.clone().now_or_never().is_some()
+    }
+
+    /// Waits until it [is lost](Self::is_lost).
+    pub async fn lost(&self) {
+        // The task drops the sender.
+        let _ = self.lost.clone().await;
+    }
+
+    /// Ends it and deletes its keys; see [`Cluster::revoke_lease`]. Dropping it does so in the
+    /// background.
+    pub async fn revoke(self) -> Result<(), Error> {
+        let (caller, done) = oneshot::channel();
+        drop(self.revoke.send(caller));
+        done.await.map_err(|_| Error::Ended)?
+    }
+
+    /// The same for a lease of a [`Client`], blocking the thread.
+    pub fn revoke_blocking(self) -> Result<(), Error> {
+        block_on(self.revoke())
+    }
+}
+
+/// Prolongs a lease until it is lost. It lives for `ttl` from `since` on.
+async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant) {
+    loop {
+        sleep((since + ttl / 3).since(now())).await;
+        match timeout((since + ttl).since(now()), renew(cluster, id)).await {
+            Some(Ok(Some(sent))) => since = sent,
+            Some(Err(_)) if since.elapsed() < ttl => {}
+            _ => return,
+        }
+    }
+}
+
+fn renew(cluster: &Cluster, id: LeaseId) -> oneshot::Receiver<Option<Instant>> {
+    let (sender, renewed) = oneshot::channel();
+    let mut due = cluster.known.renewals.0.borrow_mut();
+    due.push((id, sender));
+    let (is_first, cluster) = (due.len() == 1, cluster.clone());
+    drop(due);
+    if is_first {
+        drop(spawn(async move {
+            sleep(GATHER_FOR).await;
+            let (ids, senders): (Vec<_>, Vec<_>) =
+                cluster.known.renewals.0.take().into_iter().unzip();
+            let (sent, states) = (now(), cluster.keep_alive(&ids).await.unwrap_or_default());
+            for (sender, state) in senders.into_iter().zip(states) {
+                // The lease may have been dropped.
+                let _ = sender.send(state.is_ok().then_some(sent));
+            }
+        }));
+    }
+    renewed
+}

@@ -1,0 +1,163 @@
+//! A transaction's part in leases. Its commit checks the grant of each lease that it names, and
+//! writes a member for each key that it puts with one.
+
+use super::commit::CALLS_MAX;
+use super::{At, Transaction};
+use crate::Error;
+use crate::lease::members;
+use crate::retry::Retry;
+use bytes::Bytes;
+use futures_util::future::try_join;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_capnp::txn::LeasedEdit;
+use pinion_runtime::compiled_once;
+use pinion_txn::compute::{ComputeError, Edit, Operation};
+use pinion_txn::lease::record::{Grant, Record};
+use pinion_txn::lease::{KEYS_MAX, LeaseError, LeaseId};
+use pinion_txn::{Change, Condition, Key, Mutation};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The leases that a transaction names. Most name none.
+#[derive(Default)]
+pub(super) struct Leasing(RefCell<Option<Box<Named>>>);
+
+#[derive(Default)]
+pub(super) struct Named {
+    pub(super) demanded: BTreeSet<LeaseId>,
+    pub(super) attached: BTreeMap<Key, LeaseId>,
+    /// For whom a store runs the transaction; empty for an administrator.
+    user: String,
+}
+
+impl Leasing {
+    pub(super) fn is_in_use(&self) -> bool {
+        self.0.borrow().is_some()
+    }
+
+    /// Notes that a key has a later change than its put with a lease.
+    pub(super) fn detach(&self, key: &Key) {
+        if let Some(named) = &mut *self.0.borrow_mut() {
+            named.attached.remove(key);
+        }
+    }
+
+    pub(super) fn take(&self) -> Named {
+        self.0.take().map(|named| *named).unwrap_or_default()
+    }
+
+    fn name(&self, lease: LeaseId, key: Option<Key>, user: &str) {
+        let mut named = self.0.borrow_mut();
+        let named = named.get_or_insert_default();
+        named.demanded.insert(lease);
+        named.attached.extend(key.map(|key| (key, lease)));
+        user.clone_into(&mut named.user);
+    }
+}
+
+impl Transaction {
+    /// Makes the commit fail with [`Error::Lease`] unless the lease lives then.
+    pub fn demand_lease(&self, lease: LeaseId) {
+        self.leasing.name(lease, None, "");
+    }
+
+    /// Gives a key a value until a lease ends, and demands that lease. Any later change of the key
+    /// takes it from the lease. The commit fails if the lease would have more than 1,024 keys.
+    ///
+    /// # Errors
+    /// As [`Self::put`].
+    pub fn put_leased(&self, key: &[u8], value: &[u8], lease: LeaseId) -> Result<(), Error> {
+        self.put(key, value).map(|()| self.leasing.name(lease, Some(Key::new(key)), ""))
+    }
+
+    /// Like [`Self::edit`], for a user whose lease the change may name.
+    #[doc(hidden)]
+    pub fn edit_leased(
+        &self,
+        LeasedEdit { edit, lease }: LeasedEdit,
+        user: &str,
+    ) -> Result<(), Error> {
+        let key = match (&edit, lease) {
+            (Some(Edit::Given(put)), Some(_)) => Some(put.key.clone()),
+            _ => None,
+        };
+        edit.map_or(Ok(()), |edit| self.edit(edit))?;
+        if let Some(lease) = lease {
+            self.leasing.name(lease, key, user);
+        }
+        Ok(())
+    }
+
+    /// Turns what the transaction asks of leases into changes of their records, and commits.
+    #[compiled_once(?Send)]
+    pub(super) async fn commit_with_leases(&self) -> Result<Timestamp, Error> {
+        let Retry { deadline, timeout, .. } = self.snapshot.retry();
+        let prepared = self.snapshot.cluster().known.watch.until(deadline, self.write_records());
+        prepared.await.unwrap_or(Err(Error::timed_out(timeout)))?;
+        self.try_commit().await.map_err(about_leases)
+    }
+
+    async fn write_records(&self) -> Result<(), Error> {
+        let Named { demanded, attached, user } = self.leasing.take();
+        // A lease may be younger than the transaction.
+        let present = self.snapshot.cluster().snapshot(At::Now).await?;
+        let grants: Vec<Vec<u8>> = demanded.iter().map(|id| Record::Grant(*id).key()).collect();
+        for ((id, key), value) in
+            demanded.iter().zip(&grants).zip(present.batch_get(&grants).await?)
+        {
+            let grant = Grant::decode(&value.ok_or(LeaseError::Ended(*id))?);
+            grant
+                .map_err(|error| Refusal::invalid(format!("lease {id}: {error}")))?
+                .check_user(*id, &user)?;
+            let (key, condition) = (Key::new(key), Some(Condition::Exists));
+            self.mutate_blindly(Mutation { key, change: Change::Check, condition })?;
+        }
+        let mut by_lease = BTreeMap::<LeaseId, Vec<Key>>::new();
+        for (key, id) in attached {
+            by_lease
+                .entry(id)
+                .or_default()
+                .push(Key::new(&Record::Member(id, &key.caller_key()).key()));
+        }
+        let attachments = by_lease.into_iter().map(|(id, members)| self.attach(id, members));
+        stream::iter(attachments).buffer_unordered(CALLS_MAX).try_collect().await
+    }
+
+    async fn attach(&self, id: LeaseId, members: Vec<Key>) -> Result<(), Error> {
+        let read = async |keys: &[Key]| self.snapshot.versions(keys).await;
+        let count = Record::Count(id).key();
+        let (found, counted) =
+            try_join(self.own_or_read(members.clone(), read), self.snapshot.get(&count)).await?;
+        let new = found.iter().filter(|found| found.value.is_none()).count();
+        let counted = counted.and_then(|text| str::from_utf8(&text).ok()?.parse::<usize>().ok());
+        if counted.unwrap_or(0).saturating_add(new) > KEYS_MAX {
+            members::prune(self.snapshot.cluster(), id, &members).await?;
+        }
+        for member in members {
+            self.mutate(Mutation::new(member, Change::Put(Bytes::new())))?;
+        }
+        let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
+        match new {
+            0 => Ok(()),
+            new => self.compute(&count, Operation::add_within(number(new), 0..=number(KEYS_MAX))),
+        }
+    }
+}
+
+/// Says what an error about a lease's record means for the lease.
+fn about_leases(error: Error) -> Error {
+    match &error {
+        Error::Txn(TxnRefusal::ConditionFailed(key)) => match Record::parse(key) {
+            Some(Record::Grant(id)) => LeaseError::Ended(id).into(),
+            _ => error,
+        },
+        Error::Compute(ComputeError::OutOfBounds { key, value, amount }) => {
+            let Some(Record::Count(id)) = Record::parse(key) else { return error };
+            let (what, got) =
+                (format!("the number of lease {id}'s keys"), value.saturating_add(*amount));
+            Refusal::TooLarge { what, limit: KEYS_MAX as u64, got: got.unsigned_abs() }.into()
+        }
+        _ => error,
+    }
+}

@@ -1,0 +1,65 @@
+//! The transactions of one client that wait for the same key.
+//!
+//! Each waiter at the store takes a call of the connection that the key's owner needs too. So only
+//! the first ones wait there, and the others here, in their order.
+
+use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_runtime::{Instant, now};
+use pinion_txn::Key;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+
+/// Waiters for one key that a client has at the store. Fewer: a client with many waiters gets less
+/// than its share of turns. More: fewer busy keys fill a connection.
+const AT_STORE_MAX: usize = 128;
+
+#[derive(Default)]
+pub(crate) struct Lines(RefCell<BTreeMap<Key, Rc<Line>>>);
+
+struct Line {
+    at_store: AnswerRoom,
+    moved: Cell<Instant>,
+}
+
+/// A waiter's place, until it is dropped.
+pub(super) struct Place<'a> {
+    lines: &'a Lines,
+    key: Key,
+    line: Rc<Line>,
+}
+
+impl Lines {
+    pub(super) fn enter(&self, key: &Key) -> Place<'_> {
+        let new =
+            || Rc::new(Line { at_store: AnswerRoom::new(AT_STORE_MAX), moved: Cell::new(now()) });
+        let line = self.0.borrow_mut().entry(key.clone()).or_insert_with(new).clone();
+        Place { lines: self, key: key.clone(), line }
+    }
+}
+
+impl Place<'_> {
+    /// Waits until the waiter may ask the store. It may for as long as it keeps the result.
+    pub(super) async fn turn(&self) -> TakenRoom {
+        self.line.at_store.take(1).await
+    }
+
+    /// When a waiter of this client last got the key, or the first one came.
+    pub(super) fn moved(&self) -> Instant {
+        self.line.moved.get()
+    }
+
+    /// Notes that the waiter has got the key.
+    pub(super) fn arrive(self) {
+        self.line.moved.set(now());
+    }
+}
+
+impl Drop for Place<'_> {
+    fn drop(&mut self) {
+        // The other reference is the map's.
+        if Rc::strong_count(&self.line) == 2 {
+            self.lines.0.borrow_mut().remove(&self.key);
+        }
+    }
+}

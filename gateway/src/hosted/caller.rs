@@ -1,0 +1,46 @@
+//! What a transaction's task and its connection know of each other.
+
+use super::Shared;
+use pinion_client::Caller;
+use pinion_runtime::Instant;
+use pinion_shard::core::forwarding;
+use std::cell::Cell;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The caller of one transaction or atomic write.
+pub(super) struct Remote {
+    pub(super) session: Rc<Shared>,
+    has_signs_of_life: bool,
+    pub(super) has_given_up: Cell<bool>,
+    /// See [`pinion_capnp::txn::hosted::Transaction::ended_as`].
+    pub(super) ended_as: Cell<Option<u64>>,
+}
+
+impl Remote {
+    pub(super) fn new(session: Rc<Shared>, has_signs_of_life: bool) -> Rc<Self> {
+        Rc::new(Self {
+            session,
+            has_signs_of_life,
+            has_given_up: Cell::new(false),
+            ended_as: Cell::new(None),
+        })
+    }
+}
+
+impl Caller for Remote {
+    fn silence(&self) -> Option<Duration> {
+        let presence = self.session.room.presence();
+        // A connection that does not read hears nothing.
+        let heard = presence.heard().filter(|_| !presence.is_crowded());
+        self.has_signs_of_life.then(|| heard.map_or(Duration::ZERO, Instant::elapsed))
+    }
+
+    fn is_crowded(&self) -> bool {
+        self.session.room.presence().is_crowded() || forwarding::is_half_full(&self.session.shard)
+    }
+
+    fn has_given_up(&self) -> bool {
+        self.has_given_up.get()
+    }
+}

@@ -1,0 +1,32 @@
+//! What a core keeps of leases while it leads the system region.
+
+use crate::core::event::Event;
+use pinion_client::Cluster;
+use pinion_txn::lease::LeaseId;
+use pinion_txn::lease::table::LeaseTable;
+use pinion_types::Term;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Weak;
+
+#[derive(Default)]
+pub(crate) struct LeaseKeeping {
+    /// The keeper, once it has read all leases. Its task owns it.
+    pub(crate) present: RefCell<Weak<Keeper>>,
+    /// Counts the requests for a new keeper.
+    pub(crate) generation: Cell<u64>,
+    /// A caller waits for a keeper.
+    pub(crate) wanted: Event,
+}
+
+/// The lease keeper of one term and generation.
+pub(crate) struct Keeper {
+    pub(crate) office: (Term, u64),
+    /// Whether its task still runs. A call may keep the keeper for longer.
+    pub(crate) is_running: Cell<bool>,
+    pub(crate) cluster: Cluster,
+    pub(crate) table: RefCell<LeaseTable>,
+    /// The leases whose end is decided and not written, and the signal that there are more.
+    pub(crate) ending: RefCell<VecDeque<LeaseId>>,
+    pub(crate) more_ending: Event,
+}

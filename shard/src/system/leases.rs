@@ -1,0 +1,158 @@
+//! The lease keeper's answers. `keeper` is its task.
+//!
+//! Keep-alives are only in memory. No lease ends early, because:
+//! - A new keeper gives every lease its whole time to live.
+//! - An answer is given only if the store still leads after the call has come. So the next keeper
+//!   begins to count after the call was sent.
+//! - A keeper writes its epoch before it answers, and each end of a lease checks the epoch. So a
+//!   former keeper ends nothing that its successor has prolonged.
+//!
+//! Nobody is told that a lease has ended before that is durable.
+
+mod keeper;
+
+pub(crate) use keeper::keep;
+
+use super::oracle::monotonic;
+use crate::cluster::{features, metadata};
+use crate::core::leases::Keeper;
+use crate::core::{Shard, health};
+use crate::replica::Peer;
+use bytes::Bytes;
+use pinion_capnp::link::Features;
+use pinion_client::{Changes, Error};
+use pinion_runtime::{now, sleep};
+use pinion_txn::lease::record::{Grant, Record};
+use pinion_txn::lease::{LEASES_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseState};
+use pinion_types::{Refusal, Term};
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The answer while there is no keeper, or its writes do not get through.
+const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(10) };
+/// How long the keeper tries one write.
+const WRITE_MAX: Duration = Duration::from_secs(5);
+/// How long a call waits for the end of a lease, and how often it looks at most. A client asks
+/// other stores after a second.
+const END_WAIT_MAX: Duration = Duration::from_millis(500);
+const LOOK_EVERY: Duration = Duration::from_millis(1);
+
+/// The core and the peer that lead the system region.
+#[derive(Clone, Copy)]
+pub(crate) struct LeaseService<'a> {
+    pub(crate) shard: &'a Shard,
+    pub(crate) system: &'a Rc<Peer>,
+}
+
+impl LeaseService<'_> {
+    /// Serves `TxnKv.lease`.
+    pub(crate) async fn answer(
+        self,
+        LeaseCall { action, user }: LeaseCall,
+    ) -> Result<Vec<LeaseState>, Refusal> {
+        let keeper = self.shard.0.placement.leases.present.borrow().upgrade();
+        let Some(keeper) = keeper.filter(|_| action != LeaseAction::Reload) else {
+            return self.without_keeper(&action).await;
+        };
+        let prolong = |id: &LeaseId| keeper.table.borrow_mut().keep_alive(*id, &user, monotonic());
+        match action {
+            LeaseAction::KeepAlive(ref ids) => ids.iter().for_each(prolong),
+            LeaseAction::Grant(ttl) => {
+                let id = self.grant(&keeper, Grant { ttl, owner: user.clone() }).await?;
+                prolong(&id);
+                return self.states(&keeper, &[id], &user).await;
+            }
+            LeaseAction::Revoke(id) => {
+                let before = keeper.table.borrow().state(id, &user, monotonic());
+                if before.is_ok() {
+                    keeper.table.borrow_mut().end(id);
+                    keeper.ending.borrow_mut().push_back(id);
+                    keeper.more_ending.ring();
+                }
+                return self.states(&keeper, &[id], &user).await.map(|_| vec![before]);
+            }
+            LeaseAction::ListAfter(id) => {
+                self.confirm(keeper.office).await?;
+                return Ok(keeper.table.borrow().list(id, &user, monotonic()));
+            }
+            LeaseAction::Describe(_) | LeaseAction::Reload => {}
+        }
+        self.states(&keeper, action.ids(), &user).await
+    }
+
+    /// A cluster has no keeper until its first lease, so that it costs others nothing.
+    async fn without_keeper(self, action: &LeaseAction) -> Result<Vec<LeaseState>, Refusal> {
+        let (shard, leases) = (self.shard, &self.shard.0.placement.leases);
+        let is_first = !self.has_had_leases().await?;
+        if is_first {
+            if !matches!(action, LeaseAction::Grant(_) | LeaseAction::Reload) {
+                return Ok(action.ids().iter().map(|id| Err(LeaseError::Ended(*id))).collect());
+            }
+            features::require(shard, Features::LEASES).await.map_err(|store| {
+                let store = health::with_version(shard, store);
+                let why = "is of an earlier release, or does not answer";
+                Refusal::invalid(format!("the first lease needs all stores, and {store} {why}"))
+            })?;
+            shard.swap(self.system, metadata::leases_key(), None, Bytes::from_static(&[1])).await?;
+        }
+        leases.wanted.ring();
+        if *action != LeaseAction::Reload {
+            return Err(BUSY);
+        }
+        leases.generation.update(|generation| generation + 1);
+        Ok(Vec::new())
+    }
+
+    async fn has_had_leases(self) -> Result<bool, Refusal> {
+        Ok(self.shard.read_metadata(self.system, &metadata::leases_key()).await?.is_some())
+    }
+
+    async fn grant(self, keeper: &Keeper, grant: Grant) -> Result<LeaseId, Refusal> {
+        let id = LeaseId::from(self.shard.issue_timestamps(self.system, 1).await?.first.0);
+        if keeper.table.borrow().count() >= LEASES_MAX {
+            let (what, limit) =
+                ("the number of the cluster's leases".to_owned(), LEASES_MAX as u64);
+            return Err(Refusal::TooLarge { what, limit, got: limit + 1 });
+        }
+        let record = Changes::default().put(&Record::Grant(id).key(), &grant.encode());
+        // If the write is in doubt, the lease ends like any other.
+        keeper.table.borrow_mut().insert(id, grant, monotonic(), WRITE_MAX);
+        keeper.cluster.atomic_write(record).await.map(|_| id).map_err(|error| {
+            if !error.is_undetermined() {
+                keeper.table.borrow_mut().remove(id);
+            }
+            if let Error::Refused(refusal) = error { refusal } else { BUSY }
+        })
+    }
+
+    async fn states(
+        self,
+        keeper: &Keeper,
+        ids: &[LeaseId],
+        user: &str,
+    ) -> Result<Vec<LeaseState>, Refusal> {
+        self.confirm(keeper.office).await?;
+        let begun = now();
+        while ids.iter().any(|id| keeper.table.borrow().is_ending(*id)) {
+            if begun.elapsed() > END_WAIT_MAX {
+                return Err(BUSY);
+            }
+            sleep(LOOK_EVERY.max(begun.elapsed() / 4)).await;
+        }
+        if !keeper.is_running.get() {
+            return Err(BUSY);
+        }
+        let (table, now) = (keeper.table.borrow(), monotonic());
+        Ok(ids.iter().map(|id| table.state(*id, user, now)).collect())
+    }
+
+    fn office(self) -> (Term, u64) {
+        (self.system.term(), self.shard.0.placement.leases.generation.get())
+    }
+
+    /// Makes sure that no later keeper had begun when this was called.
+    async fn confirm(self, office: (Term, u64)) -> Result<(), Refusal> {
+        self.shard.wait_until_readable(self.system).await?;
+        if self.office() == office && !self.system.is_gone() { Ok(()) } else { Err(BUSY) }
+    }
+}
