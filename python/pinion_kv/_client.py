@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 import math
-import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
@@ -72,7 +73,11 @@ class AsyncClient:
         self._timeout = positive_seconds("timeout", timeout)
         self._family = to_family(family)
         self._run: Runner = run_async
-        weakref.finalize(self, call_soon, self._stores.close).atexit = False
+
+    def __del__(self) -> None:
+        # The constructor may have failed.
+        if hasattr(self, "_stores"):
+            self._stores.close()
 
     async def __aenter__(self) -> Self:
         return self
@@ -82,11 +87,10 @@ class AsyncClient:
 
     async def close(self) -> None:
         """Closes the connections. Calls in flight fail, and open transactions are rolled back."""
-
-        async def close_stores() -> None:
-            self._stores.close()
-
-        await self._run(close_stores())
+        self._stores.close()
+        # Waits until the I/O thread has closed them, which is not possible in every finalizer.
+        with contextlib.suppress(PinionError):
+            await self._run(asyncio.sleep(0), self._deadline(None))
 
     async def get(self, key: Data, *, timeout: float | None = None) -> bytes | None:
         """Returns a raw key's value, or None."""
@@ -140,7 +144,9 @@ class AsyncClient:
         """
         shared = {"family": self._family, "ttlMs": to_ttl_ms(ttl)}
         encoded = [{**to_operation(operation), **shared} for operation in operations]
-        return await self._run(self._stores.batch(encoded, self._deadline(timeout)))
+        effect = Effect.READ if all("get" in each for each in encoded) else Effect.BATCH_WRITE
+        deadline = self._deadline(timeout)
+        return await self._run(self._stores.batch(encoded, deadline), deadline, effect)
 
     async def batch_get(
         self, keys: Iterable[Data], *, timeout: float | None = None
@@ -204,9 +210,8 @@ class AsyncClient:
     ) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
         request = {"mutations": [to_mutation(change) for change in changes]}
-        deadline = self._deadline(timeout)
-        call = self._stores.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
-        return int((await self._run(call))["committedTs"])
+        answer = await self._call("txn", "atomicWrite", request, Effect.COMMIT, timeout)
+        return int(answer["committedTs"])
 
     async def txn_get(
         self,
@@ -219,8 +224,8 @@ class AsyncClient:
         """Reads up to 256 transactional keys from one snapshot, which may be `age_max` old."""
         age_ms = 0 if age_max is None else math.floor(positive_seconds("age_max", age_max) * 1000)
         request = {"keys": to_keys(keys), "ageMaxMs": age_ms, "fromReplica": bool(from_replicas)}
-        call = self._stores.call("txn", "get", request, Effect.READ, self._deadline(timeout))
-        return [found.get("value") for found in (await self._run(call))["results"]]
+        answer = await self._call("txn", "get", request, Effect.READ, timeout)
+        return [found.get("value") for found in answer["results"]]
 
     async def txn_delete_range(
         self, start: Data, end: Data, *, timeout: float | None = None
@@ -232,9 +237,7 @@ class AsyncClient:
         """
         request, deleted = {"start": to_bytes(start), "end": to_bytes(end)}, 0
         while True:
-            deadline = self._deadline(timeout)
-            call = self._stores.call("txn", "deleteRange", request, Effect.COMMIT, deadline)
-            page = (await self._run(call))["page"]
+            page = (await self._call("txn", "deleteRange", request, Effect.COMMIT, timeout))["page"]
             deleted += int(page["deleted"])
             if not page.get("resumeKey"):
                 return deleted
@@ -279,9 +282,8 @@ class AsyncClient:
             deadline = self._deadline(timeout)
             request = {**keys, **place, "waitMs": min(deadline.timeout_ms() // 2, _WAIT_MS_MAX)}
             try:
-                return await self._run(
-                    self._stores.call("watch", "next", request, Effect.READ, deadline)
-                )
+                call = self._stores.call("watch", "next", request, Effect.READ, deadline)
+                return await self._run(call, deadline)
             except PinionError as error:
                 if error.kind != "tooOld":
                     raise
@@ -334,8 +336,10 @@ class AsyncClient:
                         return await function(transaction)
                 except PinionError as error:
                     # The function may have committed by itself, and failed in another call.
-                    may_retry = error.retryable and not session.may_be_committed
-                    if not (may_retry and (following := await self._run(session.next_try(error)))):
+                    if not error.retryable or session.may_be_committed:
+                        raise
+                    following = await self._run(session.next_try(error), session.deadline)
+                    if not following:
                         raise
                     session = following
         finally:
@@ -347,8 +351,14 @@ class AsyncClient:
     async def _raw(
         self, method: str, request: Struct, effect: Effect, timeout: float | None
     ) -> Struct:
-        request, deadline = {**request, "family": self._family}, self._deadline(timeout)
-        return await self._run(self._stores.call("raw", method, request, effect, deadline))
+        return await self._call("raw", method, {**request, "family": self._family}, effect, timeout)
+
+    async def _call(
+        self, target: str, method: str, request: Struct, effect: Effect, timeout: float | None
+    ) -> Struct:
+        deadline = self._deadline(timeout)
+        call = self._stores.call(target, method, request, effect, deadline)
+        return await self._run(call, deadline, effect)
 
 
 def _watched(key: Data | None, start: Data, end: Data, prefix: Data) -> Struct:

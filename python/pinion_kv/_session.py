@@ -43,7 +43,7 @@ class Session:
         self.unsent: deque[Struct] = deque()
         self.may_be_committed = False
         self._stores = stores
-        self._deadline = deadline
+        self.deadline = deadline
         self._options = options
         self._may_restart = may_restart
         self._connection: Connection | None = None
@@ -93,30 +93,30 @@ class Session:
 
     async def next_try(self, after: PinionError) -> Session | None:
         """Returns the session of the next try, or None if there is no time for one."""
-        session = Session(self._stores, self._deadline, self._options, may_restart=True)
-        if self._connection and isinstance(after, ConflictError) and not self._deadline.is_near():
+        session = Session(self._stores, self.deadline, self._options, may_restart=True)
+        if self._connection and isinstance(after, ConflictError) and not self.deadline.is_near():
             # The store may be too old for this, or the wait for the keys may fail.
             with contextlib.suppress(PinionError):
-                await self._connection.call(self._name, "restart", {}, Effect.READ, self._deadline)
+                await self._connection.call(self._name, "restart", {}, Effect.READ, self.deadline)
                 session._connection, session._name = self._connection, self._name
                 self._connection = None
                 return session
         self.close()
-        return session if await self._deadline.back_off() else None
+        return session if await self.deadline.back_off() else None
 
     async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
-        connection = self._connection or await self._stores.connection(self._deadline)
+        connection = self._connection or await self._stores.connection(self.deadline)
         if self._is_released:
             raise ClosedError("the transaction has ended")
         # A concurrent read may have begun the transaction in the meantime.
         if not self._connection:
-            timeout_ms = min(self._deadline.timeout_ms(), _TIMEOUT_MS_MAX)
+            timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
             self._name = connection.begin({"timeoutMs": timeout_ms, **self._options})
             self._connection = connection
         while self.unsent:
             self._write(self._connection)
         try:
-            return await self._connection.call(self._name, method, request, effect, self._deadline)
+            return await self._connection.call(self._name, method, request, effect, self.deadline)
         except InvalidArgumentError:
             # Only the answer to a denied write says why the later calls are refused.
             if self._denial:

@@ -20,7 +20,7 @@ from ._errors import (
 )
 from ._network import Endpoint
 from ._race import open_first
-from ._thread import spawn
+from ._thread import call_soon, spawn
 
 
 class Stores:
@@ -42,9 +42,9 @@ class Stores:
         self._is_closed = False
 
     def close(self) -> None:
+        """Refuses new calls, and has the connections closed. Any thread may call this."""
         self._is_closed = True
-        for connection in self._connections:
-            connection.close("the client is closed")
+        call_soon(self._close_connections)
 
     async def connection(self, deadline: Deadline) -> Connection:
         """Returns a usable connection. Concurrent callers share one attempt to connect."""
@@ -110,6 +110,10 @@ class Stores:
             if pending and not await deadline.back_off():
                 break
         return list(results.values())
+
+    def _close_connections(self) -> None:
+        for connection in self._connections:
+            connection.close("the client is closed")
 
     def _refusal(self) -> PinionError | None:
         """Returns the error of the latest attempt to connect, if another one would not help."""

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import weakref
+import os
 from collections.abc import AsyncIterator, Iterable
 from typing import TYPE_CHECKING
 
-from ._answers import Struct
+from ._answers import Effect, Struct
 from ._errors import ClosedError
 from ._operations import Check, Computed, Condition, Data, Delete, Put, to_keys, to_mutation
 from ._scan import scan_pages, to_bounds
@@ -30,8 +30,11 @@ class AsyncTransaction:
         # A client closes its connections when it is freed.
         self._client = client
         self._has_ended = False
-        self._release = weakref.finalize(self, call_soon, session.release)
-        self._release.atexit = False
+        self._process = os.getpid()
+
+    def __del__(self) -> None:
+        # `weakref.finalize` does nothing in the `atexit` handlers that run after its own.
+        self.rollback()
 
     async def __aenter__(self) -> Self:
         return self
@@ -48,11 +51,11 @@ class AsyncTransaction:
 
     async def batch_get(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Returns the values in the order of the keys, with one round trip for 256 keys."""
-        return await self._run(self._active().get(to_keys(keys)))
+        return await self._run(self._active().get(to_keys(keys)), self._session.deadline)
 
     async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Waits in line for keys, and returns their newest values. An error ends the try."""
-        return await self._run(self._active().lock(to_keys(keys)))
+        return await self._run(self._active().lock(to_keys(keys)), self._session.deadline)
 
     def scan(
         self,
@@ -88,20 +91,22 @@ class AsyncTransaction:
         session = self._active()
         self._has_ended = True
         try:
-            return await self._run(session.commit())
+            return await self._run(session.commit(), session.deadline, Effect.COMMIT)
         finally:
-            self._release()
+            call_soon(self._session.release)
 
     def rollback(self) -> None:
         """Gives the transaction up, without waiting. Does nothing if it has ended."""
         if not self._has_ended:
             self._has_ended = True
-            self._release()
+            call_soon(self._session.release)
 
     async def _page(self, request: Struct) -> Struct:
-        return await self._run(self._active().read("scan", request))
+        return await self._run(self._active().read("scan", request), self._session.deadline)
 
     def _active(self) -> Session:
         if self._has_ended:
             raise ClosedError("the transaction has ended")
+        if self._process != os.getpid():
+            raise ClosedError("the transaction began before a fork, and belongs to the parent")
         return self._session
