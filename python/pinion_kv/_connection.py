@@ -20,6 +20,7 @@ from ._answers import Effect, Struct, from_error, from_exception, unanswered
 from ._credentials import Credentials
 from ._deadline import Deadline
 from ._errors import (
+    ClosedError,
     InvalidArgumentError,
     PermissionDeniedError,
     PinionError,
@@ -67,7 +68,8 @@ class Connection:
         self._process = os.getpid()
         self._stream: Any = None
         self._capabilities: dict[str, Any] = {}
-        self._transactions: set[str] = set()
+        # The open transactions, each with its unanswered reads and lock requests.
+        self._transactions: dict[str, set[asyncio.Task[Struct | PinionError]]] = {}
         self._numbers = itertools.count()
         self._message_bytes_max = 2 * _ENVELOPE_BYTES
         self._calls_in_flight = 0
@@ -115,19 +117,22 @@ class Connection:
         """Begins a transaction without waiting for the store. Returns its capability's name."""
         name = f"transaction {next(self._numbers)}"
         self._capabilities[name] = self._capability("txn").begin(**request).transaction
-        self._transactions.add(name)
+        self._transactions[name] = set()
         return name
 
     def release(self, name: str) -> None:
         """Drops a transaction. The store rolls it back unless it has received the commit."""
         if self._is_open():
             self._capabilities.pop(name, None)
-            self._transactions.discard(name)
+            # A call that waits for a lock keeps the transaction alive, and a `rollback` would
+            # queue behind it. The task must start before it can handle its cancellation.
+            for read in self._transactions.pop(name, ()):
+                read.get_loop().call_soon(read.cancel)
 
     def send(
         self, target: str, method: str, request: Struct, effect: Effect
     ) -> asyncio.Task[Struct | PinionError]:
-        """Sends a call. If this raises, nothing was sent. The task must not be cancelled."""
+        """Sends a call. If this raises, nothing was sent. Only `release` cancels the task."""
         if not self._is_open():
             raise UnavailableError(f"{self._name}: {self._end_reason or 'the process has forked'}")
         sent = self._try_send(target, method, request, effect)
@@ -142,6 +147,9 @@ class Connection:
         if deadline.seconds_left() <= 0:
             raise TimedOutError("the deadline has passed")
         sent = self.send(target, method, request, effect)
+        if effect is Effect.READ and (reads := self._transactions.get(target)) is not None:
+            reads.add(sent)
+            sent.add_done_callback(reads.discard)
         sent_at = time.monotonic()
         self._callers += 1
         try:
@@ -198,7 +206,10 @@ class Connection:
     async def _receive(self, promise: Any, effect: Effect) -> Struct | PinionError:
         try:
             answer: Struct = (await promise).to_dict()
+        except asyncio.CancelledError:
+            return ClosedError("the transaction has ended")
         except capnp.KjException as error:
+            self._silent_ticks = 0
             if error.type == "DISCONNECTED":
                 self.close("the connection was lost")
             if error.type == "OVERLOADED" and error.description.endswith(_RIGHTS_CHANGED):
@@ -209,7 +220,7 @@ class Connection:
         finally:
             promise.cancel()
             self._calls_in_flight -= 1
-            self._silent_ticks = 0
+        self._silent_ticks = 0
         if "error" not in answer:
             return answer
         refusal = from_error(answer["error"], effect)

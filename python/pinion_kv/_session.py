@@ -34,7 +34,7 @@ class Session:
     """One try of a transaction at one store. The caller's thread appends mutations to `unsent`.
 
     `options` are fields of a `BeginRequest`. If it `may_restart`, the store keeps the transaction
-    until `close`.
+    after a conflict, until `next_try` or `close`.
     """
 
     def __init__(
@@ -42,6 +42,7 @@ class Session:
     ) -> None:
         self.unsent: deque[Struct] = deque()
         self.may_be_committed = False
+        self.is_pessimistic = bool(options["pessimistic"])
         self._stores = stores
         self.deadline = deadline
         self._options = options
@@ -72,6 +73,7 @@ class Session:
         return [values[key] for key in keys]
 
     async def commit(self) -> int:
+        self._check_open()
         effect = Effect.COMMIT if self._has_written or self.unsent else Effect.READ
         if effect is Effect.READ and self._read_ts:
             return self._read_ts
@@ -82,14 +84,17 @@ class Session:
             self.may_be_committed = isinstance(error, UndeterminedError)
             raise
 
-    def release(self) -> None:
+    def end_after_conflict(self) -> None:
         self._is_released = True
         if not self._may_restart:
             self.close()
 
     def close(self) -> None:
+        """Makes the store drop the transaction and free its locks."""
+        self._is_released = True
         if self._connection:
             self._connection.release(self._name)
+            self._connection = None
 
     async def next_try(self, after: PinionError) -> Session | None:
         """Returns the session of the next try, or None if there is no time for one."""
@@ -98,16 +103,16 @@ class Session:
             # The store may be too old for this, or the wait for the keys may fail.
             with contextlib.suppress(PinionError):
                 await self._connection.call(self._name, "restart", {}, Effect.READ, self.deadline)
+                # Both sessions can close it: a cancelled caller never gets the new one.
                 session._connection, session._name = self._connection, self._name
-                self._connection = None
                 return session
         self.close()
         return session if await self.deadline.back_off() else None
 
     async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
+        self._check_open()
         connection = self._connection or await self._stores.connection(self.deadline)
-        if self._is_released:
-            raise ClosedError("the transaction has ended")
+        self._check_open()
         # A concurrent read may have begun the transaction in the meantime.
         if not self._connection:
             timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
@@ -122,6 +127,10 @@ class Session:
             if self._denial:
                 raise PermissionDeniedError(self._denial) from None
             raise
+
+    def _check_open(self) -> None:
+        if self._is_released:
+            raise ClosedError("the transaction has ended")
 
     def _write(self, connection: Connection) -> None:
         """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""

@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import os
-from collections.abc import AsyncIterator, Iterable
-from typing import TYPE_CHECKING
+from collections.abc import AsyncIterator, Coroutine, Iterable
+from typing import TYPE_CHECKING, Any
 
 from ._answers import Effect, Struct
-from ._errors import ClosedError
+from ._errors import ClosedError, ConflictError, PinionError
 from ._operations import Check, Computed, Condition, Data, Delete, Put, to_keys, to_mutation
 from ._scan import scan_pages, to_bounds
 from ._session import Session
@@ -42,6 +42,9 @@ class AsyncTransaction:
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
         if kind is None and not self._has_ended:
             await self.commit()
+        elif kind and issubclass(kind, ConflictError) and not self._has_ended:
+            self._has_ended = True
+            call_soon(self._session.end_after_conflict)
         else:
             self.rollback()
 
@@ -51,11 +54,14 @@ class AsyncTransaction:
 
     async def batch_get(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Returns the values in the order of the keys, with one round trip for 256 keys."""
-        return await self._run(self._active().get(to_keys(keys)), self._session.deadline)
+        read = self._active().get(to_keys(keys))
+        if self._session.is_pessimistic:
+            return await self._wait_for_locks(read)
+        return await self._run(read, self._session.deadline)
 
     async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Waits in line for keys, and returns their newest values. An error ends the try."""
-        return await self._run(self._active().lock(to_keys(keys)), self._session.deadline)
+        return await self._wait_for_locks(self._active().lock(to_keys(keys)))
 
     def scan(
         self,
@@ -89,17 +95,33 @@ class AsyncTransaction:
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
         session = self._active()
-        self._has_ended = True
+        end = session.close
         try:
+            self._has_ended = True
             return await self._run(session.commit(), session.deadline, Effect.COMMIT)
+        except ConflictError:
+            end = session.end_after_conflict
+            raise
         finally:
-            call_soon(self._session.release)
+            call_soon(end)
 
     def rollback(self) -> None:
         """Gives the transaction up, without waiting. Does nothing if it has ended."""
         if not self._has_ended:
             self._has_ended = True
-            call_soon(self._session.release)
+            call_soon(self._session.close)
+
+    async def _wait_for_locks(
+        self, read: Coroutine[Any, Any, list[bytes | None]]
+    ) -> list[bytes | None]:
+        try:
+            return await self._run(read, self._session.deadline)
+        except BaseException as error:
+            # The caller was cancelled or interrupted. `_has_ended` stays false, so that a block
+            # that ignores this fails at its commit.
+            if not isinstance(error, PinionError) and not self._has_ended:
+                call_soon(self._session.close)
+            raise
 
     async def _page(self, request: Struct) -> Struct:
         return await self._run(self._active().read("scan", request), self._session.deadline)

@@ -1,0 +1,99 @@
+"""Every way to end a transaction of the package pinion_kv frees its locks."""
+
+import asyncio
+import contextlib
+import signal
+import threading
+
+import pinion_kv as kv
+import pytest
+from cluster import wait_until
+from proxy import Proxy
+from test_package import PATIENT
+
+# A lock that is not freed outlasts the patience of the witness.
+LASTING = {**PATIENT, "timeout": 600}
+
+
+@pytest.fixture
+def witness(address, keys):
+    """A client that holds the lock of the second key."""
+    with kv.Client(address, **PATIENT) as client, client.begin(timeout=600) as owner:
+        owner.lock([keys[1]])
+        yield client
+
+
+@pytest.fixture
+def proxy(address):
+    with contextlib.closing(Proxy(address)) as proxy:
+        yield proxy
+
+
+def can_lock(client, key):
+    # `transact` would take the error for its own, and try again.
+    with contextlib.suppress(kv.ConflictError):
+        return client.begin().lock([key]) == [None]
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback"])
+def test_an_end_inside_transact(address, witness, keys, end):
+    def function(transaction):
+        transaction.lock([keys[0]])
+        getattr(transaction, end)()
+        assert can_lock(witness, keys[0])
+
+    kv.Client(address, **LASTING).transact(function)
+
+
+@pytest.mark.parametrize("end", ["commit", "rollback", "exception", "drop", "close"])
+def test_an_end_after_begin(address, witness, keys, end):
+    client = kv.Client(address, **LASTING)
+    transaction = client.begin()
+    transaction.lock([keys[0]])
+    if end == "exception":
+        with pytest.raises(KeyError), transaction:
+            raise KeyError
+    elif end == "drop":
+        del transaction
+    else:
+        getattr(client if end == "close" else transaction, end)()
+    assert can_lock(witness, keys[0])
+
+
+@pytest.mark.parametrize("read", ["lock", "batch_get"])
+@pytest.mark.parametrize("end", ["cancel", "rollback", "close"])
+def test_an_end_while_a_call_waits_for_a_lock(proxy, witness, keys, end, read):
+    async def test():
+        client = kv.AsyncClient(proxy.address, **LASTING)
+        transaction = client.begin(pessimistic=read != "lock")
+        await transaction.lock([keys[0]])
+        waiting = asyncio.create_task(getattr(transaction, read)([keys[1]]))
+        await asyncio.to_thread(wait_until, lambda: keys[1] in proxy.requests)
+        if end == "close":
+            await client.close()
+        else:
+            getattr(waiting if end == "cancel" else transaction, end)()
+        if end == "close":
+            assert await asyncio.to_thread(can_lock, witness, keys[0])
+        errors = {"cancel": asyncio.CancelledError, "rollback": kv.ClosedError}
+        with pytest.raises(errors.get(end, kv.UnavailableError)):
+            await waiting
+
+    asyncio.run(test())
+
+
+def test_a_block_that_ignores_an_interrupted_lock_call_does_not_commit(proxy, witness, keys):
+    def interrupt():
+        wait_until(lambda: keys[1] in proxy.requests)
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+
+    with contextlib.ExitStack() as stack:
+        earlier = signal.signal(signal.SIGUSR1, signal.default_int_handler)
+        stack.callback(signal.signal, signal.SIGUSR1, earlier)
+        client = stack.enter_context(kv.Client(proxy.address, **LASTING))
+        with pytest.raises(kv.ClosedError), client.begin() as transaction:
+            transaction.lock([keys[0]])
+            transaction.put(keys[0], "v")
+            threading.Thread(target=interrupt).start()
+            with pytest.raises(KeyboardInterrupt):
+                transaction.lock([keys[1]])
