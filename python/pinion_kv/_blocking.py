@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 import functools
-import inspect
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Iterator
 from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient
 from ._credentials import Folder
+from ._functions import call_blocking
 from ._operations import Data, Family
 from ._thread import run_blocking
 from ._transaction import AsyncTransaction
@@ -220,11 +220,7 @@ class Client:
         """Runs `function` in a transaction on the caller's thread. See `AsyncClient.transact`."""
 
         async def attempt(transaction: AsyncTransaction) -> T:
-            result = function(Transaction(transaction))
-            if inspect.iscoroutine(result):
-                result.close()
-                raise TypeError("an async function needs AsyncClient.transact")
-            return result
+            return call_blocking(function, Transaction(transaction))
 
         tries = self._inner.transact(
             attempt,

@@ -12,6 +12,7 @@ from ._answers import Effect, Struct
 from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
 from ._errors import InvalidArgumentError, PinionError, UndeterminedError, WatchLostError
+from ._functions import call_async
 from ._operations import (
     Check,
     Computed,
@@ -333,7 +334,7 @@ class AsyncClient:
             while True:
                 try:
                     async with AsyncTransaction(session, self._run, self) as transaction:
-                        return await function(transaction)
+                        return await call_async(function, transaction)
                 except PinionError as error:
                     # The function may have committed by itself, and failed in another call.
                     if not error.retryable or session.may_be_committed:
