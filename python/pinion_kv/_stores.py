@@ -19,8 +19,11 @@ from ._errors import (
     UnavailableError,
 )
 from ._network import Endpoint
-from ._race import open_first
+from ._race import open_first, race
 from ._thread import call_soon, spawn
+
+# The share of `failover_after` for which a store is tried alone: 0.25 s by default.
+_HEAD_START_SHARE = 1 / 12
 
 
 class Stores:
@@ -60,7 +63,7 @@ class Stores:
             task = self._connecting
             # After a fork the task belongs to the parent's loop.
             if not task or task.done() or task.get_loop() is not asyncio.get_running_loop():
-                task = self._connecting = spawn(self._connect())
+                task = self._connecting = spawn(self._connect(deadline))
             await asyncio.wait([task], timeout=deadline.seconds_left())
             if task.done():
                 task.result()
@@ -125,26 +128,30 @@ class Stores:
             return TlsError("; ".join(dict.fromkeys(map(str, failures))))
         return None
 
-    async def _connect(self) -> None:
+    async def _connect(self, deadline: Deadline) -> None:
         """Tries each address once."""
         self._failures = {
             address: failure for address, failure in self._failures.items() if failure.retryable
         }
-        for address in list(self._addresses):
-            self._addresses.append(self._addresses.pop(0))
-            connection = await open_first(*address, self._failover_after, self._new_connection)
-            if isinstance(connection, PinionError):
-                self._failures[address] = connection
-                if self._is_closed:
-                    return
-                continue
-            if self._is_closed:
-                connection.close()
-                return
-            if connection.is_usable():
-                self._current = connection
-                self._failures.clear()
-                return
+        # Even the last address gets more than half of the caller's time.
+        turn = deadline.seconds_left() / (2 * len(self._addresses) + 1)
+        head_start = min(self._failover_after * _HEAD_START_SHARE, turn)
+        if won := await race(self._addresses, lambda it: self._open(it, head_start), head_start):
+            address, self._current = won
+            following = self._addresses.index(address) + 1
+            self._addresses = self._addresses[following:] + self._addresses[:following]
+            self._failures.clear()
+
+    async def _open(self, address: tuple[str, int], head_start: float) -> Connection | None:
+        if self._is_closed:
+            return None
+        opened = await open_first(*address, self._failover_after, self._new_connection, head_start)
+        if isinstance(opened, PinionError):
+            self._failures[address] = opened
+            return None
+        if self._is_closed:
+            opened.close()
+        return opened if opened.is_usable() else None
 
     def _new_connection(self, endpoint: Endpoint) -> Connection:
         connection = Connection(endpoint, self._failover_after, self._credentials)
