@@ -93,11 +93,20 @@ class Watch:
     def __init__(self, inner: AsyncWatch) -> None:
         self._inner = inner
 
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
     def __iter__(self) -> Self:
         return self
 
     def __next__(self) -> Batch:
-        return _finish(anext(self._inner))
+        try:
+            return _finish(anext(self._inner))
+        except StopAsyncIteration:
+            raise StopIteration from None
 
     @property
     def position(self) -> bytes:
@@ -110,6 +119,7 @@ class Watch:
         return self._inner.mark
 
     poll = _blocking(AsyncWatch.poll)
+    close = _blocking(AsyncWatch.close)
 
 
 class Client:

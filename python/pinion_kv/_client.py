@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
@@ -33,7 +34,7 @@ from ._session import Session
 from ._stores import Stores
 from ._thread import Runner, call_soon, run_async
 from ._transaction import AsyncTransaction
-from ._watch import AsyncWatch
+from ._watch import AsyncWatch, Polls
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -279,20 +280,24 @@ class AsyncClient:
         )
 
     async def _watch(self, keys: Struct, begin: Struct, timeout: float | None) -> AsyncWatch:
+        polls = Polls()
+
         async def ask(place: Struct) -> Struct:
             deadline = self._deadline(timeout)
             request = {**keys, **place, "waitMs": min(deadline.timeout_ms() // 2, _WAIT_MS_MAX)}
+            call = functools.partial(
+                self._stores.call, "watch", "next", request, Effect.READ, deadline
+            )
             try:
-                call = self._stores.call("watch", "next", request, Effect.READ, deadline)
-                return await self._run(call, deadline)
+                return await self._run(polls.run(call), deadline)
             except PinionError as error:
                 if error.kind != "tooOld":
                     raise
                 raise WatchLostError(str(error)) from None
 
         if "position" in begin:
-            return AsyncWatch(ask, {"batch": {**begin, "mark": 0}})
-        return AsyncWatch(ask, await ask(begin))
+            return AsyncWatch(ask, {"batch": {**begin, "mark": 0}}, polls)
+        return AsyncWatch(ask, await ask(begin), polls)
 
     def begin(
         self,

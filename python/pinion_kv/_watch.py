@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Literal
 
 from ._answers import Struct
-from ._errors import WatchLostError
+from ._errors import ClosedError, WatchLostError
+from ._thread import call_soon
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -37,10 +39,44 @@ class Batch:
     """All transactions up to this timestamp were delivered. 0 for raw keys."""
 
 
-class AsyncWatch:
-    """An endless iterator over batches. After an error it can go on where it was."""
+class Polls:
+    """The calls of a watch that are in flight."""
 
-    def __init__(self, ask: Callable[[Struct], Awaitable[Struct]], first: Struct) -> None:
+    def __init__(self) -> None:
+        self.is_closed = False
+        self._tasks: set[asyncio.Task[object] | None] = set()
+
+    async def run(self, call: Callable[[], Awaitable[Struct]]) -> Struct:
+        """Makes a call that `close` can end. Runs on the I/O thread."""
+        self._tasks.add(asyncio.current_task())
+        try:
+            if not self.is_closed:
+                return await call()
+        except asyncio.CancelledError:
+            if not self.is_closed:
+                raise
+        finally:
+            self._tasks.discard(asyncio.current_task())
+        raise ClosedError("the watch is closed")
+
+    def close(self) -> None:
+        self.is_closed = True
+        call_soon(self._cancel)
+
+    def _cancel(self) -> None:
+        for task in self._tasks:
+            # After a fork, some tasks may belong to the parent's loop.
+            if task and task.get_loop() is asyncio.get_running_loop():
+                task.cancel()
+
+
+class AsyncWatch:
+    """Iterates over batches until it is closed. After an error it can go on where it was."""
+
+    def __init__(
+        self, ask: Callable[[Struct], Awaitable[Struct]], first: Struct, polls: Polls
+    ) -> None:
+        self._polls = polls
         self._ask = ask
         self._position: bytes = _batch_of(first)["position"]
         self._mark: int = _batch_of(first)["mark"]
@@ -56,15 +92,30 @@ class AsyncWatch:
         """Where another watch of the same transactional keys can go on."""
         return self._mark
 
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.close()
+
     def __aiter__(self) -> Self:
         return self
 
     async def __anext__(self) -> Batch:
         mark = self._mark
-        while True:
-            batch = await self.poll()
-            if batch.events or batch.mark > mark:
-                return batch
+        try:
+            while True:
+                batch = await self.poll()
+                if batch.events or batch.mark > mark:
+                    return batch
+        except ClosedError:
+            if self._polls.is_closed:
+                raise StopAsyncIteration from None
+            raise
+
+    async def close(self) -> None:
+        """Ends the iteration, also in another thread or task. `poll` then raises `ClosedError`."""
+        self._polls.close()
 
     async def poll(self) -> Batch:
         """Waits for changes for a second at most. The batch may be empty."""
