@@ -123,11 +123,12 @@ class Connection:
     def release(self, name: str) -> None:
         """Drops a transaction. The store rolls it back unless it has received the commit."""
         if self._is_open():
+            if reads := self._transactions.pop(name, None):
+                # Unanswered calls keep the transaction alive, and one may be waiting for a lock.
+                for call in (*reads, self.send(name, "rollback", {}, Effect.READ)):
+                    # The task must start before it can handle its cancellation.
+                    call.get_loop().call_soon(call.cancel)
             self._capabilities.pop(name, None)
-            # A call that waits for a lock keeps the transaction alive, and a `rollback` would
-            # queue behind it. The task must start before it can handle its cancellation.
-            for read in self._transactions.pop(name, ()):
-                read.get_loop().call_soon(read.cancel)
 
     def send(
         self, target: str, method: str, request: Struct, effect: Effect
