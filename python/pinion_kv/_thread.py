@@ -12,9 +12,11 @@ from __future__ import annotations
 import asyncio
 import atexit
 import contextlib
+import inspect
 import os
 import sys
 import threading
+import traceback
 from collections.abc import Callable, Coroutine
 from typing import Any, Generic, Protocol, TypeVar
 
@@ -26,6 +28,9 @@ from ._errors import ClosedError, PinionError, TimedOutError, UnavailableError
 from ._native import new_event, original, start_thread, thread_id
 
 T = TypeVar("T")
+
+# The last finalizers run after the interpreter has cleared `sys`.
+_is_finalizing = sys.is_finalizing
 
 # The I/O thread enforces deadlines, unless a finalizer of the application blocks it. A caller
 # gives up by itself so long after the deadline.
@@ -149,9 +154,10 @@ class _IoThread:
 
     def refusal(self) -> PinionError | None:
         """Returns an error if the calling thread would wait for this thread for ever."""
-        if sys.is_finalizing() or (caller := thread_id()) == self._stopped_by:
+        if _is_finalizing() or (caller := thread_id()) == self._stopped_by:
             return ClosedError("the interpreter is shutting down: make last calls with `atexit`")
         if caller == self._id:
+            self._clear_frames_later()
             return PinionError(
                 "the garbage collector runs this finalizer on the client's I/O thread, where a "
                 "call cannot wait for its answer: nothing was sent"
@@ -187,8 +193,29 @@ class _IoThread:
             self.call_soon(lambda: (stopped.release(), self._claim.acquire()))
             stopped.acquire(timeout=_BLOCKED_SECONDS_MAX)
 
+    def _clear_frames_later(self) -> None:
+        """Clears the frames that a finalizer has interrupted, once they have returned.
+
+        The finalizer's exception refers to them, and their variables to objects of pycapnp. The
+        process would abort if another thread freed those.
+        """
+        frames = [frame for frame, _ in traceback.walk_stack(sys._getframe(1))]
+
+        def clear(_: object = None) -> None:
+            for frame in frames:
+                # The loop's own frames still run, and clearing would close a generator.
+                if not frame.f_code.co_flags & inspect.CO_GENERATOR:
+                    with contextlib.suppress(RuntimeError):
+                        frame.clear()
+            frames.clear()
+
+        if task := asyncio.current_task(self._loops[0]):
+            task.add_done_callback(clear)
+        else:
+            self.call_soon(clear)
+
     def _is_reachable(self) -> bool:
-        return not sys.is_finalizing() and bool(self._loops) and self is _threads[-1]
+        return not _is_finalizing() and bool(self._loops) and self is _threads[-1]
 
     def _run(self) -> None:
         if self._claim.acquire(False):

@@ -34,7 +34,9 @@ class AsyncTransaction:
 
     def __del__(self) -> None:
         # `weakref.finalize` does nothing in the `atexit` handlers that run after its own.
-        self.rollback()
+        # `_has_ended` stays false, so that a commit in a later finalizer fails and is not skipped.
+        if not self._has_ended:
+            call_soon(self._session.close)
 
     async def __aenter__(self) -> Self:
         return self

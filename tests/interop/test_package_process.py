@@ -1,0 +1,234 @@
+"""The package pinion_kv in finalizers and signal handlers, at exit, after a fork, under gevent."""
+
+import subprocess
+import sys
+import textwrap
+
+import pytest
+from cluster import PATIENCE_SECONDS
+from conftest import ROOT
+from test_package import PATIENT
+
+GEVENT = "import gevent.monkey; gevent.monkey.patch_all()"
+plain_and_tls = pytest.mark.parametrize("tls", [False, True], ids=["plain", "tls"])
+
+
+@pytest.fixture
+def play(request):
+    """Runs a program that must end without a complaint, and returns the words that it prints."""
+
+    def play(program, first="", tls=False):
+        if tls:
+            secure = request.getfixturevalue("secure")
+            address, options = secure.addresses[0], {**PATIENT, "certs": str(secure / "app")}
+        else:
+            address, options = request.getfixturevalue("address"), PATIENT
+        beginning = f"""
+            {first}
+            import asyncio, atexit, gc, os, signal, sys, threading, time
+            import pinion_kv as kv
+            KEY = "app/{request.node.name}"
+            def connect(kind=kv.Client):
+                return kind("{address.replace("127.0.0.1", "localhost")}", **{options})
+        """
+        source = textwrap.dedent(beginning) + textwrap.dedent(program)
+        done = subprocess.run(
+            [sys.executable, "-W", "ignore::DeprecationWarning", "-c", source],
+            cwd=ROOT / "python",
+            capture_output=True,
+            text=True,
+            timeout=PATIENCE_SECONDS,
+            check=False,
+        )
+        assert (done.returncode, done.stderr) == (0, "")
+        return done.stdout.split()
+
+    return play
+
+
+OWNER = """
+        class Owner:
+            def __init__(self):
+                self.client, self.cycle = connect(), self
+                self.client.get(KEY)
+            def __del__(self):
+                try:
+                    self.client.put(KEY, "v")
+                except kv.PinionError as error:
+                    print(type(error).__name__)
+                self.client.close()
+                print("closed")
+"""
+
+
+def test_a_finalizer_at_shutdown_gets_an_error_and_can_close(play):
+    assert play(OWNER + "        owner = Owner()") == ["ClosedError", "closed"]
+
+
+def test_a_finalizer_on_the_io_thread_gets_an_error_and_can_close(play):
+    program = """
+        gc.disable()
+        Owner()
+        kv._thread.call_soon(gc.collect)
+        print(connect().get(KEY))
+    """
+    assert play(OWNER + program) == ["PinionError", "closed", "None"]
+
+
+def test_another_thread_can_free_the_errors_of_finalizers_on_the_io_thread(play):
+    program = """
+        client, errors = connect(), []
+        client.get(KEY)
+        def finalizer(frame, event, _):
+            if event == "call" and frame.f_code.co_name in ("spawn", "call_soon"):
+                try:
+                    client.get(KEY)
+                except kv.PinionError as error:
+                    errors.append(error)
+        kv._thread.call_soon(lambda: sys.setprofile(finalizer))
+        client.transact(lambda each: each.get(KEY))
+        kv._thread.call_soon(lambda: sys.setprofile(None))
+        client.get(KEY)
+        print(bool(errors))
+        errors.clear()
+        gc.collect()
+    """
+    assert play(program) == ["True"]
+
+
+def test_a_client_can_outlive_the_module_sys(play):
+    assert play("sys.client = connect(); print(sys.client.get(KEY))") == ["None"]
+
+
+def test_calls_end_while_a_finalizer_blocks_the_io_thread(play):
+    program = """
+        client, lock = connect(), threading.Lock()
+        client.get(KEY)
+        kv._thread._BLOCKED_SECONDS_MAX = 0.1
+        with lock:
+            kv._thread.call_soon(lock.acquire)
+            for call in (
+                lambda: client.put(KEY, "v", timeout=0.1),
+                lambda: asyncio.run(connect(kv.AsyncClient).get(KEY, timeout=0.1)),
+            ):
+                try:
+                    call()
+                except kv.PinionError as error:
+                    print(type(error).__name__)
+        print(client.get(KEY))
+    """
+    assert play(program) == ["UndeterminedError", "TimedOutError", "None"]
+
+
+def test_a_signal_handler_can_make_a_call_at_every_line_of_another(play):
+    program = """
+        client, got = connect(), set()
+        signal.signal(signal.SIGUSR1, lambda *_: got.add(client.get(KEY)))
+        def trace(*_):
+            signal.raise_signal(signal.SIGUSR1)
+            return trace
+        sys.settrace(trace)
+        client.put(KEY, "v")
+        sys.settrace(None)
+        print(got == {None, b"v"})
+    """
+    assert play(program) == ["True"]
+
+
+@plain_and_tls
+@pytest.mark.parametrize(
+    "start",
+    [
+        "atexit.register(last)",
+        "threading.Thread(target=lambda: (threading.main_thread().join(), last())).start()",
+    ],
+    ids=["atexit", "thread"],
+)
+def test_the_first_call_works_after_the_main_thread_has_ended(play, start, tls):
+    program = f"""
+        def last():
+            connect().put(KEY, "v")
+            print(asyncio.run(connect(kv.AsyncClient).get(KEY)))
+        {start}
+    """
+    assert play(program, tls=tls) == ["b'v'"]
+
+
+def test_a_rollback_works_in_the_last_exit_handler(play):
+    program = """
+        client = connect()
+        owner = client.begin(timeout=600)
+        owner.lock([KEY])
+        def last():
+            owner.rollback()
+            print(client.begin().lock([KEY]))
+    """
+    assert play(program, first="import atexit; atexit.register(lambda: last())") == ["[None]"]
+
+
+def test_a_program_ends_while_daemon_threads_make_calls(play):
+    program = """
+        client, busy = connect(), threading.Semaphore(0)
+        def work():
+            while True:
+                client.get(KEY)
+                busy.release()
+        for _ in range(16):
+            threading.Thread(target=work, daemon=True).start()
+        for _ in range(100):
+            busy.acquire()
+    """
+    for _ in range(10):
+        play(program)
+
+
+@plain_and_tls
+def test_a_child_does_not_keep_the_locks_of_its_dead_parent(play, tls):
+    program = """
+        client = connect()
+        owner = client.begin(timeout=600)
+        owner.lock([KEY])
+        if os.fork():
+            os._exit(0)
+        print(client.begin().lock([KEY]))
+    """
+    assert play(program, tls=tls) == ["[None]"]
+
+
+@plain_and_tls
+@pytest.mark.parametrize("first", ["", GEVENT], ids=["threads", "gevent"])
+def test_a_child_makes_calls_and_leaves_the_parents_transactions_alone(play, first, tls):
+    program = """
+        client = connect()
+        begun, unsent = client.begin(), client.begin()
+        begun.lock([KEY])
+        for each in begun, unsent:
+            each.compute(kv.Append(KEY, "v"))
+        if (child := os.fork()) == 0:
+            print(client.get(KEY))
+            for each in begun, unsent:
+                try:
+                    each.commit()
+                except kv.ClosedError:
+                    each.rollback()
+            client.close()
+        else:
+            print(os.waitpid(child, 0)[1])
+            begun.commit(), unsent.commit()
+            print(client.txn_get([KEY]))
+    """
+    assert play(program, first, tls) == ["None", "0", "[b'vv']"]
+
+
+def test_a_waiting_greenlet_lets_others_run_and_the_hub_can_make_calls(play):
+    program = """
+        client = connect()
+        with client.begin() as owner:
+            owner.lock([KEY])
+            waiter = gevent.spawn(client.transact, lambda each: each.lock([KEY]))
+            gevent.get_hub().loop.run_callback(lambda: print(client.get(KEY)))
+            gevent.sleep(0)
+            owner.put(KEY, "v")
+        print(waiter.get())
+    """
+    assert play(program, GEVENT) == ["None", "[b'v']"]
