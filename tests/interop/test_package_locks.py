@@ -73,8 +73,7 @@ def test_an_end_while_a_call_waits_for_a_lock(proxy, witness, keys, end, read):
             await client.close()
         else:
             getattr(waiting if end == "cancel" else transaction, end)()
-        if end == "close":
-            assert await asyncio.to_thread(can_lock, witness, keys[0])
+        assert await asyncio.to_thread(can_lock, witness, keys[0])
         errors = {"cancel": asyncio.CancelledError, "rollback": kv.ClosedError}
         with pytest.raises(errors.get(end, kv.UnavailableError)):
             await waiting
@@ -97,3 +96,4 @@ def test_a_block_that_ignores_an_interrupted_lock_call_does_not_commit(proxy, wi
             threading.Thread(target=interrupt).start()
             with pytest.raises(KeyboardInterrupt):
                 transaction.lock([keys[1]])
+            assert can_lock(witness, keys[0])
