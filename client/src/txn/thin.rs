@@ -31,7 +31,7 @@ pub struct ThinClient {
 /// A transaction that the store runs. Dropping it rolls it back.
 pub struct ThinTransaction<'a> {
     client: &'a ThinClient,
-    hosted: Hosted,
+    hosted: Box<Hosted>,
     /// Changes that leave with the next read, or with the commit.
     unsent: RefCell<Vec<LeasedEdit>>,
 }
@@ -87,7 +87,7 @@ impl ThinClient {
         choose(&mut options);
         let hosted = Hosted::open((&self.connection, &self.host), &self.watch, options)
             .map_err(Error::Failed)?;
-        Ok(ThinTransaction { client: self, hosted, unsent: RefCell::default() })
+        Ok(ThinTransaction { client: self, hosted: Box::new(hosted), unsent: RefCell::default() })
     }
 
     async fn wait<T>(
