@@ -1014,7 +1014,8 @@ interface Transaction {
   #
   # A transaction may hold 16 MiB, or `Pinion.limits` if that is less, and is `tooLarge` beyond.
   # The transactions of a connection may hold as much together, and are `serverBusy` beyond. Each
-  # change counts with its bytes and 128 more, and so does each key or range that is read.
+  # change counts with its bytes and 128 more, less those of the change that it replaces. Each key
+  # or range that is read counts likewise. How changes are packed into calls makes no difference.
 
   commit @3 (serializable :Bool) -> CommitAnswer;
   # Commits. A transaction without writes gets the timestamp of its snapshot. `serializable` has the

@@ -90,14 +90,14 @@ impl Host for Session {
                     let snapshot = session.snapshot(at, source, deadline).await?;
                     Ok(Reply::Found(snapshot.versions(&keys).await?, snapshot.read_ts()))
                 };
-                session.read(responder, holding::of_keys(&keys), deadline, get).await;
+                session.read(responder, (holding::of_keys(&keys), false), deadline, get).await;
             })),
             Single::Scan(scan, source) => drop(spawn(async move {
                 let page = async {
                     let snapshot = session.snapshot(scan.read_ts, source, deadline).await?;
                     Ok(Reply::Page(snapshot.scan_page(&range_of(&scan)).await?, snapshot.read_ts()))
                 };
-                session.read(responder, holding::of_range(&scan), deadline, page).await;
+                session.read(responder, (holding::of_range(&scan), false), deadline, page).await;
             })),
             Single::AtomicWrite(mutations) => {
                 session.write(edits_of(mutations), String::new(), responder, deadline);
@@ -115,7 +115,12 @@ impl Host for Session {
             }) => {
                 drop(spawn(async move {
                     session
-                        .read(responder, 0, deadline, Box::pin(session.ask(call, deadline)))
+                        .read(
+                            responder,
+                            (0, false),
+                            deadline,
+                            Box::pin(session.ask(call, deadline)),
+                        )
                         .await;
                 }));
             }
@@ -205,13 +210,13 @@ impl Shared {
     async fn read(
         &self,
         mut responder: Responder,
-        bytes: usize,
+        (bytes, has_locks): (usize, bool),
         deadline: Instant,
         read: impl Future<Output = Result<Reply, Error>>,
     ) -> Option<Failure> {
         let admitted = pin!(async {
             let mut room = forwarding::room_for_answer(&self.room).await;
-            let _permit = forwarding::admit(&self.shard, bytes)?;
+            let _permit = forwarding::admit_step(&self.shard, bytes, has_locks)?;
             let reply = read.await?;
             room.resize(reply.size_bytes());
             Ok((reply, room))

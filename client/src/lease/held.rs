@@ -49,26 +49,18 @@ impl Lease {
         ttl: Duration,
         client: Option<Client>,
     ) -> Result<Self, Error> {
-        let (mut asked, id) = (now(), cluster.grant_lease(ttl).await?);
-        // The grant may have waited for an election.
-        if asked.elapsed() > ttl / 3 {
-            asked = now();
-            cluster.keep_alive(&[id]).await?.remove(0)?;
-        }
-        let ((is_held, lost), (revoke, mut revoked)) =
-            (oneshot::channel(), oneshot::channel::<Revoked>());
-        let cluster = cluster.clone();
+        let ((caller, granted), cluster) = (oneshot::channel(), cluster.clone());
+        // The task also revokes a lease whose caller has gone during the grant.
+        cluster.known.cleanups.update(|count| count + 1);
         drop(spawn(async move {
-            let caller = match select(&mut revoked, pin!(keep(&cluster, id, ttl, asked))).await {
-                Either::Left((caller, _)) => Some(caller),
-                Either::Right(_) => None,
-            };
-            drop(is_held);
-            let caller = if let Some(caller) = caller { caller } else { revoked.await };
-            let done = cluster.revoke_lease(id).await;
-            drop((caller.map(|caller| caller.send(done)), client));
+            match grant(&cluster, ttl).await {
+                Ok((id, since)) => tend(&cluster, (id, ttl, since), caller).await,
+                Err(error) => drop(caller.send(Err(error))),
+            }
+            cluster.known.cleanups.update(|count| count - 1);
+            drop(client);
         }));
-        Ok(Self { id, lost: lost.shared(), revoke })
+        granted.await.map_err(|_| Error::Ended)?
     }
 
     /// Its number.
@@ -89,7 +81,7 @@ impl Lease {
     }
 
     /// Ends it and deletes its keys; see [`Cluster::revoke_lease`]. Dropping it does so in the
-    /// background.
+    /// background, and [`Cluster::finish_cleanups`] waits for that.
     pub async fn revoke(self) -> Result<(), Error> {
         let (caller, done) = oneshot::channel();
         drop(self.revoke.send(caller));
@@ -100,6 +92,40 @@ impl Lease {
     pub fn revoke_blocking(self) -> Result<(), Error> {
         block_on(self.revoke())
     }
+}
+
+/// Grants a lease, and says from when on it has its time to live.
+async fn grant(cluster: &Cluster, ttl: Duration) -> Result<(LeaseId, Instant), Error> {
+    let (mut asked, id) = (now(), cluster.grant_lease(ttl).await?);
+    // The grant may have waited for an election.
+    if asked.elapsed() > ttl / 3 {
+        asked = now();
+        cluster.keep_alive(&[id]).await?.remove(0)?;
+    }
+    Ok((id, asked))
+}
+
+/// Hands a lease to its caller, keeps it alive, and revokes it. It counts as a cleanup, except
+/// while the caller has the lease.
+async fn tend(
+    cluster: &Cluster,
+    (id, ttl, since): (LeaseId, Duration, Instant),
+    caller: oneshot::Sender<Result<Lease, Error>>,
+) {
+    let ((is_held, lost), (revoke, mut revoked)) = (oneshot::channel(), oneshot::channel());
+    drop(caller.send(Ok(Lease { id, lost: lost.shared(), revoke })));
+    cluster.known.cleanups.update(|count| count - 1);
+    let kept = pin!(keep(cluster, id, ttl, since));
+    let caller = if let Either::Left((caller, _)) = select(&mut revoked, kept).await {
+        Some(caller)
+    } else {
+        None
+    };
+    drop(is_held);
+    let caller = if let Some(caller) = caller { caller } else { revoked.await };
+    cluster.known.cleanups.update(|count| count + 1);
+    let done = cluster.revoke_lease(id).await;
+    drop(caller.map(|caller| caller.send(done)));
 }
 
 /// Prolongs a lease until it is lost. It lives for `ttl` from `since` on.

@@ -59,7 +59,8 @@ impl LockOptions {
 impl Cluster {
     /// Waits until the transactional key `name` is absent, and puts it with a new lease. As an
     /// election, the key's value names the leader: others get or watch it. Waiters have no order,
-    /// and outlast times in which the cluster is away.
+    /// and outlast times in which the cluster is away. Nothing else may change the key: to break a
+    /// lock, revoke its lease.
     ///
     /// # Errors
     /// [`Error::LockHeld`] if the time to wait is over.

@@ -200,6 +200,12 @@ impl Transaction {
         Ok(())
     }
 
+    /// Whether it has got a pessimistic lock.
+    #[doc(hidden)]
+    pub fn has_locks(&self) -> bool {
+        self.locking.has(|locked| !locked.is_empty())
+    }
+
     /// Bytes that it keeps beyond what the caller has named: the values that came with its locks,
     /// and the keys that it has found in the ranges of an earlier try. The number only grows.
     pub fn kept_bytes(&self) -> usize {
@@ -309,7 +315,7 @@ impl<'a> Waiting<'a> {
             let is_here = |key: &&Key| entry.region.contains(key.stored());
             let part = &rest[..rest.iter().take(at_once).take_while(is_here).count()];
             locking.ask_for(self.transaction, part);
-            let has_locks = locking.has(|locked| !locked.is_empty());
+            let has_locks = self.transaction.has_locks();
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
             // The store's answer names the lock, and must come before the deadline.
             let wait =

@@ -250,6 +250,8 @@ impl Cluster {
     /// [`Refusal::TimedOut`] if that takes longer than a call may. No commit is undone by that.
     pub async fn finish_cleanups(&self) -> Result<(), Error> {
         let deadline = self.retry().deadline;
+        // The tasks of leases and transactions that were just dropped have yet to notice that.
+        pinion_runtime::sleep(LOOK_EVERY).await;
         while self.known.cleanups.get() > 0 {
             if pinion_runtime::now() >= deadline {
                 return Err(Error::Refused(Refusal::TimedOut));

@@ -346,7 +346,9 @@ impl<'a> Open<'a> {
             };
             Ok(self.reply(|read_ts| Reply::Found(found, read_ts)))
         });
-        self.session.read(responder, bytes, self.deadline, read).await
+        self.session
+            .read(responder, (bytes, self.transaction.has_locks()), self.deadline, read)
+            .await
     }
 
     /// Answers a request for the free keys of a range, and returns its error.
@@ -359,7 +361,7 @@ impl<'a> Open<'a> {
             self.holding.add(kept).map_err(Error::Txn)?;
             Ok(self.reply(|read_ts| Reply::Page(TxnPage { pairs, resume: None }, read_ts)))
         });
-        self.session.read(responder, holding::of_range(scan), self.deadline, lock).await
+        self.session.read(responder, (holding::of_range(scan), false), self.deadline, lock).await
     }
 
     /// The reply to a read, with the transaction's timestamps.
@@ -379,7 +381,8 @@ impl<'a> Open<'a> {
     }
 
     async fn commit(self) -> Ended {
-        let _permit = match forwarding::admit(&self.session.shard, self.holding.bytes()) {
+        let (bytes, has_locks) = (self.holding.bytes(), self.transaction.has_locks());
+        let _permit = match forwarding::admit_step(&self.session.shard, bytes, has_locks) {
             Ok(permit) => permit,
             Err(refusal) => return self.end(refusal.into()),
         };

@@ -30,8 +30,15 @@ impl Admission {
 
     /// Admits a call of `bytes`. Returns `None` if the core is busy.
     pub fn admit(self: &Rc<Self>, bytes: usize) -> Option<Admitted> {
+        self.admit_within(bytes, 1)
+    }
+
+    /// The same, with so many times the bounds.
+    pub(crate) fn admit_within(self: &Rc<Self>, bytes: usize, times: usize) -> Option<Admitted> {
         let (calls, total) = (self.calls.get() + 1, self.bytes.get() + bytes);
-        if calls > self.limits.calls_max || total > self.limits.bytes_max {
+        if calls > self.limits.calls_max.saturating_mul(times)
+            || total > self.limits.bytes_max.saturating_mul(times)
+        {
             return None;
         }
         self.calls.set(calls);

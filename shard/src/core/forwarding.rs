@@ -85,10 +85,21 @@ pub struct Permit {
 
 /// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.
 pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
+    admit_step(shard, bytes, false)
+}
+
+/// The same for a step of a transaction. The owners of locks have as much room again, because their
+/// waiters may have taken all.
+#[doc(hidden)]
+pub fn admit_step(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit, Refusal> {
     if shard.0.forwarding.is_closed.get() {
         return Err(Refusal::ShuttingDown);
     }
-    let admitted = shard.0.forwarding.admission.admit(bytes.min(bytes_max(shard)));
+    let admitted = shard
+        .0
+        .forwarding
+        .admission
+        .admit_within(bytes.min(bytes_max(shard)), 1 + usize::from(has_locks));
     let admitted = admitted.ok_or(Refusal::ServerBusy { retry_after: RETRY_AFTER })?;
     shard.0.regions.roster().work().count_passed_on();
     Ok(Permit { _admitted: admitted, _under_way: shard.0.calls_of_others.enter() })

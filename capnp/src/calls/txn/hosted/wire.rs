@@ -112,6 +112,9 @@ impl Step {
                     false => Self::Write(read_in_order(mutations, limits)?),
                 }
             }
+            LOCK_FREE if params.get_as::<scan_request::Reader<'_>>()?.get_limit() == 0 => {
+                return Err(Refusal::invalid("lockFree needs a limit of 1 to 256").into());
+            }
             LOCK_FREE => Self::LockFree(read_scan(params, limits)?.command),
             RESTART => Self::Restart,
             COMMIT => match params.get_as::<commit_params::Reader<'_>>()?.get_serializable() {
