@@ -2,6 +2,8 @@
 
 #![expect(dead_code, reason = "their main functions are for users")]
 
+#[path = "../../../client/examples/election.rs"]
+mod election;
 #[path = "../../../client/examples/greeting.rs"]
 mod greeting;
 #[path = "../../../client/examples/load.rs"]
@@ -32,4 +34,16 @@ async fn the_raw_examples_read_what_they_wrote() {
     assert_eq!(greeting::greet(&store.server.address).unwrap(), "hello");
     let sum = tokio::spawn(async move { load::load_and_sum(&client).await });
     assert_eq!(sum.await.unwrap().unwrap(), 20_000 * 20_001 / 2);
+}
+
+#[tokio::test]
+async fn the_candidate_with_the_highest_number_writes_last() {
+    let (store, client) = Store::start(Options::default());
+    let candidates = ["a", "b", "c"].map(|name| {
+        let client = client.clone();
+        tokio::spawn(async move { (election::lead(&client, name.as_bytes()).await.unwrap(), name) })
+    });
+    let (_, last) =
+        futures_util::future::try_join_all(candidates).await.unwrap().into_iter().max().unwrap();
+    assert_eq!(store.server.txn(&["scan"]).stdout, format!("report/author\t{last}\n").as_bytes());
 }

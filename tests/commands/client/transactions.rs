@@ -191,3 +191,15 @@ fn snapshots_of_bounded_age_need_no_follower() {
     let newer = client.snapshot_within(std::time::Duration::ZERO).unwrap();
     assert!(newer.read_ts() > first.read_ts());
 }
+
+#[tokio::test]
+async fn an_owner_commits_while_its_waiters_take_all_calls() {
+    let (_store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
+    let owner = client.begin(patient()).await.unwrap();
+    owner.lock(&["k"]).await.unwrap();
+    let mut waiter = Box::pin(client.transact(patient(), async |txn| txn.lock(&["k"]).await));
+    assert!(futures_util::poll!(&mut waiter).is_pending());
+    owner.put(b"k", b"owner").unwrap();
+    owner.commit().await.unwrap();
+    assert_eq!(waiter.await, Ok(vec![Some("owner".into())]));
+}

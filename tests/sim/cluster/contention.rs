@@ -51,7 +51,7 @@ fn leader_of(cluster: &Cluster<'_>, key: &[u8]) -> usize {
 }
 
 /// Hands the region of a stored key to another store.
-async fn move_leader(client: &Client, stored: &[u8]) {
+pub(super) async fn move_leader(client: &Client, stored: &[u8]) {
     let mut regions = client.regions().await.unwrap().into_iter();
     let info = regions.find(|info| info.region.contains(stored)).unwrap();
     let before = info.leader.unwrap().store;

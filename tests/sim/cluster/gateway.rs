@@ -1,6 +1,7 @@
 //! Raw calls without a context, through stores that do not lead their regions.
 
 mod contention;
+mod owners;
 mod transactions;
 
 use super::stores::{Cluster, Store};

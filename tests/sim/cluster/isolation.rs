@@ -69,7 +69,7 @@ struct Signals {
     hosted: Cell<u64>,
 }
 
-async fn connect(stores: &[SocketAddr]) -> pinion_client::Cluster {
+pub(super) async fn connect(stores: &[SocketAddr]) -> pinion_client::Cluster {
     loop {
         match pinion_client::Cluster::connect(stores, Options::default()).await {
             Ok(client) => return client,
@@ -141,19 +141,6 @@ async fn let_loose(
     tasks.push(clients.spawn_core(CoreId(CALLERS + 1), reshaper));
     let splits = split(stores, history.clone(), signals.clone());
     tasks.push(clients.spawn_core(CoreId(CALLERS), splits));
-    let counts = Counts::default();
-    let mut trouble = |faults: &'static [Fault]| Trouble {
-        cluster,
-        clients,
-        counts: &counts,
-        ends: &signals.ends,
-        random: random.fork(),
-        rests_max_us: RESTS_MAX_US.start + random.below(RESTS_MAX_US.end - RESTS_MAX_US.start),
-        faults,
-    };
-    let of_stores = trouble(&Fault::OF_STORES).of_stores();
-    let of_links = trouble(&Fault::OF_LINKS).of_links();
-    let of_machines = trouble(&Fault::OF_MACHINES).of_machines();
     let begun = pinion_runtime::now();
     let enough = async {
         while begun.elapsed() < LASTS_MIN || history.committed() < TRANSACTIONS_MIN {
@@ -161,12 +148,35 @@ async fn let_loose(
         }
         signals.ends.set(true);
     };
-    futures_util::join!(of_stores, of_links, of_machines, enough);
+    futures_util::join!(all_trouble(cluster, clients, &signals.ends, random), enough);
     signals.is_calm.set(true);
     for ended in join_all(tasks).await {
         ended.expect("the clients' host is up");
     }
     signals.hosted.get()
+}
+
+/// Troubles stores, links and machines until `ends` is set.
+pub(super) async fn all_trouble(
+    cluster: &Cluster<'_>,
+    clients: &Host,
+    ends: &Cell<bool>,
+    mut random: Random,
+) {
+    let counts = Counts::default();
+    let mut trouble = |faults: &'static [Fault]| Trouble {
+        cluster,
+        clients,
+        counts: &counts,
+        ends,
+        random: random.fork(),
+        rests_max_us: RESTS_MAX_US.start + random.below(RESTS_MAX_US.end - RESTS_MAX_US.start),
+        faults,
+    };
+    let of_stores = trouble(&Fault::OF_STORES).of_stores();
+    let of_links = trouble(&Fault::OF_LINKS).of_links();
+    let of_machines = trouble(&Fault::OF_MACHINES).of_machines();
+    futures_util::join!(of_stores, of_links, of_machines);
 }
 
 fn play(seed: u64) -> Reached {

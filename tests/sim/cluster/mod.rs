@@ -11,6 +11,8 @@
 //!   `isolation`: what transactions see of each other; `txn_steps`: what comes between the steps of
 //!   one; `hot_keys`: commits of one key that are in flight together; `shared_gets`: gets that
 //!   travel in one call; `garbage`: old versions;
+//! - `owners`: what the owners of pessimistic locks see of each other, and queues;
+//! - `leases`: leases, the locks that are built on them, and the outcomes of commits;
 //! - `transfers`: snapshots over a distance, and within the bounds of a store;
 //! - `backups`: backups of such clusters, restored on others;
 //! - `large_values`: transactional values of more than 64 KiB;
@@ -63,6 +65,7 @@ mod health;
 mod hot_keys;
 mod isolation;
 mod large_values;
+mod leases;
 mod lies;
 mod links;
 mod load;
@@ -72,6 +75,7 @@ mod members;
 mod memory;
 mod merges;
 mod observer;
+mod owners;
 mod pushed;
 mod quiet;
 mod reads;

@@ -1,6 +1,7 @@
 //! Who may do what. The stores have the simulator's identities, without encryption.
 
 mod confined;
+mod leases;
 mod methods;
 mod secrecy;
 

@@ -132,13 +132,19 @@ fn a_transfer_takes_two_round_trips() {
 #[test]
 fn open_transactions_are_bounded_in_number_bytes_and_time() {
     with_host(1, async |_, _, host| {
-        let held: Vec<_> = (0..TRANSACTIONS_MAX).map(|_| begin(&host)).collect();
+        // A begin that the core refuses as busy would end its transaction.
+        let mut held = Vec::new();
+        for place in 0..TRANSACTIONS_MAX {
+            held.push(begin(&host));
+            held[place].call(&Step::Get(Vec::new())).await.unwrap().unwrap();
+        }
         assert!(matches!(begin(&host).call(&get("a")).await, Err(ClientError::Overloaded(_))));
         drop(held);
         sleep(Duration::from_secs(1)).await;
 
         let large = "v".repeat(64 << 10);
-        let ten_mib = || Step::Write((0..160).map(|it| put(&format!("a{it}"), &large)).collect());
+        let mut puts = (0..).map(|it| put(&format!("a{it}"), &large));
+        let mut ten_mib = || Step::Write(puts.by_ref().take(160).collect());
         let forgotten = begin(&host);
         assert_eq!(pipeline(&forgotten, [ten_mib()]).await, [Ok(Reply::Done)]);
         let [_, busy] = pipeline(&begin(&host), [ten_mib(), Step::Commit]).await;

@@ -1,0 +1,99 @@
+//! Leases, free keys and outcomes for users with prefixes.
+
+use super::super::leases::put_leased;
+use super::super::transactions::{begin, read};
+use super::{SECOND, add_user, assert_denied, connect, of, with_secure};
+use futures_util::future::join_all;
+use futures_util::join;
+use pinion_client::lease_record::Record;
+use pinion_client::{
+    Changes, LeaseError, LockOptions, Operation, Transaction, TxnOptions, TxnRange,
+};
+use pinion_runtime::sleep;
+use pinion_security::Kind;
+use std::cell::Cell;
+
+#[test]
+fn a_lease_is_its_users_and_the_administrators() {
+    with_secure(1, async |cluster, admin| {
+        add_user(admin, "all", &[], &[""]).await;
+        let user = async |name| connect(cluster, of(Kind::Client, name)).await.unwrap();
+        let (app, other) = (user("app").await, user("all").await);
+        let lock = app.lock(b"m/lock", LockOptions::default().ttl(SECOND)).await.unwrap();
+        let id = lock.lease().id();
+        let foreign = LeaseError::Foreign(id);
+        assert_eq!(other.keep_alive(&[id]).await, Ok(vec![Err(foreign)]));
+        assert_eq!(other.revoke_lease(id).await, Err(foreign.into()));
+        assert_eq!(other.describe_lease(id).await, Err(foreign.into()));
+        assert_eq!(put_leased(&other, &["m/a"], id).await, Err(foreign.into()));
+        assert_eq!(other.leases().await, Ok(vec![]));
+        let forged = Changes::default().put(&Record::Member(id, b"x").key(), b"");
+        assert_denied(other.atomic_write(forged).await, "the records of leases");
+        assert_denied(put_leased(&app, &["p/a"], id).await, "write the key");
+        assert_denied(user("reader").await.grant_lease(SECOND).await, "write any key");
+        put_leased(admin, &["secret"], id).await.unwrap();
+        sleep(5 * SECOND).await;
+        let seen = app.describe_lease(id).await.unwrap();
+        assert_eq!((seen.owner.as_str(), seen.keys), ("app", vec![b"m/lock".to_vec()]));
+        admin.revoke_lease(id).await.unwrap();
+        let late = begin(&app).await;
+        late.demand_lease(id);
+        assert_eq!(late.commit().await, Err(LeaseError::Ended(id).into()));
+    });
+}
+
+#[test]
+fn free_keys_and_outcomes_take_the_right_to_write() {
+    with_secure(1, async |cluster, admin| {
+        let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        let fill = begin(admin).await;
+        assert_denied(app.commit_outcome(fill.start_ts(), b"p/1").await, "write the key");
+        [b"m/1", b"m/2", b"p/1"].iter().try_for_each(|key| fill.put(*key, b"")).unwrap();
+        fill.commit().await.unwrap();
+        let consumer = begin(&app).await;
+        consumer.delete(b"m/1").unwrap();
+        let jobs = consumer.lock_free(&TxnRange::new(b"m/", b"m0").limit(1)).await;
+        assert_eq!(jobs, Ok(vec![(b"m/2".to_vec(), "".into())]));
+        assert_denied(consumer.lock_free(&TxnRange::new(b"p/", b"p0").limit(1)).await, "write all");
+    });
+}
+
+#[test]
+fn a_users_check_counts_although_it_then_writes_the_key() {
+    with_secure(1, async |cluster, admin| {
+        let checker = begin(&connect(cluster, of(Kind::Client, "app")).await.unwrap()).await;
+        checker.check(b"m/1").and(checker.put(b"m/1", b"late")).unwrap();
+        begin(admin).await.rollback();
+        admin.atomic_write(Changes::default().put(b"m/1", b"")).await.unwrap();
+        assert!(checker.commit().await.unwrap_err().is_retryable());
+    });
+}
+
+#[test]
+fn a_users_transactions_commit_once_while_their_stores_die() {
+    with_secure(1, async |cluster, admin| {
+        let (ends, paid) = (Cell::new(false), Cell::new(0));
+        let pay = async |_| {
+            let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+            while !ends.get() {
+                let add = async |it: &Transaction| it.compute(b"m/sum", Operation::add(1));
+                let options = TxnOptions { timeout: 60 * SECOND, ..TxnOptions::default() };
+                app.transact(options, add).await.unwrap();
+                paid.set(paid.get() + 1);
+            }
+        };
+        let kill = async {
+            for place in 0..3 {
+                let before = paid.get();
+                while paid.get() < before + 200 {
+                    sleep(SECOND / 100).await;
+                }
+                cluster.cut_power(place);
+                cluster.restart(place, 2).await;
+            }
+            ends.set(true);
+        };
+        join!(join_all((0..8).map(pay)), kill);
+        assert_eq!(read(admin, b"m/sum").await.unwrap(), paid.get().to_string().as_bytes());
+    });
+}
