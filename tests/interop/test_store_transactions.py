@@ -1,6 +1,7 @@
 """What txn.capnp promises of `Txn` and `Transaction`, from plain pycapnp."""
 
 import asyncio
+import re
 
 import pytest
 from plain import bootstrap, connect, kind, open_stream, puts, scan, values, with_capnp
@@ -232,3 +233,242 @@ async def test_regions_is_txn_kv(cluster, keys):
     kv = txn.regions().kv
     assert (await kv.getTimestamps(count=1)).issued.firstTs >= commit.committedTs
     assert values(await kv.get(keys=keys)) == [b"v"] * 4
+
+
+async def commit_all(txn, count):
+    """Commits so many empty transactions, one after the other, and releases none."""
+    ended = []
+    for _ in range(count):
+        transaction = begin(txn)
+        ended.append((transaction, (await transaction.commit()).committedTs))
+    return ended
+
+
+@with_capnp
+async def test_only_open_transactions_count_against_the_limit(cluster, keys):
+    txn = await txn_of(cluster)
+    ended = await commit_all(txn, 1100)
+    opened = [begin(txn) for _ in range(1024)]
+    for answer in await asyncio.gather(*(transaction.get(keys[:1]) for transaction in opened)):
+        assert values(answer) == [None]
+    for end in opened[0].commit, opened[1].rollback, lambda: opened[2].write(puts([b""], b"v")):
+        with pytest.raises(capnp.KjException, check=lambda error: error.type == "OVERLOADED"):
+            await txn.begin()
+        await end()
+        opened.append(begin(txn))
+        assert values(await opened[-1].get(keys)) == [None] * 4
+    for transaction, ts in ended[-1021:]:
+        assert (await transaction.commit()).committedTs == ts
+
+
+@with_capnp
+async def test_transactions_that_time_out_unused_do_not_count(cluster):
+    txn = await txn_of(cluster)
+    held = await asyncio.gather(*(txn.begin(timeoutMs=100) for _ in range(1024)))
+    while len(held) < 2048:
+        try:
+            held.append(await txn.begin(timeoutMs=600_000))
+        except capnp.KjException as error:
+            assert error.type == "OVERLOADED"
+            await asyncio.sleep(0.02)
+    assert kind(await held[0].transaction.commit()) == "timedOut"
+
+
+@with_capnp
+async def test_the_last_1024_transactions_to_end_keep_their_answers(cluster, keys):
+    txn = await txn_of(cluster)
+    first, rolled_back, failed = begin(txn), begin(txn), begin(txn)
+    await first.write(puts(keys, b"v"))
+    ended = await commit_all(txn, 1100)
+    await rolled_back.rollback()
+    await failed.write(puts([b""], b"v"))
+    ended.append((first, (await first.commit()).committedTs))
+    # The store forgets old transactions when a new one begins.
+    assert values(await begin(txn).get(keys)) == [b"v"] * 4
+    for transaction, ts in ended[-1022:]:
+        commit, rollback = await asyncio.gather(transaction.commit(), transaction.rollback())
+        assert commit.committedTs == rollback.error.committed == ts
+    assert kind(await rolled_back.commit()) == "rolledBack"
+    assert kind(await failed.commit()) == "invalidArgument"
+
+
+@with_capnp
+async def test_a_forgotten_transaction_does_not_deny_its_commit(cluster, keys):
+    txn = await txn_of(cluster)
+    old = begin(txn)
+    read, _, commit = await asyncio.gather(old.get(keys), old.write(puts(keys, b"v")), old.commit())
+    later = await commit_all(txn, 1025)
+    for call in old.commit(), old.rollback(), old.restart(), old.get(keys), old.write([]):
+        # The types `overloaded` and `unimplemented` would say that nothing was done.
+        with pytest.raises(capnp.KjException, check=lambda error: error.type == "FAILED") as raised:
+            await call
+        assert not re.search("not committed|rolled|permission denied", raised.value.description)
+    assert (await later[1][0].commit()).committedTs == later[1][1]
+    outcome = await txn.outcome(startTs=read.startTs, key=keys[0])
+    assert outcome.committedTs == commit.committedTs
+    assert values(await begin(txn).get(keys)) == [b"v"] * 4
+
+
+CHECK = {"check": None, "condition": {"equals": b"old"}}
+INSERT = {"put": b"inserted", "condition": {"absent": None}}
+
+
+@pytest.mark.parametrize("calls", [1, 2])
+@pytest.mark.parametrize(
+    ("before", "first", "outcome", "after"),
+    [
+        (b"old", {"check": None}, "committedTs", b"new"),
+        (b"old", CHECK, "committedTs", b"new"),
+        (b"other", CHECK, "conditionFailed", b"other"),
+        (None, INSERT, "committedTs", b"new"),
+        (b"old", INSERT, "conditionFailed", b"old"),
+    ],
+)
+@with_capnp
+async def test_one_write_equals_separate_ones(cluster, keys, calls, before, first, outcome, after):
+    txn, key = await txn_of(cluster), keys[0]
+    if before:
+        assert kind(await txn.atomicWrite(mutations=puts([key], before))) == "committedTs"
+    transaction = begin(txn)
+    changes = [{"key": key, **first}, {"key": key, "put": b"new"}]
+    for mutations in [changes] if calls == 1 else [changes[:1], changes[1:]]:
+        assert kind(await transaction.write(mutations)) == "done"
+    assert kind(await transaction.commit()) == outcome
+    assert values(await txn.get(keys=[key])) == [after]
+
+
+async def write_and_commit(transaction, mutations):
+    return (await asyncio.gather(transaction.write(mutations), transaction.commit()))[1]
+
+
+@with_capnp
+async def test_a_start_must_be_reserved_on_the_connection_and_unused(cluster, keys):
+    txn, other = await txn_of(cluster), await txn_of(cluster)
+    used, foreign = (await txn.reserve()).startTs, (await other.reserve()).startTs
+    commit = await write_and_commit(begin(txn, startTs=used), puts(keys, b"1"))
+    for start in used, foreign, 1, 2**63, 2**64 - 1:
+        refused = await write_and_commit(begin(txn, startTs=start), puts(keys, b"2"))
+        assert kind(refused) == "rolledBack", start
+    assert values(await txn.get(keys=keys)) == [b"1"] * 4
+    assert (await other.outcome(startTs=used, key=keys[0])).committedTs == commit.committedTs
+    assert (await begin(other, startTs=foreign).get(keys)).startTs == foreign
+
+
+@with_capnp
+async def test_a_connection_keeps_its_last_1024_reserved_starts(cluster, keys):
+    txn = await txn_of(cluster)
+    starts = [(await txn.reserve()).startTs for _ in range(1025)]
+    assert len(set(starts)) == len(starts)
+    assert kind(await begin(txn, startTs=starts[0]).get(keys)) == "rolledBack"
+    assert (await begin(txn, startTs=starts[1]).get(keys)).startTs == starts[1]
+
+
+@pytest.mark.parametrize(("regions", "asked"), [(1, 0), (4, 0), (4, 3)])
+@with_capnp
+async def test_any_store_tells_an_outcome_and_bars_a_later_commit(cluster, keys, regions, asked):
+    txn, other = await txn_of(cluster), await txn_of(cluster, 1)
+    keys = keys[:regions]
+    barred = begin(txn)
+    name = {"startTs": (await barred.get(keys)).startTs, "key": keys[asked]}
+    assert kind(await other.outcome(**name)) == "rolledBack"
+    assert kind(await write_and_commit(barred, puts(keys, b"1"))) == "rolledBack"
+    transaction = begin(txn)
+    read = await transaction.get(keys)
+    assert values(read) == [None] * regions
+    commit = await write_and_commit(transaction, puts(keys, b"2"))
+    outcome = await other.outcome(startTs=read.startTs, key=keys[asked])
+    assert outcome.committedTs == commit.committedTs
+    assert kind(await other.outcome(**name)) == "rolledBack"
+
+
+@with_capnp
+async def test_bad_questions_about_an_outcome_are_refused(cluster, keys):
+    txn = await txn_of(cluster)
+    start = (await txn.reserve()).startTs
+    for start_ts, key, error in [
+        (start, b"", "invalidArgument"),
+        (start, bytes(16385), "tooLarge"),
+        (0, keys[0], "invalidArgument"),
+        (2**63, keys[0], "fromFuture"),
+        (2**64 - 1, keys[0], "fromFuture"),
+    ]:
+        assert kind(await txn.outcome(startTs=start_ts, key=key)) == error, start_ts
+    commit = await write_and_commit(begin(txn, startTs=start), puts(keys, b"v"))
+    assert kind(commit) == "committedTs"
+
+
+async def grant(txn):
+    return (await txn.lease(grant=600_000)).leases[0].id
+
+
+def leased(keys, lease):
+    return [{"key": key, "putLeased": {"value": b"v", "lease": lease}} for key in keys]
+
+
+@with_capnp
+async def test_a_lease_that_has_ended_or_never_was_takes_no_keys(cluster, keys):
+    txn = await txn_of(cluster)
+    revoked, alive = await grant(txn), await grant(txn)
+    assert kind(await txn.atomicWrite(mutations=leased(keys, revoked))) == "committedTs"
+    assert list((await txn.lease(describe=revoked)).leases[0].alive.keys) == keys
+    assert kind((await txn.lease(revoke=revoked)).leases[0]) == "alive"
+    for lease in revoked, 0, 1, 2**64 - 1:
+        kept = await txn.lease(keepAlive=[lease, alive])
+        assert [(it.id, kind(it)) for it in kept.leases] == [(lease, "ended"), (alive, "alive")]
+        for call in "describe", "revoke":
+            assert kind((await txn.lease(**{call: lease})).leases[0]) == "ended"
+        for mutations in leased(keys, lease), [{"demandLease": lease}, *puts(keys, b"v")]:
+            for call in (
+                txn.atomicWrite(mutations=mutations),
+                write_and_commit(begin(txn), mutations),
+            ):
+                error = (await call).error
+                assert error.leaseEnded == lease and not error.retryable
+    assert values(await txn.get(keys=keys)) == [None] * 4
+    await txn.lease(revoke=alive)
+
+
+@with_capnp
+async def test_bad_uses_of_a_lease_are_refused(cluster, keys):
+    txn = await txn_of(cluster)
+    lease = await grant(txn)
+    for ttl_ms in 0, 999, 30 * 86_400_000 + 1:
+        assert kind(await txn.lease(grant=ttl_ms)) == "invalidArgument"
+    assert kind(await txn.lease(keepAlive=[lease] * 4097)) == "tooLarge"
+    assert not (await txn.lease()).leases
+    assert not (await txn.lease(listAfter=2**64 - 1)).leases
+    for bad, error in [
+        (leased([b""], lease), "invalidArgument"),
+        (leased([keys[0] + b"%d" % number for number in range(1025)], lease), "tooLarge"),
+        ([{"demandLease": lease, "key": b"k"}], "invalidArgument"),
+        ([{"demandLease": lease, "condition": {"exists": None}}], "invalidArgument"),
+    ]:
+        mutations = [*puts(keys, b"v"), *bad]
+        assert kind(await txn.atomicWrite(mutations=mutations)) == error
+        assert kind(await write_and_commit(begin(txn), mutations)) == error
+    assert values(await txn.get(keys=keys)) == [None] * 4
+    assert not (await txn.lease(describe=lease)).leases[0].alive.keys
+    await txn.lease(revoke=lease)
+
+
+@with_capnp
+async def test_lock_free_skips_locked_keys_and_refuses_bad_input(cluster, keys):
+    txn = await txn_of(cluster)
+    jobs = [keys[0] + bytes([number]) for number in range(3)]
+    request = {"start": keys[0], "end": keys[0] + b"\xff", "limit": 2}
+    assert kind(await txn.atomicWrite(mutations=puts(jobs, b"v"))) == "committedTs"
+    for bad, error in [
+        ({"limit": 257}, "tooLarge"),
+        ({"end": b"z" * 20_000}, "tooLarge"),
+        ({"start": b"b", "end": b"a"}, "invalidArgument"),
+    ]:
+        refused = begin(txn)
+        assert kind(await refused.lockFree(**request | bad)) == error, bad
+        assert kind(await refused.commit()) == error, bad
+    assert kind(await begin(txn).lockFree(limit=0)) in ("invalidArgument", "tooLarge")
+    consumers = [begin(txn) for _ in range(3)]
+    for consumer, expected in zip(consumers, [jobs[:2], jobs[2:], []], strict=True):
+        answer = await consumer.lockFree(**request)
+        assert [pair.key for pair in answer.page.pairs] == expected
+    await consumers[0].rollback()
+    assert kind(await consumers[0].lockFree(**request)) == "rolledBack"
