@@ -209,6 +209,8 @@ pub(crate) fn interop(tested: bool, conda_capnp: bool) -> Result<()> {
         &[&["chromium", "prometheus", "make", "libseccomp2", "openssl", "strace"], CPP_PACKAGES]
             .concat(),
     )?;
+    // Debian's npm brings Node.js. Any other npm counts too, so apt leaves its Node.js alone.
+    setup::debian(&["npm"])?;
     let python = setup::python("tests/interop/requirements.txt")?;
     let server = match tested {
         true => workspace::build_tested("pinion")?,
