@@ -412,7 +412,7 @@ struct Mutation {
 
     putLeased @9 :LeasedValue;
     # The key gets this value, and is deleted when the lease ends. Any later change of the key takes
-    # it from the lease. A commit that gives a lease more than 1,024 keys is `tooLarge`.
+    # it from the lease. A lease may have 1,024 keys of 512 bytes, and is `tooLarge` beyond.
 
     demandLease @10 :UInt64;
     # Changes nothing. `key` and `condition` must not be set.

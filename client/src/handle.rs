@@ -117,6 +117,17 @@ impl Client {
         };
         answered.await.unwrap_or_else(|_| Err(Error::Undetermined(gone())))
     }
+
+    /// Starts a task that does not count as a call, because it may wait for other calls. If the
+    /// thread has ended, the task is dropped.
+    async fn spawn<F: Future<Output = ()> + 'static>(
+        &self,
+        task: impl FnOnce(Cluster) -> F + Send + 'static,
+    ) {
+        let job: Job =
+            Box::new(move |cluster| async move { drop(spawn(task(cluster))) }.boxed_local());
+        drop(self.queue.send_async(job).await);
+    }
 }
 
 /// Turns a panic of one call into its error, so that the client's thread goes on.

@@ -17,6 +17,7 @@ use pinion_capnp::txn::{Failure as Refused, Found, ScanKeys};
 use pinion_runtime::{compiled_once, now, random_u64};
 use pinion_txn::Key;
 use pinion_txn::compute::Edit;
+use pinion_txn::lease::LeaseAction;
 use pinion_types::TxnRefusal;
 use std::time::Duration;
 
@@ -85,10 +86,11 @@ impl Cluster {
 
     #[compiled_once(?Send)]
     pub(crate) async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
-        let is_write = !matches!(
-            call,
-            Single::Get(..) | Single::Scan(..) | Single::Outcome(..) | Single::Lease(_)
-        );
+        let is_write = match &call {
+            Single::Get(..) | Single::Scan(..) | Single::Outcome(..) => false,
+            Single::Lease(call) => matches!(call.action, LeaseAction::Revoke(_)),
+            _ => true,
+        };
         let ask = async |connection: Connection, time| {
             let host = connection.with_timeout(time).host().await;
             // The call itself is not sent yet.

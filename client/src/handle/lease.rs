@@ -18,14 +18,15 @@ impl Client {
     /// the future ends the wait.
     pub async fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
         let (name, client) = (name.to_vec(), Some(self.clone()));
-        let (_is_wanted, dropped) = oneshot::channel::<()>();
-        let lock = self.run(async move |cluster| {
-            match select(pin!(Lock::acquire(&cluster, &name, options, client)), dropped).await {
-                Either::Left((lock, _)) => lock,
-                Either::Right(_) => Err(Error::Ended),
+        let (mut caller, taken) = oneshot::channel();
+        let wait = async move |cluster| {
+            let lock = pin!(Lock::acquire(&cluster, &name, options, client));
+            if let Either::Left((lock, _)) = select(lock, caller.cancellation()).await {
+                drop(caller.send(lock));
             }
-        });
-        lock.await
+        };
+        self.spawn(wait).await;
+        taken.await.map_err(|_| Error::Ended)?
     }
 }
 

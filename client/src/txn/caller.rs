@@ -14,13 +14,17 @@ use std::time::Duration;
 const STILL_MAX: Duration = Duration::from_millis(200);
 const CROWDED_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Somebody for whom a store runs a transaction.
+/// Somebody on another machine or thread, for whom a transaction runs.
 pub trait Caller {
     /// The time since its last sign of life. `None` if it has promised none.
-    fn silence(&self) -> Option<Duration>;
+    fn silence(&self) -> Option<Duration> {
+        None
+    }
 
     /// Whether its waiting calls keep others from the store. Those may be the owner's.
-    fn is_crowded(&self) -> bool;
+    fn is_crowded(&self) -> bool {
+        false
+    }
 
     /// Whether it has dropped the transaction, or asked for a rollback.
     fn has_given_up(&self) -> bool;
@@ -35,6 +39,10 @@ pub(crate) struct Patience {
 }
 
 impl Patience {
+    pub(crate) fn of(caller: Rc<dyn Caller>) -> Self {
+        Self { until: Cell::new(None), caller: Some(caller) }
+    }
+
     pub(super) fn until(end: Instant, caller: Option<Rc<dyn Caller>>) -> Self {
         Self { until: Cell::new(Some(end)), caller }
     }

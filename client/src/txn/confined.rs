@@ -7,12 +7,17 @@ use crate::hosted::{Hosted, committed, or_rolled_back};
 use crate::retry::Retry;
 use pinion_capnp::txn::hosted::{Reply, Step};
 use pinion_capnp::txn::{Found, LeasedEdit, ScanKeys, TxnPage, TxnPair};
-use pinion_runtime::compiled_once;
+use pinion_runtime::{compiled_once, now};
 use pinion_security::{Access, Rights};
 use pinion_txn::compute::Edit;
 use pinion_txn::{Change, Key, Mutation};
-use pinion_types::Timestamp;
+use pinion_types::{Timestamp, TxnRefusal};
 use std::rc::Rc;
+use std::time::Duration;
+
+/// How long other stores are asked at least. One that hangs or is cut off takes all of a
+/// transaction's time, although the cluster knows the outcome.
+const ASK_OTHERS_MIN: Duration = Duration::from_secs(2);
 
 impl Snapshot {
     /// Whether a store does its reads.
@@ -81,8 +86,18 @@ impl Transaction {
         }
         self.footprint.borrow_mut().of_commit = written;
         let step = if self.is_serializable.get() { Step::CommitSerializable } else { Step::Commit };
-        let reply = host.exchange(self.take_edits(host), &step, &self.snapshot.retry()).await;
-        reply.map(committed).map_err(or_rolled_back)
+        let (key, retry) = (self.changed_key(), self.snapshot.retry());
+        match (host.exchange(self.take_edits(host), &step, &retry).await, key) {
+            (Err(doubt), Some(key)) if doubt.is_undetermined() => {
+                let time = retry.deadline.since(now()).max(ASK_OTHERS_MIN);
+                self.find_out(key, time).await.unwrap_or(Err(doubt))
+            }
+            // It changes nothing, so it may run again.
+            (Err(doubt), None) if doubt.is_undetermined() => {
+                Err(Error::Txn(TxnRefusal::RolledBack))
+            }
+            (reply, _) => reply.map(committed).map_err(or_rolled_back),
+        }
     }
 
     /// Takes all that the store needs for the commit.

@@ -2,7 +2,7 @@
 //! writes a member for each key that it puts with one.
 
 use super::commit::CALLS_MAX;
-use super::{At, Transaction};
+use super::{At, Transaction, check_size};
 use crate::Error;
 use crate::lease::members;
 use crate::retry::Retry;
@@ -13,7 +13,7 @@ use pinion_capnp::txn::LeasedEdit;
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::{ComputeError, Edit, Operation};
 use pinion_txn::lease::record::{Grant, Record};
-use pinion_txn::lease::{KEYS_MAX, LeaseError, LeaseId};
+use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseError, LeaseId};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::RefCell;
@@ -63,7 +63,7 @@ impl Transaction {
     }
 
     /// Gives a key a value until a lease ends, and demands that lease. Any later change of the key
-    /// takes it from the lease. The commit fails if the lease would have more than 1,024 keys.
+    /// takes it from the lease. The commit fails beyond 1,024 keys of 512 bytes for one lease.
     ///
     /// # Errors
     /// As [`Self::put`].
@@ -94,11 +94,12 @@ impl Transaction {
     pub(super) async fn commit_with_leases(&self) -> Result<Timestamp, Error> {
         let Retry { deadline, timeout, .. } = self.snapshot.retry();
         let prepared = self.snapshot.cluster().known.watch.until(deadline, self.write_records());
-        prepared.await.unwrap_or(Err(Error::timed_out(timeout)))?;
-        self.try_commit().await.map_err(about_leases)
+        let pruned = prepared.await.unwrap_or(Err(Error::timed_out(timeout)))?;
+        self.try_commit().await.map_err(|error| about_leases(error, &pruned))
     }
 
-    async fn write_records(&self) -> Result<(), Error> {
+    /// Returns the leases whose stale members it has removed.
+    async fn write_records(&self) -> Result<Vec<LeaseId>, Error> {
         let Named { demanded, attached, user } = self.leasing.take();
         // A lease may be younger than the transaction.
         let present = self.snapshot.cluster().snapshot(At::Now).await?;
@@ -115,38 +116,44 @@ impl Transaction {
         }
         let mut by_lease = BTreeMap::<LeaseId, Vec<Key>>::new();
         for (key, id) in attached {
+            check_size(
+                "the bytes of a key with a lease",
+                KEY_BYTES_MAX,
+                key.caller_key_inline().len(),
+            )?;
             by_lease
                 .entry(id)
                 .or_default()
                 .push(Key::new(&Record::Member(id, &key.caller_key()).key()));
         }
         let attachments = by_lease.into_iter().map(|(id, members)| self.attach(id, members));
-        stream::iter(attachments).buffer_unordered(CALLS_MAX).try_collect().await
+        stream::iter(attachments).buffer_unordered(CALLS_MAX).try_concat().await
     }
 
-    async fn attach(&self, id: LeaseId, members: Vec<Key>) -> Result<(), Error> {
+    async fn attach(&self, id: LeaseId, members: Vec<Key>) -> Result<Vec<LeaseId>, Error> {
         let read = async |keys: &[Key]| self.snapshot.versions(keys).await;
         let count = Record::Count(id).key();
         let (found, counted) =
             try_join(self.own_or_read(members.clone(), read), self.snapshot.get(&count)).await?;
         let new = found.iter().filter(|found| found.value.is_none()).count();
         let counted = counted.and_then(|text| str::from_utf8(&text).ok()?.parse::<usize>().ok());
-        if counted.unwrap_or(0).saturating_add(new) > KEYS_MAX {
+        let is_full = counted.unwrap_or(0).saturating_add(new) > KEYS_MAX;
+        if is_full {
             members::prune(self.snapshot.cluster(), id, &members).await?;
         }
         for member in members {
             self.mutate(Mutation::new(member, Change::Put(Bytes::new())))?;
         }
         let number = |count: usize| i64::try_from(count).unwrap_or(i64::MAX);
-        match new {
-            0 => Ok(()),
-            new => self.compute(&count, Operation::add_within(number(new), 0..=number(KEYS_MAX))),
+        if new > 0 {
+            self.compute(&count, Operation::add_within(number(new), 0..=number(KEYS_MAX)))?;
         }
+        Ok(Vec::from_iter(is_full.then_some(id)))
     }
 }
 
 /// Says what an error about a lease's record means for the lease.
-fn about_leases(error: Error) -> Error {
+fn about_leases(error: Error, pruned: &[LeaseId]) -> Error {
     match &error {
         Error::Txn(TxnRefusal::ConditionFailed(key)) => match Record::parse(key) {
             Some(Record::Grant(id)) => LeaseError::Ended(id).into(),
@@ -154,6 +161,10 @@ fn about_leases(error: Error) -> Error {
         },
         Error::Compute(ComputeError::OutOfBounds { key, value, amount }) => {
             let Some(Record::Count(id)) = Record::parse(key) else { return error };
+            // Others have added members since the snapshot. The next try removes the stale ones.
+            if !pruned.contains(&id) {
+                return Error::Txn(TxnRefusal::RolledBack);
+            }
             let (what, got) =
                 (format!("the number of lease {id}'s keys"), value.saturating_add(*amount));
             Refusal::TooLarge { what, limit: KEYS_MAX as u64, got: got.unsigned_abs() }.into()

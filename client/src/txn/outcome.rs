@@ -15,10 +15,6 @@ use pinion_txn::{Change, Key};
 use pinion_types::{Timestamp, TxnRefusal};
 use std::time::Duration;
 
-/// How long other stores are asked at least. One that hangs or is cut off takes all of a
-/// transaction's time, although the cluster knows the outcome.
-const ASK_OTHERS_MIN: Duration = Duration::from_secs(2);
-
 handles! {
     /// Whether a transaction is committed; see [`Cluster::commit_outcome`].
     commit_outcome(
@@ -141,33 +137,20 @@ impl Cluster {
 }
 
 impl Transaction {
-    /// The key by which to ask about the transaction, if a store runs it and it changes any.
-    pub(super) fn key_at_host(&self) -> Option<Key> {
-        self.snapshot.hosted.as_ref()?;
+    /// A key that the transaction changes.
+    pub(super) fn changed_key(&self) -> Option<Key> {
         let (writes, computed) = (self.writes.borrow(), self.computed.borrow());
         let changed = writes.iter().filter(|(_, change)| **change != Change::Check);
         changed.map(|(key, _)| key).chain(computed.keys()).next().cloned()
     }
 
-    /// Turns the `doubt` with which a commit has ended into its outcome, if there is time.
-    #[compiled_once(?Send)]
+    /// The outcome of a commit that has ended in doubt, if it is found out within `time`.
     pub(super) async fn find_out(
         &self,
-        doubt: Error,
-        key_at_host: Option<Key>,
-    ) -> Result<Timestamp, Error> {
-        let (left, rolled_back) =
-            (self.snapshot.retry().deadline.since(now()), Error::Txn(TxnRefusal::RolledBack));
-        let (key, time) = match (&doubt, key_at_host) {
-            (Error::TxnUndetermined { primary, .. }, _) if !left.is_zero() => {
-                (Key::new(primary), left)
-            }
-            (_, Some(key)) => (key, left.max(ASK_OTHERS_MIN)),
-            // It changes nothing, so it may run again.
-            (_, None) if self.snapshot.hosted.is_some() => return Err(rolled_back),
-            _ => return Err(doubt),
-        };
+        key: Key,
+        time: Duration,
+    ) -> Option<Result<Timestamp, Error>> {
         let outcome = self.snapshot.cluster().outcome_within(self.start_ts, key, time).await;
-        outcome.map_err(|_| doubt)?.ok_or(rolled_back)
+        Some(outcome.ok()?.ok_or(Error::Txn(TxnRefusal::RolledBack)))
     }
 }

@@ -247,7 +247,15 @@ impl Transaction {
             page = range.merge(page, &self.writes.borrow());
         }
         let TxnRange(seen) = range.seen_by(&page);
-        self.seen.borrow_mut().ranges.push((seen.start, seen.end));
+        let (ScanKeys { mut start, end, .. }, ranges) = (seen, &mut self.seen.borrow_mut().ranges);
+        // It has not read the records of leases.
+        if start.as_slice() <= record::PREFIX && (end.is_empty() || record::END <= end.as_slice()) {
+            ranges.push((
+                std::mem::replace(&mut start, record::END.to_vec()),
+                record::PREFIX.to_vec(),
+            ));
+        }
+        ranges.extend((start != end || end.is_empty()).then_some((start, end)));
         Ok(page)
     }
 }

@@ -8,6 +8,7 @@ use super::pessimistic::unasked;
 use super::{Patience, Transaction, TxnOptions, TxnRange};
 use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error};
+use pinion_runtime::now;
 use pinion_txn::Key;
 use pinion_txn::lease::record::is_reserved;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
@@ -139,13 +140,15 @@ impl Cluster {
                     Box::pin(transaction.follow(footprint)).await?;
                 }
                 let value = work(&transaction).await?;
-                let key = transaction.key_at_host();
-                match transaction.try_commit().await {
-                    Err(doubt) if doubt.is_undetermined() => {
-                        Ok((value, transaction.find_out(doubt, key).await?))
-                    }
-                    committed => Ok::<_, Error>((value, committed?)),
+                let mut committed = transaction.try_commit().await;
+                if let Err(Error::TxnUndetermined { primary, .. }) = &committed
+                    && now() < retry.deadline
+                {
+                    let found =
+                        transaction.find_out(Key::new(primary), retry.deadline.since(now()));
+                    committed = found.await.unwrap_or(committed);
                 }
+                Ok::<_, Error>((value, committed?))
             };
             let done = done.await;
             let error = match done {

@@ -4,7 +4,7 @@ use pinion_capnp::server::{AnswerRoom, TakenRoom};
 use pinion_capnp::txn::{LeasedEdit, ScanKeys};
 use pinion_client::{Condition, Refusal, Transaction, TxnRefusal};
 use pinion_txn::compute::Edit;
-use pinion_txn::{Key, Mutation};
+use pinion_txn::{Change, Key, Mutation};
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -62,6 +62,24 @@ impl Holding<'_> {
         Ok(())
     }
 
+    /// Counts a change in the place of the one that it is going to replace in a transaction.
+    pub(super) fn add_edit(
+        &self,
+        transaction: &Transaction,
+        edit: &LeasedEdit,
+    ) -> Result<(), TxnRefusal> {
+        if let Some(Edit::Given(Mutation { key, change, .. })) = &edit.edit
+            && let Some(value) = transaction.written_bytes(key)
+        {
+            // A check replaces no value.
+            let value = if *change == Change::Check { 0 } else { value };
+            let replaced = self.bytes().min(key.stored().len() + value + ENTRY_BYTES);
+            self.bytes.update(|own| own - replaced);
+            self.all.bytes.update(|all| all - replaced);
+        }
+        self.add(of_edit(edit))
+    }
+
     /// Counts bytes that are held already. The next [`add`](Self::add) fails if they are too many.
     pub(super) fn count(&self, bytes: usize) {
         self.bytes.update(|own| own + bytes);
@@ -96,15 +114,4 @@ pub(super) fn of_edit(LeasedEdit { edit, lease }: &LeasedEdit) -> usize {
     // A put with a lease also has a member.
     let copies = if lease.is_some() { 2 } else { 1 };
     copies * (key.stored().len() + ENTRY_BYTES) + operand + compared
-}
-
-/// The same, less the bytes of the change that it replaces in a transaction.
-pub(super) fn growth(transaction: &Transaction, edit: &LeasedEdit) -> usize {
-    let replaced = match &edit.edit {
-        Some(Edit::Given(Mutation { key, .. })) => {
-            transaction.written_bytes(key).map(|value| key.stored().len() + value + ENTRY_BYTES)
-        }
-        _ => None,
-    };
-    of_edit(edit).saturating_sub(replaced.unwrap_or(0))
 }

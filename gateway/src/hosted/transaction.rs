@@ -36,6 +36,8 @@ pub(super) struct Handle {
     queue: UnboundedSender<Queued>,
     /// Whether the step that ends the transaction is queued.
     is_ending: Cell<bool>,
+    /// Whether that step is a commit.
+    commits: Cell<bool>,
     caller: Rc<Remote>,
 }
 
@@ -70,7 +72,12 @@ pub(super) fn start(
 ) -> Handle {
     let ((queue, mut steps), caller) =
         (unbounded(), Remote::new(session, options.has_signs_of_life));
-    let handle = Handle { queue, is_ending: Cell::new(false), caller: caller.clone() };
+    let handle = Handle {
+        queue,
+        is_ending: Cell::new(false),
+        commits: Cell::new(false),
+        caller: caller.clone(),
+    };
     drop(spawn(async move {
         let session = &*caller.session;
         let _charge = session.room.charge(TASK_BYTES);
@@ -119,10 +126,13 @@ impl Ended {
 impl hosted::Transaction for Handle {
     fn call(&self, mut step: Step) -> Promise {
         match step {
-            Step::Commit | Step::CommitSerializable => self.is_ending.set(true),
+            Step::Commit | Step::CommitSerializable => {
+                self.commits.set(self.commits.get() | !self.is_ending.replace(true));
+            }
             Step::Rollback => self.give_up(),
             Step::Restart => {
                 self.is_ending.set(false);
+                self.commits.set(false);
                 self.caller.has_given_up.set(false);
             }
             // It will be refused, and a slow commit would keep its memory beyond the connection.
@@ -149,9 +159,8 @@ impl Handle {
     /// Ends a wait in line, which would keep the transaction's other locks, unless a commit is
     /// queued behind it.
     fn give_up(&self) {
-        if !self.is_ending.replace(true) {
-            self.caller.has_given_up.set(true);
-        }
+        self.is_ending.set(true);
+        self.caller.has_given_up.set(!self.commits.get());
     }
 }
 
@@ -375,7 +384,7 @@ impl<'a> Open<'a> {
     /// Takes changes one by one, so that it does not matter how they are packed into calls.
     fn write(&self, edits: Vec<LeasedEdit>, user: &str) -> Result<(), Failure> {
         edits.into_iter().try_for_each(|edit| {
-            self.holding.add(holding::growth(&self.transaction, &edit))?;
+            self.holding.add_edit(&self.transaction, &edit)?;
             self.transaction.edit_leased(edit, user).map_err(refusal::of_hosted)
         })
     }

@@ -2,12 +2,17 @@
 
 use crate::core::event::Event;
 use pinion_client::Cluster;
+use pinion_runtime::mailbox::oneshot;
 use pinion_txn::lease::LeaseId;
+use pinion_txn::lease::record::Grant;
 use pinion_txn::lease::table::LeaseTable;
-use pinion_types::Term;
+use pinion_types::{Refusal, Term};
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::rc::Weak;
+
+/// A grant that is not written yet, and its caller.
+pub(crate) type Granting = (LeaseId, Grant, oneshot::Sender<Result<(), Refusal>>);
 
 #[derive(Default)]
 pub(crate) struct LeaseKeeping {
@@ -26,7 +31,8 @@ pub(crate) struct Keeper {
     pub(crate) is_running: Cell<bool>,
     pub(crate) cluster: Cluster,
     pub(crate) table: RefCell<LeaseTable>,
-    /// The leases whose end is decided and not written, and the signal that there are more.
+    /// The leases whose end is decided and not written.
     pub(crate) ending: RefCell<VecDeque<LeaseId>>,
-    pub(crate) more_ending: Event,
+    pub(crate) granting: RefCell<VecDeque<Granting>>,
+    pub(crate) more_to_write: Event,
 }

@@ -1,15 +1,16 @@
-//! The lease keeper's answers. `keeper` is its task.
+//! The lease keeper's answers. `keeper` is its task, and `writer` changes the records.
 //!
 //! Keep-alives are only in memory. No lease ends early, because:
 //! - A new keeper gives every lease its whole time to live.
 //! - An answer is given only if the store still leads after the call has come. So the next keeper
 //!   begins to count after the call was sent.
-//! - A keeper writes its epoch before it answers, and each end of a lease checks the epoch. So a
-//!   former keeper ends nothing that its successor has prolonged.
+//! - A keeper writes its epoch before it answers, and each grant and each end checks the epoch. So
+//!   a former keeper changes nothing that its successor has read.
 //!
 //! Nobody is told that a lease has ended before that is durable.
 
 mod keeper;
+mod writer;
 
 pub(crate) use keeper::keep;
 
@@ -20,9 +21,9 @@ use crate::core::{Shard, health};
 use crate::replica::Peer;
 use bytes::Bytes;
 use pinion_capnp::link::Features;
-use pinion_client::{Changes, Error};
+use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{now, sleep};
-use pinion_txn::lease::record::{Grant, Record};
+use pinion_txn::lease::record::Grant;
 use pinion_txn::lease::{LEASES_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseState};
 use pinion_types::{Refusal, Term};
 use std::rc::Rc;
@@ -67,7 +68,7 @@ impl LeaseService<'_> {
                 if before.is_ok() {
                     keeper.table.borrow_mut().end(id);
                     keeper.ending.borrow_mut().push_back(id);
-                    keeper.more_ending.ring();
+                    keeper.more_to_write.ring();
                 }
                 return self.states(&keeper, &[id], &user).await.map(|_| vec![before]);
             }
@@ -109,20 +110,18 @@ impl LeaseService<'_> {
 
     async fn grant(self, keeper: &Keeper, grant: Grant) -> Result<LeaseId, Refusal> {
         let id = LeaseId::from(self.shard.issue_timestamps(self.system, 1).await?.first.0);
-        if keeper.table.borrow().count() >= LEASES_MAX {
+        if keeper.table.borrow().count() + keeper.granting.borrow().len() >= LEASES_MAX {
             let (what, limit) =
                 ("the number of the cluster's leases".to_owned(), LEASES_MAX as u64);
             return Err(Refusal::TooLarge { what, limit, got: limit + 1 });
         }
-        let record = Changes::default().put(&Record::Grant(id).key(), &grant.encode());
-        // If the write is in doubt, the lease ends like any other.
-        keeper.table.borrow_mut().insert(id, grant, monotonic(), WRITE_MAX);
-        keeper.cluster.atomic_write(record).await.map(|_| id).map_err(|error| {
-            if !error.is_undetermined() {
-                keeper.table.borrow_mut().remove(id);
-            }
-            if let Error::Refused(refusal) = error { refusal } else { BUSY }
-        })
+        if !keeper.is_running.get() {
+            return Err(BUSY);
+        }
+        let (caller, written) = oneshot::channel();
+        keeper.granting.borrow_mut().push_back((id, grant, caller));
+        keeper.more_to_write.ring();
+        written.await.unwrap_or(Err(BUSY)).map(|()| id)
     }
 
     async fn states(

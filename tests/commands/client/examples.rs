@@ -38,7 +38,8 @@ async fn the_raw_examples_read_what_they_wrote() {
 
 #[tokio::test]
 async fn the_candidate_with_the_highest_number_writes_last() {
-    let (store, client) = Store::start(Options::default());
+    // Those who wait take no call.
+    let (store, client) = Store::start(Options { calls_max: 1, ..Options::default() });
     let candidates = ["a", "b", "c"].map(|name| {
         let client = client.clone();
         tokio::spawn(async move { (election::lead(&client, name.as_bytes()).await.unwrap(), name) })

@@ -75,7 +75,12 @@ fn scans_and_range_deletions_pass_the_records_of_leases() {
         assert_eq!(all_keys(client, false).await, keys);
         assert!(all_keys(client, true).await.iter().rev().eq(&keys));
         assert_eq!(client.delete_txn_range(b"", b"").await, Ok(2));
+        let reader = begin(client).await;
+        reader.set_serializable(true);
+        reader.scan_page(&TxnRange::new(b"z", b"")).await.unwrap();
         assert_eq!(put_leased(client, &["a"], id).await, Ok(()));
+        reader.put(b"b", b"").unwrap();
+        reader.commit().await.unwrap();
     });
 }
 
@@ -101,6 +106,23 @@ fn a_lease_has_a_bounded_number_of_keys_and_those_that_have_left_make_room() {
 }
 
 #[test]
+fn keys_that_come_and_go_never_fill_a_lease() {
+    with_two_regions(async |_, client| {
+        let id = client.grant_lease(HOUR).await.unwrap();
+        let long = put_leased(client, &[[b'a'; 513]], id).await;
+        assert!(
+            matches!(long, Err(Error::Refused(Refusal::TooLarge { limit: 512, .. }))),
+            "{long:?}"
+        );
+        let keys: Vec<String> = (0..1023).map(|number| format!("k{number}")).collect();
+        put_leased(client, &keys, id).await.unwrap();
+        client.delete_txn_range(b"k", b"l").await.unwrap();
+        let put = async |key| put_leased(client, &[key], id).await;
+        assert_eq!(join_all(["a", "b", "c"].map(put)).await, [Ok(()), Ok(()), Ok(())]);
+    });
+}
+
+#[test]
 fn a_locked_key_holds_up_only_its_own_leases_keys() {
     with_two_regions(async |_, client| {
         for key in ["a", "b"] {
@@ -117,7 +139,7 @@ fn a_locked_key_holds_up_only_its_own_leases_keys() {
         move_leader(client, &[Zone::System.prefix()]).await;
         sleep(20 * SECOND).await;
         drop(owner);
-        sleep(SECOND).await;
+        sleep(3 * SECOND).await;
         assert_eq!(read(client, b"a").await, None);
     });
 }

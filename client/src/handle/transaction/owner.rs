@@ -6,15 +6,16 @@
 
 use super::buffer::Buffer;
 use crate::handle::catch_panic;
-use crate::txn::Patience;
+use crate::txn::{Caller, Patience};
 use crate::{Client, ClientError, Cluster, Error, Timestamp, Transaction, TxnOptions};
 use futures_channel::{mpsc, oneshot};
 use futures_util::future::{Either, LocalBoxFuture, select};
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
-use pinion_runtime::{now, spawn};
-use std::cell::Cell;
+use pinion_runtime::now;
+use std::cell::RefCell;
 use std::pin::pin;
+use std::rc::Rc;
 
 /// The handle of one try. Any thread may use or drop it.
 pub(super) struct Owner {
@@ -31,7 +32,13 @@ pub(super) enum Next {
 
 type Read = Box<dyn FnOnce(&Transaction) -> LocalBoxFuture<'_, ()> + Send>;
 /// Where the caller waits between two tries.
-type Caller = Cell<Option<oneshot::Sender<Next>>>;
+struct Waiting(RefCell<Option<oneshot::Sender<Next>>>);
+
+impl Caller for Waiting {
+    fn has_given_up(&self) -> bool {
+        self.0.borrow().as_ref().is_some_and(oneshot::Sender::is_canceled)
+    }
+}
 
 enum Request {
     Read(Read),
@@ -44,20 +51,15 @@ impl Owner {
     pub(super) async fn start(client: &Client, options: TxnOptions, repeats: bool) -> Next {
         let ((caller, next), kept) = (oneshot::channel(), client.clone());
         let task = async move |cluster: Cluster| {
-            let caller = Cell::new(Some(caller));
+            let caller = Rc::new(Waiting(RefCell::new(Some(caller))));
             let done = catch_panic(run(&cluster, options, repeats, &caller)).await;
-            if let Some(caller) = caller.take() {
+            if let Some(caller) = caller.0.take() {
                 drop(caller.send(Next::Done(done)));
             }
             // The client's thread must outlast a commit whose caller is gone.
             drop(kept);
         };
-        let started = client.run(async move |cluster| {
-            drop(spawn(task(cluster)));
-            Ok(())
-        });
-        // If that fails, it drops the sender.
-        drop(started.await);
+        client.spawn(task).await;
         next.await.unwrap_or(Next::Done(Err(Error::Ended)))
     }
 
@@ -98,11 +100,14 @@ async fn run(
     cluster: &Cluster,
     options: TxnOptions,
     repeats: bool,
-    caller: &Caller,
+    caller: &Rc<Waiting>,
 ) -> Result<Timestamp, Error> {
     let work = async |transaction: &Transaction| serve(transaction, caller).await;
     if repeats {
-        return Ok(cluster.run_until_committed(options, Patience::default(), work).await?.1);
+        return Ok(cluster
+            .run_until_committed(options, Patience::of(caller.clone()), work)
+            .await?
+            .1);
     }
     let timeout = options.timeout;
     let begun = cluster.known.watch.until(now() + timeout, cluster.begin(options)).await;
@@ -112,10 +117,10 @@ async fn run(
 }
 
 /// Hands a try to the caller, and does its reads until it is to be committed.
-async fn serve(transaction: &Transaction, caller: &Caller) -> Result<(), Error> {
+async fn serve(transaction: &Transaction, caller: &Waiting) -> Result<(), Error> {
     let (buffer, (requests, mut received)) = (Buffer::default(), mpsc::unbounded());
     let owner = Owner { start_ts: transaction.start_ts(), buffer: buffer.clone(), requests };
-    caller.take().ok_or(Error::Ended)?.send(Next::Try(owner)).map_err(|_| Error::Ended)?;
+    caller.0.take().ok_or(Error::Ended)?.send(Next::Try(owner)).map_err(|_| Error::Ended)?;
     let mut reads = FuturesUnordered::new();
     loop {
         let request = select_biased! {
@@ -126,7 +131,7 @@ async fn serve(transaction: &Transaction, caller: &Caller) -> Result<(), Error> 
         match request {
             Request::Read(read) => reads.push(read(transaction)),
             Request::End(result, next) => {
-                caller.set(Some(next));
+                caller.0.replace(Some(next));
                 // A commit with no time left for its answer would have an unknown outcome.
                 return result.and(transaction.check_deadline());
             }

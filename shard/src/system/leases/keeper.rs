@@ -3,23 +3,20 @@
 //! A lease ends in two transactions. The first deletes the grants of many leases. The second
 //! deletes the keys of one, so a key that is locked or unavailable holds up no other lease.
 
+use super::writer::{self, AT_ONCE, Cleanup, Writer};
 use super::{LeaseService, WRITE_MAX};
 use crate::cluster::own_client;
 use crate::core::Shard;
 use crate::core::event::Event;
 use crate::core::leases::Keeper;
 use crate::system::oracle::monotonic;
-use bytes::Bytes;
 use futures_channel::mpsc::{UnboundedSender, unbounded};
 use futures_util::future::select;
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
 use pinion_client::{At, Cluster, Error, TxnScan};
 use pinion_runtime::{pause, sleep};
-use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::{self, Grant, Record};
 use pinion_txn::lease::table::LeaseTable;
-use pinion_txn::{Change, Condition, Key, Mutation};
-use pinion_types::TxnRefusal;
 use pinion_types::key::Zone;
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
@@ -31,8 +28,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(100);
 /// What a new keeper adds to each lease, for holders that have yet to find a living store.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(3);
-/// Grants that one transaction deletes at most. With the epoch they fit a one-phase commit.
-const ENDS_AT_ONCE: usize = 255;
+/// Failed deletions of a lease's keys after which the tries get no longer and no rarer.
+const SLOWER_MAX: u32 = 10;
 /// Leases whose keys are deleted at the same time.
 const CLEANUPS_MAX: usize = 64;
 
@@ -64,9 +61,7 @@ pub(crate) async fn keep(shard: Shard) {
 async fn run(service: LeaseService<'_>) -> Result<(), Error> {
     let office = service.office();
     let cluster = own_client::connect(service.shard).await?.with_timeout(WRITE_MAX);
-    let epoch = Bytes::copy_from_slice(&cluster.timestamp().await?.0.to_le_bytes());
-    let put = Mutation::new(Key::new(&Record::Epoch.key()), Change::Put(epoch.clone()));
-    cluster.write_all(&[put], WRITE_MAX, WRITE_MAX).await?;
+    let fence = writer::take_office(&cluster).await?;
     service.confirm(office).await?;
     let (table, ended) = load(&cluster).await?;
     let keeper = Rc::new(Keeper {
@@ -75,25 +70,22 @@ async fn run(service: LeaseService<'_>) -> Result<(), Error> {
         cluster,
         table: RefCell::new(table),
         ending: RefCell::default(),
-        more_ending: Event::default(),
+        granting: RefCell::default(),
+        more_to_write: Event::default(),
     });
     service.shard.0.placement.leases.present.replace(Rc::downgrade(&keeper));
     let (ended, (cleanups, due)) = (RefCell::new(ended), unbounded());
-    let cleaning = due.for_each_concurrent(CLEANUPS_MAX, async |id| {
-        if let Err(error) = keeper.cluster.delete_lease_keys(id).await {
-            log::debug!("the keys of lease {id} stay for now: {error}");
-            ended.borrow_mut().push(id);
-        }
-    });
-    let (counting, ending) =
-        (count(service, &keeper, &ended, cleanups), end(&keeper, epoch, &ended));
-    select(select(pin!(counting), pin!(ending)), pin!(cleaning)).await;
+    let cleaning = due.for_each_concurrent(CLEANUPS_MAX, |cleanup| clean(&keeper, cleanup, &ended));
+    let writer = Writer { keeper: &keeper, fence, ended: &ended };
+    let counting = count(service, &keeper, &ended, cleanups);
+    select(select(pin!(counting), pin!(writer.run())), pin!(cleaning)).await;
     keeper.is_running.set(false);
+    keeper.granting.take();
     Ok(())
 }
 
 /// The leases that live, and those that have ended and still have keys.
-async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<LeaseId>), Error> {
+async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<Cleanup>), Error> {
     let snapshot = cluster.with_lease_records().snapshot(At::Now).await?;
     let scan = |(start, end)| snapshot.scan(TxnScan { start, end, limit: usize::MAX });
     let (grants, counts) =
@@ -112,7 +104,7 @@ async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<LeaseId>), Error> {
     let ended = counts.iter().filter_map(|(key, _)| {
         let Some(Record::Count(id)) = Record::parse(key) else { return None };
         let grant = Record::Grant(id).key();
-        grants.binary_search_by(|(key, _)| key.cmp(&grant)).is_err().then_some(id)
+        grants.binary_search_by(|(key, _)| key.cmp(&grant)).is_err().then_some((id, 0))
     });
     Ok((table, ended.collect()))
 }
@@ -121,55 +113,32 @@ async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<LeaseId>), Error> {
 async fn count(
     service: LeaseService<'_>,
     keeper: &Keeper,
-    ended: &RefCell<Vec<LeaseId>>,
-    cleanups: UnboundedSender<LeaseId>,
+    ended: &RefCell<Vec<Cleanup>>,
+    cleanups: UnboundedSender<Cleanup>,
 ) {
     while service.confirm(keeper.office).await.is_ok()
         && keeper.cluster.id() == service.shard.cluster()
     {
         // A lease that has to wait for its end can still be kept alive.
-        let room = (4 * ENDS_AT_ONCE).saturating_sub(keeper.ending.borrow().len());
+        let room = (4 * AT_ONCE).saturating_sub(keeper.ending.borrow().len());
         keeper.ending.borrow_mut().extend(keeper.table.borrow_mut().tick(monotonic(), room));
-        keeper.more_ending.ring();
+        keeper.more_to_write.ring();
         // Who has revoked a lease has mostly deleted its keys by now.
-        for id in ended.take() {
-            cleanups.unbounded_send(id).expect("the receiver lives as long as this loop");
+        for cleanup in ended.take() {
+            cleanups.unbounded_send(cleanup).expect("the receiver lives as long as this loop");
         }
         let is_idle = keeper.table.borrow().count() == 0;
         pause(if is_idle { LOOK_EVERY } else { TICK }).await;
     }
 }
 
-/// Deletes the grants of leases whose end is decided, until another keeper has written its epoch.
-async fn end(keeper: &Keeper, epoch: Bytes, ended: &RefCell<Vec<LeaseId>>) {
-    let (key, condition) = (Key::new(&Record::Epoch.key()), Some(Condition::Equals(epoch)));
-    let (fence, mut at_once) = (Mutation { key, change: Change::Check, condition }, ENDS_AT_ONCE);
-    loop {
-        let next = || keeper.ending.borrow_mut().pop_front();
-        let ids: Vec<LeaseId> = std::iter::from_fn(next).take(at_once).collect();
-        if ids.is_empty() {
-            keeper.more_ending.wait().await;
-            continue;
-        }
-        let delete =
-            |id: &LeaseId| Mutation::new(Key::new(&Record::Grant(*id).key()), Change::Delete);
-        let changes: Vec<Mutation> = ids.iter().map(delete).chain([fence.clone()]).collect();
-        match keeper.cluster.write_all(&changes, WRITE_MAX, TICK).await {
-            Ok(_) => {
-                for id in &ids {
-                    keeper.table.borrow_mut().remove(*id);
-                }
-                ended.borrow_mut().extend(ids);
-                at_once = ENDS_AT_ONCE.min(2 * at_once);
-            }
-            Err(Error::Txn(TxnRefusal::ConditionFailed(_))) => return,
-            Err(error) => {
-                log::debug!("{} leases do not end yet: {error}", ids.len());
-                // A commit that demands one of them may be stuck.
-                at_once = ids.len().div_ceil(2);
-                keeper.ending.borrow_mut().extend(ids);
-                sleep(TICK).await;
-            }
-        }
+/// Tries to delete the keys of a lease that has ended. Each try has more time than the one before.
+async fn clean(keeper: &Keeper, (id, tries): Cleanup, ended: &RefCell<Vec<Cleanup>>) {
+    let cluster = keeper.cluster.with_timeout(WRITE_MAX * (1 + tries.min(SLOWER_MAX)));
+    let Err(error) = cluster.delete_lease_keys(id).await else { return };
+    if tries == SLOWER_MAX {
+        log::warn!("lease {id} has ended, and its keys cannot be deleted yet: {error}");
     }
+    sleep(LOOK_EVERY * tries.min(SLOWER_MAX)).await;
+    ended.borrow_mut().push((id, tries.saturating_add(1)));
 }

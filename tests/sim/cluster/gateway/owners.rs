@@ -49,10 +49,12 @@ fn a_transaction_that_ends_in_line_frees_its_other_locks() {
     with_host(1, async |_, client, host| {
         let owner = begin(&host);
         owner.call(&lock("c")).await.unwrap().unwrap();
-        for is_dropped in [false, true] {
+        for (is_dropped, key) in [(false, "b"), (true, "b"), (false, "")] {
             let waiter = begin(&host);
             waiter.call(&lock("a")).await.unwrap().unwrap();
             let _waiting = waiter.call(&lock("c"));
+            let delete = Mutation::new(Key::new(key.as_bytes()), Change::Delete);
+            let _refused_if_empty = waiter.call(&Step::Write(vec![delete]));
             sleep(SECOND).await;
             let begun = now();
             let _kept = (!is_dropped).then(move || (waiter.call(&Step::Rollback), waiter));
@@ -95,7 +97,12 @@ fn the_changes_of_one_call_count_one_after_the_other() {
         }
         assert_eq!(stored(client).await, "11");
         let large = Mutation::new(Key::new(b"b"), Change::Put(vec![0; 64 << 10].into()));
-        let ten_mib = || Step::Write(vec![large.clone(); 160]);
+        let ten_mib = || {
+            Step::Write(
+                vec![[large.clone(), Mutation::new(large.key.clone(), Change::Delete)]; 160]
+                    .concat(),
+            )
+        };
         let [.., commit] = pipeline(&begin(&host), [ten_mib(), ten_mib(), Step::Commit]).await;
         assert!(commit.is_ok(), "{commit:?}");
     });

@@ -59,6 +59,25 @@ fn free_keys_and_outcomes_take_the_right_to_write() {
 }
 
 #[test]
+fn a_user_who_waits_for_a_lock_gets_the_true_answer() {
+    with_secure(1, async |cluster, admin| {
+        let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        let (lock, owner) =
+            (app.lock(b"m/1", LockOptions::default()).await.unwrap(), begin(admin).await);
+        owner.lock(&["m/1"]).await.unwrap();
+        let late = begin(&app).await;
+        late.put(b"m/1", b"late").unwrap();
+        assert!(late.commit().await.unwrap_err().is_retryable());
+        let unlock = async {
+            sleep(4 * SECOND).await;
+            drop(owner);
+        };
+        assert_eq!(join!(lock.release(), unlock).0, Ok(()));
+        assert_eq!(read(admin, b"m/1").await, None);
+    });
+}
+
+#[test]
 fn a_users_check_counts_although_it_then_writes_the_key() {
     with_secure(1, async |cluster, admin| {
         let checker = begin(&connect(cluster, of(Kind::Client, "app")).await.unwrap()).await;
