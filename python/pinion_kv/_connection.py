@@ -41,6 +41,8 @@ _GRACE_SECONDS = 0.25
 # Room for the RPC protocol's fields and the segment table.
 _ENVELOPE_BYTES = 1024
 _ANSWER_WORDS_MAX = 2**28
+# A store frees the locks of a connection that has sent nothing for 3 s.
+_SIGN_OF_LIFE_SECONDS = 0.5
 _SILENT_TICKS_MAX = 4
 _SILENT_TICKS_BEFORE_PROBE = 2
 # A store that answers so is stopping, or may be cut off from the others.
@@ -77,6 +79,7 @@ class Connection:
         self._silent_ticks = 0
         self._is_established = False
         self._is_retired = False
+        self._shows_life = False
         self._end_reason = ""
 
     async def open(self) -> None:
@@ -116,8 +119,12 @@ class Connection:
     def begin(self, request: Struct) -> str:
         """Begins a transaction without waiting for the store. Returns its capability's name."""
         name = f"transaction {next(self._numbers)}"
+        request = {**request, "signsOfLife": True}
         self._capabilities[name] = self._capability("txn").begin(**request).transaction
         self._transactions[name] = set()
+        if not self._shows_life:
+            self._shows_life = True
+            spawn(self._show_life())
         return name
 
     def release(self, name: str) -> None:
@@ -239,6 +246,14 @@ class Connection:
         if isinstance(info, PinionError):
             return self._name
         return f"store {info['storeId']} at {self._name} has version {info.get('version')}"
+
+    async def _show_life(self) -> None:
+        """Pings the store while transactions are open, so that they keep their locks."""
+        await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
+        while self._transactions and self._is_open():
+            self.send("pinion", "limits", {}, Effect.READ)
+            await asyncio.sleep(_SIGN_OF_LIFE_SECONDS)
+        self._shows_life = False
 
     async def _probe(self) -> bool:
         """Returns whether the store answers on a second connection."""
