@@ -21,10 +21,12 @@ from ._errors import (
     TimedOutError,
     TlsError,
     TooLargeError,
+    TooOldError,
     UnavailableError,
     UndeterminedError,
     WatchLostError,
 )
+from ._name import TransactionName
 from ._operations import (
     Absent,
     Add,
@@ -79,7 +81,9 @@ __all__ = [
     "TimedOutError",
     "TlsError",
     "TooLargeError",
+    "TooOldError",
     "Transaction",
+    "TransactionName",
     "UnavailableError",
     "UnchangedSince",
     "UndeterminedError",

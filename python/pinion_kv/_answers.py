@@ -54,6 +54,7 @@ _CLASSES: dict[str, type[errors.PinionError]] = {
     "storeNotMatch": errors.UnavailableError,
     "timedOut": errors.TimedOutError,
     "tooLarge": errors.TooLargeError,
+    "tooOld": errors.TooOldError,
     # Of a read, which can be sent again.
     "undetermined": errors.UnavailableError,
 }

@@ -83,6 +83,7 @@ class Transaction:
     delete = _plain(AsyncTransaction.delete)
     check = _plain(AsyncTransaction.check)
     compute = _plain(AsyncTransaction.compute)
+    name = _blocking(AsyncTransaction.name)
     commit = _blocking(AsyncTransaction.commit)
     rollback = _plain(AsyncTransaction.rollback)
 
@@ -165,6 +166,7 @@ class Client:
     atomic_write = _blocking(AsyncClient.atomic_write)
     txn_get = _blocking(AsyncClient.txn_get)
     txn_delete_range = _blocking(AsyncClient.txn_delete_range)
+    outcome = _blocking(AsyncClient.outcome)
 
     def watch(
         self,

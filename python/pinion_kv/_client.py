@@ -14,6 +14,7 @@ from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
 from ._errors import InvalidArgumentError, PinionError, UndeterminedError, WatchLostError
 from ._functions import call_async
+from ._name import TransactionName
 from ._operations import (
     Check,
     Computed,
@@ -29,6 +30,7 @@ from ._operations import (
     to_operation,
     to_ttl_ms,
 )
+from ._question import ask_outcome
 from ._scan import scan_pages, to_bounds
 from ._session import Session
 from ._stores import Stores
@@ -326,8 +328,9 @@ class AsyncClient:
         """Runs `function` in a transaction, commits, and returns the function's result.
 
         The function runs again after a conflict or the loss of a store, so it should have no other
-        effects. It never runs again after a commit that may have succeeded. After a conflict the
-        store first waits in line for the keys that were used.
+        effects. After a conflict the store first waits in line for the keys that were used. If a
+        commit gets no answer, the client asks for its outcome. It raises `UndeterminedError` only
+        if no store can tell in time.
 
         With `strict` the commit's timestamp is above those of all commits that ended before it
         began. With `serializable` the commit fails if anything that was read has changed. With
@@ -350,6 +353,18 @@ class AsyncClient:
                     session = following
         finally:
             call_soon(session.close)
+
+    async def outcome(
+        self, name: TransactionName | str, *, timeout: float | None = None
+    ) -> int | None:
+        """Returns the timestamp of a transaction's commit, or None if it will never have one.
+
+        The question bars a commit that has not arrived, so it takes the right to write the name's
+        key. No exception says anything about the transaction, not even `TooOldError`.
+        """
+        parsed = name if isinstance(name, TransactionName) else TransactionName.parse(name)
+        deadline = self._deadline(timeout)
+        return await self._run(ask_outcome(self._stores, parsed, deadline), deadline)
 
     def _deadline(self, timeout: float | None) -> Deadline:
         return Deadline(self._timeout if timeout is None else timeout)

@@ -30,6 +30,7 @@ from ._errors import (
     UndeterminedError,
 )
 from ._network import Endpoint
+from ._spares import Spares
 from ._thread import spawn
 from ._tls import Dialer
 
@@ -43,6 +44,7 @@ _ENVELOPE_BYTES = 1024
 _ANSWER_WORDS_MAX = 2**28
 # A store frees the locks of a connection that has sent nothing for 3 s.
 _SIGN_OF_LIFE_SECONDS = 0.5
+_RESERVE_TIMEOUT_MS = 2000
 _SILENT_TICKS_MAX = 4
 _SILENT_TICKS_BEFORE_PROBE = 2
 # A store that answers so is stopping, or may be cut off from the others.
@@ -62,6 +64,9 @@ class Connection:
     """Sends calls to capabilities by name: "raw", "txn", "watch", or what `begin` has returned."""
 
     def __init__(self, endpoint: Endpoint, failover_after: float, credentials: Credentials) -> None:
+        self.spares = Spares(self._reserve)
+        # False once the store is known to be too old for `Txn.reserve` and `Txn.outcome`.
+        self.has_outcomes = True
         self._credentials = credentials
         self._endpoint = endpoint
         self._name = f"{endpoint.host}:{endpoint.port}"
@@ -112,6 +117,7 @@ class Connection:
         """Closes the connection, which fails its calls and rolls back its transactions."""
         if self._is_open():
             self._end_reason = reason
+            self.spares.stop()
             self._capabilities.clear()
             self._stream.close()
             self._stream = None
@@ -246,6 +252,17 @@ class Connection:
         if isinstance(info, PinionError):
             return self._name
         return f"store {info['storeId']} at {self._name} has version {info.get('version')}"
+
+    async def _reserve(self) -> int:
+        """Returns a start timestamp, or 0. Unlike `send`, this never retires the connection."""
+        if not (self.has_outcomes and self.is_usable()):
+            return 0
+        try:
+            answer = await self._capability("txn").reserve({"timeoutMs": _RESERVE_TIMEOUT_MS})
+            return int(answer.to_dict().get("startTs", 0))
+        except capnp.KjException as error:
+            self.has_outcomes &= error.type != "UNIMPLEMENTED"
+            return 0
 
     async def _show_life(self) -> None:
         """Pings the store while transactions are open, so that they keep their locks."""

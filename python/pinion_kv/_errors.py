@@ -2,6 +2,11 @@
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+if TYPE_CHECKING:
+    from ._name import TransactionName
+
 
 class PinionError(Exception):
     """The base class of the package's exceptions."""
@@ -18,6 +23,9 @@ class PinionError(Exception):
 
 class UndeterminedError(PinionError):
     """A write or a commit may or may not take effect. The client has not sent it again."""
+
+    name: TransactionName | None = None
+    """The name for the client's `outcome`, if this was the commit of a transaction with one."""
 
 
 class UnavailableError(PinionError):
@@ -76,6 +84,10 @@ class ClosedError(PinionError):
 
 class StoreError(PinionError):
     """Any other failure of a store, such as a full disk or damaged data. See `kind`."""
+
+
+class TooOldError(StoreError):
+    """The timestamp is beyond the retention. This says nothing about a transaction's outcome."""
 
 
 class WatchLostError(PinionError):

@@ -18,8 +18,13 @@ from ._errors import (
     InvalidArgumentError,
     PermissionDeniedError,
     PinionError,
+    StoreError,
+    TimedOutError,
+    UnavailableError,
     UndeterminedError,
 )
+from ._name import TransactionName
+from ._question import ask_outcome
 from ._stores import Stores
 
 # The store's limits for a transaction's life and for one `get`.
@@ -28,19 +33,21 @@ _GET_KEYS_MAX = 256
 # A `write` ends with the mutation that reaches one of these.
 _WRITE_MUTATIONS_MAX = 1024
 _WRITE_BYTES_MAX = 512 * 1024
+# A store that hangs or is cut off takes all of a transaction's time, although others can answer.
+_ASK_SECONDS_MIN = 2.0
 
 
 class Session:
-    """One try of a transaction at one store. The caller's thread appends mutations to `unsent`.
+    """One try of a transaction at one store. The caller's thread adds mutations with `buffer`.
 
     `options` are fields of a `BeginRequest`. If it `may_restart`, the store keeps the transaction
-    after a conflict, until `next_try` or `close`.
+    after a conflict, until `next_try` or `close`, and a commit in doubt asks for its outcome.
     """
 
     def __init__(
         self, stores: Stores, deadline: Deadline, options: Struct, may_restart: bool = False
     ) -> None:
-        self.unsent: deque[Struct] = deque()
+        self._unsent: deque[Struct] = deque()
         self.may_be_committed = False
         self.is_pessimistic = bool(options["pessimistic"])
         self._stores = stores
@@ -48,15 +55,35 @@ class Session:
         self._options = options
         self._may_restart = may_restart
         self._connection: Connection | None = None
-        self._name = ""
+        self._target = ""
         self._read_ts = 0
+        self._start_ts: int | None = None
+        self._changed_key = b""
         self._has_written = False
         self._is_released = False
         self._denial = ""
 
+    def buffer(self, mutation: Struct) -> None:
+        if not (self._changed_key or "check" in mutation):
+            self._changed_key = mutation.get("key", b"")
+        self._unsent.append(mutation)
+
+    def known_name(self) -> TransactionName | None:
+        if self._start_ts and self._changed_key:
+            return TransactionName(self._start_ts, self._changed_key)
+        return None
+
+    async def name(self) -> TransactionName:
+        if not self._changed_key:
+            raise InvalidArgumentError("a transaction has no name before it changes a key")
+        await self._learn_start()
+        if not (name := self.known_name()):
+            raise StoreError("the store is too old to name a transaction")
+        return name
+
     async def read(self, method: str, request: Struct) -> Struct:
         answer = await self._call(method, request, Effect.READ)
-        self._read_ts = answer["readTs"]
+        self._read_ts, self._start_ts = answer["readTs"], answer["startTs"]
         return answer
 
     async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
@@ -74,12 +101,14 @@ class Session:
 
     async def commit(self) -> int:
         self._check_open()
-        effect = Effect.COMMIT if self._has_written or self.unsent else Effect.READ
+        effect = Effect.COMMIT if self._has_written or self._unsent else Effect.READ
         if effect is Effect.READ and self._read_ts:
             return self._read_ts
+        if self._changed_key:
+            await self._learn_start()
         self.may_be_committed = True
         try:
-            return int((await self._call("commit", {}, effect))["committedTs"])
+            return await self._commit(effect)
         except PinionError as error:
             self.may_be_committed = isinstance(error, UndeterminedError)
             raise
@@ -93,7 +122,7 @@ class Session:
         """Makes the store drop the transaction and free its locks."""
         self._is_released = True
         if self._connection:
-            self._connection.release(self._name)
+            self._connection.release(self._target)
             self._connection = None
 
     async def next_try(self, after: PinionError) -> Session | None:
@@ -102,26 +131,63 @@ class Session:
         if self._connection and isinstance(after, ConflictError) and not self.deadline.is_near():
             # The store may be too old for this, or the wait for the keys may fail.
             with contextlib.suppress(PinionError):
-                await self._connection.call(self._name, "restart", {}, Effect.READ, self.deadline)
+                await self._connection.call(self._target, "restart", {}, Effect.READ, self.deadline)
                 # Both sessions can close it: a cancelled caller never gets the new one.
-                session._connection, session._name = self._connection, self._name
+                session._connection, session._target = self._connection, self._target
                 return session
         self.close()
         return session if await self.deadline.back_off() else None
 
-    async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
+    async def _commit(self, effect: Effect) -> int:
+        try:
+            return int((await self._call("commit", {}, effect))["committedTs"])
+        except UndeterminedError as doubt:
+            if not self._may_restart:
+                raise
+            self.close()
+            # A transaction that changes nothing can run again in any case.
+            if self._changed_key and (commit_ts := await self._find_out(doubt)):
+                return commit_ts
+            failure = TimedOutError if self.deadline.is_near() else UnavailableError
+            cause = str(doubt).partition(": ")[2]
+            raise failure(f"the transaction has changed nothing: {cause}") from None
+
+    async def _find_out(self, doubt: UndeterminedError) -> int | None:
+        """Returns the outcome of the commit, or raises `doubt`."""
+        if not (name := self.known_name()):
+            raise doubt
+        deadline = Deadline(max(self.deadline.seconds_left(), _ASK_SECONDS_MIN))
+        try:
+            return await ask_outcome(self._stores, name, deadline)
+        except PinionError as error:
+            raise doubt from error
+
+    async def _learn_start(self) -> None:
+        """Takes a round trip if no read has brought the start, and there is no spare one."""
+        connection = await self._begin(with_spare=True)
+        if self._start_ts is None and connection.has_outcomes:
+            await self.read("get", {"keys": []})
+
+    async def _begin(self, with_spare: bool = False) -> Connection:
         self._check_open()
         connection = self._connection or await self._stores.connection(self.deadline)
         self._check_open()
         # A concurrent read may have begun the transaction in the meantime.
         if not self._connection:
             timeout_ms = min(self.deadline.timeout_ms(), _TIMEOUT_MS_MAX)
-            self._name = connection.begin({"timeoutMs": timeout_ms, **self._options})
+            request = {"timeoutMs": timeout_ms, **self._options}
+            if with_spare and (spare := connection.spares.take()):
+                self._start_ts = request["startTs"] = spare
+            self._target = connection.begin(request)
             self._connection = connection
-        while self.unsent:
-            self._write(self._connection)
+        return self._connection
+
+    async def _call(self, method: str, request: Struct, effect: Effect) -> Struct:
+        connection = await self._begin()
+        while self._unsent:
+            self._write(connection)
         try:
-            return await self._connection.call(self._name, method, request, effect, self.deadline)
+            return await connection.call(self._target, method, request, effect, self.deadline)
         except InvalidArgumentError:
             # Only the answer to a denied write says why the later calls are refused.
             if self._denial:
@@ -133,17 +199,17 @@ class Session:
             raise ClosedError("the transaction has ended")
 
     def _write(self, connection: Connection) -> None:
-        """Sends some of `unsent`. If the store refuses them, it also refuses the commit."""
+        """Sends some of `_unsent`. If the store refuses them, it also refuses the commit."""
         mutations: list[Struct] = []
         size = 0
-        while self.unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
-            mutations.append(self.unsent.popleft())
+        while self._unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
+            mutations.append(self._unsent.popleft())
             size += sum(len(mutations[-1].get(part, b"")) for part in ("key", "put", "append"))
         try:
-            sent = connection.send(self._name, "write", {"mutations": mutations}, Effect.READ)
+            sent = connection.send(self._target, "write", {"mutations": mutations}, Effect.READ)
         except Exception:
             # A caller who ignores the error must not commit without these.
-            self.unsent.extendleft(reversed(mutations))
+            self._unsent.extendleft(reversed(mutations))
             raise
         sent.add_done_callback(self._note_denial)
         self._has_written = True

@@ -138,6 +138,7 @@ class Stores:
         head_start = min(self._failover_after * _HEAD_START_SHARE, turn)
         if won := await race(self._addresses, lambda it: self._open(it, head_start), head_start):
             address, self._current = won
+            self._current.spares.order()
             following = self._addresses.index(address) + 1
             self._addresses = self._addresses[following:] + self._addresses[:following]
             self._failures.clear()

@@ -7,7 +7,8 @@ from collections.abc import AsyncIterator, Coroutine, Iterable
 from typing import TYPE_CHECKING, Any
 
 from ._answers import Effect, Struct
-from ._errors import ClosedError, ConflictError, PinionError
+from ._errors import ClosedError, ConflictError, PinionError, UndeterminedError
+from ._name import TransactionName
 from ._operations import Check, Computed, Condition, Data, Delete, Put, to_keys, to_mutation
 from ._scan import scan_pages, to_bounds
 from ._session import Session
@@ -80,19 +81,23 @@ class AsyncTransaction:
 
     def put(self, key: Data, value: Data, condition: Condition | None = None) -> None:
         """Buffers a write. The commit checks the condition against what others have committed."""
-        self._active().unsent.append(to_mutation(Put(key, value, condition)))
+        self._active().buffer(to_mutation(Put(key, value, condition)))
 
     def delete(self, key: Data, condition: Condition | None = None) -> None:
         """Buffers the removal of a key."""
-        self._active().unsent.append(to_mutation(Delete(key, condition)))
+        self._active().buffer(to_mutation(Delete(key, condition)))
 
     def check(self, key: Data, condition: Condition | None = None) -> None:
         """Makes the commit fail if another transaction changes a key that this one has read."""
-        self._active().unsent.append(to_mutation(Check(key, condition)))
+        self._active().buffer(to_mutation(Check(key, condition)))
 
     def compute(self, change: Computed) -> None:
         """Buffers an `Add`, `Append`, `Max` or `Min`. A key that is not read causes no conflict."""
-        self._active().unsent.append(to_mutation(change))
+        self._active().buffer(to_mutation(change))
+
+    async def name(self) -> TransactionName:
+        """Returns the name of this try for the client's `outcome`. Change a key first."""
+        return await self._run(self._active().name(), self._session.deadline)
 
     async def commit(self) -> int:
         """Commits, and returns the timestamp. The transaction ends even if this fails."""
@@ -103,6 +108,9 @@ class AsyncTransaction:
             return await self._run(session.commit(), session.deadline, Effect.COMMIT)
         except ConflictError:
             end = session.end_after_conflict
+            raise
+        except UndeterminedError as error:
+            error.name = session.known_name()
             raise
         finally:
             call_soon(end)
