@@ -78,6 +78,7 @@ class Transaction:
     get = _blocking(AsyncTransaction.get)
     batch_get = _blocking(AsyncTransaction.batch_get)
     lock = _blocking(AsyncTransaction.lock)
+    lock_free = _blocking(AsyncTransaction.lock_free)
     scan = _iterating(AsyncTransaction.scan)
     put = _plain(AsyncTransaction.put)
     delete = _plain(AsyncTransaction.delete)

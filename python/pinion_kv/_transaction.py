@@ -4,10 +4,16 @@ from __future__ import annotations
 
 import os
 from collections.abc import AsyncIterator, Coroutine, Iterable
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING, Any, TypeVar
 
 from ._answers import Effect, Struct
-from ._errors import ClosedError, ConflictError, PinionError, UndeterminedError
+from ._errors import (
+    ClosedError,
+    ConflictError,
+    InvalidArgumentError,
+    PinionError,
+    UndeterminedError,
+)
 from ._name import TransactionName
 from ._operations import Check, Computed, Condition, Data, Delete, Put, to_keys, to_mutation
 from ._scan import scan_pages, to_bounds
@@ -16,6 +22,10 @@ from ._thread import Runner, call_soon
 
 if TYPE_CHECKING:
     from typing_extensions import Self
+
+T = TypeVar("T")
+
+_LOCK_FREE_MAX = 256
 
 
 class AsyncTransaction:
@@ -65,6 +75,21 @@ class AsyncTransaction:
     async def lock(self, keys: Iterable[Data]) -> list[bytes | None]:
         """Waits in line for keys, and returns their newest values. An error ends the try."""
         return await self._wait_for_locks(self._active().lock(to_keys(keys)))
+
+    async def lock_free(
+        self, start: Data = b"", end: Data = b"", *, prefix: Data = b"", limit: int = 1
+    ) -> list[tuple[bytes, bytes]]:
+        """Locks the first `limit` keys of a range that nobody has locked, and returns the pairs.
+
+        It does not wait in line, so there may be fewer or none. An error ends the try.
+        """
+        session = self._active()
+        if not 1 <= limit <= _LOCK_FREE_MAX:
+            raise InvalidArgumentError(f"limit must be from 1 to {_LOCK_FREE_MAX}, not {limit}")
+        if (bounds := to_bounds(start, end, prefix)) is None:
+            return []
+        answer = await self._wait_for_locks(session.read("lockFree", {**bounds, "limit": limit}))
+        return [(pair["key"], pair.get("value", b"")) for pair in answer["page"].get("pairs", [])]
 
     def scan(
         self,
@@ -121,9 +146,7 @@ class AsyncTransaction:
             self._has_ended = True
             call_soon(self._session.close)
 
-    async def _wait_for_locks(
-        self, read: Coroutine[Any, Any, list[bytes | None]]
-    ) -> list[bytes | None]:
+    async def _wait_for_locks(self, read: Coroutine[Any, Any, T]) -> T:
         try:
             return await self._run(read, self._session.deadline)
         except BaseException as error:
