@@ -3,9 +3,10 @@
 `Client` blocks, and `AsyncClient` has the same methods for asyncio.
 """
 
-from ._blocking import Client, Transaction, Watch
+from ._blocking import Client, Election, Lease, Lock, Transaction, Watch
 from ._client import AsyncClient
 from ._connection import SCHEMA_DIR
+from ._election import AsyncElection, Leader
 from ._errors import (
     BatchSpansRegionsError,
     ClosedError,
@@ -13,6 +14,10 @@ from ._errors import (
     ConflictError,
     DeadlockError,
     InvalidArgumentError,
+    LeaseEndedError,
+    LeaseError,
+    LeaseForeignError,
+    LockHeldError,
     NotANumberError,
     OutOfBoundsError,
     PermissionDeniedError,
@@ -26,6 +31,9 @@ from ._errors import (
     UndeterminedError,
     WatchLostError,
 )
+from ._lease import AsyncLease
+from ._lease_calls import LeaseInfo
+from ._lock import AsyncLock
 from ._name import TransactionName
 from ._operations import (
     Absent,
@@ -34,6 +42,7 @@ from ._operations import (
     Check,
     Condition,
     Delete,
+    DemandLease,
     Equals,
     Exists,
     Get,
@@ -53,6 +62,9 @@ __all__ = [
     "Add",
     "Append",
     "AsyncClient",
+    "AsyncElection",
+    "AsyncLease",
+    "AsyncLock",
     "AsyncTransaction",
     "AsyncWatch",
     "Batch",
@@ -65,11 +77,21 @@ __all__ = [
     "ConflictError",
     "DeadlockError",
     "Delete",
+    "DemandLease",
+    "Election",
     "Equals",
     "Event",
     "Exists",
     "Get",
     "InvalidArgumentError",
+    "Leader",
+    "Lease",
+    "LeaseEndedError",
+    "LeaseError",
+    "LeaseForeignError",
+    "LeaseInfo",
+    "Lock",
+    "LockHeldError",
     "Max",
     "Min",
     "NotANumberError",

@@ -41,6 +41,8 @@ _CLASSES: dict[str, type[errors.PinionError]] = {
     "epochNotMatch": errors.UnavailableError,
     "invalidArgument": errors.InvalidArgumentError,
     "keyNotInRegion": errors.UnavailableError,
+    "leaseEnded": errors.LeaseEndedError,
+    "leaseForeign": errors.LeaseForeignError,
     "locked": errors.ConflictError,
     "notANumber": errors.NotANumberError,
     "notLeader": errors.UnavailableError,
@@ -74,6 +76,8 @@ def from_error(error: Struct, effect: Effect) -> errors.PinionError:
     if _may_be_done(kind, effect):
         exception = unanswered(exception, effect)
     exception.kind = kind
+    if isinstance(exception, errors.LeaseError):
+        exception.lease = detail
     key = detail.get("key") if isinstance(detail, dict) else detail
     exception.key = key if isinstance(key, bytes) else None
     return exception

@@ -8,7 +8,10 @@ from typing import TYPE_CHECKING, Any, Concatenate, ParamSpec, TypeVar, cast
 
 from ._client import FAILOVER_SECONDS, TIMEOUT_SECONDS, AsyncClient
 from ._credentials import Folder
+from ._election import AsyncElection
 from ._functions import call_blocking
+from ._lease import AsyncLease
+from ._lock import TTL_SECONDS, AsyncLock
 from ._operations import Data, Family
 from ._thread import run_blocking
 from ._transaction import AsyncTransaction
@@ -84,6 +87,7 @@ class Transaction:
     delete = _plain(AsyncTransaction.delete)
     check = _plain(AsyncTransaction.check)
     compute = _plain(AsyncTransaction.compute)
+    demand_lease = _plain(AsyncTransaction.demand_lease)
     name = _blocking(AsyncTransaction.name)
     commit = _blocking(AsyncTransaction.commit)
     rollback = _plain(AsyncTransaction.rollback)
@@ -122,6 +126,59 @@ class Watch:
 
     poll = _blocking(AsyncWatch.poll)
     close = _blocking(AsyncWatch.close)
+
+
+class Lease:
+    """The blocking form of `AsyncLease`, from `Client.hold_lease`."""
+
+    def __init__(self, inner: AsyncLease) -> None:
+        self._inner = inner
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        _finish(self._inner.__aexit__(kind))
+
+    @property
+    def id(self) -> int:
+        """The lease's number."""
+        return self._inner.id
+
+    is_lost = _plain(AsyncLease.is_lost)
+    wait_lost = _blocking(AsyncLease.wait_lost)
+    revoke = _blocking(AsyncLease.revoke)
+
+
+class Lock:
+    """The blocking form of `AsyncLock`, from `Client.lock` or `Election.campaign`."""
+
+    def __init__(self, inner: AsyncLock) -> None:
+        self._inner = inner
+        self.lease, self.fence = Lease(inner.lease), inner.fence
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        _finish(self._inner.__aexit__(kind))
+
+    release = _blocking(AsyncLock.release)
+
+
+class Election:
+    """The blocking form of `AsyncElection`, from `Client.election`."""
+
+    def __init__(self, inner: AsyncElection) -> None:
+        self._inner = inner
+
+    def campaign(self, value: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None) -> Lock:
+        """Waits until this candidate leads. The arguments are those of the client's `lock`."""
+        return Lock(_finish(self._inner.campaign(value, ttl=ttl, wait=wait)))
+
+    resign = _blocking(AsyncElection.resign)
+    leader = _blocking(AsyncElection.leader)
+    observe = _iterating(AsyncElection.observe)
 
 
 class Client:
@@ -168,6 +225,25 @@ class Client:
     txn_get = _blocking(AsyncClient.txn_get)
     txn_delete_range = _blocking(AsyncClient.txn_delete_range)
     outcome = _blocking(AsyncClient.outcome)
+    grant_lease = _blocking(AsyncClient.grant_lease)
+    keep_alive = _blocking(AsyncClient.keep_alive)
+    revoke_lease = _blocking(AsyncClient.revoke_lease)
+    describe_lease = _blocking(AsyncClient.describe_lease)
+    leases = _blocking(AsyncClient.leases)
+
+    def hold_lease(self, ttl: float, *, timeout: float | None = None) -> Lease:
+        """Grants a lease, and keeps it alive in the background. Dropping the result revokes it."""
+        return Lease(_finish(self._inner.hold_lease(ttl, timeout=timeout)))
+
+    def lock(
+        self, name: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None, value: Data = b""
+    ) -> Lock:
+        """Waits for a lock. See `AsyncClient.lock`."""
+        return Lock(_finish(self._inner.lock(name, ttl=ttl, wait=wait, value=value)))
+
+    def election(self, name: Data) -> Election:
+        """Returns the election whose leader holds the lock `name`."""
+        return Election(self._inner.election(name))
 
     def watch(
         self,

@@ -9,28 +9,41 @@ import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from typing import TYPE_CHECKING, TypeVar
 
+from . import _lease_calls as lease_calls
 from ._answers import Effect, Struct
 from ._credentials import Credentials, Folder
 from ._deadline import Deadline, positive_seconds
-from ._errors import InvalidArgumentError, PinionError, UndeterminedError, WatchLostError
+from ._election import AsyncElection
+from ._errors import (
+    InvalidArgumentError,
+    LeaseError,
+    PinionError,
+    UndeterminedError,
+    WatchLostError,
+)
 from ._functions import call_async
+from ._lease import AsyncLease, hold
+from ._lease_calls import LeaseInfo
+from ._lock import TTL_SECONDS, AsyncLock, Waiter
 from ._name import TransactionName
 from ._operations import (
-    Check,
-    Computed,
+    Change,
     Data,
     Delete,
     Family,
     Get,
+    LeaseRef,
     Put,
     to_bytes,
     to_family,
     to_keys,
+    to_lease_id,
     to_mutation,
     to_operation,
     to_ttl_ms,
 )
 from ._question import ask_outcome
+from ._renewals import Renewals
 from ._scan import scan_pages, to_bounds
 from ._session import Session
 from ._stores import Stores
@@ -59,8 +72,9 @@ class AsyncClient:
     `certs` is a folder of certificates, by default PINION_CERTS. Without one there is no TLS.
     `token` is a user's token, by default PINION_TOKEN or else the folder's file `token`.
 
-    `transact`, `begin`, `atomic_write` and the methods with `txn` in their names use transactional
-    keys, and the other methods raw keys. These are different keys, even if their bytes are equal.
+    Transactions, `atomic_write`, leases, locks and the methods with `txn` in their names use
+    transactional keys, and the other methods raw keys. These are different keys, even if their
+    bytes are equal.
     """
 
     def __init__(
@@ -76,6 +90,7 @@ class AsyncClient:
         self._stores = Stores(addresses, failover_after, Credentials(certs, token))
         self._timeout = positive_seconds("timeout", timeout)
         self._family = to_family(family)
+        self._renewals = Renewals(self._stores)
         self._run: Runner = run_async
 
     def __del__(self) -> None:
@@ -90,8 +105,12 @@ class AsyncClient:
         await self.close()
 
     async def close(self) -> None:
-        """Closes the connections. Calls in flight fail, and open transactions are rolled back."""
+        """Closes the connections. Calls in flight fail, and open transactions are rolled back.
+
+        Leases that are still held are lost, and end after their time to live.
+        """
         self._stores.close()
+        call_soon(self._renewals.close)
         # Waits until the I/O thread has closed them, which is not possible in every finalizer.
         with contextlib.suppress(PinionError):
             await self._run(asyncio.sleep(0), self._deadline(None))
@@ -209,9 +228,7 @@ class AsyncClient:
 
         return scan_pages(read_page, to_bounds(start, end, prefix), limit, reverse, keys_only)
 
-    async def atomic_write(
-        self, changes: Iterable[Put | Delete | Check | Computed], *, timeout: float | None = None
-    ) -> int:
+    async def atomic_write(self, changes: Iterable[Change], *, timeout: float | None = None) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
         request = {"mutations": [to_mutation(change) for change in changes]}
         answer = await self._call("txn", "atomicWrite", request, Effect.COMMIT, timeout)
@@ -365,6 +382,58 @@ class AsyncClient:
         parsed = name if isinstance(name, TransactionName) else TransactionName.parse(name)
         deadline = self._deadline(timeout)
         return await self._run(ask_outcome(self._stores, parsed, deadline), deadline)
+
+    async def grant_lease(self, ttl: float, *, timeout: float | None = None) -> int:
+        """Returns the id of a new lease of a second to 30 days, which the caller keeps alive."""
+        deadline = self._deadline(timeout)
+        return await self._run(lease_calls.grant(self._stores, ttl, deadline), deadline)
+
+    async def keep_alive(
+        self, ids: Iterable[LeaseRef], *, timeout: float | None = None
+    ) -> list[LeaseInfo | LeaseError]:
+        """Prolongs leases, and returns a description or an exception for each of them.
+
+        Each that lives has its time to live from when this call began, unless it is revoked.
+        """
+        numbers, deadline = list(map(to_lease_id, ids)), self._deadline(timeout)
+        return await self._run(lease_calls.keep_alive(self._stores, numbers, deadline), deadline)
+
+    async def revoke_lease(self, lease: LeaseRef, *, timeout: float | None = None) -> None:
+        """Ends a lease and deletes its keys. It may be repeated after `UndeterminedError`."""
+        deadline = self._deadline(timeout)
+        call = lease_calls.revoke(self._stores, to_lease_id(lease), deadline)
+        await self._run(call, deadline, Effect.RAW_WRITE)
+
+    async def describe_lease(self, lease: LeaseRef, *, timeout: float | None = None) -> LeaseInfo:
+        """Returns a lease with its keys, or raises a `LeaseError`."""
+        number, deadline = to_lease_id(lease), self._deadline(timeout)
+        return await self._run(lease_calls.describe(self._stores, number, deadline), deadline)
+
+    async def leases(self, *, timeout: float | None = None) -> list[LeaseInfo]:
+        """Returns the user's leases without their keys. An administrator gets all leases."""
+        deadline = self._deadline(timeout)
+        return await self._run(lease_calls.list_all(self._stores, deadline), deadline)
+
+    async def hold_lease(self, ttl: float, *, timeout: float | None = None) -> AsyncLease:
+        """Grants a lease, and keeps it alive in the background. Dropping the result revokes it."""
+        if self._renewals.is_inherited():
+            self._renewals = Renewals(self._stores)
+        return await hold(self, self._renewals, ttl, timeout)
+
+    async def lock(
+        self, name: Data, *, ttl: float = TTL_SECONDS, wait: float | None = None, value: Data = b""
+    ) -> AsyncLock:
+        """Waits until the transactional key `name` is absent, and puts it with a new held lease.
+
+        It raises `LockHeldError` after `wait`: 0 makes one try, and None waits for ever. Waiters
+        have no order, and outlast times in which the cluster is away. Dropping the result releases
+        the lock.
+        """
+        return await Waiter(self, to_bytes(name), ttl, wait).acquire(to_bytes(value))
+
+    def election(self, name: Data) -> AsyncElection:
+        """Returns the election whose leader holds the lock `name`."""
+        return AsyncElection(self, to_bytes(name))
 
     def _deadline(self, timeout: float | None) -> Deadline:
         return Deadline(self._timeout if timeout is None else timeout)

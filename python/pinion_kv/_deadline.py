@@ -23,6 +23,13 @@ def positive_seconds(name: str, seconds: float) -> float:
     return seconds
 
 
+def end_of_wait(name: str, seconds: float | None) -> float:
+    """Returns the monotonic time at which a wait ends. None waits for ever."""
+    if seconds is not None and not seconds >= 0:
+        raise InvalidArgumentError(f"{name} must be None or at least 0 seconds, not {seconds}")
+    return math.inf if seconds is None else time.monotonic() + seconds
+
+
 class Deadline:
     """The time that all tries of a call or a transaction share."""
 

@@ -58,6 +58,29 @@ class OutOfBoundsError(PinionError):
     """An addition would take the number of `key` out of its bounds. Nothing was changed."""
 
 
+class LeaseError(PinionError):
+    """The caller cannot use a lease, and nothing was changed."""
+
+    lease: int | None = None
+    """The lease's id."""
+
+
+class LeaseEndedError(LeaseError):
+    """The lease has ended, or was never granted. That is final."""
+
+    kind = "leaseEnded"
+
+
+class LeaseForeignError(LeaseError):
+    """The lease is another user's."""
+
+    kind = "leaseForeign"
+
+
+class LockHeldError(PinionError):
+    """The lock `key` still has another holder, and the time to wait is over."""
+
+
 class InvalidArgumentError(PinionError, ValueError):
     """An argument is not valid: for example, a key is empty."""
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterable
 from dataclasses import dataclass
-from typing import Literal, get_args
+from typing import Literal, Protocol, get_args
 
 from ._answers import Struct
 from ._deadline import positive_seconds
@@ -14,6 +14,15 @@ from ._errors import InvalidArgumentError
 # A key or a value. Text is stored as UTF-8.
 Data = bytes | bytearray | memoryview | str
 Family = Literal["default", "lock", "write"]
+
+
+class _HeldLease(Protocol):
+    @property
+    def id(self) -> int: ...
+
+
+# A lease's id, or what `hold_lease` has returned.
+LeaseRef = int | _HeldLease
 
 
 @dataclass(frozen=True)
@@ -52,11 +61,12 @@ class Get:
 
 @dataclass(frozen=True)
 class Put:
-    """Writes a key. Only a transactional key can have a condition."""
+    """Writes a key. Only a transactional key can have a condition, or belong to a lease."""
 
     key: Data
     value: Data
     condition: Condition | None = None
+    lease: LeaseRef | None = None
 
 
 @dataclass(frozen=True)
@@ -113,7 +123,15 @@ class Min:
     condition: Condition | None = None
 
 
+@dataclass(frozen=True)
+class DemandLease:
+    """Makes an atomic write fail unless the lease lives."""
+
+    lease: LeaseRef
+
+
 Computed = Add | Append | Max | Min
+Change = Put | Delete | Check | Computed | DemandLease
 
 
 def to_bytes(data: Data) -> bytes:
@@ -138,6 +156,15 @@ def to_ttl_ms(ttl: float | None) -> int:
     return 0 if ttl is None else math.ceil(positive_seconds("ttl", ttl) * 1000)
 
 
+def to_lease_id(lease: LeaseRef) -> int:
+    number = getattr(lease, "id", lease)
+    if not isinstance(number, int) or isinstance(number, bool):
+        raise TypeError(f"expected a lease or its id, not {type(lease).__name__}")
+    if not 0 <= number < 2**64:
+        raise InvalidArgumentError(f"{number} is not the id of a lease")
+    return number
+
+
 def to_operation(operation: Get | Put | Delete) -> Struct:
     """Returns an `Operation` of raw.capnp."""
     if isinstance(operation, Get):
@@ -146,13 +173,20 @@ def to_operation(operation: Get | Put | Delete) -> Struct:
         raise TypeError(f"expected Get, Put or Delete, not {type(operation).__name__}")
     if operation.condition is not None:
         raise InvalidArgumentError("a raw batch has no conditions: use compare_and_swap")
+    if isinstance(operation, Put) and operation.lease is not None:
+        raise InvalidArgumentError("a raw key cannot belong to a lease: use ttl, or atomic_write")
     return to_mutation(operation)
 
 
-def to_mutation(change: Put | Delete | Check | Computed) -> Struct:
+def to_mutation(change: Change) -> Struct:
     """Returns a `Mutation` of txn.capnp."""
     mutation: Struct
     match change:
+        case DemandLease():
+            return {"demandLease": to_lease_id(change.lease)}
+        case Put() if change.lease is not None:
+            leased = {"value": to_bytes(change.value), "lease": to_lease_id(change.lease)}
+            mutation = {"putLeased": leased}
         case Put():
             mutation = {"put": to_bytes(change.value)}
         case Delete():

@@ -205,6 +205,7 @@ class Session:
         while self._unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
             mutations.append(self._unsent.popleft())
             size += sum(len(mutations[-1].get(part, b"")) for part in ("key", "put", "append"))
+            size += len(mutations[-1].get("putLeased", {}).get("value", b""))
         try:
             sent = connection.send(self._target, "write", {"mutations": mutations}, Effect.READ)
         except Exception:

@@ -15,7 +15,18 @@ from ._errors import (
     UndeterminedError,
 )
 from ._name import TransactionName
-from ._operations import Check, Computed, Condition, Data, Delete, Put, to_keys, to_mutation
+from ._operations import (
+    Check,
+    Computed,
+    Condition,
+    Data,
+    Delete,
+    DemandLease,
+    LeaseRef,
+    Put,
+    to_keys,
+    to_mutation,
+)
 from ._scan import scan_pages, to_bounds
 from ._session import Session
 from ._thread import Runner, call_soon
@@ -104,9 +115,19 @@ class AsyncTransaction:
         """Iterates over a range, like the client's `scan`. Use it before the transaction ends."""
         return scan_pages(self._page, to_bounds(start, end, prefix), limit, reverse, keys_only)
 
-    def put(self, key: Data, value: Data, condition: Condition | None = None) -> None:
-        """Buffers a write. The commit checks the condition against what others have committed."""
-        self._active().buffer(to_mutation(Put(key, value, condition)))
+    def put(
+        self,
+        key: Data,
+        value: Data,
+        condition: Condition | None = None,
+        *,
+        lease: LeaseRef | None = None,
+    ) -> None:
+        """Buffers a write. The commit checks the condition against what others have committed.
+
+        With `lease` the key is deleted when that lease ends, unless the key has changed since.
+        """
+        self._active().buffer(to_mutation(Put(key, value, condition, lease)))
 
     def delete(self, key: Data, condition: Condition | None = None) -> None:
         """Buffers the removal of a key."""
@@ -119,6 +140,10 @@ class AsyncTransaction:
     def compute(self, change: Computed) -> None:
         """Buffers an `Add`, `Append`, `Max` or `Min`. A key that is not read causes no conflict."""
         self._active().buffer(to_mutation(change))
+
+    def demand_lease(self, lease: LeaseRef) -> None:
+        """Makes the commit fail with a `LeaseError` unless the lease lives and is the caller's."""
+        self._active().buffer(to_mutation(DemandLease(lease)))
 
     async def name(self) -> TransactionName:
         """Returns the name of this try for the client's `outcome`. Change a key first."""
