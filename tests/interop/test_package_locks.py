@@ -97,3 +97,27 @@ def test_a_block_that_ignores_an_interrupted_lock_call_does_not_commit(proxy, wi
             with pytest.raises(KeyboardInterrupt):
                 transaction.lock([keys[1]])
             assert can_lock(witness, keys[0])
+
+
+def test_only_a_silent_owner_loses_its_locks(address, proxy, witness, keys):
+    silent = kv.Client(proxy.address, **LASTING).begin()
+    other = kv.Client(address, **PATIENT)
+    silent.lock([keys[0]])
+    proxy.calling.clear()
+    assert can_lock(other, keys[0])
+    # The witness has made no call for even longer.
+    with pytest.raises((kv.ConflictError, kv.TimedOutError)):
+        other.begin(timeout=0.5).lock([keys[1]])
+
+
+def test_lock_free_skips_the_keys_of_others(address, keys):
+    client, jobs = kv.Client(address, **PATIENT), [(b"%s/%d" % (keys[0], n), b"") for n in range(4)]
+    client.atomic_write(kv.Put(*job) for job in jobs)
+    with client.begin() as first, client.begin() as second, client.begin() as third:
+        assert first.lock_free(prefix=keys[0]) == jobs[:1]
+        assert second.lock_free(keys[0], jobs[3][0], limit=256) == jobs[1:3]
+        assert third.lock_free(end=jobs[3][0], prefix=keys[0]) == []
+        assert third.lock_free("b", prefix="a") == []
+        for limit in 0, 257:
+            with pytest.raises(kv.InvalidArgumentError):
+                third.lock_free(limit=limit)

@@ -232,3 +232,22 @@ def test_a_waiting_greenlet_lets_others_run_and_the_hub_can_make_calls(play):
         print(waiter.get())
     """
     assert play(program, GEVENT) == ["None", "[b'v']"]
+
+
+def test_a_forked_child_neither_keeps_nor_revokes_the_leases_of_its_parent(play):
+    program = """
+        client = connect()
+        with client.lock(KEY, ttl=600) as lock:
+            if os.fork() == 0:
+                print(lock.lease.wait_lost())
+                try:
+                    lock.release()
+                except kv.ClosedError:
+                    print("refused")
+                with client.hold_lease(600) as own:
+                    client.describe_lease(own)
+                    print([held.id for held in client._inner._renewals._held] == [own.id])
+                sys.exit()
+            print(os.wait()[1], lock.lease.is_lost(), len(client.describe_lease(lock.lease).keys))
+    """
+    assert play(program) == ["True", "refused", "True", "0", "False", "1"]
