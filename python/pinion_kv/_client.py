@@ -230,9 +230,9 @@ class AsyncClient:
 
     async def atomic_write(self, changes: Iterable[Change], *, timeout: float | None = None) -> int:
         """Changes transactional keys if all conditions hold. Returns the commit's timestamp."""
-        request = {"mutations": [to_mutation(change) for change in changes]}
-        answer = await self._call("txn", "atomicWrite", request, Effect.COMMIT, timeout)
-        return int(answer["committedTs"])
+        mutations, deadline = list(map(to_mutation, changes)), self._deadline(timeout)
+        write = self._stores.atomic_write(mutations, deadline)
+        return await self._run(write, deadline, Effect.COMMIT)
 
     async def txn_get(
         self,

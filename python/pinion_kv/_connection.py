@@ -39,6 +39,7 @@ SCHEMA_DIR = Path(__file__).parent / "schema"
 
 # The store answers at the deadline, and its answer may say that a write was not done.
 _GRACE_SECONDS = 0.25
+_GRACE_STEPS = 10
 # Room for the RPC protocol's fields and the segment table.
 _ENVELOPE_BYTES = 1024
 _ANSWER_WORDS_MAX = 2**28
@@ -167,7 +168,12 @@ class Connection:
         sent_at = time.monotonic()
         self._callers += 1
         try:
-            await asyncio.wait([sent], timeout=deadline.seconds_left() + _GRACE_SECONDS)
+            await asyncio.wait([sent], timeout=deadline.seconds_left())
+            # A busy loop needs several rounds to deliver an answer that has arrived.
+            for _ in range(_GRACE_STEPS):
+                if sent.done():
+                    break
+                await asyncio.wait([sent], timeout=_GRACE_SECONDS / _GRACE_STEPS)
         finally:
             self._callers -= 1
         if not sent.done():

@@ -210,6 +210,12 @@ def to_mutation(change: Change) -> Struct:
     return {"key": to_bytes(change.key), **mutation}
 
 
+def size_of(mutation: Struct) -> int:
+    """Returns the bytes of a mutation's key and value."""
+    leased = mutation.get("putLeased", {}).get("value", b"")
+    return len(leased) + sum(len(mutation.get(part, b"")) for part in ("key", "put", "append"))
+
+
 def _to_number(number: int) -> int:
     if not isinstance(number, int):
         raise TypeError(f"a number must be an int, not {type(number).__name__}")

@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
+from collections.abc import Collection
 
 from ._answers import Effect, Struct
 from ._connection import Connection
@@ -24,6 +25,7 @@ from ._errors import (
     UndeterminedError,
 )
 from ._name import TransactionName
+from ._operations import size_of
 from ._question import ask_outcome
 from ._stores import Stores
 
@@ -62,6 +64,7 @@ class Session:
         self._has_written = False
         self._is_released = False
         self._denial = ""
+        self._retry_turn: contextlib.ExitStack | None = None
 
     def buffer(self, mutation: Struct) -> None:
         if not (self._changed_key or "check" in mutation):
@@ -88,9 +91,11 @@ class Session:
 
     async def get(self, keys: list[bytes], method: str = "get") -> list[bytes | None]:
         values: list[bytes | None] = []
-        for first in range(0, len(keys), _GET_KEYS_MAX):
-            answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
-            values += [found.get("value") for found in answer["results"]]
+        locked = keys if method == "lock" or self.is_pessimistic else []
+        with await self._turn([{"key": key} for key in locked]):
+            for first in range(0, len(keys), _GET_KEYS_MAX):
+                answer = await self.read(method, {"keys": keys[first : first + _GET_KEYS_MAX]})
+                values += [found.get("value") for found in answer["results"]]
         return values
 
     async def lock(self, keys: list[bytes]) -> list[bytes | None]:
@@ -104,14 +109,15 @@ class Session:
         effect = Effect.COMMIT if self._has_written or self._unsent else Effect.READ
         if effect is Effect.READ and self._read_ts:
             return self._read_ts
-        if self._changed_key:
-            await self._learn_start()
-        self.may_be_committed = True
-        try:
-            return await self._commit(effect)
-        except PinionError as error:
-            self.may_be_committed = isinstance(error, UndeterminedError)
-            raise
+        with await self._turn(self._unsent):
+            if self._changed_key:
+                await self._learn_start()
+            self.may_be_committed = True
+            try:
+                return await self._commit(effect)
+            except PinionError as error:
+                self.may_be_committed = isinstance(error, UndeterminedError)
+                raise
 
     def end_after_conflict(self) -> None:
         self._is_released = True
@@ -121,6 +127,9 @@ class Session:
     def close(self) -> None:
         """Makes the store drop the transaction and free its locks."""
         self._is_released = True
+        if self._retry_turn:
+            self._retry_turn.close()
+            self._retry_turn = None
         if self._connection:
             self._connection.release(self._target)
             self._connection = None
@@ -131,12 +140,29 @@ class Session:
         if self._connection and isinstance(after, ConflictError) and not self.deadline.is_near():
             # The store may be too old for this, or the wait for the keys may fail.
             with contextlib.suppress(PinionError):
+                await self._admit_retry(session, after)
                 await self._connection.call(self._target, "restart", {}, Effect.READ, self.deadline)
                 # Both sessions can close it: a cancelled caller never gets the new one.
                 session._connection, session._target = self._connection, self._target
                 return session
         self.close()
-        return session if await self.deadline.back_off() else None
+        with contextlib.suppress(TimedOutError):
+            if await self.deadline.back_off():
+                await self._admit_retry(session, after)
+                return session
+        return None
+
+    async def _admit_retry(self, following: Session, after: PinionError) -> None:
+        """Takes a turn for a whole try. Retries after errors without a key share one line."""
+        if not self._retry_turn:
+            self._retry_turn = await self._stores.turn([{"key": after.key or b""}], self.deadline)
+        following._retry_turn = self._retry_turn
+
+    async def _turn(self, mutations: Collection[Struct]) -> contextlib.ExitStack:
+        """Admits a call that may wait for keys. A transaction that has begun may own them."""
+        if not mutations or self._connection or self._retry_turn:
+            return contextlib.ExitStack()
+        return await self._stores.turn(mutations, self.deadline)
 
     async def _commit(self, effect: Effect) -> int:
         try:
@@ -204,8 +230,7 @@ class Session:
         size = 0
         while self._unsent and len(mutations) < _WRITE_MUTATIONS_MAX and size < _WRITE_BYTES_MAX:
             mutations.append(self._unsent.popleft())
-            size += sum(len(mutations[-1].get(part, b"")) for part in ("key", "put", "append"))
-            size += len(mutations[-1].get("putLeased", {}).get("value", b""))
+            size += size_of(mutations[-1])
         try:
             sent = connection.send(self._target, "write", {"mutations": mutations}, Effect.READ)
         except Exception:

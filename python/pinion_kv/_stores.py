@@ -3,9 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import weakref
-from collections.abc import Iterable
+from collections import defaultdict
+from collections.abc import Collection, Iterable
+from contextlib import ExitStack
 
+from ._admission import Admission
 from ._answers import Effect, Struct, from_error
 from ._connection import Connection
 from ._credentials import Credentials
@@ -19,6 +23,7 @@ from ._errors import (
     UnavailableError,
 )
 from ._network import Endpoint
+from ._operations import size_of
 from ._race import open_first, race
 from ._thread import call_soon, spawn
 
@@ -42,6 +47,8 @@ class Stores:
         self._connections: weakref.WeakSet[Connection] = weakref.WeakSet()
         self._connecting: asyncio.Task[None] | None = None
         self._failures: dict[tuple[str, int], PinionError] = {}
+        # By process: a forked child must not wait behind its parent's calls.
+        self._admissions: defaultdict[int, Admission] = defaultdict(Admission)
         self._is_closed = False
 
     def close(self) -> None:
@@ -83,6 +90,18 @@ class Stores:
             except PinionError as error:
                 if not (error.retryable and await deadline.back_off()):
                     raise
+
+    async def turn(self, mutations: Collection[Struct], deadline: Deadline) -> ExitStack:
+        """Admits a call that may wait for the keys of `mutations`. Its caller must hold no lock."""
+        keys = (mutation["key"] for mutation in mutations if "key" in mutation)
+        size = sum(map(size_of, mutations))
+        return await self._admissions[os.getpid()].turn(keys, size, deadline)
+
+    async def atomic_write(self, mutations: list[Struct], deadline: Deadline) -> int:
+        request = {"mutations": mutations}
+        with await self.turn(mutations, deadline):
+            answer = await self.call("txn", "atomicWrite", request, Effect.COMMIT, deadline)
+        return int(answer["committedTs"])
 
     async def batch(
         self, operations: list[Struct], deadline: Deadline

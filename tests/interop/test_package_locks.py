@@ -8,6 +8,7 @@ import threading
 import pinion_kv as kv
 import pytest
 from cluster import wait_until
+from pinion_kv import _admission
 from proxy import Proxy
 from test_package import PATIENT
 
@@ -121,3 +122,37 @@ def test_lock_free_skips_the_keys_of_others(address, keys):
         for limit in 0, 257:
             with pytest.raises(kv.InvalidArgumentError):
                 third.lock_free(limit=limit)
+
+
+@pytest.mark.parametrize("way", ["atomic_write", "lock", "get"])
+def test_a_burst_waits_in_the_client_and_delays_no_owner(address, keys, monkeypatch, way):
+    monkeypatch.setattr(_admission, "_IN_FLIGHT_MAX", 4)
+    client = kv.AsyncClient(address, **PATIENT)
+
+    async def increment(transaction):
+        [count] = await (transaction.lock if way == "lock" else transaction.batch_get)(keys[:1])
+        transaction.put(keys[0], str(int(count or 0) + 1))
+
+    def add(**time):
+        return client.atomic_write([kv.Add(keys[0], 1)], **time)
+
+    async def test():
+        async with client.begin() as owner:
+            await owner.lock(keys[:1])
+            waiters = [add() for _ in range(4)]
+            waiters += [
+                add() if way == "atomic_write" else client.transact(increment) for _ in range(20)
+            ]
+            burst = asyncio.gather(*waiters)
+            await client.atomic_write([kv.Put(keys[1], "another key")])
+            with pytest.raises(kv.TimedOutError, match="behind"):
+                await add(timeout=0.15)
+            with pytest.raises(asyncio.TimeoutError):
+                await asyncio.wait_for(add(), 0.01)
+            owner.put(keys[0], "100")
+        await burst
+        assert await client.txn_get(keys[:1]) == [b"124"]
+
+    asyncio.run(test())
+    [admission] = client._stores._admissions.values()
+    assert (admission._lines, admission._in_flight) == ({}, 0)
