@@ -85,7 +85,6 @@ RAW_WRITES = {
 }
 COMMITS = {
     "atomic_write": lambda client, key: client.atomic_write([kv.Put(key, "v")]),
-    "transact": lambda client, key: client.transact(lambda each: each.put(key, "v")),
 }
 
 
@@ -98,6 +97,22 @@ def test_a_write_is_not_sent_again_after_a_lost_answer(proxy, client, witness, s
     assert isinstance(write.exception(), kv.UndeterminedError)
     assert client.get("k") is None
     assert proxy.requests.count(keys[0]) == 1
+
+
+def test_transact_asks_and_does_not_write_again_after_a_lost_answer(
+    proxy, client, witness, start, keys
+):
+    def write(transaction):
+        transaction.put(keys[0], "the value")
+        transaction.name()
+        proxy.answering.clear()
+        return "result"
+
+    done = start(client.transact, write)
+    wait_until(lambda: committed(witness, keys)[0])
+    proxy.cut()
+    assert done.result() == "result"
+    assert proxy.requests.count(b"the value") == 1
 
 
 def test_at_the_deadline_a_read_times_out_and_a_write_is_undetermined(proxy, client, keys):
