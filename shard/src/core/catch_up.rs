@@ -76,7 +76,9 @@ impl CatchUp {
     pub(crate) fn depends_on(&self, shard: &Shard, peer: &Peer) -> bool {
         let is_away = |member: &pinion_types::Peer| {
             let store = shard.0.regions.roster().store(member.store);
-            store.is_some_and(|store| !store.is_live) && !self.is_down(shard, member.store)
+            // A store that was away when this one started has given no sign of life.
+            store.map_or(member.store != shard.store(), |store| !store.is_live)
+                && !self.is_down(shard, member.store)
         };
         let is_behind = peer.needed_from().is_some_and(|from| {
             let log = shard.engine().log();
