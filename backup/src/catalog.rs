@@ -71,7 +71,7 @@ pub struct Summary {
     pub base: Option<BackupId>,
     /// The backups whose data files it uses.
     pub needs: Vec<BackupId>,
-    /// The number of its raw and transactional keys.
+    /// The number of its raw and transactional keys, without the records of leases.
     pub keys: u64,
     /// The size of all its pairs before compression, shared ones included.
     pub bytes: u64,
@@ -87,7 +87,8 @@ impl Summary {
             timestamp: Timestamp(manifest.start.timestamp),
             base: manifest.start.base,
             needs: manifest.needs().into_iter().collect(),
-            keys: sum(manifest.indexes().map(|index| index.keys)),
+            keys: sum(manifest.indexes().map(|index| index.keys))
+                .saturating_sub(manifest.lease_records()),
             bytes: sum(manifest.indexes().map(|index| index.bytes)),
             stored_bytes: sum(manifest.parts.iter().map(|part| part.stored_bytes)),
         }

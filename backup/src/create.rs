@@ -252,7 +252,7 @@ impl<'a> Backup<'a> {
         let pace = Pace::new(options.bytes_per_second);
         let source = Source {
             cluster,
-            snapshot: patiently(async || cluster.snapshot(at).await).await?,
+            snapshot: patiently(async || cluster.with_lease_records().snapshot(at).await).await?,
             destination,
             backup: start.id,
             base: base.map(|manifest| Base::new(Reader { destination, manifest })),

@@ -93,6 +93,7 @@ async fn follow_until(
     }
     let mut follower = Follower::begin(cluster, destination, options, observer).await?;
     let (range, from) = (WatchRange::txn(b"", b""), WatchFrom::After(follower.written));
+    let cluster = cluster.with_lease_records();
     let mut watcher = patiently(async || cluster.watch(&range, from.clone()).await).await?;
     let (mut backlog, mut stop, mut last_write) = (Backlog::new(observer), pin!(stop), now());
     let mut progress = (follower.complete, now());

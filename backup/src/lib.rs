@@ -10,7 +10,8 @@
 //! - A file is written once, as a whole, and is never changed.
 //! - A backup counts only once its manifest is written, which happens after all of its other files.
 //! - Every byte is checked before it is used.
-//! - Memory grows with the number of regions and files, not with the number of keys.
+//! - Memory grows with the number of regions and files, not with the number of keys. Only the
+//!   leases and the names of their keys are all in memory during a restore.
 //!
 //! docs/formats.md describes the files, and docs/decisions/0041-backups.md gives the reasons.
 
@@ -23,6 +24,7 @@ mod error;
 mod follow;
 mod format;
 mod history;
+mod leases;
 mod lineage;
 mod pace;
 mod progress;

@@ -7,11 +7,13 @@
 //!    borders of the backup's regions, and scatter.
 //! 4. Write the pairs, several indexes at a time.
 //! 5. For a later time, write the changes since the backup.
-//! 6. Let the borders go that could go in the old cluster, and remove the record.
+//! 6. Let the borders go that could go in the old cluster.
+//! 7. Write the leases, and remove the record.
 
 mod choice;
 mod existing;
 mod layout;
+mod leases;
 mod omissions;
 mod replay;
 mod target;
@@ -30,8 +32,11 @@ use crate::reader::{Reader, plain_bytes, windows};
 use crate::{BackupId, Destination, Error, Event, Summary, catalog};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use leases::Leases;
+use pinion_client::lease_record::is_reserved;
 use pinion_client::{Cluster, Timestamp, Zone};
 use replay::{Changed, Replay};
+use std::cell::Cell;
 use std::num::NonZeroUsize;
 use target::Target;
 use unfinished::UnfinishedRestore;
@@ -145,7 +150,8 @@ pub struct Restored {
 }
 
 /// Writes a backup into a cluster that has no keys in the restored range. Nobody else may write
-/// there meanwhile. Transactional keys get new commit timestamps.
+/// there meanwhile. Transactional keys get new commit timestamps, and leases their whole time to
+/// live.
 pub async fn restore(
     cluster: &Cluster,
     destination: &Destination,
@@ -167,9 +173,11 @@ pub async fn restore(
         Some(replay) if options.continues => replay.changed().await?,
         _ => Changed::default(),
     };
-    let restore = Restore { cluster, reader, target, options, observer, changed };
+    let has_met_leases = Cell::new(false);
+    let restore = Restore { cluster, reader, target, options, observer, changed, has_met_leases };
     let segments = restore.plan(&range).await?;
-    let left_out = omissions::find(cluster, reader, options).await?;
+    let mut leases = Leases::read(reader, options, &range).await?;
+    let mut left_out = omissions::find(cluster, reader, options).await?;
     let has_settings = options.settings && options.prefix.is_none() && options.zone.is_none();
     restore.configure(has_settings).await?;
     let record = UnfinishedRestore::new(manifest.id(), replay.as_ref().map(|it| it.until), options);
@@ -188,13 +196,18 @@ pub async fn restore(
     let (mut timestamp, mut replayed) = (Timestamp(manifest.start.timestamp), 0);
     if let Some(replay) = replay {
         let pace = Pace::new(options.bytes_per_second);
-        replayed = replay.apply(cluster, &pace, options.parallel, &restore.target).await?;
+        replayed =
+            replay.apply(cluster, &pace, options.parallel, &restore.target, &mut leases).await?;
         timestamp = replay.until;
     }
     cluster.finish_cleanups().await?;
     // Any earlier, the scheduler would merge the regions that are still empty.
     for (zone, borders) in &made {
         layout::release(cluster, *zone, borders, observer).await?;
+    }
+    left_out.extend(Box::pin(leases.restore(cluster, observer)).await?);
+    if restore.has_met_leases.get() && manifest.lease_records() == 0 {
+        left_out.push(leases::omission("an earlier release has made this backup"));
     }
     record.end(cluster).await?;
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));
@@ -210,6 +223,8 @@ struct Restore<'a> {
     observer: Observer<'a>,
     /// The transactional keys that a continued restore leaves to the changes.
     changed: Changed,
+    /// Whether there were records of leases among the pairs.
+    has_met_leases: Cell<bool>,
 }
 
 impl<'a> Restore<'a> {
@@ -230,8 +245,14 @@ impl<'a> Restore<'a> {
         Ok(())
     }
 
-    fn is_changed(&self, keyspace: Keyspace, key: &[u8]) -> bool {
-        keyspace == Keyspace::Transactional && self.changed.has_key(key)
+    /// Whether a pair of the backup is left to the changes, or to the step that writes the leases.
+    fn is_deferred(&self, keyspace: Keyspace, key: &[u8]) -> bool {
+        if keyspace != Keyspace::Transactional {
+            return false;
+        }
+        let is_record = is_reserved(key);
+        self.has_met_leases.update(|has_met| has_met || is_record);
+        is_record || self.changed.has_key(key)
     }
 
     /// The cluster's next pair that the changes cannot have written.
@@ -292,7 +313,7 @@ impl<'a> Restore<'a> {
                     }
                     Some((key, _)) => return Err(differs(key)),
                     None if missing.is_some() || pair.is_expired(now_ms) => {}
-                    None if self.is_changed(keyspace, pair.key) => {}
+                    None if self.is_deferred(keyspace, pair.key) => {}
                     None => missing = Some(pair.key.to_vec()),
                 }
             }
@@ -312,7 +333,7 @@ impl<'a> Restore<'a> {
         for chunks in windows(wanted) {
             let window = self.reader.window(chunks).await?;
             let mut pairs = window.pairs()?;
-            pairs.retain(|it| range.contains(it.key) && !self.is_changed(index.keyspace, it.key));
+            pairs.retain(|it| range.contains(it.key) && !self.is_deferred(index.keyspace, it.key));
             self.target.write(index.keyspace, pairs).await?;
             (self.observer)(Event::Advanced(plain_bytes(chunks)));
         }

@@ -10,7 +10,7 @@ use crate::pace::Pace;
 use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::retry::{is_passing, patiently};
-use crate::{BackupId, Destination, Error, Event};
+use crate::{BackupId, Destination, Error, Event, leases};
 use pinion_client::{Cluster, RawCursor, Snapshot, TxnRange, Zone};
 use std::time::Duration;
 
@@ -47,13 +47,13 @@ impl Source<'_> {
         let mut rest = Some(first);
         while let Some(range) = rest {
             let page = patiently(async || self.snapshot.scan_page(&range).await).await?;
+            rest = range.after(&page);
             let mut bytes = 0;
-            for found in &page.pairs {
+            for found in &leases::saved(&self.snapshot, page.pairs).await? {
                 let pair = Pair { key: &found.key, value: &found.value, expiry_ms: None };
                 bytes += pair.size_bytes();
                 writer.push(Keyspace::Transactional, pair).await?;
             }
-            rest = range.after(&page);
             (self.observer)(Event::Read(bytes as u64));
             self.pace.take(bytes).await;
         }

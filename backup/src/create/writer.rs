@@ -11,6 +11,7 @@ use crate::format::manifest::{IndexEntry, Part, Record as _};
 use crate::format::names::{DataFile, IndexName, PART_SUFFIX};
 use crate::format::{Keyspace, Kind, length};
 use crate::{BackupId, Destination, Error};
+use pinion_client::lease_record::is_reserved;
 use pinion_runtime::random_u64;
 
 /// A data file has this size at most, unless its only chunk is larger. It is written from memory.
@@ -73,6 +74,7 @@ impl<'a> PartWriter<'a> {
         }
         pair.append_to(&mut self.plain);
         self.keys += 1;
+        self.part.lease_records += u64::from(self.part.transactional && is_reserved(pair.key));
         Ok(())
     }
 

@@ -6,6 +6,7 @@
 //! one block for each time that it was full, and that is written out again if it is too much.
 
 use crate::format::changes::{Change, ChangeFile, Span};
+use crate::leases::is_saved;
 use crate::progress::Observer;
 use crate::spool::{Spool, Spooled};
 use crate::{Error, Event};
@@ -53,7 +54,7 @@ impl<'a> Backlog<'a> {
     /// Takes the next batch of the watch.
     pub(super) fn push(&mut self, batch: &WatchBatch) {
         let mark = self.mark;
-        for event in batch.events.iter().filter(|event| event.commit_ts > mark) {
+        for event in batch.events.iter().filter(|it| it.commit_ts > mark && is_saved(&it.key)) {
             let value =
                 if let EventKind::Put(value) = &event.kind { Some(&value[..]) } else { None };
             let (commit_ts, start_ts) = (event.commit_ts, event.start_ts);

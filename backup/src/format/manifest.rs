@@ -53,6 +53,9 @@ pub(crate) struct Part {
     pub(crate) needs: BTreeSet<BackupId>,
     /// Bytes of the data files and indexes that were written for it.
     pub(crate) stored_bytes: u64,
+    /// How many of its keys are records of leases.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(crate) lease_records: u64,
 }
 
 /// An index, and what its chunks contain.
@@ -114,6 +117,11 @@ impl Manifest {
         self.parts.iter().flat_map(|part| &part.needs).copied().collect()
     }
 
+    /// How many of its keys are records of leases.
+    pub(crate) fn lease_records(&self) -> u64 {
+        self.parts.iter().map(|part| part.lease_records).fold(0, u64::saturating_add)
+    }
+
     /// The indexes of a keyspace. If there are any, their ranges cover all keys.
     pub(crate) fn segments(&self, keyspace: Keyspace) -> Vec<Segment<'_>> {
         let indexes = || self.indexes().filter(|index| index.keyspace == keyspace);
@@ -161,4 +169,8 @@ impl Record for Manifest {
         }
         self.parts.iter().try_for_each(|part| part.check(backup))
     }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
 }

@@ -6,9 +6,10 @@
 //! All files are checked before the first write. The replay keeps copies of them from that check,
 //! and reads only those again for which it had no room.
 
+use super::leases::Leases;
 use super::target::{PAIR_OVERHEAD_BYTES, Target, refused};
 use crate::format::Keyspace;
-use crate::format::changes::{ChangeFile, Span};
+use crate::format::changes::{Change, ChangeFile, Span};
 use crate::format::manifest::Manifest;
 use crate::history::{History, time_of};
 use crate::pace::Pace;
@@ -18,6 +19,7 @@ use crate::spool::{Spool, Spooled};
 use crate::{Destination, Error};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_client::lease_record::is_reserved;
 use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
 use pinion_types::map::HashSet;
 use std::collections::BTreeMap;
@@ -118,9 +120,11 @@ impl<'a> Replay<'a> {
         Ok(Self { history, chain, kept, range: range.clone(), until })
     }
 
-    /// Gives the final state of each file to `take`, in their order.
+    /// Gives the final state of each file to `take`, in their order. Before that, `see` gets each
+    /// of its changes, also those of leases.
     async fn each_file(
         &self,
+        mut see: impl FnMut(&Change<'_>),
         mut take: impl AsyncFnMut(Vec<Last<'_>>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let spans = self.chain.iter().map(|(_, span)| *span);
@@ -135,9 +139,9 @@ impl<'a> Replay<'a> {
                 }
             };
             let mut changes = file.changes().expect("the file was checked when it was read");
-            changes.retain(|it| {
-                *after < it.commit_ts && it.commit_ts <= self.until && self.range.contains(it.key)
-            });
+            changes.retain(|it| *after < it.commit_ts && it.commit_ts <= self.until);
+            changes.iter().for_each(&mut see);
+            changes.retain(|it| self.range.contains(it.key) && !is_reserved(it.key));
             let mut last = BTreeMap::new();
             last.extend(changes.iter().map(|change| (change.key, change.value)));
             take(last.into_iter().collect()).await?;
@@ -154,16 +158,18 @@ impl<'a> Replay<'a> {
             }
             Ok(())
         };
-        self.each_file(note).await.map(|()| changed)
+        self.each_file(|_| {}, note).await.map(|()| changed)
     }
 
     /// Writes the changes, with so many transactions at a time. Returns how many it has written.
+    /// It brings `leases` to the same time.
     pub(super) async fn apply(
         &self,
         cluster: &Cluster,
         pace: &Pace,
         parallel: usize,
         target: &Target<'_>,
+        leases: &mut Leases,
     ) -> Result<u64, Error> {
         let mut count = 0;
         let write = async |changes: Vec<Last<'_>>| {
@@ -180,7 +186,7 @@ impl<'a> Replay<'a> {
                 .try_for_each_concurrent(parallel, &write)
                 .await
         };
-        self.each_file(write).await.map(|()| count)
+        self.each_file(|change| leases.note(change), write).await.map(|()| count)
     }
 }
 

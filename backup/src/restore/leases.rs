@@ -1,0 +1,157 @@
+//! Restoring leases.
+//!
+//! The restore works out in memory which keys belong to which lease, and writes the records after
+//! all keys. So each member is later than its key, however the replay has merged transactions. A
+//! lease is one transaction that may be repeated: a keeper never finds a part of one.
+
+use super::{Omission, RestoreOptions, within};
+use crate::format::Keyspace;
+use crate::format::changes::Change;
+use crate::progress::Observer;
+use crate::range::KeyRange;
+use crate::reader::{Reader, windows};
+use crate::retry::patiently;
+use crate::{Error, Event};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_client::lease_record::{END, PREFIX, Record};
+use pinion_client::{
+    Cluster, Error as ClientError, LeaseId, Operation, Timestamp, Transaction, TxnOptions, Zone,
+};
+use std::collections::BTreeMap;
+
+/// Leases that are written at the same time.
+const WRITES_MAX: usize = 32;
+
+/// The leases of the old cluster at one time.
+#[derive(Default)]
+pub(super) struct Leases {
+    old_cluster: u64,
+    /// The keys that are restored.
+    range: KeyRange,
+    grants: BTreeMap<LeaseId, Vec<u8>>,
+    /// The keys of the range that belong to a lease, and since when.
+    members: BTreeMap<Vec<u8>, (LeaseId, Timestamp)>,
+}
+
+/// Says that leases are not restored, and why.
+pub(super) fn omission(why: &str) -> Omission {
+    let text = format!("the leases are not restored, so their keys do not expire: {why}");
+    Omission { kind: "leases", text }
+}
+
+impl Leases {
+    /// Reads the leases of a backup.
+    pub(super) async fn read(
+        reader: Reader<'_>,
+        options: &RestoreOptions,
+        range: &KeyRange,
+    ) -> Result<Self, Error> {
+        let (manifest, records) = (reader.manifest, KeyRange::new(PREFIX, END));
+        let mut leases =
+            Self { old_cluster: manifest.start.cluster, range: range.clone(), ..Self::default() };
+        if manifest.lease_records() == 0 || options.zone == Some(Zone::Raw) {
+            return Ok(leases);
+        }
+        for segment in manifest.segments(Keyspace::Transactional) {
+            let Some(range) = segment.range.intersection(&records) else { continue };
+            let chunks = reader.index(segment.index).await?;
+            for chunks in windows(within(&chunks, &range)) {
+                for pair in reader.window(chunks).await?.pairs()? {
+                    leases.set(pair.key, Some(pair.value), Timestamp::ZERO);
+                }
+            }
+        }
+        Ok(leases)
+    }
+
+    /// Takes the next change after the backup into account.
+    pub(super) fn note(&mut self, change: &Change<'_>) {
+        self.set(change.key, change.value, change.commit_ts);
+    }
+
+    fn set(&mut self, key: &[u8], value: Option<&[u8]>, commit_ts: Timestamp) {
+        match (Record::parse(key), value) {
+            (Some(Record::Grant(id)), Some(grant)) => drop(self.grants.insert(id, grant.to_vec())),
+            (Some(Record::Grant(id)), None) => drop(self.grants.remove(&id)),
+            (Some(Record::Member(id, key)), Some(_)) if self.range.contains(key) => {
+                self.members.insert(key.to_vec(), (id, commit_ts));
+            }
+            (None, _) if self.members.get(key).is_some_and(|(_, since)| *since < commit_ts) => {
+                self.members.remove(key);
+            }
+            // A member is deleted only with its key, or after the key has left.
+            _ => {}
+        }
+    }
+
+    /// Writes the leases, and tells the keeper of them. A prefix takes only the leases of its keys.
+    pub(super) async fn restore(
+        &self,
+        cluster: &Cluster,
+        observer: Observer<'_>,
+    ) -> Result<Option<Omission>, Error> {
+        let mut all = BTreeMap::<LeaseId, Vec<&[u8]>>::new();
+        if self.has_all_keys() {
+            all.extend(self.grants.keys().map(|id| (*id, Vec::new())));
+        }
+        for (key, (id, _)) in &self.members {
+            all.entry(*id).or_default().push(key);
+        }
+        if all.is_empty() {
+            return Ok(None);
+        }
+        let writes = stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys));
+        let ids: Vec<_> = match writes.buffer_unordered(WRITES_MAX).try_collect().await {
+            Err(ClientError::Denied(_)) => {
+                return Ok(Some(omission("an administrator can add them with --continue")));
+            }
+            ids => ids?,
+        };
+        if let count @ 1.. = ids.iter().filter(|id| !all.contains_key(id)).count() {
+            observer(Event::Notice(format!(
+                "some leases ({count}) have ended in this cluster; their keys have new ones, and \
+                 are deleted after the same time to live"
+            )));
+        }
+        cluster.finish_cleanups().await?;
+        patiently(async || cluster.reload_leases().await).await?;
+        Ok(None)
+    }
+
+    fn has_all_keys(&self) -> bool {
+        self.range == KeyRange::default()
+    }
+
+    /// Adds keys to a lease, which the cluster may have already. Returns the id that it has there.
+    /// A lease that had ended gets no grant, so the keeper deletes its keys.
+    async fn write(
+        &self,
+        cluster: &Cluster,
+        old: LeaseId,
+        keys: &[&[u8]],
+    ) -> Result<LeaseId, ClientError> {
+        // The end of a lease is final in a cluster that serves: its lock may have a new holder.
+        let revived = match !self.has_all_keys() && self.old_cluster == cluster.id() {
+            true => patiently(async || cluster.timestamp().await).await?.0.into(),
+            false => old,
+        };
+        let work = async |transaction: &Transaction| {
+            let mut id = old;
+            if let Some(grant) = self.grants.get(&old)
+                && transaction.get(&Record::Grant(old).key()).await?.is_none()
+            {
+                id = revived;
+                transaction.put(&Record::Grant(id).key(), grant)?;
+            }
+            let members: Vec<_> = keys.iter().map(|key| Record::Member(id, key).key()).collect();
+            let found = transaction.batch_get(&members).await?;
+            // A member that is there may be earlier than its restored key.
+            members.iter().try_for_each(|member| transaction.put(member, b""))?;
+            if let new @ 1.. = found.iter().map(|it| i64::from(it.is_none())).sum::<i64>() {
+                transaction.compute(&Record::Count(id).key(), Operation::add(new))?;
+            }
+            Ok(id)
+        };
+        patiently(async || cluster.transact(TxnOptions::default(), &work).await).await
+    }
+}
