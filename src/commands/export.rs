@@ -108,9 +108,11 @@ impl Plan {
             }
             Source::Txn(snapshot) => {
                 let barrier = Barrier::new(client, snapshot.read_ts());
-                let ended = signals
-                    .cancel(barrier.hold(Box::pin(self.copy_txn(snapshot, &mut writer))))
-                    .await;
+                let copy = async {
+                    omissions::warn_of_leases(client).await;
+                    self.copy_txn(snapshot, &mut writer).await
+                };
+                let ended = signals.cancel(barrier.hold(Box::pin(copy))).await;
                 barrier.release().await;
                 ended
             }

@@ -1,4 +1,4 @@
-//! What an export of raw keys leaves out: times to live, and the keys of the other families.
+//! What an export leaves out: times to live, the keys of the other families, and leases.
 
 use crate::failure::warn;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -72,4 +72,14 @@ pub(super) async fn warn_of_families(
         }
     }
     Ok(())
+}
+
+/// Warns if the client sees any lease. An export also works where the stores know no leases.
+pub(super) async fn warn_of_leases(client: &Cluster) {
+    if client.leases().await.is_ok_and(|leases| !leases.is_empty()) {
+        warn(
+            "warning: leases are not exported, so their keys do not expire after an import; \
+             `pinion backup` keeps them",
+        );
+    }
 }
