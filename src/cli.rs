@@ -5,6 +5,8 @@ pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod export;
 pub(crate) mod file;
+pub(crate) mod lease;
+pub(crate) mod lock;
 pub(crate) mod raw;
 pub(crate) mod security;
 pub(crate) mod server;
@@ -61,6 +63,20 @@ pub(crate) enum Mode {
     /// from the cluster, 4 another transaction was in the way: run it again, 5 it is not known
     /// whether the transaction is committed: ask with `pinion txn outcome`.
     Txn(TxnArguments),
+    /// Grants, prolongs, revokes and shows leases. The keys of a lease are deleted when it ends.
+    ///
+    /// Exit status: 0 done, 1 the lease has ended, 2 wrong usage, 3 an error from the cluster or
+    /// the lease is another user's, 5 it is not known whether the lease is revoked.
+    Lease(lease::LeaseArguments),
+    /// Waits for a lock, and runs a command while it holds the lock.
+    ///
+    /// The command finds the fencing number in PINION_FENCE, and the lock's lease in PINION_LEASE.
+    /// If the lock is lost, the command and its children get SIGTERM, and SIGKILL 2 s later.
+    ///
+    /// Exit status: that of the command, or 128 plus its signal; 2 wrong usage, 3 an error from the
+    /// cluster or the lock was lost, 4 somebody else holds the lock, 126 the command cannot be run,
+    /// 127 it is not found.
+    Lock(lock::LockArguments),
     /// Runs raw calls and transactions that are typed at a prompt, or read from a script.
     ///
     /// `help` at the prompt lists the commands. A script is checked as a whole before it runs, and

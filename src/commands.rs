@@ -12,6 +12,8 @@ pub(crate) mod export;
 pub(crate) mod import;
 pub(crate) mod init;
 pub(crate) mod inspect;
+pub(crate) mod lease;
+pub(crate) mod lock;
 pub(crate) mod manual;
 mod printer;
 pub(crate) mod raw;

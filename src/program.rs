@@ -7,6 +7,9 @@ use std::process::ExitCode;
 
 /// Does what the process's arguments say. Only the binary calls this.
 pub fn run_program() -> ExitCode {
+    if let Some(ended) = commands::lock::guard::run_if_asked() {
+        return ended.unwrap_or_else(|error| failure::report(&error));
+    }
     let matches = cli::spelling::lenient(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     run(cli.mode).unwrap_or_else(|error| failure::report(&error))
@@ -19,6 +22,8 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Demo(arguments) => commands::demo::run(&arguments),
         Mode::Raw(arguments) => commands::raw::run(&arguments),
         Mode::Txn(arguments) => commands::txn::run(&arguments),
+        Mode::Lease(arguments) => commands::lease::run(arguments),
+        Mode::Lock(arguments) => commands::lock::run(arguments),
         Mode::Shell(arguments) => commands::shell::run(&arguments),
         Mode::Watch(arguments) => commands::watch::run(&arguments),
         Mode::Export(arguments) => commands::export::run(&arguments),

@@ -1,8 +1,10 @@
 //! Options of `pinion shell`, and the commands of its lines.
 
-use super::raw::{Bytes, ConnectArguments, RawCommand, family};
+use super::lease::LeaseCommand;
+use super::raw::{Bytes, ConnectArguments, RangeArguments, RawCommand, family};
 use super::txn::TxnCommand;
 use clap::{Args, Parser, Subcommand};
+use pinion_client::LeaseId;
 use pinion_types::ColumnFamily;
 use std::path::PathBuf;
 
@@ -67,6 +69,25 @@ pub(crate) enum ShellCommand {
     Lock {
         /// The key.
         key: Bytes,
+    },
+    /// Locks the first keys of a range that nobody has locked, and prints them with their values.
+    LockFree {
+        #[command(flatten)]
+        range: RangeArguments,
+        /// Keys at most, up to 256.
+        #[arg(long, default_value_t = 1, value_name = "N")]
+        #[arg(value_parser = clap::value_parser!(u16).range(1..=256))]
+        limit: u16,
+    },
+    /// Makes the commit fail unless this lease still lives.
+    DemandLease {
+        /// The lease.
+        id: LeaseId,
+    },
+    /// Grants, prolongs, revokes and shows leases. That is never part of a transaction.
+    Lease {
+        #[command(subcommand)]
+        command: LeaseCommand,
     },
     #[command(flatten)]
     Txn(TxnCommand),

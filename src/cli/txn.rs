@@ -3,6 +3,7 @@
 use super::file::FileArguments;
 use super::raw::{Bytes, ConnectArguments, RangeArguments};
 use clap::{Args, Subcommand};
+use pinion_client::LeaseId;
 use std::time::Duration;
 
 /// Options of `pinion txn`.
@@ -68,6 +69,9 @@ pub(crate) enum TxnCommand {
         /// The value; `-` reads it from standard input.
         #[arg(allow_negative_numbers = true)]
         value: Bytes,
+        /// The key is deleted when this lease ends, unless it is written again before.
+        #[arg(long, value_name = "ID")]
+        lease: Option<LeaseId>,
     },
     /// Removes a key.
     Delete {

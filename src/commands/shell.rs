@@ -10,9 +10,11 @@ mod terminal;
 mod words;
 
 use super::connection::block_on;
+use super::signals::{Signals, die_of};
 use super::text::Notation;
 use crate::cli::shell::ShellArguments;
 use session::Session;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use statement::Parser;
 use std::io::IsTerminal as _;
 use std::path::Path;
@@ -29,11 +31,21 @@ pub(crate) fn run(arguments: &ShellArguments) -> anyhow::Result<ExitCode> {
     let arguments = arguments.clone();
     block_on(async move {
         let mut session = Session::open(arguments.connection, notation).await?;
-        let ended = match script {
-            Some(script) => script.run(&mut session).await,
-            None => terminal::run(&mut session, parser, arguments.history).await,
+        // At a terminal, Ctrl-C cancels only one statement.
+        let ends: &[i32] =
+            if script.is_some() { &[SIGINT, SIGTERM, SIGHUP] } else { &[SIGTERM, SIGHUP] };
+        let signals = Signals::delay(ends)?;
+        let work = async {
+            match script {
+                Some(script) => script.run(&mut session).await,
+                None => terminal::run(&mut session, parser, arguments.history).await,
+            }
         };
+        let ended = signals.cancel(Box::pin(work)).await;
         session.close().await;
-        ended.map(|()| ExitCode::SUCCESS)
+        match signals.take().map_or(ended, Err) {
+            Ok(ended) => ended.map(|()| ExitCode::SUCCESS),
+            Err(signal) => Ok(die_of(signal)),
+        }
     })
 }

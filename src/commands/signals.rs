@@ -1,14 +1,19 @@
 //! Lets a signal cancel a future, so that a command can clean up.
 
+use crate::exit;
 use anyhow::Context as _;
 use futures_util::future::{Either, select};
 use pinion_runtime::sleep;
+use signal_hook::low_level::emulate_default_handler;
 use std::pin::pin;
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(50);
+/// How long a delayed signal waits for the command to clean up.
+const DELAY_MAX: Duration = Duration::from_secs(3);
 
 /// The number of the last signal that has arrived, or 0.
 pub(super) struct Signals(Arc<AtomicUsize>);
@@ -22,6 +27,24 @@ impl Signals {
                 .context("cannot receive signals")?;
         }
         Ok(Self(arrived))
+    }
+
+    /// From now on, these signals end the process only after a short time, in which it can free
+    /// its locks. They do so even if the command is stuck in a write to a pipe.
+    #[expect(clippy::disallowed_methods, reason = "the thread that sleeps is no core")]
+    pub(super) fn delay(signals: &[i32]) -> anyhow::Result<Self> {
+        let signals: Vec<_> = signals.iter().copied().filter(|it| !is_ignored(*it)).collect();
+        let mut arrivals =
+            signal_hook::iterator::Signals::new(&signals).context("cannot receive signals")?;
+        let end_later = move || {
+            if let Some(signal) = arrivals.forever().next() {
+                std::thread::sleep(DELAY_MAX);
+                die_of(signal);
+            }
+        };
+        let thread = std::thread::Builder::new().name("signals".to_owned());
+        thread.spawn(end_later).context("cannot receive signals")?;
+        Self::catch(&signals)
     }
 
     /// Returns the signal that has arrived, and forgets it.
@@ -45,4 +68,19 @@ impl Signals {
             Either::Right((signal, _)) => Err(signal),
         }
     }
+}
+
+/// Ends the process by a signal. A shell stops a loop only if its child dies of the signal.
+pub(super) fn die_of(signal: i32) -> ExitCode {
+    drop(emulate_default_handler(signal));
+    ExitCode::from(exit::ERROR)
+}
+
+/// Whether the process ignores a signal, as it does SIGHUP under `nohup`.
+#[expect(clippy::disallowed_methods, reason = "the kernel answers from memory")]
+pub(super) fn is_ignored(signal: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = mask.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok());
+    mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
 }

@@ -9,6 +9,7 @@ pub(super) use step::Step;
 use super::connection::block_on;
 use super::printer::{Printer, json_line, line, warn_of_limit};
 use super::raw::value_argument;
+use super::signals::{Signals, die_of};
 use super::text::{self, Notation};
 use crate::cli::exit;
 use crate::cli::raw::{ConnectArguments, Output, RangeArguments};
@@ -16,10 +17,11 @@ use crate::cli::txn::{AtArguments, TxnArguments, TxnCommand};
 use crate::failure::{Failure, warn};
 use anyhow::{Context as _, ensure};
 use pinion_client::{
-    Cluster, ComputeError, Error, GcBarrier, Operation, Refusal, SafePointsReport, Timestamp,
-    Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
+    Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, Refusal, SafePointsReport,
+    Timestamp, Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
 };
 use serde_json::json;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::os::unix::ffi::OsStrExt as _;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -38,10 +40,15 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
     block_on(async move {
         let call = Call::open(&arguments.connection, notation).await?;
         let is_write = matches!(request, Request::Run(_) | Request::DeleteRange(..));
-        let ended = call.run(request).await;
-        if is_write {
+        let work = Box::pin(call.run(request));
+        let ended = if is_write {
+            let signals = Signals::delay(&[SIGINT, SIGTERM, SIGHUP])?;
+            let ended = signals.cancel(work).await;
             call.finish_cleanups().await;
-        }
+            signals.take().map_or(ended, Err).unwrap_or_else(|signal| Ok(die_of(signal)))
+        } else {
+            work.await
+        };
         ended.map_err(|error| explain(error, &arguments.connection, notation))
     })
 }
@@ -55,8 +62,10 @@ pub(super) fn explain(
     let (status, advice) = match error.downcast_ref::<Error>() {
         Some(
             Error::Txn(TxnRefusal::ConditionFailed(_))
+            | Error::Lease(LeaseError::Ended(_))
             | Error::Compute(ComputeError::OutOfBounds { .. }),
         ) => (exit::NOT_FOUND, String::new()),
+        Some(Error::LockHeld(_)) => (exit::AGAIN, String::new()),
         Some(Error::TxnUndetermined { start_ts, primary }) => {
             let store = &connection.connect;
             let hex = if notation == Notation::Hex { " --hex" } else { "" };
@@ -122,10 +131,10 @@ impl Request {
             TxnCommand::Get { key, at, exact } => {
                 Self::Get { key: notation.argument(key)?, at: *at, exact: *exact }
             }
-            TxnCommand::Put { key, value } => Self::Run(vec![Step::Put(
-                notation.argument(key)?,
-                value_argument(value, notation)?,
-            )]),
+            TxnCommand::Put { key, value, lease } => {
+                let (key, value) = (notation.argument(key)?, value_argument(value, notation)?);
+                Self::Run(vec![Step::put(key, value, *lease)])
+            }
             TxnCommand::Delete { key } => Self::Run(vec![Step::Delete(notation.argument(key)?)]),
             TxnCommand::DeleteRange { start, end, prefix } => {
                 let (start, end, prefix) = (start.clone(), end.clone(), prefix.clone());

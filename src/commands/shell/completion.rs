@@ -148,6 +148,8 @@ mod tests {
         assert_eq!(offered("", "r"), "raw resolve rollback ");
         assert_eq!(offered("help raw", "d"), "delete delete-range ");
         assert_eq!(offered("raw scan", "--k"), "--keys-only ");
+        assert_eq!(offered("lease", "k"), "keep-alive ");
+        assert_eq!(offered("put a 1", "--l"), "--lease ");
         assert_eq!(offered("get a", "--e"), "");
     }
 

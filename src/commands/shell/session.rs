@@ -4,11 +4,11 @@ use super::statement::Statement;
 use crate::cli::exit;
 use crate::cli::raw::{ConnectArguments, Output};
 use crate::commands::printer::{Printer, json_line, line};
-use crate::commands::raw;
 use crate::commands::signals::Signals;
 use crate::commands::text::{Notation, after};
 use crate::commands::txn::{self, Request, Step};
-use crate::failure::Failure;
+use crate::commands::{lease, raw};
+use crate::failure::{Failure, warn};
 use anyhow::{Context as _, bail, ensure};
 use pinion_client::{At, Error, Scan, Transaction, TxnRange};
 use pinion_types::ColumnFamily;
@@ -122,7 +122,24 @@ impl Session {
                 let value = locked.inspect_err(|_| self.state = State::Failed)?.remove(0);
                 self.call.printer.value(&key, value.as_deref(), false)?;
             }
-            (Statement::Txn(_) | Statement::Within(_) | Statement::Lock(_), _) => {
+            (Statement::LockFree(range), State::Open(open)) => {
+                let locked = open.transaction.lock_free(&range).await;
+                let pairs = locked.inspect_err(|_| self.state = State::Failed)?;
+                if pairs.is_empty() {
+                    warn("the range has no free key");
+                }
+                for (key, value) in pairs {
+                    self.call.printer.pair(&key, &value, false)?;
+                }
+            }
+            (Statement::Lease(command), _) => lease::answer(&self.call, command).await?,
+            (
+                Statement::Txn(_)
+                | Statement::LockFree(_)
+                | Statement::Within(_)
+                | Statement::Lock(_),
+                _,
+            ) => {
                 bail!("the transaction has failed; `rollback` ends it")
             }
         }

@@ -1,6 +1,7 @@
 //! Parses a line of the shell. Its commands are those of `pinion txn` and `pinion raw`.
 
 use super::words;
+use crate::cli::lease::LeaseCommand;
 use crate::cli::raw::RawCommand;
 use crate::cli::shell::{BeginArguments, Line, ShellCommand};
 use crate::cli::spelling::lenient;
@@ -11,12 +12,15 @@ use crate::commands::{raw, txn};
 use anyhow::{anyhow, bail, ensure};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
+use pinion_client::TxnRange;
 use pinion_types::ColumnFamily;
 
 /// What a line asks for, with its keys and values as bytes.
 pub(super) enum Statement {
     Begin(BeginArguments),
     Lock(Vec<u8>),
+    LockFree(TxnRange),
+    Lease(LeaseCommand),
     Commit,
     Rollback,
     /// A step that means something only in a transaction.
@@ -32,6 +36,7 @@ impl Statement {
     pub(super) fn may_write(&self) -> bool {
         match self {
             Self::Commit | Self::Txn(txn::Request::Run(_) | txn::Request::DeleteRange(..)) => true,
+            Self::Lease(command) => matches!(command, LeaseCommand::Revoke { .. }),
             Self::Raw(_, request) => request.is_write(),
             _ => false,
         }
@@ -40,7 +45,10 @@ impl Statement {
     /// Whether it reads or writes through the open transaction.
     pub(super) fn uses_transaction(&self) -> bool {
         match self {
-            Self::Lock(_) | Self::Within(_) | Self::Txn(txn::Request::Run(_)) => true,
+            Self::Lock(_)
+            | Self::LockFree(_)
+            | Self::Within(_)
+            | Self::Txn(txn::Request::Run(_)) => true,
             Self::Txn(txn::Request::Get { at, .. } | txn::Request::Scan { at, .. }) => {
                 at.is_default()
             }
@@ -54,7 +62,10 @@ impl Statement {
             (Self::Begin(_), true) => {
                 bail!("a transaction is open already; commit or rollback first")
             }
-            (Self::Commit | Self::Rollback | Self::Within(_) | Self::Lock(_), false) => {
+            (
+                Self::Commit | Self::Rollback | Self::Within(_) | Self::Lock(_) | Self::LockFree(_),
+                false,
+            ) => {
                 bail!("no transaction is open; `begin` opens one")
             }
             (Self::Raw(_, request), true) if request.is_write() => {
@@ -62,6 +73,9 @@ impl Statement {
             }
             (Self::Txn(txn::Request::DeleteRange(..)), true) => {
                 bail!("delete-range cannot be part of a transaction; commit or rollback first")
+            }
+            (Self::Lease(LeaseCommand::Revoke { .. }), true) => {
+                bail!("a revocation cannot be part of a transaction; commit or rollback first")
             }
             _ => Ok(()),
         }
@@ -86,7 +100,7 @@ impl Parser {
         // Only the parser's own `help` takes further commands.
         let names = match first.to_ascii_lowercase().as_str() {
             "help" => words.len(),
-            "raw" => 2,
+            "raw" | "lease" => 2,
             _ => 1,
         };
         let is_name = |word: &&mut String| !word.starts_with('-');
@@ -99,7 +113,7 @@ impl Parser {
         match matches.and_then(|matches| Line::from_arg_matches(&matches)) {
             Ok(line) => self.statement(line.command).map(Some),
             Err(error) if is_help(&error) => Ok(Some(Statement::Help(error.to_string()))),
-            Err(error) => Err(anyhow!(explain(&error))),
+            Err(error) => Err(anyhow!(explain(&error, &words[0]))),
         }
     }
 
@@ -108,6 +122,15 @@ impl Parser {
         Ok(match command {
             ShellCommand::Begin(options) => Statement::Begin(options),
             ShellCommand::Lock { key } => Statement::Lock(notation.argument(&key)?),
+            ShellCommand::LockFree { range, limit } => {
+                let (start, end) = notation.range(&range)?;
+                Statement::LockFree(TxnRange::new(&start, &end).limit(limit.into()))
+            }
+            ShellCommand::DemandLease { id } => Statement::Within(Step::DemandLease(id)),
+            ShellCommand::Lease { command: LeaseCommand::KeepAlive { ids, .. } } => {
+                Statement::Lease(LeaseCommand::KeepAlive { ids, once: true })
+            }
+            ShellCommand::Lease { command } => Statement::Lease(command),
             ShellCommand::Commit => Statement::Commit,
             ShellCommand::Rollback => Statement::Rollback,
             ShellCommand::Exit => Statement::Exit,
@@ -132,12 +155,16 @@ impl Parser {
 pub(super) fn grammar() -> Command {
     fn adapt(command: Command) -> Command {
         let is_hidden = matches!(command.get_name(), "run" | "batch-put");
+        let command = match command.get_name() {
+            "keep-alive" => command.about("Prolongs leases once"),
+            _ => command,
+        };
         command.hide(is_hidden).mut_subcommands(adapt).mut_args(adapt_argument)
     }
     fn adapt_argument(argument: Arg) -> Arg {
         let takes_value = argument.get_action().takes_values();
         match argument.get_id().as_str() {
-            "exact" => argument.hide(true),
+            "exact" | "once" => argument.hide(true),
             "value" => argument.help("The value"),
             _ => argument,
         }
@@ -151,13 +178,13 @@ fn is_help(error: &clap::Error) -> bool {
 }
 
 /// The parser's message, without its advice for the command line.
-fn explain(error: &clap::Error) -> String {
+fn explain(error: &clap::Error, command: &str) -> String {
     if let Some(name) = error.get(ContextKind::InvalidSubcommand) {
         let similar = error.get(ContextKind::SuggestedSubcommand).map(ToString::to_string);
         return unknown(&name.to_string(), similar.as_deref());
     }
     if error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand {
-        return "`raw` needs a command; `help raw` lists them".to_owned();
+        return format!("`{command}` needs a command; `help {command}` lists them");
     }
     let text = error.to_string();
     let is_advice = |line: &str| line.starts_with("For more") || line.starts_with("tip: to pass");

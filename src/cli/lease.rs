@@ -1,0 +1,59 @@
+//! Options of `pinion lease`.
+
+use super::raw::ConnectArguments;
+use clap::{Args, Subcommand};
+use pinion_client::LeaseId;
+use std::time::Duration;
+
+/// Options of `pinion lease`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct LeaseArguments {
+    /// How to reach the store.
+    #[command(flatten)]
+    pub(crate) connection: ConnectArguments,
+    /// Keys are printed in hexadecimal.
+    #[arg(long, global = true, env = "PINION_HEX")]
+    pub(crate) hex: bool,
+    /// What to do.
+    #[command(subcommand)]
+    pub(crate) command: LeaseCommand,
+}
+
+/// What `pinion lease` can be asked to do.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum LeaseCommand {
+    /// Makes a lease, and prints its id.
+    Grant {
+        /// How long it lives without a keep-alive: 1s to 30d.
+        #[arg(value_parser = ttl)]
+        ttl: Duration,
+    },
+    /// Prolongs leases again and again, until it is stopped or one of them has ended.
+    KeepAlive {
+        /// The leases.
+        #[arg(required = true, value_name = "ID")]
+        ids: Vec<LeaseId>,
+        /// Prolongs them once, and ends.
+        #[arg(long)]
+        once: bool,
+    },
+    /// Ends a lease, and deletes its keys.
+    Revoke {
+        /// The lease.
+        id: LeaseId,
+    },
+    /// Prints a lease as `list` does, and then its keys.
+    Show {
+        /// The lease.
+        id: LeaseId,
+    },
+    /// Prints the leases that you may use: id, time to live, time left, owner.
+    List,
+}
+
+/// The time to live of a lease.
+pub(super) fn ttl(text: &str) -> Result<Duration, String> {
+    let ttl = super::duration(text)?;
+    let is_possible = (Duration::from_secs(1)..=Duration::from_hours(30 * 24)).contains(&ttl);
+    is_possible.then_some(ttl).ok_or_else(|| "a lease lives for 1s to 30d".to_owned())
+}

@@ -1,0 +1,108 @@
+//! `pinion lease`: grants, prolongs, revokes and shows leases.
+
+use super::connection::block_on;
+use super::printer::{Printer, json_line, line};
+use super::text::{Notation, name};
+use super::txn::{Call, explain};
+use crate::cli::lease::{LeaseArguments, LeaseCommand};
+use crate::cli::raw::Output;
+use crate::failure::warn;
+use pinion_client::{Error, LeaseId, LeaseInfo};
+use pinion_runtime::{now, sleep};
+use serde_json::{Value, json};
+use std::process::ExitCode;
+use std::time::Duration;
+
+/// The pause after a keep-alive without an answer.
+const AFTER_FAILURE: Duration = Duration::from_millis(200);
+
+/// Runs the mode.
+pub(crate) fn run(arguments: LeaseArguments) -> anyhow::Result<ExitCode> {
+    let LeaseArguments { connection, hex, command } = arguments;
+    let notation = Notation::new(hex);
+    block_on(async move {
+        let call = Call::open(&connection, notation).await?;
+        let ended = answer(&call, command).await;
+        call.finish_cleanups().await;
+        ended.map(|()| ExitCode::SUCCESS).map_err(|error| explain(error, &connection, notation))
+    })
+}
+
+/// Does a command, and prints its answer.
+pub(super) async fn answer(call: &Call, command: LeaseCommand) -> anyhow::Result<()> {
+    let Call { client, printer, .. } = call;
+    match command {
+        LeaseCommand::Grant { ttl } => {
+            let id = client.grant_lease(ttl).await?;
+            match printer.output {
+                Output::Json => json_line(&grant_json(id, ttl)),
+                Output::Plain => line(id.to_string().as_bytes()),
+            }
+        }
+        LeaseCommand::KeepAlive { ids, once } => keep_alive(call, &ids, once).await,
+        LeaseCommand::Revoke { id } => {
+            client.revoke_lease(id).await?;
+            printer.done().map(drop)
+        }
+        LeaseCommand::Show { id } => print(printer, &client.describe_lease(id).await?, true),
+        LeaseCommand::List => {
+            client.leases().await?.iter().try_for_each(|lease| print(printer, lease, false))
+        }
+    }
+}
+
+/// Prolongs leases after each third of the shortest time to live. It prints only the first answer:
+/// a pipe that nobody reads must not stop it.
+async fn keep_alive(call: &Call, ids: &[LeaseId], once: bool) -> anyhow::Result<()> {
+    let (mut sent, mut every) = (now(), Duration::MAX);
+    for state in call.client.keep_alive(ids).await? {
+        let lease = state.map_err(Error::Lease)?;
+        every = every.min(lease.ttl / 3);
+        print(&call.printer, &lease, false)?;
+    }
+    if once {
+        return Ok(());
+    }
+    let mut pause = every;
+    loop {
+        sleep(pause.saturating_sub(sent.elapsed())).await;
+        sent = now();
+        pause = match call.client.keep_alive(ids).await {
+            Ok(states) => {
+                states.into_iter().try_for_each(|state| state.map(drop)).map_err(Error::Lease)?;
+                every
+            }
+            // Leases outlast a time in which the whole cluster is away.
+            Err(
+                error @ (Error::TimedOut { .. }
+                | Error::Unreachable { .. }
+                | Error::Undetermined(_)),
+            ) => {
+                warn(format_args!("still trying to prolong: {error}"));
+                AFTER_FAILURE
+            }
+            Err(error) => return Err(error.into()),
+        };
+    }
+}
+
+fn print(printer: &Printer, lease: &LeaseInfo, with_keys: bool) -> anyhow::Result<()> {
+    let LeaseInfo { id, ttl, left, owner, keys, .. } = lease;
+    let owner = Some(owner.as_str()).filter(|owner| !owner.is_empty());
+    if printer.output == Output::Json {
+        let mut object = grant_json(*id, *ttl);
+        object["left_ms"] = json!(left.as_millis());
+        object["owner"] = json!(owner);
+        if with_keys {
+            object["keys"] = keys.iter().map(|key| printer.show(key)).collect();
+        }
+        return json_line(&object);
+    }
+    let (ttl, left, owner) = (ttl.as_millis(), left.as_millis(), name(owner.unwrap_or("-")));
+    line(format!("{id}\t{ttl}ms\t{left}ms\t{owner}").as_bytes())?;
+    keys.iter().try_for_each(|key| line(printer.show(key).as_bytes()))
+}
+
+fn grant_json(id: LeaseId, ttl: Duration) -> Value {
+    json!({"id": u64::from(id), "id_string": id.to_string(), "ttl_ms": ttl.as_millis()})
+}
