@@ -3,6 +3,7 @@
 mod bad_input;
 mod choice;
 mod follow;
+mod leases;
 mod left_out;
 
 use super::cluster::{cluster, three};
@@ -16,27 +17,27 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 /// A command that runs in `home`, with nothing in its environment but the store's address.
-fn command(home: &Path, server: &Server, line: &str) -> Command {
+pub(super) fn command(home: &Path, server: &Server, line: &str) -> Command {
     let mut command = Command::new(PINION);
     command.args(line.split(' ')).current_dir(home).env_clear();
     command.env("PINION_CONNECT", &server.address).stdout(Stdio::piped()).stderr(Stdio::piped());
     command
 }
 
-fn attempt(home: &Path, server: &Server, line: &str) -> Output {
+pub(super) fn attempt(home: &Path, server: &Server, line: &str) -> Output {
     command(home, server, line).output().unwrap()
 }
 
 /// What a command prints that must succeed.
 #[track_caller]
-fn done(home: &Path, server: &Server, line: &str) -> String {
+pub(super) fn done(home: &Path, server: &Server, line: &str) -> String {
     let output = attempt(home, server, line);
     assert!(output.status.success(), "{line}: {}", text(&output.stderr));
     text(&output.stdout)
 }
 
 #[track_caller]
-fn json(home: &Path, server: &Server, line: &str) -> Vec<Value> {
+pub(super) fn json(home: &Path, server: &Server, line: &str) -> Vec<Value> {
     let printed = done(home, server, &format!("{line} --output json"));
     printed.lines().map(|line| line.parse().unwrap()).collect()
 }
@@ -60,7 +61,7 @@ fn files_of(folder: &Path, suffix: &str) -> Vec<PathBuf> {
 }
 
 #[track_caller]
-fn wait_for(is_so: impl Fn() -> bool) {
+pub(super) fn wait_for(is_so: impl Fn() -> bool) {
     let begun = Instant::now();
     while !is_so() {
         assert!(begun.elapsed() < Duration::from_mins(1), "it does not come to that");

@@ -3,6 +3,7 @@
 mod bad_input;
 mod changes;
 mod folders;
+mod leases;
 mod operating;
 mod revocation;
 mod waiting;

@@ -1,7 +1,10 @@
 //! `pinion shell` at a terminal.
 
+use crate::backup::{command, done};
+use crate::lock::{Running, with_default_signals};
 use crate::process::{PINION, Server, scratch, text};
-use std::fs::File;
+use rustix::process::{Pid, Signal, kill_process};
+use std::fs::{self, File};
 use std::io::{Read as _, Write as _};
 use std::os::fd::FromRawFd as _;
 use std::os::unix::process::CommandExt as _;
@@ -181,4 +184,43 @@ fn ctrl_c_cancels_the_wait_for_a_lock_and_keeps_the_shell() {
     owner.expect("lock b\r", "no such key: b");
     waiter.expect("rollback\r", "pinion> ");
     waiter.leave();
+}
+
+#[test]
+fn a_shell_frees_its_locks_however_it_ends() {
+    let scratch = scratch();
+    let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
+    done(home, server, "txn put a 1");
+    fs::write(home.join("probe"), "begin\nlock-free\nrollback").unwrap();
+    let is_free = || done(home, server, "shell probe") == "a\t1\n";
+    let owner_of = |key: &str| {
+        let mut owner = Terminal::open(server, Path::new("none"));
+        owner.enter("begin\r");
+        owner.enter(&format!("lock {key}\r"));
+        owner
+    };
+    for end in ["rollback\r", "exit\r", CTRL_D] {
+        let mut owner = owner_of("a");
+        assert!(!is_free());
+        owner.enter(end);
+        owner.leave();
+        assert!(is_free(), "{end:?}");
+    }
+    let mut owner = owner_of("a");
+    kill_process(Pid::from_child(&owner.shell), Signal::TERM).unwrap();
+    owner.shell.wait().unwrap();
+    assert!(is_free());
+
+    let _owner = owner_of("b");
+    let waits = [Signal::INT, Signal::TERM, Signal::HUP].map(|signal| ("lock b", Some(signal)));
+    for (last, signal) in waits.into_iter().chain([("cas a 2 --absent", None)]) {
+        fs::write(home.join("script"), format!("begin\nlock a\n{last}\ncommit")).unwrap();
+        let mut script =
+            Running::start(with_default_signals(&mut command(home, server, "shell script")));
+        assert_eq!(script.line(), "1");
+        if let Some(signal) = signal {
+            script.signal(signal);
+        }
+        assert!(!script.end().status.success() && is_free(), "{signal:?}");
+    }
 }

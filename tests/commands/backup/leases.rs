@@ -1,0 +1,97 @@
+//! Leases in backups, in the changes after them, and in restores.
+
+use super::{attempt, command, create, done, json, wait_for};
+use crate::lease::grant;
+use crate::lock::Running;
+use crate::process::{Server, assert_refused, scratch, text};
+use pinion_client::lease_record::Record;
+use pinion_client::{At, Client, Options};
+use std::path::Path;
+
+/// Checks the keys of a lease, and the stored count of its members.
+#[track_caller]
+fn assert_keys(home: &Path, server: &Server, id: &str, keys: &[&str]) {
+    let lease = &json(home, server, &format!("lease show {id}"))[0];
+    assert_eq!(lease["keys"], serde_json::json!(keys));
+    assert_eq!(lease["ttl_ms"], 3_600_000);
+    let client = Client::connect_blocking(&[server.address.parse().unwrap()], Options::default());
+    let key = Record::Count(id.parse().unwrap()).key();
+    let count = client.unwrap().blocking().snapshot(At::Now).unwrap().get(&key).unwrap();
+    assert_eq!(count.map_or(0, |it| text(&it).parse().unwrap()), keys.len());
+}
+
+#[test]
+fn a_restored_lease_has_only_the_keys_that_had_not_left_it() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let [old, new] = &["old", "new"].map(|name| Server::start(&home.join(name), &[]));
+    let (id, empty) = (grant(home, old, &["a", "b", "c"]), grant(home, old, &[]));
+    // This key sorts after the records.
+    done(home, old, &format!("txn put --hex ffffffff 31 --lease {id}"));
+    assert_eq!(json(home, old, "backup create b")[0]["keys"], 4);
+    done(home, old, "txn put b 1");
+    done(home, old, "txn delete c");
+    create(home, old, "b --incremental");
+    assert_eq!(json(home, old, "backup verify b")[0]["keys"], 3);
+    // The new cluster has a keeper and its epoch.
+    grant(home, new, &[]);
+    done(home, new, "restore b --only raw");
+    assert_eq!(json(home, new, "lease list").len(), 1);
+    assert_eq!(json(home, new, "restore b")[0]["keys"], 3);
+    assert_keys(home, new, &empty, &[]);
+    assert_keys(home, new, &id, &["a", r"\xff\xff\xff\xff"]);
+    done(home, new, "txn delete a");
+    done(home, new, "restore b --continue");
+    assert_keys(home, new, &id, &["a", r"\xff\xff\xff\xff"]);
+    done(home, new, &format!("lease revoke {id}"));
+    assert_eq!(done(home, new, "txn scan"), "b\t1\n");
+}
+
+#[test]
+fn leases_are_restored_to_a_point_in_time() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let [old, new] = &["old", "new"].map(|name| Server::start(&home.join(name), &[]));
+    let (first, ended) = (grant(home, old, &["a", "b", "moved"]), grant(home, old, &["gone"]));
+    create(home, old, "b");
+    let second = grant(home, old, &["c", "d", "moved"]);
+    for line in ["txn put b 2", "txn put d 2", &format!("lease revoke {ended}")] {
+        done(home, old, line);
+    }
+    let restore = format!("restore b --until {}", done(home, old, "txn timestamp").trim());
+    done(home, old, &format!("lease revoke {second}"));
+    // A follower that catches up puts many commits into one file.
+    let _follower = Running::start(&mut command(home, old, "backup follow b --every 100ms"));
+    wait_for(|| attempt(home, new, &restore).status.success());
+    for _ in 0..2 {
+        assert_keys(home, new, &first, &["a"]);
+        assert_keys(home, new, &second, &["c", "moved"]);
+        wait_for(|| attempt(home, new, &format!("{restore} --continue")).status.success());
+    }
+    for id in [first, second] {
+        done(home, new, &format!("lease revoke {id}"));
+    }
+    assert_eq!(done(home, new, "lease list") + &done(home, new, "txn scan"), "b\t2\nd\t2\n");
+}
+
+#[test]
+fn a_prefix_takes_its_leases_and_revives_none_that_has_ended_there() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let [old, new] = &["old", "new"].map(|name| Server::start(&home.join(name), &[]));
+    let (id, other) = (grant(home, old, &["a", "b"]), grant(home, old, &["c"]));
+    create(home, old, "b");
+    done(home, new, "restore b --prefix a");
+    assert_keys(home, new, &id, &["a"]);
+    done(home, new, "restore b --prefix b");
+    assert_keys(home, new, &id, &["a", "b"]);
+    assert_eq!(json(home, new, "lease list").len(), 1);
+
+    done(home, old, "txn delete a");
+    done(home, old, "restore b --prefix a");
+    assert_keys(home, old, &id, &["a", "b"]);
+    done(home, old, &format!("lease revoke {other}"));
+    assert_refused(&attempt(home, old, "restore b --prefix c"), 0, &["their keys have new ones"]);
+    assert_refused(&attempt(home, old, &format!("lease show {other}")), 1, &["has ended"]);
+    assert_keys(home, old, json(home, old, "lease list")[1]["id_string"].as_str().unwrap(), &["c"]);
+}

@@ -1,0 +1,24 @@
+//! Leases and locks of a user with a prefix.
+
+use super::Home;
+use crate::process::PINION;
+
+#[test]
+fn a_user_with_a_prefix_has_locks_and_leases_that_a_backup_keeps() {
+    let (home, _store) = Home::secure();
+    home.done("user add app --write app/ --certs admin");
+    home.done("cert client app --out app --certs admin");
+    home.soon_done("lock app/leader --certs app -- true");
+    std::os::unix::fs::symlink(PINION, home.path().join("pinion")).unwrap();
+    let elect = "lock app/leader --value me --certs app -- ./pinion txn get app/leader --certs app";
+    assert_eq!(home.done(elect), "me\n");
+    let [own, foreign] = ["app", "admin"]
+        .map(|user| home.done(&format!("lease grant 1h --certs {user}")).trim().to_owned());
+    home.refused(&format!("lease revoke {foreign} --certs app"), &["another user's"]);
+    home.refused("lock other --certs app -- true", &["may not"]);
+    home.done(&format!("txn put app/a 1 --lease {own} --certs app"));
+    home.done("backup create b --certs admin");
+    home.done(&format!("lease revoke {own} --certs app"));
+    home.done("restore b --certs admin");
+    assert!(home.done(&format!("lease show {own} --certs app")).ends_with("\tapp\napp/a\n"));
+}
