@@ -9,9 +9,10 @@
 //! there is with the program of the day.
 //!
 //! A program that has TLS also writes the fixture of [`secure`], and one that retains entries that
-//! of [`archive`].
+//! of [`archive`]. One that has leases writes that of [`leases`].
 
 mod archive;
+mod leases;
 mod pack;
 mod secure;
 mod state;
@@ -74,7 +75,8 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
         fixtures.join(format!("{}.txt", arguments.name)),
     );
     let archived = fixtures.join(format!("archive/{}.fixture", arguments.name));
-    if let Some(packed) = [&packed, &archived].into_iter().find(|path| path.exists()) {
+    let leased = fixtures.join(format!("leases/{}.fixture", arguments.name));
+    if let Some(packed) = [&packed, &archived, &leased].into_iter().find(|path| path.exists()) {
         bail!("{} is there: what a version wrote is never written anew", packed.display());
     }
     let program = match (&arguments.program, &arguments.at) {
@@ -92,6 +94,11 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
         archive::work(&mut maker)?;
         fs::write(archived.with_extension("txt"), maker.listing())?;
         save_folder(&home, &archived)?;
+        crate::server::fresh(&home)?;
+    }
+    if shell::succeeds(Command::new(&program).args(["lease", "--help"])) {
+        let lease = leases::work(&Maker::new(&program, &home, config()))?;
+        save(&home, &leased, &lease)?;
         crate::server::fresh(&home)?;
     }
     let mut maker = Maker::new(&program, &home, config());
