@@ -2,8 +2,8 @@
 //!
 //! A lock comes with the key's newest version. If that is later than the snapshot, the snapshot
 //! moves forward, provided that nothing which was read has changed. So the transaction still reads
-//! one snapshot, and its commit checks for conflicts as any other does. The commit also names when each
-//! lock was taken, and fails if the lock has had a later owner that committed.
+//! one snapshot, and its commit checks for conflicts as any other does. The commit also names when
+//! each lock was taken, and fails if the lock has had a later owner that committed.
 
 use super::commit::KEYS_AT_ONCE_MAX;
 use super::held::Held;
