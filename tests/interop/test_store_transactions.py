@@ -465,7 +465,7 @@ async def test_lock_free_skips_locked_keys_and_refuses_bad_input(cluster, keys):
         refused = begin(txn)
         assert kind(await refused.lockFree(**request | bad)) == error, bad
         assert kind(await refused.commit()) == error, bad
-    assert kind(await begin(txn).lockFree(limit=0)) in ("invalidArgument", "tooLarge")
+    assert kind(await begin(txn).lockFree(limit=0)) == "invalidArgument"
     consumers = [begin(txn) for _ in range(3)]
     for consumer, expected in zip(consumers, [jobs[:2], jobs[2:], []], strict=True):
         answer = await consumer.lockFree(**request)
