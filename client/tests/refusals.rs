@@ -381,7 +381,8 @@ fn all_ways_to_write_agree_on_what_may_be_done() {
         let damage = Refusal::Corruption { file: "7".into(), offset: 0, message: String::new() };
         let changes = || Changes::default().put(b"key", b"value");
         for refusal in [Refusal::Internal("broken".into()), damage, Refusal::DiskFull] {
-            store.refuse(vec![refusal.clone(); 4]);
+            // A commit in doubt asks for its outcome, which is refused too.
+            store.refuse(vec![refusal.clone(); 4 + usize::from(refusal.may_be_done())]);
             let transaction = user.begin(TxnOptions::default()).await.unwrap();
             transaction.put(b"key", b"value").unwrap();
             let errors = [
