@@ -203,3 +203,38 @@ async fn an_owner_commits_while_its_waiters_take_all_calls() {
     owner.commit().await.unwrap();
     assert_eq!(waiter.await, Ok(vec![Some("owner".into())]));
 }
+
+#[tokio::test]
+async fn a_caller_that_leaves_between_two_tries_frees_their_locks() {
+    let (_store, client) = Store::start(Options::default());
+    let options = TxnOptions { timeout: Duration::from_mins(5), ..patient() };
+    let owner = client.begin(options.clone()).await.unwrap();
+    owner.lock(&["z"]).await.unwrap();
+    let overwrite = async || client.atomic_write(Changes::default().put(b"a", b"other")).await;
+    let tries = AtomicU32::new(0);
+    // The second try locks the first key, and waits for the other.
+    let waiter = client.transact_with(options, async |txn| {
+        txn.batch_get(&["a", "z"]).await?;
+        overwrite().await?;
+        tries.fetch_add(1, Ordering::Relaxed);
+        txn.put(b"a", b"waiter")
+    });
+    let locked = async {
+        let (range, probe) = (pinion_client::TxnRange::new(b"a", b"b").limit(1), patient());
+        let take = async |txn: &SendTransaction| txn.lock_free(&range).await;
+        // A probe may meet the lock of the one before it.
+        let mut refusals = 0;
+        while refusals < 3 {
+            sleep(Duration::from_millis(100)).await;
+            let is_locked = tries.load(Ordering::Relaxed) > 0
+                && client.transact_with(probe.clone(), take).await.unwrap().is_empty();
+            refusals = if is_locked { refusals + 1 } else { 0 };
+        }
+    };
+    tokio::select! {
+        result = waiter => panic!("{result:?}"),
+        () = locked => {}
+    }
+    overwrite().await.unwrap();
+    owner.commit().await.unwrap();
+}
