@@ -98,7 +98,11 @@ impl Story<'_> {
         self.cluster.stores[0].host.restore_disk(&copy);
         // After a start the oracle is ahead of the clock. The judge needs ascending timestamps.
         sleep(10 * SECOND).await;
-        self.restart().await;
+        self.cluster.restart(0, 1).await;
+        // It follows the clock over a long gap only after a minute.
+        while self.now().await <= lost {
+            sleep(SECOND).await;
+        }
         self.note(lost).await;
         self.write().await;
         let options = FollowOptions::default().every(SECOND);
