@@ -8,12 +8,14 @@ use crate::cluster::dial::Dialer;
 use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::core::Shard;
 use crate::core::tunnels::Tunnel;
+use futures_util::future::{Either, select};
 use pinion_capnp::admin::{AskHealth, Info};
 use pinion_capnp::{Client, ClientError, StoreInfo};
 use pinion_runtime::{Instant, now, pause};
 use pinion_types::health::{Cause, Fault};
 use pinion_types::{CoreId, StoreId};
 use std::cell::{Cell, RefCell};
+use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -24,6 +26,8 @@ const DOWN_AFTER: Duration = Duration::from_secs(2);
 const STEADY_PROBES_MIN: u32 = 3;
 const STEADY_PROBES_MAX: u32 = 60;
 const FORGIVEN_PROBES: u32 = 300;
+/// How often a slow search for a tunnel checks whether it is still needed.
+const HELPER_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Round trips are published in these steps, so that they rarely change.
 const ROUND_TRIP_STEP: Duration = Duration::from_millis(100);
 /// How long a probe's connection is used. A firewall or a certificate may let old connections live
@@ -114,10 +118,7 @@ impl Route {
                 }
                 Err(_) => steady = 0,
             }
-            let is_live = |it: Tunnel| {
-                shard.0.regions.roster().store(it.through).is_some_and(|it| it.is_live)
-            };
-            let has_tunnel = shard.0.links.tunnels.to(self.store).is_some_and(is_live);
+            let has_tunnel = self.has_live_tunnel(shard);
             if steady >= if has_tunnel { needed } else { 1 } {
                 self.set_error(shard, None);
                 self.set_tunnel(shard, None);
@@ -127,7 +128,11 @@ impl Route {
                     _ => needed,
                 };
             } else if self.error.borrow().is_some() {
-                match self.find_tunnel(shard, helpers).await {
+                // The search may wait for a helper that has died.
+                let search = pin!(self.find_tunnel(shard, helpers));
+                let direct = pin!(self.wait_until_only_direct_works(shard));
+                let Either::Left((found, _)) = select(search, direct).await else { continue };
+                match found {
                     Some(tunnel) => {
                         tunnel_heard = now();
                         self.set_tunnel(shard, Some(tunnel));
@@ -147,6 +152,23 @@ impl Route {
         if !shard.0.shutdown.is_ending() {
             self.set_tunnel(shard, None);
             probes.routes.borrow_mut().remove(&self.store);
+        }
+    }
+
+    fn has_live_tunnel(&self, shard: &Shard) -> bool {
+        shard.0.links.tunnels.to(self.store).is_some_and(|tunnel| {
+            shard.0.regions.roster().store(tunnel.through).is_some_and(|it| it.is_live)
+        })
+    }
+
+    async fn wait_until_only_direct_works(&self, shard: &Shard) {
+        loop {
+            pause(HELPER_CHECK_EVERY).await;
+            if !self.has_live_tunnel(shard)
+                && self.probe(&self.direct, Dialer::direct(shard, self.store)).await.is_ok()
+            {
+                return;
+            }
         }
     }
 

@@ -148,6 +148,22 @@ fn a_link_that_comes_and_goes_stays_unused() {
 }
 
 #[test]
+fn a_link_that_is_back_is_used_at_once_when_the_tunnels_helper_dies() {
+    for quarters in 4..8 {
+        three(false, async move |stage| {
+            stage.begin(Fault::Cut, [0, 1, 2]);
+            sleep(WITHIN / 3).await;
+            stage.cluster.simulation.heal_all();
+            sleep(quarters * SECOND / 4).await;
+            stage.cluster.cut_power(2);
+            let begun = now();
+            super::calls::write_everywhere(&stage.admin, begun + WITHIN).await.unwrap();
+            assert!(begun.elapsed() < 3 * SECOND, "{quarters}: {:?}", begun.elapsed());
+        });
+    }
+}
+
+#[test]
 fn the_view_of_a_store_sees_beyond_its_cut_link() {
     three(false, async |stage| {
         stage.begin(Fault::Cut, [0, 1, 2]);
