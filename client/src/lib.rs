@@ -90,9 +90,9 @@ pub use pinion_security::Credentials;
 pub use pinion_txn::Condition;
 pub use pinion_txn::compute::{ComputeError, Operation};
 pub use pinion_txn::deadlock::Deadlock;
-#[doc(hidden)]
-pub use pinion_txn::lease::record as lease_record;
 pub use pinion_txn::lease::{LeaseError, LeaseId, LeaseInfo};
+#[doc(hidden)]
+pub use pinion_txn::lease::{check_ttl as check_lease_ttl, record as lease_record};
 pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
 pub use raw::RawCursor;

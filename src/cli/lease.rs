@@ -2,7 +2,7 @@
 
 use super::raw::ConnectArguments;
 use clap::{Args, Subcommand};
-use pinion_client::LeaseId;
+use pinion_client::{LeaseId, check_lease_ttl};
 use std::time::Duration;
 
 /// Options of `pinion lease`.
@@ -14,7 +14,7 @@ pub(crate) struct LeaseArguments {
     /// Keys are printed in hexadecimal.
     #[arg(long, global = true, env = "PINION_HEX")]
     pub(crate) hex: bool,
-    /// What to do.
+    /// The operation on leases.
     #[command(subcommand)]
     pub(crate) command: LeaseCommand,
 }
@@ -53,7 +53,5 @@ pub(crate) enum LeaseCommand {
 
 /// The time to live of a lease.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
-    let ttl = super::duration(text)?;
-    let is_possible = (Duration::from_secs(1)..=Duration::from_hours(30 * 24)).contains(&ttl);
-    is_possible.then_some(ttl).ok_or_else(|| "a lease lives for 1s to 30d".to_owned())
+    check_lease_ttl(super::duration(text)?).map_err(|_| "a lease lives for 1s to 30d".to_owned())
 }

@@ -20,7 +20,7 @@ pub const TTL_MAX: Duration = Duration::from_hours(30 * 24);
 pub const KEYS_MAX: usize = 1024;
 /// Bytes of such a key at most, so that a small core has room for that transaction's locks.
 pub const KEY_BYTES_MAX: usize = 512;
-/// Leases of a cluster at most. Each takes about 200 bytes of the keeper's memory.
+/// Leases of a cluster at most. The keeper has them all in memory.
 pub const LEASES_MAX: usize = 100_000;
 /// Leases in one call or answer at most.
 pub const AT_ONCE_MAX: usize = 4096;
@@ -66,7 +66,7 @@ pub type LeaseState = Result<LeaseInfo, LeaseError>;
 pub struct LeaseCall {
     /// What it asks for.
     pub action: LeaseAction,
-    /// Who asks; empty for an administrator.
+    /// The caller's user name; empty for an administrator.
     pub user: String,
 }
 

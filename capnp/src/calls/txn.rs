@@ -61,6 +61,9 @@ use pinion_types::TxnRefusal;
 use std::rc::Rc;
 use std::time::Duration;
 
+/// A call on a nearly full connection waits so long for a lock at most.
+const CROWDED_LOCK_WAIT: Duration = Duration::from_millis(10);
+
 /// Reads keys.
 pub type Get = InRegion<GetKeys>;
 /// Reads keys for many transactions.
@@ -214,7 +217,7 @@ impl TxnCall {
         | Self::PrewriteComputed(InRegion { header, .. })
         | Self::AtomicWrite(InRegion { header, .. }) = self
         {
-            header.lock_wait = header.lock_wait.min(Duration::from_millis(10));
+            header.lock_wait = header.lock_wait.min(CROWDED_LOCK_WAIT);
         }
     }
 

@@ -106,9 +106,9 @@ impl Cluster {
     /// After a conflict, the next try first waits in line for the keys that were read or written.
     ///
     /// # Errors
-    /// What `work` returns, unless another try may help ([`Error::is_retryable`]). It asks for the
-    /// outcome of a commit whose answer was lost, so an error is undetermined only if the cluster
-    /// stays away until the timeout.
+    /// Returns the error of `work`, unless another try may help ([`Error::is_retryable`]). The
+    /// client asks for the outcome of a commit whose answer was lost, so an error is undetermined
+    /// only if the cluster stays away until the timeout.
     pub async fn transact<T>(
         &self,
         options: TxnOptions,

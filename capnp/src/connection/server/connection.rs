@@ -31,6 +31,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+/// Calls that wait long for locks may take so many eighths of a connection's calls in flight.
+const WAITERS_EIGHTHS_MAX: usize = 7;
+
 /// How often a turn goes round at most before other tasks of the core get theirs.
 const ROUNDS_MAX: usize = 16;
 /// How often the watch looks at least and at most.
@@ -333,7 +336,7 @@ where
     pub(super) fn start(&mut self, question: u32, bytes: usize, mut task: Task) {
         // The last places are for calls that end soon: the owner of a lock may be behind them.
         if let Task::Txn(call) = &mut task
-            && 8 * self.calls.len() >= 7 * self.limits.calls_in_flight_max
+            && 8 * self.calls.len() >= WAITERS_EIGHTHS_MAX * self.limits.calls_in_flight_max
         {
             call.shorten_wait();
         }

@@ -1,5 +1,5 @@
-//! What the calls of a connection may know of it: whether its peer is silent, and whether they keep
-//! other calls from being read.
+//! A connection tells its calls whether its peer is silent, and whether they keep other calls from
+//! being read.
 
 use pinion_runtime::Instant;
 use std::cell::Cell;

@@ -30,6 +30,8 @@ const TICK: Duration = Duration::from_millis(100);
 const TAKEOVER_GRACE: Duration = Duration::from_secs(3);
 /// Failed deletions of a lease's keys after which the tries get no longer and no rarer.
 const SLOWER_MAX: u32 = 10;
+/// The keeper lets no more leases expire while so many ends are unwritten.
+const ENDING_MAX: usize = 4 * AT_ONCE;
 /// Leases whose keys are deleted at the same time.
 const CLEANUPS_MAX: usize = 64;
 
@@ -120,7 +122,7 @@ async fn count(
         && keeper.cluster.id() == service.shard.cluster()
     {
         // A lease that has to wait for its end can still be kept alive.
-        let room = (4 * AT_ONCE).saturating_sub(keeper.ending.borrow().len());
+        let room = ENDING_MAX.saturating_sub(keeper.ending.borrow().len());
         keeper.ending.borrow_mut().extend(keeper.table.borrow_mut().tick(monotonic(), room));
         keeper.more_to_write.ring();
         // Who has revoked a lease has mostly deleted its keys by now.

@@ -1,9 +1,10 @@
 //! Copies that are built from watches, while everything goes wrong.
 
 use super::super::coverage::Coverage;
+use super::super::isolation::all_trouble;
 use super::super::reshaper::reshape;
 use super::super::stores::{Cluster, Store};
-use super::super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
+use super::super::trouble::CORES_MAX;
 use super::FAMILY;
 use crate::seeds;
 use crate::store::{REPLICAS, WITH_GATEWAYS, limits};
@@ -279,25 +280,13 @@ async fn write_and_copy(story: Rc<Story>, mut random: Random) {
 
 async fn let_loose(cluster: &Cluster<'_>, clients: &Host, mut random: Random) -> Coverage {
     let stores = cluster.stores.iter().map(Store::address).collect();
-    let (story, counts) = (Rc::new(Story { stores, ..Story::default() }), Counts::default());
+    let story = Rc::new(Story { stores, ..Story::default() });
     let task = clients.spawn_core(CoreId(0), write_and_copy(story.clone(), random.fork()));
-    let mut trouble = |faults: &'static [Fault]| Trouble {
-        cluster,
-        clients,
-        counts: &counts,
-        ends: &story.ends,
-        random: random.fork(),
-        rests_max_us: RESTS_MAX_US.start + random.below(RESTS_MAX_US.end - RESTS_MAX_US.start),
-        faults,
-    };
-    let of_stores = trouble(&Fault::OF_STORES).of_stores();
-    let of_links = trouble(&Fault::OF_LINKS).of_links();
-    let of_machines = trouble(&Fault::OF_MACHINES).of_machines();
     let enough = async {
         sleep(LASTS).await;
         story.ends.set(true);
     };
-    join!(of_stores, of_links, of_machines, enough);
+    join!(all_trouble(cluster, clients, &story.ends, random), enough);
     task.await.expect("the clients' host is up");
     story.reached.take()
 }
