@@ -19,9 +19,7 @@ use std::io;
 pub struct MachineConfig {
     /// The processor of each core; `None` leaves the thread where the operating system puts it.
     pub cpus: Vec<Option<usize>>,
-    /// Bytes of memory that each core registers with io_uring, once for each of its rings: two, or
-    /// three where glommio has its own. They count against RLIMIT_MEMLOCK; where that is lower, the
-    /// cores register less.
+    /// Has no effect: reads and writes use no registered buffers.
     pub io_memory_bytes: usize,
 }
 
@@ -93,6 +91,13 @@ pub enum MachineError {
     /// io_uring is demanded of a program that has only the portable machine.
     #[error("this program is built without io_uring; enable pinion-runtime's feature `glommio`")]
     IoUringNotBuilt,
+    /// The kernel's io_uring works, but lacks the features that make it faster than epoll.
+    #[error("io_uring is chosen from Linux 6.1 on, and this is {release}; --io uring demands it")]
+    #[non_exhaustive]
+    IoUringOutdated {
+        /// The kernel's release, as `uname -r` prints it.
+        release: String,
+    },
 }
 
 fn io_uring_advice(source: &io::Error) -> &'static str {
@@ -106,7 +111,10 @@ fn io_uring_advice(source: &io::Error) -> &'static str {
             "this kernel has no io_uring; Linux 5.8 or newer with CONFIG_IO_URING is needed, and \
              a sandbox that emulates the kernel does not do"
         }
-        Some(libc::ENOMEM) => "raise RLIMIT_MEMLOCK, to which the rings' memory counts",
+        Some(libc::ENOMEM) => {
+            "the rings do not fit into the memory that this user may lock; raise RLIMIT_MEMLOCK \
+             (`ulimit -l`, LimitMEMLOCK= in a systemd unit) by 64 KiB for each core"
+        }
         Some(libc::EMFILE | libc::ENFILE) => "raise the number of open files, RLIMIT_NOFILE",
         _ => "see io_uring_setup(2)",
     }
@@ -125,15 +133,13 @@ pub fn check() -> Result<(), MachineError> {
 }
 
 /// Whether the cores of `config` can start on io_uring, by trying; the error says what to set.
-/// Returns the bytes of buffers that each ring can register: fewer than `io_memory_bytes` where
-/// RLIMIT_MEMLOCK allows no more, and 0 where the kernel registers none. The cores start
-/// all the same, and spend a little more processor time on each read and write.
+/// Returns the bytes of buffers that each of glommio's rings registers, which is 0 where
+/// RLIMIT_MEMLOCK is tight. They have no effect on speed.
 pub fn check_config(config: &MachineConfig) -> Result<usize, MachineError> {
-    process::check_processors(config)?;
-    #[cfg(feature = "glommio")]
-    return crate::glommio_machine::check::check(config);
-    #[cfg(not(feature = "glommio"))]
-    Err(MachineError::IoUringNotBuilt)
+    Ok(match Io::Uring.check(config)? {
+        Choice::Uring { registered_bytes } => registered_bytes,
+        Choice::Portable { .. } => 0,
+    })
 }
 
 /// Lets this process open as many files as the system allows it to, and returns how many that are.

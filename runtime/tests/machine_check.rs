@@ -3,6 +3,9 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
+#[path = "machine_check/stops.rs"]
+mod stops;
+
 use pinion_runtime::machine::{self, Choice, Io, MachineConfig, MachineError};
 use std::process::Command;
 
@@ -176,9 +179,20 @@ fn assert_only_clients_fall_back(name: &str, hinder: fn()) {
 
 #[test]
 #[ignore = "needs io_uring"]
-fn clients_start_with_little_lockable_memory() {
-    let hinder = || limit_locked_memory(64 << 10);
-    assert_only_clients_fall_back("clients_start_with_little_lockable_memory", hinder);
+fn clients_and_stores_start_with_little_lockable_memory() {
+    if is_child() {
+        limit_locked_memory(64 << 10);
+        let config = MachineConfig::unpinned(2);
+        let exists = || async { pinion_runtime::fs::exists("/").await.unwrap() };
+        assert!(machine::block_on(exists()).unwrap());
+        assert_eq!(machine::run(&config, move |_| exists()).unwrap(), [true, true]);
+        assert_eq!(Io::Auto.run(&config, move |_| exists()).unwrap(), [true, true]);
+        assert!(Io::Uring.block_on(exists()).is_err());
+        let Ok(Choice::Portable { refusal }) = Io::Auto.check(&config) else { panic!() };
+        return report(refusal.map_or(Ok(()), Err));
+    }
+    let said = in_child("clients_and_stores_start_with_little_lockable_memory");
+    assert!(said.contains("RLIMIT_MEMLOCK"), "{said}");
 }
 
 #[test]
@@ -213,17 +227,24 @@ async fn assert_a_large_read_leaves_no_memory(path: &std::path::Path) {
     assert!(kept_kib < BYTES as u64 >> 10, "{kept_kib} KiB are resident after a read");
 }
 
-/// What cores do that start with little lockable memory.
-fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
+fn become_a_user(limit_bytes: u64) {
+    machine::raise_open_files().unwrap();
     limit_locked_memory(limit_bytes);
     // The limit is for all processes of a user: this one gets a user of its own.
     let user = 100_000 + std::process::id();
     // SAFETY: the call takes no memory. Root may lock what it likes; anybody else is refused the
     // call, and limited anyway.
     unsafe { libc::syscall(libc::SYS_setuid, user) };
+}
+
+/// What cores do that start with little lockable memory.
+fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
+    become_a_user(limit_bytes);
+    let started = std::sync::Arc::new(std::sync::Barrier::new(cores));
     let config = MachineConfig::unpinned(cores);
     let registered = machine::check_config(&config).unwrap();
-    let ran = machine::run(&config, |core| async move {
+    let ran = Io::Uring.run(&config, |core| async move {
+        started.wait();
         let path = std::env::temp_dir().join(format!("pinion-{}-{core}", std::process::id()));
         pinion_runtime::fs::write_atomically(&path, b"written").await.unwrap();
         let read = pinion_runtime::fs::read(&path).await.unwrap();
@@ -240,12 +261,36 @@ fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
 
 #[test]
 #[ignore = "needs root and io_uring"]
-fn cores_register_as_much_as_they_may_lock() {
+fn a_few_cores_register_the_smallest_pool() {
     if is_child() {
-        return report_with_locked_memory(1 << 20, 2);
+        return report_with_locked_memory(8 << 20, 2);
     }
-    let said = in_child("cores_register_as_much_as_they_may_lock");
-    assert!(said.contains("registered 131072, ran [true, true]"), "{said}");
+    let said = in_child("a_few_cores_register_the_smallest_pool");
+    assert!(said.contains("registered 65536, ran [true, true]"), "{said}");
+}
+
+#[test]
+#[ignore = "needs root and io_uring"]
+fn the_rings_of_128_cores_fit_into_the_usual_limit() {
+    if is_child() {
+        return report_with_locked_memory(8 << 20, 128);
+    }
+    let said = in_child("the_rings_of_128_cores_fit_into_the_usual_limit");
+    assert_eq!(said, format!("registered 0, ran {:?}", [true; 128]));
+}
+
+/// Whether rings count against the limit depends on the kernel.
+#[test]
+#[ignore = "needs root and io_uring"]
+fn cores_start_whether_or_not_their_rings_fit() {
+    if is_child() {
+        become_a_user(512 << 10);
+        let started = std::sync::Arc::new(std::sync::Barrier::new(32));
+        let ran = Io::Auto.run(&MachineConfig::unpinned(32), |_| async move { started.wait() });
+        assert_eq!(ran.unwrap().len(), 32);
+        return report(Ok(()));
+    }
+    assert_eq!(in_child("cores_start_whether_or_not_their_rings_fit"), "started");
 }
 
 #[test]

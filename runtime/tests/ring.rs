@@ -1,4 +1,4 @@
-//! The one ring of a core, in glommio's place. This package's tests are linked with it.
+//! The ring of a core.
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -14,8 +14,8 @@ use std::rc::Rc;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-/// More than the completions that one of glommio's rings has room for.
-const CONNECTIONS: usize = 400;
+/// More than the completions that the ring has room for.
+const CONNECTIONS: usize = 1200;
 
 /// The two ends of `count` connections.
 async fn connections(count: usize) -> Vec<(TcpStream, TcpStream)> {
@@ -55,8 +55,7 @@ fn more_operations_complete_at_once_than_a_ring_has_room_for() {
     assert_eq!(read, CONNECTIONS);
 }
 
-/// glommio gives the number of an operation that is over to the next one, and may cancel the old
-/// one afterwards.
+/// The number of an operation that is over goes to the next one.
 #[test]
 #[ignore = "needs io_uring"]
 fn operations_that_nobody_waits_for_leave_others_alone() {
@@ -70,7 +69,6 @@ fn operations_that_nobody_waits_for_leave_others_alone() {
         let (mut near, mut far) = connections(1).await.pop().unwrap();
         for turn in 0..500_u32 {
             let mut bytes = [0; 4];
-            // glommio watches a new connection for data until it is handed over.
             let unwanted = connections(1).await;
             pinion_runtime::yield_now().await;
             drop(unwanted);
@@ -128,7 +126,6 @@ fn a_timer_beside_a_new_connection_fires_once_its_time_is_over() {
     assert!(took < Duration::from_millis(800), "{took:?} for five times 100 ms");
 }
 
-/// With glommio's own rings a timer wakes an idle core every 5 ms.
 #[test]
 #[ignore = "needs io_uring"]
 fn an_idle_core_sleeps() {

@@ -1,5 +1,4 @@
-//! Stores within this process. Like a user's tests, it has the system's allocator and is linked
-//! without the arguments of build.rs.
+//! Stores within this process. Like a user's tests, it has the system's allocator.
 
 mod example;
 

@@ -8,7 +8,8 @@ use crate::Instant;
 use crate::task::{JoinHandle, Lane, SLICE_LATENCY, Work, throughput_slice, with_handle};
 use std::cell::RefCell;
 use std::rc::Rc;
-use task::{Rouser, Tasks};
+use std::task::Waker;
+use task::Tasks;
 use time::Timers;
 
 thread_local! {
@@ -33,7 +34,7 @@ fn try_core() -> Option<Rc<Core>> {
 pub(crate) enum Next {
     /// Tasks are ready, so it only takes the events that are there.
     Look,
-    /// It waits for an event or the [`Rouser`], until the next timer at most.
+    /// It waits for an event or a wake from another thread, until the next timer at most.
     Sleep(Option<Instant>),
 }
 
@@ -44,7 +45,8 @@ pub(crate) struct Lanes {
 }
 
 impl Lanes {
-    pub(crate) fn begin(rouser: Rouser, main: Work) -> Self {
+    /// Other threads end the core's sleep by `rouser`.
+    pub(crate) fn begin(rouser: Waker, main: Work) -> Self {
         assert!(try_core().is_none(), "an executor is already running on this thread");
         let core = Rc::new(Core { tasks: Tasks::new(rouser), timers: Rc::default() });
         CORE.set(Some(core.clone()));
@@ -67,12 +69,6 @@ impl Lanes {
             tasks.run(Lane::Throughput, throughput_slice(took.unwrap_or_default()), before_task);
         }
         Some(if tasks.try_sleep() { Next::Sleep(timers.next_deadline()) } else { Next::Look })
-    }
-
-    /// Whether this thread has woken a task that has not run yet.
-    #[cfg(feature = "glommio")]
-    pub(crate) fn has_ready(&self) -> bool {
-        self.core.tasks.has_ready(Lane::Latency) || self.core.tasks.has_ready(Lane::Throughput)
     }
 }
 

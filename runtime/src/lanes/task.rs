@@ -75,18 +75,12 @@ struct State {
 struct Inbox {
     woken: SegQueue<(Lane, usize)>,
     is_asleep: AtomicBool,
-    rouser: Rouser,
-}
-
-/// Ends a core's sleep.
-pub(crate) struct Rouser {
-    pub(crate) waker: Waker,
-    /// Whether the machine would sleep on after it has woken a task itself.
-    pub(crate) is_needed_here: bool,
+    /// Ends the core's sleep.
+    rouser: Waker,
 }
 
 impl Tasks {
-    pub(super) fn new(rouser: Rouser) -> Self {
+    pub(super) fn new(rouser: Waker) -> Self {
         let inbox = Inbox { woken: SegQueue::new(), is_asleep: AtomicBool::new(false), rouser };
         Self {
             all: RefCell::default(),
@@ -194,16 +188,12 @@ impl Wake for State {
             return;
         }
         if let Some(core) = try_core().filter(|core| Arc::ptr_eq(&core.tasks.inbox, &self.inbox)) {
-            core.tasks.push(self.lane, self.key);
-            if !self.inbox.rouser.is_needed_here {
-                return;
-            }
-        } else {
-            self.inbox.woken.push((self.lane, self.key));
-            fence(Ordering::SeqCst);
+            return core.tasks.push(self.lane, self.key);
         }
+        self.inbox.woken.push((self.lane, self.key));
+        fence(Ordering::SeqCst);
         if self.inbox.is_asleep.swap(false, Ordering::Relaxed) {
-            self.inbox.rouser.waker.wake_by_ref();
+            self.inbox.rouser.wake_by_ref();
         }
     }
 }

@@ -1,7 +1,9 @@
 //! Chooses between the two real machines, and starts cores on the chosen one.
 
-use super::{MachineConfig, MachineError, check_config};
+use super::{MachineConfig, MachineError};
 use crate::dispatch::dispatch;
+#[cfg(feature = "glommio")]
+use crate::glommio_machine::{self, check, locked_memory::BufferPool};
 use crate::{os, portable, task};
 use pinion_types::CoreId;
 use std::io;
@@ -10,8 +12,9 @@ use std::io;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Io {
-    /// io_uring, or the portable machine if this process cannot have io_uring at all: the kernel
-    /// forbids it, lacks it or is too old, or the feature `glommio` is off.
+    /// io_uring, or the portable machine if the kernel forbids io_uring, lacks it or is older than
+    /// Linux 6.1, if the rings do not fit into the process's limits, or if the feature `glommio` is
+    /// off.
     #[default]
     Auto,
     /// io_uring, through glommio.
@@ -27,7 +30,7 @@ pub enum Io {
 pub enum Choice {
     /// glommio.
     Uring {
-        /// Bytes of buffers that each ring can register; see [`check_config`].
+        /// Bytes of buffers that each ring can register; see [`super::check_config`].
         registered_bytes: usize,
     },
     /// The portable machine.
@@ -40,22 +43,10 @@ pub enum Choice {
 impl Io {
     /// Finds the machine on which the cores of `config` can start; the error says what to set.
     pub fn check(self, config: &MachineConfig) -> Result<Choice, MachineError> {
-        os::process::check_processors(config)?;
-        if self == Self::Portable {
-            return Ok(Choice::Portable { refusal: None });
-        }
-        match check_config(config) {
-            Ok(registered_bytes) => Ok(Choice::Uring { registered_bytes }),
-            // The error may name a low limit, although io_uring is refused with any limit.
-            Err(error) => match (self == Self::Auto).then(refusal).flatten() {
-                None => Err(error),
-                refusal => Ok(Choice::Portable { refusal }),
-            },
-        }
+        Ok(self.choose(config, false)?.0)
     }
 
-    /// Like [`super::run`], on this machine, for the cores of a store. They never go without
-    /// io_uring for a limit that an operator can raise: that is an error.
+    /// Like [`super::run`], on this machine, for the cores of a store.
     pub fn run<T, F, G>(self, config: &MachineConfig, core: G) -> io::Result<Vec<T>>
     where
         T: Send + 'static,
@@ -81,39 +72,71 @@ impl Io {
             real => (),
             simulated => panic!("the simulator starts cores itself; see sim::Host::spawn_core"),
         }
-        let choice = match self.check(config) {
-            Err(_) if falls_back => Self::Portable.check(config),
-            choice => choice,
-        };
-        match choice? {
-            #[cfg(feature = "glommio")]
-            Choice::Uring { registered_bytes } => {
-                Ok(Executor::Glommio { registered_bytes, falls_back })
+        match self.choose(config, falls_back) {
+            Err(_) if falls_back => Self::Portable.executor(config, false),
+            chosen => Ok(chosen?.1),
+        }
+    }
+
+    fn choose(
+        self,
+        config: &MachineConfig,
+        falls_back: bool,
+    ) -> Result<(Choice, Executor), MachineError> {
+        os::process::check_processors(config)?;
+        let portable = |refusal| Ok((Choice::Portable { refusal }, Executor::Portable));
+        if self == Self::Portable {
+            return portable(None);
+        }
+        let is_auto = self == Self::Auto;
+        #[cfg(feature = "glommio")]
+        {
+            if let Some(refusal) = is_auto.then(check::refusal).flatten() {
+                return portable(Some(refusal));
             }
-            #[cfg(not(feature = "glommio"))]
-            Choice::Uring { .. } => Err(MachineError::IoUringNotBuilt),
-            Choice::Portable { .. } => Ok(Executor::Portable),
+            let cores = config.cpus.len();
+            match check::check(cores) {
+                Ok(pool) => Ok((
+                    Choice::Uring { registered_bytes: pool.registered_bytes() },
+                    Executor::Glommio { pool, cores, is_auto, falls_back },
+                )),
+                Err(error) if is_auto && is_limit(&error) => portable(Some(error)),
+                Err(error) => Err(error),
+            }
+        }
+        #[cfg(not(feature = "glommio"))]
+        match is_auto || falls_back {
+            true => portable(Some(MachineError::IoUringNotBuilt)),
+            false => Err(MachineError::IoUringNotBuilt),
         }
     }
 }
 
+/// Whether the rings do not fit into the limit on locked memory or on open files.
 #[cfg(feature = "glommio")]
-use crate::glommio_machine::check::refusal;
-
-#[cfg(not(feature = "glommio"))]
-#[expect(clippy::unnecessary_wraps, reason = "it stands in for glommio's function")]
-fn refusal() -> Option<MachineError> {
-    Some(MachineError::IoUringNotBuilt)
+fn is_limit(error: &MachineError) -> bool {
+    match error {
+        MachineError::IoUringRefused { source } => {
+            // glommio reports every failure to open its first ring as `Unsupported`.
+            matches!(source.raw_os_error(), Some(libc::ENOMEM | libc::EMFILE))
+                || source.kind() == io::ErrorKind::Unsupported
+        }
+        other => matches!(other, MachineError::MemlockTooSmall { .. }),
+    }
 }
 
 /// What each core's thread needs to know of a [`Choice`].
 #[derive(Clone, Copy)]
 pub(super) enum Executor {
+    /// A check that has passed is no promise: other processes of the user may lock memory in the
+    /// meantime. So a single core may fall back too.
     #[cfg(feature = "glommio")]
     Glommio {
-        registered_bytes: usize,
-        /// A check that has passed is no promise: its rings are smaller, and other processes of the
-        /// user may lock memory in the meantime.
+        pool: BufferPool,
+        cores: usize,
+        /// It falls back if its rings do not fit.
+        is_auto: bool,
+        /// It falls back after any failure.
         falls_back: bool,
     },
     Portable,
@@ -137,17 +160,29 @@ impl Executor {
         future: impl Future<Output = T> + 'static,
     ) -> io::Result<T> {
         let (work, handle) = task::with_handle(future);
+        let others = cpu.map(os::process::pin).transpose()?;
+        os::process::ask_for_short_slice();
+        let _caching = crate::allocator::begin();
         match self {
             #[cfg(feature = "glommio")]
-            Self::Glommio { registered_bytes, falls_back } => {
+            Self::Glommio { pool, cores, is_auto, falls_back } => {
                 let mut work = Some(work);
-                let ran = crate::glommio_machine::executor::run(cpu, registered_bytes, &mut work);
-                match work {
-                    Some(work) if falls_back => portable::executor::run(cpu, work)?,
-                    _ => ran?,
+                let ran = glommio_machine::executor::run(others.as_ref(), pool, cores, &mut work);
+                match (ran, work) {
+                    (Err(source), Some(work)) => {
+                        let error = MachineError::IoUringRefused { source };
+                        if !falls_back {
+                            if !(is_auto && is_limit(&error)) {
+                                return Err(error.into());
+                            }
+                            log::warn!("a core falls back to portable I/O, because {error}");
+                        }
+                        portable::executor::run(others.as_ref(), work)?;
+                    }
+                    (ran, _) => ran?,
                 }
             }
-            Self::Portable => portable::executor::run(cpu, work)?,
+            Self::Portable => portable::executor::run(others.as_ref(), work)?,
         }
         Ok(handle.take().expect("the future has ended"))
     }

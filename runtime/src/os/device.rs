@@ -6,6 +6,10 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 
+/// The types of file systems, as statfs(2) gives them. C libraries differ in their integer type.
+const TMPFS_MAGIC: FsWord = 0x0102_1994;
+const RAMFS_MAGIC: FsWord = 0x8584_58f6;
+
 /// The multiple of which the offsets and lengths of direct reads of `file` must be. The kernel
 /// answers from memory, so this does not wait for the disk.
 ///
@@ -38,14 +42,18 @@ fn sector_bytes(device: &Path) -> io::Result<usize> {
     }
 }
 
-pub(crate) fn sysfs_directory(major: u32, minor: u32) -> PathBuf {
+fn sysfs_directory(major: u32, minor: u32) -> PathBuf {
     format!("/sys/dev/block/{major}:{minor}").into()
 }
 
 /// Whether `path` is on a tmpfs or a ramfs.
 pub(super) fn is_in_memory(path: &Path) -> io::Result<bool> {
-    const RAMFS_MAGIC: FsWord = 0x8584_58f6;
-    Ok(matches!(rustix::fs::statfs(path)?.f_type, libc::TMPFS_MAGIC | RAMFS_MAGIC))
+    Ok(matches!(rustix::fs::statfs(path)?.f_type, TMPFS_MAGIC | RAMFS_MAGIC))
+}
+
+#[cfg(feature = "glommio")]
+pub(crate) fn is_on_tmpfs(file: BorrowedFd<'_>) -> io::Result<bool> {
+    Ok(rustix::fs::fstatfs(file)?.f_type == TMPFS_MAGIC)
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 pub(crate) mod cgroup;
 pub(crate) mod cores;
 pub(crate) mod device;
+pub(crate) mod file;
 pub(crate) mod fs;
 pub(crate) mod memory;
 pub(crate) mod net;

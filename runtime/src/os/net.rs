@@ -48,11 +48,10 @@ pub(crate) async fn resolve(name: &str) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// A listening socket that owns its port alone, and the address that it is bound to.
-pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
+pub(crate) fn listen(address: SocketAddr) -> io::Result<(mio::net::TcpListener, SocketAddr)> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, Some(Protocol::TCP))?;
     // SO_REUSEADDR lets a restarted store have its port back from connections in TIME_WAIT.
-    // SO_REUSEPORT, which glommio's own bind sets, would let a second server steal connections
-    // in silence.
+    // SO_REUSEPORT would let a second server steal connections in silence.
     socket.set_reuse_address(true)?;
     // Accepted sockets inherit it.
     socket.set_tcp_keepalive(&KEEPALIVE)?;
@@ -62,7 +61,8 @@ pub(crate) fn listen(address: SocketAddr) -> io::Result<(Socket, SocketAddr)> {
         .local_addr()?
         .as_socket()
         .ok_or_else(|| io::Error::other("a TCP socket without an IP address"))?;
-    Ok((socket, address))
+    socket.set_nonblocking(true)?;
+    Ok((mio::net::TcpListener::from_std(socket.into()), address))
 }
 
 /// Gives a socket that this process has connected its keepalives.

@@ -1,6 +1,7 @@
 //! The processors and the limits of this process.
 
 use crate::machine::{MachineConfig, MachineError};
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::io;
 
 /// The shortest slice that the kernel gives.
@@ -30,6 +31,16 @@ pub(crate) fn allowed_processors() -> io::Result<Vec<usize>> {
         let count = usize::try_from(libc::CPU_SETSIZE).unwrap_or_default();
         Ok((0..count).filter(|&cpu| libc::CPU_ISSET(cpu, &set)).collect())
     }
+}
+
+/// Pins this thread to `cpu`. Returns the processors for its file threads: the other ones, where
+/// they do not take the core's time, or `cpu` if it is the only one.
+pub(crate) fn pin(cpu: usize) -> io::Result<CpuSet> {
+    let (mut own, mut others) = (CpuSet::new(), sched_getaffinity(None)?);
+    own.set(cpu);
+    others.unset(cpu);
+    sched_setaffinity(None, &own)?;
+    Ok(if others.count() == 0 { own } else { others })
 }
 
 /// Raises the number of files that the process may open to the highest allowed.

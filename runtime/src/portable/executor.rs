@@ -4,11 +4,9 @@
 use super::file_threads::FileThreads;
 use super::reactor::{Reactor, Sources};
 use crate::dispatch::Machine;
-use crate::lanes::task::Rouser;
 use crate::lanes::{Lanes, Next};
-use crate::os::process::ask_for_short_slice;
 use crate::task::Work;
-use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
+use rustix::thread::CpuSet;
 use std::cell::RefCell;
 use std::io;
 use std::rc::Rc;
@@ -35,19 +33,17 @@ pub(super) fn try_core() -> Option<Rc<Core>> {
     CORE.try_with(|core| core.borrow().clone()).ok().flatten()
 }
 
-/// Does `work` on this thread, which is pinned to `cpu` if there is one.
-pub(crate) fn run(cpu: Option<usize>, work: Work) -> io::Result<()> {
+/// Does `work` on this thread, and runs its file threads on `file_cpus`.
+pub(crate) fn run(file_cpus: Option<&CpuSet>, work: Work) -> io::Result<()> {
     assert!(try_core().is_none(), "an executor is already running on this thread");
-    let file_cpus = cpu.map(pin).transpose()?;
-    ask_for_short_slice();
     let _entered = Machine::Portable.enter();
-    let _caching = crate::allocator::begin();
     let mut reactor = Reactor::new()?;
-    let core = Rc::new(Core { sources: reactor.sources(), files: FileThreads::new(file_cpus) });
+    let core =
+        Rc::new(Core { sources: reactor.sources(), files: FileThreads::new(file_cpus.copied()) });
     CORE.set(Some(core.clone()));
     let _end = End(&core);
     let waker = Arc::new(ReactorWaker(reactor.waker()?)).into();
-    let lanes = Lanes::begin(Rouser { waker, is_needed_here: false }, work);
+    let lanes = Lanes::begin(waker, work);
     while let Some(next) = lanes.turn(|| ()) {
         match next {
             Next::Look => reactor.look()?,
@@ -63,16 +59,6 @@ impl Wake for ReactorWaker {
     fn wake(self: Arc<Self>) {
         self.0.wake().expect("an open eventfd can be written to");
     }
-}
-
-/// Pins this thread to `cpu`. Returns the processors for its file threads: the other ones, where
-/// they do not take the core's time, or `cpu` if it is the only one.
-fn pin(cpu: usize) -> io::Result<CpuSet> {
-    let (mut own, mut others) = (CpuSet::new(), sched_getaffinity(None)?);
-    own.set(cpu);
-    others.unset(cpu);
-    sched_setaffinity(None, &own)?;
-    Ok(if others.count() == 0 { own } else { others })
 }
 
 /// Ends a core, also after a panic.

@@ -5,10 +5,9 @@ pub(crate) use super::buffer::{Buffer, buffer};
 use super::executor::{core, try_core};
 use super::file_threads::Kind;
 use crate::fs::OpenOptions;
-use crate::os::device;
-use crate::os::fs::planted_no_data_sync;
 use crate::os::pacing::{self, PIECE_BYTES, PIECE_PAUSE};
-use rustix::fs::{FallocateFlags, Mode, OFlags, fallocate, fcntl_getfl, fcntl_setfl};
+use crate::os::{device, file};
+use rustix::fs::{FallocateFlags, Mode, fallocate};
 use rustix::io::{Errno, pread, pwrite, retry_on_intr};
 use std::io;
 use std::ops::{Deref, Range};
@@ -46,20 +45,10 @@ pub(crate) async fn open(options: OpenOptions, path: &Path) -> io::Result<File> 
 }
 
 fn open_blocking(options: OpenOptions, path: &Path) -> io::Result<std::fs::File> {
-    let mut flags = OFlags::CLOEXEC;
-    flags.set(if options.read { OFlags::RDWR } else { OFlags::WRONLY }, options.write);
-    flags.set(OFlags::CREATE, options.create || options.create_new);
-    flags.set(OFlags::EXCL, options.create_new);
-    flags.set(OFlags::TRUNC, options.truncate);
-    // rustix's own constant of this name is O_SYNC.
-    let data_sync = OFlags::from_bits_retain(libc::O_DSYNC.cast_unsigned());
-    flags.set(data_sync, options.data_sync && !planted_no_data_sync());
-    let file = retry_on_intr(|| rustix::fs::open(path, flags, Mode::from(0o666)))?;
-    // An open that refuses O_DIRECT has created the file already, so the flag is set afterwards.
-    match fcntl_setfl(&file, fcntl_getfl(&file)? | OFlags::DIRECT) {
-        Ok(()) | Err(Errno::INVAL) => Ok(file.into()),
-        Err(error) => Err(error.into()),
-    }
+    let flags = file::open_flags(options);
+    let opened = retry_on_intr(|| rustix::fs::open(path, flags, Mode::from(file::MODE)))?;
+    file::try_direct_io(opened.as_fd())?;
+    Ok(opened.into())
 }
 
 /// An open file.

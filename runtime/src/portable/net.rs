@@ -21,9 +21,7 @@ pub(crate) struct TcpListener {
 
 impl TcpListener {
     pub(crate) fn bind(address: SocketAddr) -> io::Result<Self> {
-        let (socket, address) = crate::os::net::listen(address)?;
-        socket.set_nonblocking(true)?;
-        let listener = mio::net::TcpListener::from_std(socket.into());
+        let (listener, address) = crate::os::net::listen(address)?;
         Ok(Self { inner: Watched::new(listener, Interest::READABLE)?, address })
     }
 

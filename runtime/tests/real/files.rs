@@ -10,6 +10,7 @@ use std::pin::pin;
 use std::time::Duration;
 
 on_both_machines! {
+    a_crowd_of_callers_is_served_behind_those_that_have_gone,
     files_are_opened_for_direct_io_and_synced_if_asked,
     reads_at_the_same_time_bring_their_own_bytes,
     a_large_write_goes_in_pieces_while_small_ones_are_favoured,
@@ -76,6 +77,18 @@ fn a_large_write_goes_in_pieces_while_small_ones_are_favoured(io: Io) {
         let buffer = file.write_at(buffer, ALIGNMENT as u64).await.unwrap();
         assert!(begun.elapsed() >= Duration::from_millis(16), "a pause follows each piece");
         assert!(std::fs::read(&path).unwrap()[ALIGNMENT..] == buffer[..]);
+    })
+    .unwrap();
+}
+
+/// They are more than the queues of glommio's helper thread have room for.
+fn a_crowd_of_callers_is_served_behind_those_that_have_gone(io: Io) {
+    io.block_on(async {
+        for _ in 0..10_000 {
+            drop(futures_util::FutureExt::now_or_never(fs::exists("/")));
+        }
+        let found = join_all((0..10_000).map(|_| fs::exists("/"))).await;
+        assert!(found.into_iter().all(Result::unwrap));
     })
     .unwrap();
 }

@@ -6,13 +6,14 @@
 //! A lone read or write is an ordinary system call. When many connections have small messages at
 //! the same time, their reads share one call of `io_uring_enter`, and so do their writes. That
 //! saves the calls, and the kernel's code and ours evict each other from the processor's caches
-//! less.
+//! less. With [`Features::Basic`] a poll ends at its first event, and no calls are shared.
 //!
 //! Invariants:
 //! - An operation keeps its socket and its buffer alive until its last completion.
 //! - A socket has at most one read and one write on the ring, each of at most [`SMALL_BYTES`].
 //! - The ring reads only for a task that waits. What nobody asks for stays in the socket.
 
+use super::Features;
 use crate::glommio_machine::net::PROMPT_UNTIL;
 use crate::{Instant, now};
 use io_uring::{opcode, squeue, types};
@@ -134,6 +135,7 @@ enum Kind {
 /// The socket operations of one ring.
 #[derive(Default)]
 pub(super) struct Sockets {
+    pub(super) features: Features,
     /// By place. A place is free again after its operation's last completion.
     operations: Vec<Option<(Rc<Socket>, Kind)>>,
     free: Vec<u32>,
@@ -152,7 +154,8 @@ impl Sockets {
     /// Lets the kernel report each arrival, and at once what has arrived before.
     pub(super) fn poll(&mut self, socket: &Rc<Socket>) {
         let events = (i32::from(libc::POLLIN) | ENDED).cast_unsigned();
-        let poll = opcode::PollAdd::new(socket.descriptor(), events).multi(true);
+        let poll = opcode::PollAdd::new(socket.descriptor(), events);
+        let poll = poll.multi(self.features == Features::Full);
         self.begin(socket, Kind::Poll, poll.build());
         self.due = None;
     }
@@ -169,7 +172,8 @@ impl Sockets {
     pub(super) fn queue_write(&mut self, socket: &Rc<Socket>, bytes: &[u8]) -> bool {
         // The first write goes at once, so that a lone caller never waits.
         let is_first = !std::mem::replace(&mut self.has_written, true);
-        if is_first || !(1..=SMALL_BYTES).contains(&bytes.len()) {
+        if is_first || self.features == Features::Basic || !(1..=SMALL_BYTES).contains(&bytes.len())
+        {
             return false;
         }
         if self.queued.is_empty() {
@@ -213,10 +217,18 @@ impl Sockets {
         !self.queued.is_empty() && self.due.is_none_or(|due| now() >= due)
     }
 
-    /// Whether no operation refers to a buffer.
+    /// Cancels the operations of all sockets, also of those that outlive the ring.
+    pub(super) fn cancel_all(&mut self) {
+        let open = self.operations.iter().flatten().map(|(socket, _)| socket.clone());
+        for socket in open.filter(|socket| !socket.is_dropped.get()).collect::<Vec<_>>() {
+            self.cancel(&socket);
+            socket.is_dropped.set(false);
+        }
+    }
+
+    /// Whether all operations have ended.
     pub(super) fn is_idle(&self) -> bool {
-        let has_buffer = |(_, kind): &(_, Kind)| matches!(kind, Kind::Read(_) | Kind::Write(_));
-        !self.operations.iter().flatten().any(has_buffer)
+        self.free.len() == self.operations.len()
     }
 
     /// Handles a completion of the operation at `place`. Returns whether it has woken a task.

@@ -14,7 +14,6 @@ use std::task::{Context, Poll, ready};
 pub(crate) struct Stream(Rc<Socket>);
 
 impl Stream {
-    /// The thread's executor must use one ring.
     pub(crate) fn new(stream: TcpStream) -> Self {
         Self(Rc::new(Socket::new(stream)))
     }
@@ -75,9 +74,7 @@ impl Stream {
     ) -> Poll<io::Result<usize>> {
         ready!(self.poll_flush(context))?;
         let socket = &self.0;
-        let mut is_queued = false;
-        with_ring(|ring| is_queued = ring.sockets.queue_write(socket, bytes));
-        if is_queued {
+        if with_ring(|ring| ring.sockets.queue_write(socket, bytes)) == Some(true) {
             return Poll::Ready(Ok(bytes.len()));
         }
         match send(&socket.stream, bytes, SendFlags::DONTWAIT | SendFlags::NOSIGNAL) {
