@@ -25,6 +25,7 @@ mod reports;
 mod resp;
 mod restart;
 mod rounds;
+mod runtime;
 mod size;
 mod snapshot;
 mod stock;
@@ -122,6 +123,8 @@ enum Bench {
     Watch(watch::WatchArguments),
     /// What TLS and a role with a prefix add to a store's processor time
     Tls(tls::TlsArguments),
+    /// Loads that depend on the runtime, beside an earlier program; and reads that ask a quorum
+    Runtime(runtime::RuntimeArguments),
     /// The micro-benchmarks of the workspace: the same as `cargo bench`
     Criterion {
         /// Passed on to cargo bench
@@ -210,6 +213,7 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Idle(arguments) => memory::idle(arguments),
         Bench::Watch(arguments) => watch::run(arguments),
         Bench::Tls(arguments) => tls::run(arguments),
+        Bench::Runtime(arguments) => runtime::run(arguments),
         Bench::RedisClient(arguments) => redis::client::run(arguments),
         Bench::Criterion { arguments } => shell::run(shell::cargo(["bench"]).args(arguments)),
     }

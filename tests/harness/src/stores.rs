@@ -102,7 +102,7 @@ pub fn regions(pinion: &Path, address: &str) -> Result<Vec<Value>> {
 
 /// Switches splits by load off, for a benchmark of a given number of regions. A program of an
 /// earlier commit makes none.
-fn keep_regions(pinion: &Path, address: &str) -> Result<()> {
+pub fn keep_regions(pinion: &Path, address: &str) -> Result<()> {
     if output(Command::new(pinion).args(["cluster", "hot", "--help"])).is_err() {
         return Ok(());
     }
