@@ -7,6 +7,7 @@
 mod stops;
 
 use pinion_runtime::machine::{self, Choice, Io, MachineConfig, MachineError};
+use std::fs::read_dir;
 use std::process::Command;
 
 /// Tells a child which refusal to bring about.
@@ -324,4 +325,26 @@ fn a_core_that_sleeps_interrupts_no_other() {
         std::thread::spawn(|| machine::block_on(work())).join().unwrap().unwrap(),
         ALIGNMENT
     );
+}
+
+/// The rings of a core that has ended count against the limit for a moment longer.
+#[test]
+#[ignore = "needs root and io_uring"]
+fn cores_that_follow_each_other_leave_no_descriptor_and_no_thread() {
+    let name = "cores_that_follow_each_other_leave_no_descriptor_and_no_thread";
+    if !is_child() {
+        return assert_eq!(in_child(name), "started");
+    }
+    let count = || ["/proc/self/fd", "/proc/self/task"].map(|it| read_dir(it).unwrap().count());
+    let core = || Io::Uring.block_on(pinion_runtime::fs::exists("/")).unwrap().unwrap();
+    become_a_user(8 << 20);
+    assert!(core());
+    let [descriptors, threads] = count();
+    assert!((0..200).all(|_| core()));
+    let begun = pinion_runtime::now();
+    while count()[0] > descriptors || count()[1] > threads {
+        assert!(begun.elapsed().as_secs() < 20, "{:?} after {descriptors}, {threads}", count());
+        std::thread::sleep(std::time::Duration::from_millis(10));
+    }
+    report(Ok(()));
 }
