@@ -11,8 +11,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// How long a task of the latency lane may run before it should let others run. Such tasks are
-/// short but for long scans and batches; on glommio's own rings, letting others run costs 20 to 40
-/// us of processor time, most of it in the reactor's calls of the kernel.
+/// short but for long scans and batches. Letting others run may cost a system call.
 pub(crate) const SLICE_LATENCY: Duration = Duration::from_micros(400);
 /// How long one of the throughput lane may while the latency lane has something to do, and while it
 /// has not. A call takes several turns of the reactor and waits that long at each: with 100 us, a

@@ -264,6 +264,7 @@ fn report_with_locked_memory(limit_bytes: u64, cores: usize) {
 #[ignore = "needs root and io_uring"]
 fn a_few_cores_register_the_smallest_pool() {
     if is_child() {
+        rustix::thread::disable_transparent_huge_pages(true).unwrap();
         return report_with_locked_memory(8 << 20, 2);
     }
     let said = in_child("a_few_cores_register_the_smallest_pool");

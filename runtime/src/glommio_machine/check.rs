@@ -1,6 +1,6 @@
 //! Whether this machine lets the cores start on io_uring, asked before the first one does.
 
-use super::executor::RING_DEPTH;
+use super::executor::{RING_DEPTH, probe_kernel};
 use super::locked_memory::{BufferPool, GLOMMIO_RINGS, patiently};
 use super::ring::{Features, open_kernel_ring};
 use crate::machine::MachineError;
@@ -11,6 +11,8 @@ use rustix::process::{Resource, getrlimit};
 const KERNEL_MIN: (u32, u32) = (5, 8);
 /// What glommio asks of RLIMIT_MEMLOCK at the least.
 const MEMLOCK_MIN_BYTES: u64 = 512 << 10;
+/// The memory of the rings that are tried for a core, with pages of 4 KiB.
+const CORE_RINGS_BYTES: u64 = 56 << 10;
 
 /// Opens as many rings as so many `cores` will, and chooses the pool of buffers for them.
 pub(crate) fn check(cores: usize) -> Result<BufferPool, MachineError> {
@@ -19,12 +21,18 @@ pub(crate) fn check(cores: usize) -> Result<BufferPool, MachineError> {
         return Err(MachineError::MemlockTooSmall { limit, needed: MEMLOCK_MIN_BYTES });
     }
     let refused = |source| MachineError::IoUringRefused { source };
+    // If the rings can never fit, a wait would only keep the memory from other processes.
+    let awaited = if cores as u64 * CORE_RINGS_BYTES <= limit { cores } else { 0 };
     let mut rings = Vec::new();
-    for _ in 0..cores {
-        rings.push(patiently(cores, || open_kernel_ring(RING_DEPTH)).map_err(refused)?.0);
+    for core in 0..cores {
+        rings.push(patiently(awaited, || open_kernel_ring(RING_DEPTH)).map_err(refused)?.0);
+        if core == 1 {
+            // Many rings may use the limit up for a moment.
+            probe_kernel();
+        }
         // One more stands for the longer submission queue of the core's real ring.
         for _ in 0..=GLOMMIO_RINGS {
-            rings.push(patiently(cores, || IoUring::new(RING_DEPTH)).map_err(refused)?);
+            rings.push(patiently(awaited, || IoUring::new(RING_DEPTH)).map_err(refused)?);
         }
     }
     check_kernel(&release())?;

@@ -6,13 +6,14 @@
 use super::locked_memory::{BufferPool, patiently};
 use super::{helper, ring};
 use crate::dispatch::Machine;
-use crate::lanes::{Lanes, Next};
+use crate::lanes::Lanes;
 use crate::task::Work;
 use futures_util::{pending, poll};
 use glommio::timer::Timer;
 use glommio::{LocalExecutor, LocalExecutorBuilder, Placement};
 use rustix::thread::CpuSet;
 use std::io;
+use std::sync::Once;
 use std::time::{Duration, Instant};
 
 /// glommio's preemption timer must never fire. If it fires while the operating system has stopped
@@ -21,6 +22,8 @@ const PREEMPT_AFTER: Duration = Duration::from_hours(100 * 365 * 24);
 /// Entries of glommio's rings. It also preempts after so many completions, and one run of its
 /// reactor causes three.
 pub(super) const RING_DEPTH: u32 = 8;
+/// How often a core that ends looks whether its helper thread is still at work.
+const END_WAIT: Duration = Duration::from_millis(1);
 
 /// Does `work` on this thread, and runs the helper thread on `helper_cpus`. If the executor does
 /// not start, the caller keeps the work.
@@ -34,20 +37,38 @@ pub(crate) fn run(
     let ring = patiently(cores, ring::open)?;
     let (executor, allocated) = patiently(cores, || pool.allocate(make_executor))?;
     let work = work.take().expect("the caller has work");
-    let work = Box::pin(helper::beside(work, helper_cpus.copied()));
     executor.run(async {
         let _unused = allocated.release_pages();
-        let lanes = Lanes::begin(ring.rouser(), work);
-        while let Some(next) = lanes.turn(ring::before_task) {
-            if helper::take_need_of_reactor() {
-                run_reactor().await;
-                ring::take_events(Next::Look)?;
-            } else {
-                ring::take_events(next)?;
-            }
+        helper::begin(helper_cpus);
+        let ran = run_tasks(Lanes::begin(ring.rouser(), work)).await;
+        drop(ring);
+        // The helper thread panics if the executor is gone before its last job.
+        let mut pause = Duration::ZERO;
+        while !helper::collect() {
+            std::thread::sleep(std::mem::replace(&mut pause, END_WAIT));
+            run_reactor().await;
         }
-        Ok(())
+        ran
     })
+}
+
+/// The core's loop. It ends with the main task, and drops the others.
+async fn run_tasks(lanes: Lanes) -> io::Result<()> {
+    while let Some(next) = lanes.turn(ring::before_task) {
+        if helper::is_due() {
+            run_reactor().await;
+            helper::collect();
+        }
+        ring::take_events(next)?;
+    }
+    Ok(())
+}
+
+/// Lets glommio ask the kernel for its operations. It does so once in a process, on a ring, and
+/// would remember a passing shortage of locked memory for ever.
+pub(super) fn probe_kernel() {
+    static PROBED: Once = Once::new();
+    PROBED.call_once(|| drop(make_executor(0)));
 }
 
 /// The thread is pinned already. glommio's own placement would read all of the machine's topology

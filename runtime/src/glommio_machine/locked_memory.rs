@@ -18,12 +18,15 @@ use std::time::Duration;
 pub(super) const GLOMMIO_RINGS: usize = 3;
 /// glommio's smallest pool.
 const POOL_BYTES_MIN: usize = 64 << 10;
+/// A pool that lies in a huge page locks all of it.
+const HUGE_PAGE_BYTES: usize = 2 << 20;
 /// The kernel touches all pages of a pool before it refuses them, which takes time.
 const REFUSED_BYTES_MAX: usize = 128 << 20;
 /// The pools of one process may lock one part in so many of the limit.
 const POOLS_PART: usize = 4;
-/// The time for each core in which the kernel frees the rings that were closed.
-const FREED_WITHIN: Duration = Duration::from_millis(10);
+/// The kernel frees closed rings within so many pauses, and one more for each core.
+const PAUSES_MIN: usize = 20;
+const PAUSE: Duration = Duration::from_millis(10);
 
 /// One pool is made at a time, so that only one refused pool is resident.
 static ALLOCATING: Mutex<()> = Mutex::new(());
@@ -46,7 +49,11 @@ impl BufferPool {
     /// Chooses for so many `cores` under a limit of `limit` bytes, by trying on `ring`.
     pub(super) fn choose(ring: &IoUring, cores: usize, limit: u64) -> io::Result<Self> {
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-        let is_tight = cores * GLOMMIO_RINGS * POOL_BYTES_MIN > limit / POOLS_PART;
+        let locked = match rustix::thread::transparent_huge_pages_are_disabled() {
+            Ok(true) => POOL_BYTES_MIN,
+            _ => HUGE_PAGE_BYTES,
+        };
+        let is_tight = cores * GLOMMIO_RINGS * locked > limit / POOLS_PART;
         if !is_tight || limit > REFUSED_BYTES_MAX {
             return Ok(Self::Smallest);
         }
@@ -116,9 +123,9 @@ fn is_shortage(error: &io::Error) -> bool {
 /// Tries `open` again for a moment if locked memory is short. The rings of a check, or of an
 /// earlier process, count for some time after they were closed.
 pub(super) fn patiently<T>(cores: usize, open: impl Fn() -> io::Result<T>) -> io::Result<T> {
-    for _ in 0..cores + 10 {
+    for _ in 0..PAUSES_MIN + cores {
         match open() {
-            Err(error) if is_shortage(&error) => std::thread::sleep(FREED_WITHIN),
+            Err(error) if is_shortage(&error) => std::thread::sleep(PAUSE),
             opened => return opened,
         }
     }

@@ -74,6 +74,11 @@ impl Io {
         }
         match self.choose(config, falls_back) {
             Err(_) if falls_back => Self::Portable.executor(config, false),
+            #[cfg(feature = "glommio")]
+            Ok((Choice::Portable { refusal: Some(refusal) }, executor)) if !falls_back => {
+                log::warn!("falling back to portable I/O, because {refusal}");
+                Ok(executor)
+            }
             chosen => Ok(chosen?.1),
         }
     }

@@ -3,37 +3,54 @@
 use pinion_types::CoreId;
 use std::io;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::thread::JoinHandle;
 
 /// Runs `core` on a thread of its own for each of `cpus`; returns when all have ended. If a core
-/// panics, this thread panics at once: the other cores might never end.
+/// panics or fails, so does this thread at once: the other cores might never end.
 pub(crate) fn run<T, G>(cpus: &[Option<usize>], core: &G) -> io::Result<Vec<T>>
 where
     T: Send + 'static,
     G: FnOnce(CoreId, Option<usize>) -> io::Result<T> + Clone + Send + 'static,
 {
     let mut handles = Vec::new();
-    let (panics, first_panic) = std::sync::mpsc::channel();
+    let (failures, first_failure) = std::sync::mpsc::channel();
     for (index, &cpu) in cpus.iter().enumerate() {
         let id = CoreId(u16::try_from(index).map_err(io::Error::other)?);
-        let (core, panics) = (core.clone(), panics.clone());
+        let (core, failures) = (core.clone(), failures.clone());
         let handle =
             std::thread::Builder::new().name(format!("core-{index}")).spawn(move || {
-                let run = AssertUnwindSafe(|| core(id, cpu));
-                catch_unwind(run).unwrap_or_else(|panic| {
-                    // After an earlier panic nobody listens; ignore the error.
-                    let _ = panics.send(panic);
-                    Err(io::Error::other("the core has panicked"))
-                })
+                let failure = match catch_unwind(AssertUnwindSafe(|| core(id, cpu))) {
+                    Ok(Ok(result)) => return Some(result),
+                    Ok(Err(error)) => Ok(error),
+                    Err(panic) => Err(panic),
+                };
+                // After an earlier failure nobody listens; ignore the error.
+                let _ = failures.send(failure);
+                None
             })?;
         handles.push(handle);
     }
-    drop(panics);
-    if let Ok(panic) = first_panic.recv() {
-        resume_unwind(panic);
+    drop(failures);
+    if let Ok(failure) = first_failure.recv() {
+        return Err(failure.unwrap_or_else(|panic| resume_unwind(panic)));
     }
-    let ended = handles.into_iter().map(|handle| match handle.join() {
-        Ok(ended) => ended,
-        Err(panic) => resume_unwind(panic),
-    });
-    ended.collect()
+    let join = |handle: JoinHandle<_>| handle.join().unwrap_or_else(|panic| resume_unwind(panic));
+    Ok(handles.into_iter().filter_map(join).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_core_that_cannot_start_does_not_wait_for_the_others() {
+        let end = std::sync::Arc::new(std::sync::Barrier::new(2));
+        let awaited = end.clone();
+        let core = move |id: CoreId, _| match id.0 {
+            0 => Ok(awaited.wait()),
+            _ => Err(io::ErrorKind::OutOfMemory.into()),
+        };
+        assert_eq!(run(&[None; 2], &core).unwrap_err().kind(), io::ErrorKind::OutOfMemory);
+        end.wait();
+    }
 }

@@ -113,7 +113,7 @@ impl CoreRing {
     /// See [`super::take_events`]. It may return before the time.
     pub(super) fn take_events(&mut self, next: Next) -> io::Result<()> {
         self.sockets.has_written = false;
-        self.has_news = !self.operations.ended.is_empty();
+        self.has_news = false;
         let taken = self.take_completions().and_then(|()| match next {
             Next::Sleep(deadline) if !self.has_news => self.sleep(deadline),
             _ if self.operations.queued.is_empty() && self.kernel.submission().is_empty() => Ok(()),
@@ -135,12 +135,6 @@ impl CoreRing {
             // After an error the operations stay queued, and the next look submits them.
             let _ = self.submit();
         }
-    }
-
-    /// Submits the queued operations of sockets now. A write to a socket with room has ended then.
-    pub(super) fn flush_sockets(&mut self) {
-        // After an error the operations stay queued, and the next look submits them.
-        let _ = self.take_completions();
     }
 
     /// Cancels all polls, and waits a moment for the other operations. A write to a disk cannot be
@@ -180,7 +174,7 @@ impl CoreRing {
     }
 
     /// Takes the completions that are there, and wakes the tasks of sockets.
-    fn take_completions(&mut self) -> io::Result<()> {
+    pub(super) fn take_completions(&mut self) -> io::Result<()> {
         let submissions = self.kernel.submission();
         // The kernel may have more for this thread than it could write into the ring.
         let is_asked = submissions.taskrun() || submissions.cq_overflow();

@@ -56,11 +56,22 @@ pub(super) fn before_task() {
 /// Submits what is queued, and hands out completions.
 pub(super) fn take_events(next: Next) -> io::Result<()> {
     let taken = with_ring(|ring| ring.take_events(next));
-    // The ring is not borrowed during a callback, which may drop a file.
+    run_callbacks();
+    taken.expect("the core has a ring")
+}
+
+/// Submits the queued operations of sockets now. A write to a socket with room has ended then.
+fn flush_sockets() {
+    // After an error the operations stay queued, and the next look submits them.
+    let _ = with_ring(CoreRing::take_completions);
+    run_callbacks();
+}
+
+/// The ring is not borrowed during a callback, which may drop a file.
+fn run_callbacks() {
     while let Some(Some((callback, result))) = with_ring(|ring| ring.operations.ended.pop_front()) {
         callback(result);
     }
-    taken.expect("the core has a ring")
 }
 
 /// Does `work` with the thread's ring. A socket or a file may outlive it.

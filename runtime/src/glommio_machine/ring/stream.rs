@@ -92,7 +92,7 @@ impl Stream {
     pub(crate) fn poll_flush(&self, context: &Context<'_>) -> Poll<io::Result<()>> {
         let socket = &self.0;
         if socket.write.get().is_some() {
-            with_ring(super::CoreRing::flush_sockets);
+            super::flush_sockets();
         }
         if socket.write.get().is_some() {
             socket.writer.wait(context);
