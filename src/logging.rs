@@ -6,15 +6,23 @@ use log::{LevelFilter, Log, Metadata, Record};
 use std::io::Write;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 /// Lines that wait to be written.
 const QUEUE_LINES_MAX: usize = 4096;
+/// How long the end of the process waits for them. Nobody may be reading stderr.
+const FLUSH_MAX: Duration = Duration::from_secs(2);
 
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
+enum Entry {
+    Line(String),
+    /// The writer drops this when it has written all earlier lines.
+    Flush(SyncSender<()>),
+}
+
 struct Logger {
-    lines: SyncSender<String>,
+    lines: SyncSender<Entry>,
     format: LogFormat,
 }
 
@@ -33,12 +41,17 @@ impl Log for Logger {
             return;
         }
         let line = line(self.format, SystemTime::now(), record);
-        if let Err(TrySendError::Full(_)) = self.lines.try_send(line) {
+        if let Err(TrySendError::Full(_)) = self.lines.try_send(Entry::Line(line)) {
             DROPPED.fetch_add(1, Ordering::Relaxed);
         }
     }
 
-    fn flush(&self) {}
+    fn flush(&self) {
+        let (marker, written) = sync_channel(0);
+        if self.lines.try_send(Entry::Flush(marker)).is_ok() {
+            let _ = written.recv_timeout(FLUSH_MAX);
+        }
+    }
 }
 
 /// One line of the log, with the time in UTC.
@@ -61,19 +74,22 @@ fn line(format: LogFormat, time: SystemTime, record: &Record<'_>) -> String {
 
 /// Sends what is logged at `level` and above to stderr from now on.
 pub(crate) fn start(level: LogLevel, format: LogFormat) {
-    let (lines, queue) = sync_channel::<String>(QUEUE_LINES_MAX);
+    let (lines, queue) = sync_channel(QUEUE_LINES_MAX);
     // The writer's thread is no core: it is there to block in a core's stead.
     std::thread::Builder::new()
         .name("log".to_owned())
         .spawn(move || {
             let mut stderr = std::io::stderr();
-            for line in queue {
+            for entry in queue {
                 let dropped = DROPPED.swap(0, Ordering::Relaxed);
                 if dropped > 0 {
                     let _ = writeln!(stderr, "{dropped} lines were dropped: stderr is too slow");
                 }
-                // Nobody is left to tell when stderr is gone.
-                let _ = stderr.write_all(line.as_bytes());
+                match entry {
+                    // Nobody is left to tell when stderr is gone.
+                    Entry::Line(line) => drop(stderr.write_all(line.as_bytes())),
+                    Entry::Flush(marker) => drop(marker),
+                }
             }
         })
         .expect("a thread for the log can be started");
@@ -91,7 +107,7 @@ pub(crate) fn start(level: LogLevel, format: LogFormat) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use std::time::{Duration, UNIX_EPOCH};
+    use std::time::UNIX_EPOCH;
 
     #[test]
     fn a_line_is_for_people_or_for_programs() {

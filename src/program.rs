@@ -12,7 +12,9 @@ pub fn run_program() -> ExitCode {
     }
     let matches = cli::spelling::lenient(Cli::command()).get_matches();
     let cli = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
-    run(cli.mode).unwrap_or_else(|error| failure::report(&error))
+    let ended = run(cli.mode);
+    log::logger().flush();
+    ended.unwrap_or_else(|error| failure::report(&error))
 }
 
 fn run(mode: Mode) -> anyhow::Result<ExitCode> {

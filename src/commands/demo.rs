@@ -4,6 +4,7 @@
 mod load;
 mod secure;
 
+use super::signals::{self, Signals};
 use crate::cli::exit;
 use crate::cli::server::DemoArguments;
 use crate::config::size::Size;
@@ -16,6 +17,7 @@ use futures_util::future::{Either, select};
 use pinion_runtime::machine::Io;
 use pinion_runtime::mailbox::oneshot;
 use pinion_security::Credentials;
+use signal_hook::consts::SIGHUP;
 use std::io::Write as _;
 use std::net::SocketAddr;
 use std::process::ExitCode;
@@ -49,8 +51,11 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
         false => Config::default().log_level,
     };
     logging::start(level, LogFormat::Text);
-    let (cancel, cancelled) = oneshot::channel::<()>();
-    let cancelled = cancelled.map(|_| "another store of the demo has ended");
+    // Unlike a server, the demo ends with its terminal.
+    let hangup = Signals::catch(if signals::is_ignored(SIGHUP) { &[] } else { &[SIGHUP] })?;
+    super::server::signals::log_arrivals()?;
+    let (cancel, cancelled) = oneshot::channel();
+    let cancelled = cancelled.map(|why| why.unwrap_or("the demo has failed"));
     let stop = select(Box::pin(signal), Box::pin(cancelled)).map(|first| first.factor_first().0);
     let stop = stop.boxed().shared();
 
@@ -71,6 +76,7 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
         addresses.push(ready.address);
         page = page.or(ready.status);
     }
+    let mut why = "another store of the demo has ended";
     if addresses.len() == stores.len() {
         announce(&addresses, page, certs.as_ref());
         if arguments.load {
@@ -79,10 +85,14 @@ pub(crate) fn run(arguments: &DemoArguments) -> anyhow::Result<ExitCode> {
         }
         // The first that ends for a reason of its own ends the others.
         while !stores.iter().any(TemporaryStore::has_ended) && stop.peek().is_none() {
+            if hangup.take().is_some() {
+                why = "SIGHUP";
+                break;
+            }
             std::thread::park_timeout(LOOK_EVERY);
         }
     }
-    drop(cancel);
+    let _ = cancel.send(why);
     TemporaryStore::end_all(stores).context("a store of the demo")?;
     Ok(ExitCode::SUCCESS)
 }

@@ -1,9 +1,15 @@
 //! `pinion server`.
 
+mod notify;
+pub(super) mod signals;
+
 use crate::cli::exit;
 use crate::cli::server::ServerArguments;
 use crate::config::Config;
 use crate::{logging, server};
+use futures_util::FutureExt as _;
+use notify::notify;
+use std::io::Write as _;
 use std::process::ExitCode;
 
 /// Runs the mode.
@@ -23,11 +29,22 @@ pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
         }
     };
     // Before any thread starts: a signal goes to whichever thread has not blocked it.
-    let stop = Box::pin(pinion_runtime::signal::stop_requested());
+    let stop = pinion_runtime::signal::stop_requested()
+        .inspect(|signal| notify(&format!("STOPPING=1\nSTATUS=stopping: {signal}")));
     logging::start(config.log_level, config.log_format);
     end_with_a_panic();
-    server::run(&config, server::Process::Own, stop, Box::new(|ready, _, _| println!("{ready}")))?;
+    signals::log_arrivals()?;
+    notify("STATUS=reading its data, or waiting to join its cluster");
+    let on_ready = Box::new(|ready: &str, _: &[_], _| announce(ready));
+    server::run(&config, server::Process::Own, Box::pin(stop), on_ready)?;
     Ok(ExitCode::SUCCESS)
+}
+
+/// Says that the store serves. It may have no quorum: the other stores may be started after it.
+fn announce(ready: &str) {
+    // The terminal may have closed; ignore the error.
+    let _ = writeln!(std::io::stdout(), "{ready}");
+    notify("READY=1\nSTATUS=serving");
 }
 
 /// Lets a panic end the whole process. It would end its own core alone, and the other cores would

@@ -77,10 +77,19 @@ pub(super) fn die_of(signal: i32) -> ExitCode {
 }
 
 /// Whether the process ignores a signal, as it does SIGHUP under `nohup`.
-#[expect(clippy::disallowed_methods, reason = "the kernel answers from memory")]
 pub(super) fn is_ignored(signal: i32) -> bool {
+    is_in_mask("SigIgn:", signal)
+}
+
+/// Whether the process neither ignores a signal nor has a handler for it.
+pub(super) fn has_default_action(signal: i32) -> bool {
+    !is_ignored(signal) && !is_in_mask("SigCgt:", signal)
+}
+
+#[expect(clippy::disallowed_methods, reason = "the kernel answers from memory")]
+fn is_in_mask(name: &str, signal: i32) -> bool {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let mask = status.lines().find_map(|line| line.strip_prefix(name));
     let mask = mask.and_then(|digits| u64::from_str_radix(digits.trim(), 16).ok());
     mask.is_some_and(|mask| mask & (1 << (signal - 1)) != 0)
 }

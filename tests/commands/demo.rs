@@ -36,10 +36,14 @@ impl Demo {
     }
 
     /// Ctrl-C.
-    fn interrupt(mut self) {
+    fn interrupt(self) {
+        self.end_by(libc::SIGINT);
+    }
+
+    fn end_by(mut self, signal: i32) {
         let process = libc::pid_t::try_from(self.child.id()).unwrap();
         // SAFETY: the process was not waited for, so the number is its own.
-        assert_eq!(unsafe { libc::kill(process, libc::SIGINT) }, 0);
+        assert_eq!(unsafe { libc::kill(process, signal) }, 0);
         assert!(self.child.wait().unwrap().success());
     }
 }
@@ -82,7 +86,7 @@ fn what_the_demo_prints_can_be_pasted_and_nothing_is_left() {
     paste(&demo);
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 2);
     demo.interrupt();
-    other.interrupt();
+    other.end_by(libc::SIGHUP);
     assert_eq!(std::fs::read_dir(temporary.path()).unwrap().count(), 0);
 }
 

@@ -85,6 +85,10 @@ impl Server {
         self.process.wait_for_end(within).unwrap()
     }
 
+    pub(crate) fn signal(&self, signal: rustix::process::Signal) {
+        self.process.signal(signal).unwrap();
+    }
+
     /// Stops it with SIGTERM, and gives how it ended.
     pub(crate) fn stop(self) -> std::process::ExitStatus {
         self.process.signal(rustix::process::Signal::TERM).unwrap();
