@@ -50,6 +50,13 @@ pub(super) struct Segment {
 /// The smallest segment that a start on a full disk makes, in bytes.
 const SEGMENT_BYTES_MIN: u64 = 256 << 10;
 
+/// The cores whose logs begin with whole segments. A new store has too few regions for the further
+/// ones, and 256 cores would write 32 GiB of zeros at their first start.
+const CORES_WITH_WHOLE_SEGMENTS: u16 = 8;
+/// The first segment of such a further core, in bytes. Each later one is twice as large, up to the
+/// setting.
+const SMALL_FIRST_BYTES: u64 = 1 << 20;
+
 /// A file that is numbered and next in line.
 pub(super) struct Spare {
     pub(super) number: u64,
@@ -100,6 +107,7 @@ pub(super) struct Durable {
 pub(super) struct Segments {
     directory: PathBuf,
     segment_bytes: u64,
+    first_segment_bytes: u64,
     data_sync: bool,
     /// Files that are kept, in use or dead.
     kept: usize,
@@ -130,6 +138,10 @@ impl Segments {
         Self {
             directory: directory.to_owned(),
             segment_bytes: config.segment_bytes,
+            first_segment_bytes: match config.core.0 < CORES_WITH_WHOLE_SEGMENTS {
+                true => config.segment_bytes,
+                false => SMALL_FIRST_BYTES,
+            },
             data_sync: config.data_sync,
             kept: config.segments_kept,
             live: VecDeque::new(),
@@ -190,7 +202,8 @@ impl Segments {
 
     /// The size of the next segment, in bytes.
     fn next_bytes(&self) -> u64 {
-        self.segment_bytes.max(self.needed.next_multiple_of(BLOCK as u64))
+        let grown = self.first_segment_bytes.saturating_mul(1 << self.last_number.min(32));
+        grown.min(self.segment_bytes).max(self.needed.next_multiple_of(BLOCK as u64))
     }
 
     /// Goes on to the segment that is ready, if one is and a group of so many bytes fits into it.
