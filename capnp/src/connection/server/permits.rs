@@ -115,7 +115,7 @@ fn admin_need(method: u16) -> Need {
         () if is!(AskMaintenance, AskHealth) => Need::Monitor,
         () if is!(RecordRestore) => Need::Monitor,
         () if is!(JoinRequest, Introduce) => Need::Store,
-        () if is!(Announce, AskStandings) => Need::StoreOrAdmin,
+        () if is!(Announce, AskStandings, LabelStore) => Need::StoreOrAdmin,
         () => Need::Admin,
     }
 }
@@ -255,6 +255,7 @@ pub(super) fn admin(rights: &Rights, call: &AdminCall) -> Permit {
         }
         (Rights::Store(own), AdminCall::Announce(call)) => own_name(*own, call.store),
         (Rights::Store(own), AdminCall::Introduce(call)) => own_name(*own, call.store),
+        (Rights::Store(own), AdminCall::LabelStore(call)) => own_name(*own, call.store),
         (Rights::User { .. }, AdminCall::AskHealth(call)) if call.wants_ticket => {
             Err("connect through a store".to_owned())
         }

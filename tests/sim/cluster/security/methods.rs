@@ -58,6 +58,7 @@ fn is_due(who: &str, method: &str) -> bool {
         _ => {
             !method.starts_with("Admin.")
                 || is_in(&[USER, MONITOR, ONLY_STORES, "Admin.announce Admin.standings"])
+                || method == "Admin.labelStore"
         }
     }
 }
