@@ -1,15 +1,20 @@
 //! Every setting of a store. A flag wins over the environment, the environment over the file, the
 //! file over the default.
 
+pub(crate) mod labels;
+pub(crate) mod ports;
 mod problems;
 mod retention;
 pub(crate) mod size;
+mod sizing;
 mod sources;
 pub(crate) mod spelling;
 mod store_list;
 
+use labels::Labels;
 use pinion_runtime::machine;
 use pinion_security::JoinToken;
+use ports::StatusAddress;
 use serde::{Deserialize, Serialize};
 use size::Size;
 use std::net::SocketAddr;
@@ -19,13 +24,8 @@ use store_list::StoreList;
 
 /// The least memory that a store can be given, for each of its cores.
 const MEMORY_PER_CORE_MIN: Size = Size(64 << 20);
-/// A store takes one part in so many of the memory, unless it is told otherwise: the system's page
-/// cache and other programs need some too.
-const MEMORY_PARTS: u64 = 4;
 /// Voters of a region at most that a store sees to by itself.
 pub(crate) const REPLICAS_MAX: usize = 7;
-/// Port of the status pages.
-const STATUS_PORT: u16 = 20180;
 /// Cores that a store may have.
 pub(crate) const CORES_MAX: usize = 256;
 
@@ -47,10 +47,11 @@ pub(crate) struct Config {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) advertise: Option<String>,
     /// Address of the status pages: the live view at `/`, `/metrics` for Prometheus, `/healthz` and
-    /// `/readyz`. Default: 127.0.0.1:20180, or any free port if `listen` has port 0. They show the
-    /// cluster's layout and load, and never a value. Counterpart: TiKV's `status-addr`.
-    #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "spelling::address")]
-    pub(crate) status: Option<SocketAddr>,
+    /// `/readyz`. Default: 127.0.0.1. An IP address alone gets port 20180, or 20159 if a core needs
+    /// that, or any free port if `listen` has port 0. The pages show the cluster's layout and load,
+    /// and never a value. Counterpart: TiKV's `status-addr`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) status: Option<StatusAddress>,
     /// Whether the live view shows keys: the bounds of regions, and hot keys. Default false,
     /// because everybody who reaches the status port of a store without certificates sees it.
     pub(crate) status_keys: bool,
@@ -66,7 +67,15 @@ pub(crate) struct Config {
     /// on every store and at every start. Default: none. Counterpart: etcd's `initial-cluster`.
     #[serde(skip_serializing_if = "StoreList::is_empty")]
     pub(crate) join: StoreList,
-    /// Cores, each with a thread of its own. Default 0: as many as the machine has processors.
+    /// Where the store stands, such as `zone=a,rack=7`. Each start sets these labels, and keeps
+    /// those of other names. Default: none. Counterpart: TiKV's `server.labels`.
+    #[serde(skip_serializing_if = "Labels::is_empty")]
+    pub(crate) labels: Labels,
+    /// How many stores of this size share the process and its limits, as in the demo.
+    #[serde(skip)]
+    pub(crate) stores_in_process: u64,
+    /// Cores, each with a thread of its own. Default 0: as many as the machine has processors,
+    /// or as `cpus`, the memory and the limit on open files allow.
     /// Fewer leave processors idle; more than the machine has are refused unless `cpus` is `none`,
     /// because pinned threads would wait for each other.
     pub(crate) cores: usize,
@@ -258,13 +267,15 @@ impl Default for Config {
     fn default() -> Self {
         Self {
             data_dir: PathBuf::new(),
-            listen: SocketAddr::from(([127, 0, 0, 1], 20160)),
+            listen: SocketAddr::from(([127, 0, 0, 1], ports::FIRST_PORT)),
             advertise: None,
             status: None,
             status_keys: false,
             certs: None,
             join_token: None,
             join: StoreList::default(),
+            labels: Labels::default(),
+            stores_in_process: 1,
             cores: 0,
             cpus: Cpus::Auto,
             io: Io::Auto,
@@ -479,33 +490,9 @@ pub(crate) fn processors() -> usize {
 }
 
 impl Config {
-    /// The cores that the store has: as many as the setting says, or as the machine has.
-    pub(crate) fn core_count(&self) -> usize {
-        if self.cores == 0 { processors() } else { self.cores }
-    }
-
-    /// Where the status pages are.
-    pub(crate) fn status_address(&self) -> SocketAddr {
-        let port = if self.listen.port() == 0 { 0 } else { STATUS_PORT };
-        self.status.unwrap_or(SocketAddr::from(([127, 0, 0, 1], port)))
-    }
-
     /// The host, a name or an IP address, under which others reach the store.
     pub(crate) fn advertised_host(&self) -> String {
         self.advertise.clone().unwrap_or_else(|| self.listen.ip().to_string())
-    }
-
-    /// Bytes of memory of the whole process: what `memory` says, or its default on this machine.
-    pub(crate) fn memory_bytes(&self) -> Size {
-        if self.memory != Size(0) {
-            return self.memory;
-        }
-        Size(machine::memory_bytes() / MEMORY_PARTS).max(self.memory_min())
-    }
-
-    /// The least memory for so many cores.
-    pub(crate) fn memory_min(&self) -> Size {
-        Size(MEMORY_PER_CORE_MIN.0.saturating_mul(self.core_count() as u64))
     }
 
     /// Reads the text of a configuration file.

@@ -102,7 +102,8 @@ impl Builder {
         Self { cores, ..self }
     }
 
-    /// The memory that each store may take: at least 64 MiB a core. Default 256 MiB a core.
+    /// The memory that each store may take: at least 64 MiB a core. Default 256 MiB a core, or less
+    /// if the stores would take more than half of the machine's memory.
     pub fn memory_bytes(self, bytes: u64) -> Self {
         Self { memory_bytes: Some(bytes), ..self }
     }
@@ -148,8 +149,11 @@ impl Builder {
     }
 
     fn config(&self, join: Option<SocketAddr>) -> Config {
-        let default_bytes = MEMORY_PER_CORE_BYTES.saturating_mul(self.cores as u64);
-        let memory = Size(self.memory_bytes.unwrap_or(default_bytes));
-        Config { cores: self.cores, memory, io: self.io, ..TemporaryStore::config(join) }
+        let mut config = Config { cores: self.cores, io: self.io, ..TemporaryStore::config(join) };
+        config.stores_in_process = self.stores.max(1) as u64;
+        let usual = Size(MEMORY_PER_CORE_BYTES.saturating_mul(self.cores as u64));
+        let share = Size(pinion_runtime::machine::memory_bytes() / 2 / config.stores_in_process);
+        config.memory = self.memory_bytes.map_or(usual.min(share).max(config.memory_min()), Size);
+        config
     }
 }

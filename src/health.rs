@@ -129,8 +129,11 @@ impl Health {
 
     /// Whether a region still has a replica on a store that has left.
     fn needs_left_store(&self) -> bool {
-        let mut peers = self.regions.iter().flat_map(|info| &info.region.peers);
-        peers.any(|peer| self.left.contains(&peer.store.0))
+        self.regions.iter().any(|info| self.is_on_left_store(&info.region))
+    }
+
+    pub(crate) fn is_on_left_store(&self, region: &Region) -> bool {
+        region.peers.iter().any(|peer| self.left.contains(&peer.store.0))
     }
 
     /// What stores lack, each with the store.

@@ -2,6 +2,8 @@
 //!
 //! - [`data_dir`]: whose directory it is;
 //! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
+//! - [`preflight`]: whether the machine allows that, and [`listener`]: the cores' ports;
+//! - [`labels`]: tells the cluster where the store stands;
 //! - [`purger`]: returns freed memory to the operating system;
 //! - [`security`]: the store's certificates, and [`audit_log`]: the record of who did what;
 //! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
@@ -10,8 +12,11 @@
 
 mod audit_log;
 pub(crate) mod data_dir;
+mod labels;
+mod listener;
 mod metrics;
 mod plan;
+mod preflight;
 pub(crate) mod purger;
 mod run;
 pub(crate) mod security;
@@ -19,6 +24,8 @@ mod status;
 mod temporary;
 mod topology;
 
+#[cfg(feature = "cli")]
+pub(crate) use preflight::refusals;
 pub(crate) use run::Process;
 #[cfg(feature = "cli")]
 pub(crate) use run::{found, run};

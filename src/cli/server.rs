@@ -23,8 +23,8 @@ pub(crate) struct ServerArguments {
     /// default the one of --listen.
     #[arg(long, env = "PINION_ADVERTISE", value_name = "HOST")]
     pub(crate) advertise: Option<String>,
-    /// Where the status pages are, `/metrics` among them; by default port 20180 of this machine
-    /// alone.
+    /// Where the status pages are, `/metrics` among them; by default 127.0.0.1. An IP address alone
+    /// gets port 20180, or 20159 if a core needs that.
     #[arg(long, env = "PINION_STATUS", value_name = "ADDRESS")]
     pub(crate) status: Option<String>,
     /// Shows keys on the page of the status port.
@@ -42,6 +42,9 @@ pub(crate) struct ServerArguments {
     /// right on every store and at every start.
     #[arg(long, env = "PINION_JOIN", value_name = "HOST:PORT,…")]
     pub(crate) join: Option<String>,
+    /// Where the store stands, such as `zone=a,rack=7`. Labels of other names stay.
+    #[arg(long, env = "PINION_LABELS", value_name = "NAME=VALUE,…")]
+    pub(crate) labels: Option<String>,
     /// The folder of the store's certificates; by default `certs` in the data directory, if that is
     /// there.
     #[arg(long, env = "PINION_CERTS", value_name = "DIR")]
@@ -149,7 +152,7 @@ pub(crate) struct ConfigArguments {
 pub(crate) enum ConfigCommand {
     /// Prints all settings, as flags, environment and file make them, with their documentation.
     Print(ServerArguments),
-    /// Checks the settings and says what is wrong with them.
+    /// Says what a start on this machine would refuse, and changes nothing.
     Check(ServerArguments),
 }
 

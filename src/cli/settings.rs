@@ -22,7 +22,7 @@ impl ServerArguments {
             config.advertise = Some(host.clone());
         }
         if let Some(status) = &self.status {
-            config.status = Some(spelling::resolve(status)?);
+            config.status = Some(status.parse()?);
         }
         config.status_keys = self.status_keys.unwrap_or(config.status_keys);
         config.certs = self.certs.clone().or(config.certs);
@@ -31,6 +31,9 @@ impl ServerArguments {
         }
         if let Some(join) = &self.join {
             config.join = join.parse().map_err(anyhow::Error::msg).context("--join")?;
+        }
+        if let Some(labels) = &self.labels {
+            config.labels = labels.parse().map_err(anyhow::Error::msg).context("--labels")?;
         }
         if let Some(cores) = self.cores {
             if cores == 0 {

@@ -3,6 +3,8 @@
 use super::printer;
 use crate::cli::exit;
 use crate::cli::server::{ConfigArguments, ConfigCommand};
+use crate::config::{Config, LogLevel};
+use crate::{logging, server};
 use std::process::ExitCode;
 
 /// Runs the mode.
@@ -22,7 +24,7 @@ pub(crate) fn run(arguments: &ConfigArguments) -> anyhow::Result<ExitCode> {
         printer::print(config.documented()?.as_bytes())?;
         return Ok(ExitCode::SUCCESS);
     }
-    match config.checked() {
+    match config.checked_for_start().and_then(check_start) {
         Ok(_) => {
             printer::line(b"these settings can be used")?;
             Ok(ExitCode::SUCCESS)
@@ -32,4 +34,12 @@ pub(crate) fn run(arguments: &ConfigArguments) -> anyhow::Result<ExitCode> {
             Ok(ExitCode::from(exit::USAGE))
         }
     }
+}
+
+/// Prints the warnings of a start, and returns its refusals.
+fn check_start(config: Config) -> anyhow::Result<Config> {
+    logging::start(LogLevel::Warn, config.log_format);
+    let refusals: Vec<_> = server::refusals(&config).iter().map(|why| format!("{why:#}")).collect();
+    log::logger().flush();
+    config.unless(&refusals)
 }

@@ -7,8 +7,9 @@ mod secure;
 use super::signals::{self, Signals};
 use crate::cli::exit;
 use crate::cli::server::DemoArguments;
+use crate::config::ports::StatusAddress;
 use crate::config::size::Size;
-use crate::config::{Config, LogFormat, LogLevel, processors};
+use crate::config::{Config, LogFormat, LogLevel};
 use crate::logging;
 use crate::server::{Process, TemporaryStore};
 use anyhow::{Context as _, ensure};
@@ -140,10 +141,9 @@ fn config(arguments: &DemoArguments, number: u16, join: Option<SocketAddr>) -> C
     let stores = usize::from(arguments.stores);
     let mut config = TemporaryStore::config(join);
     config.io = arguments.io.unwrap_or_default();
-    config.cores = arguments.cores.map_or((processors() / stores).max(1), usize::from);
-    let memory = Size(config.memory_bytes().0 / u64::from(arguments.stores));
-    let asked = arguments.memory.filter(|&memory| memory != Size(0));
-    config.memory = asked.unwrap_or(memory.max(config.memory_min()));
+    config.stores_in_process = u64::from(arguments.stores);
+    config.memory = arguments.memory.unwrap_or(Size(0));
+    config.cores = arguments.cores.map_or_else(|| config.core_count(), usize::from);
     let port = arguments.port.unwrap_or(Config::default().listen.port());
     let first = usize::from(number) * config.core_count() + usize::from(port);
     config.listen.set_port(u16::try_from(first).unwrap_or(0));
@@ -151,9 +151,11 @@ fn config(arguments: &DemoArguments, number: u16, join: Option<SocketAddr>) -> C
         config.listen.set_port(0);
     }
     config.status_keys = arguments.status_keys;
-    let usual = Config::default();
+    // Without --port, a further store gives way to the status pages.
+    let fixed_stores = if arguments.port.is_some() { stores } else { 1 };
+    let usual = Config { cores: fixed_stores * config.core_count(), ..Config::default() };
     if config.listen == usual.listen && is_free(usual.status_address(), 1) {
-        config.status = Some(usual.status_address());
+        config.status = Some(StatusAddress::Exact(usual.status_address()));
     }
     config
 }

@@ -14,7 +14,7 @@ use std::process::ExitCode;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &ServerArguments) -> anyhow::Result<ExitCode> {
-    let config = match arguments.settings().and_then(Config::checked) {
+    let config = match arguments.settings().and_then(Config::checked_for_start) {
         Ok(config) if !config.data_dir.as_os_str().is_empty() => config,
         Ok(_) => {
             eprintln!(

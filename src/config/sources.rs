@@ -16,6 +16,17 @@ impl Config {
     /// Demands that the settings are good; the error names all that are not.
     pub(crate) fn checked(self) -> Result<Self> {
         let problems = self.problems();
+        self.unless(&problems)
+    }
+
+    /// The same for a store that is to listen on its ports.
+    pub(crate) fn checked_for_start(self) -> Result<Self> {
+        let problems: Vec<_> = self.problems().into_iter().chain(self.port_problem()).collect();
+        self.unless(&problems)
+    }
+
+    /// Returns the settings, or an error with all `problems`.
+    pub(crate) fn unless(self, problems: &[String]) -> Result<Self> {
         match problems.is_empty() {
             true => Ok(self),
             false => bail!("these settings can't be used:\n  {}", problems.join("\n  ")),
@@ -95,7 +106,7 @@ mod tests {
             assert_eq!(read(spelled), read(plain));
         }
         let named = read("listen = 'localhost:7'\nstatus = 'localhost:7'");
-        assert!(named.listen.ip().is_loopback() && named.status == Some(named.listen));
+        assert!(named.listen.ip().is_loopback() && named.status_address() == named.listen);
         for wrong in ["memory = -1", "memory = 1.5", "log_level = 'loud'", "listen = 'localhost'"] {
             assert!(Config::from_toml(wrong).unwrap_err().to_string().contains("line 1"));
         }

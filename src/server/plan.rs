@@ -11,7 +11,7 @@ use pinion_engine::EngineOptions;
 use pinion_engine::log::LogConfig;
 use pinion_engine::table::Compression;
 use pinion_engine::tree::TreeOptions;
-use pinion_runtime::machine::{Choice, Io, MachineConfig, MachineError};
+use pinion_runtime::machine::MachineConfig;
 use pinion_shard::{
     AcceptLimits, AdmissionLimits, MemoryLimit, Places, RaftTiming, ShardLimits, SharedRate,
     TransferLimits,
@@ -53,31 +53,6 @@ pub(super) fn machine(config: &Config) -> MachineConfig {
     MachineConfig { cpus, io_memory_bytes: IO_MEMORY_BYTES }
 }
 
-/// How the cores do their input and output. Logs what costs them processor time.
-pub(super) fn io(config: &Config, machine: &MachineConfig) -> Result<Io, MachineError> {
-    let io = config.io.machine();
-    match io.check(machine)? {
-        Choice::Uring { registered_bytes } if registered_bytes < machine.io_memory_bytes => {
-            log::warn!(
-                "each core registers {}K of buffers with the kernel instead of {}K, which costs \
-                 processor time: raise the limit on locked memory (`ulimit -l`, LimitMEMLOCK= in \
-                 a systemd unit, --ulimit memlock=-1 for a container)",
-                registered_bytes >> 10,
-                machine.io_memory_bytes >> 10
-            );
-        }
-        Choice::Portable { refusal: Some(refusal) } => log::warn!(
-            "falling back to portable I/O (epoll, and threads for files), which is as durable but \
-             costs more processor time, because {refusal}"
-        ),
-        Choice::Portable { refusal: None } => {
-            log::info!("using portable I/O (epoll, and threads for files)");
-        }
-        _ => {}
-    }
-    Ok(io)
-}
-
 /// Whether the store has a quota and uses only a part of its processors. The other containers of
 /// the machine then see the same processors, and all would pin their cores to the first ones.
 fn shares_processors(cores: usize) -> bool {
@@ -87,7 +62,8 @@ fn shares_processors(cores: usize) -> bool {
 
 /// Warns if the store may take more memory than the process is allowed.
 pub(super) fn warn_of_memory(config: &Config) {
-    let (budget, limit) = (config.memory_bytes(), pinion_runtime::machine::memory_bytes());
+    let budget = config.memory_bytes();
+    let limit = pinion_runtime::machine::memory_bytes() / config.stores_in_process;
     if budget.0 > limit {
         log::warn!(
             "memory is {budget}, but the machine or its control group allows only {}M, so the \

@@ -1,12 +1,13 @@
 //! A store's life: every core starts, core 0 says that the store is ready, a signal stops them.
 
+use super::listener::{advertised, listen};
+use super::preflight::Preflight;
 use super::purger::Purger;
 use super::security::{self, Keeper};
 use super::status::{Reporter, Source, StatusPort};
-use super::{data_dir, plan};
+use super::{data_dir, labels, plan};
 use crate::config::Config;
 use crate::exit;
-use crate::view::Keys;
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select};
 use pinion_gateway::Gateway;
@@ -17,25 +18,17 @@ use pinion_runtime::{machine, spawn};
 use pinion_shard::{CorePort, Join, Places, Shard, ShardError, TransferLimits, ports};
 use pinion_types::CoreId;
 use std::future::Future;
-use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a start waits for its port. The kernel takes the rings of a killed process apart after
-/// the process is gone, some milliseconds later on a quiet machine, and until then its listener is
-/// there.
-const LISTEN_WAIT_MAX: Duration = Duration::from_secs(2);
-/// How often it tries.
-const LISTEN_REST: Duration = Duration::from_millis(10);
-
 /// How long a store that has to end because of an error may take for it. After that the process
 /// ends as if it were killed, which a store must bear anyway.
 const END_MAX: Duration = Duration::from_secs(10);
-/// The number of files that may be open where the system does not tell it.
-const OPEN_FILES_MAX: u64 = 1024;
+/// The messages that one core sends to another in its whole life. Each pair has a queue for them.
+const CONTROLS_MAX: usize = 4;
 
 /// What is printed when the store serves: a function of the ready line, the addresses of the
 /// cores, and that of the status port.
@@ -107,34 +100,26 @@ pub(crate) fn run(
     announce: Announce,
 ) -> Result<()> {
     machine::allow_ticker(config.ticker);
-    let machine_config = plan::machine(config);
-    let io = plan::io(config, &machine_config)?;
-    plan::warn_of_memory(config);
+    let config = &with_fixed_size(config);
+    let Preflight { machine: machine_config, io, spare_files } = Preflight::of(config)?;
     let lock = io.block_on(take_directory(config.clone()))??;
-    let purger = (process == Process::Own).then(|| Purger::start(config.memory_bytes().0));
+    let budget = config.memory.0.saturating_mul(config.stores_in_process);
+    let purger = (process == Process::Own).then(|| Purger::start(budget));
     let _purger = purger.transpose().context("cannot start a thread")?;
     let opened = io.block_on(security::open_gate(config.clone(), process, stop))??;
     let Some((gate, stop)) = opened else { return Ok(()) };
     let keeper = Keeper::start(gate.clone(), &config.data_dir)?;
-    if config.advertised_host().parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()) {
-        log::warn!(
-            "other stores and clients can't reach this store at {}: give --advertise HOST, the \
-             name or the IP address under which they do. No other store can join until then",
-            config.advertised_host()
-        );
-    }
-    let open_files_max = machine::raise_open_files().unwrap_or_else(|error| {
-        log::warn!("the limit on open files stays as it is: {error}");
-        OPEN_FILES_MAX
-    });
-    let places = Places::new(open_files_max);
+    let places = Places::new(spare_files);
     let cores = config.core_count();
-    let keys = if config.status_keys { Keys::Shown } else { Keys::Hidden };
-    let source = Source { store: Arc::default(), keys, gate: gate.clone() };
-    let status = StatusPort::open(config.status_address(), cores, open_files_max, source.clone());
+    let source = Source::new(config, gate.clone());
+    let status = StatusPort::open(config.status_address(), cores, spare_files, source.clone());
     let status_address = status.as_ref().map(|status| status.address);
+    let labels = config.labels.clone();
     let announce: OnReady = Box::new(move |shard, addresses| {
         source.store.get_or_init(|| (shard.store(), addresses[0]));
+        if !labels.is_empty() {
+            spawn(labels::publish(source, labels));
+        }
         announce(&ready_line(shard, addresses), addresses, status_address);
     });
     let transfers = plan::transfers(config);
@@ -148,7 +133,7 @@ pub(crate) fn run(
     let waits = process == Process::Own;
     let ports = ports(cores).into_iter();
     let ports = ports.map(|port| port.with_gate(gate.clone()).waiting_for_cluster(waits));
-    let kits = ports.zip(mailbox::mesh(cores, 2 * cores + 2));
+    let kits = ports.zip(mailbox::mesh(cores, CONTROLS_MAX));
     let kit = |(port, control)| CoreKit { port, control, access: access(), first: first.take() };
     let kits: Vec<_> = kits.map(kit).map(Some).collect();
     #[expect(
@@ -170,6 +155,18 @@ pub(crate) fn run(
     drop((status, keeper, lock));
     // The first core's own error says more than those of the cores that stopped because of it.
     ended.into_iter().collect()
+}
+
+/// Decides the defaults that depend on the machine once, since its limits may change at any time.
+fn with_fixed_size(config: &Config) -> Config {
+    let mut config = config.clone();
+    if config.cores == 0 {
+        let (cores, why) = config.default_cores();
+        log::info!("cores is {cores}, as many as {why} allows");
+        config.cores = cores;
+    }
+    config.memory = config.memory_bytes();
+    config
 }
 
 /// Opens a data directory. A new one is for its owner alone.
@@ -312,8 +309,7 @@ async fn start_store(
     let mut addresses = vec![listener.local_addr(); sender.cores()];
     for _ in others(sender) {
         if let Control::Listening(core, listens) = receiver.recv().await {
-            addresses[usize::from(core.0)] =
-                listens.map_err(|error| anyhow!("core {core}: {error}"))?;
+            addresses[usize::from(core.0)] = listens.map_err(anyhow::Error::msg)?;
         }
     }
     for core in others(sender) {
@@ -391,45 +387,6 @@ async fn start_core(
     Ok(Shard::start(plan::engine(config, core), plan::shard(config), port, &join).await?)
 }
 
-/// The addresses under which other stores and clients reach the cores.
-fn advertised(config: &Config, addresses: &[SocketAddr]) -> Vec<String> {
-    let host = config.advertised_host();
-    let address = |port: u16| match host.parse::<IpAddr>() {
-        Ok(ip) => SocketAddr::new(ip, port).to_string(),
-        Err(_) => format!("{host}:{port}"),
-    };
-    addresses.iter().map(|listens| address(listens.port())).collect()
-}
-
-/// The listener of a core: n ports above core 0's, or any free port when that is 0.
-async fn listen(first: SocketAddr, core: CoreId) -> Result<TcpListener> {
-    let mut address = first;
-    if first.port() != 0 {
-        let port = first.port().checked_add(core.0);
-        address
-            .set_port(port.with_context(|| format!("core {core} would listen above port 65535"))?);
-    }
-    let begun = pinion_runtime::now();
-    let bound = loop {
-        match TcpListener::bind(address) {
-            Err(error)
-                if error.kind() == io::ErrorKind::AddrInUse
-                    && begun.elapsed() < LISTEN_WAIT_MAX =>
-            {
-                pinion_runtime::sleep(LISTEN_REST).await;
-            }
-            bound => break bound,
-        }
-    };
-    bound.map_err(|error| match error.kind() {
-        io::ErrorKind::AddrInUse => anyhow!(
-            "core {core} cannot listen on {address}: another process does already; stop it, or \
-             choose another --listen"
-        ),
-        _ => anyhow!("core {core} cannot listen on {address}: {error}"),
-    })
-}
-
 fn ready_line(shard: &Shard, addresses: &[SocketAddr]) -> String {
     let addresses: Vec<_> = addresses.iter().map(SocketAddr::to_string).collect();
     format!("ready store={} listen={}", shard.store(), addresses.join(","))
@@ -453,5 +410,16 @@ fn accept(
     shard.accept(listener, &addresses, env!("CARGO_PKG_VERSION"), limits);
     if let Some(reporter) = reporter {
         reporter.start(shard);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// They are no share of `memory`, and grow with the square of the cores.
+    #[test]
+    fn the_control_queues_of_the_largest_store_are_small() {
+        assert!(mailbox::mesh_bytes::<Control>(crate::config::CORES_MAX, CONTROLS_MAX) < 32 << 20);
     }
 }

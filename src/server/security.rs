@@ -76,7 +76,23 @@ pub(super) async fn open_gate(
     Ok(Some((gate_of(&config, folder)?, stop)))
 }
 
-fn gate_of(config: &Config, folder: Folder) -> Result<Gate> {
+/// Checks the certificates as a start does, unless the start would get them first.
+pub(super) fn check(config: &Config) -> Result<()> {
+    let folder = folder(config);
+    let is_named = config.certs.is_some() || !config.data_dir.as_os_str().is_empty();
+    let enrolls = config.join_token.is_some() && !folder.has(Folder::CHAIN);
+    // The store may run as another user.
+    #[expect(clippy::disallowed_types, reason = "no core runs")]
+    let key = std::fs::File::open(folder.path().join(Folder::KEY));
+    if key.is_err_and(|error| error.kind() == std::io::ErrorKind::PermissionDenied) {
+        log::warn!("this user may not read {}, so it is not checked", folder.path().display());
+    } else if is_named && !enrolls {
+        credentials_of(config, folder)?;
+    }
+    Ok(())
+}
+
+fn credentials_of(config: &Config, folder: Folder) -> Result<Credentials> {
     let (path, mark) = (folder.path().join(Folder::CHAIN), config.data_dir.join(MARK));
     let is_meant = config.certs.is_some() || folder.has(Folder::KEY);
     ensure!(
@@ -85,12 +101,17 @@ fn gate_of(config: &Config, folder: Folder) -> Result<Gate> {
         path.display()
     );
     let credentials = Credentials::of_store_at(folder, hosts(config).pop())?;
-    let (mode, is_exposed) = (credentials.mode(), !config.listen.ip().is_loopback());
     ensure!(
-        mode != Mode::Plain || !mark.exists(),
+        credentials.mode() != Mode::Plain || !mark.exists(),
         "this store has had TLS: give --certs DIR, or remove {} to let everybody in",
         mark.display()
     );
+    Ok(credentials)
+}
+
+fn gate_of(config: &Config, folder: Folder) -> Result<Gate> {
+    let credentials = credentials_of(config, folder)?;
+    let (mode, is_exposed) = (credentials.mode(), !config.listen.ip().is_loopback());
     if is_exposed && mode != Mode::Tls {
         log::warn!(
             "listening on {}: there is no authentication, so whoever reaches this address reads \

@@ -6,22 +6,26 @@
 //!
 //! - [`cores`]: how the thread gets reports from the cores;
 //! - [`pages`]: what the pages make of the reports;
+//! - [`catch_up`]: the probe for rollouts, and [`source`]: how it and the view ask the cluster;
 //! - [`assets`], [`views`]: the files and the data of the live view;
 //! - [`connection`], [`http`]: one request and its response;
 //! - [`socket`], [`visitor`]: TLS, and who may see the pages.
 
 mod assets;
+mod catch_up;
 mod connection;
 mod cores;
 mod http;
 mod pages;
 mod socket;
+mod source;
 mod views;
 mod visitor;
 
 pub(super) use cores::Reporter;
-pub(super) use views::Source;
+pub(super) use source::Source;
 
+use catch_up::CatchUp;
 use connection::Connection;
 use cores::Cores;
 use mio::net::TcpListener;
@@ -105,6 +109,7 @@ impl StatusPort {
             connections_max,
             last_token: WAKER,
             cores,
+            catch_up: CatchUp::new(source.clone(), waker.clone()),
             views: Views::new(source, waker.clone()),
             stops: stops.clone(),
         };
@@ -145,6 +150,7 @@ struct Server {
     connections_max: usize,
     last_token: Token,
     cores: Cores,
+    catch_up: CatchUp,
     views: Views,
     stops: Arc<AtomicBool>,
 }
@@ -167,8 +173,9 @@ impl Server {
             }
             self.cores.receive();
             self.views.receive();
+            self.catch_up.receive();
             for connection in self.connections.values_mut() {
-                connection.answer(&mut self.cores, &mut self.views);
+                connection.answer(&mut self.cores, &mut self.views, &mut self.catch_up);
             }
             self.connections.retain(|_, connection| !connection.is_over());
             if self.accept_at.is_some_and(|at| at <= now()) {

@@ -1,6 +1,7 @@
 //! A store on a thread of this process, in a directory that is removed when the store has ended.
 
 use super::run::{Announce, Process, StopSignal, found, run};
+use crate::config::ports::StatusAddress;
 use crate::config::{Config, Cpus};
 use anyhow::{Context as _, Result, anyhow};
 use std::net::SocketAddr;
@@ -25,8 +26,8 @@ impl TemporaryStore {
     /// `join`, the store founds a cluster.
     pub(crate) fn config(join: Option<SocketAddr>) -> Config {
         let listen = SocketAddr::from(([127, 0, 0, 1], 0));
-        let mut config =
-            Config { listen, status: Some(listen), cpus: Cpus::None, ..Config::default() };
+        let status = Some(StatusAddress::Exact(listen));
+        let mut config = Config { listen, status, cpus: Cpus::None, ..Config::default() };
         config.join.0.extend(join.map(|address| address.to_string()));
         config
     }

@@ -112,7 +112,10 @@ fn eight_commands_give_three_secure_stores_and_a_client_with_a_prefix() {
     let tokens: Vec<_> = tokens.lines().collect();
     let join = |token| ["--join", &first.address, "--join-token", token];
     let _second = home.start("s2", &[&join(tokens[0])[..], &["--io", "portable"]].concat());
-    let third = home.start("s3", &[&join(tokens[1])[..], &["--cores", "2"]].concat());
+    let third =
+        home.start("s3", &[&join(tokens[1])[..], &["--cores", "2", "--labels", "zone=c"]].concat());
+    wait_for(|| home.done("cluster stores --certs admin").contains("zone=c"));
+    home.refused("cluster labels 1 zone=c --certs s3/certs", &["speak for store 1"]);
     home.done("user add app --write app/ --certs admin");
     home.done("cert client app --out app --certs admin");
     home.soon_done("raw put app/1 plum --certs app");

@@ -5,6 +5,7 @@ pub(crate) mod disks;
 mod limits;
 pub(crate) mod portable;
 mod service;
+mod sizes;
 
 use super::process::{Log, Server, assert_refused, found, run, scratch, server, text};
 use std::io::{BufRead as _, BufReader};

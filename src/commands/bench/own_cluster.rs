@@ -18,12 +18,7 @@ impl OwnCluster {
     pub(super) fn start(stores: u16) -> anyhow::Result<Self> {
         eprintln!("starting a cluster for this run; --connect measures one that runs already");
         let program = std::env::current_exe().context("where is this program?")?;
-        let mut demo = Command::new(&program);
-        // A store with `auto` would stop at a low limit on locked memory.
-        if std::env::var_os("PINION_IO").is_none() && pinion_runtime::machine::check().is_err() {
-            demo.env("PINION_IO", "portable");
-        }
-        let mut demo = demo
+        let mut demo = Command::new(&program)
             .args(["demo", "--end-with-parent", "--stores", &stores.to_string()])
             // A terminal sends Ctrl-C to a whole group. The stores must answer the last calls.
             .process_group(0)

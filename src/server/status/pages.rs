@@ -1,5 +1,6 @@
 //! The status pages, made from the reports of the cores.
 
+use super::catch_up::CatchUp;
 use super::cores::Cores;
 use super::http::{OK, Response, UNAVAILABLE};
 use crate::server::metrics::{self, CoreSamples};
@@ -17,29 +18,35 @@ pub(super) enum Page {
     /// Whether every core answers.
     Health,
     /// Whether the store also takes calls, and has a disk and a certificate that work.
-    Ready,
-    /// Whether the cluster also has its quorums.
-    ClusterReady,
+    Ready {
+        /// The cluster must also have its quorums.
+        cluster: bool,
+        /// The store must also have caught up since its start.
+        caught_up: bool,
+    },
 }
 
 impl Page {
     /// The page for a path with its query. Unknown parameters are ignored.
     pub(super) fn at(target: &str) -> Option<Self> {
         let (path, query) = target.split_once('?').unwrap_or((target, ""));
-        let asks_for_cluster = |parameter: &str| {
-            let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
-            name == "cluster" && !matches!(value, "0" | "false")
+        let asks_for = |wanted: &str| {
+            query.split('&').any(|parameter| {
+                let (name, value) = parameter.split_once('=').unwrap_or((parameter, ""));
+                name.replace('_', "-") == wanted && !matches!(value, "0" | "false")
+            })
         };
         match path {
             "/metrics" => Some(Self::Metrics),
             "/healthz" => Some(Self::Health),
-            "/readyz" if query.split('&').any(asks_for_cluster) => Some(Self::ClusterReady),
-            "/readyz" => Some(Self::Ready),
+            "/readyz" => {
+                Some(Self::Ready { cluster: asks_for("cluster"), caught_up: asks_for("caught-up") })
+            }
             _ => None,
         }
     }
 
-    pub(super) fn render(self, cores: &Cores, gate: &Gate) -> Response {
+    pub(super) fn render(self, cores: &Cores, gate: &Gate, catch_up: &CatchUp) -> Response {
         let Some(first) = cores.first() else {
             let status = if self == Self::Health { OK } else { UNAVAILABLE };
             return Response::text(status, "starting\n".to_owned());
@@ -54,7 +61,10 @@ impl Page {
         if self != Self::Health {
             troubles.extend(health(cores).unreadiness());
         }
-        if self == Self::ClusterReady {
+        if matches!(self, Self::Ready { caught_up: true, .. }) {
+            troubles.extend(catch_up.lack());
+        }
+        if matches!(self, Self::Ready { cluster: true, .. }) {
             troubles.extend(health(cores).outages());
         }
         match troubles.is_empty() {
@@ -116,12 +126,15 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_parameter_cluster_changes_a_page() {
+    fn only_known_parameters_change_a_page() {
+        let ready = |cluster, caught_up| Some(Page::Ready { cluster, caught_up });
+        assert_eq!(Page::at("/readyz?caught-up"), ready(false, true));
+        assert_eq!(Page::at("/readyz?cluster&caught_up=1"), ready(true, true));
         for query in ["cluster", "cluster=", "cluster=1", "a=b&cluster=true&c"] {
-            assert_eq!(Page::at(&format!("/readyz?{query}")), Some(Page::ClusterReady), "{query}");
+            assert_eq!(Page::at(&format!("/readyz?{query}")), ready(true, false), "{query}");
         }
         for query in ["", "clusters", "a=cluster", "cluster=0", "cluster=false"] {
-            assert_eq!(Page::at(&format!("/readyz?{query}")), Some(Page::Ready), "{query}");
+            assert_eq!(Page::at(&format!("/readyz?{query}")), ready(false, false), "{query}");
         }
         assert_eq!(Page::at("/healthz?cluster"), Some(Page::Health));
         assert_eq!(Page::at("/metrics?x=1"), Some(Page::Metrics));

@@ -5,39 +5,21 @@
 //! requests it closes its connections after [`IDLE_MAX`], and ends when its history is outdated.
 
 use super::http::{OK, Response, UNAVAILABLE};
+use super::source::{CONNECT_MAX, Source};
 use crate::view::model::View;
-use crate::view::{History, Keys, Observer, WINDOW};
+use crate::view::{History, Observer, WINDOW};
 use flate2::Compression;
 use flate2::write::GzEncoder;
-use futures_util::FutureExt as _;
 use mio::Waker;
-use pinion_capnp::Client as Connection;
-use pinion_client::{ClientError, Cluster};
 use pinion_runtime::machine::Io;
-use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep};
-use pinion_security::Gate;
-use pinion_types::{CoreId, StoreId};
 use std::io::Write as _;
-use std::net::SocketAddr;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::mpsc::{self, Receiver, Sender, SyncSender, TryRecvError, TrySendError};
-use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 /// How long views are made after the last request.
 const IDLE_MAX: Duration = Duration::from_secs(5);
-/// How long the own store may take to accept a connection, and the pause if it does not.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
-
-/// Where the views come from.
-#[derive(Clone)]
-pub(in crate::server) struct Source {
-    /// The store and where its core 0 listens, once it serves.
-    pub(in crate::server) store: Arc<OnceLock<(StoreId, SocketAddr)>>,
-    pub(in crate::server) keys: Keys,
-    pub(in crate::server) gate: Gate,
-}
 
 /// The status thread's end of the exchange.
 pub(super) struct Views {
@@ -162,19 +144,9 @@ impl Gatherer {
     }
 
     async fn connect(&self) -> Option<Observer> {
-        // The store may not reach its advertised address. Linux takes a wildcard for this machine.
-        let &(store, address) = self.source.store.get()?;
-        let credentials = self.source.gate.credentials().clone().routing();
-        let own = credentials.clone();
-        let open = Rc::new(move |_| {
-            let credentials = own.clone();
-            let connecting = async move { Connection::connect_with(address, &credentials).await };
-            let late = || Err(ClientError::TimedOut(CONNECT_MAX));
-            timeout(CONNECT_MAX, connecting).map(move |it| it.unwrap_or_else(late)).boxed_local()
-        });
         let connected = async {
-            let cluster = Cluster::within((store, CoreId(0)), open, None, credentials).await?;
-            Observer::new(cluster.with_timeout(CONNECT_MAX), self.source.keys).await
+            let (_, cluster) = self.source.connect().await?;
+            Observer::new(cluster, self.source.keys).await
         };
         match connected.await {
             Ok(observer) => Some(observer),
