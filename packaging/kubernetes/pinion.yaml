@@ -1,0 +1,179 @@
+# Three stores. No Kubernetes has run this file: docs/operating/kubernetes.md says what was tested.
+#
+#   kubectl apply --filename pinion.yaml
+#   kubectl exec pinion-0 --container find-cluster -- touch /var/lib/pinion/found
+#
+# The second command founds the cluster, once. No pod does that by itself: a store that has lost its
+# volume would found a second one.
+
+# Gives each store its name. The stores must find each other before they are ready.
+apiVersion: v1
+kind: Service
+metadata:
+  name: pinion-stores
+spec:
+  clusterIP: None
+  publishNotReadyAddresses: true
+  selector: {app.kubernetes.io/name: pinion}
+  ports:
+    - {name: rpc, port: 20160}
+    - {name: status, port: 20159}
+---
+# For clients.
+apiVersion: v1
+kind: Service
+metadata:
+  name: pinion
+spec:
+  selector: {app.kubernetes.io/name: pinion}
+  ports:
+    - {name: rpc, port: 20160}
+---
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: pinion
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: {app.kubernetes.io/name: pinion}
+---
+apiVersion: v1
+kind: ConfigMap
+metadata:
+  name: pinion
+data:
+  PINION_DATA_DIR: /var/lib/pinion/store
+  PINION_LISTEN: 0.0.0.0:20160
+  # Below the ports of the cores, however many they are.
+  PINION_STATUS: 0.0.0.0:20159
+  # This list is right for more stores too.
+  PINION_JOIN: pinion-0.pinion-stores:20160,pinion-1.pinion-stores:20160,pinion-2.pinion-stores:20160
+  # Three quarters of the container's limit.
+  PINION_MEMORY: 3G
+---
+apiVersion: apps/v1
+kind: StatefulSet
+metadata:
+  name: pinion
+spec:
+  replicas: 3
+  serviceName: pinion-stores
+  # After a stop of all stores, the first cannot catch up before a second one runs.
+  podManagementPolicy: Parallel
+  updateStrategy: {type: RollingUpdate}
+  selector:
+    matchLabels: {app.kubernetes.io/name: pinion}
+  template:
+    metadata:
+      labels: {app.kubernetes.io/name: pinion}
+    spec:
+      automountServiceAccountToken: false
+      # The variables of these services would begin with PINION_, as the settings do.
+      enableServiceLinks: false
+      terminationGracePeriodSeconds: 60
+      securityContext:
+        runAsNonRoot: true
+        runAsUser: 10001
+        runAsGroup: 10001
+        fsGroup: 10001
+        fsGroupChangePolicy: OnRootMismatch
+        seccompProfile: {type: RuntimeDefault}
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+            - topologyKey: kubernetes.io/hostname
+              labelSelector:
+                matchLabels: {app.kubernetes.io/name: pinion}
+      topologySpreadConstraints:
+        - topologyKey: topology.kubernetes.io/zone
+          maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+          labelSelector:
+            matchLabels: {app.kubernetes.io/name: pinion}
+      initContainers:
+        # Ends when the volume has a store, or when there is a cluster to join. The request to found
+        # one is a file on the volume, so it is lost with the volume.
+        - name: find-cluster
+          image: &image pinion:latest
+          imagePullPolicy: IfNotPresent
+          command:
+            - sh
+            - -euc
+            - |
+              trap 'exit 1' TERM
+              cd /var/lib/pinion
+              until [ -e "$PINION_DATA_DIR/PINION" ] ||
+                pinion cluster --connect "$PINION_JOIN" --timeout 3s stores
+              do
+                if [ -e found ] && [ "${POD##*-}" = 0 ]; then
+                  rm -rf founding
+                  pinion init --data-dir founding
+                  mv -T founding "$PINION_DATA_DIR"
+                  sync .
+                else
+                  echo "waiting for a cluster; to found one, touch $PWD/found in the first pod"
+                  sleep 1
+                fi
+              done
+              rm -f found
+          envFrom: &settings
+            - configMapRef: {name: pinion}
+          env:
+            - &pod
+              name: POD
+              valueFrom:
+                fieldRef: {fieldPath: metadata.name}
+          # The store has a core for each processor of the limit.
+          resources: &resources
+            limits: {cpu: "2", memory: 4Gi}
+          securityContext: &restricted
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: {drop: [ALL]}
+          volumeMounts: &mounts
+            - {name: data, mountPath: /var/lib/pinion}
+      containers:
+        - name: store
+          image: *image
+          imagePullPolicy: IfNotPresent
+          command:
+            - sh
+            - -ec
+            - exec pinion server --advertise "$POD.pinion-stores.$NAMESPACE.svc" ${ZONE:+--labels "zone=$ZONE"}
+          envFrom: *settings
+          env:
+            - *pod
+            - name: NAMESPACE
+              valueFrom:
+                fieldRef: {fieldPath: metadata.namespace}
+            # Empty unless Kubernetes copies the node's zone to the pod.
+            - name: ZONE
+              valueFrom:
+                fieldRef: {fieldPath: "metadata.labels['topology.kubernetes.io/zone']"}
+            - name: PINION_CORES
+              valueFrom:
+                resourceFieldRef: {resource: limits.cpu}
+          ports:
+            - {name: rpc, containerPort: 20160}
+            - {name: status, containerPort: 20159}
+          # This also succeeds during a recovery, and while the store waits to join.
+          livenessProbe:
+            httpGet: {path: /healthz, port: status}
+            timeoutSeconds: 5
+            failureThreshold: 6
+          # A rollout stops the next store only when this succeeds.
+          readinessProbe:
+            httpGet: {path: "/readyz?caught-up", port: status}
+            periodSeconds: 5
+            timeoutSeconds: 3
+          resources: *resources
+          securityContext: *restricted
+          volumeMounts: *mounts
+  volumeClaimTemplates:
+    - metadata:
+        name: data
+      spec:
+        accessModes: [ReadWriteOnce]
+        resources:
+          requests: {storage: 50Gi}
