@@ -10,3 +10,5 @@ mod release_4adc09a;
 mod release_8dab5aec;
 #[path = "dee9144e/rust/mod.rs"]
 mod release_dee9144e;
+#[path = "f10d6480/rust/mod.rs"]
+mod release_f10d6480;

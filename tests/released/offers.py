@@ -101,5 +101,6 @@ LISTS = {
     "output-data": sessions.data,
     "output-regions": sessions.regions,
     "output-security": sessions.security,
+    "output-leases": sessions.leases,
     "python": python_api.facts,
 }

@@ -9,6 +9,7 @@ import shlex
 import struct
 import subprocess
 import sys
+from pathlib import Path
 
 from program import ENVIRONMENT, PINION, ROOT, SCHEMAS, Store, printed, run, wait_for
 
@@ -48,9 +49,10 @@ class Session:
         self.unsteady = UNSTEADY
 
     def run(self, line, stdin=""):
-        result = run(
-            *shlex.split(line.format(**self.names)), *self.connect, stdin=stdin, cwd=self.home
-        )
+        words = shlex.split(line.format(**self.names))
+        # The words after `--` belong to another program.
+        end = words.index("--") if "--" in words else len(words)
+        result = run(*words[:end], *self.connect, *words[end:], stdin=stdin, cwd=self.home)
         if result.returncode:
             print(f"{line}: exit {result.returncode} {result.stderr.splitlines()[:1]}")
         return result
@@ -212,6 +214,11 @@ def data(home):
         session.connect = ["--connect", new.address]
         session.json("restore backups --until latest")
         session.plain("txn scan")
+        session.json("backup abandon-restore")
+        session.json("backup prune backups --keep 1 --no-verify")
+        for flag in ("--escapes", "--no-escapes"):
+            session.plain(f"raw batch-put - {flag}", f"cell{flag}\t\\x41\n")
+            session.plain(f"raw get cell{flag} --exact")
     return session.facts
 
 
@@ -304,6 +311,34 @@ def regions(home):
         session.unsteady = UNSTEADY | UNSTEADY_LOAD
         wait_for("load", lambda: session.run("shell reads") and session.json("cluster hot"))
         session.json("top")
+        session.json("cluster scrub 9")
+        preview_and_run(session, "scrub 1")
+    return session.facts
+
+
+def leases(home: Path) -> set[str]:
+    """`lease`, `lock`, and the shell's commands for leases and queues."""
+    with Store(home / "store") as store:
+        session = Session(home, store)
+        session.json("lease grant 1h")
+        session.json("lease grant 1ms")
+        session.names["lease"] = lease = int(session.run("lease grant 1h").stdout)
+        session.plain("txn put held 1 --lease {lease}")
+        for line in ["keep-alive {lease} --once", "show {lease}", "list"]:
+            session.json(f"lease {line}")
+        script = f"begin\ndemand-lease {lease}\nlock-free --prefix h --limit 2\nput a 1\ncommit\n"
+        (home / "demands").write_text(script)
+        session.json("shell demands")
+        session.plain("lock held --wait 1ms -- echo ran")
+        session.plain("lock free --ttl 1h --value me -- sh -c 'echo ran; exit 7'")
+        session.plain("lock free -- sh -c 'test $PINION_FENCE -gt 0 -a $PINION_LEASE -gt 0'")
+        session.plain("lock free -- ./absent")
+        session.json("lease revoke {lease}")
+        session.names["ended"] = lease
+        for line in ["keep-alive {ended} --once", "show {ended}", "revoke {ended}"]:
+            session.json(f"lease {line}")
+        session.plain("txn put held 2 --lease {ended}")
+        session.plain("txn scan")
     return session.facts
 
 

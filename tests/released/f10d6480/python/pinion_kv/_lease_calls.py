@@ -1,0 +1,115 @@
+"""The forms of the call `Txn.lease`. The coroutines run on the I/O thread."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from ._answers import Struct
+from ._deadline import Deadline
+from ._errors import (
+    InvalidArgumentError,
+    LeaseEndedError,
+    LeaseError,
+    LeaseForeignError,
+    PermissionDeniedError,
+    PinionError,
+    StoreError,
+    UndeterminedError,
+)
+from ._operations import to_ttl_ms
+from ._question import Question
+from ._stores import Stores
+
+# The store's limits.
+AT_ONCE_MAX = 4096
+_TTL_SECONDS_MAX = 30 * 24 * 3600
+
+
+@dataclass(frozen=True)
+class LeaseInfo:
+    """A lease that lives. Times are in seconds."""
+
+    id: int
+    ttl: float
+    left: float
+    """It lives at least so long without a keep-alive."""
+
+    owner: str
+    """The user who has asked for it; empty for an administrator."""
+
+    keys: list[bytes]
+    """Only `describe_lease` lists them."""
+
+
+async def grant(stores: Stores, ttl: float, deadline: Deadline) -> int:
+    if not 1 <= ttl <= _TTL_SECONDS_MAX:
+        raise InvalidArgumentError(f"a lease's ttl must be from a second to 30 days, not {ttl} s")
+    return only(await _ask(stores, {"grant": to_ttl_ms(ttl)}, deadline)).id
+
+
+async def keep_alive(
+    stores: Stores, ids: list[int], deadline: Deadline
+) -> list[LeaseInfo | LeaseError]:
+    states: list[LeaseInfo | LeaseError] = []
+    for first in range(0, len(ids), AT_ONCE_MAX):
+        states += await _ask(stores, {"keepAlive": ids[first : first + AT_ONCE_MAX]}, deadline)
+    return states
+
+
+async def revoke(stores: Stores, lease: int, deadline: Deadline) -> None:
+    question = Question(stores, "lease", {"revoke": lease})
+    try:
+        only(_states(await question.ask(deadline)))
+    except LeaseEndedError:
+        # Otherwise an earlier try may have ended it.
+        if question.tries == 1:
+            raise
+    except LeaseForeignError:
+        raise
+    except PinionError as error:
+        refused = int(isinstance(error, PermissionDeniedError | InvalidArgumentError | StoreError))
+        if question.tries <= refused:
+            raise
+        raise UndeterminedError(f"lease {lease} may or may not be revoked: {error}") from None
+
+
+async def describe(stores: Stores, lease: int, deadline: Deadline) -> LeaseInfo:
+    return only(await _ask(stores, {"describe": lease}, deadline))
+
+
+async def list_all(stores: Stores, deadline: Deadline) -> list[LeaseInfo]:
+    leases: list[LeaseInfo] = []
+    while True:
+        page = await _ask(stores, {"listAfter": leases[-1].id if leases else 0}, deadline)
+        leases += [state for state in page if isinstance(state, LeaseInfo)]
+        if len(page) < AT_ONCE_MAX:
+            return leases
+
+
+def only(states: list[LeaseInfo | LeaseError]) -> LeaseInfo:
+    """Returns the one lease of an answer, or raises its error."""
+    [state] = states
+    if isinstance(state, LeaseError):
+        raise state
+    return state
+
+
+async def _ask(stores: Stores, request: Struct, deadline: Deadline) -> list[LeaseInfo | LeaseError]:
+    return _states(await Question(stores, "lease", request).ask(deadline))
+
+
+def _states(answer: Struct) -> list[LeaseInfo | LeaseError]:
+    return [_state(lease) for lease in answer.get("leases", [])]
+
+
+def _state(lease: Struct) -> LeaseInfo | LeaseError:
+    if alive := lease.get("alive"):
+        times = alive["ttlMs"] / 1000, alive["leftMs"] / 1000
+        return LeaseInfo(lease["id"], *times, alive.get("owner", ""), alive.get("keys", []))
+    error: LeaseError
+    if "foreign" in lease:
+        error = LeaseForeignError(f"lease {lease['id']} is another user's")
+    else:
+        error = LeaseEndedError(f"lease {lease['id']} has ended, or was never granted")
+    error.lease = lease["id"]
+    return error
