@@ -119,7 +119,8 @@ interface Admin {
   # How the store is secured. Each store answers for itself.
 
   maintenance @31 () -> MaintenanceAnswer;
-  # The state of the store's scrub, and why its writers are slowed. Each store answers for itself.
+  # The state of the store's scrub, why its writers are slowed, and its I/O backend. Each store
+  # answers for itself.
 
   scrub @32 () -> Raw.DoneAnswer;
   # Lets the store begin a pass over its tables: now, or after the pass that is under way.
@@ -916,6 +917,9 @@ struct MaintenanceAnswer {
 
       writersSlowed @5 :List(Text);
       # Why writers were slowed in the last seconds, for people. At most 8 texts.
+
+      ioBackend @7 :Text;
+      # What the store's cores run on: "io_uring" or "portable". Empty before version 0.3.0.
     }
     error @6 :Common.Error;
   }

@@ -18,6 +18,7 @@
 //! - What crosses cores is `Send` and goes through a mailbox.
 
 mod allocator;
+mod backend;
 mod boxed;
 mod copy;
 mod dispatch;
@@ -49,6 +50,8 @@ pub use allocator::CoreCached;
 /// public future that is `Send` with some choice of features must stay so.
 #[doc(hidden)]
 pub use async_recursion::async_recursion as compiled_once;
+#[doc(hidden)]
+pub use backend::io_backend;
 pub use boxed::boxed;
 pub use copy::shared_copy;
 pub use prefetch::{prefetch, prefetch_all};

@@ -11,6 +11,7 @@ use crate::cli::raw::Output;
 use crate::health::Seen;
 use crate::text::named;
 use anyhow::Context as _;
+use futures_util::future::join_all;
 use pinion_client::{
     Cluster, DrainStore, Error, PeerChange, PeerChangeKind, Refusal, RegionId, RegionInfo, Scatter,
     StoreClock, StoreId, StoreInfo, StoreRecord,
@@ -240,6 +241,8 @@ impl Call {
             futures_util::join!(Seen::all(&self.cluster), self.cluster.regions(), scheduler);
         let placed = scheduler.map(|state| state.stores).unwrap_or_default();
         let (stores, regions) = (stores?, regions?);
+        let backends = join_all(stores.iter().map(|seen| self.io_backend(seen))).await;
+        // Scripts count the columns, so a new one goes last.
         let mut table = Table::new(&[
             "store",
             "state",
@@ -250,8 +253,9 @@ impl Call {
             "version",
             "addresses",
             "labels",
+            "io",
         ]);
-        for seen in &stores {
+        for (seen, backend) in stores.iter().zip(backends) {
             let Seen { record, info } = seen;
             let peers =
                 regions.iter().filter(|info| info.region.peer_on(record.id).is_some()).count();
@@ -264,6 +268,7 @@ impl Call {
                 let mut object = store_json(record, info.as_ref(), peers, leads);
                 object["labels"] = json!(placed.map(|there| &there.labels));
                 object["draining"] = json!(placed.map(|there| there.state == "draining"));
+                object["io_backend"] = json!(backend);
                 say(&object)?;
                 continue;
             }
@@ -279,12 +284,19 @@ impl Call {
                 of_info(&|info| info.version.clone()),
                 text::name(&record.addresses.join(",")),
                 placed.map_or("?".to_owned(), |there| labels::written(&there.labels)),
+                of_info(&|_| text::name(backend.as_deref().unwrap_or("?"))),
             ]);
         }
         match self.output {
             ClusterOutput::Table => say(&table.text().trim_end()),
             ClusterOutput::Json => Ok(()),
         }
+    }
+
+    /// The store's I/O backend, unless the store is down, late, or too old to name it.
+    async fn io_backend(&self, seen: &Seen) -> Option<String> {
+        let store = seen.info.as_ref()?.store;
+        self.briefly(self.cluster.maintenance(store)).await?.io_backend
     }
 
     async fn timestamp_oracle(&self) -> anyhow::Result<()> {

@@ -13,6 +13,8 @@ import capnp
 
 # The help does not list these commands.
 HIDDEN_COMMANDS = ["region"]
+# The release or the machine decides the values of these labels.
+UNSTEADY_LABELS = {"backend", "version"}
 
 
 def commands(_home):
@@ -78,7 +80,7 @@ def metrics(home):
     yield from re.findall(r"^# TYPE (.*)", text, flags=re.MULTILINE)
     for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, flags=re.MULTILINE):
         for label, value in re.findall(r'(\w+)="(.*?)"', labels):
-            yield f"{name} {label}" if label == "version" else f"{name} {label}={value}"
+            yield f"{name} {label}" if label in UNSTEADY_LABELS else f"{name} {label}={value}"
 
 
 async def provoke_refusal(store):

@@ -364,7 +364,12 @@ impl Shard {
     }
 
     fn samples(&self) -> Vec<Sample> {
-        let mut samples = Samples(Vec::new());
+        let mut samples = Samples(vec![Sample {
+            name: "io_backend_info",
+            help: "The I/O backend that the core runs on",
+            label: Some(("backend", pinion_runtime::io_backend())),
+            value: Measured::Level(1.0),
+        }]);
         self.add_calls(&mut samples);
         self.add_connections(&mut samples);
         self.add_regions(&mut samples);

@@ -20,6 +20,7 @@ pub(super) async fn state(shard: &Shard) -> Result<MaintenanceState, Refusal> {
         Some(format!("on core {core}, {}", cause.await?.ok()??))
     });
     state.writers_slowed = join_all(slowed).await.into_iter().flatten().collect();
+    state.io_backend = Some(pinion_runtime::io_backend().to_owned());
     Ok(state)
 }
 

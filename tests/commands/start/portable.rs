@@ -1,10 +1,14 @@
 //! Stores and the command line where io_uring is refused, as under Docker's default profile.
 
 use super::refuse_system_call;
-use crate::process::{PINION, Server, assert_refused, run, scratch, server, text};
+use crate::cluster::cluster;
+use crate::process::{PINION, Server, assert_refused, found, run, scratch, server, text};
 use crate::shortages::until;
+use pinion_harness::server::free_port;
+use serde_json::{Value, json};
 use std::fs::{self, File};
-use std::io::{BufRead as _, BufReader};
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
 use std::process::{Command, Stdio};
 
 const FALLBACK: &str = "falling back to portable I/O";
@@ -87,4 +91,59 @@ fn io_is_a_flag_a_variable_and_a_setting() {
     assert_eq!(chosen(Some("uring"), &[]), "\"uring\"");
     assert_eq!(chosen(Some("uring"), &["--io", "auto"]), "\"auto\"");
     assert_refused(&run(&["server", "--io", "fast"]), 2, &["auto", "uring", "portable"]);
+}
+
+#[test]
+fn a_store_that_has_fallen_back_names_the_portable_backend() {
+    let (home, status) = (scratch(), format!("127.0.0.1:{}", free_port().unwrap()));
+    let directory = home.path().join("store");
+    found(&directory);
+    let flags = ["--io", "auto", "--cores", "2", "--status", &status];
+    let store = Server::begin(without_io_uring(server(&directory, "127.0.0.1:0", &flags)));
+    assert_listed(&store, &[Some("portable")]);
+    assert_metric(&status, "portable");
+}
+
+#[test]
+#[ignore = "needs io_uring"]
+fn each_store_that_is_up_names_its_own_backend() {
+    let (home, status) = (scratch(), format!("127.0.0.1:{}", free_port().unwrap()));
+    let flags = ["--io", "uring", "--cores", "2", "--status", &status];
+    let first = Server::start(&home.path().join("1"), &flags);
+    let second =
+        Server::start(&home.path().join("2"), &["--io", "portable", "--join", &first.address]);
+    assert_listed(&second, &[Some("io_uring"), Some("portable")]);
+    assert_metric(&status, "io_uring");
+    drop(second);
+    assert_listed(&first, &[Some("io_uring"), None]);
+}
+
+/// Waits until `cluster stores` lists these backends, in JSON and after the released columns.
+fn assert_listed(store: &Server, backends: &[Option<&str>]) {
+    let objects = || text(&cluster(store, "stores --output json").stdout);
+    let field = |line: &str| line.parse::<Value>().unwrap().get("io_backend").unwrap().clone();
+    let is_listed = || objects().lines().map(field).collect::<Value>() == json!(backends);
+    assert!(until(is_listed), "{}", objects());
+
+    let table = || text(&cluster(store, "stores").stdout);
+    let headings = "store state regions leads cores uptime version addresses labels io";
+    assert!(table().split_whitespace().take(10).eq(headings.split(' ')), "{}", table());
+    let is_shown = || {
+        let expected = backends.iter().map(|backend| backend.or(Some("-")));
+        table().lines().skip(1).map(|row| row.split_whitespace().nth(9)).eq(expected)
+    };
+    assert!(until(is_shown), "{}", table());
+}
+
+/// Waits until the metrics of a store's two cores name just this backend.
+fn assert_metric(status: &str, backend: &str) {
+    const NAME: &str = "pinion_io_backend_info";
+    let series = || -> Vec<String> {
+        let mut stream = TcpStream::connect(status).unwrap();
+        stream.write_all(b"GET /metrics HTTP/1.0\r\n\r\n").unwrap();
+        let lines = BufReader::new(stream).lines().map(Result::unwrap);
+        lines.filter(|line| line.starts_with(NAME)).collect()
+    };
+    let expected = [0, 1].map(|core| format!(r#"{NAME}{{core="{core}",backend="{backend}"}} 1"#));
+    assert!(until(|| series() == expected), "{:?}", series());
 }

@@ -4,7 +4,7 @@ use super::schema;
 use crate::Refusal;
 use crate::convert::access::{read_time, time_ms};
 use crate::convert::refusal::{read_error, write_error};
-use crate::convert::{DecodeError, read_shortages, shortages_length, write_shortages};
+use crate::convert::{DecodeError, read_shortages, shortages_length, text, write_shortages};
 use crate::interface::{Answer, Call};
 use crate::limits::RequestLimits;
 use schema::admin::{maintenance_params, scrub_params};
@@ -29,6 +29,9 @@ pub struct MaintenanceState {
     pub scrub: ScrubState,
     /// Why writers were slowed in the last seconds, in words for people. Empty if they were not.
     pub writers_slowed: Vec<String>,
+    /// What its cores run on: `io_uring` or `portable`. A store before version 0.3.0 does not say.
+    #[doc(hidden)]
+    pub io_backend: Option<String>,
 }
 
 /// The state of the scrub, which checks all tables of a store.
@@ -79,6 +82,9 @@ impl Answer for MaintenanceState {
         state.set_scrub_read_bytes(self.scrub.read_bytes);
         state.set_scrub_last_ended_ms(time_ms(self.scrub.last_ended));
         state.set_scrub_damaged_tables(self.scrub.damaged_tables);
+        if let Some(backend) = &self.io_backend {
+            state.set_io_backend(backend.as_str());
+        }
         write_shortages(state.init_writers_slowed(shortages_length(slowed)), slowed);
     }
 
@@ -99,6 +105,8 @@ impl Answer for MaintenanceState {
             last_ended: read_time(state.get_scrub_last_ended_ms()),
             damaged_tables: state.get_scrub_damaged_tables(),
         };
-        Ok(Ok(Self { scrub, writers_slowed: read_shortages(state.get_writers_slowed()?)? }))
+        let writers_slowed = read_shortages(state.get_writers_slowed()?)?;
+        let io_backend = Some(text(state.get_io_backend()?)).filter(|name| !name.is_empty());
+        Ok(Ok(Self { scrub, writers_slowed, io_backend }))
     }
 }
