@@ -1,4 +1,5 @@
-//! A host's clocks: its monotonic clock may run fast or slow, its wall clock may jump besides.
+//! A host's clocks: its monotonic clock may run fast or slow, its wall clock may jump besides. Both
+//! may stop.
 
 use std::cell::Cell;
 
@@ -16,6 +17,7 @@ pub(super) struct Clock {
     started: Cell<(u64, u64)>,
     /// By how much the wall clock was moved.
     jumped: Cell<i64>,
+    is_stopped: Cell<bool>,
 }
 
 impl Clock {
@@ -31,6 +33,13 @@ impl Clock {
         );
         self.since.set((now, self.hardware(now)));
         self.drift_ppm.set(ppm);
+    }
+
+    pub(super) fn set_stopped(&self, now: u64, is_stopped: bool) {
+        if is_stopped != self.is_stopped.get() {
+            self.since.set((now, self.hardware(now)));
+            self.is_stopped.set(is_stopped);
+        }
     }
 
     pub(super) fn jump(&self, nanos: i64) {
@@ -57,7 +66,7 @@ impl Clock {
 
     fn hardware(&self, now: u64) -> u64 {
         let (world, hardware) = self.since.get();
-        let passed = u128::from(now - world);
+        let passed = if self.is_stopped.get() { 0 } else { u128::from(now - world) };
         let rate = u128::try_from(MILLION + self.drift_ppm.get()).expect("a clock runs forward");
         hardware
             + u64::try_from(passed * rate / 1_000_000).expect("the world does not last that long")

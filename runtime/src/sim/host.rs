@@ -103,6 +103,7 @@ impl World {
         }
         self.event(Kind::Crash, [host as u64, power as u64, 0]);
         node.power.set(power);
+        node.clock.set_stopped(self.now(), false);
         node.paused.set(false);
         node.paused_core.set(None);
         node.parked.borrow_mut().clear();
@@ -227,9 +228,17 @@ impl Host {
         self.node.paused_core.set(Some(core.0));
     }
 
-    /// Lets its tasks go on.
+    /// Stops its tasks and both its clocks, as a hypervisor does. The clocks never make up the time.
+    #[doc(hidden)]
+    pub fn pause_with_clocks(&self) {
+        self.pause();
+        self.node.clock.set_stopped(self.world.now(), true);
+    }
+
+    /// Lets its tasks and clocks go on.
     pub fn resume(&self) {
         self.world.event(Kind::Resume, [self.node.id as u64, 0, 0]);
+        self.node.clock.set_stopped(self.world.now(), false);
         self.node.paused.set(false);
         self.node.paused_core.set(None);
         let parked = std::mem::take(&mut *self.node.parked.borrow_mut());
