@@ -152,8 +152,10 @@ impl Shared {
         deadline: Instant,
     ) -> Result<Snapshot, Error> {
         let cluster = self.cluster(deadline).await?;
+        // A clock that has stopped understates the age of a shared timestamp.
+        let needs_newest = source.age_max.is_zero() || forwarding::has_quorum_reads(&self.shard);
         let snapshot = match ts {
-            Timestamp::ZERO if source.age_max.is_zero() => cluster.snapshot(At::Now).await?,
+            Timestamp::ZERO if needs_newest => cluster.snapshot(At::Now).await?,
             Timestamp::ZERO => cluster.snapshot_within(source.age_max).await?,
             ts => cluster.snapshot(At::Timestamp(ts)).await?,
         };

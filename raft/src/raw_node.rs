@@ -159,6 +159,13 @@ impl<S: Storage> RawNode<S> {
         self.raft.announced_through = LogIndex(0);
     }
 
+    /// From now on the leader asks a quorum for each [read index](RawNode::read_index), also for
+    /// those of followers and while it holds a lease. The node still makes and keeps promises.
+    #[doc(hidden)]
+    pub fn distrust_lease(&mut self) {
+        self.raft.trusts_lease = false;
+    }
+
     /// Tells the followers a commit index that is held back.
     pub fn announce_commit(&mut self) {
         self.raft.announce_commit();

@@ -172,6 +172,11 @@ pub fn stores_reached(shard: &Shard) -> usize {
     shard.0.links.introduced.borrow().len()
 }
 
+/// How many rounds of quorum reads the core has begun.
+pub fn read_rounds(shard: &Shard) -> u64 {
+    shard.0.read_rounds.begun()
+}
+
 /// How often a peer of the core has gone quiet.
 pub fn times_gone_quiet(shard: &Shard) -> u64 {
     shard.0.regions.roster().last_number()

@@ -278,6 +278,18 @@ pub trait RawService: 'static {
         let _ = (gets, answer);
     }
 
+    /// Like [`get_ready`](Self::get_ready), but may return a future. Then the answers are sent only
+    /// when that gives `true`. After `false` their gets go to [`call`](Self::call) too.
+    #[doc(hidden)]
+    fn get_provisional(
+        &self,
+        gets: &RegionOperations,
+        answer: impl FnMut(usize, Option<&[u8]>) -> bool,
+    ) -> Option<futures_util::future::LocalBoxFuture<'static, bool>> {
+        self.get_ready(gets, answer);
+        None
+    }
+
     /// The address of another store, which `notLeader` names in the answers of all interfaces.
     fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {
         let _ = store;

@@ -29,6 +29,7 @@ mod exports;
 mod failed_answers;
 mod gets;
 mod guard;
+mod held_gets;
 mod hosted;
 mod permits;
 mod plain_get;

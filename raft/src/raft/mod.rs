@@ -65,6 +65,8 @@ pub(crate) struct Raft<S> {
     pub(crate) uncommitted_bytes: u64,
     /// None without [`Config::lease`].
     pub(crate) lease: Option<Lease>,
+    /// Whether the lease may stand for a quorum when a read index is requested.
+    pub(crate) trusts_lease: bool,
     read_only: ReadOnly,
     /// Reads that wait until this leader has committed an entry of its own term.
     reads_before_commit: Vec<ReadRequest>,
@@ -159,6 +161,7 @@ impl<S: Storage> Raft<S> {
             term_start: LogIndex(0),
             uncommitted_bytes: 0,
             lease: None,
+            trusts_lease: true,
             read_only: ReadOnly::default(),
             reads_before_commit: Vec::new(),
             election_elapsed: 0,

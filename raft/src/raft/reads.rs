@@ -31,7 +31,7 @@ impl<S: Storage> Raft<S> {
     }
 
     fn begin_read(&mut self, request: ReadRequest) {
-        if self.holds_lease() {
+        if self.trusts_lease && self.holds_lease() {
             return self.answer_read(self.log.committed, request);
         }
         match self.settings.read_only_option {

@@ -4,6 +4,7 @@
 //! - [`membership`]: changes of a region's members; `stale_peer`: how a removed peer finds out;
 //! - `dial`: how connections to the other stores are opened;
 //! - `quiet_leaders`: confirms them without waking their regions;
+//! - `read_rounds`: confirms leaders for quorum reads;
 //! - `features`: whether all stores know a feature;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
 //! - [`own_client`]: the store as a client of its cluster;
@@ -24,6 +25,7 @@ pub(crate) mod metadata;
 pub(crate) mod newcomers;
 pub mod own_client;
 pub(crate) mod quiet_leaders;
+pub(crate) mod read_rounds;
 pub(crate) mod stale_peer;
 pub(crate) mod store_list;
 pub(crate) mod system_region;

@@ -2,6 +2,8 @@
 //!
 //! If a quorum is still in a leader's term, no other leader was elected before the call began. That
 //! is the argument of Raft's read index (thesis §6.4). The followers promise nothing.
+//!
+//! With quorum reads the same call also confirms leaders that are awake.
 
 use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::core::Shard;
@@ -21,10 +23,11 @@ const PEERS_PER_CALL: usize = 1024;
 pub(crate) struct Confirmations(HashSet<(RegionId, PeerId, Term)>);
 
 impl Confirmations {
-    /// Asks the followers of those of `peers` that are quiet leaders.
+    /// Asks the followers of those of `peers` that lead, and are quiet or trust no lease.
     pub(crate) async fn ask(shard: &Shard, peers: &[Rc<Peer>]) -> Self {
         let mut by_store: BTreeMap<_, Vec<_>> = BTreeMap::new();
-        for peer in peers.iter().filter(|peer| peer.is_asleep() && peer.is_leader()) {
+        let leaders = peers.iter().filter(|peer| peer.is_leader());
+        for peer in leaders.filter(|peer| peer.is_asleep() || peer.needs_quorum()) {
             for member in peer.region().peers.iter().filter(|member| peer.is_reached(member.id)) {
                 let of_store = by_store.entry(member.store).or_default();
                 of_store.push((peer.id(), member.id, peer.term()));
@@ -43,36 +46,48 @@ impl Confirmations {
         Self(join_all(asked).await.into_iter().flatten().flatten().collect())
     }
 
-    /// Whether a quiet leader has applied everything that was committed before the question.
+    /// Whether a leader has applied everything that was committed before the question.
     pub(crate) fn confirm(&self, peer: &Peer) -> bool {
         let is_in_term =
             |id| id == peer.peer().id || self.0.contains(&(peer.id(), id, peer.term()));
-        peer.is_asleep() && peer.region().has_quorum(|member| is_in_term(member.id))
+        (peer.is_asleep() || peer.is_readable_by_lease())
+            && peer.region().has_quorum(|member| is_in_term(member.id))
     }
 }
 
 /// Answers the question of another store. A core that is silent confirms nothing.
 pub(crate) async fn answer(shard: &Shard, question: &ConfirmTerms) -> Confirmed {
+    let mut confirmed = vec![false; question.0.len()];
     let mut by_core: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for (place, member) in question.0.iter().enumerate() {
-        by_core.entry(shard.core_of(member.0)).or_default().push((place, *member));
+        confirmed[place] = is_in_term(shard, *member);
+        if !confirmed[place] && shard.core_of(member.0) != shard.core() {
+            by_core.entry(shard.core_of(member.0)).or_default().push((place, *member));
+        }
     }
     let asked = by_core.into_iter().map(async |(core, mut members)| {
         let keep_confirmed = async move |shard: Shard| {
-            members.retain(|(_, member)| is_quiet_in_term(&shard, *member));
+            members.retain(|(_, member)| is_in_term(&shard, *member));
             members
         };
         timeout(ASK_TIMEOUT / 2, shard.call(core, keep_confirmed)).await?.ok()
     });
-    let mut confirmed = vec![false; question.0.len()];
     for (place, _) in join_all(asked).await.into_iter().flatten().flatten() {
         confirmed[place] = true;
     }
     Confirmed(confirmed)
 }
 
-/// A peer that has just started is awake. It may not know yet that it has lost its log.
-fn is_quiet_in_term(shard: &Shard, (region, id, term): (RegionId, PeerId, Term)) -> bool {
-    let peer = shard.peer(region);
-    peer.is_some_and(|peer| peer.is_asleep() && (peer.peer().id, peer.term()) == (id, term))
+/// Whether a peer of this core is in the term, and remembers its votes.
+fn is_in_term(shard: &Shard, (region, id, term): (RegionId, PeerId, Term)) -> bool {
+    let Some(peer) = shard.peer(region) else { return false };
+    // A peer that has just started is awake. Until its store is introduced, it may not know that
+    // it has lost its log.
+    let is_introduced = |store| shard.0.links.introduced.borrow().contains(&store);
+    let is_trusted = || {
+        !peer.is_doubted()
+            && !peer.is_silent()
+            && peer.leader().is_some_and(|leader| is_introduced(leader.store))
+    };
+    (peer.peer().id, peer.term()) == (id, term) && (peer.is_asleep() || is_trusted())
 }

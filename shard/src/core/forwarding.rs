@@ -105,6 +105,12 @@ pub fn admit_step(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit
     Ok(Permit { _admitted: admitted, _under_way: shard.0.calls_of_others.enter() })
 }
 
+/// Whether the store trusts no clock for the freshness of reads.
+#[doc(hidden)]
+pub fn has_quorum_reads(shard: &Shard) -> bool {
+    shard.0.regions.roster().has_quorum_reads()
+}
+
 /// Whether forwarded calls take more than half of their room.
 #[doc(hidden)]
 pub fn is_half_full(shard: &Shard) -> bool {

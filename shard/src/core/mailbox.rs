@@ -70,27 +70,28 @@ pub(crate) struct Opened {
 
 /// The ends of the mailboxes between a store's cores, to be handed to [`Shard::start`], each on its
 /// core.
-pub struct CorePort(
-    pub(crate) mailbox::Sender<Message>,
-    pub(crate) mailbox::Receiver<Message>,
-    pub(crate) Option<Gate>,
-    pub(crate) Option<Retention>,
-    pub(crate) bool,
-);
+pub struct CorePort {
+    pub(crate) sender: mailbox::Sender<Message>,
+    pub(crate) receiver: mailbox::Receiver<Message>,
+    pub(crate) gate: Option<Gate>,
+    pub(crate) retention: Option<Retention>,
+    pub(crate) waits: bool,
+    pub(crate) has_quorum_reads: bool,
+}
 
 impl CorePort {
     /// Lets the core check its callers, and connect with the gate's credentials. All cores of a
     /// store get the same gate. Without one, everybody may do anything.
     #[must_use]
     pub fn with_gate(self, gate: Gate) -> Self {
-        Self(self.0, self.1, Some(gate), self.3, self.4)
+        Self { gate: Some(gate), ..self }
     }
 
     /// Lets the core's log have an archive, and keep entries for stores that are behind.
     #[doc(hidden)]
     #[must_use]
     pub fn with_retention(self, retention: Option<Retention>) -> Self {
-        Self(self.0, self.1, self.2, retention, self.4)
+        Self { retention, ..self }
     }
 
     /// Lets a new store wait for its cluster however long that takes. Otherwise its start fails
@@ -98,14 +99,29 @@ impl CorePort {
     #[doc(hidden)]
     #[must_use]
     pub fn waiting_for_cluster(self, waits: bool) -> Self {
-        Self(self.0, self.1, self.2, self.3, waits)
+        Self { waits, ..self }
+    }
+
+    /// Lets the core's leaders ask a quorum for reads and timestamps, also while they hold leases.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_quorum_reads(self, has_quorum_reads: bool) -> Self {
+        Self { has_quorum_reads, ..self }
     }
 }
 
 /// The ports of a store with so many cores.
 pub fn ports(cores: usize) -> Vec<CorePort> {
     let mesh = mailbox::mesh(cores, messages_of_core_max(cores)).into_iter();
-    mesh.map(|(sender, receiver)| CorePort(sender, receiver, None, None, false)).collect()
+    mesh.map(|(sender, receiver)| CorePort {
+        sender,
+        receiver,
+        gate: None,
+        retention: None,
+        waits: false,
+        has_quorum_reads: false,
+    })
+    .collect()
 }
 
 /// Bytes that the mailboxes between so many cores take, empty or not. What a waiting message refers

@@ -13,6 +13,7 @@
 //! - [`admission`], [`checks`]: which calls may run;
 //! - [`forwarding`]: the way of calls whose regions other cores lead;
 //! - `disk_reads`: which calls may read from disk;
+//! - `read_rounds`: the reads that wait for a quorum together;
 //! - `raw_cursors`: the views of regions that backups read;
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
@@ -54,6 +55,7 @@ pub(crate) mod pipe;
 pub(crate) mod placement;
 pub(crate) mod propose;
 pub(crate) mod raw_cursors;
+pub(crate) mod read_rounds;
 pub(crate) mod regions;
 mod relay;
 pub mod router;

@@ -1,6 +1,7 @@
 //! Waiting until a region can be read or written, and proposing a command.
 
 use crate::core::Shard;
+use crate::core::read_rounds::ReadCheck;
 use crate::core::waits::Stage;
 use crate::core::writers::SlowedWrite;
 use crate::error::ShardError;
@@ -22,8 +23,18 @@ impl Shard {
         if peer.is_gone() {
             return Err(peer.not_leader());
         }
-        if peer.reads_at_once() {
-            return Ok(());
+        let mut check = ReadCheck::new(self);
+        if check.admits(peer) {
+            let Some(round) = check.round() else { return Ok(()) };
+            let term = peer.term();
+            let is_confirmed = round.is_confirmed(self).await;
+            self.check_failure()?;
+            if peer.is_silent() || !peer.is_leader() || peer.term() != term {
+                return Err(peer.not_leader());
+            }
+            if is_confirmed {
+                return Ok(());
+            }
         }
         let confirmed = peer.confirm_read();
         self.enqueue(peer);

@@ -61,7 +61,7 @@ impl Shard {
         port: CorePort,
         join: &Join,
     ) -> Result<Self, ShardError> {
-        let CorePort(sender, receiver, gate, retention, waits) = port;
+        let CorePort { sender, receiver, gate, retention, waits, has_quorum_reads } = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
         let orphans = match core {
@@ -112,6 +112,7 @@ impl Shard {
             shard.0.security.gate.get_or_init(|| gate);
         }
         shard.0.links.catch_up.limits.set(retention);
+        shard.0.regions.roster().set_quorum_reads(has_quorum_reads);
         shard.0.regions.merges.staged.replace(staged);
         for message in early.set_aside {
             shard.take(message);

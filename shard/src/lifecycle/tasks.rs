@@ -3,6 +3,7 @@
 //! A task is an endless loop. It is not polled again once the core has reached the task's last
 //! phase. Tasks that may be in the middle of the engine's work run until the engine is closed.
 
+use crate::cluster::read_rounds;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
@@ -57,6 +58,9 @@ impl Tasks<'_> {
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
         if let Some(limits) = self.0.0.links.catch_up.limits.get() {
             self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
+        }
+        if self.0.0.regions.roster().has_quorum_reads() {
+            self.start("read rounds", Phase::Stopped, read_rounds::send(shard()));
         }
         self.start("leases", Phase::Ending, leases::keep(shard()));
         self.repeat("doubted peers", Shard::remove_doubted_peers);

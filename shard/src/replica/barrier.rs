@@ -5,6 +5,8 @@
 //! All reads that arrive within one turn of the core share one such question. A follower asks
 //! through its leader. If the caller accepts a state of a certain age, the follower uses the time
 //! at which it last asked.
+//!
+//! With quorum reads a lease is not enough: see `core::read_rounds`.
 
 use super::{Closed, Peer};
 use bytes::Bytes;
@@ -85,6 +87,16 @@ impl Peer {
 
     /// The same for background work, which does not keep the region from going quiet.
     pub(crate) fn is_readable(&self) -> bool {
+        !self.needs_quorum() && self.is_readable_by_lease()
+    }
+
+    /// Whether every read needs the confirmation of a quorum.
+    pub(crate) fn needs_quorum(&self) -> bool {
+        self.roster.has_quorum_reads() && !self.is_alone()
+    }
+
+    /// Whether the tree has all acknowledged writes, provided that the clock has not stopped.
+    pub(crate) fn is_readable_by_lease(&self) -> bool {
         // Another core may have the region already, and may know more.
         if self.is_silent() {
             return false;

@@ -84,6 +84,9 @@ impl Peer {
         load_uncommitted(log, id, commit).await?;
         let mut node = RawNode::new(config, storage).map_err(|error| raft_error(id, &error))?;
         node.hold_back_commits();
+        if roster.has_quorum_reads() {
+            node.distrust_lease();
+        }
         Ok(Rc::new(Self {
             id,
             replica: own,

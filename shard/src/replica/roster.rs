@@ -35,9 +35,20 @@ pub(crate) struct Roster {
     locks_bytes: Cell<usize>,
     lock_queues_bytes: Rc<Cell<usize>>,
     work: RefCell<WorkCounter>,
+    has_quorum_reads: Cell<bool>,
 }
 
 impl Roster {
+    /// Whether the core's reads trust no clock.
+    pub(crate) fn has_quorum_reads(&self) -> bool {
+        self.has_quorum_reads.get()
+    }
+
+    /// Must be called before the core opens its first peer.
+    pub(crate) fn set_quorum_reads(&self, is_on: bool) {
+        self.has_quorum_reads.set(is_on);
+    }
+
     pub(crate) fn work(&self) -> RefMut<'_, WorkCounter> {
         self.work.borrow_mut()
     }

@@ -15,6 +15,7 @@ use crate::services::route::{
 };
 use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup, raw_relay};
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, ReadyGets};
 use pinion_capnp::{
@@ -71,7 +72,17 @@ impl RawService for Shard {
     }
 
     fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {
-        raw_lookup::get_ready(self, gets, answer);
+        if !self.0.regions.roster().has_quorum_reads() {
+            raw_lookup::get_ready(self, gets, answer);
+        }
+    }
+
+    fn get_provisional(
+        &self,
+        gets: &RegionOperations,
+        answer: impl FnMut(usize, Option<&[u8]>) -> bool,
+    ) -> Option<LocalBoxFuture<'static, bool>> {
+        raw_lookup::get_ready(self, gets, answer)
     }
 }
 
@@ -181,7 +192,8 @@ impl Shard {
         if peer.is_uninitialized() || peer.is_gone() || peer.is_merging() {
             return Err(peer.not_leader());
         }
-        if !peer.is_fresh(age_max) {
+        // A clock that has stopped understates the age.
+        if peer.needs_quorum() || !peer.is_fresh(age_max) {
             self.wait_until_readable(peer).await?;
         }
         checks::replica_context(peer, self.0.store, request.context.as_deref())?;

@@ -1,6 +1,7 @@
 //! The call that carries raw operations of many regions.
 //!
 //! 1. Each part finds its peer. Parts that read without a lease wait for their quorums together.
+//!    With quorum reads the others wait for one round of the core.
 //! 2. All gets are looked up together.
 //! 3. The writes of each part become one command. Nothing waits between this and step 2.
 //! 4. The call waits for the commands. Those that are much slower than the first get tickets.
@@ -16,6 +17,7 @@ use crate::core::Shard;
 use crate::core::admission::Admitted;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
 use crate::core::metrics::CallKind;
+use crate::core::read_rounds::{ReadCheck, RoundOutcome};
 use crate::core::waits::{Stage, Waits};
 use crate::core::writers::SlowedWrite;
 use crate::replica::{Ending, Endings, Peer};
@@ -87,12 +89,12 @@ impl SharedCall<'_> {
                 left_out = write.wait_for_most(writes, self.call.patience).await?;
             }
         }
-        self.find_parts();
+        let round = self.find_parts();
         if !left_out.is_empty() {
             self.parts.retain(|part| !part.writes || !left_out.contains(&part.peer.id()));
         }
-        if self.parts.iter().any(|part| part.is_unconfirmed) {
-            Box::pin(self.confirm_leaders()).await;
+        if round.is_some() || self.parts.iter().any(|part| part.is_unconfirmed) {
+            Box::pin(self.confirm_leaders(round)).await;
         }
         if !is_write {
             self.read(values_bytes_max);
@@ -126,7 +128,9 @@ impl SharedCall<'_> {
         writes.filter(|(_, bytes)| *bytes > 0).collect()
     }
 
-    fn find_parts(&mut self) {
+    /// Returns the round that the gets must wait for, if any.
+    fn find_parts(&mut self) -> Option<RoundOutcome> {
+        let mut check = ReadCheck::new(self.shard);
         let operations = self.call.operations.operations();
         self.parts.reserve(operations.len());
         let mut run = 0..0;
@@ -139,7 +143,7 @@ impl SharedCall<'_> {
                 let indexes = start..start + length;
                 let gets = indexes.clone().filter(|&index| is_get(operations.at(index))).count();
                 let is_unconfirmed =
-                    gets > 0 && !*has_lease.get_or_insert_with(|| peer.reads_at_once());
+                    gets > 0 && !*has_lease.get_or_insert_with(|| check.admits(&peer));
                 self.parts.push(Part {
                     indexes,
                     peer: peer.clone(),
@@ -151,11 +155,21 @@ impl SharedCall<'_> {
         if let Some(first) = self.parts.first() {
             self.shard.0.metrics.is_for(first.peer.id());
         }
+        check.round()
     }
 
-    /// Waits for the quorums of the unconfirmed parts, and skips those that take too long.
-    async fn confirm_leaders(&mut self) {
+    /// Waits for the round and for the quorums of the unconfirmed parts. Skips the parts whose
+    /// quorums take too long.
+    async fn confirm_leaders(&mut self, round: Option<RoundOutcome>) {
         let (shard, metrics) = (self.shard, &self.shard.0.metrics);
+        if let Some(round) = round
+            && !round.is_confirmed(shard).await
+        {
+            let operations = self.call.operations.operations();
+            for part in &mut self.parts {
+                part.is_unconfirmed = part.indexes.clone().any(|it| is_get(operations.at(it)));
+            }
+        }
         let confirm = async |part: &mut Part| {
             part.is_unconfirmed = shard.wait_until_readable(&part.peer).await.is_err();
         };

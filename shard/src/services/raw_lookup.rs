@@ -3,14 +3,17 @@
 use super::route::{serving_peer, serving_peer_of};
 use crate::core::Shard;
 use crate::core::metrics::CallKind;
+use crate::core::read_rounds::ReadCheck;
 use crate::core::waits::Waits;
 use crate::replica::Peer;
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::raw::{Each, RegionOperations};
 use pinion_capnp::{Context, Operation, Operations, Results};
 use pinion_engine::tree::{Get, Tree, get_many_cached};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, RegionId};
 use std::ops::Range;
+use std::pin::pin;
 use std::rc::Rc;
 
 /// Bytes that are reserved for each key.
@@ -75,10 +78,11 @@ impl Lookup {
         });
     }
 
-    /// The gets whose regions this core may read at once. Region 0 is the region of the key.
+    /// The gets whose regions this core leads and `may_read`. Region 0 is the region of the key.
     fn of_readable<'a>(
         shard: &Shard,
         gets: impl ExactSizeIterator<Item = (Operation<'a>, &'a Context)>,
+        mut may_read: impl FnMut(&Peer) -> bool,
     ) -> Self {
         let (mut lookup, mut buffer) = (Self::with_capacity(gets.len()), Vec::new());
         let mut last: Option<(&Context, Rc<Peer>)> = None;
@@ -93,7 +97,7 @@ impl Lookup {
                 RegionId(0) => serving_peer_of(shard, Zone::Raw.stored_in(get.key, &mut buffer)),
                 _ => serving_peer(shard, context),
             };
-            if let Some(peer) = peer.filter(|peer| peer.reads_at_once()) {
+            if let Some(peer) = peer.filter(|peer| may_read(peer)) {
                 lookup.add(&peer, index, get);
                 last = Some((context, peer));
             }
@@ -102,19 +106,38 @@ impl Lookup {
     }
 }
 
-/// Answers the single gets that need no waiting, and counts those that `answer` takes.
+/// Answers the single gets that need no waiting, and counts those that `answer` takes. With
+/// quorum reads the answers are valid only if the returned future gives `true`.
 pub(super) fn get_ready(
     shard: &Shard,
     gets: &RegionOperations,
     mut answer: impl FnMut(usize, Option<&[u8]>) -> bool,
-) {
-    let Ok(_admitted) = shard.admit(gets.operations().size_bytes()) else { return };
-    let lookup = Lookup::of_readable(shard, gets.operations().iter().zip(gets.contexts()));
+) -> Option<LocalBoxFuture<'static, bool>> {
+    let admitted = shard.admit(gets.operations().size_bytes()).ok()?;
+    let mut check = ReadCheck::new(shard);
+    let gets = gets.operations().iter().zip(gets.contexts());
+    let lookup = Lookup::of_readable(shard, gets, |peer| check.admits(peer));
     let mut count = 0;
     lookup.run(|index, value| count += usize::from(answer(index, value)));
-    let waits = lookup.regions.first().map(|(peer, _)| Waits::in_region(peer.id()));
-    let (metrics, waits) = (&shard.0.metrics, waits.unwrap_or_default());
-    metrics.called_together(CallKind::RawGet, count, metrics.arrived(), None, waits);
+    let (region, begun) = (lookup.regions.first()?.0.id(), shard.0.metrics.arrived());
+    let Some(round) = check.round() else {
+        let waits = Waits::in_region(region);
+        shard.0.metrics.called_together(CallKind::RawGet, count, begun, None, waits);
+        return None;
+    };
+    let shard = shard.clone();
+    Some(Box::pin(async move {
+        let (metrics, _admitted) = (&shard.0.metrics, admitted);
+        let waiting = pin!(async {
+            metrics.is_for(region);
+            round.is_confirmed(&shard).await
+        });
+        let (is_confirmed, waits) = metrics.watch(begun, waiting).await;
+        if is_confirmed {
+            metrics.called_together(CallKind::RawGet, count, begun, None, waits);
+        }
+        is_confirmed
+    }))
 }
 
 /// The results of a list of gets without a context, if none of them needs waiting.
@@ -123,7 +146,8 @@ pub(super) fn get_all_ready(shard: &Shard, gets: &Operations) -> Option<Results>
         return None;
     }
     let no_context = Context::default();
-    let lookup = Lookup::of_readable(shard, gets.iter().map(|get| (get, &no_context)));
+    let lookup =
+        Lookup::of_readable(shard, gets.iter().map(|get| (get, &no_context)), Peer::reads_at_once);
     if lookup.gets.len() < gets.len() {
         return None;
     }

@@ -11,6 +11,7 @@ use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
 use super::gets::QueuedGets;
 use super::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX, Guard};
+use super::held_gets::HeldGets;
 use super::pool::Membership;
 use super::room::AnswerRoom;
 use super::turns::Usage;
@@ -21,7 +22,7 @@ use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 use crate::interface::Message;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::{Limits, LinkHello, Operation, Refusal};
+use crate::{Limits, LinkHello, Operation, RawRequest, Refusal};
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
@@ -58,6 +59,7 @@ pub(super) struct Connection<S, F, M, J> {
     pub(super) judge: J,
     pub(super) calls: Calls<F>,
     pub(super) gets: QueuedGets,
+    pub(super) held: HeldGets,
     pub(super) exports: Exports,
     pub(super) failed: FailedAnswers,
     pub(super) guard: Guard,
@@ -109,6 +111,7 @@ where
             judge,
             calls: Calls::new(limits.calls_in_flight_max),
             gets,
+            held: HeldGets::default(),
             exports: Exports::new(),
             failed: FailedAnswers::default(),
             guard: Guard::new(None),
@@ -174,7 +177,7 @@ where
     fn is_to_stop(&self) -> bool {
         self.membership.is_pool_closed()
             && self.send.len() == 0
-            && self.gets.questions().is_empty()
+            && self.gets_in_flight() == 0
             && self.calls.are_all_waiting()
             && !self.exports.has_link()
     }
@@ -183,7 +186,7 @@ where
     fn has_ended_session(&self, now: Instant) -> bool {
         self.guard.ending_since().is_some_and(|since| {
             let holds_nothing = !self.exports.has_opened() && self.room.tickets().held_bytes() == 0;
-            let is_late = now.since(since) >= ENDING_MAX && self.gets.questions().is_empty();
+            let is_late = now.since(since) >= ENDING_MAX && self.gets_in_flight() == 0;
             is_late || (self.is_quiet() && holds_nothing)
         })
     }
@@ -220,6 +223,7 @@ where
                 break;
             }
             self.collect_gets();
+            let released = self.release_gets(context);
             let collected = self.collect_answers(context, slice);
             let is_due = self.send.len() > 0
                 && !self.acknowledgements.wait(context, now)
@@ -228,7 +232,7 @@ where
             if self.ended {
                 return Poll::Ready(Ok(()));
             }
-            if !(started || received || collected || sent) {
+            if !(started || received || released || collected || sent) {
                 return Poll::Pending;
             }
             // Most turns have work for one round, and need not read the clock.
@@ -278,14 +282,23 @@ where
             + self.room.bytes()
             + self.room.tickets().held_bytes()
             + self.gets.held_bytes()
+            + self.held.bytes()
     }
 
     fn calls_in_flight(&self) -> usize {
-        self.calls.len() + self.gets.questions().len()
+        self.calls.len() + self.gets_in_flight()
+    }
+
+    fn gets_in_flight(&self) -> usize {
+        self.gets.questions().len() + self.held.questions().len()
     }
 
     fn is_at_bound(&self) -> bool {
-        self.is_full() || self.send.len() >= self.limits.answer_bytes_max
+        self.is_full() || self.unsent_bytes() >= self.limits.answer_bytes_max
+    }
+
+    fn unsent_bytes(&self) -> usize {
+        self.send.len() + self.held.bytes()
     }
 
     fn is_full(&self) -> bool {
@@ -372,7 +385,7 @@ where
             return false;
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
-        let room_bytes = self.limits.answer_bytes_max.saturating_sub(self.send.len());
+        let room_bytes = self.limits.answer_bytes_max.saturating_sub(self.unsent_bytes());
         if !self.gets.push(question, (context, get), deadline, room_bytes) {
             return false;
         }
@@ -398,14 +411,31 @@ where
         if self.gets.questions().is_empty() {
             return false;
         }
-        let queued = self.gets.questions().len();
-        let unanswered = self.gets.collect(&mut self.send);
-        self.cork.answers += queued - unanswered.len();
+        let before = self.gets_in_flight();
+        let unanswered = self.gets.collect(&mut self.send, &mut self.held);
+        self.start_unanswered(before, unanswered);
+        true
+    }
+
+    /// Answers the held gets whose confirmation has ended, or starts them as calls. Says whether
+    /// there were any.
+    fn release_gets(&mut self, context: &mut Context<'_>) -> bool {
+        if self.held.questions().is_empty() {
+            return false;
+        }
+        let before = self.gets_in_flight();
+        let unanswered = self.held.release(context, &mut self.send);
+        self.start_unanswered(before, unanswered);
+        self.gets_in_flight() < before
+    }
+
+    /// Starts gets as calls, and counts the answers since `before` gets were in flight.
+    fn start_unanswered(&mut self, before: usize, unanswered: Vec<(u32, RawRequest)>) {
+        self.cork.answers += before - self.gets_in_flight() - unanswered.len();
         for (question, request) in unanswered {
             let bytes = request_words(&request) * 8;
             self.start_counted(question, bytes, Task::Raw { method: RawMethod::Get, request });
         }
-        true
     }
 
     /// Writes the answers of calls that are done to the send buffer. Without room there, only calls
@@ -474,6 +504,7 @@ where
     fn rest(&mut self) {
         self.calls.shrink(0);
         self.gets.shrink();
+        self.held = HeldGets::default();
         self.receive.shrink();
         self.send = SendBuffer::default();
         self.report_held();

@@ -124,6 +124,7 @@ where
     fn check_question(&mut self, question: u32) -> Result<(), ConnectionError> {
         if self.calls.contains(question)
             || self.gets.questions().contains(&question)
+            || self.held.questions().contains(&question)
             || self.exports.has_answer(question)
         {
             return Err(ConnectionError::Protocol(format!(

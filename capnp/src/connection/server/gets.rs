@@ -5,9 +5,11 @@
 //! that needs its answers has the whole queue looked up. A get that would wait, or has a large
 //! value, comes back to its connection as an ordinary call.
 
+use super::held_gets::{HeldGets, HeldLookup};
 use crate::calls::raw::RegionOperations;
 use crate::connection::frame::SendBuffer;
 use crate::{Context, Operation, RawRequest, RawService};
+use futures_util::FutureExt as _;
 use pinion_runtime::Instant;
 use std::cell::RefCell;
 use std::rc::{Rc, Weak};
@@ -26,8 +28,8 @@ pub struct ReadyGets(RefCell<Queue>);
 #[derive(Default)]
 struct Queue {
     gets: RegionOperations,
-    /// One for each get; `None` once it is answered.
-    callers: Vec<Option<Caller>>,
+    /// One for each get.
+    callers: Vec<Caller>,
     /// The connection that has last asked whether it should wait for others.
     last: Weak<RefCell<Inbox>>,
 }
@@ -36,6 +38,7 @@ struct Caller {
     inbox: Rc<RefCell<Inbox>>,
     question: u32,
     deadline: Option<Instant>,
+    is_answered: bool,
 }
 
 /// The outcomes of one connection's gets.
@@ -45,6 +48,8 @@ struct Inbox {
     /// No more gets are answered once `answers` has so many bytes.
     bytes_max: usize,
     unanswered: Vec<(u32, RawRequest)>,
+    /// What `answers` must wait for. A connection collects after each lookup, so there is one.
+    held: Option<HeldLookup>,
 }
 
 /// A raw service as a connection needs it here, without its type.
@@ -66,13 +71,23 @@ impl<R: RawService, A, L, T> Lookup for super::Services<R, A, L, T> {
         if gets.is_empty() {
             return;
         }
-        self.raw.get_ready(gets, |index, value| {
-            callers[index].take_if(|caller| caller.answer(value)).is_some()
-        });
+        let confirmation =
+            self.raw.get_provisional(gets, |index, value| callers[index].answer(value));
+        let held = confirmation.map(|it| (it.shared(), Rc::new(gets.clone())));
+        let count = callers.len();
         for (index, caller) in callers.drain(..).enumerate() {
-            if let Some(Caller { inbox, question, deadline }) = caller {
+            let Caller { inbox, question, deadline, is_answered } = caller;
+            if !is_answered {
                 let request = RawRequest { deadline, ..gets.request(index) };
                 inbox.borrow_mut().unanswered.push((question, request));
+            } else if let Some((confirmation, gets)) = &held {
+                let mut inbox = inbox.borrow_mut();
+                let lookup = inbox.held.get_or_insert_with(|| HeldLookup {
+                    confirmation: confirmation.clone(),
+                    gets: gets.clone(),
+                    callers: Vec::with_capacity(count - index),
+                });
+                lookup.callers.push((question, index, deadline));
             }
         }
         gets.clear();
@@ -82,12 +97,14 @@ impl<R: RawService, A, L, T> Lookup for super::Services<R, A, L, T> {
 impl Caller {
     /// Returns whether the answer had room.
     #[inline]
-    fn answer(&self, value: Option<&[u8]>) -> bool {
+    fn answer(&mut self, value: Option<&[u8]>) -> bool {
         let mut inbox = self.inbox.borrow_mut();
-        let fits = inbox.answers.len() < inbox.bytes_max
+        let fits = !self.is_answered
+            && inbox.answers.len() < inbox.bytes_max
             && value.is_none_or(|value| value.len() <= VALUE_BYTES_MAX);
         if fits {
             push_answer(&mut inbox.answers, self.question, value);
+            self.is_answered = true;
         }
         fits
     }
@@ -122,7 +139,12 @@ impl QueuedGets {
         let Some(queue) = self.service.queue() else { return false };
         let mut queue = queue.0.borrow_mut();
         queue.gets.push(context, get);
-        queue.callers.push(Some(Caller { inbox: self.inbox.clone(), question, deadline }));
+        queue.callers.push(Caller {
+            inbox: self.inbox.clone(),
+            question,
+            deadline,
+            is_answered: false,
+        });
         self.inbox.borrow_mut().bytes_max = room_bytes;
         self.questions.push(question);
         true
@@ -143,15 +165,22 @@ impl QueuedGets {
         queue.gets.len() < GETS_ENOUGH && !before.ptr_eq(&queue.last)
     }
 
-    /// Moves the answers to `send`, and returns the gets that need ordinary calls.
-    pub(super) fn collect(&mut self, send: &mut SendBuffer) -> Vec<(u32, RawRequest)> {
+    /// Moves the answers to `send` or to `held`, and returns the gets that need ordinary calls.
+    pub(super) fn collect(
+        &mut self,
+        send: &mut SendBuffer,
+        held: &mut HeldGets,
+    ) -> Vec<(u32, RawRequest)> {
         // The queue has a reference for each get that no other connection has had looked up.
         if Rc::strong_count(&self.inbox) > 1 {
             self.service.look_up();
         }
         self.questions.clear();
         let mut inbox = self.inbox.borrow_mut();
-        send.append(&mut inbox.answers);
+        match inbox.held.take() {
+            Some(lookup) => held.push(lookup, &mut inbox.answers),
+            None => send.append(&mut inbox.answers),
+        }
         std::mem::take(&mut inbox.unanswered)
     }
 

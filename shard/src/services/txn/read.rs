@@ -18,6 +18,7 @@ use super::reader::PeerReader;
 use super::room::{lock_bytes, value_bytes};
 use super::run::{patience_ends, wait_for_lock};
 use crate::core::Shard;
+use crate::core::read_rounds::ReadCheck;
 use crate::core::waits::Stage;
 use crate::replica::{Leadership, Peer};
 use crate::services::checks;
@@ -55,13 +56,15 @@ impl Shard {
         let ([key], Some(at), Some(_)) = (get.keys.as_slice(), get.read_ts, &header.context) else {
             return None;
         };
-        let peer = self.txn_peer(header).ok()?;
-        self.read_at_once(&peer, header, key, at).inspect(|_| self.expect_commit(peer.id(), at))
+        let peer = self.txn_peer(header).ok().filter(|peer| !peer.needs_quorum())?;
+        let found = self.read_at_once(&peer, header, key, at, &mut ReadCheck::new(self));
+        found.inspect(|_| self.expect_commit(peer.id(), at))
     }
 
     /// Answers the gets that [need no waiting](Self::read_at_once), until their values have
-    /// `bytes_max` bytes. The keys may be of any region that this core leads.
-    pub(super) fn txn_get_each(
+    /// `bytes_max` bytes. The keys may be of any region that this core leads. With quorum reads
+    /// the answers wait for one round.
+    pub(super) async fn txn_get_each(
         &self,
         header: &Header,
         KeysAt(gets): &KeysAt,
@@ -78,31 +81,38 @@ impl Shard {
             }
             self.prefetch_expected();
         }
+        let mut check = ReadCheck::new(self);
         let (mut answers, mut bytes) = (vec![None; gets.len()], 0);
         for (answer, (key, at)) in answers.iter_mut().zip(gets) {
             if !peer.region().contains(key.stored()) {
                 let Some(other) = serving_peer_of(self, key.stored()) else { continue };
                 peer = other;
             }
-            let found = self.read_at_once(&peer, header, key, *at);
+            let found = self.read_at_once(&peer, header, key, *at, &mut check);
             bytes += found.as_ref().map_or(0, value_bytes);
             if bytes > bytes_max {
                 break;
             }
             *answer = found.inspect(|_| self.expect_commit(peer.id(), *at));
         }
+        if let Some(round) = check.round()
+            && !round.is_confirmed(self).await
+        {
+            answers.fill(None);
+        }
         Ok(answers)
     }
 
     /// The most common read: one key that nobody has locked or is writing, whose newest version is
     /// in memory and visible to the reader. It takes the same steps as any read, without a future.
-    /// `None` if a step would wait or refuse.
+    /// `None` if a step would wait or refuse. The answer must wait for the round of `check`.
     fn read_at_once(
         &self,
         peer: &Peer,
         header: &Header,
         key: &Key,
         at: Timestamp,
+        check: &mut ReadCheck<'_>,
     ) -> Option<Found> {
         if !self.is_expected(latest_named(header, at), self.0.metrics.arrived()) {
             return None;
@@ -115,7 +125,7 @@ impl Shard {
             && at <= clock.issued_ts().next()
             && clock.admit_read(at).is_ok()
             && leadership.latches.is_free(key)
-            && peer.reads_at_once()
+            && check.admits(peer)
             && peer.with_locks(|locks| locks.get(key).is_none());
         if !may_read {
             return None;
@@ -255,7 +265,10 @@ impl Shard {
         bytes_max: usize,
     ) -> Result<Vec<Found>, TxnRefusal> {
         for _ in 0..NEWEST_TRIES_MAX {
-            self.wait_until_readable(peer).await?;
+            // With quorum reads the confirmation after the read is enough.
+            if !(peer.needs_quorum() && peer.is_readable_by_lease()) {
+                self.wait_until_readable(peer).await?;
+            }
             let turn = self.0.budgets.turn_to_read_versions(keys.len()).await;
             check_led(peer, leadership)?;
             let before = peer.applied();

@@ -177,7 +177,7 @@ impl Read for KeysAt {
         header: &Header,
         bytes_max: usize,
     ) -> Result<Vec<Option<Found>>, TxnRefusal> {
-        shard.txn_get_each(header, self, bytes_max)
+        shard.txn_get_each(header, self, bytes_max).await
     }
 
     fn needs_task(&self) -> bool {
