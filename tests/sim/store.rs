@@ -109,6 +109,10 @@ thread_local! {
     pub(crate) static WITHOUT_FRAMES: Cell<Option<StoreId>> = const { Cell::new(None) };
     /// Whether stores forward calls without a context, from their next start on.
     pub(crate) static WITH_GATEWAYS: Cell<bool> = const { Cell::new(false) };
+    /// Whether stores have quorum reads, from their next start on. `PINION_SIM_QUORUM_READS=1`
+    /// plays any test with them.
+    pub(crate) static QUORUM_READS: Cell<bool> =
+        Cell::new(crate::seeds::from_environment("PINION_SIM_QUORUM_READS") == Some(1));
     /// The scrub of stores, from their next start on.
     pub(crate) static SCRUB: Cell<Option<ScrubOptions>> = const { Cell::new(None) };
     /// If it is set, each store gets a gate when it starts: those of the stores, in their order.
@@ -173,7 +177,7 @@ impl Life {
         let gate = new_gate(host.address(first_port));
         for (core, port) in (0..cores).zip(ports(usize::from(cores))) {
             let port = gate.iter().cloned().fold(port, CorePort::with_gate);
-            let port = port.with_retention(RETENTION.get());
+            let port = port.with_retention(RETENTION.get()).with_quorum_reads(QUORUM_READS.get());
             let (started, address) = (started.clone(), host.address(first_port + core));
             let (join, mut listen) = (join.clone(), addresses_from(host, first_port, cores));
             if join.addresses.iter().any(|name| name.parse::<SocketAddr>().is_err()) {

@@ -17,6 +17,7 @@
 //! - `backups`: backups of such clusters, restored on others;
 //! - `large_values`: transactional values of more than 64 KiB;
 //! - `follower_reads`: snapshots that followers answer, and those of bounded age;
+//! - `quorum_reads`: reads that trust no clock, and machines whose clocks stop;
 //! - `dead_locks`: calls that meet the locks of many dead transactions;
 //! - `merges`, `core_moves`: those two step by step; `reshaper`: asks for them in campaigns;
 //! - `shared_calls`: one call for many regions of a core;
@@ -78,6 +79,7 @@ mod observer;
 mod owners;
 mod pushed;
 mod quiet;
+mod quorum_reads;
 mod reads;
 mod reshaper;
 mod retention;
