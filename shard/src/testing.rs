@@ -174,7 +174,7 @@ pub fn stores_reached(shard: &Shard) -> usize {
 
 /// How many rounds of quorum reads the core has begun.
 pub fn read_rounds(shard: &Shard) -> u64 {
-    shard.0.read_rounds.begun()
+    shard.0.links.read_rounds.begun()
 }
 
 /// How often a peer of the core has gone quiet.

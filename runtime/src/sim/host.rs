@@ -228,7 +228,7 @@ impl Host {
         self.node.paused_core.set(Some(core.0));
     }
 
-    /// Stops its tasks and both its clocks, as a hypervisor does. The clocks never make up the time.
+    /// Stops its tasks and both its clocks, as a hypervisor does. The clocks lose that time.
     #[doc(hidden)]
     pub fn pause_with_clocks(&self) {
         self.pause();

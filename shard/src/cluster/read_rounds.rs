@@ -15,7 +15,7 @@ const ROUND_TRIPS_MAX: u32 = 5;
 
 /// Sends one round after the other.
 pub(crate) async fn send(shard: Shard) {
-    let queue = shard.0.read_rounds.open();
+    let queue = shard.0.links.read_rounds.open();
     loop {
         let round = queue.next().await;
         let answers = join_all(round.questions().map(|question| ask(&shard, question))).await;
@@ -35,8 +35,8 @@ async fn ask(shard: &Shard, Question { store, peers }: &Question) -> bool {
     let is_confirmed =
         answer.is_some_and(|Confirmed(each)| each.len() == peers.0.len() && !each.contains(&false));
     match is_confirmed {
-        true => shard.0.read_rounds.note_answer(*store, begun),
-        false => shard.0.read_rounds.avoid(*store, begun),
+        true => shard.0.links.read_rounds.note_answer(*store, begun),
+        false => shard.0.links.read_rounds.avoid(*store, begun),
     }
     is_confirmed
 }

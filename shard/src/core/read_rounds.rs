@@ -89,7 +89,7 @@ impl<'a> ReadCheck<'a> {
     }
 
     fn join(&mut self, peer: &Peer) -> bool {
-        let rounds = &self.shard.0.read_rounds;
+        let rounds = &self.shard.0.links.read_rounds;
         if !rounds.is_open.get() || !peer.is_readable_by_lease() {
             return false;
         }
@@ -119,9 +119,9 @@ impl RoundOutcome {
 impl Round {
     fn new(shard: &Shard) -> Self {
         let now = now();
-        let mut avoided = shard.0.read_rounds.avoided_until.borrow_mut();
+        let mut avoided = shard.0.links.read_rounds.avoided_until.borrow_mut();
         avoided.retain(|_, until| now < *until);
-        let mut times = shard.0.read_rounds.answer_times.borrow_mut();
+        let mut times = shard.0.links.read_rounds.answer_times.borrow_mut();
         times.retain(|_, (at, _)| now.since(*at) < REMEMBER_FOR);
         let least_ms = |store| Some(times.get(&store)?.1.iter().min()?.as_millis());
         let is_live = |store| shard.0.regions.roster().store(store).is_some_and(|it| it.is_live);

@@ -15,7 +15,6 @@ use crate::core::log_loss::LogLoss;
 use crate::core::mailbox::{Mailbox, Message};
 use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
-use crate::core::read_rounds::ReadRounds;
 use crate::core::regions::Regions;
 use crate::core::router::{Route, Router};
 use crate::core::security::Security;
@@ -59,7 +58,6 @@ pub(crate) struct Inner {
     pub(crate) calls_of_others: UnderWay,
     pub(crate) budgets: ReadBudgets,
     pub(crate) expected_keys: ExpectedKeys,
-    pub(crate) read_rounds: ReadRounds,
     pub(crate) links: Links,
     pub(crate) security: Security,
     pub(crate) liveness: FailureDetector,
@@ -98,7 +96,6 @@ impl Shard {
             calls_of_others: UnderWay::default(),
             budgets: ReadBudgets::default(),
             expected_keys: ExpectedKeys::default(),
-            read_rounds: ReadRounds::default(),
             links: Links::default(),
             security: Security::default(),
             liveness: FailureDetector::new(),
