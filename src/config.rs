@@ -190,6 +190,19 @@ pub(crate) struct RaftSection {
     /// which is 16 times `snapshot_rate`; else at least 1M. Too small: lost replicas are replaced
     /// late. Too large: snapshots fill the network.
     pub(crate) store_snapshot_rate: Size,
+    /// How a leader makes sure that a read or a timestamp is the newest. Default `lease`.
+    /// Counterpart: etcd's `ReadOnlyOption`.
+    pub(crate) reads: Reads,
+}
+
+/// What a leader relies on when it answers a read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(crate) enum Reads {
+    /// Its lease, and so a clock that never stops.
+    Lease,
+    /// The answer of a quorum.
+    Quorum,
 }
 
 /// Settings of the regions; to be the same on all stores of a cluster, since a region's leader goes
@@ -319,6 +332,7 @@ impl Default for RaftSection {
             log_size_max: Size(16 << 20),
             snapshot_rate: Size(25 << 20),
             store_snapshot_rate: Size(0),
+            reads: Reads::Lease,
         }
     }
 }

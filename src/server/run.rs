@@ -6,7 +6,7 @@ use super::purger::Purger;
 use super::security::{self, Keeper};
 use super::status::{Reporter, Source, StatusPort};
 use super::{data_dir, labels, plan};
-use crate::config::Config;
+use crate::config::{Config, Reads};
 use crate::exit;
 use anyhow::{Context, Result, anyhow};
 use futures_util::future::{Either, select};
@@ -384,6 +384,7 @@ async fn start_core(
 ) -> Result<Shard> {
     let join = Join { stores: config.join.0.clone(), addresses: advertised(config, addresses) };
     let port = port.with_retention(config.retention());
+    let port = port.with_quorum_reads(config.raft.reads == Reads::Quorum);
     Ok(Shard::start(plan::engine(config, core), plan::shard(config), port, &join).await?)
 }
 

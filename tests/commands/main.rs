@@ -33,6 +33,7 @@ mod lock;
 mod many_cores;
 mod merge;
 mod process;
+mod quorum_reads;
 mod report;
 mod rolling;
 mod scheduler;
