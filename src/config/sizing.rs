@@ -9,7 +9,7 @@ use rustix::process::{Resource, getrlimit};
 /// cache and other programs need some too.
 const MEMORY_PARTS: u64 = 4;
 /// The descriptors of an idle core: its listener, two segments of its log, and its I/O backend's.
-const URING_CORE_FILES: u64 = 3 + 8;
+const URING_CORE_FILES: u64 = 3 + 6;
 const PORTABLE_CORE_FILES: u64 = 3 + 4;
 
 /// What the machine allows this process.
@@ -38,7 +38,7 @@ impl Config {
     fn cores_within(&self, machine: Resources) -> (usize, &'static str) {
         let stores = self.stores_in_process;
         let (memory_bytes, whose) = match self.memory {
-            Size(0) => (machine.memory_bytes / 4 * 3 / stores, "the machine's memory"),
+            Size(0) => (machine.memory_bytes / stores, "the machine's memory"),
             Size(set) => (set, "the setting memory"),
         };
         let listed = if let Cpus::List(list) = &self.cpus { list.len() } else { usize::MAX };
@@ -88,14 +88,14 @@ mod tests {
         let cores = |machine| Config::default().cores_within(machine).0;
         assert_eq!(cores(large), 256);
         assert_eq!(cores(Resources { processors: 24, ..large }), 24);
-        assert_eq!(cores(Resources { memory_bytes: 512 << 20, ..large }), 6);
+        assert_eq!(cores(Resources { memory_bytes: 512 << 20, ..large }), 8);
         assert_eq!(cores(Resources { memory_bytes: 1, ..large }), 1);
         assert_eq!(cores(Resources { open_files: 1024, ..large }), 73);
 
         let cores = |config: Config| config.cores_within(large).0;
         assert_eq!(cores(Config { memory: Size(1 << 30), ..Config::default() }), 16);
         assert_eq!(cores(Config { cpus: Cpus::List(vec![4, 5]), ..Config::default() }), 2);
-        assert_eq!(cores(Config { io: Io::Uring, ..Config::default() }), 186);
+        assert_eq!(cores(Config { io: Io::Uring, ..Config::default() }), 227);
         assert_eq!(cores(Config { stores_in_process: 3, ..Config::default() }), 97);
     }
 }

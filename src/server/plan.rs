@@ -19,8 +19,6 @@ use pinion_shard::{
 use pinion_types::CoreId;
 use std::time::Duration;
 
-/// Bytes of buffers that each core registers with io_uring.
-const IO_MEMORY_BYTES: usize = 512 << 10;
 /// The resident code of the program, and the stacks, rings and fixed buffers of a core.
 const PROGRAM_BYTES: usize = 16 << 20;
 const CORE_BYTES: usize = 8 << 20;
@@ -50,7 +48,7 @@ pub(super) fn machine(config: &Config) -> MachineConfig {
         Cpus::Auto => pinned(allowed_processors()),
         Cpus::Physical => pinned(physical_first(SYSFS.as_ref(), allowed_processors())),
     };
-    MachineConfig { cpus, io_memory_bytes: IO_MEMORY_BYTES }
+    MachineConfig { cpus, io_memory_bytes: 0 }
 }
 
 /// Whether the store has a quota and uses only a part of its processors. The other containers of

@@ -133,7 +133,20 @@ fn a_store_that_logs_little_serves_until_it_is_told_to_stop() {
 #[ignore = "needs io_uring"]
 fn too_little_lockable_memory_says_what_to_set() {
     let home = scratch();
-    let mut limited = server(&home.path().join("store"), "127.0.0.1:0", &[]);
+    let (store, log) = (home.path().join("store"), home.path().join("log"));
+    found(&store);
+    let said = ["65536 bytes may be locked", "ulimit -l", "LimitMEMLOCK"];
+    assert_refused(&with_little_lockable_memory(&store, "uring").output().unwrap(), 3, &said);
+
+    let mut auto = with_little_lockable_memory(&store, "auto");
+    auto.stderr(std::fs::File::create(&log).unwrap());
+    assert!(Server::begin(auto).raw(&["put", "k", "v"]).status.success());
+    let logged = std::fs::read_to_string(log).unwrap();
+    assert!(logged.contains("falling back to portable I/O"), "{logged}");
+}
+
+fn with_little_lockable_memory(store: &std::path::Path, io: &str) -> Command {
+    let mut limited = server(store, "127.0.0.1:0", &["--io", io]);
     // SAFETY: setrlimit is safe to call between fork and exec.
     unsafe {
         limited.pre_exec(|| {
@@ -144,11 +157,7 @@ fn too_little_lockable_memory_says_what_to_set() {
             }
         });
     }
-    assert_refused(
-        &limited.output().unwrap(),
-        3,
-        &["65536 bytes may be locked", "ulimit -l", "LimitMEMLOCK"],
-    );
+    limited
 }
 
 /// Has a system call refused with EPERM to what the command runs, as containers' seccomp profiles
