@@ -5,9 +5,12 @@ use crate::config::{Config, Io};
 use anyhow::{Result, ensure};
 use pinion_runtime::machine::{self, Choice, MachineConfig};
 use pinion_shard::ShardError;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
 use std::io;
 use std::net::IpAddr;
+use std::path::Path;
 
 /// The descriptors that a process needs at least beside those of its cores.
 const OTHER_FILES_MIN: u64 = 16;
@@ -110,6 +113,7 @@ fn check_directory(config: &Config) -> Result<()> {
     if directory.as_os_str().is_empty() {
         return check_join(config);
     }
+    warn_if_unwritable(&directory);
     let is_member = machine::Io::Portable.block_on(async move {
         anyhow::Ok(
             data_dir::is_used(&directory).await? && data_dir::is_of_a_member(&directory).await,
@@ -125,6 +129,14 @@ fn check_directory(config: &Config) -> Result<()> {
         Err(error) => return Err(error),
     }
     Ok(())
+}
+
+/// This is no refusal, because the store may run as another user.
+fn warn_if_unwritable(directory: &Path) {
+    let mut tried = directory.ancestors().map(|path| (path, access(path, Access::WRITE_OK)));
+    if let Some((path, Err(error))) = tried.find(|(_, allowed)| *allowed != Err(Errno::NOENT)) {
+        log::warn!("this user cannot write to {}: {error}", path.display());
+    }
 }
 
 /// The refusals of a new store's join that need no other store.

@@ -84,6 +84,9 @@ fn config_check_refuses_what_a_start_refuses() {
     ] {
         assert_refused(&check(flags), 2, &[said]);
     }
+    // Not even root may write there.
+    let unwritable = check("--listen 127.0.0.1:0 --data-dir /proc/sys/store");
+    assert_refused(&unwritable, 0, &["cannot write to /proc/sys"]);
     let flags = ["config", "check", "--listen", "127.0.0.1:0", "--cpus"];
     assert_refused(&run(&[&flags[..], &["9999"]].concat()), 2, &["no processor 9999"]);
     let with_256_cores =
