@@ -112,7 +112,7 @@ spec:
                   mv -T founding "$PINION_DATA_DIR"
                   sync .
                 else
-                  echo "waiting for a cluster; to found one, touch $PWD/found in the first pod"
+                  echo "waiting for a cluster; only if there never was one, touch $PWD/found in the first pod"
                   sleep 1
                 fi
               done
