@@ -1,5 +1,5 @@
-//! Sets `DEP_PINION_RUNTIME_ONE_RING`, which the build scripts of dependents may pass to the linker.
-//! No program needs it, so it is an argument that rustc passes anyway.
+//! Sets `DEP_PINION_RUNTIME_ONE_RING`, which the build scripts of dependents may pass to the
+//! linker. No program needs it, so it is an argument that rustc passes anyway.
 
 fn main() {
     println!("cargo:rerun-if-changed=build.rs");

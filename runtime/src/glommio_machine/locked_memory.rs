@@ -82,11 +82,11 @@ impl BufferPool {
         make: fn(usize) -> io::Result<T>,
     ) -> io::Result<(T, Allocated)> {
         let alone = ALLOCATING.lock().unwrap_or_else(PoisonError::into_inner);
-        let made = make(match self {
+        let executor = make(match self {
             Self::Smallest => POOL_BYTES_MIN,
             Self::Refused(bytes) => bytes,
         })?;
-        Ok((made, Allocated { pool: self, _alone: alone }))
+        Ok((executor, Allocated { pool: self, _alone: alone }))
     }
 }
 

@@ -27,7 +27,7 @@ impl Shard {
         if check.admits(peer) {
             let Some(round) = check.round() else { return Ok(()) };
             let term = peer.term();
-            let is_confirmed = round.is_confirmed(self).await;
+            let is_confirmed = round.succeeds(self).await;
             self.check_failure()?;
             if peer.is_silent() || !peer.is_leader() || peer.term() != term {
                 return Err(peer.not_leader());

@@ -111,7 +111,7 @@ impl<'a> ReadCheck<'a> {
 
 impl RoundOutcome {
     /// Waits for the end of the round.
-    pub(crate) async fn is_confirmed(self, shard: &Shard) -> bool {
+    pub(crate) async fn succeeds(self, shard: &Shard) -> bool {
         shard.0.metrics.wait(Stage::Confirm, self.0).await.is_ok()
     }
 }

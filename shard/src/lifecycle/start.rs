@@ -91,10 +91,8 @@ impl Shard {
         let identity = early
             .agree_on_identity(&sender, &opening, structures.identity, join, &data_dir)
             .await?;
-        early
-            .credentials
-            .bind(identity.store)
-            .map_err(|it| ShardError::Identity(it.to_string()))?;
+        let bound = early.credentials.bind(identity.store);
+        bound.map_err(|it| ShardError::Identity(it.to_string()))?;
         let opening = opening.with_filter(Rc::new(GarbageFilter));
         let (engine, mut recovered) =
             opening.finish(|region| owners.get(&region) == Some(&core)).await?;

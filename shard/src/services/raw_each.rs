@@ -163,7 +163,7 @@ impl SharedCall<'_> {
     async fn confirm_leaders(&mut self, round: Option<RoundOutcome>) {
         let (shard, metrics) = (self.shard, &self.shard.0.metrics);
         if let Some(round) = round
-            && !round.is_confirmed(shard).await
+            && !round.succeeds(shard).await
         {
             let operations = self.call.operations.operations();
             for part in &mut self.parts {

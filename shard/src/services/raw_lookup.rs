@@ -130,7 +130,7 @@ pub(super) fn get_ready(
         let (metrics, _admitted) = (&shard.0.metrics, admitted);
         let waiting = pin!(async {
             metrics.is_for(region);
-            round.is_confirmed(&shard).await
+            round.succeeds(&shard).await
         });
         let (is_confirmed, waits) = metrics.watch(begun, waiting).await;
         if is_confirmed {

@@ -96,7 +96,7 @@ impl Shard {
             *answer = found.inspect(|_| self.expect_commit(peer.id(), *at));
         }
         if let Some(round) = check.round()
-            && !round.is_confirmed(self).await
+            && !round.succeeds(self).await
         {
             answers.fill(None);
         }
