@@ -12,6 +12,7 @@ mod docs;
 mod fixture;
 mod fuzz;
 mod hygiene;
+mod machines;
 mod package;
 mod planted;
 mod python;
@@ -78,6 +79,8 @@ enum Task {
     Torture(torture::TortureArguments),
     /// Kill, pause and part three real stores under load, and check every answer
     Campaign(campaign::CampaignArguments),
+    /// Run a store on other kernels, disks, processors and C libraries, and under systemd, in QEMU
+    Machines(machines::MachinesArguments),
     /// Play shortages and abuse, and measure what other callers notice of them
     Shortages(shortages::ShortagesArguments),
     /// Bring a cluster from the program of a commit to this one, store by store, under load
@@ -160,6 +163,7 @@ fn run(task: Task) -> Result<()> {
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::Torture(arguments) => torture::run(&arguments),
         Task::Campaign(arguments) => campaign::run(&arguments),
+        Task::Machines(arguments) => machines::run(&arguments),
         Task::Shortages(arguments) => shortages::run(&arguments),
         Task::Upgrade { commit } => test::upgrade(&commit),
         Task::RaftGoldens { paths } => test::raft_goldens(&paths),

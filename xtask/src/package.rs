@@ -1,6 +1,6 @@
 //! `cargo xtask package`: the Debian package and the Python wheel, in target/packages.
 
-mod debian;
+pub(crate) mod debian;
 
 use crate::{dist, setup, shell, workspace};
 use anyhow::{Context, Result};

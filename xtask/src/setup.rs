@@ -8,6 +8,7 @@ use std::process::Command;
 /// Debian's packages, each with a script that succeeds if the machine has what it brings.
 const PROBES: &[(&str, &str)] = &[
     ("binutils", "command -v strip"),
+    ("bubblewrap", "command -v bwrap"),
     ("capnproto", "command -v capnp"),
     ("e2fsprogs", "command -v mkfs.ext4"),
     ("etcd-server", "command -v etcd"),
@@ -20,6 +21,8 @@ const PROBES: &[(&str, &str)] = &[
     ("nftables", "command -v nft"),
     ("prometheus", "command -v promtool"),
     ("python3-venv", "python3 -c 'import venv, ensurepip'"),
+    ("qemu-system-arm", "command -v qemu-system-aarch64"),
+    ("qemu-system-x86", "command -v qemu-system-x86_64"),
     ("redis-tools", "command -v redis-benchmark"),
     ("xfsprogs", "command -v mkfs.xfs"),
 ];

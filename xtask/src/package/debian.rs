@@ -19,7 +19,7 @@ const COMPLETIONS: [(&str, &str); 3] = [
 ];
 
 /// Writes the package of `program` into `folder`.
-pub(super) fn build(program: &Path, folder: &Path) -> Result<()> {
+pub(crate) fn build(program: &Path, folder: &Path) -> Result<()> {
     let name = shell::output(Command::new(program).arg("--version"))?;
     ensure!(name.starts_with("pinion "), "{} is not the program pinion", program.display());
     // Debian sorts a tilde as Cargo sorts the hyphen of a pre-release.

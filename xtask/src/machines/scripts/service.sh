@@ -1,0 +1,68 @@
+# Installs the package as docs/install.md says, and checks what systemd does with its unit.
+. /test/checks.sh
+export SYSTEMD_PAGER=cat
+
+# The unit sets no limit on its start.
+systemctl() { timeout $WAIT_SECONDS_MAX systemctl "$@"; }
+
+diagnose() {
+    systemctl status --lines 40 pinion
+}
+
+property() { systemctl show --value --property "$1" pinion; }
+has() { [ "$(property "$1")" = "$2" ]; }
+serves() { [ "$(pinion raw get greeting)" = hello ]; }
+has_logged() { journalctl --quiet --identifier pinion --grep "$1"; }
+
+note "$(systemctl --version | head -n 1)"
+step "the package installs, and starts nothing"
+dpkg --install /test/pinion_*.deb
+has ActiveState inactive
+
+step "the start of a store without a cluster fails"
+if systemctl start pinion; then exit 1; fi
+systemctl stop pinion
+
+step "the store tells systemd when it serves"
+runuser -u pinion -- pinion init --data-dir /var/lib/pinion
+systemctl enable --now pinion
+has Type notify
+has ActiveState active
+pinion raw put greeting hello
+store=$(property MainPID)
+
+step "the store runs as its user, on io_uring"
+[ "$(stat --format %U "/proc/$store")" = pinion ]
+ls -l "/proc/$store/fd" | grep -q io_uring
+
+step "the store serves on after SIGHUP"
+kill -HUP "$store"
+serves
+has MainPID "$store"
+
+restarts=$(property NRestarts)
+kill -KILL "$store"
+await "systemd restarts a store that was killed" has NRestarts $((restarts + 1))
+await "the store serves again" has ActiveState active
+serves
+
+step "an upgrade restarts the store"
+store=$(property MainPID)
+dpkg --install /test/pinion_*.deb
+[ "$(property MainPID)" != "$store" ]
+serves
+
+step "the store stops cleanly"
+systemctl stop pinion
+has Result success
+await "the journal names the signal" has_logged SIGTERM
+
+step "wrong settings fail the start, and systemd does not try again"
+echo "no_such_setting = 1" >>/etc/pinion/pinion.toml
+if systemctl start pinion; then exit 1; fi
+has ActiveState failed
+
+step "a purge keeps the data"
+dpkg --purge pinion
+[ -n "$(ls /var/lib/pinion)" ]
+verdict passed
