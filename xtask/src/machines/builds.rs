@@ -45,20 +45,20 @@ pub(super) fn in_root(suite: Suite) -> Result<PathBuf> {
 
 pub(super) fn aarch64() -> Result<PathBuf> {
     setup::debian(&["gcc-aarch64-linux-gnu", "libc6-dev-arm64-cross"])?;
-    let mut cargo = shell::cargo(BUILD);
-    cargo.env("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
-    cross(&mut cargo, "aarch64-unknown-linux-gnu")
+    let linker = ("CARGO_TARGET_AARCH64_UNKNOWN_LINUX_GNU_LINKER", "aarch64-linux-gnu-gcc");
+    cross("aarch64-unknown-linux-gnu", &[linker])
 }
 
 /// Builds a static program.
 pub(super) fn musl() -> Result<PathBuf> {
     setup::debian(&["musl-tools"])?;
-    cross(&mut shell::cargo(BUILD), rust_std::MUSL)
+    cross(rust_std::MUSL, &[])
 }
 
-fn cross(cargo: &mut Command, triple: &str) -> Result<PathBuf> {
+fn cross(triple: &str, environment: &[(&str, &str)]) -> Result<PathBuf> {
     let target = folder("cross")?;
-    rust_std::provide(cargo, triple)?;
-    shell::run(cargo.envs(PROFILE).args(["--target", triple, "--target-dir"]).arg(&target))?;
+    let mut cargo = rust_std::cargo(triple)?;
+    cargo.envs(PROFILE).envs(environment.iter().copied());
+    shell::run(cargo.args(BUILD).args(["--target", triple, "--target-dir"]).arg(&target))?;
     Ok(target.join(triple).join("debug/pinion"))
 }

@@ -22,16 +22,17 @@ const UNWINDER_SOURCES: [&str; 5] = [
     "UnwindRegistersSave.S",
 ];
 
-/// Makes sure that the command `cargo` finds a standard library for `triple`.
-pub(super) fn provide(cargo: &mut Command, triple: &str) -> Result<()> {
+/// A cargo that has a standard library for `triple`.
+pub(super) fn cargo(triple: &str) -> Result<Command> {
     let sysroot = sysroot()?;
     if sysroot.join("lib/rustlib").join(triple).exists() {
-        return Ok(());
+        return Ok(shell::cargo([]));
     }
     let version = setup::version(&sysroot.join("bin/rustc"))?;
     let Some(source) = setup::conda(&format!("rust-src={version}")) else {
         let mut rustup = shell::command("rustup", ["target", "add", triple]);
-        return shell::run(rustup.current_dir(workspace::root()));
+        shell::run(rustup.current_dir(workspace::root()))?;
+        return Ok(shell::cargo([]));
     };
     // Cargo looks for the source only within the toolchain, so it gets a copy with both.
     let name = format!("rust-{version}");
@@ -44,8 +45,11 @@ pub(super) fn provide(cargo: &mut Command, triple: &str) -> Result<()> {
         let runtime = format!("{name}/lib/rustlib/{MUSL}/lib/self-contained");
         cached(&runtime, |folder| add_musl_runtime(&toolchain, folder))?;
     }
-    cargo.env("RUSTC", toolchain.join("bin/rustc")).env("RUSTC_BOOTSTRAP", "1").arg("-Zbuild-std");
-    Ok(())
+    let mut cargo = shell::command(&toolchain.join("bin/cargo").to_string_lossy(), ["-Zbuild-std"]);
+    cargo.env("RUSTC", toolchain.join("bin/rustc")).env("RUSTC_BOOTSTRAP", "1");
+    // rustup's path for libraries would lead the copy of rustc back to the original.
+    cargo.env_remove("LD_LIBRARY_PATH").current_dir(workspace::root());
+    Ok(cargo)
 }
 
 /// The folder of the toolchain that the tree pins.
