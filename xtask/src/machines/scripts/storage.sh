@@ -64,7 +64,7 @@ round() {
     verify
     stop
     step "every checksum is right"
-    (exec pinion inspect /data/store --io "$io" verify)
+    (exec_as_user inspect /data/store verify)
     await "the store has released its files" umount /data
 }
 
@@ -103,6 +103,8 @@ backends() {
     round virtio portable user 8192
 }
 
+# For the clients. The default of older kernels is too low for io_uring.
+ulimit -l 8192
 queues=
 "$1"
 verdict passed

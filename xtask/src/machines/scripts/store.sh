@@ -19,7 +19,7 @@ END
 exec_as_user() {
     ulimit -l "$memlock"
     ulimit -Sn 1024
-    exec su "$user" -c "exec pinion $* --io $io --config /etc/pinion.toml" 2>>/tmp/log
+    exec su "$user" -c "exec pinion $* --io $io" 2>>/tmp/log
 }
 
 has_ended() { ! kill -0 "$1" 2>/dev/null; }
@@ -27,7 +27,7 @@ has_ended() { ! kill -0 "$1" 2>/dev/null; }
 found() {
     rm -rf /data/store /tmp/log
     chmod 777 /data
-    exec_as_user init --data-dir /data/store >/dev/null &
+    exec_as_user init --config /etc/pinion.toml --data-dir /data/store >/dev/null &
     store=$!
     await "pinion init founds a cluster" has_ended $store
     wait $store
@@ -41,7 +41,7 @@ is_ready() {
 # Sets $backend to the I/O backend that the store has taken.
 start() {
     : >/tmp/ready
-    exec_as_user server >/tmp/ready &
+    exec_as_user server --config /etc/pinion.toml >/tmp/ready &
     store=$!
     await "the store starts" is_ready
     case $(ls -l /proc/$store/fd) in
