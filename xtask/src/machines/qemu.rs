@@ -27,7 +27,7 @@ const RUN_MAX: Duration = Duration::from_mins(30);
 const LINES_SHOWN: usize = 80;
 /// While an emulated processor works, its clock advances by 4 ns an instruction. So other work on
 /// the host does not count as the guest's processor time.
-const EMULATED: [&str; 2] = ["-icount", "shift=2"];
+const EMULATED: &str = "-icount shift=2";
 
 /// A machine without a network.
 pub(super) struct Qemu<'a> {
@@ -81,26 +81,24 @@ impl Qemu<'_> {
         };
         setup::debian(&[package])?;
         let mut qemu = Command::new(program);
-        match self.architecture {
-            Architecture::Amd64 if has_kvm => {
-                qemu.args(["-enable-kvm", "-cpu", "host", "-smp", "2"])
-            }
-            // virtio gets a poll queue only if the machine has room for a second processor.
-            Architecture::Amd64 => {
-                qemu.args(EMULATED).args(["-cpu", "Nehalem", "-smp", "1,maxcpus=2"])
-            }
-            Architecture::Arm64 => {
-                qemu.args(EMULATED).args(["-cpu", "neoverse-n1", "-machine", "virt"])
-            }
+        let (board, online) = match self.architecture {
+            Architecture::Amd64 if has_kvm => ("-enable-kvm -cpu host".to_owned(), 2),
+            Architecture::Amd64 => (format!("{EMULATED} -cpu Nehalem"), 1),
+            Architecture::Arm64 => (format!("{EMULATED} -cpu neoverse-n1 -machine virt"), 1),
         };
-        qemu.args(["-m", "1024", "-nodefaults", "-no-reboot", "-display", "none"]);
+        // virtio gets a poll queue only if there is a second processor, which may be offline.
+        qemu.args(board.split(' ')).args(["-smp", "2", "-m", "1024"]);
+        qemu.args(["-nodefaults", "-no-reboot", "-display", "none"]);
         qemu.args(["-serial", "stdio", "-qmp"]);
         qemu.arg(format!("unix:{},server=on,wait=off", escape(monitor)));
         // The kernel's check of its timer fails on a busy host. With fixed addresses, QEMU
         // translates a program only once.
         let options = "quiet panic=-1 mitigations=off no_timer_check norandmaps cryptomgr.notests";
         qemu.arg("-kernel").arg(self.kernel).arg("-initrd").arg(self.initrd);
-        qemu.args(["-append", &format!("console={console} {options} {}", self.init)]);
+        qemu.args([
+            "-append",
+            &format!("console={console} maxcpus={online} {options} {}", self.init),
+        ]);
         for Disk { name, bus, image } in self.disks {
             let device = match bus {
                 Bus::Nvme => "nvme",
