@@ -71,9 +71,12 @@ fn add_musl_runtime(toolchain: &Path, folder: &Path) -> Result<()> {
     for name in ["libc.a", "rcrt1.o", "crti.o", "crtn.o"] {
         fs::copy(Path::new(MUSL_LIBRARY).join(name), folder.join(name))?;
     }
-    for name in ["crtbeginS.o", "crtendS.o"] {
+    for name in ["crtbeginS.o", "crtendS.o", "libgcc.a"] {
         let path = shell::output(Command::new("gcc").arg(format!("-print-file-name={name}")))?;
         fs::copy(path.trim(), folder.join(name))?;
     }
-    Ok(())
+    // C code calls gcc's builtins, and a standard library from source has only some of them. The
+    // linker reads a library that is text as a script.
+    fs::rename(folder.join("libc.a"), folder.join("libmusl.a"))?;
+    Ok(fs::write(folder.join("libc.a"), "GROUP(-lmusl -lgcc)\n")?)
 }
