@@ -42,7 +42,7 @@ pub(crate) struct ServerArguments {
     /// right on every store and at every start.
     #[arg(long, env = "PINION_JOIN", value_name = "HOST:PORT,…")]
     pub(crate) join: Option<String>,
-    /// Where the store stands, such as `zone=a,rack=7`. Labels of other names stay.
+    /// Gives the store labels, such as `zone=a,rack=7`. It keeps its labels of other names.
     #[arg(long, env = "PINION_LABELS", value_name = "NAME=VALUE,…")]
     pub(crate) labels: Option<String>,
     /// The folder of the store's certificates; by default `certs` in the data directory, if that is

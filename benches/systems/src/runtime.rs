@@ -6,7 +6,8 @@ use super::cluster::{Cluster, label};
 use super::cost::Cost;
 use super::load::Operation::{Get, Put};
 use super::load::{Client, Interface, Load};
-use super::rounds::{Results, RoundsArguments, System, Systems};
+use super::regions::Filled;
+use super::rounds::{Results, RoundsArguments, Systems};
 use super::usage::processor_time;
 use crate::server::Server;
 use crate::shell;
@@ -21,7 +22,7 @@ const NOW: &str = "now";
 const EARLIER: &str = "earlier";
 const EMBEDDED: &str = "embedded";
 
-/// What is run.
+/// These options choose the programs and the rows.
 #[derive(Args)]
 pub(crate) struct RuntimeArguments {
     #[command(flatten)]
@@ -79,12 +80,12 @@ impl Bench<'_> {
         for (name, program) in &self.programs {
             let flags = ["--io", "uring", "--memory", "256M"];
             let cluster = Cluster::start_with(program, &self.home.join(name), 1, &flags)?;
-            systems.add(name, self.filled(cluster)?)?;
+            systems.add(name, self.filled(cluster, 1)?)?;
         }
         if let Some(program) = &self.arguments.embedded {
             let store = Server::start(Command::new(program).env("TMPDIR", self.home))?;
             crate::stores::keep_regions(&self.pinion, &store.1)?;
-            systems.add(EMBEDDED, self.filled(Cluster::of(&self.pinion, vec![store]))?)?;
+            systems.add(EMBEDDED, self.filled(Cluster::of(&self.pinion, vec![store]), 1)?)?;
         }
         let both = |(connections, depth)| [Get, Put].map(|it| Load::single(it, connections, depth));
         let loads = [(4, 64), (50, 1), (1, 1)].map(both).concat();
@@ -136,8 +137,7 @@ impl Bench<'_> {
                 std::fs::write(&settings, format!("[raft]\nreads = \"{mode}\"\n"))?;
                 let flags = ["--config", &settings.display().to_string()];
                 let cluster = Cluster::start_with(&self.pinion, &self.home.join(mode), 3, &flags)?;
-                cluster.split(Interface::Raw, regions.try_into()?)?;
-                systems.add(name, self.filled(cluster)?)?;
+                systems.add(name, self.filled(cluster, regions)?)?;
             }
             systems.measure(vec![load], self.arguments.rounds.seconds, &mut self.results)?;
             let names = names.each_ref().map(String::as_str);
@@ -146,27 +146,9 @@ impl Bench<'_> {
         Ok(())
     }
 
-    fn filled(&self, cluster: Cluster) -> Result<Filled> {
-        let client = Client::new(&self.pinion, &cluster.addresses.join(","), KEYS);
-        client.fill(Interface::Raw)?;
-        cluster.servers[0].wait_until_idle()?;
-        Ok(Filled { cluster, client })
-    }
-}
-
-/// Stores with all keys, and their client.
-struct Filled {
-    cluster: Cluster,
-    client: Client,
-}
-
-impl System for Filled {
-    fn servers(&self) -> &[Server] {
-        &self.cluster.servers
-    }
-
-    fn measure(&self, load: Load, duration: Duration) -> Result<Cost> {
-        self.cluster.settle()?;
-        self.client.measure(load, duration, self.servers())
+    fn filled(&self, cluster: Cluster, regions: usize) -> Result<Filled> {
+        let filled = Filled::new(&self.pinion, cluster, Interface::Raw, regions.try_into()?, KEYS)?;
+        filled.cluster.servers[0].wait_until_idle()?;
+        Ok(filled)
     }
 }
