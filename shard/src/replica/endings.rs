@@ -29,9 +29,15 @@ enum Slot {
     Forwarded(oneshot::Sender<Ending>),
 }
 
+/// Takes the endings of numbered writes.
+pub(crate) trait EndingSink {
+    /// Runs while the write's peer is at work, so it must not call that peer.
+    fn end(&self, number: usize, ending: Ending);
+}
+
 /// The sending end for one write. If it is dropped unused, the outcome is unknown.
 pub(crate) struct EndingSender {
-    state: Option<Rc<RefCell<State>>>,
+    sink: Option<Rc<dyn EndingSink>>,
     number: usize,
 }
 
@@ -41,7 +47,7 @@ impl Endings {
         let mut state = self.0.borrow_mut();
         state.slots.push(Slot::Open);
         state.open += 1;
-        EndingSender { state: Some(self.0.clone()), number: state.slots.len() - 1 }
+        EndingSender::new(self.0.clone(), state.slots.len() - 1)
     }
 
     /// The number of writes without an outcome.
@@ -85,16 +91,27 @@ impl Endings {
 }
 
 impl EndingSender {
+    pub(crate) fn new(sink: Rc<dyn EndingSink>, number: usize) -> Self {
+        Self { sink: Some(sink), number }
+    }
+
     pub(super) fn send(&mut self, ending: Ending) {
-        let Some(state) = self.state.take() else { return };
-        let State { slots, open, times, waiting } = &mut *state.borrow_mut();
+        if let Some(sink) = self.sink.take() {
+            sink.end(self.number, ending);
+        }
+    }
+}
+
+impl EndingSink for RefCell<State> {
+    fn end(&self, number: usize, ending: Ending) {
+        let State { slots, open, times, waiting } = &mut *self.borrow_mut();
         *open -= 1;
         *times = ending.times.or(*times);
-        if let Slot::Forwarded(sender) = std::mem::replace(&mut slots[self.number], Slot::Done) {
+        if let Slot::Forwarded(sender) = std::mem::replace(&mut slots[number], Slot::Done) {
             // The caller may have gone; ignore the error.
             let _ = sender.send(ending);
         } else if let Outcome::Refused(refusal) = ending.outcome {
-            slots[self.number] = Slot::Refused(Box::new(refusal));
+            slots[number] = Slot::Refused(Box::new(refusal));
         }
         if let Some((_, waker)) = waiting.take_if(|(open_max, _)| *open <= *open_max) {
             waker.wake();
@@ -104,7 +121,7 @@ impl EndingSender {
 
 impl Drop for EndingSender {
     fn drop(&mut self) {
-        if self.state.is_some() {
+        if self.sink.is_some() {
             self.send(Ending { outcome: Outcome::Refused(Refusal::Undetermined), times: None });
         }
     }

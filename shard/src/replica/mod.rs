@@ -25,7 +25,7 @@ mod barrier;
 mod batched_apply;
 mod closed;
 mod compaction;
-mod endings;
+pub(crate) mod endings;
 pub(crate) mod feed;
 mod group;
 mod handover;

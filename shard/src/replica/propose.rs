@@ -2,7 +2,7 @@
 
 use super::Peer;
 use super::compaction::Compaction;
-use super::endings::{EndingSender, Endings};
+use super::endings::EndingSender;
 use crate::records::command::{self, CommandsBuilder, CompareAndSwap, Header, NewRegion};
 use crate::records::merge::MergeEntry;
 use crate::replica::storage::PeerStorage;
@@ -373,22 +373,24 @@ impl Peer {
         outcome
     }
 
-    /// Queues an encoded write batch as the next write of `endings`. Returns `false` and does
-    /// nothing if the batch is too large for the log.
-    pub(crate) fn propose_part(&self, batch: &[u8], endings: &Endings) -> bool {
-        if batch.len() > self.entry_bytes_max {
-            return false;
-        }
+    /// Whether an encoded write batch is small enough for [`Self::propose_part`].
+    pub(crate) fn takes_part(&self, batch: &[u8]) -> bool {
+        batch.len() <= self.entry_bytes_max
+    }
+
+    /// Like [`Self::propose_latched`] for an encoded write batch, without a channel of its own.
+    pub(crate) fn propose_part(
+        &self,
+        batch: &[u8],
+        ending: EndingSender,
+        latches: Option<LatchGuard>,
+    ) {
+        assert!(self.takes_part(batch), "the caller has checked the size");
         let mut pending = self.pending.borrow_mut();
         let bytes_max = SHARED_ENTRY_BYTES_MAX.min(self.entry_bytes_max);
         let (builder, waiters) = pending.shared_entry(batch.len(), self.basis(), bytes_max);
         builder.write(batch);
-        waiters.push(Waiter {
-            answer: Caller::Shared(endings.sender()),
-            latches: None,
-            times: None,
-        });
-        true
+        waiters.push(Waiter { answer: Caller::Shared(ending), latches, times: None });
     }
 
     /// Turns the queued commands into entries and gives them to Raft. The turn began at `now`.

@@ -243,9 +243,12 @@ impl SharedCall<'_> {
             };
             let is_proposed = may_write
                 && indexes.clone().all(|index| add(operations.at(index)))
-                && peer.propose_part(batch.as_bytes(), &endings);
+                && peer.takes_part(batch.as_bytes());
             match is_proposed {
-                true => shard.enqueue_proposal(peer),
+                true => {
+                    peer.propose_part(batch.as_bytes(), endings.sender(), None);
+                    shard.enqueue_proposal(peer);
+                }
                 false => self.answer.progress[indexes.clone()].fill(Progress::Skipped),
             }
             is_proposed
