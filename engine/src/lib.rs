@@ -22,4 +22,6 @@ pub use engine::{
 #[doc(hidden)]
 pub use engine::{Scrubbed, Slowed, TableScrub, WriterPlace};
 pub use error::{Error, Result};
+#[doc(hidden)]
+pub use memtable::index_inserts;
 pub use patience::{Patience, WaitingStep};

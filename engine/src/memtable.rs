@@ -41,6 +41,15 @@ const TOUCHED_AHEAD: usize = 32;
 /// Operations of a batch that are too few for that. The commit of a key has three.
 pub(crate) const SMALL_BATCH: usize = 4;
 
+thread_local! {
+    static INDEX_INSERTS: Cell<u64> = const { Cell::new(0) };
+}
+
+/// How many entries this thread has inserted into the indexes of memtables.
+pub fn index_inserts() -> u64 {
+    INDEX_INSERTS.get()
+}
+
 /// A tree's newest writes.
 pub(crate) struct Memtable {
     content: RefCell<Content>,
@@ -279,6 +288,7 @@ impl Content {
         let position = self.arena.push(EntryRef { key: &self.key, sequence, kind, value });
         let family = &mut self.families[place_of(family)];
         family.index.insert(&self.arena, position);
+        INDEX_INSERTS.set(INDEX_INSERTS.get() + 1);
     }
 }
 

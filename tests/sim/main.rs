@@ -5,6 +5,7 @@
 //! - [`io_failures`]: every operation of the disk failed once, and from then on;
 //! - [`cluster`]: clusters in all kinds of trouble, whose clients must have seen what one store
 //!   could have shown them;
+//! - [`counts`]: the work of stores for one operation;
 //! - [`expiry`]: values that expire, with clocks that were wrong;
 //! - [`replay`]: the same seed gives the same run in another process.
 //!
@@ -14,13 +15,10 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-/// A simulated second allocates as much as a real one, and more of these fit into a minute.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 mod client;
 mod cluster;
 mod cold_reads;
+mod counts;
 mod coverage;
 mod expiry;
 mod io_failures;

@@ -31,6 +31,18 @@ const CALL_TAKES: Duration = Duration::from_micros(20);
 const LOOK_EVERY: Duration = Duration::from_millis(1);
 
 fn options(core: CoreId) -> EngineOptions {
+    if FULL_SIZE.get() {
+        return EngineOptions {
+            data_dir: "/store".into(),
+            core,
+            log: LogConfig { core, segment_bytes: 16 << 20, ..LogConfig::default() },
+            tree: TreeOptions::default(),
+            cache_bytes: 64 << 20,
+            memtables_bytes_max: 128 << 20,
+            replay_bytes_max: 256 << 20,
+            edits_max: 64,
+        };
+    }
     EngineOptions {
         data_dir: "/store".into(),
         core,
@@ -103,6 +115,8 @@ pub(crate) fn choose_retention(seed: u64) {
 thread_local! {
     /// The size of new segments of the stores' logs, from their next start on.
     pub(crate) static SEGMENT_BYTES: Cell<u64> = const { Cell::new(512 << 10) };
+    /// Whether stores have the sizes of real ones, from their next start on.
+    pub(crate) static FULL_SIZE: Cell<bool> = const { Cell::new(false) };
     /// What stores keep for those that are behind, from their next start on.
     pub(crate) static RETENTION: Cell<Option<Retention>> = const { Cell::new(None) };
     /// The store that speaks like one of a release without frames, from its next start on.

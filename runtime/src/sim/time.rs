@@ -46,8 +46,10 @@ impl Here {
         // A clock that was slowed down meanwhile has not come to the deadline yet.
         loop {
             let at = host.clock.world_time_of(self.world.now(), deadline);
+            let paused = super::meter::pause();
             let timer = Rc::new(Timer { fired: Cell::new(false), waker: Cell::new(None) });
             self.world.schedule(at, Event::Timer(timer.clone()));
+            drop(paused);
             std::future::poll_fn(|cx| {
                 if timer.fired.get() {
                     return Poll::Ready(());

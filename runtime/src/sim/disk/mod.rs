@@ -200,6 +200,7 @@ pub(crate) struct Submitted {
 impl Here {
     /// Begins an operation on the disk of the host on which this code runs.
     pub(super) fn submit(self, operation: Operation) -> Submitted {
+        let _paused = super::meter::pause();
         if !self.world.is_alive(self.place) {
             return Submitted { here: self, number: 0, request: None };
         }

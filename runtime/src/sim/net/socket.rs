@@ -116,6 +116,7 @@ impl TcpStream {
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        let _paused = crate::sim::meter::pause();
         self.here.world.transmit(&self.here, (self.id, self.side), cx, buf)
     }
 

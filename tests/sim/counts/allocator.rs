@@ -1,0 +1,84 @@
+//! Counts the allocations of simulated stores. No cache of blocks stands in front of it.
+//!
+//! With `PINION_SIM_SITES=N`, every N-th allocation records its callers.
+
+use mimalloc::MiMalloc;
+use pinion_runtime::sim::meter;
+use std::alloc::{GlobalAlloc, Layout};
+use std::backtrace::Backtrace;
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+/// A simulated second allocates as much as a real one, and with mimalloc more of these fit into a
+/// minute.
+#[global_allocator]
+static ALLOCATOR: Counting = Counting;
+
+thread_local! {
+    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    /// Zero takes no samples.
+    static SAMPLE_EVERY: Cell<u64> = const { Cell::new(0) };
+    static SAMPLES: RefCell<Vec<Backtrace>> = const { RefCell::new(Vec::new()) };
+}
+
+/// The allocations and reallocations in this thread's world.
+pub(super) fn allocations() -> u64 {
+    ALLOCATIONS.get()
+}
+
+pub(super) fn begin_sampling() {
+    SAMPLE_EVERY.set(crate::seeds::from_environment("PINION_SIM_SITES").unwrap_or(0));
+}
+
+/// Ends the sampling. Returns the estimated allocations of each chain of callers, most first.
+pub(super) fn sites() -> Vec<(u64, String)> {
+    let (weight, mut sites) = (SAMPLE_EVERY.take(), BTreeMap::new());
+    for sample in SAMPLES.take() {
+        let text = sample.to_string();
+        let functions = text.lines().filter_map(|line| Some(line.split_once(": ")?.1));
+        let ours: Vec<_> = functions.filter(|name| name.contains("pinion_")).take(3).collect();
+        *sites.entry(ours.join(" < ").replace("::{{closure}}", "")).or_insert(0) += weight;
+    }
+    let mut sites: Vec<_> = sites.into_iter().map(|(site, count)| (count, site)).collect();
+    sites.sort_by(|one, other| other.cmp(one));
+    sites
+}
+
+struct Counting;
+
+#[inline]
+fn count() {
+    if meter::is_counting() {
+        ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        if ALLOCATIONS.get().is_multiple_of(SAMPLE_EVERY.get()) {
+            let _paused = meter::pause();
+            SAMPLES.with_borrow_mut(|samples| samples.push(Backtrace::force_capture()));
+        }
+    }
+}
+
+// SAFETY: each call goes to mimalloc unchanged.
+unsafe impl GlobalAlloc for Counting {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        count();
+        // SAFETY: the caller's promise is the same.
+        unsafe { MiMalloc.alloc(layout) }
+    }
+
+    unsafe fn alloc_zeroed(&self, layout: Layout) -> *mut u8 {
+        count();
+        // SAFETY: the caller's promise is the same.
+        unsafe { MiMalloc.alloc_zeroed(layout) }
+    }
+
+    unsafe fn realloc(&self, block: *mut u8, layout: Layout, size: usize) -> *mut u8 {
+        count();
+        // SAFETY: the caller's promise is the same.
+        unsafe { MiMalloc.realloc(block, layout, size) }
+    }
+
+    unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        // SAFETY: the caller's promise is the same.
+        unsafe { MiMalloc.dealloc(block, layout) }
+    }
+}

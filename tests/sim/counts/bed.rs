@@ -1,0 +1,186 @@
+//! Stores of their real size on a fast network, and the sums of their work.
+
+use super::allocator;
+use crate::store::{FULL_SIZE, Life, PORT, WITH_GATEWAYS, join, limits};
+use futures_util::future::join_all;
+use pinion_capnp::client::Client;
+use pinion_client::{Cluster, Options, Zone};
+use pinion_runtime::sim::{Config, Host, meter, run};
+use pinion_runtime::{now, sleep};
+use pinion_shard::{AdmissionLimits, Join, Shard, ShardLimits, testing};
+use pinion_types::{PeerRole, StoreId};
+use std::cell::Cell;
+use std::time::Duration;
+
+/// The connections of a load, as in `cargo xtask bench regions`.
+const CONNECTIONS: usize = 4;
+
+/// The work of all stores for one operation.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Counts {
+    pub(super) allocations: f64,
+    pub(super) tasks: f64,
+    /// Each entry counts once, not once for each replica.
+    pub(super) entries: f64,
+    pub(super) syncs: f64,
+    pub(super) frames: f64,
+    pub(super) inserts: f64,
+}
+
+impl Counts {
+    fn named(self) -> [(&'static str, f64); 6] {
+        [
+            ("allocations", self.allocations),
+            ("tasks", self.tasks),
+            ("entries", self.entries),
+            ("syncs", self.syncs),
+            ("frames", self.frames),
+            ("index inserts", self.inserts),
+        ]
+    }
+
+    /// The bounds are in the order of the fields.
+    #[track_caller]
+    pub(super) fn assert_within(self, bounds: [f64; 6]) {
+        for ((name, count), bound) in self.named().into_iter().zip(bounds) {
+            assert!(count <= bound, "{count:.3} {name} for an operation; the bound is {bound}");
+        }
+    }
+}
+
+/// A cluster and its clients.
+pub(super) struct Bed {
+    shards: Vec<Shard>,
+    /// Our client, which sends each call to its leader.
+    pub(super) ours: Vec<Cluster>,
+    /// Connections to the first store. Their calls have the bytes of a stock library's.
+    pub(super) stock: Vec<Client>,
+}
+
+/// The key of a record. Records are spread evenly over the regions.
+pub(super) fn key(record: u64) -> Vec<u8> {
+    key_at(record.wrapping_mul(0x9e37_79b9_7f4a_7c15))
+}
+
+/// The key at a position of the key space.
+pub(super) fn key_at(position: u64) -> Vec<u8> {
+    format!("user{position:016x}").into_bytes()
+}
+
+impl Bed {
+    /// Runs `test` on stores of one core, with the leaders of a zone's regions spread over them.
+    pub(super) fn run(stores: usize, zone: Zone, regions: u64, test: impl AsyncFn(&Self) + Sync) {
+        let micros = Duration::from_micros;
+        let config = Config {
+            io_latency: micros(150)..micros(250),
+            network_delay: micros(30)..micros(80),
+            socket_buffer_bytes: 1 << 20,
+            short_transfer_percent: 0,
+            ..Config::new(1)
+        };
+        run(config, |simulation| {
+            meter::run_steadily();
+            FULL_SIZE.set(true);
+            WITH_GATEWAYS.set(true);
+            let limits = ShardLimits {
+                admission: AdmissionLimits { calls_max: 8192, bytes_max: 64 << 20 },
+                log_entries_max: 10_000,
+                log_bytes_max: 64 << 20,
+                ..limits()
+            };
+            let (mut hosts, mut shards) = (Vec::new(), Vec::new());
+            for number in 1..=stores {
+                let host = simulation.add_host(&format!("store-{number}"));
+                let join = hosts.first().map_or_else(Join::default, |first| join(first, &host, 1));
+                let life = Life::begin_with(&host, 1, &join, limits);
+                assert!(life.wait(simulation, &host));
+                shards.extend(life.shards());
+                hosts.push(host);
+            }
+            simulation.block_on(async {
+                let bed = Self::connect(&hosts[0], shards).await;
+                bed.spread(zone, regions).await;
+                test(&bed).await;
+            });
+        });
+    }
+
+    async fn connect(first: &Host, shards: Vec<Shard>) -> Self {
+        let (mut ours, mut stock, address) = (Vec::new(), Vec::new(), first.address(PORT));
+        for _ in 0..CONNECTIONS {
+            ours.push(Cluster::connect(&[address], Options::default()).await.unwrap());
+            stock.push(Client::connect(address).await.unwrap());
+        }
+        Self { shards, ours, stock }
+    }
+
+    async fn spread(&self, zone: Zone, regions: u64) {
+        let (client, stores) = (&self.ours[0], self.shards.len());
+        let lacks_voters = |peer: &testing::PeerState| {
+            peer.region.peers.iter().filter(|it| it.role == PeerRole::Voter).count() < stores
+        };
+        while testing::peers(&self.shards[0]).iter().any(lacks_voters) {
+            sleep(Duration::from_millis(100)).await;
+        }
+        let borders: Vec<_> = (0..regions).map(|it| key_at(u64::MAX / regions * it)).collect();
+        client.split_in(zone, &borders).await.unwrap();
+        sleep(Duration::from_secs(1)).await;
+        let all = client.regions().await.unwrap();
+        for (info, store) in all.iter().zip((1..=stores as u64).cycle()) {
+            client.transfer_leader(info.region.id, StoreId(store)).await.unwrap();
+        }
+        sleep(Duration::from_secs(1)).await;
+    }
+
+    /// Runs `operation` with a connection's index and each number below `count`. Each connection
+    /// has `depth` operations in flight.
+    pub(super) async fn load(&self, count: u64, depth: usize, operation: impl AsyncFn(usize, u64)) {
+        let next = Cell::new(0);
+        let caller = async |caller| {
+            while next.get() < count {
+                operation(caller % CONNECTIONS, next.replace(next.get() + 1)).await;
+            }
+        };
+        join_all((0..CONNECTIONS * depth).map(caller)).await;
+    }
+
+    /// Like [`load`](Self::load), but warms up first, and prints the work for an operation.
+    #[expect(clippy::cast_precision_loss, reason = "the counts are small")]
+    pub(super) async fn count(
+        &self,
+        name: &str,
+        (count, depth): (u64, usize),
+        operation: impl AsyncFn(usize, u64),
+    ) -> Counts {
+        self.load(count / 2, depth, &operation).await;
+        let (before, begun) = (self.sums(), now());
+        allocator::begin_sampling();
+        self.load(count, depth, &operation).await;
+        let (after, each) = (self.sums(), |sum: u64| sum as f64 / count as f64);
+        let [allocations, tasks, entries, syncs, frames, inserts] =
+            std::array::from_fn(|kind| each(after[kind] - before[kind]));
+        let counts = Counts { allocations, tasks, entries, syncs, frames, inserts };
+        let line = counts.named().map(|(name, count)| format!("{count:.3} {name}")).join(", ");
+        let rate = count as f64 / begun.elapsed().as_secs_f64();
+        println!("{name}: {line}; {rate:.0} in a simulated second");
+        for (allocations, site) in allocator::sites().into_iter().take(60) {
+            println!("{:10.3} {site}", each(allocations));
+        }
+        counts
+    }
+
+    fn sums(&self) -> [u64; 6] {
+        let sum = |of: fn(&Shard) -> u64| self.shards.iter().map(of).sum::<u64>();
+        let led = |shard: &Shard| {
+            testing::peers(shard).iter().filter(|it| it.is_leader).map(|it| it.applied.0).sum()
+        };
+        [
+            allocator::allocations(),
+            meter::tasks(),
+            sum(led),
+            sum(|shard| shard.engine().log().durable_through()),
+            sum(|shard| testing::messages_sent(shard).1),
+            pinion_engine::index_inserts(),
+        ]
+    }
+}

@@ -1,0 +1,9 @@
+//! The work that stores do for one operation, under the loads of the benchmarks.
+//!
+//! Counts have no noise, so each has a bound. `--nocapture` prints them, and `PINION_SIM_SITES=11`
+//! adds the functions that allocate.
+
+mod allocator;
+mod bed;
+mod raw;
+mod transfers;

@@ -1,0 +1,80 @@
+//! Transactions that read two accounts and write both.
+
+use super::bed::{Bed, Counts, key};
+use pinion_client::{Transaction, TxnOptions, Zone};
+use pinion_runtime::random_u64;
+
+const ACCOUNTS: u64 = 10_000;
+const ACCOUNTS_IN_A_COMMIT: u64 = 250;
+/// Transfers, and those in flight on each connection.
+const PIPELINED: (u64, usize) = (1500, 16);
+const ANY: [f64; 6] = [1000.0; 6];
+
+fn uniform() -> u64 {
+    random_u64() % ACCOUNTS
+}
+
+/// Each power of two is as likely as the next, which is near Zipf's law.
+fn zipfian() -> u64 {
+    let least = 1 << (random_u64() % u64::from(ACCOUNTS.ilog2()));
+    least + random_u64() % least
+}
+
+/// Counts transfers between accounts that `draw` gives and whose keys `suit` each other.
+async fn transfers(
+    bed: &Bed,
+    name: &str,
+    draw: fn() -> u64,
+    suit: fn(&[u8], &[u8]) -> bool,
+) -> Counts {
+    let open = async |at: usize, number: u64| {
+        let accounts = number * ACCOUNTS_IN_A_COMMIT..(number + 1) * ACCOUNTS_IN_A_COMMIT;
+        let transaction = bed.ours[at].begin(TxnOptions::default()).await.unwrap();
+        accounts.for_each(|account| transaction.put(&key(account), &[0; 100]).unwrap());
+        transaction.commit().await.unwrap();
+        bed.ours[at].finish_cleanups().await.unwrap();
+    };
+    bed.load(ACCOUNTS / ACCOUNTS_IN_A_COMMIT, 1, open).await;
+    let transfer = async |at: usize, _| {
+        let mut pairs = std::iter::repeat_with(|| (key(draw()), key(draw())));
+        let (from, to) = pairs.find(|(from, to)| suit(from, to)).unwrap();
+        let work = async |transaction: &Transaction| {
+            let (source, target) =
+                futures_util::try_join!(transaction.get(&from), transaction.get(&to))?;
+            transaction.put(&from, &target.unwrap())?;
+            transaction.put(&to, &source.unwrap())
+        };
+        bed.ours[at].transact(TxnOptions::default(), work).await.unwrap();
+    };
+    bed.count(name, PIPELINED, transfer).await
+}
+
+#[test]
+fn in_one_region() {
+    Bed::run(3, Zone::Transactional, 1, async |bed| {
+        transfers(bed, "1 region, a transfer", uniform, <[u8]>::ne).await.assert_within(ANY);
+    });
+}
+
+#[test]
+fn across_two_regions() {
+    Bed::run(3, Zone::Transactional, 2, async |bed| {
+        let across = |from: &[u8], to: &[u8]| (from < &b"user8"[..]) != (to < &b"user8"[..]);
+        transfers(bed, "2 regions, a transfer across", uniform, across).await.assert_within(ANY);
+    });
+}
+
+#[test]
+fn in_many_regions() {
+    Bed::run(3, Zone::Transactional, 64, async |bed| {
+        transfers(bed, "64 regions, a transfer", uniform, <[u8]>::ne).await.assert_within(ANY);
+    });
+}
+
+#[test]
+fn of_hot_accounts() {
+    Bed::run(3, Zone::Transactional, 64, async |bed| {
+        let counts = transfers(bed, "64 regions, a zipfian transfer", zipfian, <[u8]>::ne).await;
+        counts.assert_within(ANY);
+    });
+}
