@@ -43,6 +43,7 @@ mod log;
 mod logger;
 mod memory_storage;
 mod message;
+mod payload;
 pub mod quorum;
 mod raft;
 mod raw_node;
@@ -66,6 +67,8 @@ pub use message::{
     APPEND_THREAD, APPLY_THREAD, ConfState, Entry, EntryKind, HardState, INDEX_MAX, Message,
     MessageKind, NO_PEER, Snapshot, SnapshotMetadata,
 };
+#[doc(hidden)]
+pub use payload::copy_payload;
 pub use raft::Handover;
 pub use raw_node::{RawNode, ReadState, Ready, Role, SoftState, Work, Write};
 pub use status::Status;

@@ -9,6 +9,8 @@ use std::collections::VecDeque;
 /// The index grows by one part in so many, and shrinks when twice as much is unused.
 const GROWTH_PART: usize = 8;
 const GROWTH_MIN: usize = 4;
+/// A shorter index doubles.
+const DOUBLING_MAX: usize = 32;
 
 /// Where a record is: its group, and where in the group's body its payload begins.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,7 +150,8 @@ impl Slots {
             self.bases.push_back(Base { first: index, term, sequence, bytes_before: self.bytes });
         }
         if self.packed.len() == self.packed.capacity() {
-            self.packed.reserve_exact((self.packed.len() / GROWTH_PART).max(GROWTH_MIN));
+            let len = self.packed.len();
+            self.packed.reserve_exact((len / GROWTH_PART).max(len.clamp(GROWTH_MIN, DOUBLING_MAX)));
         }
         let (sequence, bytes_before) = distances.unwrap_or_default();
         self.packed.push_back(Packed {

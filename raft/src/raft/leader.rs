@@ -193,7 +193,7 @@ impl<S: Storage> Raft<S> {
 
     /// A follower, or this node itself, has durably stored everything up to `index`.
     fn acknowledged(&mut self, from: PeerId, index: LogIndex) {
-        let first = self.log.first_index();
+        let awaited = self.awaited_commit();
         let Some(progress) = self.tracker.progress.get_mut(from) else { return };
         progress.recently_active = true;
         let probed = progress.matched == index && progress.state == ProgressState::Probe;
@@ -204,7 +204,7 @@ impl<S: Storage> Raft<S> {
             ProgressState::Probe => progress.become_replicate(),
             // It does not matter which snapshot the follower has: replication goes on as soon as
             // that snapshot reaches into the leader's log.
-            ProgressState::Snapshot if progress.matched.next() >= first => {
+            ProgressState::Snapshot if progress.matched.next() >= self.log.first_index() => {
                 say!(
                     self.logger,
                     Debug,
@@ -219,7 +219,7 @@ impl<S: Storage> Raft<S> {
             ProgressState::Replicate => progress.inflights.free_through(index),
         }
         let (matched, next) = (progress.matched, progress.next);
-        let behind = progress.can_bump_commit(self.log.committed);
+        let behind = progress.sent_commit < awaited && progress.can_bump_commit(self.log.committed);
         // An acknowledgement below the commit index commits nothing new.
         if matched > self.log.committed && self.maybe_commit() {
             self.release_reads();

@@ -103,7 +103,10 @@ impl<S: Storage> Raft<S> {
         // If the window is full, only an empty append goes out. All messages in the window may be
         // lost, and the answer to this one shows it.
         let may_fill = progress.state != ProgressState::Replicate || !progress.inflights.is_full();
-        let log_term = match self.log.term(previous) {
+        // The leader knows the term of its own entries without the storage.
+        let is_own = previous >= self.term_start
+            && (self.log.unstable().first()..=self.log.last_index()).contains(&next);
+        let log_term = match if is_own { Ok(self.term) } else { self.log.term(previous) } {
             Ok(term) => term,
             Err(StorageError::TemporarilyUnavailable) => return false,
             Err(_) => return self.maybe_send_snapshot(to),
@@ -242,13 +245,18 @@ impl<S: Storage> Raft<S> {
         }
     }
 
+    /// A commit index alone is sent only to a follower that was told a lower one than this.
+    pub(super) fn awaited_commit(&self) -> LogIndex {
+        self.announced_through.max(self.term_start).max(self.pending_conf_index)
+    }
+
     /// Sends the appends that have become due since the last [`crate::Ready`].
     pub(crate) fn send_due_appends(&mut self) {
         if !std::mem::take(&mut self.appends_due) {
             return;
         }
         let (committed, last) = (self.log.committed, self.log.last_index());
-        let awaited = self.announced_through.max(self.term_start).max(self.pending_conf_index);
+        let awaited = self.awaited_commit();
         self.for_each_follower(|raft, id| {
             let Some(progress) = raft.tracker.progress.get(id) else { return };
             let mut is_behind = progress.next <= last

@@ -187,19 +187,18 @@ impl Shard {
     /// Notes that a transaction has read a region at `read_ts`, and may commit soon.
     pub(crate) fn expect_commit(&self, region: RegionId, read_ts: Timestamp) {
         let write_time = self.0.engine.log().fastest_write_time();
-        self.0.gathering.has_read((region, read_ts), self.0.metrics.arrived(), write_time);
+        self.0.rounds.gathering.has_read((region, read_ts), self.0.metrics.arrived(), write_time);
     }
 
     /// Queues a peer to which a caller has proposed a command. Its deferred commands go along.
     pub(crate) fn enqueue_proposal(&self, peer: &Rc<Peer>) {
         if is_transactional(&peer.region()) {
-            self.0.gathering.note_txn_proposal();
+            self.0.rounds.gathering.note_txn_proposal();
             self.0.deferred.note_proposal(peer);
         } else {
-            self.0.gathering.note_proposal();
+            self.0.rounds.gathering.note_proposal();
         }
-        peer.end_deferral();
-        self.enqueue(peer);
+        self.0.rounds.add(peer);
     }
 }
 

@@ -58,6 +58,7 @@ pub(crate) mod raw_cursors;
 pub(crate) mod read_rounds;
 pub(crate) mod regions;
 mod relay;
+pub(crate) mod rounds;
 pub mod router;
 pub(crate) mod scrub;
 pub(crate) mod security;

@@ -120,7 +120,7 @@ impl Shard {
             });
         }
         self.check_failure()?;
-        let outcome = peer.propose(proposal);
+        let outcome = peer.propose_latched(proposal, None);
         self.enqueue_proposal(peer);
         match outcome.await.map(|ending| self.0.metrics.proposed(ending)) {
             Ok(Outcome::Done) => Ok(RawReply::Done),

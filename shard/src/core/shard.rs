@@ -8,7 +8,6 @@ use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
 use crate::core::expected_keys::ExpectedKeys;
 use crate::core::forwarding::Forwarding;
-use crate::core::group_commit::Gathering;
 use crate::core::links::Links;
 use crate::core::liveness::FailureDetector;
 use crate::core::log_loss::LogLoss;
@@ -16,6 +15,7 @@ use crate::core::mailbox::{Mailbox, Message};
 use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
 use crate::core::regions::Regions;
+use crate::core::rounds::Rounds;
 use crate::core::router::{Route, Router};
 use crate::core::security::Security;
 use crate::core::shutdown::Shutdown;
@@ -47,7 +47,7 @@ pub(crate) struct Inner {
     pub(crate) regions: Regions,
     pub(crate) turns: Turns,
     pub(crate) writes: Writes,
-    pub(crate) gathering: Gathering,
+    pub(crate) rounds: Rounds,
     pub(crate) deferred: Deferred,
     pub(crate) backlog: Backlog,
     pub(crate) mailbox: Mailbox,
@@ -86,7 +86,7 @@ impl Shard {
             regions: parts.regions,
             turns: Turns::default(),
             writes: Writes::default(),
-            gathering: Gathering::default(),
+            rounds: Rounds::default(),
             deferred: Deferred::default(),
             backlog: Backlog::default(),
             mailbox: Mailbox::new(parts.mailbox),

@@ -4,11 +4,14 @@ use crate::core::event::Event;
 use crate::replica::{Peer, Persist};
 use pinion_capnp::link::RegionMessage;
 use pinion_engine::log::Ticket;
-use pinion_raft::Work;
+use pinion_raft::{Entry, Work};
 use pinion_runtime::Instant;
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::rc::Rc;
+
+/// Entries for which the list of a turn keeps its memory.
+const ENTRIES_KEPT: usize = 1024;
 
 /// The input of the next turn, and the loop's clock.
 #[derive(Default)]
@@ -20,15 +23,24 @@ pub(crate) struct Turns {
     work: Event,
     /// The lists in which each peer returns its work.
     buffers: RefCell<Work>,
+    entries: RefCell<Vec<Entry>>,
     now: Cell<Instant>,
 }
 
 impl Turns {
     pub(crate) fn enqueue(&self, peer: &Rc<Peer>) {
-        if peer.enqueue() {
-            self.queue.borrow_mut().push(peer.clone());
+        if self.add(peer) {
             self.ask_for_turn();
         }
+    }
+
+    /// Queues a peer for a turn that the caller begins. Returns `false` if it was queued already.
+    pub(crate) fn add(&self, peer: &Rc<Peer>) -> bool {
+        let is_new = peer.enqueue();
+        if is_new {
+            self.queue.borrow_mut().push(peer.clone());
+        }
+        is_new
     }
 
     /// Queues a peer that has work left.
@@ -44,6 +56,17 @@ impl Turns {
 
     pub(crate) fn buffers(&self) -> RefMut<'_, Work> {
         self.buffers.borrow_mut()
+    }
+
+    /// An empty list for the entries that a turn writes.
+    pub(crate) fn take_entries(&self) -> Vec<Entry> {
+        self.entries.take()
+    }
+
+    pub(crate) fn return_entries(&self, mut entries: Vec<Entry>) {
+        entries.clear();
+        entries.shrink_to(ENTRIES_KEPT);
+        self.entries.replace(entries);
     }
 
     pub(crate) fn redeliver(&self, message: RegionMessage) {

@@ -21,8 +21,6 @@ const APPLY_BYTES_MAX: usize = 64 << 10;
 /// The log's entries in memory may reach this many times their budget before a region that is
 /// behind accepts no more entries.
 const ENTRIES_FACTOR: usize = 2;
-/// Peers whose writes are prefetched together.
-const PREFETCHED_PEERS: usize = 16;
 /// How often a follower that waits for compaction looks whether it may go on.
 const DEBT_LOOK_EVERY: Duration = Duration::from_millis(20);
 
@@ -35,7 +33,7 @@ impl Shard {
     /// Applies the committed entries of peers, or adds them to the backlog. Queues the peers that
     /// have more work.
     pub(super) fn apply_all(&self, peers: &[Rc<Peer>]) {
-        let (backlog, mut due) = (&self.0.backlog, Vec::new());
+        let backlog = &self.0.backlog;
         let may_wait = !self.0.shutdown.is_ending() && !self.holds_too_many_entries();
         let room = self.0.engine.options().log.cache_bytes / 2;
         for peer in peers {
@@ -43,11 +41,11 @@ impl Shard {
                 || peer.put_off_applying().is_some_and(|new| backlog.add(peer.id(), new, room));
             if peer.can_apply() && !(may_wait && waits()) {
                 backlog.remove(peer.id());
-                due.push(peer.clone());
+                self.apply(peer);
             }
             self.0.turns.enqueue_if_busy(peer);
         }
-        self.apply_each(&due);
+
         if backlog.begin_timer() {
             pinion_runtime::spawn(self.clone().apply_backlog());
         }
@@ -76,13 +74,8 @@ impl Shard {
     }
 
     fn apply_each(&self, peers: &[Rc<Peer>]) {
-        for peers in peers.chunks(PREFETCHED_PEERS) {
-            Peer::prefetch_applies(peers);
-            for peer in peers {
-                if peer.can_apply() {
-                    self.apply(peer);
-                }
-            }
+        for peer in peers.iter().filter(|peer| peer.can_apply()) {
+            self.apply(peer);
         }
     }
 
@@ -188,9 +181,12 @@ impl Shard {
             engine.after_writes();
         }
         let (now, write_time) = (self.0.turns.now(), engine.log().fastest_write_time());
-        self.0.gathering.answered(peer.take_answered(), now, write_time);
+        self.0.rounds.gathering.answered(peer.take_answered(), now, write_time);
         self.0.turns.enqueue_if_busy(peer);
-        self.compact_if_due(peer);
+        self.0.rounds.note_commits();
+        if peer.has_grown(self.0.limits.log_entries_max, self.0.limits.log_bytes_max) {
+            self.compact_if_due(peer);
+        }
     }
 
     /// Lets a leader propose to compact its log, if the log is long enough.

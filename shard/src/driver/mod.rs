@@ -12,4 +12,4 @@ mod log_bound;
 mod receive;
 mod snapshots;
 mod tick;
-mod turn;
+pub(crate) mod turn;

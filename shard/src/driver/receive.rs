@@ -47,7 +47,7 @@ impl Shard {
             return;
         }
         self.0.turns.read_clock();
-        let mut committing = Vec::new();
+        let mut committing = Vec::with_capacity(messages.len());
         let mut messages = messages.into_iter();
         while let Some(message) = messages.next() {
             if let Some(next) = messages.as_slice().first() {

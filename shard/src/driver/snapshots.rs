@@ -38,7 +38,7 @@ impl Shard {
                 Ok(()) => {
                     peer.finish_installing();
                     shard.0.engine.log().wait_for_place().await;
-                    shard.persist(vec![(peer.clone(), persist)]);
+                    shard.persist(vec![(peer.clone(), persist)], &[]);
                     shard.apply(&peer);
                     shard.enqueue(&peer);
                 }

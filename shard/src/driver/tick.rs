@@ -43,6 +43,7 @@ impl Shard {
                 self.0.links.catch_up.review(self, peer);
             }
         }
+        peer.release_buffers();
         peer.tick_quiet(election_ticks);
         let rests = peer.is_asleep() || (peer.is_alone() && peer.is_leader());
         if rests || peer.is_silent() || peer.is_passive() {

@@ -10,10 +10,29 @@
 
 use crate::core::Shard;
 use crate::driver::appends::in_appends;
-use crate::replica::{Peer, Persist};
+use crate::replica::{Peer, Persist, Round};
 use pinion_engine::log::Durability;
-use pinion_raft::{Message, MessageKind};
+use pinion_raft::{Entry, Message, MessageKind};
 use std::rc::Rc;
+
+/// Begins a turn for each round of commands, until the core stops or fails.
+pub(crate) async fn run_rounds(shard: Shard) {
+    let (rounds, log) = (&shard.0.rounds, shard.0.engine.log());
+    while !shard.has_failed() {
+        rounds.until_due().await;
+        // While the log cannot write, commands that arrive can still share entries.
+        log.wait_for_place().await;
+        rounds.gathering.wait().await;
+        let round = rounds.begin(shard.0.turns.read_clock(), |peer| {
+            peer.wake();
+            shard.0.turns.add(peer);
+        });
+        match log.takes_records() {
+            true => shard.turn(&round),
+            false => shard.0.turns.ask_for_turn(),
+        }
+    }
+}
 
 impl Shard {
     /// Runs turns until the core stops or fails.
@@ -21,24 +40,18 @@ impl Shard {
         while !self.has_failed() {
             self.0.turns.until_asked().await;
             self.receive_messages(self.0.turns.take_redelivered());
-            // While the log cannot write, there is no use in collecting: commands that arrive in
-            // the meantime can share entries.
             self.0.engine.log().wait_for_place().await;
-            self.0.gathering.wait().await;
-            match self.0.engine.log().takes_records() {
-                true => self.turn(),
-                false => self.0.turns.ask_for_turn(),
-            }
+            self.turn(&Round::new(self.0.turns.read_clock()));
         }
     }
 
     /// Runs one turn: the queued peers propose their commands, and do their work.
-    fn turn(&self) {
-        let (queue, now) = (self.0.turns.take_queue(), self.0.turns.read_clock());
+    fn turn(&self, round: &Rc<Round>) {
+        let queue = self.0.turns.take_queue();
         for peer in &queue {
             peer.dequeued();
         }
-        self.work_on(&queue, |peer| peer.collect(now));
+        self.work_on(&queue, |peer| peer.collect(round));
     }
 
     /// Applies what peers have committed, between two turns. New proposals wait for the next turn,
@@ -54,13 +67,13 @@ impl Shard {
     /// have committed. The order matters: a tree must not have entries that the log was not given,
     /// because the records of its flushes follow them in the log.
     fn work_on(&self, peers: &[Rc<Peer>], prepare: impl Fn(&Peer)) {
-        let mut parts = Vec::new();
+        let (mut parts, mut entries) = (Vec::new(), self.0.turns.take_entries());
         for (done, peer) in peers.iter().enumerate().filter(|(_, peer)| peer.takes_turns()) {
             if let Some(next) = peers.get(done + 1) {
                 pinion_runtime::prefetch_all(&**next);
             }
             prepare(peer);
-            match self.take_from(peer) {
+            match self.take_from(peer, &mut entries) {
                 Some(persist) if persist.snapshot().is_some() => {
                     self.install_snapshot(peer, persist);
                 }
@@ -71,23 +84,26 @@ impl Shard {
                 None => {}
             }
         }
-        self.persist(parts);
+        self.persist(parts, &entries);
+        self.0.turns.return_entries(entries);
         self.apply_all(peers);
     }
 
     /// Takes from a peer what it has to write, and sends its messages. Starts to load the entries
     /// that its Raft node lacks.
-    fn take_from(&self, peer: &Rc<Peer>) -> Option<Persist> {
+    fn take_from(&self, peer: &Rc<Peer>, entries: &mut Vec<Entry>) -> Option<Persist> {
         let mut work = self.0.turns.buffers();
-        let persist = peer.take_work(&mut work);
+        let persist = peer.take_work(&mut work, entries);
         // The log of a core that has failed may lack the committed entries.
         if let Some(commit) = work.commit.filter(|_| !self.has_failed()) {
             self.0.engine.log().note_commit(peer.id(), commit);
         }
-        self.load_entries(peer);
         self.send_to_peers(peer, &mut work.messages);
-        if peer.snapshots().begin() {
-            self.make_snapshot(peer);
+        if peer.waits_for_storage() {
+            self.load_entries(peer);
+            if peer.snapshots().begin() {
+                self.make_snapshot(peer);
+            }
         }
         persist
     }
@@ -114,13 +130,13 @@ impl Shard {
     /// Gives the records of a turn to the log, in one append if they fit. When they are durable,
     /// the peers go on. A core that has failed writes nothing more, since earlier records may be
     /// missing.
-    pub(crate) fn persist(&self, parts: Vec<(Rc<Peer>, Persist)>) {
+    pub(crate) fn persist(&self, parts: Vec<(Rc<Peer>, Persist)>, entries: &[Entry]) {
         if parts.is_empty() || self.has_failed() {
             return;
         }
-        let mut records = Vec::with_capacity(2 * parts.len());
+        let mut records = Vec::with_capacity(parts.len() + entries.len());
         for (peer, persist) in &parts {
-            persist.records(peer.id(), &mut records);
+            persist.records(peer.id(), entries, &mut records);
         }
         let must_sync = parts.iter().any(|(_, persist)| persist.must_sync());
         let durability = if must_sync { Durability::Sync } else { Durability::Buffered };
@@ -163,11 +179,16 @@ impl Shard {
 
     /// The records of a turn are durable: the peers commit, apply and answer.
     fn persisted(&self, parts: Vec<(Rc<Peer>, Persist)>) {
-        let mut busy = Vec::new();
-        for (peer, persist) in parts {
-            let mut messages = peer.persisted(persist, self.0.turns.now());
-            self.send_to_peers(&peer, &mut messages);
+        let (mut busy, mut parts) = (Vec::new(), parts.into_iter());
+        while let Some((peer, persist)) = parts.next() {
+            if let Some((next, _)) = parts.as_slice().first() {
+                pinion_runtime::prefetch_all(&**next);
+            }
+            let messages = &mut self.0.turns.buffers().messages;
+            peer.persisted(persist, self.0.turns.now(), messages);
+            self.send_to_peers(&peer, messages);
             if peer.has_work() {
+                busy.reserve(parts.len() + 1);
                 busy.push(peer);
             }
         }

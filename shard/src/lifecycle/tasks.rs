@@ -7,7 +7,7 @@ use crate::cluster::read_rounds;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
-use crate::driver::archive;
+use crate::driver::{archive, turn};
 use crate::places::Places;
 use crate::probes;
 use crate::region_changes::merge::Merger;
@@ -40,6 +40,7 @@ impl Tasks<'_> {
         let (shard, limits) = (|| self.0.clone(), &self.0.0.limits);
         self.0.0.placement.load.tracker.replace(LoadTracker::new(self.0.0.mailbox.cores()));
         self.start("turns", Phase::Stopping, shard().run());
+        self.start("rounds", Phase::Stopping, turn::run_rounds(shard()));
         self.start("writes", Phase::Stopping, shard().await_writes());
         self.start("ticks", Phase::Stopping, shard().tick());
         self.start("log failure", Phase::Stopped, watch_log(shard()));

@@ -161,8 +161,7 @@ impl CommandsBuilder {
 
     fn begin(&mut self, kind: u8, len: usize) {
         if self.body.is_empty() {
-            // With many regions most entries have one command, and need one allocation.
-            self.body = BytesMut::with_capacity(HEADER_BYTES + COMMAND_HEADER_BYTES + len);
+            self.body.reserve(HEADER_BYTES + COMMAND_HEADER_BYTES + len);
             // Space for the header. It is filled in when the stamp is known.
             self.body.put_bytes(0, HEADER_BYTES);
         }
@@ -185,13 +184,18 @@ impl CommandsBuilder {
     /// Returns the entry. The builder is empty again.
     pub fn finish(&mut self, header: Header) -> Bytes {
         self.count = 0;
-        let mut entry = std::mem::take(&mut self.body);
-        let mut place = &mut entry[..HEADER_BYTES];
-        put_header(&mut place, KIND_COMMANDS, header);
-        entry.freeze()
+        put_header(&mut &mut self.body[..HEADER_BYTES], KIND_COMMANDS, header);
+        if self.body.len() > COPIED_BYTES_MAX {
+            return std::mem::take(&mut self.body).freeze();
+        }
+        let entry = pinion_raft::copy_payload(&self.body);
+        self.body.clear();
+        entry
     }
 }
 
+/// An entry of up to so many bytes is copied, and its builder keeps the memory for the next one.
+const COPIED_BYTES_MAX: usize = 16 << 10;
 const HEADER_BYTES: usize = 26;
 const COMMAND_HEADER_BYTES: usize = 5;
 

@@ -5,7 +5,6 @@
 //! If a flush happens in between, the whole entry is applied again after a restart. This does no
 //! harm, because an entry contains either unconditional writes only or a single condition.
 
-use super::batched_apply::small_writes;
 use super::locks::is_transactional;
 use super::propose::Waiter;
 use super::{Change, Peer, ReadValue};
@@ -15,7 +14,7 @@ use crate::records::merge::MergeEntry;
 use bytes::Bytes;
 use pinion_engine::Patience;
 use pinion_engine::batch::WriteBatch;
-use pinion_engine::tree::touch_writes;
+
 use pinion_raft::Entry;
 use pinion_runtime::Instant;
 use pinion_types::{EpochCheck, LogIndex, Outcome, Refusal, Term};
@@ -31,13 +30,6 @@ pub(crate) const LARGE_MISMATCH: Refusal =
 
 /// When a caller whose change of members met another change should come back.
 const CHANGE_WAIT: Duration = Duration::from_millis(100);
-/// Batches of an entry whose places in the memtable are prefetched together.
-const PREFETCHED_BATCHES: usize = 16;
-/// Entries of each peer that are prefetched together with those of other peers.
-const PREFETCHED_ENTRIES: usize = 4;
-/// An entry of up to so many bytes has too few keys to hide their cache misses by itself.
-const PREFETCHED_BYTES_MAX: usize = 2 << 10;
-
 /// An entry that cannot be applied to the memtable alone. A separate task, which may wait, applies
 /// it.
 pub(crate) enum Slow {
@@ -98,6 +90,7 @@ impl Peer {
             }
             let Some(entry) = self.to_apply.borrow_mut().pop_front() else { break };
             bytes += entry.data.len();
+            self.growth.add_entry(entry.data.len());
             if let Some(slow) = self.apply(&entry, now)? {
                 self.begin_slow();
                 return Ok(Some(slow));
@@ -175,45 +168,26 @@ impl Peer {
         }
     }
 
-    /// Prefetches the places in the memtables that the next small entries of these peers write.
-    pub(crate) fn prefetch_applies(peers: &[Rc<Self>]) {
-        let with_entries = peers.iter().filter(|peer| peer.can_apply());
-        let next: Vec<_> =
-            with_entries.map(|it| (it.tree.borrow(), it.to_apply.borrow())).collect();
-        for entry in next.iter().flat_map(|(_, entries)| entries.iter().take(PREFETCHED_ENTRIES)) {
-            pinion_runtime::prefetch_all(&entry.data[..entry.data.len().min(PREFETCHED_BYTES_MAX)]);
-        }
-        touch_writes(next.iter().flat_map(|(tree, entries)| {
-            let short = entries.iter().take_while(|it| it.data.len() <= PREFETCHED_BYTES_MAX);
-            let writes = short.take(PREFETCHED_ENTRIES).map_while(small_writes);
-            let batches = writes.flat_map(|(_, batches)| batches);
-            batches.filter_map(|batch| Some((&**tree, WriteBatch::decode(batch).ok()?)))
-        }));
-    }
-
     fn apply_writes<'a>(
         &self,
-        applying: Applying,
+        mut applying: Applying,
         batches: impl Iterator<Item = &'a [u8]>,
     ) -> Result<(), ShardError> {
         let before = self.applied.get();
-        let batches: Vec<_> = batches.map(WriteBatch::decode).collect::<Result<_, _>>()?;
-        let mut left = batches.len();
-        for batches in batches.chunks(PREFETCHED_BATCHES) {
-            if batches.len() > 1 {
-                self.tree.borrow().touch_batches(batches);
-            }
-            for &batch in batches {
-                left -= 1;
-                let at = if left == 0 { applying.position } else { before };
-                self.tree.borrow().write(batch, at);
-                self.follow_locks(batch)?;
-                self.tell_readers(batch);
-            }
+        let mut batches = batches.peekable();
+        while let Some(batch) = batches.next() {
+            let batch = WriteBatch::decode(batch)?;
+            let at = if batches.peek().is_none() { applying.position } else { before };
+            self.tree.borrow().write(batch, at);
+            self.follow_locks(batch)?;
+            self.tell_readers(batch);
         }
         self.wrote(applying.position);
-        for waiter in applying.waiters {
-            waiter.send(Outcome::Done);
+        if !applying.waiters.is_empty() {
+            for waiter in applying.waiters.drain(..) {
+                waiter.send(Outcome::Done);
+            }
+            self.pending.borrow_mut().spare_waiters = applying.waiters;
         }
         Ok(())
     }

@@ -10,6 +10,7 @@ use super::Peer;
 use pinion_engine::log::Log;
 use pinion_raft::Storage;
 use pinion_types::{LogIndex, PeerId, Term};
+use std::cell::Cell;
 
 /// The log may grow to this many times its normal size for a slow follower.
 const SLOW_FACTOR: u64 = 4;
@@ -26,6 +27,19 @@ const FILL_ENTRIES_FACTOR: u64 = 16;
 /// space.
 const FILL_BYTES_FACTOR: u64 = 2;
 
+/// Between two ticks, the log is measured again when it has grown by one part in so many of a bound.
+const MEASURED_PART: u64 = 16;
+
+/// The entries and bytes that were applied since the log was last measured.
+#[derive(Default)]
+pub(super) struct Growth(Cell<(u64, u64)>);
+
+impl Growth {
+    pub(super) fn add_entry(&self, len: usize) {
+        self.0.update(|(entries, bytes)| (entries + 1, bytes + len as u64));
+    }
+}
+
 /// Whether the log is about to be compacted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Compaction {
@@ -38,6 +52,12 @@ pub(super) enum Compaction {
 }
 
 impl Peer {
+    /// Whether [`Self::compaction_due`] should be asked before the next tick.
+    pub(crate) fn has_grown(&self, entries_max: u64, bytes_max: u64) -> bool {
+        let (entries, bytes) = self.growth.0.get();
+        entries >= entries_max / MEASURED_PART || bytes >= bytes_max / MEASURED_PART
+    }
+
     /// Returns the position to compact the log through, if this peer leads and the applied entries
     /// exceed `entries_max` or `bytes_max`. Followers that can be reached are waited for until the
     /// log is [`SLOW_FACTOR`] times as long; then they get a snapshot. Receivers of a snapshot are
@@ -50,6 +70,7 @@ impl Peer {
         entries_max: u64,
         bytes_max: u64,
     ) -> Option<(LogIndex, Term)> {
+        self.growth.0.take();
         let (first, applied) = (log.first_index(self.id), self.applied.get().0);
         // A replica from an older backup has no tables for the merge. It needs a snapshot.
         let merged_at = self.merged_at.get();

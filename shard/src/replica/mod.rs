@@ -41,6 +41,7 @@ mod ready;
 mod recover;
 mod retention;
 pub(crate) mod roster;
+mod round;
 pub(crate) mod stamp;
 mod states;
 pub(crate) mod storage;
@@ -58,13 +59,14 @@ pub(crate) use propose::{Basis, Ending, EntryTimes, Proposal};
 pub(crate) use read::{ReadValue, ScanLimits};
 pub(crate) use ready::Persist;
 pub(crate) use recover::Past;
+pub(crate) use round::Round;
 
 use crate::records::merge::MergeState;
 use crate::records::meta::Meta;
 use crate::replica::stamp::Stamp;
 use crate::replica::storage::{PeerStorage, Snapshots, Wanted};
 use barrier::Reads;
-use compaction::Compaction;
+use compaction::{Compaction, Growth};
 use feed::Feed;
 use group::Seats;
 use locks::Locks;
@@ -73,7 +75,7 @@ use pinion_engine::tree::Tree;
 use pinion_raft::{Entry, RawNode};
 use pinion_txn::LockTable;
 use pinion_types::{LogIndex, Region, RegionId, Term};
-use propose::{Awaited, Pending, TurnTimes};
+use propose::{Awaited, Pending};
 use quiet::Quiet;
 use roster::Roster;
 use states::{Busy, Life};
@@ -115,7 +117,7 @@ pub(crate) struct Peer {
     is_due: Cell<bool>,
     proposed: RefCell<Awaited>,
     /// Of the proposals that the next write to the log will have.
-    turn_times: RefCell<Option<Rc<TurnTimes>>>,
+    turn_times: RefCell<Option<Rc<Round>>>,
     /// Callers whose entries were applied since the core last asked.
     answered: Cell<usize>,
     to_apply: RefCell<VecDeque<Entry>>,
@@ -124,6 +126,7 @@ pub(crate) struct Peer {
     /// The last entry that was applied.
     applied: Cell<(LogIndex, Term)>,
     compaction: Cell<Compaction>,
+    growth: Growth,
     /// Parts of turns that the log is writing.
     writing: Cell<usize>,
     quiet: Quiet,

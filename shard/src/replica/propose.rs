@@ -3,6 +3,7 @@
 use super::Peer;
 use super::compaction::Compaction;
 use super::endings::EndingSender;
+use super::round::{Round, RoundEntry};
 use crate::records::command::{self, CommandsBuilder, CompareAndSwap, Header, NewRegion};
 use crate::records::merge::MergeEntry;
 use crate::replica::storage::PeerStorage;
@@ -13,7 +14,7 @@ use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_txn::latches::LatchGuard;
 use pinion_types::{Epoch, LogIndex, Outcome, PeerId, Refusal, StoreId, Term};
-use std::cell::Cell;
+
 use std::collections::VecDeque;
 use std::rc::Rc;
 
@@ -87,18 +88,6 @@ pub(crate) struct Ending {
     pub(crate) times: Option<EntryTimes>,
 }
 
-/// When the entries of one turn were given to Raft, and when they were durable here.
-pub(super) struct TurnTimes {
-    taken: Instant,
-    durable: Cell<Option<Instant>>,
-}
-
-impl TurnTimes {
-    pub(super) fn set_durable(&self, at: Instant) {
-        self.durable.set(Some(at));
-    }
-}
-
 /// A caller that waits for its command, and the latches that the command holds until it is applied
 /// or refused. The caller may go; its latches stay for as long as its command is on the way.
 pub(super) struct Waiter {
@@ -155,7 +144,14 @@ enum Making {
 
 /// Commands that wait for the core's next turn, in order.
 #[derive(Default)]
-pub(super) struct Pending(VecDeque<Dated>);
+pub(super) struct Pending {
+    entries: VecDeque<Dated>,
+    /// Whether the core's next round lists the peer.
+    is_in_round: bool,
+    /// The memory of an earlier entry, for the next one.
+    spare_builder: CommandsBuilder,
+    pub(super) spare_waiters: Vec<Waiter>,
+}
 
 /// Entries that wait to be applied, in the order of their indexes. An index may occur several
 /// times: a leader that was deposed and elected again may propose at an index that it has used
@@ -189,8 +185,7 @@ impl Awaited {
         let mut found = Vec::new();
         while let Some(first) = self.entries.pop_front_if(|first| first.index <= index) {
             if (first.index, first.term) == (index, term) {
-                let TurnTimes { taken, durable } = &*first.times;
-                let times = EntryTimes { taken: *taken, durable: durable.get(), applying };
+                let times = first.round.times(applying);
                 found = first.waiters;
                 for waiter in &mut found {
                     waiter.times = Some(times);
@@ -226,7 +221,7 @@ pub(super) struct Proposed {
     pub(super) index: LogIndex,
     pub(super) term: Term,
     pub(super) waiters: Vec<Waiter>,
-    pub(super) times: Rc<TurnTimes>,
+    round: RoundEntry,
 }
 
 impl Proposed {
@@ -257,7 +252,7 @@ impl Making {
 
 impl Pending {
     pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.entries.is_empty()
     }
 
     fn push(&mut self, proposal: Proposal, basis: Basis, waiter: Waiter, shared_bytes_max: usize) {
@@ -289,17 +284,17 @@ impl Pending {
     }
 
     fn make(&mut self, basis: Basis, making: Making) {
-        self.0.push_back(Dated { basis, making });
+        self.entries.push_back(Dated { basis, making });
     }
 
     /// Removes and returns what was checked in another term than this one.
     fn take_stale(&mut self, term: Term) -> Vec<Making> {
         let is_stale = |dated: &Dated| dated.basis.term != term;
-        if !self.0.iter().any(is_stale) {
+        if !self.entries.iter().any(is_stale) {
             return Vec::new();
         }
-        let (stale, current): (VecDeque<_>, _) = self.0.drain(..).partition(is_stale);
-        self.0 = current;
+        let (stale, current): (VecDeque<_>, _) = self.entries.drain(..).partition(is_stale);
+        self.entries = current;
         stale.into_iter().map(|dated| dated.making).collect()
     }
 
@@ -310,16 +305,18 @@ impl Pending {
         basis: Basis,
         bytes_max: usize,
     ) -> (&mut CommandsBuilder, &mut Vec<Waiter>) {
-        let fits = match self.0.back() {
+        let fits = match self.entries.back() {
             Some(Dated { basis: there, making: Making::Commands { builder, .. } }) => {
                 *there == basis && (builder.count() == 0 || builder.byte_len() + bytes <= bytes_max)
             }
             _ => false,
         };
         if !fits {
-            self.make(basis, Making::empty());
+            let builder = std::mem::take(&mut self.spare_builder);
+            let waiters = std::mem::take(&mut self.spare_waiters);
+            self.make(basis, Making::Commands { builder, waiters });
         }
-        match self.0.back_mut() {
+        match self.entries.back_mut() {
             Some(Dated { making: Making::Commands { builder, waiters }, .. }) => (builder, waiters),
             _ => unreachable!("an entry for commands was just put there"),
         }
@@ -348,6 +345,24 @@ impl Peer {
     pub(crate) fn end_deferral(&self) -> bool {
         self.is_due.set(!self.pending.borrow().is_empty());
         self.is_due.get()
+    }
+
+    /// Marks the peer as part of the core's next round. Returns `false` if it was already.
+    pub(crate) fn join_round(&self) -> bool {
+        !std::mem::replace(&mut self.pending.borrow_mut().is_in_round, true)
+    }
+
+    /// That round begins. Returns whether the peer still has commands for it.
+    pub(crate) fn begin_round(&self) -> bool {
+        self.pending.borrow_mut().is_in_round = false;
+        self.end_deferral()
+    }
+
+    /// Frees the memory that is kept for the next entry, so that only busy peers have any.
+    pub(crate) fn release_buffers(&self) {
+        let pending = &mut *self.pending.borrow_mut();
+        pending.entries.shrink_to_fit();
+        (pending.spare_builder, pending.spare_waiters) = Default::default();
     }
 
     /// Queues a proposal that holds latches until it is applied or refused. It is deferred until
@@ -393,18 +408,17 @@ impl Peer {
         waiters.push(Waiter { answer: Caller::Shared(ending), latches, times: None });
     }
 
-    /// Turns the queued commands into entries and gives them to Raft. The turn began at `now`.
-    pub(crate) fn propose_pending(&self, now: Instant) {
+    /// Turns the queued commands into entries and gives them to Raft.
+    pub(crate) fn propose_pending(&self, round: &Rc<Round>) {
         if !self.is_due.take() {
             return;
         }
-        let mut pending = self.pending.take();
-        let times = Rc::new(TurnTimes { taken: now, durable: Cell::default() });
-        self.turn_times.replace(Some(times.clone()));
+        let pending = &mut *self.pending.borrow_mut();
+        self.turn_times.replace(Some(round.clone()));
         for making in pending.take_stale(self.term()) {
             self.refuse_stale(making);
         }
-        for Dated { basis, making } in pending.0.drain(..) {
+        for Dated { basis, making } in pending.entries.drain(..) {
             let header = Header { stamp_ms: self.stamp.tick(), epoch: basis.epoch };
             let (data, waiters) = match making {
                 Making::Commands { builder, .. } if builder.count() == 0 => continue,
@@ -414,14 +428,18 @@ impl Peer {
                     self.refuse_stale(making);
                     continue;
                 }
-                Making::Commands { mut builder, waiters } => (builder.finish(header), waiters),
+                Making::Commands { mut builder, waiters } => {
+                    let data = builder.finish(header);
+                    pending.spare_builder = builder;
+                    (data, waiters)
+                }
                 Making::Split { new, waiter } => {
                     (command::encode_split(header, &new), vec![waiter])
                 }
                 Making::Merge { entry, waiter } => (entry.encode(header), vec![waiter]),
                 Making::Compact { index, term } => {
                     let data = command::encode_compact(header, index, term);
-                    if !self.propose_by(&times, Vec::new(), |node| node.propose(data)) {
+                    if !self.propose_by(round, Vec::new(), |node| node.propose(data)) {
                         // The compaction is still due, but Raft would refuse it again now.
                         self.compaction.set(Compaction::Refused);
                     }
@@ -429,11 +447,11 @@ impl Peer {
                 }
                 Making::Change { mut change, seats, waiter } => {
                     change.context = command::encode_members(header, &seats);
-                    self.propose_by(&times, vec![waiter], |node| node.propose_conf_change(&change));
+                    self.propose_by(round, vec![waiter], |node| node.propose_conf_change(&change));
                     continue;
                 }
             };
-            self.propose_by(&times, waiters, |node| node.propose(data));
+            self.propose_by(round, waiters, |node| node.propose(data));
         }
     }
 
@@ -452,7 +470,7 @@ impl Peer {
     /// callers may try elsewhere if `sends_elsewhere` is set. For proposed entries the outcome is
     /// unknown.
     pub(crate) fn abandon(&self, sends_elsewhere: bool) {
-        let pending = self.pending.take().0;
+        let pending = self.pending.take().entries;
         for waiter in pending.into_iter().flat_map(|dated| dated.making.into_waiters()) {
             if sends_elsewhere {
                 waiter.send(Outcome::Refused(Refusal::RegionNotFound(self.id)));
@@ -485,16 +503,16 @@ impl Peer {
     /// Gives an entry to Raft and records its callers. Returns whether Raft accepted it.
     fn propose_by(
         &self,
-        times: &Rc<TurnTimes>,
+        round: &Rc<Round>,
         waiters: Vec<Waiter>,
         propose: impl FnOnce(&mut RawNode<PeerStorage>) -> Result<(), RaftError>,
     ) -> bool {
         let mut node = self.node.borrow_mut();
         match propose(&mut node) {
             Ok(()) => {
-                let (index, term, times) =
-                    (node.last_index(), node.hard_state().term, times.clone());
-                self.proposed.borrow_mut().push(Proposed { index, term, waiters, times });
+                let (index, term) = (node.last_index(), node.hard_state().term);
+                let round = round.add_entry(!self.is_only_voter());
+                self.proposed.borrow_mut().push(Proposed { index, term, waiters, round });
                 true
             }
             Err(refused) => {
@@ -517,8 +535,8 @@ mod tests {
     fn proposed(index: u64, term: u64) -> (Proposed, oneshot::Receiver<Ending>) {
         let (answer, outcome) = oneshot::channel();
         let waiters = vec![Waiter { answer: Caller::Own(answer), latches: None, times: None }];
-        let times = TurnTimes { taken: Instant::default(), durable: Cell::default() }.into();
-        (Proposed { index: LogIndex(index), term: Term(term), waiters, times }, outcome)
+        let round = Round::new(Instant::default()).add_entry(true);
+        (Proposed { index: LogIndex(index), term: Term(term), waiters, round }, outcome)
     }
 
     #[test]
@@ -532,7 +550,7 @@ mod tests {
             pending.push(write, basis, waiter, SHARED_ENTRY_BYTES_MAX);
         }
         assert_eq!(pending.take_stale(Term(4)).len(), 1);
-        assert_eq!(pending.0.len(), 1);
+        assert_eq!(pending.entries.len(), 1);
     }
 
     #[test]

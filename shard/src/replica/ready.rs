@@ -5,13 +5,13 @@
 //! be applied before this store's own log has it durably. This is safe for the tree: the record of
 //! a flush follows the entries in the same log, so it cannot be durable before they are.
 
-use super::Peer;
-use super::propose::TurnTimes;
+use super::{Peer, Round};
 use crate::replica::storage::kind_byte;
 use pinion_engine::log::Record;
-use pinion_raft::{Message, Role, Snapshot, Work, Write};
+use pinion_raft::{Entry, Message, Role, Snapshot, Work, Write};
 use pinion_runtime::Instant;
 use pinion_types::{LogIndex, RegionId};
+use std::ops::Range;
 use std::rc::Rc;
 
 /// What a peer writes to the log in one turn.
@@ -19,7 +19,9 @@ pub(crate) struct Persist {
     /// Raft's request: entries, hard state, and the messages to send when they are durable.
     append: Write,
     /// Of the proposals among its entries.
-    times: Option<Rc<TurnTimes>>,
+    times: Option<Rc<Round>>,
+    /// Its entries in the list of the turn. A write with a snapshot has its own list.
+    entries: Range<usize>,
 }
 
 impl Persist {
@@ -34,7 +36,12 @@ impl Persist {
     }
 
     /// Adds the records of this write to `to`.
-    pub(crate) fn records<'a>(&'a self, stream: RegionId, to: &mut Vec<Record<'a>>) {
+    pub(crate) fn records<'a>(
+        &'a self,
+        stream: RegionId,
+        of_turn: &'a [Entry],
+        to: &mut Vec<Record<'a>>,
+    ) {
         if let Some(state) = self.append.hard_state {
             to.push(Record::HardState {
                 stream,
@@ -43,7 +50,8 @@ impl Persist {
                 commit: state.commit,
             });
         }
-        to.extend(self.append.entries.iter().map(|entry| Record::Entry {
+        let entries = self.append.entries.iter().chain(&of_turn[self.entries.clone()]);
+        to.extend(entries.map(|entry| Record::Entry {
             stream,
             index: entry.index,
             term: entry.term,
@@ -54,16 +62,17 @@ impl Persist {
 }
 
 impl Peer {
-    /// Gives Raft the queued commands and reads. The turn began at `now`.
-    pub(crate) fn collect(&self, now: Instant) {
-        self.propose_pending(now);
+    /// Gives Raft the queued commands and reads.
+    pub(crate) fn collect(&self, round: &Rc<Round>) {
+        self.propose_pending(round);
         self.ask_reads();
     }
 
     /// Takes from Raft what is to be written and applied. The messages, and a commit index that is
     /// not part of the write, are left in `work`.
-    pub(crate) fn take_work(&self, work: &mut Work) -> Option<Persist> {
-        let write = self.node.borrow_mut().take_work(work);
+    pub(crate) fn take_work(&self, work: &mut Work, of_turn: &mut Vec<Entry>) -> Option<Persist> {
+        let start = of_turn.len();
+        let write = self.node.borrow_mut().take_work_into(work, of_turn);
         if !work.committed_entries.is_empty() {
             self.queue_committed(work.committed_entries.drain(..));
         }
@@ -74,9 +83,12 @@ impl Peer {
             self.drop_reads();
             self.forget_compaction();
         }
-        let append = write?;
+        let (mut append, mut entries) = (write?, start..of_turn.len());
+        if append.snapshot.is_some() {
+            (append.entries, entries) = (of_turn.split_off(start), 0..0);
+        }
         self.writing.set(self.writing.get() + 1);
-        Some(Persist { append, times: self.turn_times.take() })
+        Some(Persist { append, times: self.turn_times.take(), entries })
     }
 
     /// Tells the followers the commit index in the next turn, even without new entries.
@@ -84,14 +96,14 @@ impl Peer {
         self.node.borrow_mut().announce_commit();
     }
 
-    /// A write is durable since `now`. Raft commits the entries that a quorum has. Returns the
-    /// messages for other peers.
-    pub(crate) fn persisted(&self, persist: Persist, now: Instant) -> Vec<Message> {
+    /// A write is durable since `now`. Raft commits the entries that a quorum has. Adds the
+    /// messages for other peers to `to`.
+    pub(crate) fn persisted(&self, persist: Persist, now: Instant, to: &mut Vec<Message>) {
         if let Some(times) = &persist.times {
             times.set_durable(now);
         }
         self.writing.set(self.writing.get() - 1);
-        self.node.borrow_mut().written(persist.append)
+        self.node.borrow_mut().written_into(persist.append, to);
     }
 
     /// Whether Raft has accepted the snapshot at `index`, and it is not installed yet.
@@ -111,7 +123,7 @@ impl Peer {
 
     /// Whether Raft lacks entries or a snapshot. A turn starts the task that gets them.
     pub(crate) fn waits_for_storage(&self) -> bool {
-        !self.wanted.is_empty() || self.snapshots.is_wanted()
+        self.node.borrow().storage().lacks_something()
     }
 
     /// Marks the peer as queued. Returns `false` if it was queued already.

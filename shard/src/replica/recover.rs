@@ -110,6 +110,7 @@ impl Peer {
             entry_bytes_max: entry_bytes_max(log),
             pending: RefCell::new(Pending::default()),
             is_due: Cell::new(false),
+            growth: super::Growth::default(),
             proposed: RefCell::default(),
             turn_times: RefCell::default(),
             answered: Cell::new(0),

@@ -201,6 +201,8 @@ pub(crate) struct PeerStorage {
     initial: (HardState, ConfState),
     wanted: Wanted,
     snapshots: Snapshots,
+    /// Set whenever one of those two may wait. Each turn asks, and they are in other cache lines.
+    has_missed: Cell<bool>,
 }
 
 impl PeerStorage {
@@ -217,6 +219,7 @@ impl PeerStorage {
             initial: (hard_state, conf_state),
             wanted: Wanted::default(),
             snapshots: Snapshots::default(),
+            has_missed: Cell::new(false),
         }
     }
 
@@ -224,6 +227,13 @@ impl PeerStorage {
     pub(crate) fn is_only_on_disk(&self, index: LogIndex) -> bool {
         index <= self.last_index()
             && self.log.entries_cached(self.region, index, index.next(), 0).is_none()
+    }
+
+    /// Whether Raft has asked for entries or a snapshot that a task must get.
+    pub(super) fn lacks_something(&self) -> bool {
+        self.has_missed
+            .update(|has| has && (!self.wanted.is_empty() || self.snapshots.is_wanted()));
+        self.has_missed.get()
     }
 
     /// The list in which this storage records missing entries.
@@ -281,6 +291,7 @@ impl Storage for PeerStorage {
             .flatten();
         let Some(entries) = cached else {
             self.wanted.note(low, high);
+            self.has_missed.set(true);
             return Err(StorageError::TemporarilyUnavailable);
         };
         for entry in entries {
@@ -317,6 +328,7 @@ impl Storage for PeerStorage {
             Some(made) => Ok(made.snapshot.clone()),
             None => {
                 self.snapshots.0.wanted.set(true);
+                self.has_missed.set(true);
                 Err(StorageError::SnapshotTemporarilyUnavailable)
             }
         }

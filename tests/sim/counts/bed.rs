@@ -69,7 +69,12 @@ pub(super) fn key_at(position: u64) -> Vec<u8> {
 
 impl Bed {
     /// Runs `test` on stores of one core, with the leaders of a zone's regions spread over them.
-    pub(super) fn run(stores: usize, zone: Zone, regions: u64, test: impl AsyncFn(&Self) + Sync) {
+    pub(super) fn run<T: Send>(
+        stores: usize,
+        zone: Zone,
+        regions: u64,
+        test: impl AsyncFn(&Self) -> T + Sync,
+    ) -> T {
         let micros = Duration::from_micros;
         let config = Config {
             io_latency: micros(150)..micros(250),
@@ -100,9 +105,9 @@ impl Bed {
             simulation.block_on(async {
                 let bed = Self::connect(&hosts[0], shards).await;
                 bed.spread(zone, regions).await;
-                test(&bed).await;
-            });
-        });
+                test(&bed).await
+            })
+        })
     }
 
     async fn connect(first: &Host, shards: Vec<Shard>) -> Self {

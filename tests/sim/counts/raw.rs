@@ -58,11 +58,19 @@ fn puts_in_one_region() {
     });
 }
 
+/// Both loads have a leader on each store, so they differ in little but their entries.
 #[test]
 fn puts_in_many_regions() {
-    Bed::run(3, Zone::Raw, 64, async |bed| {
-        our_puts(bed, "64 regions, a put").await.assert_within(ANY);
+    let [few, many] = [3, 64].map(|regions| {
+        Bed::run(3, Zone::Raw, regions, async |bed| {
+            our_puts(bed, &format!("{regions} regions, a put")).await
+        })
     });
+    let allocations = (many.allocations - few.allocations) / (many.entries - few.entries);
+    println!("an entry on three stores: {allocations:.2} allocations");
+    few.assert_within(ANY);
+    many.assert_within(ANY);
+    assert!(allocations <= 8.0);
 }
 
 #[test]

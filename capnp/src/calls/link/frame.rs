@@ -27,7 +27,7 @@ use crate::generated::link_capnp as schema;
 use crate::interface::Call;
 use crate::limits::RequestLimits;
 use bytes::{BufMut as _, Bytes};
-use pinion_raft::{Entry, EntryKind, Message, MessageKind};
+use pinion_raft::{Entry, EntryKind, Message, MessageKind, copy_payload};
 use pinion_types::{CoreId, Epoch, LogIndex, Peer, PeerId, RegionId, StoreId, Term};
 
 const KIND: u64 = 0xf;
@@ -256,7 +256,7 @@ impl<'a> Reader<'a> {
                     2 => EntryKind::ConfChangeV2,
                     _ => return None,
                 },
-                data: Bytes::copy_from_slice(self.payload()?),
+                data: copy_payload(self.payload()?),
             });
         }
         Some(())
