@@ -130,6 +130,12 @@ impl BlockCache {
         rows.insert(key, value, |bytes| self.state.borrow_mut().grow_rows_to(bytes));
     }
 
+    /// Whether a write may have a row to invalidate.
+    #[inline]
+    pub(crate) fn has_rows(&self) -> bool {
+        !self.rows.borrow().is_empty()
+    }
+
     /// Drops the row of a key that is written.
     #[inline]
     pub(crate) fn invalidate_row(&self, key: RowKey<'_>) {

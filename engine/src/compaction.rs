@@ -29,7 +29,7 @@ use self::pick::{Conditions, Plan};
 use self::survivors::{Filter, Older, Survivors};
 use crate::Error;
 use crate::manifest::TableRef;
-use crate::memtable::{Memtable, TombstoneSet};
+use crate::memtable::{FlushCursor, Memtable, TombstoneSet};
 use crate::table::ReadOptions;
 use crate::tree::{
     LAST_LEVEL, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
@@ -322,8 +322,9 @@ impl Tree {
         let mut sources = Vec::new();
         for memtable in memtables {
             memtable.collect_tombstones(family, &[], &[u8::MAX], &moments, &mut tombstones);
-            if let Some((first, last)) = memtable.key_range(family) {
-                sources.push(Source::memtable(memtable.clone(), family));
+            if let Some((cursor, last)) = FlushCursor::new(memtable, family).await {
+                let first = cursor.entry().key.to_vec();
+                sources.push(Source::Flush(Box::new(cursor)));
                 range = Some(match range {
                     None => (first, last),
                     Some((smallest, largest)) => (smallest.min(first), largest.max(last)),

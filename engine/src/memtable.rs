@@ -1,45 +1,51 @@
-//! Memtables: a tree's newest writes, in memory, in order.
+//! Memtables: a tree's newest writes, in memory.
 //!
 //! A memtable is written to until it is rotated, and read until it is flushed and its last reader
-//! is gone. Each column family has an order of its own ([`index`]), over one arena. Range
-//! tombstones stand apart, fragmented ([`TombstoneSet`]); lookups consult them only when there are
-//! any.
+//! is gone. A write only appends to the arena of its column [`family`]. The family's [`index`] is
+//! brought up to date when it is read ([`catch_up`]), and a [`flush`] sorts what nobody has read.
+//! Range tombstones stand apart, fragmented ([`TombstoneSet`]); lookups consult them only when
+//! there are any. See docs/decisions/0062-indexed-when-read.md.
 //!
 //! Invariants:
 //! - sequences only grow: an entry that is written is newer than all that are there;
 //! - entries are never removed and never move, so that an iterator's place survives writes: it
 //!   remembers its entry, and finds its place in the order again when the leaf has changed;
-//! - `allocated_bytes` is what was taken from the allocator.
+//! - a reader searches an index only when that has all entries up to the reader's sequence;
+//! - `allocated_bytes` is at least what entries, indexes and sorts have taken from the allocator.
 //!
 //! Cost with 500,000 entries of 120 bytes in random order: see `cargo bench memtable`; an insert
 //! touches no other entry unless key prefixes tie, a lookup one.
 
 mod arena;
+mod catch_up;
+mod family;
+mod flush;
 mod index;
 mod iterator;
 mod many;
 mod node;
+mod sort;
 mod tombstones;
 
 pub(crate) use self::arena::WritePosition;
+pub(crate) use self::flush::FlushCursor;
 pub(crate) use self::iterator::MemtableIterator;
 pub(crate) use self::many::{GROUP, Newest};
-pub(crate) use self::node::Access;
 pub(crate) use self::tombstones::TombstoneSet;
 
-use self::arena::Arena;
-use self::index::Index;
+use self::family::Family;
+use self::node::Access;
 use crate::batch::{BatchView, Operation};
 use crate::table::{EntryKind, EntryRef, Found, Value};
+use crate::tree::{Turn, Watch};
 use pinion_types::{ColumnFamily, LogIndex, Term};
-use std::cell::{Cell, RefCell};
+use std::cell::{Cell, OnceCell, RefCell};
+use std::rc::Rc;
 
 /// Bytes of a memtable at most, whatever the options say.
 pub(crate) const MEMTABLE_BYTES_MAX: usize = arena::ARENA_BYTES_MAX / 2;
-/// Operations of a batch whose places in the index are fetched from memory together.
-const TOUCHED_AHEAD: usize = 32;
-/// Operations of a batch that are too few for that. The commit of a key has three.
-pub(crate) const SMALL_BATCH: usize = 4;
+/// So many bytes of a key make as much work as another entry.
+const KEY_BYTES_PER_WORK: usize = 64;
 
 thread_local! {
     static INDEX_INSERTS: Cell<u64> = const { Cell::new(0) };
@@ -50,69 +56,64 @@ pub fn index_inserts() -> u64 {
     INDEX_INSERTS.get()
 }
 
-/// A tree's newest writes.
+/// A tree's newest writes. The fields that a write needs come first.
+#[repr(C)]
 pub(crate) struct Memtable {
-    content: RefCell<Content>,
     /// The last Raft entry whose writes are here, and the sequence of its last write.
     applied: Cell<(LogIndex, Term)>,
     last_sequence: Cell<u64>,
-    /// Counted after each write, because every write to any region of the core asks for it.
+    /// Counted when it changes, because every write asks for it.
     allocated_bytes: Cell<usize>,
-}
-
-#[derive(Default)]
-struct Content {
-    arena: Arena,
-    families: [Family; ColumnFamily::ALL.len()],
     /// Whether something was deleted.
-    has_deletions: bool,
-    last_range_deletion: u64,
-    /// The tree key of the operation at hand.
-    key: Vec<u8>,
-    end: Vec<u8>,
-}
-
-#[derive(Default)]
-struct Family {
-    index: Index,
-    tombstones: TombstoneSet,
+    has_deletions: Cell<bool>,
+    families: [RefCell<Family>; ColumnFamily::ALL.len()],
+    last_range_deletion: Cell<u64>,
+    /// The task that indexes a family for waiting readers has its turn.
+    indexing: [OnceCell<Rc<Turn>>; ColumnFamily::ALL.len()],
+    /// Is told when `allocated_bytes` changes.
+    watch: Rc<Watch>,
 }
 
 impl Memtable {
     /// A memtable without entries. `applied` and `last_sequence` are those of the tree so far.
-    pub(crate) fn new(applied: (LogIndex, Term), last_sequence: u64) -> Self {
+    pub(crate) fn new(applied: (LogIndex, Term), last_sequence: u64, watch: &Rc<Watch>) -> Self {
         Self {
-            content: RefCell::default(),
             applied: Cell::new(applied),
             last_sequence: Cell::new(last_sequence),
             allocated_bytes: Cell::new(0),
+            has_deletions: Cell::new(false),
+            families: Default::default(),
+            last_range_deletion: Cell::new(0),
+            indexing: Default::default(),
+            watch: watch.clone(),
         }
     }
 
     /// Takes in a batch; its operations get the sequences after the last one.
     pub(crate) fn write(&self, batch: BatchView<'_>, applied: (LogIndex, Term)) {
-        let mut content = self.content.borrow_mut();
-        let mut sequence = self.last_sequence.get();
-        let mut ahead = batch.iter();
-        for (number, operation) in batch.iter().enumerate() {
-            if number.is_multiple_of(TOUCHED_AHEAD) && batch.len() > SMALL_BATCH {
-                content.touch(ahead.by_ref().take(TOUCHED_AHEAD));
-            }
+        let (mut sequence, mut has_grown) = (self.last_sequence.get(), false);
+        for operation in &batch {
             sequence += 1;
-            content.apply(operation, sequence);
+            let (family, key, kind, value) = match operation {
+                Operation::Put { family, key, value } => (family, key, EntryKind::Put, value),
+                Operation::Delete { family, key } => {
+                    self.has_deletions.set(true);
+                    (family, key, EntryKind::Delete, &[][..])
+                }
+                Operation::DeleteRange { family, start, end } => {
+                    self.delete_range(family, start, end, sequence);
+                    has_grown = true;
+                    continue;
+                }
+            };
+            let entry = EntryRef { key, sequence, kind, value };
+            has_grown |= self.family(family).borrow_mut().push(family.as_byte(), entry);
         }
-        self.allocated_bytes.set(content.allocated_bytes());
+        if has_grown {
+            self.count_bytes();
+        }
         self.last_sequence.set(sequence);
         self.applied.set(applied);
-    }
-
-    /// Prefetches the places of the operations of small batches. [`write`](Self::write) does that
-    /// itself for a larger batch.
-    pub(crate) fn touch_small(&self, batches: &[BatchView<'_>]) {
-        let content = self.content.borrow();
-        for batches in batches.chunks(TOUCHED_AHEAD / SMALL_BATCH) {
-            content.touch(batches.iter().filter(|batch| batch.len() <= SMALL_BATCH).flatten());
-        }
     }
 
     /// The last Raft entry whose writes are here.
@@ -127,56 +128,70 @@ impl Memtable {
 
     /// Whether nothing was written, an applied entry without writes aside.
     pub(crate) fn is_empty(&self) -> bool {
-        let content = self.content.borrow();
-        content
-            .families
-            .iter()
-            .all(|family| family.index.is_empty() && family.tombstones.is_empty())
+        let mut families = self.families.iter().map(RefCell::borrow);
+        families.all(|family| family.entries() == 0 && family.tombstones.is_empty())
     }
 
     /// Whether something was deleted.
     pub(crate) fn has_deletions(&self) -> bool {
-        self.content.borrow().has_deletions
+        self.has_deletions.get()
     }
 
     /// The sequence of the last range deletion; 0 for none.
     pub(crate) fn last_range_deletion(&self) -> u64 {
-        self.content.borrow().last_range_deletion
+        self.last_range_deletion.get()
     }
 
     /// Bytes of all point entries.
     pub(crate) fn entry_bytes(&self) -> u64 {
-        self.content.borrow().arena.used_bytes() as u64
+        self.families.iter().map(|family| family.borrow().arena.used_bytes() as u64).sum()
     }
 
     /// The tree key of the entry that has this byte of the [`entry_bytes`](Self::entry_bytes).
     pub(crate) fn key_at(&self, offset: u64) -> Option<Vec<u8>> {
-        let content = self.content.borrow();
-        content.arena.entry_at(usize::try_from(offset).ok()?).map(|entry| entry.key.to_vec())
+        let mut offset = usize::try_from(offset).ok()?;
+        for family in &self.families {
+            let arena = &family.borrow().arena;
+            match offset.checked_sub(arena.used_bytes()) {
+                Some(behind) => offset = behind,
+                None => return arena.entry_at(offset).map(|entry| entry.key.to_vec()),
+            }
+        }
+        None
     }
 
-    /// Where the next entry goes.
-    pub(crate) fn write_position(&self) -> WritePosition {
-        self.content.borrow().arena.write_position()
+    /// The tree key of a family's oldest entry.
+    pub(crate) fn oldest_key(&self, family: ColumnFamily) -> Option<Vec<u8>> {
+        self.family(family).borrow().arena.entry_at(0).map(|entry| entry.key.to_vec())
     }
 
-    /// Gives `take` the tree key of each put that was written from `position` on.
-    pub(crate) fn puts_since(&self, position: WritePosition, take: impl FnMut(&[u8])) {
-        let content = self.content.borrow();
-        let entries = content.arena.entries_since(position);
+    /// Where a family's next entry goes.
+    pub(crate) fn write_position(&self, family: ColumnFamily) -> WritePosition {
+        self.family(family).borrow().arena.write_position()
+    }
+
+    /// Gives `take` the tree key of each put that was written to a family from `position` on.
+    pub(crate) fn puts_since(
+        &self,
+        family: ColumnFamily,
+        position: WritePosition,
+        take: impl FnMut(&[u8]),
+    ) {
+        let family = self.family(family).borrow();
+        let entries = family.arena.entries_since(position);
         entries.filter(|entry| entry.kind == EntryKind::Put).map(|entry| entry.key).for_each(take);
     }
 
-    /// Bytes taken from the allocator.
+    /// Bytes taken from the allocator, or reserved for an index.
     pub(crate) fn allocated_bytes(&self) -> usize {
         self.allocated_bytes.get()
     }
 
     /// The newest version of a tree key at `at`, and the newest range tombstone over it at `at` (0
-    /// for none).
+    /// for none). The caller has [caught up](Self::catch_up) to `at`.
     pub(crate) fn get(&self, family: ColumnFamily, key: &[u8], at: u64) -> (Option<Found>, u64) {
-        let content = self.content.borrow();
-        let (entry, covered) = content.get(family, key, at);
+        let family = self.family(family).borrow();
+        let (entry, covered) = family.get(key, at);
         let found = entry.map(|EntryRef { sequence, kind, value, .. }| Found {
             sequence,
             kind,
@@ -188,16 +203,18 @@ impl Memtable {
     /// Asks the memory for what [`get`](Self::get) of these keys looks at, stored keys, all at
     /// once.
     pub(crate) fn touch(&self, family: ColumnFamily, keys: &[&[u8]]) {
-        let content = self.content.borrow();
-        let index = &content.families[place_of(family)].index;
-        index.touch(&content.arena, family.as_byte(), keys, Access::Read);
+        let Family { arena, index, .. } = &*self.family(family).borrow();
+        index.touch(arena, family.as_byte(), keys, Access::Read);
     }
 
-    /// The first and the last key of a family's entries.
-    pub(crate) fn key_range(&self, family: ColumnFamily) -> Option<(Vec<u8>, Vec<u8>)> {
-        let content = self.content.borrow();
-        let index = &content.families[place_of(family)].index;
-        let key_at = |place| content.arena.key(index.entry(place)).0.to_vec();
+    /// Two keys that enclose a family's entries up to the sequence `at`: the first and the last, if
+    /// they are known without waiting.
+    pub(crate) fn key_range(&self, family: ColumnFamily, at: u64) -> Option<(Vec<u8>, Vec<u8>)> {
+        if !self.try_catch_up(family, at) {
+            return Some((vec![family.as_byte()], vec![family.as_byte() + 1]));
+        }
+        let Family { arena, index, .. } = &*self.family(family).borrow();
+        let key_at = |place| arena.key(index.entry(place)).0.to_vec();
         Some((key_at(index.first()?), key_at(index.last()?)))
     }
 
@@ -211,91 +228,35 @@ impl Memtable {
         moments: &[u64],
         into: &mut TombstoneSet,
     ) {
-        let content = self.content.borrow();
-        content.families[place_of(family)].tombstones.collect(start, end, moments, into);
+        self.family(family).borrow().tombstones.collect(start, end, moments, into);
     }
-}
 
-impl Content {
-    /// See [`Memtable::get`].
     #[inline]
-    fn get(&self, family: ColumnFamily, key: &[u8], at: u64) -> (Option<EntryRef<'_>>, u64) {
-        let Family { index, tombstones } = &self.families[place_of(family)];
-        let covered = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
-        let place =
-            index.seek(&self.arena, key, at).filter(|place| index.may_have_key(*place, key));
-        let entry = place.map(|place| self.arena.entry(index.entry(place)));
-        (entry.filter(|entry| entry.key == key), covered)
+    fn family(&self, family: ColumnFamily) -> &RefCell<Family> {
+        &self.families[place_of(family)]
     }
 
-    fn allocated_bytes(&self) -> usize {
-        let of =
-            |family: &Family| family.index.allocated_bytes() + family.tombstones.allocated_bytes();
-        self.arena.allocated_bytes() + self.families.iter().map(of).sum::<usize>()
+    #[cold]
+    fn delete_range(&self, family: ColumnFamily, start: &[u8], end: &[u8], sequence: u64) {
+        self.has_deletions.set(true);
+        self.last_range_deletion.set(sequence);
+        let byte = family.as_byte();
+        let end = if end.is_empty() { vec![byte + 1] } else { [&[byte], end].concat() };
+        self.family(family).borrow_mut().tombstones.add(&[&[byte], start].concat(), &end, sequence);
     }
 
-    /// Asks the memory for what inserts will look at, for up to [`TOUCHED_AHEAD`] operations.
-    fn touch<'a>(&self, operations: impl Iterator<Item = Operation<'a>>) {
-        let mut by_family = ColumnFamily::ALL.map(|_| ([&[][..]; TOUCHED_AHEAD], 0));
-        for operation in operations {
-            if let Operation::Put { family, key, .. } | Operation::Delete { family, key } =
-                operation
-            {
-                let (keys, count) = &mut by_family[place_of(family)];
-                keys[*count] = key;
-                *count += 1;
-            }
+    fn count_bytes(&self) {
+        let bytes = self.families.iter().map(|family| family.borrow().allocated_bytes()).sum();
+        if self.allocated_bytes.replace(bytes) != bytes {
+            self.watch.notify();
         }
-        for family in ColumnFamily::ALL {
-            let (keys, count) = &by_family[place_of(family)];
-            let index = &self.families[place_of(family)].index;
-            index.touch(&self.arena, family.as_byte(), &keys[..*count], Access::Insert);
-        }
-    }
-
-    fn apply(&mut self, operation: Operation<'_>, sequence: u64) {
-        self.has_deletions |= !matches!(operation, Operation::Put { .. });
-        match operation {
-            Operation::Put { family, key, value } => {
-                self.insert(family, key, sequence, EntryKind::Put, value);
-            }
-            Operation::Delete { family, key } => {
-                self.insert(family, key, sequence, EntryKind::Delete, &[]);
-            }
-            Operation::DeleteRange { family, start, end } => {
-                self.last_range_deletion = sequence;
-                set_tree_key(&mut self.key, family, start);
-                if end.is_empty() {
-                    self.end.clear();
-                    self.end.push(family.as_byte() + 1);
-                } else {
-                    set_tree_key(&mut self.end, family, end);
-                }
-                self.families[place_of(family)].tombstones.add(&self.key, &self.end, sequence);
-            }
-        }
-    }
-
-    fn insert(
-        &mut self,
-        family: ColumnFamily,
-        key: &[u8],
-        sequence: u64,
-        kind: EntryKind,
-        value: &[u8],
-    ) {
-        set_tree_key(&mut self.key, family, key);
-        let position = self.arena.push(EntryRef { key: &self.key, sequence, kind, value });
-        let family = &mut self.families[place_of(family)];
-        family.index.insert(&self.arena, position);
-        INDEX_INSERTS.set(INDEX_INSERTS.get() + 1);
     }
 }
 
-fn set_tree_key(buffer: &mut Vec<u8>, family: ColumnFamily, key: &[u8]) {
-    buffer.clear();
-    buffer.push(family.as_byte());
-    buffer.extend_from_slice(key);
+/// The work of indexing or sorting an entry with a tree key of this length; 1 for a short key.
+#[inline]
+fn work_of(key_len: usize) -> usize {
+    1 + key_len / KEY_BYTES_PER_WORK
 }
 
 fn place_of(family: ColumnFamily) -> usize {
@@ -309,6 +270,10 @@ pub(crate) fn prefix_at(key: &[u8], skip: usize) -> u64 {
     let rest = key.get(skip..).unwrap_or_default();
     if let Some(bytes) = rest.first_chunk::<8>() {
         return u64::from_be_bytes(*bytes);
+    }
+    // A shift is faster than a copy of a variable length.
+    if let Some(last) = key.last_chunk::<8>() {
+        return (u64::from_be_bytes(*last) << 8) << (8 * (7 - rest.len()));
     }
     let mut bytes = [0; 8];
     for (to, from) in bytes.iter_mut().zip(rest) {

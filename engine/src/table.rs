@@ -44,7 +44,7 @@ pub use self::reader::{Table, Verified};
 pub use self::value::Value;
 pub use self::writer::{TableOptions, TableWriter};
 
-pub(crate) use self::block::Block;
+pub(crate) use self::block::{Block, common_len};
 pub(crate) use self::reader::{FileCheck, Missing, OpenTables, Search};
 
 /// The longest key that a table takes, in bytes: above the largest key setting, with room for what

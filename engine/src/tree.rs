@@ -2,7 +2,7 @@
 //!
 //! Writes go to the active memtable, without waiting and without a log: the core's log holds them
 //! already. A full memtable is rotated, and flushed to a table of level 0; compaction merges tables
-//! down the levels. All three column families share the memtable's arena, its sequences and one
+//! down the levels. All three column families share the memtable, its sequences and one
 //! applied position, so that flushing is atomic across them; below that each family has its own
 //! tables.
 //!
@@ -15,8 +15,8 @@
 //!   its place;
 //! - `flushed` moves only when tables, their names and the manifest's edit are durable.
 //!
-//! Cost: a lookup that ends in the memtable waits for nothing and copies the value; one that ends
-//! in a cached block copies nothing.
+//! Cost: a lookup that ends in the memtable copies the value, and waits only if many writes have
+//! to be indexed first; one that ends in a cached block copies nothing.
 //!
 //! Paper: O'Neil et al., "The Log-Structured Merge-Tree", 1996.
 
@@ -57,7 +57,7 @@ pub(crate) use self::source::{Source, TablesSource};
 pub(crate) use self::turn::Turn;
 pub(crate) use self::version::{LAST_LEVEL, Levels, TableHandle, Tables, Version};
 pub(crate) use self::waste::Waste;
-pub(crate) use self::watch::Changed;
+pub(crate) use self::watch::{Changed, Watch};
 use pinion_runtime::compiled_once;
 
 use crate::Error;
@@ -113,13 +113,21 @@ impl TreeEnv {
 #[derive(Clone)]
 pub struct Tree(pub(crate) Rc<Inner>);
 
+/// The fields that each applied entry needs come first, so that they share cache lines.
+#[repr(C)]
 pub(crate) struct Inner {
+    /// These two repeat parts of the view, to spare a write the cache misses on the way there.
+    active: RefCell<Rc<Memtable>>,
+    next_garbage: Cell<u64>,
+    /// The owner's mark now.
+    mark: Cell<u64>,
+    pub(crate) estimated: waste::Estimated,
+    pub(crate) row_owners: RowOwners,
     pub(crate) env: Rc<TreeEnv>,
+    gaps: Gaps,
+    view: RefCell<Rc<View>>,
     sink: Rc<dyn EditSink>,
     pub(crate) files: Rc<Files>,
-    view: RefCell<Rc<View>>,
-    pub(crate) row_owners: RowOwners,
-    gaps: Gaps,
     /// What the manifest says.
     state: RefCell<TreeState>,
     /// How many snapshots there are at each sequence.
@@ -127,9 +135,7 @@ pub(crate) struct Inner {
     committing: Rc<Turn>,
     flushing: Rc<Turn>,
     pub(crate) compactor: Compactor,
-    pub(crate) estimated: waste::Estimated,
-    /// The owner's mark now, and when what is flushed was applied.
-    mark: Cell<u64>,
+    /// The owner's mark when what is flushed was applied.
     pub(crate) flushed_mark: Cell<u64>,
     /// Whether damage was found in a table.
     pub(crate) is_damaged: Cell<bool>,
@@ -201,9 +207,11 @@ impl Tree {
     ) -> Result<Self, Error> {
         let version = Version::open(&state, &files.directory(), &env.cache, &files).await?;
         let is_damaged = version.tables().any(|table| table.table.is_damaged());
-        let active = Rc::new(Memtable::new(state.applied(), state.last_sequence));
+        let active = Rc::new(Memtable::new(state.applied(), state.last_sequence, &files.watch));
         let view = View { active, rotated: Vec::new(), version: Rc::new(version) };
         Ok(Self(Rc::new(Inner {
+            active: RefCell::new(view.active.clone()),
+            next_garbage: Cell::new(view.version.next_garbage),
             env,
             sink,
             files,
@@ -230,33 +238,26 @@ impl Tree {
     /// that the batch comes from; entries without writes have an empty batch.
     pub fn write<'a>(&self, batch: impl Into<BatchView<'a>>, applied: (LogIndex, Term)) {
         let batch = batch.into();
-        self.0.row_owners.invalidate(batch, &self.0.env.cache);
-        self.0.gaps.note_batch(batch);
         if !batch.is_empty() {
+            self.0.row_owners.invalidate(batch, &self.0.env.cache);
+            self.0.gaps.note_batch(batch);
             self.outdate_waste();
         }
         let full = {
-            let view = self.0.view.borrow();
-            let before = view.active.allocated_bytes();
-            view.active.write(batch, applied);
-            if view.active.allocated_bytes() != before {
-                self.0.files.watch.notify();
-            }
-            view.active.allocated_bytes() >= MEMTABLE_BYTES_MAX
+            let active = self.0.active.borrow();
+            active.write(batch, applied);
+            active.allocated_bytes() >= MEMTABLE_BYTES_MAX
         };
         if full {
             self.rotate();
         }
     }
 
-    /// Prefetches what [`write`](Self::write) of these batches looks at. Several small batches then
-    /// wait for the memory about as long as one.
-    pub fn touch_batches(&self, batches: &[BatchView<'_>]) {
-        self.0.view.borrow().active.touch_small(batches);
-    }
+    /// A hint that these batches are written next. It does nothing: a write searches nothing.
+    pub fn touch_batches(&self, _batches: &[BatchView<'_>]) {}
 
-    /// The value of a stored key, when nothing must be read for it; `None` asks for
-    /// [`get`](Self::get).
+    /// The value of a stored key, when no block must be read and only few writes must be indexed
+    /// for it; `None` asks for [`get`](Self::get).
     #[inline]
     pub fn get_cached(&self, family: ColumnFamily, key: &[u8]) -> Option<Option<Value>> {
         self.get_cached_at(family, key, self.last_sequence())
@@ -285,10 +286,11 @@ impl Tree {
         let view = self.0.view.borrow();
         let tree_key = self.tree_key(family, key);
         let key = tree_key.as_slice();
-        if let Some(found) = view.get_in_memtables(family, key, at) {
-            return Some(found);
+        match view.get_in_memtables(family, key, at) {
+            InMemtables::Known(found) => Some(found),
+            InMemtables::Unindexed(_) => None,
+            InMemtables::Absent => view.get_in_cached_blocks(family, key, at).ok(),
         }
-        view.get_in_cached_blocks(family, key, at).ok()
     }
 
     #[inline]
@@ -309,8 +311,12 @@ impl Tree {
         let view = self.view();
         let tree_key = [&[family.as_byte()], key].concat();
         let key = tree_key.as_slice();
-        if let Some(found) = view.get_in_memtables(family, key, at) {
-            return Ok(found);
+        loop {
+            match view.get_in_memtables(family, key, at) {
+                InMemtables::Known(found) => return Ok(found),
+                InMemtables::Unindexed(memtable) => memtable.catch_up(family, at).await,
+                InMemtables::Absent => break,
+            }
         }
         let hash = hash_key(key);
         for table in view.version.family(family).candidates(key) {
@@ -347,7 +353,7 @@ impl Tree {
 
     /// The last Raft entry that was applied.
     pub fn applied(&self) -> (LogIndex, Term) {
-        self.0.view.borrow().active.applied()
+        self.0.active.borrow().applied()
     }
 
     /// The last Raft entry whose writes, and those of all before it, are in tables.
@@ -357,7 +363,7 @@ impl Tree {
 
     /// The sequence of the last write.
     pub fn last_sequence(&self) -> u64 {
-        self.0.view.borrow().active.last_sequence()
+        self.0.active.borrow().last_sequence()
     }
 
     /// Bytes of all memtables, those that wait to be flushed among them.
@@ -435,7 +441,7 @@ impl Tree {
             }
         }
         let sequence = self.last_sequence().max(state.last_sequence);
-        let active = Rc::new(Memtable::new(state.applied(), sequence));
+        let active = Rc::new(Memtable::new(state.applied(), sequence, &self.0.files.watch));
         self.set_view(View { active, rotated: Vec::new(), version });
         *self.0.state.borrow_mut() = state;
         self.0.estimated.is_far_off.set(true);
@@ -496,6 +502,8 @@ impl Tree {
     }
 
     fn set_view(&self, view: View) {
+        self.0.active.replace(view.active.clone());
+        self.0.next_garbage.set(view.version.next_garbage);
         *self.0.view.borrow_mut() = Rc::new(view);
         self.outdate_waste();
         self.0.files.watch.notify();
@@ -605,24 +613,31 @@ impl View {
         Ok(None)
     }
 
-    /// What the memtables say of a tree key: its value or that it has none; `None` when they say
-    /// nothing.
     #[inline]
-    #[expect(
-        clippy::option_option,
-        reason = "what is not known yet is something else than what is not there"
-    )]
-    fn get_in_memtables(&self, family: ColumnFamily, key: &[u8], at: u64) -> Option<Option<Value>> {
+    fn get_in_memtables(&self, family: ColumnFamily, key: &[u8], at: u64) -> InMemtables<'_> {
         for memtable in self.memtables() {
+            if !memtable.try_catch_up(family, at) {
+                return InMemtables::Unindexed(memtable);
+            }
             match memtable.get(family, key, at) {
-                (Some(found), deleted) => return Some(visible(found, deleted)),
+                (Some(found), deleted) => return InMemtables::Known(visible(found, deleted)),
                 (None, 0) => {}
                 // All that is older is deleted.
-                (None, _) => return Some(None),
+                (None, _) => return InMemtables::Known(None),
             }
         }
-        None
+        InMemtables::Absent
     }
+}
+
+/// What the memtables say of a tree key.
+enum InMemtables<'a> {
+    /// Its value, or that it has none.
+    Known(Option<Value>),
+    /// The reader has to wait for the index of this one.
+    Unindexed(&'a Rc<Memtable>),
+    /// Nothing; the tables may have it.
+    Absent,
 }
 
 fn visible(found: Found, deleted: u64) -> Option<Value> {

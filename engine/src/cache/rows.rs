@@ -79,6 +79,11 @@ impl Rows {
         self.chunks.len() * CHUNK_BYTES + self.index.byte_len()
     }
 
+    /// Whether no lookup can find a row.
+    pub(super) fn is_empty(&self) -> bool {
+        self.index.len() == 0
+    }
+
     /// An owner without rows.
     pub(crate) fn new_owner(&mut self) -> Owner {
         self.owners += 1;

@@ -302,10 +302,13 @@ impl Engine {
 
     fn flush_wanted_by_memory(&self) -> Option<Rc<OpenRegion>> {
         let needs = self.needs();
+        let mut total = needs.memtable_bytes.total();
+        if needs.full.is_empty() && total <= self.0.options.memtables_bytes_max {
+            return None;
+        }
         if let Some(full) = self.first_free(needs.full.iter().copied()) {
             return Some(full);
         }
-        let mut total = needs.memtable_bytes.total();
         let mut largest = needs.memtable_bytes.descending().filter_map(|id| self.region(id));
         while total > self.0.options.memtables_bytes_max {
             let region = largest.next()?;

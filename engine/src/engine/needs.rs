@@ -26,6 +26,8 @@ pub(crate) struct Needs {
     pub(super) obsolete_files: Ranking,
     /// The bits of each tree's pressure. They have the same order, because none is negative.
     pressure: Ranking,
+    /// The trees with a pressure over 1. Usually there is none, so writes look nothing up.
+    behind: BTreeSet<RegionId>,
     pub(super) full: BTreeSet<RegionId>,
     pub(super) damaged: BTreeSet<RegionId>,
     /// The trees that have changed since their waste was estimated.
@@ -38,8 +40,11 @@ impl Needs {
         self.pressure.order.last().map_or(0.0, |(bits, _)| f64::from_bits(*bits))
     }
 
-    /// The [`Tree::write_pressure`] of one region.
+    /// The [`Tree::write_pressure`] of one region if that is over 1, otherwise 0.
     pub(super) fn pressure_of(&self, id: RegionId) -> f64 {
+        if !self.behind.contains(&id) {
+            return 0.0;
+        }
         self.pressure.amounts.get(&id).map_or(0.0, |bits| f64::from_bits(*bits))
     }
 
@@ -63,6 +68,7 @@ impl Needs {
             (tree.is_some_and(Tree::wants_flush), tree.is_some_and(Tree::is_damaged));
         let has_changed = tree.is_some_and(|tree| !tree.0.estimated.is_current.get());
         for (set, belongs) in [
+            (&mut self.behind, f64::from_bits(pressure) > 1.0),
             (&mut self.full, is_full),
             (&mut self.damaged, is_damaged),
             (&mut self.unexamined, has_changed),
@@ -111,12 +117,22 @@ impl Ranking {
 
 impl Engine {
     /// The needs as they are now. The result must be dropped before the next call.
+    #[inline]
     pub(super) fn needs(&self) -> RefMut<'_, Needs> {
         let mut needs = self.0.needs.borrow_mut();
-        for id in needs.changed.take() {
-            needs.update(id, self.tree(id).as_ref());
+        if !needs.changed.borrow().is_empty() {
+            self.update_needs(&mut needs);
         }
         needs
+    }
+
+    /// The list of changes keeps its memory.
+    #[cold]
+    fn update_needs(&self, needs: &mut Needs) {
+        loop {
+            let Some(id) = needs.changed.borrow_mut().pop() else { return };
+            needs.update(id, self.tree(id).as_ref());
+        }
     }
 
     /// Adds a region to the core, in place of one with the same id.

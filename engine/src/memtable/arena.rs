@@ -1,4 +1,4 @@
-//! The memory of a memtable's entries: chunks that are only appended to.
+//! The memory of a family's entries: chunks that are only appended to.
 //!
 //! An entry's [`Position`] is a chunk's number and an offset in units of eight bytes, in 32 bits.
 //! An entry never moves.
@@ -26,6 +26,8 @@ const HEADER_LEN: usize = 16;
 const CACHE_LINE_BYTES: usize = 64;
 /// The lines of an entry that are asked for ahead. What lies behind them the processor sees coming.
 const TOUCHED_LINES: [usize; 3] = [0, 1, 2];
+/// A walk prefetches so many entries ahead, on the guess that they have equal lengths.
+const WALKED_AHEAD: usize = 16;
 /// Chunks that a position can name.
 const CHUNKS_MAX: usize = 1 << (u32::BITS - UNITS_BITS);
 
@@ -34,7 +36,7 @@ const CHUNKS_MAX: usize = 1 << (u32::BITS - UNITS_BITS);
 pub(super) struct Position(pub(super) u32);
 
 /// The end of an arena's entries at some moment.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct WritePosition {
     chunk: usize,
     offset: usize,
@@ -44,7 +46,10 @@ pub(crate) struct WritePosition {
 pub(super) const ARENA_BYTES_MAX: usize = CHUNKS_MAX * CHUNK_BYTES;
 
 #[derive(Default)]
+#[repr(C)]
 pub(super) struct Arena {
+    /// The last chunk. It is not among the others, to spare a write a cache miss.
+    open: Vec<u8>,
     /// An entry longer than a chunk stands alone, at offset 0 of a chunk that is longer too.
     chunks: Vec<Vec<u8>>,
     allocated: usize,
@@ -58,71 +63,99 @@ impl Arena {
 
     /// Bytes that the entries take.
     pub(super) fn used_bytes(&self) -> usize {
-        self.chunks.iter().map(Vec::len).sum()
+        self.chunks.iter().map(Vec::len).sum::<usize>() + self.open.len()
+    }
+
+    /// Bytes that fit without another chunk.
+    #[inline]
+    pub(super) fn room(&self) -> usize {
+        self.open.capacity() - self.open.len()
     }
 
     /// The entry that has this byte of the [`used_bytes`](Self::used_bytes).
     pub(super) fn entry_at(&self, mut offset: usize) -> Option<EntryRef<'_>> {
-        let (mut chunk, mut next) = (0, 0);
-        while let Some(behind) = offset.checked_sub(self.chunks.get(chunk)?.len()) {
+        let (mut chunk, mut end) = (0, 0);
+        while let Some(behind) = self.chunks.get(chunk).and_then(|it| offset.checked_sub(it.len()))
+        {
             (chunk, offset) = (chunk + 1, behind);
         }
-        loop {
-            let entry = self.entry(position(chunk, next));
-            next += Self::entry_len(entry.key, entry.value);
-            if offset < next {
-                return Some(entry);
-            }
-        }
-    }
-
-    pub(super) fn write_position(&self) -> WritePosition {
-        let offset = self.chunks.last().map_or(0, Vec::len);
-        WritePosition { chunk: self.chunks.len().saturating_sub(1), offset }
-    }
-
-    /// The entries that were pushed from `from` on, in that order.
-    pub(super) fn entries_since(&self, from: WritePosition) -> impl Iterator<Item = EntryRef<'_>> {
-        let WritePosition { mut chunk, mut offset } = from;
-        std::iter::from_fn(move || {
-            while offset == self.chunks.get(chunk)?.len() {
-                (chunk, offset) = (chunk + 1, 0);
-            }
-            let entry = self.entry(position(chunk, offset));
-            offset += Self::entry_len(entry.key, entry.value);
-            Some(entry)
+        self.entries_since(WritePosition { chunk, offset: 0 }).find(|entry| {
+            end += Self::entry_len(entry.key.len(), entry.value.len());
+            offset < end
         })
     }
 
-    /// Bytes that an entry takes.
-    pub(super) fn entry_len(key: &[u8], value: &[u8]) -> usize {
-        (HEADER_LEN + key.len() + value.len()).next_multiple_of(UNIT)
+    pub(super) fn write_position(&self) -> WritePosition {
+        WritePosition { chunk: self.chunks.len(), offset: self.open.len() }
     }
 
-    pub(super) fn push(&mut self, entry: EntryRef<'_>) -> Position {
-        let len = Self::entry_len(entry.key, entry.value);
-        if self.chunks.last().is_none_or(|chunk| chunk.len() + len > chunk.capacity()) {
+    /// The entries that were pushed from `from` on, in that order.
+    pub(super) fn entries_since(
+        &self,
+        mut from: WritePosition,
+    ) -> impl Iterator<Item = EntryRef<'_>> {
+        std::iter::from_fn(move || self.next(&mut from).map(|position| self.entry(position)))
+    }
+
+    /// The entry that was pushed at `from`, which then moves behind it.
+    #[inline]
+    pub(super) fn next(&self, from: &mut WritePosition) -> Option<Position> {
+        if from.offset == self.chunk(from.chunk).len() {
+            if from.chunk == self.chunks.len() {
+                return None;
+            }
+            *from = WritePosition { chunk: from.chunk + 1, offset: 0 };
+        }
+        let position = position(from.chunk, from.offset);
+        let (bytes, _, key_len, value_len) = self.parts(position);
+        let len = Self::entry_len(key_len, value_len);
+        for ahead in [WALKED_AHEAD * len - HEADER_LEN, WALKED_AHEAD * len + key_len] {
+            bytes.get(ahead).into_iter().for_each(pinion_runtime::prefetch);
+        }
+        from.offset += len;
+        Some(position)
+    }
+
+    /// Bytes that an entry takes.
+    #[inline]
+    pub(super) fn entry_len(key_len: usize, value_len: usize) -> usize {
+        (HEADER_LEN + key_len + value_len).next_multiple_of(UNIT)
+    }
+
+    /// Appends an entry, with the byte `first` before its key.
+    #[inline]
+    pub(super) fn push(&mut self, first: u8, entry: EntryRef<'_>) {
+        let len = Self::entry_len(1 + entry.key.len(), entry.value.len());
+        if self.room() < len {
             self.add_chunk(len);
         }
-        let number = self.chunks.len() - 1;
-        let chunk = &mut self.chunks[number];
-        let offset = chunk.len();
+        let end = self.open.len() + len;
         let tag = (entry.sequence << 1) | u64::from(entry.kind == EntryKind::Put);
-        chunk.extend_from_slice(&tag.to_le_bytes());
-        chunk.extend_from_slice(&length(entry.key).to_le_bytes());
-        chunk.extend_from_slice(&length(entry.value).to_le_bytes());
-        chunk.extend_from_slice(entry.key);
-        chunk.extend_from_slice(entry.value);
-        chunk.resize(offset + len, 0);
-        position(number, offset)
+        let mut head = [first; HEADER_LEN + 1];
+        head[..8].copy_from_slice(&tag.to_le_bytes());
+        head[8..12].copy_from_slice(&(1 + length(entry.key)).to_le_bytes());
+        head[12..HEADER_LEN].copy_from_slice(&length(entry.value).to_le_bytes());
+        self.open.extend_from_slice(&head);
+        self.open.extend_from_slice(entry.key);
+        self.open.extend_from_slice(entry.value);
+        self.open.resize(end, 0);
     }
 
+    #[inline]
+    fn chunk(&self, number: usize) -> &[u8] {
+        self.chunks.get(number).unwrap_or(&self.open)
+    }
+
+    #[cold]
     fn add_chunk(&mut self, len: usize) {
         let wanted = (self.allocated / GROWTH_SHARE).clamp(FIRST_CHUNK_BYTES, CHUNK_BYTES);
         // With few lengths, the allocator can give one memtable the chunks that another has freed.
         let chunk = Vec::with_capacity(len.max(1 << wanted.ilog2()));
         self.allocated += chunk.capacity();
-        self.chunks.push(chunk);
+        let full = std::mem::replace(&mut self.open, chunk);
+        if !full.is_empty() {
+            self.chunks.push(full);
+        }
     }
 
     #[inline]
@@ -137,7 +170,7 @@ impl Arena {
     #[inline]
     pub(super) fn touch(&self, position: Position) {
         let (chunk, offset) = place_of(position);
-        let bytes = &self.chunks[chunk];
+        let bytes = self.chunk(chunk);
         let lines = TOUCHED_LINES.map(|line| bytes.get(offset + line * CACHE_LINE_BYTES));
         lines.into_iter().flatten().for_each(pinion_runtime::prefetch);
     }
@@ -146,16 +179,8 @@ impl Arena {
     #[inline]
     pub(super) fn touch_key(&self, position: Position) {
         let (chunk, offset) = place_of(position);
-        let ends = [0, CACHE_LINE_BYTES - UNIT].map(|end| self.chunks[chunk].get(offset + end));
+        let ends = [0, CACHE_LINE_BYTES - UNIT].map(|end| self.chunk(chunk).get(offset + end));
         ends.into_iter().flatten().for_each(pinion_runtime::prefetch);
-    }
-
-    /// Prefetches the end of the last entry, where the next one begins.
-    #[inline]
-    pub(super) fn touch_end(&self) {
-        if let Some(last) = self.chunks.last().and_then(|chunk| chunk.last()) {
-            pinion_runtime::prefetch(last);
-        }
     }
 
     /// The entry's key and sequence.
@@ -168,7 +193,7 @@ impl Arena {
     #[inline]
     fn parts(&self, position: Position) -> (&[u8], u64, usize, usize) {
         let (chunk, offset) = place_of(position);
-        let bytes = &self.chunks[chunk][offset..];
+        let bytes = &self.chunk(chunk)[offset..];
         let (header, rest) =
             bytes.split_first_chunk::<HEADER_LEN>().expect("positions are of entries");
         let [tag, lengths] = *header.as_chunks::<8>().0 else {
@@ -211,6 +236,12 @@ mod tests {
         EntryRef { key, sequence, kind: EntryKind::Put, value }
     }
 
+    fn push(arena: &mut Arena, entry: EntryRef<'_>) -> Position {
+        let mut end = arena.write_position();
+        arena.push(entry.key[0], EntryRef { key: &entry.key[1..], ..entry });
+        arena.next(&mut end).unwrap()
+    }
+
     #[test]
     fn entries_come_back_whatever_their_length() {
         let mut arena = Arena::default();
@@ -221,7 +252,11 @@ mod tests {
         for _ in 0..3 {
             for value in &values {
                 let sequence = positions.len() as u64 + 1;
-                positions.push((arena.push(entry(b"key", sequence, value)), sequence, *value));
+                positions.push((
+                    push(&mut arena, entry(b"key", sequence, value)),
+                    sequence,
+                    *value,
+                ));
             }
         }
         for (position, sequence, value) in positions {
@@ -233,10 +268,10 @@ mod tests {
     #[test]
     fn a_growing_arena_copies_nothing_and_has_little_unused_room() {
         let mut arena = Arena::default();
-        let first = arena.push(entry(b"key", 1, &[1; 109]));
+        let first = push(&mut arena, entry(b"key", 1, &[1; 109]));
         let address = arena.key(first).0.as_ptr();
         for count in 2..20_000 {
-            arena.push(entry(b"key", 2, &[1; 109]));
+            push(&mut arena, entry(b"key", 2, &[1; 109]));
             assert!(arena.allocated <= count * 136 + FIRST_CHUNK_BYTES, "{count} entries");
         }
         assert_eq!(arena.key(first).0.as_ptr(), address);
@@ -246,11 +281,11 @@ mod tests {
     fn accounting_counts_what_is_allocated() {
         let mut arena = Arena::default();
         for sequence in 1..=100_000 {
-            arena.push(entry(b"\0rk000000000000001", sequence, &[1; 100]));
+            push(&mut arena, entry(b"\0rk000000000000001", sequence, &[1; 100]));
         }
-        let sum: usize = arena.chunks.iter().map(Vec::capacity).sum();
+        let sum: usize = arena.chunks.iter().chain([&arena.open]).map(Vec::capacity).sum();
         assert_eq!(arena.allocated_bytes(), sum + arena.chunks.capacity() * size_of::<Vec<u8>>());
-        let entries = 100_000 * Arena::entry_len(b"\0rk000000000000001", &[1; 100]);
+        let entries = 100_000 * Arena::entry_len(b"\0rk000000000000001".len(), 100);
         assert!((entries..entries + 2 * CHUNK_BYTES).contains(&arena.allocated_bytes()));
     }
 }

@@ -12,8 +12,8 @@
 //! - entries are never removed, and a node keeps its number; whenever a leaf's entries change place
 //!   its `version` grows, so that who remembers a place in it can tell.
 //!
-//! Cost: at 500,000 entries four nodes deep. An entry that comes in at the end of a full node
-//! leaves the node full: ascending inserts fill nodes whole.
+//! Cost: at 500,000 entries four nodes deep. An entry that comes in at the end of the last node
+//! leaves the node full: ascending inserts fill nodes whole. All other nodes are split in halves.
 
 mod descent;
 
@@ -21,6 +21,7 @@ pub(super) use self::descent::Descent;
 
 use super::arena::{Arena, Position};
 use super::node::{Access, FANOUT, Node, compare, prefix_of, skip_of};
+use crate::table::common_len;
 use std::cmp::Ordering;
 
 /// Levels of a tree at most: even half full nodes hold all positions that there are in six.
@@ -149,11 +150,11 @@ impl Index {
         self.leaves.allocated_bytes() + self.inners.allocated_bytes() + self.common.capacity()
     }
 
-    pub(super) fn is_empty(&self) -> bool {
-        self.last.is_none()
+    pub(super) fn nodes(&self) -> u32 {
+        self.leaves.count + self.inners.count
     }
 
-    /// Takes in an entry that was just put in the arena.
+    /// Takes in an entry of the arena.
     pub(super) fn insert(&mut self, arena: &Arena, entry: Position) {
         let (key, sequence) = arena.key(entry);
         let Some(last) = self.last else {
@@ -206,7 +207,7 @@ impl Index {
         let key = arena.key(entry).0;
         let new_number = self.leaves.count;
         let leaf = self.leaves.get_mut(number);
-        let middle = if at == FANOUT { FANOUT } else { FANOUT / 2 };
+        let middle = if at == FANOUT && high.is_none() { FANOUT } else { FANOUT / 2 };
         let mut right = leaf.node.split_off(middle);
         if at >= middle {
             right.insert(at - middle, prefix_of(key, right.skip), entry);
@@ -256,7 +257,7 @@ impl Index {
     ) -> (Position, u32) {
         let (low, high) = self.fences(above);
         let inner = self.inners.get_mut(number);
-        let middle = if at == FANOUT { FANOUT - 1 } else { FANOUT / 2 };
+        let middle = if at == FANOUT && high.is_none() { FANOUT - 1 } else { FANOUT / 2 };
         let up = inner.node.entries[middle];
         let node = inner.node.split_off(middle + 1);
         inner.node.truncate(middle);
@@ -303,7 +304,7 @@ impl Index {
     /// Makes `common` a prefix of `key` too. Nodes with two fences are not concerned; the others
     /// are at the edges.
     fn shrink_common(&mut self, arena: &Arena, key: &[u8]) {
-        let shared = shared_len(&self.common, key);
+        let shared = common_len(&self.common, key);
         self.common.truncate(shared);
         let skip = skip_of(shared);
         for rightmost in [false, true] {
@@ -477,15 +478,11 @@ impl Index {
 fn refine(arena: &Arena, node: &mut Node, low: Option<Position>, high: Option<Position>) {
     let (Some(low), Some(high)) = (low, high) else { return };
     if node.is_coarse() {
-        let skip = skip_of(shared_len(arena.key(low).0, arena.key(high).0));
+        let skip = skip_of(common_len(arena.key(low).0, arena.key(high).0));
         if skip > node.skip {
             node.set_skip(arena, skip);
         }
     }
-}
-
-fn shared_len(a: &[u8], b: &[u8]) -> usize {
-    a.iter().zip(b).take_while(|(a, b)| a == b).count()
 }
 
 fn count(number: usize) -> u32 {

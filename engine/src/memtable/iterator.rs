@@ -1,7 +1,7 @@
 //! Iterates over a memtable's entries of one family while others are written.
 
+use super::Memtable;
 use super::index::Place;
-use super::{Memtable, place_of};
 use crate::table::{EntryKind, EntryRef};
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
@@ -10,7 +10,7 @@ use std::rc::Rc;
 /// the memtable may be written to at any time.
 pub(crate) struct MemtableIterator {
     memtable: Rc<Memtable>,
-    family: usize,
+    family: ColumnFamily,
     place: Option<Place>,
     key: Vec<u8>,
     value: Vec<u8>,
@@ -22,13 +22,18 @@ impl MemtableIterator {
     pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily) -> Self {
         Self {
             memtable,
-            family: place_of(family),
+            family,
             place: None,
             key: Vec::new(),
             value: Vec::new(),
             sequence: 0,
             kind: EntryKind::Delete,
         }
+    }
+
+    /// Must come before a seek that is to find the entries up to the sequence `at`.
+    pub(crate) async fn catch_up(&self, at: u64) {
+        self.memtable.catch_up(self.family, at).await;
     }
 
     pub(crate) fn is_valid(&self) -> bool {
@@ -45,8 +50,8 @@ impl MemtableIterator {
     /// Goes to the first entry that does not come before (`key`, `sequence`).
     pub(crate) fn seek(&mut self, key: &[u8], sequence: u64) {
         self.place = {
-            let content = self.memtable.content.borrow();
-            content.families[self.family].index.seek(&content.arena, key, sequence)
+            let content = self.memtable.family(self.family).borrow();
+            content.index.seek(&content.arena, key, sequence)
         };
         self.load();
     }
@@ -54,8 +59,8 @@ impl MemtableIterator {
     /// Goes to the last entry that comes before (`key`, `sequence`).
     pub(crate) fn seek_before(&mut self, key: &[u8], sequence: u64) {
         self.place = {
-            let content = self.memtable.content.borrow();
-            content.families[self.family].index.seek_before(&content.arena, key, sequence)
+            let content = self.memtable.family(self.family).borrow();
+            content.index.seek_before(&content.arena, key, sequence)
         };
         self.load();
     }
@@ -64,8 +69,8 @@ impl MemtableIterator {
     #[inline]
     pub(crate) fn next(&mut self) {
         self.place = {
-            let content = self.memtable.content.borrow();
-            let index = &content.families[self.family].index;
+            let content = self.memtable.family(self.family).borrow();
+            let index = &content.index;
             self.place.and_then(|place| match index.is_current(place) {
                 true => index.next(place).inspect(|next| index.touch_run(&content.arena, *next)),
                 false => index
@@ -80,8 +85,8 @@ impl MemtableIterator {
     #[inline]
     pub(crate) fn next_key(&mut self) {
         self.place = self.place.and_then(|place| {
-            let content = self.memtable.content.borrow();
-            let (index, arena) = (&content.families[self.family].index, &content.arena);
+            let content = self.memtable.family(self.family).borrow();
+            let (index, arena) = (&content.index, &content.arena);
             if index.is_current(place) {
                 let next = index.next(index.last_version(arena, place, &self.key))?;
                 // The versions may go on in the next leaf.
@@ -100,8 +105,8 @@ impl MemtableIterator {
     #[inline]
     pub(crate) fn previous(&mut self) {
         self.place = {
-            let content = self.memtable.content.borrow();
-            let index = &content.families[self.family].index;
+            let content = self.memtable.family(self.family).borrow();
+            let index = &content.index;
             self.place.and_then(|place| match index.is_current(place) {
                 true => index.previous(place),
                 false => index.seek_before(&content.arena, &self.key, self.sequence),
@@ -113,8 +118,8 @@ impl MemtableIterator {
     #[inline]
     fn load(&mut self) {
         let Some(place) = self.place else { return };
-        let content = self.memtable.content.borrow();
-        let entry = content.arena.entry(content.families[self.family].index.entry(place));
+        let content = self.memtable.family(self.family).borrow();
+        let entry = content.arena.entry(content.index.entry(place));
         self.key.clear();
         self.key.extend_from_slice(entry.key);
         self.value.clear();

@@ -1,7 +1,7 @@
 //! Access to keys of many memtables at once.
 
 use super::index::Descent;
-use super::{Access, Content, Memtable, place_of};
+use super::{Family, Memtable};
 use crate::table::EntryKind;
 use pinion_runtime::prefetch_all;
 use pinion_types::ColumnFamily;
@@ -11,42 +11,40 @@ use std::cell::Ref;
 /// its turn comes again. Too many: the lines displace each other.
 pub(crate) const GROUP: usize = 32;
 
-/// The state of a key in a memtable that has written or deleted it.
+/// The state of a key in a memtable that may have written or deleted it.
 pub(crate) enum Newest<'a> {
     Value(Ref<'a, [u8]>),
     Deleted,
+    /// The reader has to wait for the index.
+    Unknown,
 }
 
 impl Memtable {
     /// Prefetches the places of up to [`GROUP`] stored keys, each in its own memtable.
-    pub(crate) fn touch_many<'a>(
-        keys: impl Iterator<Item = (&'a Self, ColumnFamily, &'a [u8])>,
-        access: Access,
-    ) {
+    pub(crate) fn touch_many<'a>(keys: impl Iterator<Item = (&'a Self, ColumnFamily, &'a [u8])>) {
         let mut borrowed = [const { None }; GROUP];
         let mut count = 0;
         for (place, (memtable, family, key)) in borrowed.iter_mut().zip(keys) {
-            let content = memtable.content.borrow();
-            prefetch_all(&content.families[place_of(family)]);
-            prefetch_all(&content.arena);
-            *place = Some((content, family, key));
+            prefetch_all(memtable.family(family));
+            *place = Some((memtable.family(family).borrow(), key));
             count += 1;
         }
         let mut descents = [None; GROUP];
-        for (descent, (content, family, key)) in descents.iter_mut().zip(borrowed.iter().flatten())
-        {
-            let index = &content.families[place_of(*family)].index;
-            *descent = Descent::new(index, &content.arena, key, access);
+        for (descent, (family, key)) in descents.iter_mut().zip(borrowed.iter().flatten()) {
+            *descent = Descent::new(&family.index, &family.arena, key);
         }
-        Descent::run(&mut descents[..count], access);
+        Descent::run(&mut descents[..count]);
     }
 
     /// The state of a tree key now, without a copy of its value.
     #[inline]
     pub(crate) fn newest(&self, family: ColumnFamily, key: &[u8]) -> Option<Newest<'_>> {
+        if !self.try_catch_up(family, u64::MAX) {
+            return Some(Newest::Unknown);
+        }
         let mut is_known = false;
-        let value = Ref::filter_map(self.content.borrow(), |content: &Content| {
-            let (entry, deleted) = content.get(family, key, u64::MAX);
+        let value = Ref::filter_map(self.family(family).borrow(), |family: &Family| {
+            let (entry, deleted) = family.get(key, u64::MAX);
             is_known = entry.is_some() || deleted > 0;
             let entry = entry?;
             (entry.kind == EntryKind::Put && entry.sequence > deleted).then_some(entry.value)

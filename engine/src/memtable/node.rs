@@ -25,7 +25,7 @@ const PREFIX_MAX: u64 = u64::MAX >> 1;
 
 /// What is about to happen to a node.
 #[derive(Clone, Copy)]
-pub(crate) enum Access {
+pub(super) enum Access {
     /// A search.
     Read,
     /// A search, and then all entries behind its result move.

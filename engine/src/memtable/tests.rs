@@ -1,5 +1,8 @@
 //! Memtables, in order and by version.
 
+mod tails;
+
+use super::arena::Arena;
 use super::*;
 use crate::batch::WriteBatch;
 use pinion_types::ColumnFamily::{Default, Lock};
@@ -23,10 +26,16 @@ impl Numbers {
 }
 
 fn memtable() -> Rc<Memtable> {
-    Rc::new(Memtable::new((LogIndex(5), Term(5)), 0))
+    Rc::new(Memtable::new((LogIndex(5), Term(5)), 0, &Rc::default()))
 }
 
+/// Writes a pair and indexes it.
 fn put(memtable: &Memtable, key: &[u8], value: &[u8]) {
+    append(memtable, key, value);
+    assert!(memtable.try_catch_up(Default, u64::MAX));
+}
+
+fn append(memtable: &Memtable, key: &[u8], value: &[u8]) {
     let mut batch = WriteBatch::new();
     batch.put(Default, key, value);
     memtable.write(batch.view(), (LogIndex(6), Term(5)));
@@ -201,8 +210,9 @@ fn ascending_keys_fill_nodes_whole() {
     for number in 0..100_000u32 {
         put(&memtable, format!("{number:08}").as_bytes(), &value);
     }
-    let entry = Arena::entry_len(b"\x0012345678", &value);
-    let per_entry = memtable.allocated_bytes() / 100_000;
+    let entry = Arena::entry_len(b"\x0012345678".len(), value.len());
+    let Family { arena, index, .. } = &*memtable.family(Default).borrow();
+    let per_entry = (arena.allocated_bytes() + index.allocated_bytes()) / 100_000;
     assert!((entry..entry + 15).contains(&per_entry), "{per_entry} bytes an entry");
 }
 
@@ -216,6 +226,7 @@ fn families_are_apart_and_share_sequences() {
     memtable.write(batch.view(), (LogIndex(7), Term(6)));
     assert_eq!(memtable.last_sequence(), 3);
     assert_eq!(memtable.applied(), (LogIndex(7), Term(6)));
+    assert!(memtable.try_catch_up(Lock, 9) && memtable.try_catch_up(Default, 9));
     let (found, covered) = memtable.get(Lock, b"\x01k", 9);
     assert_eq!((found.unwrap().sequence, covered), (2, 3));
     let (found, covered) = memtable.get(Default, b"\0k", 9);
@@ -223,8 +234,8 @@ fn families_are_apart_and_share_sequences() {
     let mut tombstones = TombstoneSet::default();
     memtable.collect_tombstones(Lock, &[], &[0xff], &[9], &mut tombstones);
     assert_eq!(tombstones.iter().collect::<Vec<_>>(), [(&b"\x01a"[..], &[2][..], &[3][..])]);
-    assert_eq!(memtable.key_range(Default), Some((b"\0k".to_vec(), b"\0k".to_vec())));
-    assert_eq!(memtable.key_range(pinion_types::ColumnFamily::Write), None);
+    assert_eq!(memtable.key_range(Default, 9), Some((b"\0k".to_vec(), b"\0k".to_vec())));
+    assert_eq!(memtable.key_range(pinion_types::ColumnFamily::Write, 9), None);
 }
 
 #[test]

@@ -31,7 +31,8 @@ mod builder;
 mod layout;
 mod varint;
 
-pub(super) use self::builder::{BlockBuilder, common_len};
+pub(super) use self::builder::BlockBuilder;
+pub(crate) use self::builder::common_len;
 pub(super) use self::layout::{Layout, Target, count_less};
 
 use std::rc::Rc;

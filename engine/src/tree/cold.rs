@@ -3,7 +3,7 @@
 //! Such a read holds one table and one buffer, but no memtable. It is an attempt: where it gives no
 //! answer, the caller asks [`Tree::get`].
 
-use super::{Tree, visible};
+use super::{InMemtables, Tree, visible};
 use crate::table::{Block, Missing, Table, Value};
 use futures_util::future::join_all;
 use pinion_types::ColumnFamily;
@@ -18,7 +18,7 @@ pub enum Probe {
     Known(Option<Value>),
     /// The lookup needs a small block.
     Small(Box<SmallRead>),
-    /// It needs a large one.
+    /// It needs a large one, or has to wait for a memtable's index.
     Large,
 }
 
@@ -45,8 +45,10 @@ impl Tree {
     pub fn probe(&self, family: ColumnFamily, key: &[u8]) -> Probe {
         let (view, key) = (self.0.view.borrow(), self.tree_key(family, key));
         let at = view.active.last_sequence();
-        if let Some(found) = view.get_in_memtables(family, &key, at) {
-            return Probe::Known(found);
+        match view.get_in_memtables(family, &key, at) {
+            InMemtables::Known(found) => return Probe::Known(found),
+            InMemtables::Unindexed(_) => return Probe::Large,
+            InMemtables::Absent => {}
         }
         match view.get_in_cached_blocks(family, &key, at) {
             Ok(found) => Probe::Known(found),

@@ -10,6 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::io;
 use std::path::PathBuf;
+use std::rc::Rc;
 
 /// A tree's directory.
 pub(crate) struct Files {
@@ -20,7 +21,7 @@ pub(crate) struct Files {
     /// The files are somebody else's, or nobody knows whose.
     given_up: Cell<bool>,
     /// The tree's watch. It is here because a table becomes obsolete when its last reader ends.
-    pub(crate) watch: Watch,
+    pub(crate) watch: Rc<Watch>,
 }
 
 impl Files {
@@ -30,7 +31,7 @@ impl Files {
             next: Cell::new(next),
             obsolete: RefCell::default(),
             given_up: Cell::new(false),
-            watch: Watch::default(),
+            watch: Rc::default(),
         }
     }
 

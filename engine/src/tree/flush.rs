@@ -25,7 +25,8 @@ impl Tree {
         if view.active.is_empty() {
             return;
         }
-        let active = Rc::new(Memtable::new(view.active.applied(), view.active.last_sequence()));
+        let active =
+            Rc::new(Memtable::new(self.applied(), self.last_sequence(), &self.0.files.watch));
         let rotated = std::iter::once(&view.active).chain(&view.rotated).cloned().collect();
         self.set_view(View { active, rotated, version: view.version.clone() });
     }

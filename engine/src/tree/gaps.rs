@@ -22,6 +22,8 @@ const GAPS_BYTES_MAX: usize = 128 << 10;
 /// The gaps of a tree.
 #[derive(Default)]
 pub(crate) struct Gaps {
+    /// Whether the list may have gaps. It spares other writes a cache miss.
+    has_any: Cell<bool>,
     /// An iterator keeps the list that it began with, so a change may have to copy it.
     list: RefCell<Rc<List>>,
     /// See [`Tree::take_awaited_mark`].
@@ -47,7 +49,7 @@ impl Gaps {
     /// Cuts the keys that a batch puts out of the gaps.
     #[inline]
     pub(super) fn note_batch(&self, batch: BatchView<'_>) {
-        if self.list.borrow().gaps.is_empty() {
+        if !self.has_any.get() {
             return;
         }
         for operation in &batch {
@@ -65,6 +67,7 @@ impl Gaps {
     /// Forgets all gaps.
     pub(super) fn clear(&self) {
         self.list.take();
+        self.has_any.set(false);
     }
 
     /// Forgets the gaps that no iterator has passed since the last call.
@@ -72,11 +75,13 @@ impl Gaps {
         let old = self.list.take();
         let gaps: Vec<_> = old.gaps.iter().filter(|gap| gap.is_used.take()).cloned().collect();
         let bytes = gaps.iter().map(|gap| gap.bytes()).sum();
+        self.has_any.set(!gaps.is_empty());
         self.list.replace(Rc::new(List { gaps, bytes }));
     }
 
     /// Adds a gap, and unites it with those that it touches.
     fn add(&self, mut start: Vec<u8>, mut end: Vec<u8>) {
+        self.has_any.set(true);
         let mut list = self.list.borrow_mut();
         let from = list.gaps.partition_point(|gap| gap.end < start);
         let to = list.gaps.partition_point(|gap| gap.start <= end);

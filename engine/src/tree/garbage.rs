@@ -90,14 +90,13 @@ impl Tree {
 
     /// The lowest mark from which on a table is mostly garbage, if there ever is one.
     pub fn next_garbage(&self) -> Option<u64> {
-        let next = self.0.view.borrow().version.next_garbage;
+        let next = self.0.next_garbage.get();
         (next < u64::MAX).then_some(next)
     }
 
     /// A mark has risen: tables may be mostly garbage now.
     pub(super) fn judge_garbage_at(&self, mark: u64) {
-        let version = &self.0.view.borrow().version;
-        if version.next_garbage <= mark {
+        if self.0.next_garbage.get() <= mark {
             self.forget_debt();
         }
     }

@@ -149,7 +149,7 @@ impl TreeIterator {
         let mut parts = Parts::default();
         for memtable in view.memtables() {
             memtable.collect_tombstones(family, &lower, &upper, &[at], &mut collected);
-            if let Some((first, last)) = memtable.key_range(family) {
+            if let Some((first, last)) = memtable.key_range(family, at) {
                 parts.add(
                     Source::Memtable(MemtableSource::new(memtable.clone(), family, at)),
                     &first,

@@ -5,9 +5,9 @@
 //! memtables, the filters, and the first table whose filter lets the key pass.
 
 use super::{Tree, View, visible};
-use crate::batch::{BatchView, Operation};
+use crate::batch::BatchView;
 use crate::cache::{BlockCache, RowKey, Rows};
-use crate::memtable::{Access, GROUP, Memtable, Newest, SMALL_BATCH};
+use crate::memtable::{GROUP, Memtable, Newest};
 use crate::table::{Search, Value, hash_key};
 use pinion_runtime::prefetch_all;
 use pinion_types::ColumnFamily;
@@ -48,24 +48,12 @@ pub fn get_many_cached<'a>(
     });
 }
 
-/// Prefetches what [`Tree::write`] of small batches looks at, each in its own tree. A larger batch
-/// is prefetched when it is written.
-pub fn touch_writes<'a>(writes: impl IntoIterator<Item = (&'a Tree, BatchView<'a>)>) {
-    let small = writes.into_iter().filter(|(_, batch)| batch.len() <= SMALL_BATCH);
-    let keys = small.flat_map(|(tree, batch)| {
-        batch.iter().filter_map(move |operation| match operation {
-            Operation::Put { family, key, .. } | Operation::Delete { family, key } => {
-                Some(Get { tree, family, key })
-            }
-            Operation::DeleteRange { .. } => None,
-        })
-    });
-    in_groups(keys, |group| touch_memtables(group, &views_of(group), Access::Insert));
-}
+/// A hint that these batches are written next. It does nothing: a write searches nothing.
+pub fn touch_writes<'a>(_writes: impl IntoIterator<Item = (&'a Tree, BatchView<'a>)>) {}
 
 /// Prefetches what [`Tree::get_cached`] of these keys looks at in the newest memtables.
 pub fn touch_gets<'a>(gets: impl IntoIterator<Item = Get<'a>>) {
-    in_groups(gets.into_iter(), |group| touch_memtables(group, &views_of(group), Access::Read));
+    in_groups(gets.into_iter(), |group| touch_memtables(group, &views_of(group)));
 }
 
 fn in_groups<'a>(gets: impl Iterator<Item = Get<'a>>, mut each: impl FnMut(&[Get<'a>])) {
@@ -143,11 +131,11 @@ fn views_of<'a>(gets: &[Get<'a>]) -> Views<'a> {
     views
 }
 
-fn touch_memtables(gets: &[Get<'_>], views: &Views<'_>, access: Access) {
+fn touch_memtables(gets: &[Get<'_>], views: &Views<'_>) {
     // A single key has no other to wait with.
     if gets.len() > 1 {
         let keys = gets.iter().zip(views.iter().flatten());
-        Memtable::touch_many(keys.map(|(get, view)| (&*view.active, get.family, get.key)), access);
+        Memtable::touch_many(keys.map(|(get, view)| (&*view.active, get.family, get.key)));
     }
 }
 
@@ -177,7 +165,7 @@ impl Outcome<'_> {
 
 /// Looks up a group in its trees.
 fn search<'a>(gets: &[Get<'_>], views: &'a Views<'_>) -> Vec<Outcome<'a>> {
-    touch_memtables(gets, views, Access::Read);
+    touch_memtables(gets, views);
     let mut tree_keys = Vec::with_capacity(gets.iter().map(|get| 1 + get.key.len()).sum());
     for get in gets {
         tree_keys.push(get.family.as_byte());
@@ -191,6 +179,7 @@ fn search<'a>(gets: &[Get<'_>], views: &'a Views<'_>) -> Vec<Outcome<'a>> {
         outcomes.push(match view.memtables().find_map(|memtable| memtable.newest(family, key)) {
             Some(Newest::Value(value)) => Outcome::InMemtable(value),
             Some(Newest::Deleted) => Outcome::Absent,
+            Some(Newest::Unknown) => Outcome::Unknown,
             None => {
                 let (place, hash) = (outcomes.len(), hash_key(key));
                 prefetch_all(view.version.family(family));

@@ -23,7 +23,7 @@ impl RowOwners {
 
     /// Invalidates the rows that a batch changes.
     pub(super) fn invalidate(&self, batch: BatchView<'_>, cache: &BlockCache) {
-        if self.0.iter().all(|owner| owner.get().is_none()) {
+        if self.0.iter().all(|owner| owner.get().is_none()) || !cache.has_rows() {
             return;
         }
         for operation in &batch {

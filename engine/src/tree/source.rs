@@ -5,7 +5,7 @@
 
 use super::version::Tables;
 use crate::Error;
-use crate::memtable::{Memtable, MemtableIterator};
+use crate::memtable::{FlushCursor, Memtable, MemtableIterator};
 use crate::table::{EntryRef, ReadOptions, TableIterator};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
@@ -15,6 +15,8 @@ use std::rc::Rc;
 pub(crate) enum Source {
     /// A memtable's entries up to a sequence.
     Memtable(MemtableSource),
+    /// All entries of a rotated memtable. It stands at the first one, and only steps forward.
+    Flush(Box<FlushCursor>),
     /// Tables' entries.
     Tables(Box<TablesSource>),
 }
@@ -27,16 +29,11 @@ pub(crate) enum Direction {
 }
 
 impl Source {
-    /// All entries of one family of a memtable that is written to no more.
-    pub(crate) fn memtable(memtable: Rc<Memtable>, family: ColumnFamily) -> Self {
-        let source = MemtableSource::new(memtable, family, u64::MAX);
-        Self::Memtable(MemtableSource { has_all_versions: true, ..source })
-    }
-
     #[inline]
     pub(crate) fn is_valid(&self) -> bool {
         match self {
             Self::Memtable(source) => source.iterator.is_valid(),
+            Self::Flush(cursor) => cursor.is_valid(),
             Self::Tables(source) => source.valid,
         }
     }
@@ -46,6 +43,7 @@ impl Source {
     pub(crate) fn entry(&self) -> EntryRef<'_> {
         match self {
             Self::Memtable(source) => source.iterator.entry(),
+            Self::Flush(cursor) => cursor.entry(),
             Self::Tables(source) => source.entry(),
         }
     }
@@ -54,6 +52,7 @@ impl Source {
     pub(crate) fn largest_sequence(&self) -> u64 {
         match self {
             Self::Memtable(source) => source.at,
+            Self::Flush(_) => u64::MAX,
             Self::Tables(source) => source.largest_sequence,
         }
     }
@@ -64,6 +63,10 @@ impl Source {
         match self {
             Self::Memtable(source) => {
                 source.step(direction);
+                true
+            }
+            Self::Flush(cursor) => {
+                cursor.step();
                 true
             }
             Self::Tables(source) => source.try_step(direction),
@@ -77,6 +80,10 @@ impl Source {
                 source.step(direction);
                 Ok(())
             }
+            Self::Flush(cursor) => {
+                cursor.step();
+                Ok(())
+            }
             Self::Tables(source) => source.step(direction).await,
         }
     }
@@ -85,8 +92,13 @@ impl Source {
     pub(crate) async fn seek(&mut self, key: &[u8], sequence: u64) -> Result<(), Error> {
         match self {
             Self::Memtable(source) => {
+                source.iterator.catch_up(source.at).await;
                 source.iterator.seek(key, sequence);
                 source.skip_invisible(Direction::Forward);
+                Ok(())
+            }
+            Self::Flush(_) => {
+                assert!(key.is_empty(), "a flush reads from the beginning");
                 Ok(())
             }
             Self::Tables(source) => source.seek(key, sequence).await,
@@ -97,10 +109,12 @@ impl Source {
     pub(crate) async fn seek_before(&mut self, key: &[u8]) -> Result<(), Error> {
         match self {
             Self::Memtable(source) => {
+                source.iterator.catch_up(source.at).await;
                 source.iterator.seek_before(key, u64::MAX);
                 source.skip_invisible(Direction::Backward);
                 Ok(())
             }
+            Self::Flush(_) => unreachable!("a flush reads forward"),
             Self::Tables(source) => source.seek_before(key).await,
         }
     }
@@ -111,20 +125,17 @@ impl Source {
 pub(crate) struct MemtableSource {
     iterator: MemtableIterator,
     at: u64,
-    /// Whether a step forward goes to a key's older versions too. Only a flush needs them.
-    has_all_versions: bool,
 }
 
 impl MemtableSource {
     /// The source of a reader at the sequence `at`.
     pub(crate) fn new(memtable: Rc<Memtable>, family: ColumnFamily, at: u64) -> Self {
-        Self { iterator: MemtableIterator::new(memtable, family), at, has_all_versions: false }
+        Self { iterator: MemtableIterator::new(memtable, family), at }
     }
 
     #[inline]
     fn step(&mut self, direction: Direction) {
         match direction {
-            Direction::Forward if self.has_all_versions => self.iterator.next(),
             Direction::Forward => self.iterator.next_key(),
             Direction::Backward => self.iterator.previous(),
         }

@@ -6,11 +6,11 @@ mod gaps;
 mod many;
 mod model;
 mod promises;
+mod tails;
 mod tiers;
 
 use super::{
     EditSink, Get, IterOptions, Tree, TreeEnv, TreeIterator, TreeOptions, get_many_cached,
-    touch_writes,
 };
 use crate::Error;
 use crate::batch::WriteBatch;
@@ -94,7 +94,6 @@ impl Fixture {
 
     fn write(&mut self, batch: &WriteBatch) {
         self.index += 1;
-        touch_writes([(&self.tree, batch.view()); 2]);
         self.tree.write(batch, (LogIndex(self.index), Term(1)));
     }
 

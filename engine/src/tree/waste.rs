@@ -151,10 +151,10 @@ impl Tree {
         let is_versioned = |key: &[u8]| {
             self.0.env.filter.as_ref().is_some_and(|filter| filter.deletes_by_put(&key[1..]))
         };
-        let mut ranges =
-            ColumnFamily::ALL.into_iter().filter_map(|family| view.active.key_range(family));
+        let mut keys =
+            ColumnFamily::ALL.into_iter().filter_map(|family| view.active.oldest_key(family));
         self.has_unflushed_deletions()
-            || ranges.any(|(first, _)| is_versioned(&first))
+            || keys.any(|key| is_versioned(&key))
             || view.version.tables().any(|table| {
                 table.reference.meta.tombstones > 0
                     || !table.tombstones.is_empty()

@@ -28,36 +28,31 @@ impl<'a> Descent<'a> {
         index: &'a Index,
         arena: &'a Arena,
         key: &'a [u8],
-        access: Access,
     ) -> Option<Self> {
-        let last = index.last?;
+        index.last?;
         prefetch_all(index.common.as_slice());
-        if matches!(access, Access::Insert) {
-            arena.touch_key(last);
-            arena.touch_end();
-        }
         let (node, children) = touch_node(index, index.root, index.height);
         Some(Self { index, arena, key, node, children, height: index.height, prefix: 0 })
     }
 
     /// Takes all descents to their ends.
-    pub(in crate::memtable) fn run(descents: &mut [Option<Self>], access: Access) {
+    pub(in crate::memtable) fn run(descents: &mut [Option<Self>]) {
         while descents.iter().any(Option::is_some) {
-            for Self { node, key, height, prefix, .. } in descents.iter_mut().flatten() {
+            for Self { node, key, prefix, .. } in descents.iter_mut().flatten() {
                 *prefix = prefix_of(key, node.skip - 1);
-                node.touch_runs(*prefix, if *height == 0 { access } else { Access::Read });
+                node.touch_runs(*prefix, Access::Read);
             }
             for descent in &mut *descents {
-                descent.take_if(|descent| !descent.step(access));
+                descent.take_if(|descent| !descent.step());
             }
         }
     }
 
     /// Goes down one level; `false` at the end.
     #[inline]
-    fn step(&mut self, access: Access) -> bool {
+    fn step(&mut self) -> bool {
         let Some(height) = self.height.checked_sub(1) else {
-            self.node.touch_entry(self.arena, self.prefix, access);
+            self.node.touch_entry(self.arena, self.prefix, Access::Read);
             return false;
         };
         let child = self.children[self.node.first_from(self.prefix)];

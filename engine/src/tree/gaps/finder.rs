@@ -52,7 +52,7 @@ impl Finder {
     /// For an iterator over the tree as it is now.
     pub(in crate::tree) fn new(tree: &Tree, family: ColumnFamily) -> Self {
         let active = tree.0.view.borrow().active.clone();
-        let position = active.write_position();
+        let position = active.write_position(family);
         let mut finder = Self::disabled(family);
         finder.tree = Rc::downgrade(&tree.0);
         finder.filter.clone_from(&tree.0.env.filter);
@@ -157,7 +157,7 @@ impl Finder {
         for (start, end) in self.found.drain(..) {
             gaps.add(start, end);
         }
-        memtable.puts_since(*position, |key| gaps.cut(key[0], &key[1..]));
+        memtable.puts_since(self.family, *position, |key| gaps.cut(key[0], &key[1..]));
     }
 }
 

@@ -42,6 +42,7 @@ struct Seen {
     range_deletes: u64,
     levels_max: usize,
     steps_with_gaps: u64,
+    bursts: u64,
 }
 
 struct Run {
@@ -54,6 +55,8 @@ struct Run {
     iterators: Vec<OpenIterator>,
     /// Batches that no flush has put into tables yet, with their index.
     unflushed: Vec<(u64, WriteBatch)>,
+    /// Whether writes come in bursts and no lookups follow a step, so that indexes fall behind.
+    has_bursts: bool,
     seen: Seen,
 }
 
@@ -319,6 +322,12 @@ impl Run {
             assert_eq!(*index, fixture.index + 1);
             fixture.write(batch);
         }
+        if !self.has_bursts {
+            // `check_many_gets` expects that only blocks make a lookup wait.
+            for family in ColumnFamily::ALL {
+                fixture.tree.get(family, b"").await.unwrap();
+            }
+        }
         self.seen.reopens += 1;
         Self { fixture, ..self }
     }
@@ -355,7 +364,12 @@ impl Run {
             98 if self.numbers.below(4) == 0 => return self.reopen().await,
             _ => {}
         }
-        self.check_many_gets();
+        if !self.has_bursts {
+            self.check_many_gets();
+        } else if self.numbers.below(40) == 0 {
+            (0..self.numbers.below(500)).for_each(|_| self.write());
+            self.seen.bursts += 1;
+        }
         self.seen.steps_with_gaps += u64::from(self.fixture.tree.0.gaps.count() > 0);
         let shape = self.fixture.shape();
         self.seen.levels_max =
@@ -364,7 +378,7 @@ impl Run {
     }
 }
 
-async fn run(directory: PathBuf, seed: u64, steps: u64) -> Seen {
+async fn run(directory: PathBuf, seed: u64, steps: u64, has_bursts: bool) -> Seen {
     let options = if seed.is_multiple_of(2) { tiny() } else { deep() };
     let fixture = Fixture::new(directory, options).await;
     let mut run = Run {
@@ -376,6 +390,7 @@ async fn run(directory: PathBuf, seed: u64, steps: u64) -> Seen {
         snapshots: Vec::new(),
         iterators: Vec::new(),
         unflushed: Vec::new(),
+        has_bursts,
         seen: Seen::default(),
     };
     for _ in 0..steps {
@@ -400,7 +415,7 @@ async fn run(directory: PathBuf, seed: u64, steps: u64) -> Seen {
 fn a_tree_is_what_a_map_is() {
     let mut seen = Seen::default();
     for seed in 0..24 {
-        let one = simulated(seed, |directory| run(directory, seed, 600));
+        let one = simulated(seed, |directory| run(directory, seed, 600, false));
         seen.flushes += one.flushes;
         seen.compactions += one.compactions;
         seen.steps += one.steps;
@@ -415,4 +430,10 @@ fn a_tree_is_what_a_map_is() {
         "everything happened"
     );
     assert!(seen.steps_with_gaps > 100, "{} steps had gaps", seen.steps_with_gaps);
+}
+
+#[test]
+fn a_tree_is_what_a_map_is_after_bursts_of_writes() {
+    let bursts = |seed| simulated(seed, |directory| run(directory, seed, 300, true)).bursts;
+    assert!((0..8).map(bursts).sum::<u64>() > 30);
 }

@@ -1,0 +1,68 @@
+//! Brings a family's index up to date for a reader.
+//!
+//! A reader indexes a short tail itself. For a long one it waits, while one task of the memtable
+//! indexes in slices. That task ends at the writes that were there when it began, so later writes
+//! cannot starve a reader. It does not depend on any reader, which may be dropped or not polled.
+
+use super::family::SHORT_TAIL_MAX;
+use super::{GROUP, Memtable, place_of};
+use pinion_runtime::{Lane, should_yield, spawn_in, yield_now};
+use pinion_types::ColumnFamily;
+use std::rc::Rc;
+
+impl Memtable {
+    /// Prepares a family for reads at the sequence `at`; `false` asks for
+    /// [`catch_up`](Self::catch_up).
+    #[inline]
+    pub(crate) fn try_catch_up(&self, family: ColumnFamily, at: u64) -> bool {
+        self.family(family).borrow().is_settled() || self.index_short_tail(family, at)
+    }
+
+    /// Prepares a family for reads at `at`, the sequence of a write that was made.
+    pub(crate) async fn catch_up(self: &Rc<Self>, family: ColumnFamily, at: u64) {
+        while !self.try_catch_up(family, at) {
+            let turn = self.indexing[place_of(family)].get_or_init(Rc::default).take().await;
+            if self.try_catch_up(family, at) {
+                return;
+            }
+            let memtable = self.clone();
+            spawn_in(Lane::Latency, async move {
+                memtable.index_in_slices(family).await;
+                drop(turn);
+            });
+        }
+    }
+
+    /// Indexes what was written to a family so far.
+    pub(super) async fn index_in_slices(&self, family: ColumnFamily) {
+        let at = self.last_sequence();
+        while !self.family(family).borrow().is_indexed(at) {
+            self.family(family).borrow_mut().index_step();
+            self.count_bytes();
+            if should_yield() {
+                yield_now().await;
+            }
+        }
+    }
+
+    fn index_short_tail(&self, family: ColumnFamily, at: u64) -> bool {
+        let mut family = self.family(family).borrow_mut();
+        family.note_read();
+        if family.is_indexed(at) {
+            return true;
+        }
+        // One task may read many trees, so their short tails add up.
+        if family.tail_work() > SHORT_TAIL_MAX || (family.tail_work() > GROUP && should_yield()) {
+            return false;
+        }
+        let nodes = family.index.nodes();
+        while family.tail_work() > 0 {
+            family.index_step();
+        }
+        if family.index.nodes() != nodes {
+            drop(family);
+            self.count_bytes();
+        }
+        true
+    }
+}
