@@ -22,7 +22,8 @@ impl Memtable {
     pub(crate) async fn catch_up(self: &Rc<Self>, family: ColumnFamily, at: u64) {
         while !self.try_catch_up(family, at) {
             let turn = self.indexing[place_of(family)].get_or_init(Rc::default).take().await;
-            if self.try_catch_up(family, at) {
+            // Outside a core no slice ends, so a tree needs no task there.
+            if self.index_for_a_slice(family, at) {
                 return;
             }
             let memtable = self.clone();
@@ -36,13 +37,21 @@ impl Memtable {
     /// Indexes what was written to a family so far.
     pub(super) async fn index_in_slices(&self, family: ColumnFamily) {
         let at = self.last_sequence();
+        while !self.index_for_a_slice(family, at) {
+            yield_now().await;
+        }
+    }
+
+    /// Indexes up to the sequence `at`; `false` if the task should yield first.
+    fn index_for_a_slice(&self, family: ColumnFamily, at: u64) -> bool {
         while !self.family(family).borrow().is_indexed(at) {
             self.family(family).borrow_mut().index_step();
             self.count_bytes();
             if should_yield() {
-                yield_now().await;
+                return false;
             }
         }
+        true
     }
 
     fn index_short_tail(&self, family: ColumnFamily, at: u64) -> bool {

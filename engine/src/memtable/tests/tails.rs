@@ -69,6 +69,14 @@ fn a_tail_is_indexed_while_it_grows() {
 }
 
 #[test]
+fn a_long_tail_is_indexed_outside_a_core() {
+    let memtable = memtable();
+    (0..2000u32).for_each(|number| append(&memtable, &number.to_le_bytes(), b"value"));
+    futures_util::FutureExt::now_or_never(memtable.catch_up(Default, 2000)).unwrap();
+    assert_eq!(value_at(&memtable, &[0; 4], 2000).unwrap(), b"value");
+}
+
+#[test]
 fn versions_of_a_key_behind_a_full_leaf_share_leaves() {
     let memtable = memtable();
     (0..node::FANOUT).for_each(|number| put(&memtable, &number.to_be_bytes(), b""));
