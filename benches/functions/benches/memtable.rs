@@ -55,6 +55,12 @@ fn fill(tree: Tree, keys: u64, versions: u64) -> Tree {
     tree
 }
 
+/// The first read indexes the memtable.
+fn indexed(tree: Tree) -> Tree {
+    futures_util::FutureExt::now_or_never(tree.get(ColumnFamily::Default, b"")).unwrap().unwrap();
+    tree
+}
+
 /// A stored raw key.
 fn name(number: u64) -> [u8; 20] {
     let mut name = *b"r0000000000000000000";
@@ -66,7 +72,7 @@ fn name(number: u64) -> [u8; 20] {
 fn lookups(criterion: &mut Criterion<ProcessorTime>) {
     let mut group = criterion.benchmark_group("memtable");
     for (keys, versions) in [(100_000, 1), (100_000, 5), (500_000, 1)] {
-        let tree = LazyCell::new(|| fill(empty_tree(), keys, versions));
+        let tree = LazyCell::new(|| indexed(fill(empty_tree(), keys, versions)));
         let probes = LazyCell::new(|| {
             (0..PROBES).map(|number| name(scattered(number) % keys)).collect::<Vec<_>>()
         });
