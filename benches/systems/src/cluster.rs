@@ -1,11 +1,11 @@
 //! Clusters in which the keys of `pinion bench` are split into equal regions, with spread leaders.
 
-use super::load::Interface;
+use super::load::{Client, Interface};
 use crate::server::{Server, fresh};
-use crate::{shell, stores};
-use anyhow::Result;
+use crate::{metrics, shell, stores};
+use anyhow::{Context, Result};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -21,6 +21,8 @@ pub(super) struct Cluster {
     pinion: PathBuf,
     pub(super) servers: Vec<Server>,
     pub(super) addresses: Vec<String>,
+    /// Empty if the stores have no status ports.
+    status_addresses: Vec<String>,
 }
 
 impl Cluster {
@@ -41,9 +43,35 @@ impl Cluster {
         Ok(Self::of(pinion, stores::start_with(pinion, directory, store_count, &flags)?))
     }
 
+    /// The same with a status port on each store, so that clients count the flushes.
+    pub(super) fn start_with_status(
+        pinion: &Path,
+        directory: &Path,
+        store_count: usize,
+        flags: &[&str],
+    ) -> Result<Self> {
+        fresh(directory)?;
+        let (mut started, mut status_addresses) = (Vec::<stores::Store>::new(), Vec::new());
+        for store in 0..store_count {
+            let (status, data) = (metrics::free_address()?, directory.join(store.to_string()));
+            let flags = [&["--log-level", "error", "--status", &status], flags].concat();
+            let first = started.first().map(|(_, address)| address.as_str());
+            started.push(stores::start_one(pinion, &data, first, &flags)?);
+            status_addresses.push(status);
+        }
+        stores::wait_until_whole(pinion, &started[0].1, store_count)?;
+        Ok(Self { status_addresses, ..Self::of(pinion, started) })
+    }
+
     pub(super) fn of(pinion: &Path, stores: Vec<stores::Store>) -> Self {
         let (servers, addresses) = stores.into_iter().unzip();
-        Self { pinion: pinion.to_owned(), servers, addresses }
+        Self { pinion: pinion.to_owned(), servers, addresses, status_addresses: Vec::new() }
+    }
+
+    /// `pinion` as a client of all stores.
+    pub(super) fn client(&self, pinion: &Path, keys: u64) -> Client {
+        let status_addresses = self.status_addresses.clone();
+        Client { status_addresses, ..Client::new(pinion, &self.addresses.join(","), keys) }
     }
 
     /// Splits the keys of one interface into `count` regions, and spreads their leaders.
@@ -77,6 +105,38 @@ impl Cluster {
     /// All regions, in the order of their keys. The first one is the system region.
     pub(super) fn regions(&self) -> Result<Vec<Value>> {
         stores::regions(&self.pinion, &self.addresses.join(","))
+    }
+
+    /// Lets each store lead one region of an interface, if there are as many of them as stores.
+    /// [`Self::settle`] does not ensure that, because it also counts the idle regions.
+    pub(super) fn give_each_store_one(&self, interface: Interface) -> Result<()> {
+        let leaders = self.leaders(interface)?;
+        let stores: BTreeSet<_> = leaders.iter().map(|(_, store)| store).collect();
+        if leaders.len() == self.servers.len() && stores.len() < leaders.len() {
+            for (&(region, _), store) in leaders.iter().zip(1..) {
+                self.transfer_leader(region, store)?;
+            }
+        }
+        Ok(())
+    }
+
+    /// The id of each region of an interface, and the store that leads it.
+    pub(super) fn leaders(&self, interface: Interface) -> Result<Vec<(u64, u64)>> {
+        // The first byte of a stored key names its interface.
+        let prefix = match interface {
+            Interface::Raw => "72",
+            Interface::Txn => "78",
+        };
+        let belongs = |it: &Value| it["start"].as_str().is_some_and(|hex| hex.starts_with(prefix));
+        let regions = self.regions()?.into_iter().filter(belongs);
+        let leaders = regions.map(|it| it["id"].as_u64().zip(it["leader_store"].as_u64()));
+        leaders.collect::<Option<_>>().context("a region has no leader")
+    }
+
+    /// Waits until the region's peer on `store` is elected.
+    pub(super) fn transfer_leader(&self, region: u64, store: u64) -> Result<()> {
+        let ids = [region, store].map(|id| id.to_string());
+        shell::output(self.command("transfer-leader", Interface::Raw).args(ids)).map(drop)
     }
 
     fn command(&self, name: &str, interface: Interface) -> Command {

@@ -21,6 +21,8 @@ pub(super) struct Cost {
     pub(super) max_us: f64,
     /// Operations whose callers gave up.
     pub(super) errors: f64,
+    /// The fewest flushes of any store, or the rewrites of a log, if they were counted.
+    pub(super) flushes: Option<f64>,
     pub(super) usage: Usage,
 }
 
@@ -51,7 +53,7 @@ impl Cost {
         let [p50_us, p99_us, tail, max_us] = ["p50", "p99", "p99.9", "max"]
             .map(|name| kinds.values().filter_map(|it| it[name].as_f64()).fold(f64::NAN, f64::max));
         let errors = line["errors"].as_f64().unwrap_or_default();
-        Ok(Self { rate, p50_us, p99_us, p999_us: tail, max_us, errors, usage: Usage::default() })
+        Ok(Self { rate, p50_us, p99_us, p999_us: tail, max_us, errors, ..Self::default() })
     }
 
     /// Runs a client. The counters of `servers` and of the device with `data` are read after the

@@ -9,7 +9,7 @@ use super::regions::{Filled, Row};
 use super::rounds::{RoundsArguments, System, Systems};
 use super::stock::{Library, Stock, StockArguments};
 use crate::server::Server;
-use anyhow::Result;
+use anyhow::{Result, ensure};
 use clap::Args;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -38,6 +38,10 @@ pub(crate) struct GatewayArguments {
 
 pub(super) fn run(arguments: &GatewayArguments) -> Result<()> {
     let chosen: Vec<_> = arguments.rows.iter().map(|row| row.load()).collect();
+    let known = [Row::Get, Row::Put, Row::BatchGet, Row::BatchPut, Row::Transfer].map(Row::load);
+    for load in &chosen {
+        ensure!(known.contains(load), "only `bench regions` has this row: {load}");
+    }
     let (pinion, stock) = (arguments.rounds.program()?, arguments.stock.clients(&chosen)?);
     let [get, put, batch, transfer] =
         [Row::Get, Row::Put, Row::BatchGet, Row::Transfer].map(Row::load);

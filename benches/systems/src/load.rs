@@ -1,11 +1,13 @@
-//! Loads with uniform keys, and `pinion bench` as their client.
+//! Loads, and `pinion bench` as their client.
 
 use super::cost::Cost;
+use super::metrics::count_flushes;
 use super::reports;
 use super::usage::processor_time;
 use crate::server::{Server, pinned};
 use crate::shell;
 use anyhow::Result;
+use std::panic::resume_unwind;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::thread::sleep;
@@ -40,6 +42,9 @@ pub(super) enum Operation {
     Get,
     Put,
     Transfer,
+    /// YCSB's workload `a`: half gets, half puts.
+    Mixed,
+    Scan,
 }
 
 impl Operation {
@@ -49,7 +54,13 @@ impl Operation {
             Self::Get => "get",
             Self::Put => "put",
             Self::Transfer => "transfer",
+            Self::Mixed => "a",
+            Self::Scan => "scan",
         }
+    }
+
+    pub(super) fn writes(self) -> bool {
+        !matches!(self, Self::Get | Self::Scan)
     }
 }
 
@@ -63,15 +74,27 @@ pub(super) struct Load {
     pub(super) batch: u32,
     /// Operations a second of an open loop.
     pub(super) rate: Option<u32>,
+    /// Otherwise the keys are uniform.
+    pub(super) is_zipfian: bool,
+    /// Whether only a stock client makes this load, through one store of a cluster.
+    pub(super) is_stock: bool,
 }
 
 impl Load {
     pub(super) fn single(operation: Operation, connections: u32, depth: u32) -> Self {
-        Self { operation, connections, depth, batch: 1, rate: None }
+        Self {
+            operation,
+            connections,
+            depth,
+            batch: 1,
+            rate: None,
+            is_zipfian: false,
+            is_stock: false,
+        }
     }
 
     pub(super) fn batched(operation: Operation) -> Self {
-        Self { operation, connections: 16, depth: 1, batch: 32, rate: None }
+        Self { batch: 32, ..Self::single(operation, 16, 1) }
     }
 
     pub(super) fn interface(self) -> Interface {
@@ -95,6 +118,12 @@ impl std::fmt::Display for Load {
         if self.batch > 1 {
             write!(f, ", batches of {}", self.batch)?;
         }
+        if self.is_zipfian {
+            write!(f, ", zipfian")?;
+        }
+        if self.is_stock {
+            write!(f, ", stock client")?;
+        }
         self.rate.map_or(Ok(()), |rate| write!(f, ", open loop of {rate} a second"))
     }
 }
@@ -115,6 +144,8 @@ pub(super) struct Client {
     pub(super) reports: Option<(&'static str, String)>,
     /// A folder on the device whose requests are counted.
     pub(super) data: Option<PathBuf>,
+    /// The status ports of the stores whose flushes are counted.
+    pub(super) status_addresses: Vec<String>,
 }
 
 impl Client {
@@ -137,7 +168,8 @@ impl Client {
     pub(super) fn measure(&self, load: Load, time: Duration, servers: &[Server]) -> Result<Cost> {
         let (keys, name) = (load.interface().name(), load.operation.name());
         let line = format!("{keys} --workload {name} {} --batch {}", load.callers(), load.batch);
-        self.run(&line, time, servers)
+        let distribution = if load.is_zipfian { " --distribution zipfian" } else { "" };
+        self.run(&(line + distribution), time, servers)
     }
 
     /// Measures the load that these arguments of `pinion bench` make.
@@ -147,7 +179,16 @@ impl Client {
         command.args(["--no-load", "--seed", &fastrand::u32(..).to_string()]);
         command.args(["--warmup", &format!("{}ms", self.warmup.as_millis())]);
         command.args(["--duration", &format!("{}ms", time.as_millis())]);
-        Cost::of(&mut command, [self.warmup, time], servers, self.data.as_deref())
+        std::thread::scope(|scope| {
+            // A busy store answers late, which must not delay the readings of processor time.
+            let counting = scope.spawn(|| {
+                sleep(self.warmup);
+                count_flushes(&self.status_addresses, || sleep(time))
+            });
+            let cost = Cost::of(&mut command, [self.warmup, time], servers, self.data.as_deref())?;
+            let ((), flushes) = counting.join().unwrap_or_else(|panic| resume_unwind(panic))?;
+            Ok(Cost { flushes, ..cost })
+        })
     }
 
     pub(super) fn command(&self, line: &str) -> Result<Command> {
@@ -155,7 +196,10 @@ impl Client {
             self.cpu.map_or_else(|| Command::new(&self.pinion), |cpu| pinned(cpu, &self.pinion));
         let words: Vec<_> = line.split(' ').collect();
         command.arg("bench").args(&words).args(&self.flags).args(["--connect", &self.address]);
-        command.args(["--output", "json", "--distribution", "uniform"]);
+        command.args(["--output", "json"]);
+        if !words.contains(&"--distribution") {
+            command.args(["--distribution", "uniform"]);
+        }
         command.args(["--records", &self.keys.to_string()]);
         command.args(["--value-size", &self.value_bytes.to_string()]);
         if let Some((benchmark, label)) = &self.reports {

@@ -11,11 +11,13 @@ mod cores;
 mod cost;
 mod dist;
 mod etcd;
+mod flushes;
 mod gateway;
 mod idle_regions;
 mod join;
 mod load;
 mod memory;
+mod metrics;
 mod overwrite;
 mod postgres;
 mod postgres_server;
@@ -81,7 +83,7 @@ enum Bench {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<String>,
     },
-    /// The same keys in 1, 64 and 1,024 regions of three stores: processor time of an operation
+    /// The same keys in 1 to 1,024 regions of three stores: processor time of an operation
     Regions(regions::RegionsArguments),
     /// Calls through one store, from Rust and from C++, and the portable machine, in 64 regions
     Gateway(gateway::GatewayArguments),
@@ -123,7 +125,7 @@ enum Bench {
     Watch(watch::WatchArguments),
     /// What TLS and a role with a prefix add to a store's processor time
     Tls(tls::TlsArguments),
-    /// Loads that depend on the runtime, beside an earlier program; and reads that ask a quorum
+    /// Loads that depend on the runtime, beside an earlier program; quorum reads; and stalls
     Runtime(runtime::RuntimeArguments),
     /// The micro-benchmarks of the workspace: the same as `cargo bench`
     Criterion {

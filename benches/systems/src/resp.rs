@@ -17,6 +17,8 @@ use std::time::{Duration, Instant};
 const KEY_PREFIX: &str = "user0000";
 /// Pairs in one command while the keys are written first.
 const FILL_BATCH: u64 = 1000;
+/// Their values are slices of random letters at so many offsets, so that blocks do not compress.
+const FILL_OFFSETS: usize = 1 << 20;
 /// How many times more commands a counted load gets that sends them in batches.
 const BATCHED_TIMES: u32 = 8;
 
@@ -46,18 +48,25 @@ impl Product {
         };
         let server = prefix.join("bin").join(package);
         let name = format!("{self:?} {}", setup::version(&server)?);
-        Ok(Installed { product: self, server, name })
+        Ok(Installed { product: self, server, name, rewrites_log: false })
     }
 }
 
+#[derive(Clone)]
 pub(super) struct Installed {
-    product: Product,
+    pub(super) product: Product,
     server: PathBuf,
     /// The product and its version.
     pub(super) name: String,
+    pub(super) rewrites_log: bool,
 }
 
 impl Installed {
+    /// The same server with its default: a child rewrites the log whenever that has doubled.
+    pub(super) fn with_rewrites(&self) -> Self {
+        Self { name: format!("{} with rewrites", self.name), rewrites_log: true, ..self.clone() }
+    }
+
     /// Another program of the same package.
     pub(super) fn tool(&self, name: &str) -> PathBuf {
         self.server.with_file_name(name)
@@ -74,7 +83,10 @@ impl Installed {
             command.args(["--rocksdb.write_options.sync", "yes"]);
         } else {
             command.args(["--appendonly", "yes", "--appendfsync", "always"]);
-            command.args(["--save", "", "--auto-aof-rewrite-percentage", "0"]);
+            command.args(["--save", ""]);
+            if !self.rewrites_log {
+                command.args(["--auto-aof-rewrite-percentage", "0"]);
+            }
         }
         let server = Server::spawn(command.stdout(Stdio::null()))?;
         stores::wait(&format!("{} serves", self.name), || connect(&port).is_ok())?;
@@ -106,19 +118,20 @@ pub(super) struct Client {
     pub(super) caller: Caller,
     /// The server's folder.
     pub(super) data: PathBuf,
+    pub(super) rewrites_log: bool,
 }
 
 impl Client {
     /// Writes every key once. The random keys of redis-benchmark would leave some out.
     pub(super) fn fill(&self) -> Result<()> {
         let mut stream = BufReader::new(connect(&self.port)?);
+        let letters = random_letters(FILL_OFFSETS + VALUE_BYTES);
         for first in (0..self.keys).step_by(FILL_BATCH.try_into()?) {
             let count = FILL_BATCH.min(self.keys - first);
             let mut command = format!("*{}\r\n$4\r\nMSET\r\n", 1 + 2 * count).into_bytes();
             for key in first..first + count {
-                for word in [format!("{KEY_PREFIX}{key:012}"), value()] {
-                    write!(command, "${}\r\n{word}\r\n", word.len())?;
-                }
+                let value = &letters[fastrand::usize(..FILL_OFFSETS)..][..VALUE_BYTES];
+                write!(command, "$20\r\n{KEY_PREFIX}{key:012}\r\n${VALUE_BYTES}\r\n{value}\r\n")?;
             }
             stream.get_mut().write_all(&command)?;
             let mut reply = String::new();
@@ -171,12 +184,26 @@ impl Client {
         command.args(["-c", &load.connections.to_string(), "-P", &load.depth.to_string()]);
         command.args(["-n", &(turns * load.connections * load.depth).to_string()]);
         command.args(words(load).context("the protocol has no such command")?);
-        let before = processor_time(server.id())?;
+        let before = self.usage(server)?;
         let printed = output(&mut command)?;
-        let spent = processor_time(server.id())?.saturating_sub(before);
+        let after = self.usage(server)?;
         let rate = redis_rate(&printed).context(format!("redis-benchmark printed: {printed}"))?;
         let operations = f64::from(turns) * f64::from(load.connections * load.depth * load.batch);
-        Ok(Cost::new(rate * f64::from(load.batch), spent.as_secs_f64() * 1e6 / operations))
+        let cost = Cost::new(rate * f64::from(load.batch), (after.0 - before.0) * 1e6 / operations);
+        Ok(Cost { flushes: self.rewrites_log.then_some(after.1 - before.1), ..cost })
+    }
+
+    /// The server's seconds of processor time so far, and the rewrites that it has begun.
+    fn usage(&self, server: &Server) -> Result<(f64, f64)> {
+        if !self.rewrites_log {
+            return Ok((processor_time(server.id())?.as_secs_f64(), 0.0));
+        }
+        let mut stream = connect(&self.port)?;
+        stream.write_all(b"INFO persistence\r\nQUIT\r\n")?;
+        let info = std::io::read_to_string(stream)?;
+        let rewrites = info.lines().find_map(|line| line.strip_prefix("aof_rewrites:"));
+        // This time includes the children, but has steps of 10 ms.
+        Ok((server.processor_seconds()?, rewrites.context("INFO has no aof_rewrites")?.parse()?))
     }
 }
 
@@ -192,18 +219,18 @@ fn words(load: Load) -> Option<Vec<String>> {
         (Operation::Get, _) => "MGET",
         (Operation::Put, 1) => "SET",
         (Operation::Put, _) => "MSET",
-        (Operation::Transfer, _) => return None,
+        (Operation::Transfer | Operation::Mixed | Operation::Scan, _) => return None,
     };
     let mut words = vec![name.to_owned()];
     for _ in 0..load.batch {
         words.push(format!("{KEY_PREFIX}__rand_int__"));
-        words.extend((load.operation == Operation::Put).then(value));
+        words.extend((load.operation == Operation::Put).then(|| random_letters(VALUE_BYTES)));
     }
     Some(words)
 }
 
-fn value() -> String {
-    std::iter::repeat_with(fastrand::alphanumeric).take(VALUE_BYTES).collect()
+fn random_letters(count: usize) -> String {
+    std::iter::repeat_with(fastrand::alphanumeric).take(count).collect()
 }
 
 #[cfg(test)]

@@ -2,14 +2,14 @@
 
 use super::bounds::{Bound, Verdicts, print_header};
 use super::cost::{Cost, Figure, P99, RATE, TIME};
-use super::load::{Load, Operation, with_retries};
-use super::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks};
+use super::load::{Load, with_retries};
+use super::usage::{QUIET_STOLEN_PERCENT_MAX, Ticks, processor_name};
 use crate::server::Server;
 use crate::workspace::{self, Tree};
 use anyhow::{Context, Result};
 use clap::{Args, value_parser};
 use pinion_harness::figures::median;
-use rustix::process::Signal;
+use rustix::process::{Pid, Signal, kill_process};
 use std::fmt::Display;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -95,9 +95,9 @@ impl Systems {
         seconds: u64,
         results: &mut Results,
     ) -> Result<()> {
-        // Gets come first, so that all systems read the same data. Batches come last, because they
-        // leave the most compactions behind.
-        loads.sort_by_key(|load| (load.operation != Operation::Get, load.batch, load.depth));
+        // Reads come first, so that all systems read the same data. Batches come last,  because
+        // they leave the most compactions behind.
+        loads.sort_by_key(|load| (load.operation.writes(), load.batch, load.depth));
         let duration = Duration::from_secs(seconds);
         for load in loads {
             let sides = self.0.iter().map(|(name, system)| (name, system));
@@ -112,8 +112,18 @@ impl Systems {
     }
 }
 
+/// Signals the servers and their children, such as the one that rewrites Valkey's log.
 fn signal(system: &dyn System, signal: Signal) -> Result<()> {
-    system.servers().iter().try_for_each(|server| server.signal(signal))
+    for server in system.servers() {
+        server.signal(signal)?;
+        let children =
+            std::fs::read_to_string(format!("/proc/{0}/task/{0}/children", server.id()))?;
+        for child in children.split_whitespace().flat_map(str::parse).filter_map(Pid::from_raw) {
+            // The child may have ended meanwhile.
+            let _ = kill_process(child, signal);
+        }
+    }
+    Ok(())
 }
 
 /// The cost of each row on each system, in every round.
@@ -173,6 +183,11 @@ impl Results {
         self.costs.chunk_by(|a, b| a.0 == b.0).map(|systems| systems[0].0.as_str())
     }
 
+    /// The systems on which a row was measured, each with its rounds.
+    pub(super) fn systems(&self, row: String) -> impl Iterator<Item = (&str, &[Cost])> {
+        self.costs.iter().filter(move |it| it.0 == row).map(|it| (it.1.as_str(), it.2.as_slice()))
+    }
+
     pub(super) fn costs(&self, row: impl Display, system: &str) -> &[Cost] {
         let row = row.to_string();
         self.costs.iter().find(|it| it.0 == row && it.1 == system).map_or(&[], |it| &it.2)
@@ -215,8 +230,12 @@ impl Results {
     }
 
     pub(super) fn print(&self) -> Result<()> {
+        if self.costs.is_empty() {
+            return Ok(());
+        }
         let stolen = Ticks::read()?.stolen_percent_since(self.start);
         println!("\nMedians of the rounds; ± is half their range. Stolen time: {stolen:.1} %.");
+        println!("Processors: {} of {}.", std::thread::available_parallelism()?, processor_name());
         let names = ["system", "rounds"].into_iter().chain(self.columns.iter().map(|it| it.0));
         print_header("row", &names.collect::<Vec<_>>());
         for (row, system, costs) in &self.costs {
@@ -228,6 +247,9 @@ impl Results {
     fn cells(&self, costs: &[Cost]) -> String {
         let cell = |&figure: &Figure| {
             let (middle, all) = (median_of(costs, figure)?, || costs.iter().map(figure.2));
+            if middle.is_nan() {
+                return Some(String::new());
+            }
             let spread = (all().reduce(f64::max)? - all().reduce(f64::min)?) / middle * 50.0;
             let spread = spread.is_normal().then(|| format!(" ± {spread:.0} %"));
             Some(format!("{middle:.*}{}", figure.1, spread.unwrap_or_default()))
@@ -243,6 +265,7 @@ fn median_of(costs: &[Cost], figure: Figure) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::load::Operation;
 
     #[test]
     fn a_cell_has_the_medians_of_its_own_rounds() {

@@ -1,5 +1,7 @@
 //! `cargo xtask bench runtime`: the loads whose cost depends most on the runtime, beside an earlier
-//! program and an embedded store; and reads that ask a quorum.
+//! program and an embedded store; reads that ask a quorum; and the pauses that a reader notices.
+
+mod pauses;
 
 use super::bounds::{Bound, Verdicts};
 use super::cluster::{Cluster, label};
@@ -43,6 +45,8 @@ enum Rows {
     Memory,
     Disk,
     Quorum,
+    FirstRead,
+    Stall,
 }
 
 pub(super) fn run(arguments: &RuntimeArguments) -> Result<()> {
@@ -58,6 +62,8 @@ pub(super) fn run(arguments: &RuntimeArguments) -> Result<()> {
             Rows::Memory => bench.in_memory()?,
             Rows::Disk => bench.beyond_memory()?,
             Rows::Quorum => bench.quorum_reads()?,
+            Rows::FirstRead => pauses::first_reads(&bench.programs, bench.home, rounds.rounds)?,
+            Rows::Stall => pauses::stalls(&bench.programs, bench.home, rounds.rounds)?,
         }
     }
     bench.results.print()?;

@@ -2,6 +2,7 @@
 
 use super::cost::Cost;
 use super::load::{Client, Load, Operation};
+use super::metrics::count_flushes;
 use super::rounds::existing;
 use super::usage::processor_time;
 use crate::server::{Server, pinned};
@@ -27,7 +28,7 @@ pub(super) struct StockArguments {
         default_value = "cpp-conda,cpp-system,rust",
         value_parser = parse_choice
     )]
-    stock: Vec<(Library, Option<PathBuf>)>,
+    stock: Vec<Choice>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
@@ -37,7 +38,10 @@ pub(super) enum Library {
     Rust,
 }
 
-fn parse_choice(word: &str) -> Result<(Library, Option<PathBuf>), String> {
+/// A library, and its program if that is built already.
+pub(super) type Choice = (Library, Option<PathBuf>);
+
+pub(super) fn parse_choice(word: &str) -> Result<Choice, String> {
     let (name, path) = word.split_once('=').map_or((word, None), |it| (it.0, Some(it.1.into())));
     Ok((Library::from_str(name, false)?, path))
 }
@@ -49,17 +53,8 @@ impl StockArguments {
         if !loads.iter().copied().any(Stock::makes) {
             return Ok(clients);
         }
-        for (library, named) in &self.stock {
-            let program = match (named, library) {
-                (Some(program), _) => existing(program)?,
-                (None, Library::CppConda) => match setup::conda("capnproto") {
-                    Some(prefix) => build_cpp(Some(&prefix))?,
-                    None => continue,
-                },
-                (None, Library::CppSystem) => build_cpp(None)?,
-                (None, Library::Rust) => build_rust()?,
-            };
-            clients.push(Stock { library: *library, program });
+        for choice in &self.stock {
+            clients.extend(Stock::build(choice)?);
         }
         Ok(clients)
     }
@@ -73,6 +68,20 @@ pub(super) struct Stock {
 }
 
 impl Stock {
+    /// Returns `None` if conda-forge's library cannot be installed.
+    pub(super) fn build((library, named): &Choice) -> Result<Option<Self>> {
+        let program = match (named, library) {
+            (Some(program), _) => existing(program)?,
+            (None, Library::CppConda) => match setup::conda("capnproto") {
+                Some(prefix) => build_cpp(Some(&prefix))?,
+                None => return Ok(None),
+            },
+            (None, Library::CppSystem) => build_cpp(None)?,
+            (None, Library::Rust) => build_rust()?,
+        };
+        Ok(Some(Self { library: *library, program }))
+    }
+
     pub(super) fn name(&self) -> &'static str {
         match self.library {
             Library::CppConda => "C++, conda-forge's library",
@@ -83,7 +92,9 @@ impl Stock {
 
     /// Whether a load is one of pipelined gets or puts.
     pub(super) fn makes(load: Load) -> bool {
-        load.operation != Operation::Transfer && load.batch == 1 && load.depth > 1
+        matches!(load.operation, Operation::Get | Operation::Put)
+            && load.batch == 1
+            && load.depth > 1
     }
 
     /// Warms up and measures in the place of `ours`: with its keys, processor and first address.
@@ -96,9 +107,13 @@ impl Stock {
     ) -> Result<Cost> {
         let spent = || servers.iter().map(|it| processor_time(it.id())).sum::<Result<Duration>>();
         self.run(ours, load, ours.warmup)?;
-        let before = spent()?;
-        let (operations, rate) = self.run(ours, load, duration)?;
-        Ok(Cost::new(rate, spent()?.saturating_sub(before).as_secs_f64() * 1e6 / operations))
+        let (cost, flushes) = count_flushes(&ours.status_addresses, || {
+            let before = spent()?;
+            let (operations, rate) = self.run(ours, load, duration)?;
+            let spent = spent()?.saturating_sub(before);
+            anyhow::Ok(Cost::new(rate, spent.as_secs_f64() * 1e6 / operations))
+        })?;
+        Ok(Cost { flushes, p50_us: f64::NAN, ..cost? })
     }
 
     /// Runs a process for each connection. Returns the number of operations, and their rate.

@@ -89,6 +89,13 @@ pub(super) fn device_reads(directory: &Path) -> Result<f64> {
     Ok(device_stat(directory)?.split_whitespace().next().map_or(Ok(f64::NAN), str::parse)?)
 }
 
+/// The processor's model, or its architecture if the kernel names no model.
+pub(super) fn processor_name() -> String {
+    let text = std::fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let model = text.lines().find_map(|line| line.strip_prefix("model name")?.split_once(':'));
+    model.map_or(std::env::consts::ARCH, |(_, name)| name.trim()).to_owned()
+}
+
 /// A counter of proc_pid_io(5).
 pub(super) fn process_io(process: u32, name: &str) -> Result<f64> {
     let text = std::fs::read_to_string(format!("/proc/{process}/io"))?;

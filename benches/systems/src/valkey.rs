@@ -5,10 +5,10 @@ use super::bounds::{Bound, Verdicts};
 use super::cost::{Cost, TIME};
 use super::load::{Client, Interface, Load, Operation};
 use super::resp::{self, Caller, Installed, Product};
-use super::rounds::{RoundsArguments, System, Systems};
+use super::rounds::{Results, RoundsArguments, System, Systems};
 use super::stock::{Library, Stock, StockArguments};
 use crate::server::Server;
-use crate::stores;
+use crate::{flushes, metrics, stores};
 use anyhow::Result;
 use clap::{Args, ValueEnum};
 use std::path::{Path, PathBuf};
@@ -25,7 +25,8 @@ pub(crate) struct ValkeyArguments {
     /// The loads, with commas between them
     #[arg(long, value_delimiter = ',', default_value = "get,batch-get,put,batch-put,put50")]
     rows: Vec<Row>,
-    /// The other products, with commas between them; without a value, none
+    /// The other products, with commas between them; without a value, none. Valkey runs twice:
+    /// without rewrites of its log, and with them
     #[arg(long, value_delimiter = ',', num_args = 0..=1, default_value = "valkey,redis,kvrocks")]
     peers: Vec<Product>,
     #[command(flatten)]
@@ -48,6 +49,9 @@ pub(super) struct Place {
     /// The client's processor
     #[arg(long, default_value_t = 1)]
     client_cpu: usize,
+    /// The setting `tree.memtable_size` of our stores; 0 is their default
+    #[arg(long, value_name = "SIZE", default_value = "0")]
+    memtable_size: String,
     /// Folder on a real disk, in which the data get a temporary folder
     #[arg(long)]
     pub(super) directory: Option<PathBuf>,
@@ -63,13 +67,14 @@ enum Row {
 }
 
 impl Row {
-    /// The load, and the bound of our cost relative to the better of Valkey and Redis.
+    /// The load, and the bound of our cost relative to the better of Valkey and Redis, both
+    /// without rewrites.
     fn load_and_bound(self) -> (Load, Bound) {
         match self {
             Self::Get => (Load::single(Operation::Get, 4, 64), Bound::new(1.4, 0.8)),
             Self::BatchGet => (Load::batched(Operation::Get), Bound::new(1.3, 0.8)),
             Self::Put => (Load::single(Operation::Put, 4, 64), Bound::new(1.0, 0.6)),
-            Self::BatchPut => (Load::batched(Operation::Put), Bound::NONE),
+            Self::BatchPut => (Load::batched(Operation::Put), Bound::new(1.0, 0.7)),
             Self::Put50 => (Load::single(Operation::Put, 50, 1), Bound::new(1.0, 0.6)),
         }
     }
@@ -78,27 +83,33 @@ impl Row {
 pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
     let (pinion, earlier) = (arguments.rounds.program()?, arguments.rounds.earlier_program()?);
     let (place, keys) = (&arguments.place, arguments.keys);
-    let (loads, bounds): (Vec<_>, Vec<_>) =
-        arguments.rows.iter().map(|row| row.load_and_bound()).unzip();
+    let loads: Vec<_> = arguments.rows.iter().map(|row| row.load_and_bound().0).collect();
     let stock = arguments.stock.clients(&loads)?;
     let directory = super::data_folder(place.directory.as_deref())?;
     let mut systems = Systems::default();
-    systems.add(OURS, Store::start(place, keys, &pinion, &directory.path().join("pinion"))?)?;
+    let only_writes = loads.iter().all(|load| load.operation.writes());
+    let start = if only_writes { Store::start_cold } else { Store::start };
+    systems.add(OURS, start(place, keys, &pinion, &directory.path().join("pinion"))?)?;
     if let Some(earlier) = earlier {
         let data = directory.path().join("earlier");
-        systems.add(EARLIER, Store::start(place, keys, &earlier, &data)?)?;
+        systems.add(EARLIER, start(place, keys, &earlier, &data)?)?;
     }
     for (index, client) in stock.iter().enumerate() {
         let data = directory.path().join(format!("stock-{index}"));
-        let store = Store::start(place, keys, &pinion, &data)?;
+        let store = start(place, keys, &pinion, &data)?;
         systems.add(client.name(), WithStock(store, client.clone()))?;
     }
-    let mut in_memory = Vec::new();
+    let (mut in_memory, mut rewriting) = (Vec::new(), None);
     for (index, &product) in arguments.peers.iter().enumerate() {
         match product.install() {
             Ok(peer) => {
                 let data = directory.path().join(index.to_string());
                 systems.add(&peer.name, Peer::start(place, keys, &peer, &data)?)?;
+                if product == Product::Valkey && loads.iter().any(|load| load.operation.writes()) {
+                    let (peer, data) = (peer.with_rewrites(), data.with_extension("rewrites"));
+                    systems.add(&peer.name, Peer::start(place, keys, &peer, &data)?)?;
+                    rewriting = Some(peer.name);
+                }
                 in_memory.extend((product != Product::Kvrocks).then_some(peer.name));
             }
             // Of the three, only Redis is in every release of Debian.
@@ -111,22 +122,41 @@ pub(super) fn run(arguments: &ValkeyArguments) -> Result<()> {
     let mut results = arguments.rounds.results()?;
     systems.measure(loads.clone(), arguments.rounds.seconds, &mut results)?;
     results.print()?;
+    flushes::print(&results, &loads, "--memtable-size");
+    judge(&arguments.rows, &results, &stock, &in_memory, rewriting.as_deref())
+}
 
+fn judge(
+    rows: &[Row],
+    results: &Results,
+    stock: &[Stock],
+    in_memory: &[String],
+    rewriting: Option<&str>,
+) -> Result<()> {
     let mut verdicts = Verdicts::default();
-    for (&load, bound) in loads.iter().zip(bounds) {
+    for (load, bound) in rows.iter().map(|row| row.load_and_bound()) {
         let cost = |peer: &str| results.median(load, peer, TIME).unwrap_or(f64::INFINITY);
         if let Some(best) = in_memory.iter().min_by(|a, b| cost(a).total_cmp(&cost(b))) {
             results.judge(&mut verdicts, load, [OURS, best], bound);
-            for client in &stock {
-                let bound = match (client.library, load.operation) {
-                    (Library::CppConda, Operation::Get) => Bound::new(1.0, 0.6),
-                    _ => Bound::aim(0.6),
+            for client in stock {
+                let bound = match client.library {
+                    Library::CppConda => Bound::new(1.1, 0.7),
+                    Library::CppSystem | Library::Rust => Bound::aim(0.6),
                 };
                 results.judge(&mut verdicts, load, [client.name(), best], bound);
             }
         }
-    }
-    for load in loads {
+        if let Some(rewriting) = rewriting {
+            for ours in std::iter::once(OURS).chain(stock.iter().map(Stock::name)) {
+                // Rewrites are rare and long, so the median round has too many of them, or none.
+                let sides = [ours, rewriting].map(|system| results.costs(load, system));
+                if sides.iter().all(|costs| !costs.is_empty()) {
+                    let name = format!("{load}: mean {}, {ours} / {rewriting}", TIME.0);
+                    let [time, base] = sides.map(flushes::mean_us);
+                    verdicts.add(name, time / base, Bound::NONE);
+                }
+            }
+        }
         results.judge(&mut verdicts, load, [OURS, EARLIER], Bound::floor(1.0));
     }
     verdicts.finish("ratio")
@@ -140,12 +170,20 @@ pub(super) struct Store {
 
 impl Store {
     pub(super) fn start(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
-        let (server, address) = stores::start_pinned(pinion, place.server_cpu, directory)?;
+        warm(Self::start_cold(place, keys, pinion, directory)?, keys)
+    }
+
+    fn start_cold(place: &Place, keys: u64, pinion: &Path, directory: &Path) -> Result<Self> {
+        let (settings, status) = (tempfile::NamedTempFile::new()?, metrics::free_address()?);
+        std::fs::write(&settings, format!("[tree]\nmemtable_size = {:?}\n", place.memtable_size))?;
+        let flags = ["--config", &settings.path().to_string_lossy(), "--status", &status];
+        let (server, address) = stores::start_pinned(pinion, place.server_cpu, directory, &flags)?;
         let (cpu, data) = (Some(place.client_cpu), Some(directory.to_owned()));
-        let client = Client { cpu, data, ..Client::new(pinion, &address, keys) };
+        let status_addresses = vec![status];
+        let client = Client { cpu, data, status_addresses, ..Client::new(pinion, &address, keys) };
         client.fill(Interface::Raw)?;
         server.wait_until_idle()?;
-        warm(Self { server, client }, keys)
+        Ok(Self { server, client })
     }
 }
 
@@ -192,14 +230,20 @@ impl Peer {
         let benchmark = Product::Redis.install()?.tool("redis-benchmark");
         let (server, port) = peer.start(place.server_cpu, directory)?;
         let (cpu, data) = (place.client_cpu, directory.to_owned());
-        let client = resp::Client { benchmark, port, keys, cpu, caller: Caller::Timed, data };
+        let (caller, rewrites_log) = (Caller::Timed, peer.rewrites_log);
+        let client = resp::Client { benchmark, port, keys, cpu, caller, data, rewrites_log };
         client.fill()?;
         server.wait_until_idle()?;
-        warm(Self { server, client }, keys)
+        let started = Self { server, client };
+        if peer.product == Product::Kvrocks { warm(started, keys) } else { Ok(started) }
     }
 }
 
 impl System for Peer {
+    fn takes(&self, load: Load) -> bool {
+        load.operation.writes() || !self.client.rewrites_log
+    }
+
     fn servers(&self) -> &[Server] {
         std::slice::from_ref(&self.server)
     }

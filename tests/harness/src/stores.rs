@@ -84,12 +84,12 @@ pub fn server_command(pinion: &Path, cores: &str, directory: &Path) -> Command {
 }
 
 /// Starts a new store of one core, with all of its threads on one processor.
-pub fn start_pinned(pinion: &Path, cpu: usize, directory: &Path) -> Result<Store> {
+pub fn start_pinned(pinion: &Path, cpu: usize, directory: &Path, more: &[&str]) -> Result<Store> {
     fresh(directory)?;
     found(pinion, directory)?;
     let mut command = pinned(cpu, pinion);
     command.args(["server", "--cores", "1", "--cpus", "none", "--log-level", "warn"]);
-    Server::start(command.arg("--data-dir").arg(directory))
+    Server::start(command.args(more).arg("--data-dir").arg(directory))
 }
 
 /// What `pinion cluster` prints of every region, as JSON.

@@ -5,12 +5,10 @@ use super::{MEMORY_MIB, PAIR_BYTES, Run};
 use crate::bounds::Bound;
 use crate::cluster::Cluster;
 use crate::load::{Client, Interface};
-use crate::server::{PATIENCE, Server, free_port, memory_kib};
+use crate::server::{PATIENCE, Server, memory_kib};
 use crate::usage::{device_reads, disk_bytes, process_io, processor_time};
-use crate::{data_folder, stores};
-use anyhow::{Context, Result, ensure};
-use std::io::{Read, Write};
-use std::net::TcpStream;
+use crate::{data_folder, metrics, stores};
+use anyhow::{Result, ensure};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -81,7 +79,7 @@ impl<'a> Bed<'a> {
         let (shape, folder) = (shape.scaled(run), data_folder(run.arguments.directory.as_deref())?);
         let (mut started, mut status_addresses) = (Vec::<stores::Store>::new(), Vec::new());
         for store in 0..shape.stores {
-            let status = format!("127.0.0.1:{}", free_port()?);
+            let status = metrics::free_address()?;
             let flags = ["--memory", &format!("{}M", shape.memory_mib), "--status", &status];
             let directory = folder.path().join(store.to_string());
             let first = started.first().map(|(_, address)| address.as_str());
@@ -200,13 +198,7 @@ impl<'a> Bed<'a> {
 
     /// The sum of a metric's series on one store.
     pub(super) fn metric(&self, store: usize, name: &str) -> Result<f64> {
-        let mut stream = TcpStream::connect(&self.status_addresses[store])?;
-        stream.set_read_timeout(Some(PATIENCE))?;
-        let request = "GET /metrics HTTP/1.1\r\nHost: 127.0.0.1\r\nConnection: close\r\n\r\n";
-        stream.write_all(request.as_bytes())?;
-        let mut page = String::new();
-        stream.read_to_string(&mut page)?;
-        sum_of_series(&page, name).with_context(|| format!("the store has no metric {name}"))
+        metrics::read(&self.status_addresses[store], name)
     }
 
     fn directory(&self, store: usize) -> PathBuf {
@@ -219,21 +211,4 @@ pub(super) fn printed_by(client: Child) -> Result<String> {
     let output = client.wait_with_output()?;
     ensure!(!output.stdout.is_empty(), "pinion bench printed nothing: {}", output.status);
     Ok(String::from_utf8(output.stdout)?)
-}
-
-fn sum_of_series(page: &str, name: &str) -> Option<f64> {
-    let series = page.lines().filter(|line| line.split(['{', ' ']).next() == Some(name));
-    series.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).reduce(|a, b| a + b)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_metric_is_the_sum_of_its_series_and_a_missing_one_is_not_zero() {
-        let page = "# HELP a 9\na{core=\"0\"} 1\na{core=\"1\"} 2\na_total 4\n";
-        let sums = ["a", "a_total", "b"].map(|name| sum_of_series(page, name));
-        assert_eq!(sums, [Some(3.0), Some(4.0), None]);
-    }
 }
