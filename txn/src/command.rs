@@ -5,7 +5,7 @@
 //!
 //! 1. It latches the command's keys.
 //! 2. It calls `read`, which collects facts and may wait for the disk. If the command shares a
-//!    latch with commands in flight, the driver adds their versions to the facts.
+//!    latch with commands in flight, the driver adds what they write to the facts.
 //! 3. In one step, without waiting in between: it checks that leader, term and range are still
 //!    those of step 1, calls `decide`, marks the writes as in flight, and proposes them.
 //! 4. It releases the latches when the writes are applied or refused.
@@ -81,6 +81,19 @@ pub trait Command {
         false
     }
 
+    /// The outcome that a cleanup writes, if others may rely on it before the writes are applied.
+    #[doc(hidden)]
+    fn ended<V: Deref<Target = [u8]>>(&self, facts: &[Facts<V>]) -> Option<Ended> {
+        let _ = facts;
+        None
+    }
+
+    /// The command's transaction, if it may share latches with the cleanups of other transactions.
+    #[doc(hidden)]
+    fn follows_cleanups_as(&self) -> Option<Timestamp> {
+        self.writer().map(|writer| writer.start_ts)
+    }
+
     /// The command's changes, if it only writes a new version of each key. Such commands share
     /// their [latches](crate::latches).
     fn one_phase(&self) -> Option<OnePhase<'_>> {
@@ -119,6 +132,18 @@ pub trait Command {
         clock: &mut Clock,
         to: &mut impl WriteSink,
     ) -> Result<Decided<Self::Answer>, Undecided>;
+}
+
+/// The outcome of a transaction. It was durable before its cleanup began, and holds even if the
+/// cleanup is never applied.
+#[doc(hidden)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub struct Ended {
+    /// The transaction.
+    pub start_ts: Timestamp,
+    /// `None` if it is rolled back.
+    pub commit_ts: Option<Timestamp>,
 }
 
 /// A command that locks or changes keys.
@@ -218,7 +243,7 @@ fn replace_version<V: Deref<Target = [u8]>>(
 /// Replaces a transaction's lock on a key by what it stands for.
 fn commit_lock<V: Deref<Target = [u8]>>(
     key: &Key,
-    (lock, newest): (&Lock<V>, Option<&Version<V>>),
+    (lock, newest): (&Lock<impl Deref<Target = [u8]>>, Option<&Version<V>>),
     commit_ts: Timestamp,
     clock: &mut Clock,
     to: &mut impl WriteSink,
@@ -256,7 +281,7 @@ fn roll_back_lock(key: &Key, start_ts: Timestamp, has_lock: bool, to: &mut impl 
 }
 
 fn put_outcome(key: &Key, start_ts: Timestamp, outcome: OutcomeRecord, to: &mut impl WriteSink) {
-    to.put(ColumnFamily::Lock, &key.at(start_ts), [&outcome.encode(), &[]]);
+    to.put(ColumnFamily::Lock, &key.at_inline(start_ts), [&outcome.encode(), &[]]);
 }
 
 /// Writes a lock, with its value if it has one.

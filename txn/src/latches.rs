@@ -12,6 +12,10 @@
 //! - It does not propose a successor that [is outdated](LatchGuard::is_outdated).
 //! - It gives no answer that rests on their versions before they are applied.
 //!
+//! The cleanup of an async commit is a predecessor too, for commands of other transactions that
+//! lock or change its keys. The third rule does not apply to it: it only writes down an outcome
+//! that is durable already. For the same reason, readers of its keys do not wait for it.
+//!
 //! A latch belongs to a hash of 64 bits. If two keys had the same hash, their commands would only
 //! wait for each other. A read of a range takes time in proportion to the commands in flight.
 
@@ -19,12 +23,14 @@ mod claim;
 
 use self::claim::{Claim, Progress};
 use crate::Key;
-use crate::command::{Command, Facts};
+use crate::command::{Command, Ended, Facts};
 use crate::key::head;
+use crate::read::{Fate, KnownTransactions};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use pinion_types::Timestamp;
 use pinion_types::map::{Entry, HashMap};
+use std::borrow::Cow;
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -109,7 +115,7 @@ impl Table {
     fn admit_successor(&mut self, latch: u64) -> Option<Waker> {
         let queue = self.queues.get(&latch).filter(|queue| queue.successors < SUCCESSORS_MAX)?;
         let next = queue.claims.get(queue.successors)?;
-        if !self.holders(latch).rev().all(|holder| next.may_follow(holder)) {
+        if !self.holders(latch).rev().all(|it| next.may_follow(it) || next.may_follow_cleanup(it)) {
             return None;
         }
         let task = next.grant();
@@ -144,9 +150,15 @@ impl Table {
         self.admit_successor(latch)
     }
 
+    /// A command in flight that a reader of a key has to wait for.
+    fn write_before_read(&self, key: &Key, at: Timestamp) -> Option<&Rc<Claim>> {
+        self.holders(self.latch_of(key)).find(|it| it.may_commit_by(at) && it.ended.get().is_none())
+    }
+
     /// The last command in flight that writes a key.
     fn last_writer(&self, key: &Key) -> Option<&Rc<Claim>> {
-        self.holders(self.latch_of(key)).rfind(|holder| holder.version(key).is_some())
+        self.holders(self.latch_of(key))
+            .rfind(|it| it.version(key).is_some() || it.ended_on(key).is_some())
     }
 }
 
@@ -157,7 +169,9 @@ impl Latches {
         &self,
         command: &C,
     ) -> impl Future<Output = LatchGuard> + use<'_, C> {
-        self.wait_for(Claim::new(command.keys().cloned(), command.one_phase()))
+        let claim = Claim::new(command.keys().cloned(), command.one_phase());
+        claim.follows_cleanups_as.set(command.follows_cleanups_as());
+        self.wait_for(claim)
     }
 
     async fn wait_for(&self, claim: Rc<Claim>) -> LatchGuard {
@@ -204,11 +218,33 @@ impl Latches {
         })
     }
 
-    /// The same for one key.
+    /// The same for one key. It does not wait for a cleanup whose outcome others may rely on: until
+    /// that is applied, the reader meets the lock.
     pub fn wait_for_write(&self, key: &Key, at: Timestamp) -> impl Future<Output = bool> {
-        self.wait_while(move |table| {
-            table.holders(table.latch_of(key)).find(|holder| holder.may_commit_by(at))
-        })
+        self.wait_while(move |table| table.write_before_read(key, at))
+    }
+
+    /// Whether [`Self::wait_for_write`] would wait at any timestamp.
+    #[doc(hidden)]
+    pub fn holds_up_reads(&self, key: &Key) -> bool {
+        self.0.borrow().write_before_read(key, Timestamp::MAX).is_some()
+    }
+
+    /// What a reader knows of transactions, with the outcomes that cleanups are writing on `keys`.
+    #[doc(hidden)]
+    pub fn add_outcomes<'a>(
+        &self,
+        known: &'a KnownTransactions,
+        keys: &[Key],
+    ) -> Cow<'a, KnownTransactions> {
+        let (table, mut known) = (self.0.borrow(), Cow::Borrowed(known));
+        // A cleanup is nobody's successor, so it owns its latches.
+        let ended_on = |key| table.owners.get(&table.latch_of(key))?.ended_on(key);
+        for Ended { start_ts, commit_ts } in keys.iter().filter_map(ended_on) {
+            let fate = commit_ts.map_or(Fate::NotUntil(Timestamp::MAX), Fate::Committed);
+            known.to_mut().add(start_ts, fate);
+        }
+        known
     }
 
     /// Waits for as long as `find` finds a command in flight.
@@ -255,6 +291,10 @@ impl LatchGuard {
         V: Deref<Target = [u8]> + From<Vec<u8>>,
     {
         for (index, predecessor) in &self.predecessors {
+            if let Some(ended) = predecessor.ended.get() {
+                facts[*index].clean_up(ended);
+                continue;
+            }
             let version = predecessor.version(&self.claim.keys[*index]);
             facts[*index].set_newest(version.expect("a predecessor writes the key"));
         }
@@ -266,12 +306,12 @@ impl LatchGuard {
     }
 
     /// Releases the latches of a command that writes nothing. Then waits until its predecessors
-    /// have ended, and returns whether all were applied.
+    /// have ended, and returns whether all were applied. Cleanups do not count.
     pub async fn release(mut self) -> bool {
         let predecessors = std::mem::take(&mut self.predecessors);
         drop(self);
         for (_, predecessor) in predecessors {
-            if !predecessor.wait_until_applied().await {
+            if predecessor.ended.get().is_none() && !predecessor.wait_until_applied().await {
                 return false;
             }
         }
@@ -292,6 +332,13 @@ impl LatchGuard {
     /// Tells successors of the command's [computed values](Command::computed_values).
     pub fn set_computed(&self, values: Vec<(usize, Bytes)>) {
         self.claim.computed.get_or_init(|| values);
+    }
+
+    /// Like [`Self::set_in_flight`], with the result of [`Command::ended`].
+    #[doc(hidden)]
+    pub fn set_in_flight_with(&self, commit_ts: Timestamp, ended: Option<Ended>) {
+        self.claim.ended.set(ended);
+        self.set_in_flight(commit_ts);
     }
 
     /// Marks the command's writes as in flight: they may commit at `commit_ts` or later. The mark

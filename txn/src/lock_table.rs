@@ -1,30 +1,80 @@
-//! The locks of a region in memory, without their values. Every peer has them, and keeps them up to
-//! date as it applies entries: so reads need no lookup for locks.
+//! The locks of a region in memory. Every peer has them, and keeps them up to date as it applies
+//! entries: so reads need no lookup for locks.
+//!
+//! A leader also keeps the values of the small locks of async commits, whose cleanups follow soon.
 
 use crate::Key;
-use crate::record::{Lock, LockSummary, RecordError};
+use crate::record::{InlineRecord, Lock, LockSummary, RecordError};
 use pinion_types::{LockInfo, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
-use std::ops::{Bound, Range};
+use std::ops::{Bound, Deref, Range};
+use std::sync::Arc;
 
 /// What a lock takes in memory besides its keys, in bytes: two entries of B-trees with their
 /// shares of nodes.
 const OVERHEAD_BYTES: usize = 200;
+/// Bytes of a record that is kept whole at most. A larger one costs more to copy than to look up.
+const WHOLE_BYTES_MAX: usize = 2 << 10;
+/// Transactions with outcome records that are known exactly. Too few: after rollbacks, older
+/// transactions look for records that they do not have. Too many: each is compared with all.
+const OUTCOMES_KEPT: usize = 8;
 
 /// A region's locks, by key and by transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct LockTable {
-    by_key: BTreeMap<Key, LockSummary>,
+    by_key: BTreeMap<Key, KeptLock>,
     by_transaction: BTreeSet<(Timestamp, Key)>,
     bytes: usize,
-    /// The start of the latest transaction that has an outcome record, or had one.
-    latest_outcome: Timestamp,
+    /// The starts of the latest transactions that have or had an outcome record, oldest first.
+    latest_outcomes: [Timestamp; OUTCOMES_KEPT],
+}
+
+/// What the table keeps of a lock.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum KeptLock {
+    Summary(LockSummary),
+    Whole(Arc<Lock<InlineRecord>>),
+}
+
+impl KeptLock {
+    pub(crate) fn whole(&self) -> Option<&Lock<InlineRecord>> {
+        match self {
+            Self::Summary(_) => None,
+            Self::Whole(lock) => Some(lock),
+        }
+    }
+
+    /// What the lock takes in memory, in bytes, at most.
+    fn byte_len(&self, key: &Key) -> usize {
+        bytes_of(key, self) + self.whole().map_or(0, |lock| size_of_val(lock) + lock.record().len())
+    }
+}
+
+impl Deref for KeptLock {
+    type Target = LockSummary;
+
+    fn deref(&self) -> &LockSummary {
+        match self {
+            Self::Summary(summary) => summary,
+            Self::Whole(lock) => &lock.summary,
+        }
+    }
 }
 
 impl LockTable {
     /// The lock of a key.
     pub fn get(&self, key: &Key) -> Option<&LockSummary> {
+        self.kept(key).map(KeptLock::deref)
+    }
+
+    pub(crate) fn kept(&self, key: &Key) -> Option<&KeptLock> {
         self.by_key.get(key)
+    }
+
+    /// The record of a stored key in the family `lock`, if the table has a copy of it.
+    #[doc(hidden)]
+    pub fn record(&self, stored: &[u8]) -> Option<&[u8]> {
+        self.by_key.get(stored)?.whole().map(Lock::record)
     }
 
     /// The locks of the stored keys in a range, in their order.
@@ -35,7 +85,7 @@ impl LockTable {
         // An excluded end at an included start is an empty range; one before it would panic.
         let end = range.end.max(range.start);
         let bounds = (Bound::Included(range.start), Bound::Excluded(end));
-        self.by_key.range::<[u8], _>(bounds)
+        self.by_key.range::<[u8], _>(bounds).map(|(key, lock)| (key, &**lock))
     }
 
     /// The keys that a transaction has locked, from `from` on.
@@ -79,7 +129,8 @@ impl LockTable {
         self.bytes
     }
 
-    /// What the locks of one transaction take in memory, in bytes. It walks over all of them.
+    /// What the locks of one transaction take in memory without their values, in bytes. It walks
+    /// over all of them.
     pub fn byte_len_of(&self, start_ts: Timestamp) -> usize {
         let first = Key::new(b"");
         let mut keys = self.of_transaction(start_ts, &first).peekable();
@@ -89,9 +140,9 @@ impl LockTable {
     }
 
     /// Whether a transaction may have an outcome record on any key. Most transactions that ask are
-    /// later than all that have one, and need no lookup.
+    /// recent, and need no lookup.
     pub fn may_have_outcome(&self, start_ts: Timestamp) -> bool {
-        start_ts <= self.latest_outcome
+        start_ts <= self.latest_outcomes[0] || self.latest_outcomes.contains(&start_ts)
     }
 
     /// Follows a put in the family `lock`, where outcome records are too.
@@ -99,10 +150,30 @@ impl LockTable {
     /// # Errors
     /// If the value is no lock.
     pub fn apply_put(&mut self, stored: &[u8], value: &[u8]) -> Result<(), RecordError> {
+        self.apply_put_as(false, stored, value)
+    }
+
+    /// The same on a leader or on a follower.
+    #[doc(hidden)]
+    pub fn apply_put_as(
+        &mut self,
+        is_leader: bool,
+        stored: &[u8],
+        value: &[u8],
+    ) -> Result<(), RecordError> {
         match Key::parse(stored) {
-            Some((key, None)) => self.insert(key, Lock::decode(value)?.summary),
-            Some((_, Some(start_ts))) => self.latest_outcome = self.latest_outcome.max(start_ts),
-            None => {}
+            Some((key, None)) => {
+                let lock = Lock::decode(value)?;
+                match is_leader && lock.summary.is_async && value.len() <= WHOLE_BYTES_MAX {
+                    true => self.insert(key, KeptLock::Whole(Arc::new(lock.into_owned()))),
+                    false => self.insert(key, KeptLock::Summary(lock.summary)),
+                }
+            }
+            Some((_, Some(start_ts))) if !self.may_have_outcome(start_ts) => {
+                self.latest_outcomes[0] = start_ts;
+                self.latest_outcomes.sort_unstable();
+            }
+            _ => {}
         }
         Ok(())
     }
@@ -118,7 +189,7 @@ impl LockTable {
     /// them.
     #[must_use]
     pub fn split_off(&mut self, at: &[u8]) -> Self {
-        let mut right = Self { latest_outcome: self.latest_outcome, ..Self::default() };
+        let mut right = Self { latest_outcomes: self.latest_outcomes, ..Self::default() };
         let from = (Bound::Included(at), Bound::Unbounded);
         let first = self.by_key.range::<[u8], _>(from).next().map(|(key, _)| key.clone());
         for (key, lock) in first.map(|first| self.by_key.split_off(&first)).unwrap_or_default() {
@@ -128,11 +199,13 @@ impl LockTable {
         right
     }
 
-    fn insert(&mut self, key: Key, lock: LockSummary) {
-        self.remove(&key);
-        self.bytes += bytes_of(&key, &lock);
-        self.by_transaction.insert((lock.start_ts, key.clone()));
-        self.by_key.insert(key, lock);
+    fn insert(&mut self, key: Key, lock: KeptLock) {
+        let start_ts = lock.start_ts;
+        self.bytes += lock.byte_len(&key);
+        if let Some(replaced) = self.by_key.insert(key.clone(), lock) {
+            self.forget(&key, &replaced);
+        }
+        self.by_transaction.insert((start_ts, key));
     }
 
     fn remove(&mut self, key: &Key) {
@@ -142,8 +215,8 @@ impl LockTable {
     }
 
     /// Removes what is known of a lock besides its entry by key.
-    fn forget(&mut self, key: &Key, lock: &LockSummary) {
-        self.bytes -= bytes_of(key, lock);
+    fn forget(&mut self, key: &Key, lock: &KeptLock) {
+        self.bytes -= lock.byte_len(key);
         self.by_transaction.remove(&(lock.start_ts, key.clone()));
     }
 }
@@ -207,6 +280,36 @@ mod tests {
         let may_have = [7, 8].map(|start_ts| table.may_have_outcome(Timestamp(start_ts)));
         assert_eq!(may_have, [true, false], "a record that was removed counts too");
         assert!(table.apply_put(Key::new(b"a").stored(), b"?").is_err());
+    }
+
+    #[test]
+    fn no_outcome_is_forgotten_and_the_latest_are_known_exactly() {
+        let mut table = LockTable::default();
+        let starts: Vec<_> = (0..50).map(|it| Timestamp(it * 37 % 50 * 2)).collect();
+        for (count, start_ts) in starts.iter().enumerate() {
+            let record = OutcomeRecord::RolledBack.encode();
+            table.apply_put(&Key::new(b"a").at(*start_ts), &record).unwrap();
+            assert!(starts[..=count].iter().all(|it| table.may_have_outcome(*it)));
+        }
+        assert!(!table.may_have_outcome(Timestamp(91)));
+    }
+
+    #[test]
+    fn a_leader_keeps_and_counts_small_records_until_they_are_replaced() {
+        let (mut table, key) = (LockTable::default(), Key::new(b"a"));
+        put(&mut table, b"a", 7);
+        let (bytes, plain) = (table.byte_len(), table.get(&key).unwrap().clone());
+        let summary = LockSummary { kind: LockKind::Put, is_async: true, ..plain };
+        let head = NewLock { summary: &summary, secondaries: &[] }.head();
+        let cases = [(true, 1, true), (false, 2, false), (true, 999, true), (true, 9999, false)];
+        for (is_leader, len, is_kept) in cases {
+            let record = [head.clone(), vec![7; len]].concat();
+            table.apply_put_as(is_leader, key.stored(), &record).unwrap();
+            assert_eq!(table.record(key.stored()), is_kept.then_some(&record[..]));
+            assert_eq!(table.byte_len() > bytes + len, is_kept);
+            assert_eq!(table.byte_len_of(Timestamp(7)), bytes);
+        }
+        assert_eq!(table.byte_len(), bytes);
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod lock;
 mod outcome;
 mod version;
 
+pub(crate) use lock::InlineRecord;
 pub use lock::{Lock, LockKind, LockSummary, NewLock};
 pub use outcome::OutcomeRecord;
 pub use version::{NewVersion, Version};

@@ -1,17 +1,19 @@
 //! What a command finds on one of its keys.
 
-use crate::record::{Lock, LockSummary, NewVersion, OutcomeRecord, Version};
+use super::Ended;
+use crate::lock_table::KeptLock;
+use crate::record::{InlineRecord, Lock, LockSummary, NewVersion, OutcomeRecord, Version};
 use crate::{Key, Reader, read};
 use pinion_types::{ColumnFamily, Timestamp};
 use std::ops::Deref;
 
-/// The facts about one key. Locks are boxed, because most keys have none.
+/// The facts about one key.
 #[derive(Clone, Debug)]
 pub struct Facts<V> {
     /// The newest version, unless the command does not need it.
     pub(super) newest: Option<Version<V>>,
     /// The lock.
-    pub(super) lock: Option<Box<LockSummary>>,
+    pub(super) lock: Option<KeptLock>,
     /// The lock with its value, if it is of the command's own transaction and the command needs it.
     pub(super) own_lock: Option<Box<Lock<V>>>,
     /// What became of the command's own transaction on the key.
@@ -32,6 +34,8 @@ pub(super) enum Needs {
     LockValue,
     /// The lock's value, and the version that it would replace.
     LockValueAndNewest,
+    /// The same, but the value only if the lock table does not have it.
+    Cleanup,
 }
 
 impl<V: Deref<Target = [u8]>> Facts<V> {
@@ -42,7 +46,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         start_ts: Timestamp,
         needs: Needs,
     ) -> Result<Self, R::Error> {
-        let lock = region.locks(|locks| locks.get(key).cloned().map(Box::new));
+        let lock = region.locks(|locks| locks.kept(key).cloned());
         let mut facts =
             Self { newest: None, lock, own_lock: None, outcome: None, checked_ts: Timestamp::ZERO };
         if !facts.is_own(start_ts) {
@@ -54,10 +58,12 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
             facts.outcome = read::outcome(region, key, start_ts, versions).await?;
             return Ok(facts);
         }
-        if matches!(needs, Needs::LockValue | Needs::LockValueAndNewest) {
+        if matches!(needs, Needs::LockValue | Needs::LockValueAndNewest)
+            || (needs == Needs::Cleanup && facts.whole_lock(start_ts).is_none())
+        {
             facts.own_lock = read::lock(region, key).await?.map(Box::new);
         }
-        if needs == Needs::LockValueAndNewest {
+        if matches!(needs, Needs::LockValueAndNewest | Needs::Cleanup) {
             facts.newest = read::newest(region, key).await?;
         }
         Ok(facts)
@@ -68,7 +74,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         region: &R,
         key: &Key,
     ) -> Result<Self, R::Error> {
-        let lock = region.locks(|locks| locks.get(key).cloned().map(Box::new));
+        let lock = region.locks(|locks| locks.kept(key).cloned());
         let newest = read::newest(region, key).await?;
         Ok(Self { newest, lock, own_lock: None, outcome: None, checked_ts: Timestamp::ZERO })
     }
@@ -94,13 +100,32 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         self.newest.as_ref().map_or(Timestamp::ZERO, |it| it.commit_ts).max(self.checked_ts)
     }
 
-    /// Treats a version that is not applied yet as the newest one.
+    /// Treats a version that is not applied yet as the newest one. The key has no lock after it.
     pub(crate) fn set_newest(&mut self, version: NewVersion<'_>)
     where
         V: From<Vec<u8>>,
     {
         let record = [&version.head(), version.value.unwrap_or_default()].concat();
         self.newest = Some(Version::newest(record.into()).expect("it was just encoded"));
+        self.lock = None;
+    }
+
+    /// Treats a cleanup as applied. If it is, the lock is gone and nothing changes.
+    pub(crate) fn clean_up(&mut self, Ended { start_ts, commit_ts }: Ended)
+    where
+        V: From<Vec<u8>>,
+    {
+        if self.whole_lock(start_ts).is_some()
+            && let Some(KeptLock::Whole(lock)) = self.lock.take()
+            && let Some(commit_ts) = commit_ts
+        {
+            self.set_newest(NewVersion { start_ts, other_ts: commit_ts, value: lock.value() });
+        }
+    }
+
+    /// The transaction's lock, if the lock table has it with its value.
+    pub(super) fn whole_lock(&self, start_ts: Timestamp) -> Option<&Lock<InlineRecord>> {
+        self.lock.as_ref()?.whole().filter(|lock| lock.summary.start_ts == start_ts)
     }
 
     /// Bytes of the key's newest value, if it was read.

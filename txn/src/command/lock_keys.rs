@@ -57,6 +57,10 @@ impl Command for LockKeys {
         self.start_ts.max(self.read_ts)
     }
 
+    fn follows_cleanups_as(&self) -> Option<Timestamp> {
+        Some(self.start_ts)
+    }
+
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = Vec::with_capacity(self.keys.len());
         for key in &self.keys {

@@ -2,13 +2,12 @@
 
 use super::facts::Needs;
 use super::{
-    Command, Decided, Facts, OnePhase, Undecided, Writer, commit_check, ended, put_lock,
-    replace_version,
+    Command, Decided, Facts, OnePhase, Undecided, Writer, commit_check, ended, replace_version,
 };
 use crate::record::{LockSummary, NewLock, NewVersion, OutcomeRecord};
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use bytes::Bytes;
-use pinion_types::{Refusal, Timestamp, TxnRefusal};
+use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
 use std::ops::Deref;
 
 /// How a transaction commits. Its client chooses that before the first prewrite, and all calls say
@@ -230,14 +229,12 @@ impl Prewrite {
             ttl_ms: self.ttl_ms,
             min_commit_ts,
             is_async: matches!(self.path, CommitPath::Async { .. }),
-            primary: self.primary.caller_key().into(),
+            primary: Bytes::new(),
         };
-        put_lock(
-            &mutation.key,
-            NewLock { summary: &summary, secondaries },
-            mutation.change.value(),
-            to,
-        );
+        let lock = NewLock { summary: &summary, secondaries };
+        let head = lock.head_with(&self.primary.caller_key_inline());
+        let value = mutation.change.value().unwrap_or_default();
+        to.put(ColumnFamily::Lock, mutation.key.stored(), [&head, value]);
     }
 
     /// Changes the keys at once.

@@ -1,7 +1,7 @@
 //! What others do with the locks of a transaction once they know what became of it.
 
 use super::facts::Needs;
-use super::{Command, Decided, Facts, Undecided, commit_lock, roll_back_lock};
+use super::{Command, Decided, Ended, Facts, Undecided, commit_lock, roll_back_lock};
 use crate::{Clock, Key, Reader, WriteSink};
 use pinion_types::{Timestamp, TxnRefusal};
 use std::ops::Deref;
@@ -35,10 +35,21 @@ impl Command for ResolveLock {
         true
     }
 
+    fn ended<V: Deref<Target = [u8]>>(&self, facts: &[Facts<V>]) -> Option<Ended> {
+        let Self { start_ts, commit_ts, .. } = *self;
+        // No cleanup decides an async commit. That of a check writes records that successors read.
+        let is_plain = |facts: &Facts<V>| {
+            facts
+                .whole_lock(start_ts)
+                .is_some_and(|it| it.summary.is_async && it.summary.is_change())
+        };
+        facts.iter().all(is_plain).then_some(Ended { start_ts, commit_ts })
+    }
+
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let needs = match self.commit_ts {
-            Some(_) => Needs::LockValueAndNewest,
-            None => Needs::LockValue,
+            Some(_) => Needs::Cleanup,
+            None => Needs::Lock,
         };
         let mut facts = Vec::with_capacity(self.keys.len());
         for key in &self.keys {
@@ -53,19 +64,25 @@ impl Command for ResolveLock {
         clock: &mut Clock,
         to: &mut impl WriteSink,
     ) -> Result<Decided<usize>, Undecided> {
-        let locks = || facts.iter().filter_map(|there| there.own_lock.as_ref());
-        let min_commit_ts =
-            locks().map(|lock| lock.summary.min_commit_ts).max().unwrap_or_default();
+        let locks = || {
+            facts
+                .iter()
+                .filter_map(|there| there.lock.as_deref())
+                .filter(|it| it.start_ts == self.start_ts)
+        };
+        let min_commit_ts = locks().map(|lock| lock.min_commit_ts).max().unwrap_or_default();
         if self.commit_ts.is_some_and(|commit_ts| commit_ts < min_commit_ts) {
             return Err(TxnRefusal::CommitTsTooLow(min_commit_ts).into());
         }
         for (key, facts) in self.keys.iter().zip(facts) {
-            let Some(lock) = &facts.own_lock else { continue };
-            match self.commit_ts {
-                None => roll_back_lock(key, self.start_ts, true, to),
-                Some(commit_ts) => {
-                    commit_lock(key, (lock, facts.newest.as_ref()), commit_ts, clock, to);
+            let newest = facts.newest.as_ref();
+            match (self.commit_ts, facts.whole_lock(self.start_ts), facts.own_lock.as_deref()) {
+                (None, ..) if facts.is_own(self.start_ts) => {
+                    roll_back_lock(key, self.start_ts, true, to)
                 }
+                (Some(ts), Some(lock), _) => commit_lock(key, (lock, newest), ts, clock, to),
+                (Some(ts), _, Some(lock)) => commit_lock(key, (lock, newest), ts, clock, to),
+                _ => {}
             }
         }
         let visible_from = self.commit_ts.unwrap_or(Timestamp::MAX);

@@ -1,7 +1,7 @@
 //! A command's keys, new values and progress, as the latches keep them.
 
 use crate::Key;
-use crate::command::OnePhase;
+use crate::command::{Ended, OnePhase};
 use crate::record::NewVersion;
 use bytes::Bytes;
 use pinion_types::Timestamp;
@@ -21,6 +21,10 @@ pub(super) struct Claim {
     one_phase: Option<(Timestamp, SmallVec<[Option<Bytes>; 1]>)>,
     /// The values that replace some of those, by their index, once the command is decided.
     pub(super) computed: OnceCell<Vec<(usize, Bytes)>>,
+    /// Its transaction, if it may follow the cleanups of others.
+    pub(super) follows_cleanups_as: Cell<Option<Timestamp>>,
+    /// Of a cleanup in flight that others may follow: the outcome that it writes.
+    pub(super) ended: Cell<Option<Ended>>,
     /// How many of its latches it does not have yet. Its task is woken when it has all.
     pub(super) missing: Cell<usize>,
     pub(super) task: Cell<Option<Waker>>,
@@ -82,6 +86,17 @@ impl Claim {
             Err(_) => values[index].as_deref(),
         };
         Some(NewVersion { start_ts: *start_ts, other_ts: self.commit_ts.get()?, value })
+    }
+
+    /// Whether an earlier command is a cleanup in flight with which it may share a latch.
+    pub(super) fn may_follow_cleanup(&self, other: &Self) -> bool {
+        let both = self.follows_cleanups_as.get().zip(other.ended.get());
+        both.is_some_and(|(own, ended)| own != ended.start_ts)
+    }
+
+    /// The outcome that it writes on a key, if it is such a cleanup.
+    pub(super) fn ended_on(&self, key: &Key) -> Option<Ended> {
+        self.ended.get().filter(|_| self.keys.binary_search(key).is_ok())
     }
 
     /// Waits for its end. Returns `false` if it has failed.

@@ -18,10 +18,14 @@ use super::{CHECK, DELETE, FORM_INLINE, PUT, Parts, RecordError};
 use crate::Key;
 use bytes::Bytes;
 use pinion_types::{LockInfo, Timestamp};
+use smallvec::SmallVec;
 use std::ops::{Deref, Range};
 
 const RECORD: &str = "lock";
 const ASYNC: u8 = 1;
+
+/// A record or its beginning. A short one needs no allocation.
+pub(crate) type InlineRecord = SmallVec<[u8; 256]>;
 
 /// What a lock's transaction does to the key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -72,7 +76,7 @@ impl LockSummary {
 }
 
 /// A lock, with the bytes that it was read from.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lock<V> {
     /// All but the value.
     pub summary: LockSummary,
@@ -84,6 +88,26 @@ pub struct Lock<V> {
 impl<V: Deref<Target = [u8]>> Lock<V> {
     /// Decodes a lock.
     pub fn decode(record: V) -> Result<Self, RecordError> {
+        Self::decode_with(record, Bytes::copy_from_slice)
+    }
+
+    /// Whether [`Self::decode`] would succeed. It allocates nothing.
+    #[doc(hidden)]
+    pub fn is_valid(record: V) -> bool {
+        Self::decode_with(record, |_| Bytes::new()).is_ok()
+    }
+
+    /// The lock with its own copy of the record.
+    pub(crate) fn into_owned(self) -> Lock<InlineRecord> {
+        let Self { summary, secondaries, value, record } = self;
+        Lock { summary, secondaries, value, record: InlineRecord::from_slice(&record) }
+    }
+
+    pub(crate) fn record(&self) -> &[u8] {
+        &self.record
+    }
+
+    fn decode_with(record: V, copy: impl FnOnce(&[u8]) -> Bytes) -> Result<Self, RecordError> {
         let len = record.len();
         let mut parts = Parts::new(RECORD, &record);
         let kind = match parts.byte()? {
@@ -100,7 +124,7 @@ impl<V: Deref<Target = [u8]>> Lock<V> {
             ASYNC => true,
             byte => return Err(RecordError::Form { record: RECORD, byte }),
         };
-        let primary = Bytes::copy_from_slice(parts.key()?);
+        let primary = copy(parts.key()?);
         let count = if is_async { u32::from_le_bytes(parts.array()?) } else { 0 };
         let secondaries_from = len - parts.rest.len();
         for _ in 0..count {
@@ -149,8 +173,12 @@ impl NewLock<'_> {
     /// # Panics
     /// If a key is longer than 65,535 bytes. Callers' keys are shorter.
     pub fn head(&self) -> Vec<u8> {
-        let summary = self.summary;
-        let mut head = Vec::with_capacity(64 + summary.primary.len());
+        self.head_with(&self.summary.primary).into_vec()
+    }
+
+    /// The same with `primary` in the place of the summary's primary key.
+    pub(crate) fn head_with(&self, primary: &[u8]) -> InlineRecord {
+        let (summary, mut head) = (self.summary, InlineRecord::new());
         head.push(match summary.kind {
             LockKind::Put => PUT,
             LockKind::Delete => DELETE,
@@ -160,7 +188,7 @@ impl NewLock<'_> {
         head.extend_from_slice(&summary.ttl_ms.to_le_bytes());
         head.extend_from_slice(&summary.min_commit_ts.0.to_le_bytes());
         head.push(if summary.is_async { ASYNC } else { 0 });
-        push_key(&mut head, &summary.primary);
+        push_key(&mut head, primary);
         if summary.is_async {
             let count = u32::try_from(self.secondaries.len()).unwrap_or(u32::MAX);
             head.extend_from_slice(&count.to_le_bytes());
@@ -173,7 +201,7 @@ impl NewLock<'_> {
     }
 }
 
-fn push_key(to: &mut Vec<u8>, key: &[u8]) {
+fn push_key(to: &mut InlineRecord, key: &[u8]) {
     let len = u16::try_from(key.len());
     assert!(len.is_ok(), "a key of {} bytes does not fit a lock", key.len());
     to.extend_from_slice(&len.unwrap_or_default().to_le_bytes());
@@ -230,7 +258,9 @@ mod tests {
         for len in 0..bytes.len() {
             let short = Lock::decode(bytes[..len].to_vec()).unwrap_err();
             assert_eq!(short, RecordError::Length(RECORD), "{len}");
+            assert!(!Lock::is_valid(&bytes[..len]), "{len}");
         }
+        assert!(Lock::is_valid(&bytes[..]));
         let changed = |at: usize, byte| {
             let mut changed = bytes.clone();
             changed[at] = byte;

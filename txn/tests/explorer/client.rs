@@ -8,7 +8,7 @@ use crate::steps::Steps;
 use bytes::Bytes;
 use pinion_txn::command::{CheckTxnStatus, Commit, Prewritten, TxnStatus, Undecided};
 use pinion_txn::read::{self, Found};
-use pinion_txn::testing::now;
+use pinion_txn::testing::{now, try_now};
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// For how long a transaction lives: longer than any exploration.
@@ -368,10 +368,11 @@ impl Model {
             return Self::lose_patience(s, id, call, key, out);
         }
         let command = self.command(s, id, call);
-        let Some((latches, _in_flight)) = self.latch(s, &s.regions[region], &command) else {
+        let Some((latches, _in_flight)) =
+            self.latch(s, &s.regions[region], |it| command.acquire(it))
+        else {
             return;
         };
-        let is_successor = s.is_latched(call.keys);
         let mut n = s.clone();
         let there = &mut n.regions[region];
         there.queues.change(Event::Leave { writer: id });
@@ -383,7 +384,9 @@ impl Model {
             decided = command.decide(&latches, &there.data, &mut there.clock);
         }
         // Without a write, its answer waits until its predecessors have ended.
-        if is_successor && !decided.as_ref().is_ok_and(|it| !it.writes.0.is_empty()) {
+        if !decided.as_ref().is_ok_and(|it| !it.writes.0.is_empty())
+            && try_now(latches.release()).is_none()
+        {
             return;
         }
         let refusal = match decided {
@@ -441,7 +444,9 @@ impl Model {
             self.note_conditions(&mut n, id, decision.decided.visible_from);
         }
         n.regions[region].flights.push(Flight::new(id, decided_call, decision));
-        out.push(n, "is decided", id, 0);
+        let is_cleanup = |it: &Flight| it.ended.is_some() && it.call.keys & call.keys != 0;
+        let follows = s.regions[region].flights.iter().any(is_cleanup);
+        out.push(n, if follows { "follows a cleanup" } else { "is decided" }, id, 0);
     }
 
     /// The client learns that a prewrite is refused. Without a refusal, a lock was in its way.

@@ -5,8 +5,8 @@ use crate::config::{Demand, Kind, bits};
 use crate::state::{Call, Model, Region, State};
 use bytes::Bytes;
 use pinion_txn::command::{
-    AtomicWrite, Command, CommitPath, ComputedPrewrite, Decided, Prewrite, Prewritten, Undecided,
-    Writer,
+    AtomicWrite, Command, CommitPath, ComputedPrewrite, Decided, Ended, Prewrite, Prewritten,
+    ResolveLock, Undecided, Writer,
 };
 use pinion_txn::compute::{self, ComputeError, Operation};
 use pinion_txn::latches::{LatchGuard, Latches};
@@ -27,18 +27,19 @@ pub(crate) struct Decision<A = Prewritten> {
     pub(crate) writes: Writes,
     /// The values that the command has computed, for its successors.
     pub(crate) computed: Vec<(usize, Bytes)>,
+    pub(crate) ended: Option<Ended>,
 }
 
 impl<A> Decision<A> {
-    fn with_answer(self, answer: Prewritten) -> Decision {
-        let Self { decided: Decided { visible_from, .. }, writes, computed } = self;
-        Decision { decided: Decided { answer, visible_from }, writes, computed }
+    pub(crate) fn with_answer(self, answer: Prewritten) -> Decision {
+        let Self { decided: Decided { visible_from, .. }, writes, computed, ended } = self;
+        Decision { decided: Decided { answer, visible_from }, writes, computed, ended }
     }
 }
 
 impl Sent {
     /// `None` if it has to wait.
-    fn acquire(&self, latches: &Latches) -> Option<LatchGuard> {
+    pub(crate) fn acquire(&self, latches: &Latches) -> Option<LatchGuard> {
         match self {
             Self::AtomicWrite(command) => try_now(latches.acquire(command)),
             Self::Prewrite(command) => try_now(latches.acquire(command)),
@@ -83,7 +84,7 @@ impl Sent {
     }
 }
 
-fn decide<C: Command>(
+pub(crate) fn decide<C: Command>(
     command: &C,
     latches: &LatchGuard,
     data: &MapRegion,
@@ -92,7 +93,12 @@ fn decide<C: Command>(
     let (mut facts, mut writes) = (now(command.read(data)).unwrap(), Writes::default());
     latches.add_versions_in_flight(&mut facts);
     let decided = command.decide(&facts, clock, &mut writes)?;
-    Ok(Decision { decided, writes, computed: command.computed_values(&facts) })
+    Ok(Decision {
+        decided,
+        writes,
+        computed: command.computed_values(&facts),
+        ended: command.ended(&facts),
+    })
 }
 
 impl Model {
@@ -101,16 +107,22 @@ impl Model {
         &self,
         s: &State,
         region: &Region,
-        command: &Sent,
+        acquire: impl FnOnce(&Latches) -> Option<LatchGuard>,
     ) -> Option<(LatchGuard, Vec<LatchGuard>)> {
         let (latches, mut in_flight) = (Latches::default(), Vec::new());
         for flight in &region.flights {
-            let guard = self.command(s, flight.txn, flight.call).acquire(&latches).unwrap();
+            let guard = match flight.ended {
+                None => self.command(s, flight.txn, flight.call).acquire(&latches).unwrap(),
+                Some(Ended { start_ts, commit_ts, .. }) => {
+                    let keys = self.masked(flight.call.keys);
+                    now(latches.acquire(&ResolveLock { start_ts, commit_ts, keys }))
+                }
+            };
             guard.set_computed(flight.computed.clone());
-            guard.set_in_flight(flight.visible_from);
+            guard.set_in_flight_with(flight.visible_from, flight.ended);
             in_flight.push(guard);
         }
-        Some((command.acquire(&latches)?, in_flight))
+        Some((acquire(&latches)?, in_flight))
     }
 
     pub(crate) fn command(&self, s: &State, id: usize, call: Call) -> Sent {

@@ -1,8 +1,8 @@
 //! What an exploration is about: a line of words, so that one can be written on the command line.
 //!
 //! `regions=1|2`, `split`, `changes=N`, `loses`, `doubles`, `expires`, `refreshes`, `parts`,
-//! `recent`, `collects=N`, `moves=N`, `lapses`, `repeats`, `quits`, and for each transaction words
-//! joined by commas:
+//! `recent`, `collects=N`, `moves=N`, `lapses`, `repeats`, `quits`, `defers`, and for each
+//! transaction words joined by commas:
 //!
 //! - how it commits: `one` phase, `async`, `two` phases; or `write` for changes without a
 //!   transaction, `get` for a read of the newest versions, `read` for a snapshot;
@@ -206,6 +206,8 @@ pub(crate) struct Config {
     pub(crate) repeats: bool,
     /// A client that is refused may roll back while others of its calls are under way.
     pub(crate) quits: bool,
+    /// A cleanup that others may follow stays in flight, and may be lost.
+    pub(crate) defers: bool,
 }
 
 impl Config {
@@ -228,6 +230,7 @@ impl Config {
                 "moves" => config.moves_max = number(),
                 "lapses" => config.lapses = true,
                 "repeats" => config.repeats = true,
+                "defers" => config.defers = true,
                 "quits" => config.quits = true,
                 _ => config.programs.push(Program::parse(word)),
             }

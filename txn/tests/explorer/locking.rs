@@ -5,6 +5,7 @@
 //! the detector misses is a state without an end.
 
 use crate::client::number;
+use crate::commands::decide;
 use crate::config::{KEYS, Kind, bits};
 use crate::queues::Event;
 use crate::state::{Call, Model, Phase, Seen, State, Told};
@@ -12,6 +13,7 @@ use crate::steps::Steps;
 use pinion_txn::command::{LockKeys, Newest, Undecided};
 use pinion_txn::deadlock::{Detector, Wait};
 use pinion_txn::lock_queue::Acquired;
+use pinion_txn::testing::try_now;
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// What a client knows of its pessimistic locks. Keys are bits.
@@ -207,7 +209,9 @@ impl Model {
             return out.push(n, "gets the key that it writes", id, 0);
         }
         self.advance(&mut n, id);
-        out.push(n, "gets keys", id, 0);
+        let step =
+            if s.is_latched(request.keys) { "gets keys during a cleanup" } else { "gets keys" };
+        out.push(n, step, id, 0);
     }
 
     /// The leader reads the versions of keys that it has taken. `None` while it has to wait.
@@ -218,23 +222,26 @@ impl Model {
         request: Request,
     ) -> Option<(State, Result<Newest, Undecided>)> {
         let region = s.region_of(bits(request.keys).next().unwrap());
-        if !s.regions[region].clock.is_started() || s.is_latched(request.keys) {
+        if !s.regions[region].clock.is_started() {
             return None;
         }
         let start_ts = s.txns[id].start_ts;
         let mut command = LockKeys::new(start_ts, request.read_ts, self.masked(request.keys));
         command.keys_only = request.keys & self.program(id).locks == 0;
+        let (latches, _in_flight) =
+            self.latch(s, &s.regions[region], |it| try_now(it.acquire(&command)))?;
         let mut n = s.clone();
         let run = |n: &mut State, issued| {
             let there = &mut n.regions[region];
             there.clock.learn_issued(issued);
-            there.data.run(&command, &mut there.clock)
+            decide(&command, &latches, &there.data, &mut there.clock).map(|it| it.decided.answer)
         };
         let mut answer = run(&mut n, start_ts);
         if answer == Err(Undecided::NeedsTimestamp) {
             let issued = self.issue(&mut n);
             answer = run(&mut n, issued);
         }
+        try_now(latches.release())?;
         match answer {
             Err(Undecided::Refused(
                 TxnRefusal::Committed(_) | TxnRefusal::RolledBack | TxnRefusal::TooOld(_),

@@ -175,6 +175,11 @@ fn transactions_with_pessimistic_locks() {
 }
 
 #[test]
+fn commands_that_follow_cleanups() {
+    check_suite_for(suites::CLEANING, BRIEF);
+}
+
+#[test]
 fn changes_that_the_store_computes() {
     check_suite_for(suites::COMPUTING, BRIEF);
 }
@@ -198,7 +203,8 @@ fn write_skew_and_phantoms_are_found_without_validation() {
 
 #[test]
 fn the_rare_steps_of_locks_and_validation_are_reached() {
-    let cases: [(&str, &[&str]); 5] = [
+    let cases: [(&str, &[&str]); 6] = [
+        ("defers async,w0 async,l0,a0", &["gets keys during a cleanup", "follows a cleanup"]),
         ("regions=1 one,l01,each,a0 one,l01,each,a1", &["ends a deadlock"]),
         ("one,r1,l0,a0 one,w0", &["refreshes for a lock", "waits for its turn"]),
         ("repeats one,l0,a0 one,w0", &["has a late request read", "gets the key that it writes"]),

@@ -1,15 +1,17 @@
 //! What others do about a transaction whose locks they meet.
 
 use crate::client::TTL_MS;
+use crate::commands::decide;
 use crate::config::{Kind, bits};
-use crate::state::{Model, Phase, State, Told};
+use crate::state::{Call, Flight, Model, Phase, State, Told};
 use crate::steps::Steps;
 use pinion_txn::Clock;
 use pinion_txn::command::{
-    BatchRollback, BlockedReader, CheckSecondaryLocks, CheckTxnStatus, Command, ResolveLock,
-    SecondaryLocks, TxnStatus, Undecided,
+    BatchRollback, BlockedReader, CheckSecondaryLocks, CheckTxnStatus, Command, Prewritten,
+    ResolveLock, SecondaryLocks, TxnStatus, Undecided,
 };
 use pinion_txn::read::Fate;
+use pinion_txn::testing::try_now;
 use pinion_types::{Timestamp, TxnRefusal};
 
 /// How somebody asks who has met a lock.
@@ -163,9 +165,30 @@ impl Model {
             let mut n = s.clone();
             let keys = self.masked(1 << key);
             let resolve = ResolveLock { start_ts: txn.start_ts, commit_ts, keys };
+            if let Some(flight) = self.deferred(s, (id, key), &resolve) {
+                n.regions[s.region_of(key)].flights.push(flight);
+                out.push(n, "others begin a cleanup", id, key);
+                continue;
+            }
             run(&mut n, key, &resolve, Asker::Reader(Timestamp::ZERO));
             out.push_if_new(s, n, "others resolve a lock", id, key);
         }
+    }
+
+    /// The writes of a cleanup, if they stay in flight while others use the key.
+    fn deferred(
+        &self,
+        s: &State,
+        (id, key): (usize, usize),
+        resolve: &ResolveLock,
+    ) -> Option<Flight> {
+        let region = self.config.defers.then(|| &s.regions[s.region_of(key)])?;
+        let (latches, _in_flight) = self.latch(s, region, |it| try_now(it.acquire(resolve)))?;
+        let decision = decide(resolve, &latches, &region.data, &mut region.clock.clone()).ok()?;
+        let call =
+            Call { keys: 1 << key, is_refreshed: false, is_repeated: false, is_decided: true };
+        let unheard = Prewritten::Locked(Timestamp::ZERO);
+        decision.ended.is_some().then(|| Flight::new(id, call, decision.with_answer(unheard)))
     }
 
     /// A client that is refused rolls back its primary key. If that is locked for an async commit,

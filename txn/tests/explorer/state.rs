@@ -5,7 +5,7 @@ use crate::config::{Config, KEY_NAMES, KEYS, Kind, Program, bits};
 use crate::locking::Locking;
 use crate::queues::Queues;
 use bytes::Bytes;
-use pinion_txn::command::{Decided, Prewritten};
+use pinion_txn::command::{Decided, Ended, Prewritten};
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_txn::testing::{MapRegion, Writes};
 use pinion_txn::{Clock, Key};
@@ -97,12 +97,15 @@ pub(crate) struct Flight {
     pub(crate) visible_from: Timestamp,
     pub(crate) answer: Prewritten,
     pub(crate) computed: Vec<(usize, Bytes)>,
+    /// The outcome that it writes, if it is a cleanup. Nobody waits for the answer then.
+    pub(crate) ended: Option<Ended>,
 }
 
 impl Flight {
     pub(crate) fn new(txn: usize, call: Call, decision: Decision) -> Self {
-        let Decision { decided: Decided { answer, visible_from }, writes, computed } = decision;
-        Self { txn, call, writes, visible_from, answer, computed }
+        let Decision { decided: Decided { answer, visible_from }, writes, computed, ended } =
+            decision;
+        Self { txn, call, writes, visible_from, answer, computed, ended }
     }
 }
 
@@ -272,7 +275,8 @@ impl State {
     /// Whether a reader at `at` has to wait for writes in flight.
     pub(crate) fn must_wait(&self, key: usize, at: Timestamp) -> bool {
         let flights = &self.regions[self.region_of(key)].flights;
-        flights.iter().any(|flight| flight.call.keys >> key & 1 == 1 && flight.visible_from <= at)
+        let mut open = flights.iter().filter(|flight| flight.ended.is_none());
+        open.any(|flight| flight.call.keys >> key & 1 == 1 && flight.visible_from <= at)
     }
 
     /// A client gets its answer.

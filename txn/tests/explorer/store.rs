@@ -17,14 +17,15 @@ impl Model {
         let there = &s.regions[region];
         if !there.flights.is_empty() {
             let mut n = s.clone();
-            let (txn, call, answer) = self.apply(&mut n, region);
-            if self.config.loses {
-                let mut n = n.clone();
-                self.lose(&mut n, txn, call);
-                out.push(n, "applies, without an answer", region, 0);
+            if let Some((txn, call, answer)) = self.apply(&mut n, region) {
+                if self.config.loses {
+                    let mut n = n.clone();
+                    self.lose(&mut n, txn, call);
+                    out.push(n, "applies, without an answer", region, 0);
+                }
+                n.txns[txn].change_call(call, None);
+                self.answer(&mut n, txn, call, answer);
             }
-            n.txns[txn].change_call(call, None);
-            self.answer(&mut n, txn, call, answer);
             out.push(n, "applies", region, 0);
         }
         if !there.clock.is_started() {
@@ -77,11 +78,14 @@ impl Model {
         out.push(n, "hears from the oracle", region, 0);
     }
 
-    /// The first entry in flight takes effect.
-    fn apply(&self, s: &mut State, region: usize) -> (usize, Call, Prewritten) {
+    /// The first entry in flight takes effect. Returns its call, unless it is a cleanup.
+    fn apply(&self, s: &mut State, region: usize) -> Option<(usize, Call, Prewritten)> {
         let there = &mut s.regions[region];
         let flight = there.flights.remove(0);
         there.data.apply(&flight.writes);
+        if flight.ended.is_some() {
+            return None;
+        }
         let id = flight.txn;
         if let Prewritten::Committed(commit_ts) = flight.answer {
             s.set_truth(id, commit_ts);
@@ -97,7 +101,7 @@ impl Model {
                 s.set_truth(id, commit_ts);
             }
         }
-        (id, flight.call, flight.answer)
+        Some((id, flight.call, flight.answer))
     }
 
     /// An answer does not come: the client sends the call again, if it names a transaction.
@@ -121,11 +125,14 @@ impl Model {
     /// leader has a new clock, and no pessimistic locks.
     fn end_leadership(&self, s: &mut State, region: usize, survivors: usize) {
         for _ in 0..survivors {
-            let (txn, call, _) = self.apply(s, region);
-            self.lose(s, txn, call);
+            if let Some((txn, call, _)) = self.apply(s, region) {
+                self.lose(s, txn, call);
+            }
         }
         for flight in std::mem::take(&mut s.regions[region].flights) {
-            self.lose(s, flight.txn, flight.call);
+            if flight.ended.is_none() {
+                self.lose(s, flight.txn, flight.call);
+            }
         }
         let clock = &mut s.regions[region].clock;
         *clock = Clock::new(clock.gc_safe_point());

@@ -131,3 +131,15 @@ pub(crate) const SERIALIZABLE: &[&str] = &[
     "collects=1 two,serializable,scan,r1,w0 write,w1 write,d1,after1",
     "moves=1 changes=1 two,serializable,r1,w0 one,serializable,r1,w1",
 ];
+
+/// Commands and reads that rely on a cleanup in flight, which may be lost.
+pub(crate) const CLEANING: &[&str] = &[
+    "defers changes=1 async,w01 async,l0,a0",
+    "defers changes=1 expires async,r0,a01 async,r1,a01,p1",
+    "defers changes=1 loses doubles async,a0 async,a0",
+    "defers split async,d0,c1 one,l01,a01",
+    "defers regions=1 changes=1 async,w0 one,a0 write,w0,equals0",
+    "defers regions=1 async,w0 async,a0 get,r0",
+    "defers regions=1 async,w0 one,a0 read,r0",
+    "defers regions=1 expires collects=1 async,d0 one,r0,w0",
+];
