@@ -339,6 +339,13 @@ impl<'a> Committing<'a> {
 
     /// The prewrite of some changes.
     fn command(&self, mutations: Vec<Mutation>) -> command::Prewrite {
+        let path = match &self.path {
+            // Only the primary key's lock lists the other keys.
+            CommitPath::Async { .. } if mutations.iter().all(|it| it.key != self.primary) => {
+                CommitPath::Async { secondaries: Vec::new() }
+            }
+            path => path.clone(),
+        };
         command::Prewrite {
             start_ts: self.transaction.start_ts,
             read_ts: self.read_ts,
@@ -346,7 +353,7 @@ impl<'a> Committing<'a> {
             primary: self.primary.clone(),
             ttl_ms: ttl_ms(self.transaction.begun),
             mutations,
-            path: self.path.clone(),
+            path,
         }
     }
 
@@ -363,7 +370,6 @@ impl<'a> Committing<'a> {
                 _ if self.has_computed(&call.command) => {
                     return boxed(|| self.send_computed(connection, &call)).await;
                 }
-                CommitPath::OnePhase => connection.ask_txn(&call).await?,
                 _ => boxed(|| connection.prewrite_shared(&call)).await?,
             };
             Ok(prewritten.map(Ok))

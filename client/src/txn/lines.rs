@@ -30,6 +30,11 @@ pub(super) struct Place<'a> {
 }
 
 impl Lines {
+    /// Whether a transaction of the client waits for the key.
+    pub(super) fn has(&self, key: &Key) -> bool {
+        self.0.borrow().contains_key(key)
+    }
+
     pub(super) fn enter(&self, key: &Key) -> Place<'_> {
         let new =
             || Rc::new(Line { at_store: AnswerRoom::new(AT_STORE_MAX), moved: Cell::new(now()) });

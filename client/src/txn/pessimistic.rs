@@ -213,6 +213,20 @@ impl Transaction {
         values.min(KEPT_BYTES_MAX) + self.footprint.borrow().range_key_bytes
     }
 
+    /// Fails if the transaction has no locks, and has read and written a key that another one of
+    /// its client waits for. The store would refuse that key, and lock the others in vain.
+    pub(super) fn give_way_to_waiters(&self) -> Result<(), Error> {
+        if self.locking.is_in_use() || self.patience.is_over() {
+            return Ok(());
+        }
+        let (lines, writes) = (&self.snapshot.cluster().known.lines, self.writes.borrow());
+        match self.seen.borrow().keys.iter().find(|key| lines.has(key) && writes.contains_key(*key))
+        {
+            Some(key) => Err(Error::Txn(TxnRefusal::Locked(marker(key, None)))),
+            None => Ok(()),
+        }
+    }
+
     /// Adds a check for each key that the caller has locked and not written.
     pub(super) fn check_locked_keys(&self) -> Result<(), Error> {
         let check = |key| self.mutate_blindly(Mutation::new(key, Change::Check));
@@ -315,6 +329,7 @@ impl<'a> Waiting<'a> {
             let is_here = |key: &&Key| entry.region.contains(key.stored());
             let part = &rest[..rest.iter().take(at_once).take_while(is_here).count()];
             locking.ask_for(self.transaction, part);
+            let _waits = cluster.known.lines.enter(first);
             let has_locks = self.transaction.has_locks();
             let wait = if has_locks || part.len() > 1 { self.wait } else { WAIT_ALONE };
             // The store's answer names the lock, and must come before the deadline.

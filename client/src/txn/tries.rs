@@ -140,6 +140,9 @@ impl Cluster {
                     Box::pin(transaction.follow(footprint)).await?;
                 }
                 let value = work(&transaction).await?;
+                if retry.tries == 0 && options.tries_max > 1 {
+                    transaction.give_way_to_waiters()?;
+                }
                 let mut committed = transaction.try_commit().await;
                 if let Err(Error::TxnUndetermined { primary, .. }) = &committed
                     && now() < retry.deadline

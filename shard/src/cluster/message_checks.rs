@@ -118,7 +118,7 @@ fn can_be_applied(entry: &Entry) -> bool {
 fn is_readable(operation: Operation<'_>) -> bool {
     match operation {
         Operation::Put { family: ColumnFamily::Lock, key, value } => {
-            !matches!(Key::split(key), Some((_, None))) || Lock::decode(value).is_ok()
+            !matches!(Key::split(key), Some((_, None))) || Lock::is_valid(value)
         }
         _ => true,
     }

@@ -53,9 +53,9 @@ impl Deferred {
         loop {
             deferred.has_traffic.set(false);
             sleep(PERIOD).await;
-            match deferred.has_traffic.get() {
-                true => deferred.end_period(&shard),
-                false => shard.enqueue_deferred(),
+            deferred.end_period(&shard);
+            if !deferred.has_traffic.get() {
+                deferred.end_period(&shard);
             }
             if deferred.old.borrow().is_empty() {
                 return deferred.has_timer.set(false);
@@ -77,9 +77,11 @@ impl Shard {
         }
     }
 
-    /// Queues the peers with deferred commands now. A call does so before it waits for one.
-    pub(crate) fn enqueue_deferred(&self) {
-        self.0.deferred.end_period(self);
-        self.0.deferred.end_period(self);
+    /// Queues a peer now if it has deferred commands. A call does so before it waits for one.
+    pub(crate) fn enqueue_deferred(&self, peer: &Rc<Peer>) {
+        if peer.end_deferral() {
+            self.0.deferred.note_proposal(peer);
+            self.enqueue(peer);
+        }
     }
 }

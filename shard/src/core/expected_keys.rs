@@ -18,16 +18,16 @@ const KEYS_MAX: usize = 64;
 #[derive(Default)]
 pub(crate) struct ExpectedKeys {
     /// Transactional keys that were announced and not prefetched yet.
-    announced: RefCell<Vec<(RegionId, ColumnFamily, Key)>>,
+    announced: RefCell<Vec<(RegionId, Key)>>,
     pub(crate) raw_gets: ReadyGets,
 }
 
 impl Shard {
-    /// Notes that the newest version or the lock of a key is read soon.
-    pub(crate) fn expect_key(&self, region: RegionId, family: ColumnFamily, key: &Key) {
+    /// Notes that the newest version of a key is read soon.
+    pub(crate) fn expect_key(&self, region: RegionId, key: &Key) {
         let mut expected = self.0.expected_keys.announced.borrow_mut();
         if expected.len() < KEYS_MAX {
-            expected.push((region, family, key.clone()));
+            expected.push((region, key.clone()));
         }
     }
 
@@ -36,9 +36,9 @@ impl Shard {
         let mut expected = self.0.expected_keys.announced.borrow_mut();
         if expected.len() > 1 {
             let trees: Vec<_> =
-                expected.iter().map(|(region, ..)| Some(self.peer(*region)?.tree())).collect();
-            touch_gets(trees.iter().zip(&*expected).filter_map(|(tree, (_, family, key))| {
-                Some(Get::new(tree.as_ref()?, *family, key.stored()))
+                expected.iter().map(|(region, _)| Some(self.peer(*region)?.tree())).collect();
+            touch_gets(trees.iter().zip(&*expected).filter_map(|(tree, (_, key))| {
+                Some(Get::new(tree.as_ref()?, ColumnFamily::Write, key.stored()))
             }));
         }
         expected.clear();

@@ -111,7 +111,8 @@ impl Peer {
         for operation in &batch {
             match operation {
                 Operation::Put { family: ColumnFamily::Lock, key, value } => {
-                    let put = self.locks.change(|table| table.apply_put(key, value));
+                    let put =
+                        self.locks.change(|table| table.apply_put_as(self.is_leader(), key, value));
                     put.map_err(|error| damaged(key, error))?;
                 }
                 Operation::Delete { family: ColumnFamily::Lock, key } => {
@@ -124,7 +125,8 @@ impl Peer {
         Ok(())
     }
 
-    fn tell_waiting(&self, stored: &[u8]) {
+    /// Lets the callers look again that wait for the lock of a stored key.
+    pub(crate) fn tell_waiting(&self, stored: &[u8]) {
         let waiting = self.locks.waiting.borrow_mut().remove(stored);
         for waiting in waiting.into_iter().flatten() {
             self.locks.waiters.set(self.locks.waiters.get().saturating_sub(1));

@@ -3,6 +3,7 @@
 //! The rules are in the crate `pinion-txn`. Here is what surrounds them: the latches, the region's
 //! term and range, the lease, and the oracle's timestamps.
 //! - `run`: commands, from the latches to the answer;
+//! - `at_once`: the same without a future, for commands that need not wait;
 //! - `cleanup`: resolving the locks of a transaction that has ended;
 //! - `each`: commands of many regions in one call;
 //! - `facts`: the memory of what a command reads;
@@ -15,6 +16,7 @@
 //! - `reader`: a region's tree as the rules see it.
 
 mod ahead;
+mod at_once;
 mod cleanup;
 mod each;
 mod facts;
@@ -65,7 +67,7 @@ use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Wait;
 use pinion_txn::lease::LeaseCall;
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
+use pinion_types::{CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::ops::ControlFlow;
 use std::pin::pin;
 use std::rc::Rc;
@@ -102,7 +104,7 @@ impl TxnService for Shard {
 
     fn expect_read(&self, header: &Header, key: &Key) {
         if let Some(context) = &header.context {
-            self.expect_key(context.region, ColumnFamily::Write, key);
+            self.expect_key(context.region, key);
         }
     }
 
@@ -123,7 +125,7 @@ impl TxnService for Shard {
     }
 
     async fn prewrite(&self, call: Prewrite) -> TxnAnswer<Prewritten> {
-        let bytes = change_bytes(&call.command.mutations).max(primary_copies_bytes(&call.command)?);
+        let bytes = prewrite_bytes(&call.command)?;
         pieces::check_values(self, &call.command.mutations).await?;
         let here = |call| self.at_region(call, bytes, Effect::Writes, pieces::start_prewrite);
         anywhere(self, call, None, here).await
@@ -436,12 +438,17 @@ fn change_bytes(mutations: &[pinion_txn::Mutation]) -> usize {
     mutations.iter().map(|mutation| mutation.change.value().map_or(0, <[u8]>::len)).sum()
 }
 
+/// Bytes that a prewrite is admitted with.
+fn prewrite_bytes(prewrite: &command::Prewrite) -> Result<usize, Refusal> {
+    Ok(change_bytes(&prewrite.mutations).max(primary_copies_bytes(prewrite)?))
+}
+
 /// Each lock has a copy of the primary key, so a small prewrite can write many bytes.
 fn primary_copies_bytes(prewrite: &command::Prewrite) -> Result<usize, Refusal> {
     if prewrite.path == command::CommitPath::OnePhase {
         return Ok(0);
     }
-    let bytes = prewrite.primary.caller_key().len() * prewrite.mutations.len();
+    let bytes = prewrite.primary.caller_key_inline().len() * prewrite.mutations.len();
     if bytes > PRIMARY_COPIES_BYTES_MAX {
         let what = "the primary key's bytes times the keys of a prewrite".to_owned();
         let limit = PRIMARY_COPIES_BYTES_MAX as u64;

@@ -1,5 +1,6 @@
 //! Calls that carry parts for many regions of one core.
 
+mod cleanups;
 mod faults;
 
 use super::stores::{Cluster, Store};

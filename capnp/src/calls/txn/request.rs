@@ -77,10 +77,11 @@ fn check_primary(prewrite: &Prewrite) -> Result<(), Refusal> {
             Err(Refusal::invalid("a one-phase commit names its primary key among its changes"))
         }
         // Calls without the primary key may leave the list out.
-        CommitPath::Async { secondaries } if has_primary => {
+        CommitPath::Async { secondaries } if has_primary && prewrite.mutations.len() > 1 => {
             let listed: BTreeSet<&[u8]> = secondaries.iter().map(|key| &key[..]).collect();
-            let is_listed =
-                |key: &Key| *key == prewrite.primary || listed.contains(&key.caller_key()[..]);
+            let is_listed = |key: &Key| {
+                *key == prewrite.primary || listed.contains(&key.caller_key_inline()[..])
+            };
             match keys.all(is_listed) {
                 true => Ok(()),
                 false => Err(Refusal::invalid("an async commit lists all of its keys")),

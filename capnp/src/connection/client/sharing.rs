@@ -105,6 +105,9 @@ impl Client {
         call: &C,
         as_command: fn(C) -> SharedCommand,
     ) -> Result<C::Answer, ClientError> {
+        if call.words() * 8 > PART_BYTES_MAX {
+            return self.ask_txn(call).await;
+        }
         let txn = self.txn().await?;
         let command = as_command(call.clone());
         let bytes = command.words() * 8;

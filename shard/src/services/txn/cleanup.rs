@@ -3,31 +3,21 @@
 use super::run::Started;
 use crate::core::Shard;
 use crate::replica::Peer;
-use pinion_capnp::txn::{Header, ResolveLock, ResolveLocks, Resolved};
+use pinion_capnp::txn::{Header, ResolveLocks, Resolved};
 use pinion_txn::{Key, command};
-use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
+use pinion_types::{Refusal, Timestamp, TxnRefusal};
 
 /// Locks that one call resolves at most. Each of their commits also writes the version that it
 /// replaces.
 const LOCKS_RESOLVED_MAX: usize = 128;
-
-/// Announces the records of a cleanup's first key, so that those of many are prefetched together.
-pub(super) fn expect(shard: &Shard, call: &ResolveLock) {
-    let Some(peer) = call.header.context.as_ref().and_then(|it| shard.peer(it.region)) else {
-        return;
-    };
-    for key in locked_keys(&peer, call.command.start_ts, 1) {
-        shard.expect_key(peer.id(), ColumnFamily::Lock, &key);
-        shard.expect_key(peer.id(), ColumnFamily::Write, &key);
-    }
-}
 
 pub(super) async fn start(
     shard: &Shard,
     header: &Header,
     &ResolveLocks { start_ts, commit_ts }: &ResolveLocks,
 ) -> Result<Started<Resolved>, TxnRefusal> {
-    let mut keys = locked_keys(&*shard.txn_peer(header)?, start_ts, LOCKS_RESOLVED_MAX + 1);
+    let mut keys = Vec::new();
+    add_locked_keys(&*shard.txn_peer(header)?, start_ts, LOCKS_RESOLVED_MAX + 1, &mut keys);
     let mut has_more = keys.len() > LOCKS_RESOLVED_MAX;
     keys.truncate(LOCKS_RESOLVED_MAX);
     let mut command = command::ResolveLock { start_ts, commit_ts, keys };
@@ -50,9 +40,14 @@ pub(super) async fn start(
     }
 }
 
-fn locked_keys(peer: &Peer, start_ts: Timestamp, count_max: usize) -> Vec<Key> {
+pub(super) fn add_locked_keys(
+    peer: &Peer,
+    start_ts: Timestamp,
+    count_max: usize,
+    to: &mut Vec<Key>,
+) {
     let first = Key::new(b"");
     peer.with_locks(|locks| {
-        locks.of_transaction(start_ts, &first).take(count_max).cloned().collect()
-    })
+        to.extend(locks.of_transaction(start_ts, &first).take(count_max).cloned());
+    });
 }

@@ -1,62 +1,163 @@
 //! The call that carries commands of many regions. Each is admitted, run and counted like a call of
 //! its own, but waits for no lock: the lock's transaction may need this call's answer to end.
+//!
+//! Most commands are [proposed at once](super::at_once), and the call waits for their entries
+//! together. The others get a future each, as do those whose entries take long.
 
+use super::at_once::{Proposed, Starter};
 use crate::core::Shard;
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
+use crate::replica::{Ending, Endings};
 use crate::services::route::may_issue_tickets;
-use futures_util::future::{LocalBoxFuture, MaybeDone};
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::TxnService as _;
 use pinion_capnp::server::AnswerRoom;
 use pinion_capnp::txn::{CommandResult, Commands, SharedCommand};
-use pinion_runtime::{TimeSlice, boxed, now, yield_now};
-use pinion_types::TxnRefusal;
+use pinion_runtime::{Instant, TimeSlice, boxed, now, yield_now};
+use pinion_txn::command::Command as _;
+use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
+use pinion_types::{Outcome, Refusal, TxnRefusal};
 use std::future::poll_fn;
-use std::pin::Pin;
-use std::task::Poll;
+use std::pin::pin;
+use std::task::{Context, Poll};
 
-type Running = MaybeDone<LocalBoxFuture<'static, CommandResult>>;
+enum Part {
+    Proposed(Proposed),
+    Running(LocalBoxFuture<'static, CommandResult>),
+    Done(CommandResult),
+}
+
+struct SharedCall<'a> {
+    shard: &'a Shard,
+    begun: Instant,
+    parts: Vec<Part>,
+    endings: Endings,
+}
 
 /// Runs the commands. Those that are much slower than the first get tickets.
 pub(super) async fn run(shard: &Shard, call: Commands, room: &AnswerRoom) -> Vec<CommandResult> {
-    let mut running: Vec<Running> = Vec::with_capacity(call.commands.len());
-    for command in &call.commands {
-        if let SharedCommand::Prewrite(prewrite) = command
-            && let [mutation] = &prewrite.command.mutations[..]
-        {
-            shard.expect_read(&prewrite.header, &mutation.key);
-        } else if let SharedCommand::ResolveLock(call) = command {
-            super::cleanup::expect(shard, call);
-        }
-    }
-    let mut slice = TimeSlice::begin(now());
-    for command in call.commands {
-        if slice.is_over() {
-            yield_now().await;
-            slice = TimeSlice::begin(now());
-        }
-        let mut command = MaybeDone::Future(start(shard.clone(), command));
-        let _ = futures_util::poll!(&mut command);
-        running.push(command);
-    }
-    let count = running.len();
-    wait(&mut running, count.min(1)).await;
-    let ended = shard.0.watch.until(now() + call.patience, wait(&mut running, count)).await;
-    if ended.is_none() && !may_issue_tickets(shard, room, count) {
-        wait(&mut running, count).await;
-    }
-    let result = |command| match command {
-        MaybeDone::Done(result) => result,
-        MaybeDone::Future(rest) => CommandResult::Pending(room.tickets().issue(rest)),
-        MaybeDone::Gone => unreachable!("no result was taken"),
+    let (metrics, count) = (&shard.0.metrics, call.commands.len());
+    let (begun, parts) = (metrics.arrived(), Vec::with_capacity(count));
+    let mut running = SharedCall { shard, begun, parts, endings: Endings::default() };
+    let waiting = async {
+        running.start_all(call.commands).await;
+        let deadline = running.parts.iter().filter_map(Part::deadline).min();
+        until(shard, deadline, running.wait(count.saturating_sub(1))).await;
+        let patience_ends = now() + call.patience;
+        let end = deadline.map_or(patience_ends, |deadline| deadline.min(patience_ends));
+        let has_ended = shard.0.watch.until(end, running.wait(0)).await.is_some();
+        metrics.proposed(Ending { outcome: Outcome::Done, times: running.endings.times() });
+        has_ended
     };
-    running.into_iter().map(result).collect()
+    let (has_ended, waits) = metrics.watch(begun, pin!(waiting)).await;
+    running.take_outcomes(waits);
+    if !has_ended && !may_issue_tickets(shard, room, count) {
+        running.wait(0).await;
+    }
+    let result = |part| match part {
+        Part::Done(result) => result,
+        Part::Running(rest) => CommandResult::Pending(room.tickets().issue(rest)),
+        Part::Proposed(_) => unreachable!("the outcomes were taken"),
+    };
+    running.parts.into_iter().map(result).collect()
 }
 
+impl Part {
+    fn deadline(&self) -> Option<Instant> {
+        if let Self::Proposed(proposed) = self { proposed.deadline } else { None }
+    }
+
+    /// Polls the part's future, if it has one.
+    fn poll(&mut self, context: &mut Context<'_>) -> Poll<()> {
+        if let Self::Running(rest) = self {
+            *self = Self::Done(std::task::ready!(rest.as_mut().poll(context)));
+        }
+        Poll::Ready(())
+    }
+}
+
+impl SharedCall<'_> {
+    async fn start_all(&mut self, commands: Vec<SharedCommand>) {
+        for command in &commands {
+            if let SharedCommand::Prewrite(call) = command {
+                call.command.keys().for_each(|key| self.shard.expect_read(&call.header, key));
+            }
+        }
+        self.shard.prefetch_expected();
+        let mut starter = Starter::new(self.shard, &self.endings, self.begun);
+        let mut slice = TimeSlice::begin(now());
+        for command in commands {
+            if slice.is_over() {
+                yield_now().await;
+                slice = TimeSlice::begin(now());
+            }
+            if let Some(proposed) = starter.start(&command) {
+                self.parts.push(Part::Proposed(proposed));
+                continue;
+            }
+            let mut part = Part::Running(start(self.shard.clone(), command));
+            let _ = futures_util::poll!(poll_fn(|context| part.poll(context)));
+            self.parts.push(part);
+        }
+    }
+
+    /// Runs all commands until at most `open_max` of them have not ended.
+    async fn wait(&mut self, open_max: usize) {
+        poll_fn(|context| {
+            let polled = self.parts.iter_mut().map(|part| part.poll(context));
+            match open_max.checked_sub(polled.filter(Poll::is_pending).count()) {
+                Some(left) => pin!(self.endings.wait(left)).poll(context),
+                None => Poll::Pending,
+            }
+        })
+        .await;
+    }
+
+    /// Counts the proposed commands that have ended, and gives each of the others a future.
+    fn take_outcomes(&mut self, waits: Waits) {
+        let (metrics, mut done) = (&self.shard.0.metrics, 0);
+        for part in &mut self.parts {
+            *part = match std::mem::replace(part, Part::Done(CommandResult::Skipped)) {
+                Part::Proposed(proposed) => match proposed.outcome(&self.endings) {
+                    Some(Ok(())) => {
+                        done += 1;
+                        Part::Done(proposed.result)
+                    }
+                    Some(Err(refusal)) => {
+                        metrics.called(CallKind::TxnWrite, self.begun, Some(&refusal), waits);
+                        Part::Done(CommandResult::Refused(refusal))
+                    }
+                    None => Part::Running(finish(
+                        self.shard.clone(),
+                        self.begun,
+                        proposed,
+                        &self.endings,
+                    )),
+                },
+                other => other,
+            };
+        }
+        metrics.called_together(CallKind::TxnWrite, done, self.begun, None, waits);
+        if self.endings.open() > 0 {
+            // The futures wait for these endings now, each until its own deadline.
+            self.endings = Endings::default();
+        }
+    }
+}
+
+/// Runs a command like a call of its own.
 fn start(shard: Shard, command: SharedCommand) -> LocalBoxFuture<'static, CommandResult> {
     match command {
         SharedCommand::Prewrite(mut call) => boxed(|| async move {
             let would_wait = !std::mem::take(&mut call.header.lock_wait).is_zero();
+            let waits_in_line = call.command.writer().is_some_and(|writer| writer.may_wait);
             match shard.prewrite(call).await {
-                Ok(Err(TxnRefusal::Locked(_))) if would_wait => CommandResult::Skipped,
+                Ok(Err(TxnRefusal::Locked(lock)))
+                    if would_wait && (waits_in_line || lock.ttl_ms != PESSIMISTIC_TTL_MS) =>
+                {
+                    CommandResult::Skipped
+                }
                 answer => answer.map_or_else(CommandResult::Refused, CommandResult::Prewrite),
             }
         }),
@@ -68,11 +169,40 @@ fn start(shard: Shard, command: SharedCommand) -> LocalBoxFuture<'static, Comman
     }
 }
 
-/// Runs all commands until `count` of them have their results.
-async fn wait(running: &mut [Running], count: usize) {
-    poll_fn(|context| {
-        let polled = running.iter_mut().map(|command| Pin::new(command).poll(context));
-        if polled.filter(Poll::is_ready).count() >= count { Poll::Ready(()) } else { Poll::Pending }
+/// Lets a command whose entry takes long go on like a call of its own.
+fn finish(
+    shard: Shard,
+    begun: Instant,
+    proposed: Proposed,
+    endings: &Endings,
+) -> LocalBoxFuture<'static, CommandResult> {
+    let Proposed { result, number, region, deadline, admitted } = proposed;
+    let ending = endings.forward(number);
+    Box::pin(async move {
+        let metrics = &shard.0.metrics;
+        let waiting = pin!(async {
+            metrics.is_for(region);
+            let ending = until(&shard, deadline, ending).await.ok_or(Refusal::TimedOut)?;
+            match metrics.proposed(ending.map_err(|_| Refusal::Undetermined)?) {
+                Outcome::Refused(refusal) => Err(refusal),
+                _ => Ok(result),
+            }
+        });
+        let (result, waits) = metrics.watch(begun, waiting).await;
+        metrics.called(CallKind::TxnWrite, begun, result.as_ref().err(), waits);
+        drop(admitted);
+        result.unwrap_or_else(CommandResult::Refused)
     })
-    .await;
+}
+
+/// `None` if there is a deadline, and it comes first.
+async fn until<T>(
+    shard: &Shard,
+    deadline: Option<Instant>,
+    work: impl Future<Output = T>,
+) -> Option<T> {
+    match deadline {
+        Some(deadline) => shard.0.watch.until(deadline, work).await,
+        None => Some(work.await),
+    }
 }

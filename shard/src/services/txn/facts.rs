@@ -26,7 +26,7 @@ use std::ops::Range;
 
 /// Bytes that a command reads without room, and so many more for each key. Commands with small
 /// values never wait behind those with large ones.
-const FREE_BYTES: usize = 16 << 10;
+pub(super) const FREE_BYTES: usize = 16 << 10;
 const FREE_KEY_BYTES: usize = 256;
 /// Room that is taken for each key until its size is known. Larger values are read several times.
 const KEY_BYTES: usize = 65 << 10;
@@ -164,7 +164,11 @@ impl Reader for BoundedReader<'_> {
     }
 
     async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, ShardError> {
-        let (value, bytes) = match self.region.0.tree().probe(family, key) {
+        let probe = match self.region.kept_lock(family, key) {
+            None => self.region.0.tree().probe(family, key),
+            lock => Probe::Known(lock),
+        };
+        let (value, bytes) = match probe {
             Probe::Known(value) => with_length(value),
             probe => Box::pin(self.get_cold(family, key, probe)).await?,
         };

@@ -2,7 +2,8 @@
 //!
 //! A read at `T` goes in this order:
 //! 1. The region's clock is raised to `T`: later writes commit above it.
-//! 2. The read waits for writes in flight that may commit at or below `T`.
+//! 2. The read waits for writes in flight that may commit at or below `T`. A read of keys does not
+//!    wait for the cleanup of an async commit, but takes the outcome from it.
 //! 3. The leader makes sure that it still leads. Whoever leads later begins above `T`.
 //! 4. It looks at a key's lock and takes its view of the tree, without waiting between the two.
 //! 5. If it had to wait for anything, it compares range and GC safe point again.
@@ -14,7 +15,7 @@ use self::replica::Follower;
 use super::ahead::Ahead;
 use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
-use super::reader::PeerReader;
+use super::reader::{MemoryReader, PeerReader};
 use super::room::{lock_bytes, value_bytes};
 use super::run::{patience_ends, wait_for_lock};
 use crate::core::Shard;
@@ -23,7 +24,8 @@ use crate::core::waits::Stage;
 use crate::replica::{Leadership, Peer};
 use crate::services::checks;
 use crate::services::route::serving_peer_of;
-use bytes::Bytes;
+use bytes::{Buf as _, Bytes};
+use futures_util::FutureExt as _;
 use pinion_capnp::txn::{
     Found, GetKeys, Header, KeysAt, LockPage, RefreshKeys, ScanKeys, ScanLocks, TxnPage, TxnPair,
 };
@@ -76,7 +78,7 @@ impl Shard {
         } else {
             for (key, _) in gets {
                 if let Some(route) = self.router().find(key.stored()) {
-                    self.expect_key(route.region.id, ColumnFamily::Write, key);
+                    self.expect_key(route.region.id, key);
                 }
             }
             self.prefetch_expected();
@@ -103,7 +105,7 @@ impl Shard {
         Ok(answers)
     }
 
-    /// The most common read: one key that nobody has locked or is writing, whose newest version is
+    /// The most common read: one key with no lock or write in the way, whose newest version is
     /// in memory and visible to the reader. It takes the same steps as any read, without a future.
     /// `None` if a step would wait or refuse. The answer must wait for the round of `check`.
     fn read_at_once(
@@ -124,19 +126,35 @@ impl Shard {
         let may_read = clock.is_started()
             && at <= clock.issued_ts().next()
             && clock.admit_read(at).is_ok()
-            && leadership.latches.is_free(key)
-            && check.admits(peer)
-            && peer.with_locks(|locks| locks.get(key).is_none());
+            && check.admits(peer);
         if !may_read {
             return None;
+        }
+        let latches = &leadership.latches;
+        if !latches.is_free(key) || peer.with_locks(|locks| locks.get(key).is_some()) {
+            if latches.holds_up_reads(key) {
+                return None;
+            }
+            let known = latches.add_outcomes(&header.known, std::slice::from_ref(key));
+            let found = read::get(&MemoryReader::new(peer), key, at, &known).now_or_never()?;
+            let found = found.ok()?.ok()?;
+            peer.count_read(key.stored());
+            return Some(answer(found.as_ref()));
         }
         let record = peer.tree().get_cached(ColumnFamily::Write, key.stored())?;
         peer.count_read(key.stored());
         let Some(record) = record else {
             return Some(answer(None));
         };
-        let version = record::Version::newest(record).ok()?;
-        (version.commit_ts <= at).then(|| answer(Some(&read::Found::Version(version))))
+        let version = record::Version::newest(&*record).ok().filter(|it| it.commit_ts <= at)?;
+        let (commit_ts, len) = (version.commit_ts, version.value().map(<[u8]>::len));
+        // The value is the end of its record, which may be a copy already.
+        let value = len.map(|len| {
+            let mut bytes = record.into_bytes();
+            bytes.advance(bytes.len() - len);
+            bytes
+        });
+        Some(Found { value, commit_ts })
     }
 
     async fn try_get(
@@ -182,14 +200,15 @@ impl Shard {
         let (mut found, mut bytes) = (Vec::with_capacity(keys.len()), 0);
         let turn = self.0.budgets.turn_to_read_versions(keys.len()).await;
         let list = || keys.to_vec();
-        let ahead = Ahead::new(self, &list);
+        let (ahead, leadership) = (Ahead::new(self, &list), peer.leadership());
         for key in keys {
             // The newest version may be large and not visible, so the answer is counted apart.
             let reader = match turn {
                 Some(_) => BoundedReader::new(peer, &ahead, None, usize::MAX),
                 None => BoundedReader::new(peer, &ahead, Some(self), bytes_max),
             };
-            let there = read::get(&reader, key, at, &header.known).await;
+            let known = leadership.latches.add_outcomes(&header.known, std::slice::from_ref(key));
+            let there = read::get(&reader, key, at, &known).await;
             let there = there.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
             bytes += there.as_ref().and_then(read::Found::value).map_or(0, <[u8]>::len);
             check_read_bytes(bytes, bytes_max).map_err(|error| error.refusal())?;
@@ -210,7 +229,7 @@ impl Shard {
                 Err(TxnRefusal::Locked(lock)) => {
                     let peer = self.txn_peer(header)?;
                     let ends = *ends.get_or_insert_with(|| patience_ends(header));
-                    let released = self.past_deferred(wait_for_lock(&peer, &lock, ends));
+                    let released = self.past_deferred(&peer, wait_for_lock(&peer, &lock, ends));
                     if !Box::pin(self.0.metrics.wait(Stage::Lock, released)).await {
                         return Err(TxnRefusal::Locked(lock));
                     }
@@ -243,14 +262,14 @@ impl Shard {
         }
         leadership.clock.borrow_mut().admit_read(at)?;
         for key in keys {
-            self.past_deferred(leadership.latches.wait_for_write(key, at)).await;
+            self.past_deferred(peer, leadership.latches.wait_for_write(key, at)).await;
         }
         for (number, (start, end)) in ranges.iter().enumerate() {
             // Each range is compared with all commands in flight.
             if number > 0 && pinion_runtime::should_yield() {
                 pinion_runtime::yield_now().await;
             }
-            self.past_deferred(leadership.latches.wait_for_writes(start..end, at)).await;
+            self.past_deferred(peer, leadership.latches.wait_for_writes(start..end, at)).await;
         }
         Ok(self.wait_until_readable(peer).await?)
     }
@@ -277,7 +296,8 @@ impl Shard {
             let ahead = Ahead::new(self, &list);
             let reader =
                 BoundedReader::new(peer, &ahead, turn.is_none().then_some(self), bytes_max);
-            let found = read::get_newest(&reader, keys, floor, &header.known).await;
+            let known = leadership.latches.add_outcomes(&header.known, keys);
+            let found = read::get_newest(&reader, keys, floor, &known).await;
             drop((turn, ahead));
             let (at, found) =
                 found.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
@@ -291,7 +311,8 @@ impl Shard {
             }
             let mut has_waited = false;
             for key in keys {
-                has_waited |= self.past_deferred(leadership.latches.wait_for_write(key, at)).await;
+                has_waited |=
+                    self.past_deferred(peer, leadership.latches.wait_for_write(key, at)).await;
             }
             if has_waited {
                 continue;
@@ -375,7 +396,8 @@ impl Shard {
         let (from, to) = (refresh.from_ts, refresh.to_ts);
         self.admit_read(&peer, &leadership, to, &refresh.keys, &ranges).await?;
         let reader = PeerReader(&peer);
-        let (own, known) = (refresh.start_ts, &header.known);
+        let known = leadership.latches.add_outcomes(&header.known, &refresh.keys);
+        let (own, known) = (refresh.start_ts, &*known);
         let found = read::refresh(&reader, &refresh.keys, (from, to), own, known).await;
         unchanged(found.map_err(|error| error.refusal())?)?;
         for (start, end) in &ranges {

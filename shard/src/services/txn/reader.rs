@@ -1,19 +1,27 @@
 //! A region's tree as the rules of transactions see it.
 
+use super::facts::FREE_BYTES;
 use crate::error::ShardError;
 use crate::replica::Peer;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_txn::reader::Entry;
-use pinion_txn::{Cursor, Key, LockTable, Reader, WriteSink};
+use pinion_txn::{Cursor, DamagedRecord, Key, LockTable, Reader, WriteSink};
 use pinion_types::ColumnFamily;
+use std::cell::Cell;
 use std::ops::Range;
 
 /// The records of a peer's region.
 pub(super) struct PeerReader<'a>(pub(super) &'a Peer);
 
 impl PeerReader<'_> {
+    /// The record of a stored key, if it is a lock that the lock table has with its value.
+    pub(super) fn kept_lock(&self, family: ColumnFamily, key: &[u8]) -> Option<Value> {
+        (family == ColumnFamily::Lock)
+            .then(|| self.locks(|it| it.record(key).map(Value::copied)))?
+    }
+
     /// Brings the newest versions of several keys into the processor's cache, all at the same time.
     pub(super) fn prefetch<'k>(&self, keys: impl Iterator<Item = &'k Key>) {
         if keys.size_hint().0 > 1 {
@@ -54,6 +62,75 @@ impl Reader for PeerReader<'_> {
         let tree = self.0.tree();
         let iterator = tree.iter(family, range.start, range.end, IterOptions::default());
         TreeCursor { iterator, is_reverse, has_begun: false }
+    }
+}
+
+/// Reads a few small records that are in memory, by their keys. Its futures never wait.
+pub(super) struct MemoryReader<'a> {
+    region: PeerReader<'a>,
+    bytes: Cell<usize>,
+}
+
+/// A [`MemoryReader`] cannot answer. Another reader waits for the record, or reports its damage.
+pub(super) struct NotAtOnce;
+
+impl From<DamagedRecord> for NotAtOnce {
+    fn from(_: DamagedRecord) -> Self {
+        Self
+    }
+}
+
+impl<'a> MemoryReader<'a> {
+    pub(super) fn new(peer: &'a Peer) -> Self {
+        Self { region: PeerReader(peer), bytes: Cell::new(0) }
+    }
+}
+
+impl Reader for MemoryReader<'_> {
+    type Error = NotAtOnce;
+    type Value = Value;
+    type Cursor = NotAtOnce;
+
+    fn locks<T>(&self, look: impl FnOnce(&LockTable) -> T) -> T {
+        self.region.locks(look)
+    }
+
+    async fn get(&self, family: ColumnFamily, key: &[u8]) -> Result<Option<Value>, NotAtOnce> {
+        let value = match self.region.kept_lock(family, key) {
+            None => self.region.0.tree().get_cached(family, key).ok_or(NotAtOnce)?,
+            lock => lock,
+        };
+        self.bytes.update(|bytes| bytes + value.as_deref().map_or(0, <[u8]>::len));
+        (self.bytes.get() <= FREE_BYTES).then_some(value).ok_or(NotAtOnce)
+    }
+
+    async fn first(
+        &self,
+        _: ColumnFamily,
+        _: Range<&[u8]>,
+    ) -> Result<Option<Entry<Value>>, NotAtOnce> {
+        Err(NotAtOnce)
+    }
+
+    fn scan(&self, _: ColumnFamily, _: Range<&[u8]>, _: bool) -> NotAtOnce {
+        NotAtOnce
+    }
+}
+
+/// A walk that fails before its first entry.
+impl Cursor for NotAtOnce {
+    type Error = Self;
+
+    async fn advance(&mut self) -> Result<bool, Self> {
+        Err(Self)
+    }
+
+    fn key(&self) -> &[u8] {
+        &[]
+    }
+
+    fn value(&self) -> &[u8] {
+        &[]
     }
 }
 

@@ -9,7 +9,7 @@
 //!   proposed in a lost term is refused, and one that meets a split changes nothing.
 //! - A one-phase commit may rest on earlier ones that are still in flight. They have its term and
 //!   range, and come before it in the log. If Raft refuses one of them, the successor is refused
-//!   too.
+//!   too. The same holds for a command that rests on a cleanup in flight.
 
 use super::reader::Batch;
 use super::{RETRY_AFTER, pessimistic};
@@ -37,12 +37,12 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// How old what a core knows of the oracle's time may be where it commits something.
-const TIME_AGE_MAX: Duration = Duration::from_secs(1);
+pub(super) const TIME_AGE_MAX: Duration = Duration::from_secs(1);
 /// Timestamps that a command asks for at most. One is enough, unless others name timestamps that
 /// are ahead of the oracle.
 const QUESTIONS_MAX: usize = 3;
 /// Bytes that a batch has room for at first, for each key: two versions with small values.
-const KEY_BYTES_EXPECTED: usize = 384;
+pub(super) const KEY_BYTES_EXPECTED: usize = 384;
 /// Keys of a cleanup that may be deferred. A large transaction is cleaned up in many calls, one
 /// after the other, and each would wait.
 const DEFERRED_KEYS_MAX: usize = 32;
@@ -127,7 +127,7 @@ impl Shard {
             if command.adds_data() || !leadership.clock.borrow().is_started() {
                 self.learn_time(&leadership).await?;
             }
-            let latches = self.past_deferred(leadership.latches.acquire(command)).await;
+            let latches = self.past_deferred(&peer, leadership.latches.acquire(command)).await;
             let (mut facts, room) = self.read_facts(&peer, command).await?;
             latches.add_versions_in_flight(&mut facts);
             match self.decide(&peer, &leadership, latches, command, &facts, turn.take()).await? {
@@ -179,13 +179,8 @@ impl Shard {
                     if command.adds_data() {
                         self.check_room_for_locks(&batch, command, facts)?;
                     }
-                    pessimistic::pass_on(leadership, command);
-                    latches.set_computed(command.computed_values(facts));
-                    let may_wait = command.is_cleanup()
-                        && facts.len() <= DEFERRED_KEYS_MAX
-                        && !latches.is_wanted()
-                        && !peer.has_lock_waiters();
-                    latches.set_in_flight(decided.visible_from);
+                    let from = decided.visible_from;
+                    let may_wait = set_in_flight(peer, leadership, &latches, command, facts, from);
                     let proposal = Proposal::Write(batch.0.into_bytes());
                     let ending = peer.propose_latched(proposal, Some(latches));
                     match may_wait {
@@ -230,12 +225,16 @@ impl Shard {
 impl Shard {
     /// Waits for latches or locks that a deferred command may hold. If they are not free, that
     /// command is proposed at once.
-    pub(super) async fn past_deferred<T>(&self, free: impl Future<Output = T>) -> T {
+    pub(super) async fn past_deferred<T>(
+        &self,
+        peer: &Rc<Peer>,
+        free: impl Future<Output = T>,
+    ) -> T {
         let mut free = pin!(free);
         poll_fn(|context| {
             let polled = free.as_mut().poll(context);
             if polled.is_pending() {
-                self.enqueue_deferred();
+                self.enqueue_deferred(peer);
             }
             polled
         })
@@ -260,7 +259,7 @@ impl Shard {
     /// memory: every replica keeps them. Who is refused for that finds out what becomes of the
     /// oldest transaction, and so ends one whose client is gone. A transaction that takes more than
     /// its share is refused for good.
-    fn check_room_for_locks(
+    pub(super) fn check_room_for_locks(
         &self,
         batch: &Batch,
         command: &impl Command,
@@ -293,6 +292,30 @@ impl Shard {
         let oldest = oldest.min_by_key(|lock| lock.start_ts);
         oldest.map_or(Ok(()), |lock| Err(TxnRefusal::Locked(lock)))
     }
+}
+
+/// Tells other calls of a command whose writes are proposed in this step. Returns whether the
+/// proposal may be deferred.
+pub(super) fn set_in_flight(
+    peer: &Peer,
+    leadership: &Leadership,
+    latches: &LatchGuard,
+    command: &impl Command,
+    facts: &[Facts<impl Deref<Target = [u8]>>],
+    visible_from: Timestamp,
+) -> bool {
+    pessimistic::pass_on(leadership, command);
+    latches.set_computed(command.computed_values(facts));
+    let ended = command.ended(facts);
+    latches.set_in_flight_with(visible_from, ended);
+    if ended.is_some() {
+        // A waiter that cannot go on with the outcome alone ends the deferral itself.
+        command.keys().for_each(|key| peer.tell_waiting(key.stored()));
+    }
+    command.is_cleanup()
+        && facts.len() <= DEFERRED_KEYS_MAX
+        && !latches.is_wanted()
+        && (ended.is_some() || !peer.has_lock_waiters())
 }
 
 /// Until when a call waits for other transactions' locks.
