@@ -102,7 +102,7 @@ impl Cluster {
 
     /// Waits for the answer of a call that is sent. When it takes long, later calls ask the others;
     /// this one, if it writes, waits on.
-    async fn wait<T>(
+    pub(crate) async fn wait<T>(
         &self,
         entry: &Rc<Entry>,
         store: StoreId,

@@ -3,6 +3,7 @@
 mod batch;
 mod by_core;
 mod cursor;
+mod list;
 mod range;
 
 pub use cursor::RawCursor;

@@ -44,7 +44,7 @@ impl LazyClient {
     }
 
     /// The cluster gets a new id when it goes on without a majority, and then needs a new client.
-    fn connected(&self, shard: &Shard) -> Option<Cluster> {
+    pub(crate) fn connected(&self, shard: &Shard) -> Option<Cluster> {
         self.cluster.borrow().clone().filter(|cluster| cluster.id() == shard.cluster())
     }
 

@@ -12,6 +12,7 @@
 
 mod client;
 mod hosted;
+mod lists;
 mod raw;
 mod refusal;
 mod txn_kv;
@@ -20,7 +21,7 @@ mod watch;
 use client::LazyClient;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::AnswerOf;
-use pinion_capnp::server::AnswerRoom;
+use pinion_capnp::server::{AnswerRoom, PlainCalls};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::watch::Next;
 use pinion_capnp::{Limits, RawAnswer, RawRequest};
@@ -33,6 +34,7 @@ use std::rc::Rc;
 #[derive(Clone)]
 pub struct Gateway {
     client: Rc<LazyClient>,
+    lists: Rc<lists::Lists>,
     watch: Watch,
     /// The largest message that the other stores are expected to take, in bytes.
     message_bytes_max: usize,
@@ -43,6 +45,7 @@ impl Gateway {
     pub fn attach(shard: &Shard, limits: &Limits) {
         let gateway = Self {
             client: Rc::default(),
+            lists: Rc::default(),
             watch: Watch::default(),
             message_bytes_max: limits.message_bytes_max,
         };
@@ -52,7 +55,14 @@ impl Gateway {
 
 impl Forwarder for Gateway {
     fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer> {
-        Box::pin(raw::forward(self.clone(), shard, request))
+        if request.call.is_write() {
+            self.lists.send_now();
+        }
+        raw::start(self.clone(), shard, request)
+    }
+
+    fn enlist(&self, shard: &Shard, calls: &PlainCalls, index: usize, key: &[u8]) -> bool {
+        lists::enlist(self, shard, calls, index, key).is_some()
     }
 
     fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host> {

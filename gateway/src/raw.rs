@@ -2,6 +2,7 @@
 
 use crate::client::NO_WAY;
 use crate::{Gateway, refusal};
+use futures_util::future::LocalBoxFuture;
 use pinion_capnp::raw::RegionOperations;
 use pinion_capnp::{OperationResult, RawAnswer, RawCall, RawReply, RawRequest, Refusal, Results};
 use pinion_client::Error;
@@ -9,7 +10,15 @@ use pinion_runtime::now;
 use pinion_shard::Shard;
 use std::time::Duration;
 
-pub(crate) async fn forward(gateway: Gateway, shard: Shard, request: RawRequest) -> RawAnswer {
+pub(crate) fn start(
+    gateway: Gateway,
+    shard: Shard,
+    request: RawRequest,
+) -> LocalBoxFuture<'static, RawAnswer> {
+    Box::pin(forward(gateway, shard, request))
+}
+
+async fn forward(gateway: Gateway, shard: Shard, request: RawRequest) -> RawAnswer {
     if let RawCall::Batch { operations, .. } = &request.call {
         let bytes = operations.iter().map(RegionOperations::message_bytes_of).sum();
         refusal::check_size(bytes, gateway.message_bytes_max)?;

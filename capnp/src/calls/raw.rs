@@ -25,7 +25,7 @@ pub use pairs::Pairs;
 pub use results::{OperationResult, Results, VALUES_BYTES_MAX};
 
 use crate::Refusal;
-use crate::server::{AnswerRoom, ReadyGets};
+use crate::server::{AnswerRoom, PlainCalls, ReadyGets};
 use bytes::Bytes;
 use pinion_runtime::Instant;
 use pinion_types::{ColumnFamily, Epoch, Peer, RegionId, Term};
@@ -278,16 +278,19 @@ pub trait RawService: 'static {
         let _ = (gets, answer);
     }
 
-    /// Like [`get_ready`](Self::get_ready), but may return a future. Then the answers are sent only
-    /// when that gives `true`. After `false` their gets go to [`call`](Self::call) too.
+    /// Runs the queue's gets, puts and deletes without waiting. Those that stay open go to
+    /// [`call`](Self::call) afterwards.
     #[doc(hidden)]
-    fn get_provisional(
-        &self,
-        gets: &RegionOperations,
-        answer: impl FnMut(usize, Option<&[u8]>) -> bool,
-    ) -> Option<futures_util::future::LocalBoxFuture<'static, bool>> {
-        self.get_ready(gets, answer);
-        None
+    fn run_plain(&self, calls: &PlainCalls) {
+        let is_get = |index: &usize| calls.operation(*index).kind == OperationKind::Get;
+        let indexes: Vec<_> = (0..calls.count()).filter(is_get).collect();
+        let mut gets = RegionOperations::default();
+        for &index in &indexes {
+            gets.push(*calls.context(index), calls.operation(index));
+        }
+        if !gets.is_empty() {
+            self.get_ready(&gets, |position, value| calls.answer(indexes[position], value));
+        }
     }
 
     /// The address of another store, which `notLeader` names in the answers of all interfaces.

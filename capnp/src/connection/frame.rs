@@ -211,6 +211,9 @@ impl SendBuffer {
 
     /// Moves the messages of another buffer to the end of this one.
     pub(crate) fn append(&mut self, other: &mut Self) {
+        if self.bytes.is_empty() {
+            return std::mem::swap(self, other);
+        }
         self.bytes.extend_from_slice(other.pending());
         other.taken(other.len());
     }

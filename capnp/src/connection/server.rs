@@ -3,8 +3,8 @@
 //! A connection is one task and speaks Cap'n Proto's RPC protocol (level 1) by itself instead of
 //! through capnp-rpc, which spends more on a call than the engine does and takes calls without
 //! bound. One turn of the task
-//! 1. reads what the socket has and starts the calls in it, in order; raw gets are looked up
-//!    together first, and start only if they have to wait;
+//! 1. reads what the socket has and starts the calls in it, in order; raw gets, puts and deletes
+//!    join the core's queue, and start only if that hands them back;
 //! 2. collects the answers of all calls that are done;
 //! 3. sends them all with one write.
 //!
@@ -27,14 +27,14 @@ mod cork;
 mod dispatch;
 mod exports;
 mod failed_answers;
-mod gets;
 mod guard;
-mod held_gets;
 mod hosted;
+mod inbox;
 mod permits;
-mod plain_get;
+mod plain_message;
 mod pool;
 mod presence;
+mod queue;
 mod room;
 mod tickets;
 mod turns;
@@ -46,12 +46,14 @@ use crate::{AdminService, Limits, LinkHello, LinkService, RawService, TxnService
 use capnp_rpc::rpc_capnp::exception;
 use connection::Connection;
 use futures_util::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-pub use gets::ReadyGets;
 pub use permits::check_range;
 use pinion_security::{Barred, Session};
 pub use pool::{Crowded, Pool, Traffic};
 #[doc(hidden)]
 pub use presence::Presence;
+#[doc(hidden)]
+pub use queue::PlainCalls;
+pub use queue::ReadyGets;
 pub use room::{AnswerRoom, TakenRoom};
 use std::future::poll_fn;
 use std::io;
@@ -171,8 +173,8 @@ where
     let room = AnswerRoom::new(limits.answer_bytes_max);
     let start = |question, task| work::start(&services, &room, question, task);
     let judge = |hello: &LinkHello| services.link.hello(hello);
-    let gets = gets::QueuedGets::new(services.clone());
-    let mut connection = Connection::new(stream, limits, pool.join(), &room, gets, start, judge);
+    let plain = queue::QueueEnd::new(services.clone());
+    let mut connection = Connection::new(stream, limits, pool.join(), &room, plain, start, judge);
     connection.guard = guard::Guard::new(session);
     connection.exports.host = services.txn.host(&room);
     let services = services.clone();

@@ -2,12 +2,15 @@
 
 use crate::core::Shard;
 use crate::core::admission::{Admission, Admitted};
+use crate::core::metrics::CallKind;
 use crate::core::propose::RETRY_AFTER;
 use crate::core::under_way::Entered;
+use crate::core::waits::Waits;
 use crate::options::AdmissionLimits;
+use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::interface::AnswerOf;
-use pinion_capnp::server::{AnswerRoom, TakenRoom};
+use pinion_capnp::server::{AnswerRoom, PlainCalls, TakenRoom};
 use pinion_capnp::txn::hosted::Host;
 use pinion_capnp::txn::{
     GetKeys, HeldLocks, InRegion, KeysAt, RefreshKeys, ScanKeys, ScanLocks, TxnCommand,
@@ -15,6 +18,7 @@ use pinion_capnp::txn::{
 use pinion_capnp::watch::Next;
 use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
 use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, JoinHandle, boxed, spawn};
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
     Heartbeat, LockKeys, Prewrite,
@@ -54,6 +58,14 @@ pub trait Forwarder:
     /// Does a raw call.
     fn raw(&self, shard: Shard, request: RawRequest) -> LocalBoxFuture<'static, RawAnswer>;
 
+    /// Moves a plain call with this stored key to a list for its leader. Returns `false` if it has
+    /// to be an ordinary call.
+    #[doc(hidden)]
+    fn enlist(&self, shard: &Shard, calls: &PlainCalls, index: usize, key: &[u8]) -> bool {
+        let _ = (shard, calls, index, key);
+        false
+    }
+
     /// Runs the hosted transactions of the connection that has this room.
     fn host(&self, shard: Shard, room: AnswerRoom) -> Rc<dyn Host>;
 
@@ -92,6 +104,44 @@ pub fn admit(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
 /// waiters may have taken all.
 #[doc(hidden)]
 pub fn admit_step(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit, Refusal> {
+    permit(shard, bytes, has_locks).inspect(|_| shard.0.forwarding.count(1))
+}
+
+/// The same for a call in a list. It may be handed back, so only [`count_listed`] counts it.
+#[doc(hidden)]
+pub fn admit_listed(shard: &Shard, bytes: usize) -> Result<Permit, Refusal> {
+    permit(shard, bytes, false)
+}
+
+/// Counts calls of a list that have their answers now.
+#[doc(hidden)]
+pub fn count_listed(
+    shard: &Shard,
+    is_write: bool,
+    calls: usize,
+    begun: Instant,
+    refusal: Option<&Refusal>,
+) {
+    let kind = if is_write { CallKind::RawWrite } else { CallKind::RawGet };
+    shard.0.forwarding.count(calls);
+    shard.0.metrics.called_together(kind, calls, begun, refusal, Waits::default());
+}
+
+/// Starts a task, and runs it at once until it first waits. So what it sends leaves before anything
+/// that the caller sends later.
+#[doc(hidden)]
+pub fn spawn_in_order<T: 'static>(work: impl Future<Output = T> + 'static) -> JoinHandle<T> {
+    let mut work: LocalBoxFuture<'static, T> = boxed(|| work);
+    let result = work.as_mut().now_or_never();
+    spawn(async move {
+        match result {
+            Some(result) => result,
+            None => work.await,
+        }
+    })
+}
+
+fn permit(shard: &Shard, bytes: usize, has_locks: bool) -> Result<Permit, Refusal> {
     if shard.0.forwarding.is_closed.get() {
         return Err(Refusal::ShuttingDown);
     }
@@ -160,6 +210,7 @@ pub(crate) struct Forwarding {
     admission: Rc<Admission>,
     bytes_max: usize,
     is_closed: Cell<bool>,
+    forwarded: Cell<u64>,
 }
 
 impl Forwarding {
@@ -167,7 +218,12 @@ impl Forwarding {
     pub(crate) fn new(own: AdmissionLimits) -> Self {
         let bytes_max = own.bytes_max / 2;
         let admission = Admission::new(AdmissionLimits { bytes_max, ..own });
-        Self { forwarder: OnceCell::new(), admission, bytes_max, is_closed: Cell::new(false) }
+        let (forwarder, is_closed, forwarded) = Default::default();
+        Self { forwarder, admission, bytes_max, is_closed, forwarded }
+    }
+
+    fn count(&self, calls: usize) {
+        self.forwarded.update(|count| count + calls as u64);
     }
 
     pub(crate) fn forwarder(&self) -> Option<&(dyn Forwarder + 'static)> {
@@ -176,6 +232,6 @@ impl Forwarding {
 
     /// How many calls were forwarded since the core began.
     pub(crate) fn forwarded(&self) -> u64 {
-        self.admission.admitted()
+        self.forwarded.get()
     }
 }

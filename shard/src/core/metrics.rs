@@ -32,7 +32,7 @@ const LAST_POWER: u32 = 34;
 /// Two for each doubling, one below them and one above.
 const BUCKETS: usize = 2 * (LAST_POWER - FIRST_POWER) as usize + 2;
 /// Of one in so many calls, the stages are counted.
-const STAGE_SAMPLE: u32 = 16;
+const STAGE_SAMPLE: u64 = 16;
 /// The names of a tree's levels.
 const LEVELS: [&str; LEVELS_MAX as usize] = ["0", "1", "2", "3", "4", "5", "6", "7"];
 /// How long a core may take to say what it has counted.
@@ -52,10 +52,9 @@ impl Default for Times {
 }
 
 impl Times {
-    fn note(&self, nanos: u64) {
-        let count = &self.counts[bucket(nanos)];
-        count.set(count.get() + 1);
-        self.sum_ns.set(self.sum_ns.get().saturating_add(nanos));
+    fn note(&self, nanos: u64, times: u64) {
+        self.counts[bucket(nanos)].update(|count| count + times);
+        self.sum_ns.update(|sum| sum.saturating_add(nanos.saturating_mul(times)));
     }
 
     fn measured(&self) -> Measured {
@@ -136,7 +135,7 @@ pub struct Metrics {
     calls: [Times; CallKind::ALL.len()],
     refused: RefCell<BTreeMap<&'static str, u64>>,
     /// Of all calls.
-    count: Cell<u32>,
+    count: Cell<u64>,
     stages: [Times; waits::Stage::ALL.len()],
     pub(super) watching: Watching,
     /// The connections of clients and of other stores, once the core accepts them.
@@ -204,13 +203,12 @@ impl Metrics {
         }
         waits.end(ended);
         self.log_if_slow(kind, took, refused, &waits);
-        for _ in 0..count {
-            self.calls[kind as usize].note(took_ns);
-            let number = self.count.replace(self.count.get().wrapping_add(1));
-            if number.is_multiple_of(STAGE_SAMPLE) {
-                for (stage, nanos) in waits.stages() {
-                    self.stages[stage as usize].note(nanos);
-                }
+        self.calls[kind as usize].note(took_ns, count as u64);
+        let before = self.count.replace(self.count.get() + count as u64);
+        let samples = self.count.get().div_ceil(STAGE_SAMPLE) - before.div_ceil(STAGE_SAMPLE);
+        if samples > 0 {
+            for (stage, nanos) in waits.stages() {
+                self.stages[stage as usize].note(nanos, samples);
             }
         }
     }

@@ -66,6 +66,15 @@ impl Waits {
         Self { region, ..Self::default() }
     }
 
+    /// The waits of a write that came at `since`, and has waited only for its entry.
+    pub(crate) fn for_entry(region: RegionId, since: Instant, times: Option<&EntryTimes>) -> Self {
+        let mut waits = Self { region, since, ..Self::default() };
+        if let Some(times) = times {
+            waits.add_entry(times);
+        }
+        waits
+    }
+
     fn add(&mut self, stage: Stage, time: Duration) {
         let nanos = u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
         let sum = &mut self.nanos[stage as usize];

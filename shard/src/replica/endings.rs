@@ -42,6 +42,10 @@ pub(crate) struct EndingSender {
 }
 
 impl Endings {
+    pub(crate) fn with_capacity(count: usize) -> Self {
+        Self(Rc::new(RefCell::new(State { slots: Vec::with_capacity(count), ..State::default() })))
+    }
+
     /// Adds a write. Writes are numbered from 0.
     pub(crate) fn sender(&self) -> EndingSender {
         let mut state = self.0.borrow_mut();

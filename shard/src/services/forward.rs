@@ -12,12 +12,9 @@ use pinion_capnp::{OperationKind, RawAnswer, RawCall, RawRequest};
 use pinion_types::Refusal;
 use pinion_types::key::Zone;
 
-/// The core's forwarder, if a call may need it.
-pub(super) fn forwarder<'a>(
-    shard: &'a Shard,
-    request: &RawRequest,
-) -> Option<&'a (dyn Forwarder + 'static)> {
-    let may_need = request.context.is_none() && !shard.0.links.known.borrow().is_empty();
+/// The core's forwarder, if a call without a context may need it.
+pub(super) fn forwarder(shard: &Shard) -> Option<&(dyn Forwarder + 'static)> {
+    let may_need = !shard.0.links.known.borrow().is_empty();
     shard.0.forwarding.forwarder().filter(|_| may_need)
 }
 
@@ -50,7 +47,7 @@ pub(super) async fn serve(
     let call = forwarder.raw(shard.clone(), request);
     // In a task, because a connection whose peer reads nothing does not poll its calls. It must be
     // charged for their answers anyway.
-    let (answer, _taken) = pinion_runtime::spawn(async move {
+    let (answer, _taken) = forwarding::spawn_in_order(async move {
         let answer = call.await;
         taken.resize(if is_charged { 0 } else { answer_bytes(&answer) });
         drop(permit);

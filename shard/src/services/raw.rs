@@ -1,6 +1,6 @@
 //! Raw calls. A core checks the call, admits it, and passes it to the core that has the region.
 //! Calls with many operations are in `raw_batch`, compare-and-swap is in `raw_swap`, and what runs
-//! in tasks is in `tasks`. Gets that need no waiting are in `raw_lookup`, and the call for many
+//! in tasks is in `tasks`. The queue of plain calls is in `raw_queue`, and the call for many
 //! regions is in `raw_each`. Calls that other stores may have to answer are in `forward`.
 
 use crate::core::Shard;
@@ -13,11 +13,10 @@ use crate::replica::{Basis, Peer, Proposal, ReadValue, ScanLimits};
 use crate::services::route::{
     RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
-use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup, raw_relay};
+use crate::services::{checks, forward, raw_batch, raw_each, raw_lookup, raw_queue, raw_relay};
 use bytes::Bytes;
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::raw::{Each, EachAnswer, RegionOperations};
-use pinion_capnp::server::{AnswerRoom, ReadyGets};
+use pinion_capnp::server::{AnswerRoom, PlainCalls, ReadyGets};
 use pinion_capnp::{
     OperationKind, Page, RawAnswer, RawCall, RawReply, RawRequest, RawService, ReadFrom, Remaining,
     Scan,
@@ -72,23 +71,17 @@ impl RawService for Shard {
     }
 
     fn get_ready(&self, gets: &RegionOperations, answer: impl FnMut(usize, Option<&[u8]>) -> bool) {
-        if !self.0.regions.roster().has_quorum_reads() {
-            raw_lookup::get_ready(self, gets, answer);
-        }
+        raw_lookup::get_ready(self, gets, answer);
     }
 
-    fn get_provisional(
-        &self,
-        gets: &RegionOperations,
-        answer: impl FnMut(usize, Option<&[u8]>) -> bool,
-    ) -> Option<LocalBoxFuture<'static, bool>> {
-        raw_lookup::get_ready(self, gets, answer)
+    fn run_plain(&self, calls: &PlainCalls) {
+        raw_queue::run(self, calls);
     }
 }
 
 impl Shard {
     async fn serve(&self, request: RawRequest, room: &AnswerRoom) -> RawAnswer {
-        if let Some(forwarder) = forward::forwarder(self, &request) {
+        if let Some(forwarder) = forward::forwarder(self).filter(|_| request.context.is_none()) {
             return Box::pin(forward::serve(self, forwarder, request, room)).await;
         }
         let _admitted = self.admit(size_bytes(&request.call))?;

@@ -1,14 +1,13 @@
 //! Batches. A batch is executed as a whole if all its keys are in one region. Otherwise it is
 //! executed region by region, if the caller allows that.
 
-use super::raw::envelope;
 use super::raw_lookup::{Lookup, get_all_ready, set_value};
+use super::raw_writes::{batch_for, encode};
 use super::route::{RETRY_AFTER, ROUTE_ATTEMPTS_MAX, ROUTE_WAIT};
 use crate::core::Shard;
 use crate::core::disk_reads::{Answer, BATCH_BYTES, Execution, GET_BYTES};
 use crate::core::small_reads::KEYS_TOGETHER;
 use crate::error::ShardError;
-use crate::records::value;
 use crate::replica::{Basis, Peer, ReadValue};
 use crate::services::checks;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
@@ -133,28 +132,18 @@ impl Shard {
         let mut batch = WriteBatch::default();
         let mut on_disk = Vec::new();
         let mut buffer = Vec::new();
-        for (index, Operation { family, key, kind }) in operations.iter().enumerate() {
+        for (index, operation @ Operation { family, key, kind }) in operations.iter().enumerate() {
             if results.at(index) != OperationResult::Done {
                 continue;
             }
             let key = Zone::Raw.stored_in(key, &mut buffer);
             checks::key_in_region(&peer.region(), key)?;
-            if !matches!(kind, OperationKind::Get) && batch.is_empty() {
-                let operation = value::ENVELOPE_BYTES_MAX + WriteBatch::OPERATION_OVERHEAD_MAX + 1;
-                batch = WriteBatch::with_capacity(
-                    operations.size_bytes() + operations.len() * operation,
-                );
+            if kind == OperationKind::Get {
+                on_disk.push((index, family, key.to_vec()));
+            } else if batch.is_empty() {
+                batch = batch_for(operations.len(), operations.size_bytes());
             }
-            if kind != OperationKind::Get {
-                peer.count_write(key);
-            }
-            match kind {
-                OperationKind::Get => on_disk.push((index, family, key.to_vec())),
-                OperationKind::Put { value, ttl } => {
-                    batch.put_parts(family, key, [&envelope(peer, ttl), value]);
-                }
-                OperationKind::Delete => batch.delete(family, key),
-            }
+            encode(&mut batch, peer, key, operation);
         }
         if !on_disk.is_empty() {
             // Nothing was written since the first read, so this snapshot is the same state.

@@ -9,8 +9,8 @@
 //! A part that would be refused, or needs another core or the disk, is skipped before it writes.
 //! Its caller then sends an ordinary call, so this module handles none of those cases.
 
-use super::raw::envelope;
-use super::raw_lookup::{Lookup, set_value};
+use super::raw_lookup::{KEY_BYTES_EXPECTED, Lookup, set_value};
+use super::raw_writes::{batch_for, encode};
 use super::route::{may_issue_tickets, serving_peer};
 use super::tasks::ROOM_AT_FIRST;
 use crate::core::Shard;
@@ -25,11 +25,11 @@ use futures_util::future::join_all;
 use pinion_capnp::raw::{Each, EachAnswer, Progress, RegionOperations};
 use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::{Operation, OperationKind, OperationResult};
-use pinion_engine::batch::WriteBatch;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{Instant, compiled_once, now};
 use pinion_types::key::Zone;
 use pinion_types::{Outcome, Refusal, RegionId};
+use std::cell::LazyCell;
 use std::ops::Range;
 use std::pin::pin;
 use std::rc::Rc;
@@ -112,7 +112,7 @@ impl SharedCall<'_> {
         if endings.open() > 0 {
             admitted.shrink_to(self.pending_bytes(&endings));
         }
-        self.take_outcomes(&endings, &Rc::new(admitted));
+        self.take_outcomes(&endings, admitted);
         Ok(())
     }
 
@@ -223,22 +223,17 @@ impl SharedCall<'_> {
     /// their endings.
     fn propose(&mut self) -> Endings {
         let (shard, operations) = (self.shard, self.call.operations.operations());
-        let (endings, may_write) = (Endings::default(), shard.check_writes().is_ok());
-        let (mut batch, mut buffer) = (WriteBatch::default(), Vec::new());
+        let (endings, may_write) =
+            (Endings::with_capacity(self.parts.len()), shard.check_writes().is_ok());
+        let longest = self.parts.iter().map(|part| part.indexes.len()).max().unwrap_or(0);
+        let bytes = operations.size_bytes() * longest / operations.len().max(1);
+        let (mut batch, mut buffer) =
+            (batch_for(longest, bytes), Vec::with_capacity(KEY_BYTES_EXPECTED));
         self.parts.retain(|Part { indexes, peer, .. }| {
             batch.clear();
-            let mut add = |Operation { family, key, kind }| {
-                let key = Zone::Raw.stored_in(key, &mut buffer);
-                if kind != OperationKind::Get {
-                    peer.count_write(key);
-                }
-                match kind {
-                    OperationKind::Get => {}
-                    OperationKind::Put { value, ttl } => {
-                        batch.put_parts(family, key, [&envelope(peer, ttl), value]);
-                    }
-                    OperationKind::Delete => batch.delete(family, key),
-                }
+            let mut add = |operation: Operation<'_>| {
+                let key = Zone::Raw.stored_in(operation.key, &mut buffer);
+                encode(&mut batch, peer, key, operation);
                 peer.region().contains(key)
             };
             let is_proposed = may_write
@@ -279,7 +274,8 @@ impl SharedCall<'_> {
             .sum()
     }
 
-    fn take_outcomes(&mut self, endings: &Endings, admitted: &Rc<Admitted>) {
+    fn take_outcomes(&mut self, endings: &Endings, admitted: Admitted) {
+        let admitted = LazyCell::new(|| Rc::new(admitted));
         let operations = self.call.operations.operations();
         for (number, part) in self.parts.iter().enumerate() {
             match endings.outcome(number) {

@@ -2,22 +2,17 @@
 
 use super::route::{serving_peer, serving_peer_of};
 use crate::core::Shard;
-use crate::core::metrics::CallKind;
-use crate::core::read_rounds::ReadCheck;
-use crate::core::waits::Waits;
 use crate::replica::Peer;
-use futures_util::future::LocalBoxFuture;
 use pinion_capnp::raw::{Each, RegionOperations};
 use pinion_capnp::{Context, Operation, Operations, Results};
 use pinion_engine::tree::{Get, Tree, get_many_cached};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, RegionId};
 use std::ops::Range;
-use std::pin::pin;
 use std::rc::Rc;
 
 /// Bytes that are reserved for each key.
-const KEY_BYTES_EXPECTED: usize = 32;
+pub(super) const KEY_BYTES_EXPECTED: usize = 32;
 
 /// Gets that are looked up together. Nothing may wait between the first `add` and `run`.
 pub(super) struct Lookup {
@@ -46,18 +41,36 @@ impl Lookup {
     /// Adds the get with this index in the caller's list, if its key is in the peer's region.
     pub(super) fn add(&mut self, peer: &Rc<Peer>, index: usize, get: Operation<'_>) -> bool {
         let start = self.keys.len();
+        self.add_in_region(peer, index, get);
+        let is_in_region = peer.region().contains(&self.keys[start..]);
+        if !is_in_region {
+            self.keys.truncate(start);
+            self.gets.pop();
+        }
+        is_in_region
+    }
+
+    /// The same for a key that the caller has found in the peer's region.
+    #[inline]
+    pub(super) fn add_in_region(&mut self, peer: &Rc<Peer>, index: usize, get: Operation<'_>) {
+        let start = self.keys.len();
         self.keys.push(Zone::Raw.prefix());
         self.keys.extend_from_slice(get.key);
-        if !peer.region().contains(&self.keys[start..]) {
-            self.keys.truncate(start);
-            return false;
-        }
         if !self.regions.last().is_some_and(|(last, _)| Rc::ptr_eq(last, peer)) {
             self.regions.push((peer.clone(), peer.tree()));
         }
         let (region, key) = (self.regions.len() - 1, start..self.keys.len());
         self.gets.push(Wanted { index, region, family: get.family, key });
-        true
+    }
+
+    pub(super) fn first_region(&self) -> Option<RegionId> {
+        Some(self.regions.first()?.0.id())
+    }
+
+    pub(super) fn clear(&mut self) {
+        self.keys.clear();
+        self.regions.clear();
+        self.gets.clear();
     }
 
     /// Calls `found` with the index and the caller's value of each get. It leaves out those that
@@ -78,11 +91,10 @@ impl Lookup {
         });
     }
 
-    /// The gets whose regions this core leads and `may_read`. Region 0 is the region of the key.
+    /// The gets whose regions this core may read at once. Region 0 is the region of the key.
     fn of_readable<'a>(
         shard: &Shard,
         gets: impl ExactSizeIterator<Item = (Operation<'a>, &'a Context)>,
-        mut may_read: impl FnMut(&Peer) -> bool,
     ) -> Self {
         let (mut lookup, mut buffer) = (Self::with_capacity(gets.len()), Vec::new());
         let mut last: Option<(&Context, Rc<Peer>)> = None;
@@ -97,7 +109,7 @@ impl Lookup {
                 RegionId(0) => serving_peer_of(shard, Zone::Raw.stored_in(get.key, &mut buffer)),
                 _ => serving_peer(shard, context),
             };
-            if let Some(peer) = peer.filter(|peer| may_read(peer)) {
+            if let Some(peer) = peer.filter(|peer| peer.reads_at_once()) {
                 lookup.add(&peer, index, get);
                 last = Some((context, peer));
             }
@@ -106,38 +118,16 @@ impl Lookup {
     }
 }
 
-/// Answers the single gets that need no waiting, and counts those that `answer` takes. With
-/// quorum reads the answers are valid only if the returned future gives `true`.
+/// Answers the gets that need no waiting.
 pub(super) fn get_ready(
     shard: &Shard,
     gets: &RegionOperations,
     mut answer: impl FnMut(usize, Option<&[u8]>) -> bool,
-) -> Option<LocalBoxFuture<'static, bool>> {
-    let admitted = shard.admit(gets.operations().size_bytes()).ok()?;
-    let mut check = ReadCheck::new(shard);
-    let gets = gets.operations().iter().zip(gets.contexts());
-    let lookup = Lookup::of_readable(shard, gets, |peer| check.admits(peer));
-    let mut count = 0;
-    lookup.run(|index, value| count += usize::from(answer(index, value)));
-    let (region, begun) = (lookup.regions.first()?.0.id(), shard.0.metrics.arrived());
-    let Some(round) = check.round() else {
-        let waits = Waits::in_region(region);
-        shard.0.metrics.called_together(CallKind::RawGet, count, begun, None, waits);
-        return None;
-    };
-    let shard = shard.clone();
-    Some(Box::pin(async move {
-        let (metrics, _admitted) = (&shard.0.metrics, admitted);
-        let waiting = pin!(async {
-            metrics.is_for(region);
-            round.succeeds(&shard).await
-        });
-        let (is_confirmed, waits) = metrics.watch(begun, waiting).await;
-        if is_confirmed {
-            metrics.called_together(CallKind::RawGet, count, begun, None, waits);
-        }
-        is_confirmed
-    }))
+) {
+    if let Ok(_admitted) = shard.admit(gets.operations().size_bytes()) {
+        let lookup = Lookup::of_readable(shard, gets.operations().iter().zip(gets.contexts()));
+        lookup.run(|index, value| _ = answer(index, value));
+    }
 }
 
 /// The results of a list of gets without a context, if none of them needs waiting.
@@ -146,8 +136,7 @@ pub(super) fn get_all_ready(shard: &Shard, gets: &Operations) -> Option<Results>
         return None;
     }
     let no_context = Context::default();
-    let lookup =
-        Lookup::of_readable(shard, gets.iter().map(|get| (get, &no_context)), Peer::reads_at_once);
+    let lookup = Lookup::of_readable(shard, gets.iter().map(|get| (get, &no_context)));
     if lookup.gets.len() < gets.len() {
         return None;
     }

@@ -4,11 +4,16 @@
 //! The shares that are much slower than the first do not hold up the answer: their gets are
 //! skipped, and their writes get tickets. A ticket has no values, so a part with both is skipped.
 
+mod lists;
+
+pub(super) use lists::CoreLists;
+
 use super::raw_each;
 use super::route::{RETRY_AFTER, may_issue_tickets};
 use super::tasks::ROOM_AT_FIRST;
 use crate::core::Shard;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
+use crate::core::forwarding::spawn_in_order;
 use crate::core::mailbox::NoAnswer;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, Shared, select_all};
@@ -69,8 +74,8 @@ pub(super) async fn run(
     let bytes_each = room_bytes / call.operations.len();
     for (core, Share { call, parts }) in divide(shard, call) {
         let bytes_max = bytes_each * call.operations.len();
-        shares
-            .push((parts, spawn(ask(shard.clone(), core, call, bytes_max)).boxed_local().shared()));
+        let reply = spawn_in_order(ask(shard.clone(), core, call, bytes_max));
+        shares.push((parts, reply.boxed_local().shared()));
     }
     let replies = || shares.iter().map(|(_, replying)| replying.clone());
     let sent: usize = shares.iter().flat_map(|(parts, _)| parts).map(|it| it.indexes.len()).sum();

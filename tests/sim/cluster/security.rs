@@ -337,3 +337,27 @@ fn there_are_no_users_while_a_store_is_of_an_earlier_release() {
         assert!(refusal.unwrap_err().to_string().contains("version test is of a release without"));
     });
 }
+
+#[test]
+fn plain_calls_that_arrive_together_need_the_right_to_each_key() {
+    with_secure(1, async |cluster, admin| {
+        admin.put(FAMILY, b"p/a", b"old", None).await.unwrap();
+        for store in &cluster.stores {
+            let app = of(Kind::Client, "app");
+            let app = Connection::connect_with(store.address(), &app).await.unwrap();
+            app.get(FAMILY, b"m/a").await.unwrap();
+            let (first, put, delete, foreign, read, last) = join!(
+                app.put(FAMILY, b"m/a", b"", None),
+                app.put(FAMILY, b"p/a", b"", None),
+                app.delete(FAMILY, b"p/a"),
+                app.get(FAMILY, b"x"),
+                app.get(FAMILY, b"p/a"),
+                app.delete(FAMILY, b"m/b"),
+            );
+            assert_eq!((first, read, last), (Ok(()), Ok(Some("old".into())), Ok(())));
+            assert_denied(put, "write the key");
+            assert_denied(delete, "write the key");
+            assert_denied(foreign, "read the key");
+        }
+    });
+}

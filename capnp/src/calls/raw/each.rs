@@ -34,6 +34,7 @@ impl RegionOperations {
     }
 
     /// Appends an operation.
+    #[inline]
     pub fn push(&mut self, context: Context, operation: Operation<'_>) {
         self.operations.push(operation);
         self.contexts.push(context);
@@ -65,9 +66,9 @@ impl RegionOperations {
     }
 
     /// Bytes that an operation adds to [`message_bytes`](Self::message_bytes).
+    #[inline]
     pub fn message_bytes_of(operation: Operation<'_>) -> usize {
-        let value = if let OperationKind::Put { value, .. } = operation.kind { value } else { &[] };
-        operation.key.len() + value.len() + OPERATION_BYTES
+        operation.size_bytes() + OPERATION_BYTES
     }
 
     pub(crate) fn clear(&mut self) {
@@ -76,19 +77,23 @@ impl RegionOperations {
     }
 
     /// The operation at `index` as a call of its own.
-    pub(crate) fn request(&self, index: usize) -> RawRequest {
+    #[doc(hidden)]
+    pub fn request(&self, index: usize) -> RawRequest {
+        let context = self.contexts[index];
+        let context = (context.region != RegionId(0)).then(|| Box::new(context));
+        RawRequest { context, deadline: None, call: self.call(index) }
+    }
+
+    pub(crate) fn call(&self, index: usize) -> RawCall {
         let Operation { family, key, kind } = self.operations.at(index);
         let key = key.to_vec();
-        let call = match kind {
+        match kind {
             OperationKind::Get => RawCall::Get { family, key },
             OperationKind::Delete => RawCall::Delete { family, key },
             OperationKind::Put { value, ttl } => {
                 RawCall::Put { family, key, value: value.to_vec(), ttl }
             }
-        };
-        let context = self.contexts[index];
-        let context = (context.region != RegionId(0)).then(|| Box::new(context));
-        RawRequest { context, deadline: None, call }
+        }
     }
 }
 
@@ -154,8 +159,12 @@ impl Call for Each {
         use schema::region_operation::{Delete, Get, Put};
         let (check, list) = (Check { limits }, params.get_operations()?);
         check_length("the list's length", list.len(), list_length(Self::COUNT_MAX))?;
+        let value_bytes = match list.try_get(0).map(schema::region_operation::Reader::which) {
+            Some(Ok(Put(Ok(value)))) => value.len(),
+            _ => 0,
+        };
         let mut operations = RegionOperations {
-            operations: check.list(list.len())?,
+            operations: check.list_with_values(list.len(), value_bytes)?,
             contexts: Vec::with_capacity(list.len() as usize),
         };
         for entry in list {

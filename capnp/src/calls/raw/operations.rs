@@ -15,6 +15,16 @@ pub struct Operation<'a> {
     pub kind: OperationKind<'a>,
 }
 
+impl Operation<'_> {
+    /// Bytes of the key and the value.
+    #[doc(hidden)]
+    #[inline]
+    pub fn size_bytes(&self) -> usize {
+        let value = if let OperationKind::Put { value, .. } = self.kind { value } else { &[] };
+        self.key.len() + value.len()
+    }
+}
+
 /// What an operation does with its key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperationKind<'a> {

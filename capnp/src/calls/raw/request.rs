@@ -16,6 +16,9 @@ use pinion_runtime::Instant;
 use pinion_types::ColumnFamily;
 use std::time::Duration;
 
+/// Bytes that are allocated at most for values that a list may have.
+const GUESSED_BYTES_MAX: usize = 16 << 10;
+
 /// What belongs to every request.
 struct Envelope {
     timeout_ms: u32,
@@ -65,20 +68,40 @@ pub(crate) fn read_request(
     })
 }
 
-/// Reads the parameters of a `get` without a copy: the operation, its context, and its timeout in
-/// milliseconds. A call without a context gets region 0.
-pub(crate) fn read_get<'a>(
+/// Reads the parameters of a `get`, `put` or `delete` without a copy: the operation, its context,
+/// and its timeout in milliseconds. A call without a context gets region 0.
+pub(crate) fn read_plain<'a>(
+    method: RawMethod,
     params: any_pointer::Reader<'a>,
     limits: &RequestLimits,
-) -> Result<(Operation<'a>, Context, u32), DecodeError> {
-    let reader: schema::get_request::Reader<'a> = params.get_as()?;
-    let family = read_family(reader.get_family())?;
-    let key = Check { limits }.any_key(reader.get_key()?)?;
-    let context = match reader.has_context() {
-        true => read_unboxed_context(reader.get_context()?)?,
-        false => Context::default(),
-    };
-    Ok((Operation { family, key, kind: OperationKind::Get }, context, reader.get_timeout_ms()))
+) -> Result<Option<(Operation<'a>, Context, u32)>, DecodeError> {
+    macro_rules! plain {
+        ($reader:expr, $key:expr, $kind:expr) => {{
+            let family = read_family($reader.get_family())?;
+            let context = match $reader.has_context() {
+                true => read_unboxed_context($reader.get_context()?)?,
+                false => Context::default(),
+            };
+            Some((Operation { family, key: $key, kind: $kind }, context, $reader.get_timeout_ms()))
+        }};
+    }
+    let check = Check { limits };
+    Ok(match method {
+        RawMethod::Get => {
+            let reader: schema::get_request::Reader<'a> = params.get_as()?;
+            plain!(reader, check.any_key(reader.get_key()?)?, OperationKind::Get)
+        }
+        RawMethod::Delete => {
+            let reader: schema::delete_request::Reader<'a> = params.get_as()?;
+            plain!(reader, check.any_key(reader.get_key()?)?, OperationKind::Delete)
+        }
+        RawMethod::Put => {
+            let reader: schema::put_request::Reader<'a> = params.get_as()?;
+            let (value, ttl) = (check.value(reader.get_value()?)?, ttl(reader.get_ttl_ms()));
+            plain!(reader, check.key(reader.get_key()?)?, OperationKind::Put { value, ttl })
+        }
+        _ => None,
+    })
 }
 
 /// Reads a chunk of a bulk load.
@@ -89,7 +112,8 @@ pub(crate) fn read_pairs(
     limits: &RequestLimits,
 ) -> Result<Operations, DecodeError> {
     let check = Check { limits };
-    let mut operations = check.list(pairs.len())?;
+    let first = pairs.try_get(0).and_then(|pair| pair.get_value().ok()).unwrap_or_default();
+    let mut operations = check.list_with_values(pairs.len(), first.len())?;
     for pair in pairs {
         operations.put(
             family,
@@ -139,7 +163,11 @@ impl Check<'_> {
 
     fn batch(&self, reader: schema::batch_request::Reader<'_>) -> Read {
         let list = reader.get_operations()?;
-        let mut operations = self.list(list.len())?;
+        let value_bytes = match list.try_get(0).map(schema::operation::Reader::which) {
+            Some(Ok(schema::operation::Put(Ok(value)))) => value.len(),
+            _ => 0,
+        };
+        let mut operations = self.list_with_values(list.len(), value_bytes)?;
         for operation in list {
             let family = read_family(operation.get_family())?;
             let key = self.any_key(operation.get_key()?)?;
@@ -255,7 +283,16 @@ impl Check<'_> {
     }
 
     /// Makes room for a list's operations.
-    pub(super) fn list(&self, length: u32) -> Result<Operations, Refusal> {
+    fn list(&self, length: u32) -> Result<Operations, Refusal> {
+        self.list_with_values(length, 0)
+    }
+
+    /// The same if the first value has `value_bytes` bytes. Those of a list are mostly of one size.
+    pub(super) fn list_with_values(
+        &self,
+        length: u32,
+        value_bytes: usize,
+    ) -> Result<Operations, Refusal> {
         let length = length as usize;
         if length == 0 {
             return Err(Refusal::invalid("the list is empty; there is nothing to do"));
@@ -264,7 +301,10 @@ impl Check<'_> {
             return Err(too_large("the list's length", self.limits.operations_max, length));
         }
         // A guess that saves the first few times that the memory grows.
-        Ok(Operations::with_capacity(length, length * 32))
+        Ok(Operations::with_capacity(
+            length,
+            length * 32 + (length * value_bytes).min(GUESSED_BYTES_MAX),
+        ))
     }
 }
 
@@ -278,7 +318,7 @@ fn key_within(key: &[u8], bytes_max: usize) -> Result<&[u8], Refusal> {
     Ok(key)
 }
 
-pub(super) fn ttl(ms: u64) -> Option<Duration> {
+pub(crate) fn ttl(ms: u64) -> Option<Duration> {
     (ms > 0).then(|| Duration::from_millis(ms))
 }
 

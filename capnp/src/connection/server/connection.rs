@@ -9,20 +9,21 @@ use super::calls::Calls;
 use super::cork::Cork;
 use super::exports::Exports;
 use super::failed_answers::FailedAnswers;
-use super::gets::QueuedGets;
 use super::guard::{ANONYMOUS_BYTES_MAX, ENDING_MAX, Guard};
-use super::held_gets::HeldGets;
+use super::inbox::Returned;
 use super::pool::Membership;
+use super::queue::{QueueEnd, WRITE_BYTES_MAX};
 use super::room::AnswerRoom;
 use super::turns::Usage;
 use super::work::Task;
+use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
 use crate::calls::raw::request::request_words;
 use crate::connection::frame::{ReceiveBuffer, SendBuffer};
 use crate::connection::rpc;
 use crate::interface::Message;
 use crate::limits::LINK_MESSAGE_BYTES_MAX;
-use crate::{Limits, LinkHello, Operation, RawRequest, Refusal};
+use crate::{Limits, LinkHello, Operation, OperationKind, Refusal};
 use capnp_rpc::rpc_capnp::exception;
 use futures_util::io::{AsyncRead, AsyncWrite};
 use pinion_runtime::{Instant, TimeSlice, now, sleep};
@@ -58,8 +59,10 @@ pub(super) struct Connection<S, F, M, J> {
     /// Says whether a link may be opened.
     pub(super) judge: J,
     pub(super) calls: Calls<F>,
-    pub(super) gets: QueuedGets,
-    pub(super) held: HeldGets,
+    pub(super) plain: QueueEnd,
+    /// Whether an ordinary raw write may not have been polled yet. A write in the queue would
+    /// overtake it.
+    has_unpolled_write: bool,
     pub(super) exports: Exports,
     pub(super) failed: FailedAnswers,
     pub(super) guard: Guard,
@@ -98,7 +101,7 @@ where
         limits: Rc<Limits>,
         membership: Membership,
         room: &AnswerRoom,
-        gets: QueuedGets,
+        plain: QueueEnd,
         start: M,
         judge: J,
     ) -> Self {
@@ -110,8 +113,8 @@ where
             start,
             judge,
             calls: Calls::new(limits.calls_in_flight_max),
-            gets,
-            held: HeldGets::default(),
+            plain,
+            has_unpolled_write: false,
             exports: Exports::new(),
             failed: FailedAnswers::default(),
             guard: Guard::new(None),
@@ -170,14 +173,18 @@ where
                 Poll::Ready(Err(error))
             }
             Poll::Ready(Ok(())) => Poll::Ready(Ok(())),
-            Poll::Pending => self.poll_watch(context, now),
+            Poll::Pending => {
+                self.offer_room();
+                self.plain.inbox.borrow_mut().end_turn(context);
+                self.poll_watch(context, now)
+            }
         }
     }
 
     fn is_to_stop(&self) -> bool {
         self.membership.is_pool_closed()
             && self.send.len() == 0
-            && self.gets_in_flight() == 0
+            && !self.has_plain_work()
             && self.calls.are_all_waiting()
             && !self.exports.has_link()
     }
@@ -186,7 +193,7 @@ where
     fn has_ended_session(&self, now: Instant) -> bool {
         self.guard.ending_since().is_some_and(|since| {
             let holds_nothing = !self.exports.has_opened() && self.room.tickets().held_bytes() == 0;
-            let is_late = now.since(since) >= ENDING_MAX && self.gets_in_flight() == 0;
+            let is_late = now.since(since) >= ENDING_MAX && !self.has_plain_work();
             is_late || (self.is_quiet() && holds_nothing)
         })
     }
@@ -194,7 +201,10 @@ where
     /// Answers the calls in flight with an exception. The `Abort` that follows says that unanswered
     /// calls were not executed, and these may have been.
     fn give_up_calls(&mut self) {
-        for question in self.calls.questions().collect::<Vec<_>>() {
+        let mut inbox = self.plain.inbox.borrow_mut();
+        let questions: Vec<_> = self.calls.questions().chain(inbox.questions()).collect();
+        inbox.reset();
+        for question in questions {
             self.calls.cancel(question);
             self.send.push(&rpc::exception(question, exception::Type::Disconnected, GIVEN_UP));
         }
@@ -202,7 +212,7 @@ where
 
     /// Whether all calls that have begun are answered.
     fn is_quiet(&self) -> bool {
-        self.calls_in_flight() == 0 && self.send.len() == 0
+        self.calls_in_flight() == 0 && self.send.len() == 0 && !self.has_plain_work()
     }
 
     fn poll_rounds(
@@ -211,19 +221,20 @@ where
         now: Instant,
     ) -> Poll<Result<(), ConnectionError>> {
         let slice = TimeSlice::begin(now);
-        // These gets have waited for other connections once, and do not wait again.
-        let has_waited = self.collect_gets();
+        self.plain.inbox.borrow_mut().begin_turn(now);
+        // These calls have waited for other connections once, and do not wait again.
+        let has_waited = self.plain.has_queued();
+        self.collect_plain();
         for round in 0..ROUNDS_MAX {
             let started = self.start_calls(now)?;
             let received = self.poll_receive(context, now)?;
             if received {
                 self.start_calls(now)?;
             }
-            if round == 0 && !has_waited && self.waits_for_other_gets(now) {
+            if round == 0 && !has_waited && self.waits_for_others(now) {
                 break;
             }
-            self.collect_gets();
-            let released = self.release_gets(context);
+            self.collect_plain();
             let collected = self.collect_answers(context, slice);
             let is_due = self.send.len() > 0
                 && !self.acknowledgements.wait(context, now)
@@ -232,7 +243,7 @@ where
             if self.ended {
                 return Poll::Ready(Ok(()));
             }
-            if !(started || received || released || collected || sent) {
+            if !(started || received || collected || sent) {
                 return Poll::Pending;
             }
             // Most turns have work for one round, and need not read the clock.
@@ -281,29 +292,26 @@ where
             + self.calls.held_bytes()
             + self.room.bytes()
             + self.room.tickets().held_bytes()
-            + self.gets.held_bytes()
-            + self.held.bytes()
+            + self.plain.inbox.borrow().held_bytes()
     }
 
     fn calls_in_flight(&self) -> usize {
-        self.calls.len() + self.gets_in_flight()
+        self.calls.len() + self.plain.inbox.borrow().len()
     }
 
-    fn gets_in_flight(&self) -> usize {
-        self.gets.questions().len() + self.held.questions().len()
+    /// Whether plain calls have yet to run, or their outcomes to be collected.
+    fn has_plain_work(&self) -> bool {
+        self.plain.has_queued() || self.plain.inbox.borrow().has_outcomes()
     }
 
     fn is_at_bound(&self) -> bool {
-        self.is_full() || self.unsent_bytes() >= self.limits.answer_bytes_max
-    }
-
-    fn unsent_bytes(&self) -> usize {
-        self.send.len() + self.held.bytes()
+        self.is_full() || self.send.len() >= self.limits.answer_bytes_max
     }
 
     fn is_full(&self) -> bool {
         self.calls_in_flight() >= self.limits.calls_in_flight_max
-            || self.calls.bytes() >= self.limits.bytes_in_flight_max
+            || self.calls.bytes() + self.plain.inbox.borrow().bytes()
+                >= self.limits.bytes_in_flight_max
     }
 
     /// Handles the messages that are there whole, up to a bound. Says whether there were any.
@@ -324,7 +332,7 @@ where
             match receive.first(bytes_max) {
                 Ok(Some(length)) => {
                     any = true;
-                    if self.queue_plain_get(receive.bytes(length), now) {
+                    if self.queue_message(receive.bytes(length), now) {
                         receive.take(length);
                         continue;
                     }
@@ -349,7 +357,7 @@ where
     pub(super) fn start(&mut self, question: u32, bytes: usize, mut task: Task) {
         // The last places are for calls that end soon: the owner of a lock may be behind them.
         if let Task::Txn(call) = &mut task
-            && 8 * self.calls.len() >= WAITERS_EIGHTHS_MAX * self.limits.calls_in_flight_max
+            && 8 * self.calls_in_flight() >= WAITERS_EIGHTHS_MAX * self.limits.calls_in_flight_max
         {
             call.shorten_wait();
         }
@@ -363,78 +371,88 @@ where
                 Task::Raw { .. } | Task::Each(_) | Task::Txn(_) | Task::Hosted(_)
             ));
         }
+        // The writes in the queue came first.
+        if task.is_raw_write() {
+            self.collect_plain();
+        }
         self.start_counted(question, bytes, task);
     }
 
     fn start_counted(&mut self, question: u32, bytes: usize, task: Task) {
         self.acknowledgements.note(&task, bytes);
+        self.has_unpolled_write |= task.is_raw_write();
         self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
         let (may_postpone, may_cancel) = (!task.takes_latches(), task.may_cancel());
         let place = self.calls.start(question, bytes, (self.start)(question, task));
         (place.may_postpone, place.may_cancel) = (may_postpone, may_cancel);
     }
 
-    /// Queues a raw get for a lookup with others. Returns `false` if it needs an ordinary call.
-    pub(super) fn queue_get(
+    /// Queues a raw get, put or delete. Returns `false` if it needs an ordinary call.
+    #[inline]
+    pub(super) fn queue_plain(
         &mut self,
         question: u32,
-        (get, context, timeout_ms): (Operation<'_>, crate::Context, u32),
+        (operation, context, timeout_ms): (Operation<'_>, crate::Context, u32),
         now: Instant,
     ) -> bool {
-        if !self.guard.may_read(get.key) {
-            return false;
+        if !matches!(operation.kind, OperationKind::Get) {
+            if self.has_unpolled_write || operation.size_bytes() > WRITE_BYTES_MAX {
+                return false;
+            }
+            self.cork.is_reading = false;
         }
         let deadline = (timeout_ms > 0).then(|| now + Duration::from_millis(timeout_ms.into()));
-        let room_bytes = self.limits.answer_bytes_max.saturating_sub(self.unsent_bytes());
-        if !self.gets.push(question, (context, get), deadline, room_bytes) {
+        let is_first = !self.plain.has_queued();
+        if !self.guard.admits_plain(operation)
+            || !self.plain.push(question, (context, operation), deadline)
+        {
             return false;
         }
-        self.membership.called(self.watch.received);
+        if is_first {
+            self.membership.called(self.watch.received);
+        }
         self.usage.add_call(true);
-        if self.gets.is_full() {
-            self.collect_gets();
+        if self.plain.is_full() {
+            self.collect_plain();
         }
         true
     }
 
-    /// Whether the turn should end now, so that other connections add their gets to the lookup. A
+    /// Whether the turn should end now, so that other connections add their calls to the queue. A
     /// light connection must not queue behind heavy ones.
-    fn waits_for_other_gets(&self, now: Instant) -> bool {
-        !self.gets.questions().is_empty()
+    fn waits_for_others(&self, now: Instant) -> bool {
+        self.plain.has_queued()
             && !self.ended
             && !self.membership.turns().is_contended(now)
-            && self.gets.waits_for_others()
+            && self.plain.waits_for_others()
     }
 
-    /// Answers the queued gets, or starts them as calls. Says whether there were any.
-    pub(super) fn collect_gets(&mut self) -> bool {
-        if self.gets.questions().is_empty() {
-            return false;
+    /// Tells the inbox how many bytes of answers it may take.
+    fn offer_room(&self) {
+        let room_bytes = self.limits.answer_bytes_max.saturating_sub(self.send.len());
+        self.plain.inbox.borrow_mut().room_bytes = room_bytes;
+    }
+
+    /// Runs the queue, takes the answers to plain calls, and starts those that were handed back.
+    pub(super) fn collect_plain(&mut self) {
+        self.offer_room();
+        self.plain.run();
+        let mut inbox = self.plain.inbox.borrow_mut();
+        self.cork.forwarded = inbox.forwarded;
+        if !inbox.has_outcomes() {
+            return;
         }
-        let before = self.gets_in_flight();
-        let unanswered = self.gets.collect(&mut self.send, &mut self.held);
-        self.start_unanswered(before, unanswered);
-        true
-    }
-
-    /// Answers the held gets whose confirmation has ended, or starts them as calls. Says whether
-    /// there were any.
-    fn release_gets(&mut self, context: &mut Context<'_>) -> bool {
-        if self.held.questions().is_empty() {
-            return false;
-        }
-        let before = self.gets_in_flight();
-        let unanswered = self.held.release(context, &mut self.send);
-        self.start_unanswered(before, unanswered);
-        self.gets_in_flight() < before
-    }
-
-    /// Starts gets as calls, and counts the answers since `before` gets were in flight.
-    fn start_unanswered(&mut self, before: usize, unanswered: Vec<(u32, RawRequest)>) {
-        self.cork.answers += before - self.gets_in_flight() - unanswered.len();
-        for (question, request) in unanswered {
-            let bytes = request_words(&request) * 8;
-            self.start_counted(question, bytes, Task::Raw { method: RawMethod::Get, request });
+        self.cork.answers += inbox.take_answers(&mut self.send);
+        let returned = inbox.take_returned();
+        drop(inbox);
+        for (question, method, outcome) in returned {
+            match outcome {
+                Returned::Refused(it) => self.send.push(&raw_answer(question, method, &Err(it))),
+                Returned::Call(request) => {
+                    let bytes = request_words(&request) * 8;
+                    self.start_counted(question, bytes, Task::Raw { method, request });
+                }
+            }
         }
     }
 
@@ -451,6 +469,7 @@ where
                 break;
             }
         }
+        self.has_unpolled_write &= !self.calls.are_all_waiting();
         any
     }
 
@@ -503,8 +522,7 @@ where
     /// Gives memory back that a connection without calls does not need.
     fn rest(&mut self) {
         self.calls.shrink(0);
-        self.gets.shrink();
-        self.held = HeldGets::default();
+        self.plain.inbox.borrow_mut().reset();
         self.receive.shrink();
         self.send = SendBuffer::default();
         self.report_held();

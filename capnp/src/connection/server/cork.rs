@@ -1,9 +1,12 @@
-//! Answers to gets from disk share a packet.
+//! Answers to gets from disk, and to forwarded calls, share a packet.
 //!
 //! A send costs as much as a read from disk. Reads end one by one, so a pipelining client would
 //! get a few answers at a time, and would send as few new gets. So while most of a connection's
 //! gets are still under way, the answers wait until the core has looked at its disk once more. An
 //! idle core does that at once. No answer waits twice, and none waits for a read to end.
+//!
+//! Calls that several stores answer would be divided further with each round trip. So while most of
+//! them are at other stores, the answers wait for those, up to [`FORWARDED_WAIT_MAX`].
 
 use pinion_runtime::sleep;
 use std::pin::Pin;
@@ -12,6 +15,10 @@ use std::time::Duration;
 
 /// Such a timer ends at the core's next look.
 const NEXT_LOOK: Duration = Duration::from_micros(1);
+/// Enough for a round trip and a sync within one site.
+const FORWARDED_WAIT_MAX: Duration = Duration::from_millis(1);
+/// With fewer forwarded calls than this, a wait would save few packets.
+const FORWARDED_MIN: usize = 8;
 
 /// Decides whether a connection's answers wait for those of its other gets.
 #[derive(Default)]
@@ -20,14 +27,21 @@ pub(super) struct Cork {
     pub(super) is_reading: bool,
     /// Answers since the last send.
     pub(super) answers: usize,
+    /// Calls that other stores have yet to answer.
+    pub(super) forwarded: usize,
     timer: Option<Pin<Box<dyn Future<Output = ()>>>>,
 }
 
 impl Cork {
     /// Whether the answers wait, with so many calls under way. If so, the task is woken.
     pub(super) fn holds(&mut self, context: &mut Context<'_>, under_way: usize) -> bool {
-        if self.is_reading && (1..=under_way).contains(&self.answers) {
-            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(NEXT_LOOK)));
+        let (awaited, wait) = match self.forwarded {
+            FORWARDED_MIN.. => (self.forwarded, FORWARDED_WAIT_MAX),
+            _ if self.is_reading => (under_way, NEXT_LOOK),
+            _ => (0, NEXT_LOOK),
+        };
+        if (1..=awaited).contains(&self.answers) {
+            let timer = self.timer.get_or_insert_with(|| Box::pin(sleep(wait)));
             if timer.as_mut().poll(context).is_pending() {
                 return true;
             }
@@ -42,6 +56,22 @@ mod tests {
     use super::*;
     use pinion_runtime::sim;
     use std::task::Poll;
+
+    #[test]
+    fn answers_wait_for_most_forwarded_calls_within_a_bound() {
+        sim::run(sim::Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let mut context = Context::from_waker(std::task::Waker::noop());
+                let cork = |answers, forwarded| Cork { answers, forwarded, ..Cork::default() };
+                assert!(!cork(1, FORWARDED_MIN - 1).holds(&mut context, 0));
+                assert!(!cork(40, 20).holds(&mut context, 0));
+                let mut waiting = cork(20, 40);
+                assert!(waiting.holds(&mut context, 0));
+                sleep(2 * FORWARDED_WAIT_MAX).await;
+                assert!(!waiting.holds(&mut context, 0));
+            });
+        });
+    }
 
     #[test]
     fn answers_wait_once_and_only_while_most_gets_are_under_way() {

@@ -3,14 +3,14 @@
 use super::connection::Connection;
 use super::exports::{Grant, Target, grant_message};
 use super::guard::Guard;
-use super::plain_get::PlainGet;
+use super::plain_message::PlainMessage;
 use super::work::{Loader, Task};
 use super::{ConnectionError, Ticket, hosted, permits};
 use crate::calls::admin::{Admin, AdminCall};
 use crate::calls::link::{Link, LinkCall, read_hello};
 use crate::calls::raw::answer::raw_answer;
 use crate::calls::raw::method::RawMethod;
-use crate::calls::raw::request::{read_get, read_pairs, read_request};
+use crate::calls::raw::request::{read_pairs, read_plain, read_request};
 use crate::calls::txn::hosted::wire::{BEGIN, LOCK, LOCK_FREE, REGIONS, TRANSACTION, TXN, WRITE};
 use crate::calls::txn::{TxnCall, TxnKv};
 use crate::calls::watch::{Watch, WatchCall};
@@ -53,15 +53,14 @@ where
     M: Fn(u32, Task) -> Pin<Box<F>>,
     J: Fn(&LinkHello) -> Result<(), Refusal>,
 {
-    /// Queues the message if it is a plain get that passes all checks. Any other message needs
+    /// Queues the message if it is a plain call that passes all checks. Any other message needs
     /// [`Self::handle`].
-    pub(super) fn queue_plain_get(&mut self, message: &[u8], now: Instant) -> bool {
-        PlainGet::read(message).is_some_and(|PlainGet { question, export, get, timeout_ms }| {
-            matches!(self.exports.imported(export), Some(Target::Raw))
-                && self.guard.admits_gets()
-                && self.check_question(question).is_ok()
-                && self.queue_get(question, (get, Context::default(), timeout_ms), now)
-        })
+    pub(super) fn queue_message(&mut self, message: &[u8], now: Instant) -> bool {
+        let Some(plain) = PlainMessage::read(message, &self.limits.request) else { return false };
+        let PlainMessage { question, export, operation, timeout_ms } = plain;
+        matches!(self.exports.imported(export), Some(Target::Raw))
+            && self.check_question(question).is_ok()
+            && self.queue_plain(question, (operation, Context::default(), timeout_ms), now)
     }
 
     /// Does what the message says. An error ends the connection.
@@ -78,10 +77,10 @@ where
             message::Finish(finish) => {
                 let finish = finish?;
                 let question = finish.get_question_id();
-                if self.gets.questions().contains(&question) {
-                    self.collect_gets();
+                if self.plain.inbox.borrow().contains(question) {
+                    self.collect_plain();
                 }
-                if self.calls.finish(question) {
+                if self.calls.finish(question) || self.plain.inbox.borrow_mut().finish(question) {
                     self.send.push(&rpc::canceled(question));
                 } else {
                     self.failed.forget(question);
@@ -123,8 +122,7 @@ where
 
     fn check_question(&mut self, question: u32) -> Result<(), ConnectionError> {
         if self.calls.contains(question)
-            || self.gets.questions().contains(&question)
-            || self.held.questions().contains(&question)
+            || self.plain.inbox.borrow().contains(question)
             || self.exports.has_answer(question)
         {
             return Err(ConnectionError::Protocol(format!(
@@ -301,9 +299,8 @@ where
     ) -> Result<(), Message> {
         let id = question.id;
         let method = RawMethod::of(method).ok_or_else(|| rpc::no_such_method(id))?;
-        if method == RawMethod::Get
-            && let Ok(get) = read_get(params, &self.limits.request)
-            && self.queue_get(id, get, question.now)
+        if let Ok(Some(plain)) = read_plain(method, params, &self.limits.request)
+            && self.queue_plain(id, plain, question.now)
         {
             return Ok(());
         }

@@ -16,6 +16,7 @@ use crate::connection::rpc;
 use crate::convert::sight;
 use crate::interface::{Interface, Message, Method, write_answer};
 use crate::server::Ticket;
+use crate::{Operation, OperationKind};
 use capnp_rpc::rpc_capnp::exception;
 use pinion_runtime::{Instant, now, sleep};
 use pinion_security::audit::Event;
@@ -97,12 +98,6 @@ impl Guard {
         self.session.as_ref()?.ending_since()
     }
 
-    /// Whether the peer may read a raw key.
-    #[inline]
-    pub(super) fn may_read(&self, key: &[u8]) -> bool {
-        self.rights.prefixes().is_none_or(|keys| keys.has_key(Access::Read, key))
-    }
-
     /// Checks a call by its method. An error is its answer.
     pub(super) fn admit(&self, question: u32, method: (u64, u16)) -> Result<(), Message> {
         const OUTCOME: u16 = <Ticket as Method<TxnKv>>::NUMBER;
@@ -122,12 +117,19 @@ impl Guard {
         }
     }
 
-    /// Whether [`Self::admit`] would let a raw get pass. No denial is counted.
+    /// Whether a raw get, put or delete would pass all checks. No denial is counted.
     #[inline]
-    pub(super) fn admits_gets(&self) -> bool {
-        self.ending_since().is_none()
-            && (matches!(*self.rights, Rights::Unchecked)
-                || permits::method(&self.rights, (RAW, RawMethod::Get.number())).is_ok())
+    pub(super) fn admits_plain(&self, operation: Operation<'_>) -> bool {
+        let (method, access) = match operation.kind {
+            OperationKind::Get => (RawMethod::Get, Access::Read),
+            OperationKind::Put { .. } => (RawMethod::Put, Access::Write),
+            OperationKind::Delete => (RawMethod::Delete, Access::Write),
+        };
+        let has_rights = || {
+            permits::method(&self.rights, (RAW, method.number())).is_ok()
+                && self.rights.prefixes().is_none_or(|keys| keys.has_key(access, operation.key))
+        };
+        self.ending_since().is_none() && (matches!(*self.rights, Rights::Unchecked) || has_rights())
     }
 
     /// Checks the keys of a call, if the peer has prefixes.

@@ -86,6 +86,11 @@ impl Task {
         }
     }
 
+    /// Whether the call may write raw keys.
+    pub(super) fn is_raw_write(&self) -> bool {
+        matches!(self, Self::Raw { .. } | Self::Each(_) | Self::Chunk { .. }) && !self.may_cancel()
+    }
+
     /// Whether a `Finish` may cancel the call. It may not if the caller could later take a change
     /// for done that was dropped or left half done.
     pub(super) fn may_cancel(&self) -> bool {
