@@ -49,7 +49,7 @@ mod work;
 
 pub(crate) use apply::{Applying, LARGE_MISMATCH, SMALL_ANSWER_BYTES_MAX, Slow};
 pub(crate) use closed::{Closed, WaitingRead};
-pub(crate) use endings::Endings;
+pub(crate) use endings::{EndingSender, EndingSink, Endings};
 pub(crate) use group::{PENDING_LAG, Sender, is_initial};
 pub(crate) use handover::Handover;
 pub(crate) use leadership::Leadership;
