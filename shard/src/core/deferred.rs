@@ -41,9 +41,7 @@ impl Deferred {
     /// Proposes the old commands, and makes the young ones old.
     fn end_period(&self, shard: &Shard) {
         for peer in self.old.replace(self.young.take()) {
-            if peer.end_deferral() {
-                shard.enqueue(&peer);
-            }
+            shard.0.rounds.add(&peer);
         }
     }
 

@@ -6,8 +6,7 @@
 //! longer than three writes take at best. A lone caller never waits, and neither does a write that
 //! comes to an idle core. PostgreSQL's `commit_delay` is the same idea with a fixed time.
 //!
-//! A transaction reads before it writes. So a turn with commits waits for the transactions that
-//! have just read on this core. A raw command never waits for those.
+//! This is for raw callers of regions with one voter. Others are paced by their commits (`rounds`).
 //!
 //! Callers may not come, if they pause, only read, or write to another store. So after a wait in
 //! vain some turns do not wait, and their number doubles with each such wait. A wait for raw
@@ -19,7 +18,7 @@ use crate::core::event::Event;
 use crate::replica::{Peer, is_transactional};
 use futures_util::future::select;
 use pinion_runtime::{Instant, now, sleep};
-use pinion_types::{RegionId, Timestamp};
+
 use std::cell::Cell;
 use std::pin::pin;
 use std::rc::Rc;
@@ -32,11 +31,6 @@ const WAIT_MAX: Duration = Duration::from_micros(500);
 const COMMANDS_ENOUGH: usize = 40;
 /// The wait in writes of the log.
 const WAIT_WRITES: u32 = 3;
-/// The same three bounds for transactions. They come later than raw callers, because their clients
-/// work between the read and the commit.
-const TXN_WAIT_MAX: Duration = Duration::from_millis(1);
-const TXN_COMMANDS_ENOUGH: usize = 48;
-const TXN_WAIT_WRITES: u32 = 6;
 /// A wait for raw callers has paid if they came so many times faster than before it, or if they
 /// came at most so far apart: the core is busy then, and each write that it saves counts.
 const FASTER_TIMES: u128 = 2;
@@ -48,18 +42,9 @@ const SKIPPED_MAX: u32 = 255;
 /// The commands that the next turn has, and those that it waits for.
 #[derive(Default)]
 pub(crate) struct Gathering {
-    raw: Callers<COMMANDS_ENOUGH>,
-    transactions: Callers<TXN_COMMANDS_ENOUGH>,
-    /// The last transactional read. A transaction sends one prewrite to each region.
-    last_read: Cell<(RegionId, Timestamp)>,
     changed: Event,
     /// When the last turn with raw commands began.
     raw_turn_at: Cell<Instant>,
-}
-
-/// Callers of one kind. A turn that has the commands of `ENOUGH` of them waits for no more.
-#[derive(Default)]
-struct Callers<const ENOUGH: usize> {
     proposed: Cell<usize>,
     /// Callers that should propose soon. They are expected `until` then.
     expected: Cell<usize>,
@@ -87,32 +72,37 @@ impl Arrivals {
     }
 }
 
-impl<const ENOUGH: usize> Callers<ENOUGH> {
-    fn expect(&self, callers: usize, now: Instant, within: Duration) {
+impl Gathering {
+    /// Notes that raw callers were answered at `now`, by a core whose disk takes `write_time`.
+    pub(crate) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
         let earlier = if now < self.until.get() { self.expected.get() } else { 0 };
         self.expected.set(earlier + callers);
-        self.until.set(now + within);
+        self.until.set(now + (write_time * WAIT_WRITES).min(WAIT_MAX));
     }
 
     fn note_proposal(&self) {
         self.proposed.update(|proposed| proposed + 1);
         self.expected.update(|expected| expected.saturating_sub(1));
+        if self.is_complete() {
+            self.changed.ring();
+        }
     }
 
     fn is_complete(&self) -> bool {
-        self.expected.get() == 0 || self.proposed.get() >= ENOUGH
+        self.expected.get() == 0 || self.proposed.get() >= COMMANDS_ENOUGH
     }
 
-    /// Waits for the expected callers, if one has proposed, or until `must_end` holds. `has_paid`
-    /// judges a wait in which they came, by the commands before it and during it.
-    async fn wait(
-        &self,
-        changed: &Event,
-        must_end: impl Fn() -> bool,
-        has_paid: impl FnOnce(Arrivals) -> bool,
-    ) {
-        let (before, is_over) = (self.proposed.get(), || self.is_complete() || must_end());
-        if before == 0 || is_over() {
+    /// Waits until the next turn should begin. A turn without commands does not wait.
+    pub(crate) async fn wait(&self) {
+        self.wait_for_callers().await;
+        if self.proposed.take() > 0 {
+            self.raw_turn_at.set(now());
+        }
+    }
+
+    async fn wait_for_callers(&self) {
+        let before = self.proposed.get();
+        if before == 0 || self.is_complete() {
             return;
         }
         if let Some(skipped) = self.skipped.get().checked_sub(1) {
@@ -125,15 +115,15 @@ impl<const ENOUGH: usize> Callers<ENOUGH> {
             return;
         }
         let over = async {
-            while !is_over() {
-                changed.wait().await;
+            while !self.is_complete() {
+                self.changed.wait().await;
             }
         };
         select(pin!(over), pin!(sleep(left))).await;
         // The wait has paid if most of the callers came. The others are not expected any more.
         let during = self.proposed.get() - before;
         let have_come = self.is_complete() || during > self.expected.take();
-        if have_come && has_paid(Arrivals { begun, before, during }) {
+        if have_come && (Arrivals { begun, before, during }).were_fast(self.raw_turn_at.get()) {
             self.backoff.update(|backoff| backoff / 2);
         } else {
             self.skipped.set(self.backoff.get());
@@ -142,62 +132,15 @@ impl<const ENOUGH: usize> Callers<ENOUGH> {
     }
 }
 
-impl Gathering {
-    /// Notes that raw callers were answered at `now`, by a core whose disk takes `write_time`.
-    pub(crate) fn answered(&self, callers: usize, now: Instant, write_time: Duration) {
-        if callers > 0 {
-            self.raw.expect(callers, now, (write_time * WAIT_WRITES).min(WAIT_MAX));
-        }
-    }
-
-    /// The same for a read of a region at a timestamp.
-    fn has_read(&self, read: (RegionId, Timestamp), now: Instant, write_time: Duration) {
-        if self.last_read.replace(read) != read {
-            self.transactions.expect(1, now, (write_time * TXN_WAIT_WRITES).min(TXN_WAIT_MAX));
-        }
-    }
-
-    fn note_proposal(&self) {
-        self.raw.note_proposal();
-        if self.raw.is_complete() || self.transactions.proposed.get() > 0 {
-            self.changed.ring();
-        }
-    }
-
-    fn note_txn_proposal(&self) {
-        self.transactions.note_proposal();
-        if self.transactions.is_complete() {
-            self.changed.ring();
-        }
-    }
-
-    /// Waits until the next turn should begin. A turn without commands does not wait.
-    pub(crate) async fn wait(&self) {
-        self.transactions.wait(&self.changed, || self.raw.proposed.get() > 0, |_| true).await;
-        let were_fast = |arrivals: Arrivals| arrivals.were_fast(self.raw_turn_at.get());
-        self.raw.wait(&self.changed, || false, were_fast).await;
-        self.transactions.proposed.set(0);
-        if self.raw.proposed.take() > 0 {
-            self.raw_turn_at.set(now());
-        }
-    }
-}
-
 impl Shard {
-    /// Notes that a transaction has read a region at `read_ts`, and may commit soon.
-    pub(crate) fn expect_commit(&self, region: RegionId, read_ts: Timestamp) {
-        let write_time = self.0.engine.log().fastest_write_time();
-        self.0.rounds.gathering.has_read((region, read_ts), self.0.metrics.arrived(), write_time);
-    }
-
     /// Queues a peer to which a caller has proposed a command. Its deferred commands go along.
     pub(crate) fn enqueue_proposal(&self, peer: &Rc<Peer>) {
         if is_transactional(&peer.region()) {
-            self.0.rounds.gathering.note_txn_proposal();
             self.0.deferred.note_proposal(peer);
         } else {
             self.0.rounds.gathering.note_proposal();
         }
+        self.0.rounds.count_command();
         self.0.rounds.add(peer);
     }
 }
@@ -205,7 +148,7 @@ impl Shard {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use futures_util::FutureExt as _;
+
     use futures_util::future::Either;
     use pinion_runtime::sim;
 
@@ -229,31 +172,6 @@ mod tests {
                 futures_util::join!(callers, turn).1
             })
         })
-    }
-
-    /// Transactions read at these timestamps, and one commits. `next` happens 100 us later. Returns
-    /// how long the turn waits, in hundreds of microseconds.
-    fn commit_waited(reads: &'static [u64], next: fn(&Gathering)) -> u128 {
-        sim::run(sim::Config::new(1), |simulation| {
-            simulation.block_on(async move {
-                let (gathering, begun) = (Gathering::default(), now());
-                for &ts in reads {
-                    gathering.has_read((RegionId(1), Timestamp(ts)), begun, WAIT_MAX);
-                }
-                gathering.note_txn_proposal();
-                let other = sleep(Duration::from_micros(100)).map(|()| next(&gathering));
-                let turn = gathering.wait().map(|()| begun.elapsed().as_micros() / 100);
-                futures_util::join!(other, turn).1
-            })
-        })
-    }
-
-    #[test]
-    fn a_commit_waits_for_the_other_transactions_that_have_read() {
-        assert_eq!(commit_waited(&[7, 7], |_| {}), 0, "one transaction has read twice");
-        assert_eq!(commit_waited(&[7, 8], Gathering::note_txn_proposal), 1, "the other commits");
-        assert_eq!(commit_waited(&[7, 8], |_| {}), 10, "the other only reads");
-        assert_eq!(commit_waited(&[7, 8], Gathering::note_proposal), 1, "a raw command comes");
     }
 
     #[test]

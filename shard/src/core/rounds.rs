@@ -1,12 +1,20 @@
 //! Rounds of proposals, paced by their commits.
 //!
 //! A round costs frames, syncs and packets on all stores of its regions, however few commands it
-//! has. So commands wait until most entries of the last round are committed, and then for the
-//! callers that it has answered (`group_commit`). Nothing else waits here: heartbeats, reads and
-//! the appends of other leaders take their turns meanwhile.
+//! has. So the next round waits in two steps:
+//! 1. until most entries of the last round are committed;
+//! 2. until as many commands have come as that round had, but no longer than it took. Most callers
+//!    write again when they are answered. This step is left out while they do not (`trial`).
 //!
-//! The wait is bounded by the size of the last round. So a lightly used core hardly waits, and
-//! neither a distant quorum nor a lost one delays other regions by more than [`WAIT_MAX`].
+//! The size of the last round bounds both steps together. So a lightly used core hardly waits, and
+//! neither a distant quorum nor a lost one delays other regions by more than [`WAIT_MAX`]. Only
+//! commands wait here: heartbeats, reads and the appends of other leaders do not.
+//!
+//! A round that needs no other store is paced by the disk instead (`group_commit`).
+
+#[cfg(test)]
+mod tests;
+mod trial;
 
 use crate::core::event::Event;
 use crate::core::group_commit::Gathering;
@@ -17,72 +25,126 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
+use trial::{Arrivals, Trial};
 
 /// How long each command of a round may delay the next round. Too short: only a very busy core
 /// forms large rounds. Too long: a few callers wait for each other's commits.
 const WAIT_PER_COMMAND: Duration = Duration::from_micros(250);
-const WAIT_MAX: Duration = Duration::from_millis(4);
+const WAIT_MAX: Duration = Duration::from_millis(5);
 
-/// So many commands do not wait. A larger round would save little, and the stores would work in
-/// turns.
-const COMMANDS_ENOUGH: u32 = 256;
+/// So many commands do not wait. A larger round would save little, and clients, leaders and
+/// followers would work in turns.
+const COMMANDS_ENOUGH: u32 = 128;
 
 /// The next round, and the one that it waits for.
 #[derive(Default)]
 pub(crate) struct Rounds {
     peers: RefCell<Vec<Rc<Peer>>>,
+    /// The commands of the next round that callers wait for.
     commands: Cell<u32>,
-    /// The last round, and until when the next one may wait for it.
-    last: RefCell<Option<(Rc<Round>, Instant)>>,
+    /// The number of commands that ends the present wait.
+    enough: Cell<u32>,
+    last: RefCell<Option<LastRound>>,
     changed: Event,
+    trial: RefCell<Trial>,
     pub(crate) gathering: Gathering,
 }
 
+struct LastRound {
+    round: Rc<Round>,
+    begun: Instant,
+    commands: u32,
+    committed: Option<Instant>,
+}
+
 impl Rounds {
-    /// Makes the commands that a peer has queued part of the next round.
+    /// Makes the queued commands of a peer part of the next round.
     pub(crate) fn add(&self, peer: &Rc<Peer>) {
         if peer.join_round() {
-            self.peers.borrow_mut().push(peer.clone());
+            let mut peers = self.peers.borrow_mut();
+            peers.push(peer.clone());
+            if peers.len() == 1 {
+                self.changed.ring();
+            }
         }
+    }
+
+    /// Counts a command that a caller waits for.
+    pub(super) fn count_command(&self) {
         self.commands.update(|commands| commands.saturating_add(1));
-        if matches!(self.commands.get(), 1 | COMMANDS_ENOUGH) {
+        if self.commands.get() == self.enough.get() {
             self.changed.ring();
         }
     }
 
-    /// Notes that entries were applied.
-    pub(crate) fn note_commits(&self) {
-        let ended = self.last.borrow_mut().take_if(|(round, _)| round.is_mostly_committed());
-        if ended.is_some() && self.commands.get() > 0 {
-            self.changed.ring();
+    /// Notes that entries were applied at `now`.
+    pub(crate) fn note_commits(&self, now: Instant) {
+        if let Some(last) = &mut *self.last.borrow_mut()
+            && last.committed.is_none()
+            && last.round.is_mostly_committed()
+        {
+            last.committed = Some(now);
+            self.enough.set(self.commands.get().saturating_add(last.commands).min(COMMANDS_ENOUGH));
+            if self.commands.get() > 0 {
+                self.changed.ring();
+            }
         }
     }
 
-    /// Waits until there are commands that need not wait for the last round.
+    /// Waits until the next round should begin.
     pub(crate) async fn until_due(&self) {
-        while self.commands.get() == 0 {
+        while self.peers.borrow().is_empty() {
             self.changed.wait().await;
         }
-        let Some(deadline) = self.deadline().filter(|deadline| *deadline > now()) else { return };
-        let committed = async {
-            while self.deadline().is_some() {
+        self.wait_for_last().await;
+    }
+
+    async fn wait_for_last(&self) {
+        let (begun, commands) = match &*self.last.borrow() {
+            Some(last) if last.round.is_replicated() => (last.begun, last.commands),
+            _ => return,
+        };
+        let deadline = begun + WAIT_PER_COMMAND.saturating_mul(commands).min(WAIT_MAX);
+        let committed = || self.last.borrow().as_ref().and_then(|last| last.committed);
+        self.wait(deadline, || committed().is_some()).await;
+
+        let Some(committed) = committed() else { return };
+        let (from, deadline) = (now(), deadline.min(committed + committed.since(begun)));
+        if from < deadline && !self.has_enough() && self.trial.borrow_mut().allows_wait() {
+            let before = Arrivals { commands: self.commands.get(), time: from.since(begun) };
+            self.wait(deadline, || false).await;
+            let commands = self.commands.get() - before.commands;
+            self.trial.borrow_mut().note(before, Arrivals { commands, time: from.elapsed() });
+        }
+    }
+
+    fn has_enough(&self) -> bool {
+        self.commands.get() >= self.enough.get()
+    }
+
+    /// Waits until `is_over`, or for enough commands.
+    async fn wait(&self, deadline: Instant, is_over: impl Fn() -> bool) {
+        let over = async {
+            while !self.has_enough() && !is_over() {
                 self.changed.wait().await;
             }
         };
-        select(pin!(committed), pin!(sleep(deadline.since(now())))).await;
-    }
-
-    fn deadline(&self) -> Option<Instant> {
-        let last = self.last.borrow();
-        let (round, deadline) = last.as_ref()?;
-        (self.commands.get() < COMMANDS_ENOUGH && !round.is_mostly_committed()).then_some(*deadline)
+        let left = deadline.since(now());
+        if !left.is_zero() {
+            select(pin!(over), pin!(sleep(left))).await;
+        }
     }
 
     /// Begins a round, and gives `take` each peer that has commands for it.
-    pub(crate) fn begin(&self, now: Instant, take: impl Fn(&Rc<Peer>)) -> Rc<Round> {
-        let (round, commands) = (Round::new(now), self.commands.take());
-        let wait = WAIT_PER_COMMAND.saturating_mul(commands).min(WAIT_MAX);
-        self.last.replace(Some((round.clone(), now + wait)));
+    pub(crate) fn begin(&self, begun: Instant, take: impl Fn(&Rc<Peer>)) -> Rc<Round> {
+        let (round, commands) = (Round::new(begun), self.commands.take());
+        self.enough.set(COMMANDS_ENOUGH);
+        self.last.replace(Some(LastRound {
+            round: round.clone(),
+            begun,
+            commands,
+            committed: None,
+        }));
         for peer in self.peers.borrow_mut().drain(..) {
             if peer.begin_round() {
                 take(&peer);

@@ -180,10 +180,12 @@ impl Shard {
         if has_applied {
             engine.after_writes();
         }
-        let (now, write_time) = (self.0.turns.now(), engine.log().fastest_write_time());
-        self.0.rounds.gathering.answered(peer.take_answered(), now, write_time);
+        let (now, answered) = (self.0.turns.now(), peer.take_answered());
+        if answered > 0 && peer.is_only_voter() {
+            self.0.rounds.gathering.answered(answered, now, engine.log().fastest_write_time());
+        }
         self.0.turns.enqueue_if_busy(peer);
-        self.0.rounds.note_commits();
+        self.0.rounds.note_commits(now);
         if peer.has_grown(self.0.limits.log_entries_max, self.0.limits.log_bytes_max) {
             self.compact_if_due(peer);
         }

@@ -15,7 +15,7 @@ pub(crate) struct Round {
 }
 
 /// One entry of a round. It counts as open until it is dropped.
-pub(super) struct RoundEntry {
+pub(crate) struct RoundEntry {
     round: Rc<Round>,
     is_replicated: bool,
 }
@@ -27,7 +27,7 @@ impl Round {
         Rc::new(Self { taken, durable, replicated, open })
     }
 
-    pub(super) fn add_entry(self: &Rc<Self>, is_replicated: bool) -> RoundEntry {
+    pub(crate) fn add_entry(self: &Rc<Self>, is_replicated: bool) -> RoundEntry {
         self.replicated.update(|count| count + usize::from(is_replicated));
         self.open.update(|count| count + usize::from(is_replicated));
         RoundEntry { round: self.clone(), is_replicated }
@@ -35,6 +35,11 @@ impl Round {
 
     pub(super) fn set_durable(&self, at: Instant) {
         self.durable.set(Some(at));
+    }
+
+    /// Whether an entry needs other stores.
+    pub(crate) fn is_replicated(&self) -> bool {
+        self.replicated.get() > 0
     }
 
     /// Whether at most half of the entries that need other stores still wait.

@@ -59,8 +59,7 @@ impl Shard {
             return None;
         };
         let peer = self.txn_peer(header).ok().filter(|peer| !peer.needs_quorum())?;
-        let found = self.read_at_once(&peer, header, key, at, &mut ReadCheck::new(self));
-        found.inspect(|_| self.expect_commit(peer.id(), at))
+        self.read_at_once(&peer, header, key, at, &mut ReadCheck::new(self))
     }
 
     /// Answers the gets that [need no waiting](Self::read_at_once), until their values have
@@ -95,7 +94,7 @@ impl Shard {
             if bytes > bytes_max {
                 break;
             }
-            *answer = found.inspect(|_| self.expect_commit(peer.id(), *at));
+            *answer = found;
         }
         if let Some(round) = check.round()
             && !round.succeeds(self).await
