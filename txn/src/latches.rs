@@ -242,7 +242,7 @@ impl Latches {
         let ended_on = |key| table.owners.get(&table.latch_of(key))?.ended_on(key);
         for Ended { start_ts, commit_ts } in keys.iter().filter_map(ended_on) {
             let fate = commit_ts.map_or(Fate::NotUntil(Timestamp::MAX), Fate::Committed);
-            known.to_mut().add(start_ts, fate);
+            known.to_mut().add_beyond_bound(start_ts, fate);
         }
         known
     }

@@ -39,6 +39,12 @@ impl KnownTransactions {
         self.0.push((start_ts, fate));
     }
 
+    /// The same for a list that is never sent, and so need not forget anything.
+    pub(crate) fn add_beyond_bound(&mut self, start_ts: Timestamp, fate: Fate) {
+        self.0.retain(|(known, _)| *known != start_ts);
+        self.0.push((start_ts, fate));
+    }
+
     /// Every transaction by its start, and what becomes of it.
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (Timestamp, Fate)> {
         self.0.iter().copied()

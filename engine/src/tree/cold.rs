@@ -40,6 +40,15 @@ pub struct SmallRead {
 pub struct HeldBlocks(Vec<Block>);
 
 impl Tree {
+    /// Waits until the writes so far are in the family's indexes. That needs no turn at the disk.
+    #[doc(hidden)]
+    pub async fn until_indexed(&self, family: ColumnFamily) {
+        let (view, at) = (self.view(), self.last_sequence());
+        for memtable in view.memtables() {
+            memtable.catch_up(family, at).await;
+        }
+    }
+
     /// As [`Self::get_cached`], and says what has to be read.
     #[doc(hidden)]
     pub fn probe(&self, family: ColumnFamily, key: &[u8]) -> Probe {

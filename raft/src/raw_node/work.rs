@@ -36,7 +36,8 @@ pub struct Write {
     pub hard_state: Option<HardState>,
     /// Entries to append.
     pub entries: Vec<Entry>,
-    must_sync: bool,
+    /// Whether the write has entries in the driver's list.
+    has_listed_entries: bool,
     responses: Vec<Message>,
     /// The last response, if it is a plain acknowledgement. Most writes have no other one.
     acknowledgement: Option<(PeerId, EntryId)>,
@@ -47,7 +48,10 @@ pub struct Write {
 impl Write {
     /// Whether the write has any state. Then it must be synced.
     pub fn must_sync(&self) -> bool {
-        self.must_sync
+        self.has_listed_entries
+            || !self.entries.is_empty()
+            || self.hard_state.is_some()
+            || self.snapshot.is_some()
     }
 }
 
@@ -55,7 +59,11 @@ impl<S: Storage> RawNode<S> {
     /// Takes the work that has come up, in place of [`RawNode::ready`].
     pub fn take_work(&mut self, work: &mut Work) -> Option<Write> {
         let mut entries = Vec::new();
-        self.take_work_into(work, &mut entries).map(|write| Write { entries, ..write })
+        self.take_work_into(work, &mut entries).map(|write| Write {
+            entries,
+            has_listed_entries: false,
+            ..write
+        })
     }
 
     /// The same, but the entries of the write are appended to a list that all nodes share.
@@ -87,6 +95,7 @@ impl<S: Storage> RawNode<S> {
         {
             return None;
         }
+        let has_listed_entries = raft.log.unstable().has_next_entries();
         raft.log.unstable().next_entries_into(entries);
         let acknowledgement = raft.messages_after_append.pop_if(|last| {
             last.kind == MessageKind::AppendResponse && !last.reject && last.to != raft.id
@@ -100,7 +109,7 @@ impl<S: Storage> RawNode<S> {
         Some(Write {
             hard_state: hard_state.filter(|_| must_sync),
             entries: Vec::new(),
-            must_sync,
+            has_listed_entries,
             responses,
             acknowledgement: acknowledgement
                 .map(|it| (it.to, EntryId { term: it.term, index: it.index })),

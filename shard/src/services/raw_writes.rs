@@ -23,9 +23,10 @@ use std::rc::{Rc, Weak};
 /// Bytes of ended writes that a list may keep beyond the bytes of its open ones.
 const ENDED_BYTES_MAX: usize = 8 << 10;
 
-/// Proposes the writes of one run of the queue.
+/// Proposes the writes of one run of the queue. Those with a deadline have a list of their own, or
+/// one without would keep them admitted.
 #[derive(Default)]
-pub(super) struct Proposer(Option<Proposing>);
+pub(super) struct Proposer([Option<Proposing>; 2]);
 
 struct Proposing {
     writes: Rc<RefCell<Writes>>,
@@ -54,10 +55,11 @@ impl Proposer {
         index: usize,
         key: &[u8],
     ) -> bool {
-        if self.0.is_none() && shard.check_writes().is_ok() && SlowedWrite::of(shard).is_none() {
-            self.0 = Some(Proposing::new(shard, calls, index));
+        let list = &mut self.0[usize::from(calls.deadline(index).is_some())];
+        if list.is_none() && shard.check_writes().is_ok() && SlowedWrite::of(shard).is_none() {
+            *list = Some(Proposing::new(shard, calls, index));
         }
-        let Some(Proposing { writes, sink, batch }) = &mut self.0 else { return false };
+        let Some(Proposing { writes, sink, batch }) = list else { return false };
         let operation = calls.operation(index);
         let Ok(admitted) = shard.admit(operation.size_bytes()) else { return false };
         batch.clear();
@@ -139,6 +141,15 @@ impl Writes {
         let may_forward = self.calls.context(number).region == RegionId(0)
             && forward::forwarder(&self.shard).is_some();
         has_moved(refusal) || (may_forward && *refusal == Refusal::StaleCommand)
+    }
+}
+
+impl Drop for Writes {
+    fn drop(&mut self) {
+        if self.uncounted > 0 {
+            let (metrics, waits) = (&self.shard.0.metrics, Waits::default());
+            metrics.called_together(CallKind::RawWrite, self.uncounted, self.begun, None, waits);
+        }
     }
 }
 

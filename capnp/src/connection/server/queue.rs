@@ -22,6 +22,8 @@ const CALLS_ENOUGH: usize = 16;
 pub(super) const WRITE_BYTES_MAX: usize = 8 << 10;
 /// The largest value that a lookup answers, in bytes. An inbox is charged to its connection late.
 const VALUE_BYTES_MAX: usize = 16 << 10;
+/// Bytes that a new list reserves at most. No admission counts them until they are used.
+const RESERVED_BYTES_MAX: usize = 16 << 10;
 /// How long the finished calls of a list wait for the others on the core that runs it.
 const PATIENCE: Duration = Duration::from_millis(10);
 
@@ -67,7 +69,7 @@ impl PlainCalls {
     #[must_use]
     pub fn sized_for_rest(&self, index: usize) -> Self {
         let (count, bytes) = (self.count() - index, self.each.operations.operations().size_bytes());
-        Self::with_capacity(count, bytes * count / self.count())
+        Self::with_capacity(count, (bytes * count / self.count()).min(RESERVED_BYTES_MAX))
     }
 
     /// The number of calls, open or not.
