@@ -218,8 +218,8 @@ impl Forwarding {
     pub(crate) fn new(own: AdmissionLimits) -> Self {
         let bytes_max = own.bytes_max / 2;
         let admission = Admission::new(AdmissionLimits { bytes_max, ..own });
-        let (forwarder, is_closed, forwarded) = Default::default();
-        Self { forwarder, admission, bytes_max, is_closed, forwarded }
+        let (forwarder, is_closed, count) = Default::default();
+        Self { forwarder, admission, bytes_max, is_closed, forwarded: count }
     }
 
     fn count(&self, calls: usize) {

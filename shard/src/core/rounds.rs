@@ -3,8 +3,8 @@
 //! A round costs frames, syncs and packets on all stores of its regions, however few commands it
 //! has. So the next round waits in two steps:
 //! 1. until most entries of the last round are committed;
-//! 2. until as many commands have come as that round had, but no longer than it took. Most callers
-//!    write again when they are answered. This step is left out while they do not (`trial`).
+//! 2. if that commit was slow, until most of its callers have written again. A slow commit has
+//!    queued for processors or disks, and larger rounds shorten those queues.
 //!
 //! The size of the last round bounds both steps together. So a lightly used core hardly waits, and
 //! neither a distant quorum nor a lost one delays other regions by more than [`WAIT_MAX`]. Only
@@ -14,7 +14,6 @@
 
 #[cfg(test)]
 mod tests;
-mod trial;
 
 use crate::core::event::Event;
 use crate::core::group_commit::Gathering;
@@ -25,12 +24,19 @@ use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
-use trial::{Arrivals, Trial};
 
 /// How long each command of a round may delay the next round. Too short: only a very busy core
 /// forms large rounds. Too long: a few callers wait for each other's commits.
-const WAIT_PER_COMMAND: Duration = Duration::from_micros(250);
-const WAIT_MAX: Duration = Duration::from_millis(5);
+const WAIT_PER_COMMAND: Duration = Duration::from_millis(1);
+const WAIT_MAX: Duration = Duration::from_millis(10);
+
+/// A commit is slow by the time that it takes beyond so many times the fastest recent one.
+const USUAL_TIMES: u32 = 2;
+/// Its callers are awaited for so many times as long. They pass the same queues, and a transaction
+/// makes three calls until it writes again.
+const RETURN_TIMES: u32 = 3;
+/// Each slower commit raises the estimate of the fastest one by one part in so many.
+const FASTEST_RISE: u32 = 1024;
 
 /// So many commands do not wait. A larger round would save little, and clients, leaders and
 /// followers would work in turns.
@@ -46,7 +52,7 @@ pub(crate) struct Rounds {
     enough: Cell<u32>,
     last: RefCell<Option<LastRound>>,
     changed: Event,
-    trial: RefCell<Trial>,
+    fastest_commit: Cell<Option<Duration>>,
     pub(crate) gathering: Gathering,
 }
 
@@ -54,7 +60,8 @@ struct LastRound {
     round: Rc<Round>,
     begun: Instant,
     commands: u32,
-    committed: Option<Instant>,
+    /// Until when its callers are awaited. It is set by the commit.
+    awaited_until: Option<Instant>,
 }
 
 impl Rounds {
@@ -80,12 +87,20 @@ impl Rounds {
     /// Notes that entries were applied at `now`.
     pub(crate) fn note_commits(&self, now: Instant) {
         if let Some(last) = &mut *self.last.borrow_mut()
-            && last.committed.is_none()
+            && last.awaited_until.is_none()
+            && last.round.is_replicated()
             && last.round.is_mostly_committed()
         {
-            last.committed = Some(now);
-            self.enough.set(self.commands.get().saturating_add(last.commands).min(COMMANDS_ENOUGH));
-            if self.commands.get() > 0 {
+            let took = now.since(last.begun);
+            let fastest =
+                self.fastest_commit.get().map_or(took, |it| took.min(it + it / FASTEST_RISE));
+            self.fastest_commit.set(Some(fastest));
+            last.awaited_until =
+                Some(now + took.saturating_sub(fastest * USUAL_TIMES) * RETURN_TIMES);
+            // Some callers go to other cores, so a wait for all would often run to its end.
+            let most = last.commands - last.commands.div_ceil(4);
+            self.enough.set(self.commands.get().saturating_add(most).min(COMMANDS_ENOUGH));
+            if self.commands.get() > 0 || !self.peers.borrow().is_empty() {
                 self.changed.ring();
             }
         }
@@ -105,16 +120,10 @@ impl Rounds {
             _ => return,
         };
         let deadline = begun + WAIT_PER_COMMAND.saturating_mul(commands).min(WAIT_MAX);
-        let committed = || self.last.borrow().as_ref().and_then(|last| last.committed);
-        self.wait(deadline, || committed().is_some()).await;
-
-        let Some(committed) = committed() else { return };
-        let (from, deadline) = (now(), deadline.min(committed + committed.since(begun)));
-        if from < deadline && !self.has_enough() && self.trial.borrow_mut().allows_wait() {
-            let before = Arrivals { commands: self.commands.get(), time: from.since(begun) };
-            self.wait(deadline, || false).await;
-            let commands = self.commands.get() - before.commands;
-            self.trial.borrow_mut().note(before, Arrivals { commands, time: from.elapsed() });
+        let awaited_until = || self.last.borrow().as_ref().and_then(|last| last.awaited_until);
+        self.wait(deadline, || awaited_until().is_some()).await;
+        if let Some(until) = awaited_until() {
+            self.wait(deadline.min(until), || false).await;
         }
     }
 
@@ -143,7 +152,7 @@ impl Rounds {
             round: round.clone(),
             begun,
             commands,
-            committed: None,
+            awaited_until: None,
         }));
         for peer in self.peers.borrow_mut().drain(..) {
             if peer.begin_round() {

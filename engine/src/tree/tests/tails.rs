@@ -50,7 +50,7 @@ fn lookups_that_cannot_wait_give_no_older_value() {
             assert_eq!(fixture.tree.get_cached(Values, &key(1)), None);
             assert!(matches!(fixture.tree.probe(Values, &key(1)), Probe::Large));
             get_many_cached([Get::new(&fixture.tree, Values, &key(1))], |_, got| {
-                assert_eq!(got, None)
+                assert_eq!(got, None);
             });
             assert_eq!(&*snapshot.get_cached(Values, &key(1)).unwrap().unwrap(), b"old");
             fixture.tree.rotate();

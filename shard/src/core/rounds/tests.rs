@@ -37,41 +37,32 @@ async fn next_round(rounds: &Rounds, size: u32, commits: &[u32], commands: &[u32
     begun.elapsed().as_micros() / STEP.as_micros()
 }
 
+/// The same on a core whose fastest commit took two steps.
 fn once(size: u32, commits: &[u32], commands: &[u32]) -> u128 {
     sim::run(sim::Config::new(1), |simulation| {
-        simulation.block_on(next_round(&Rounds::default(), size, commits, commands))
+        let rounds = Rounds::default();
+        simulation.block_on(next_round(&rounds, 1, &[2], &[1]));
+        simulation.block_on(next_round(&rounds, size, commits, commands))
     })
 }
 
 #[test]
-fn a_round_waits_for_the_commit_and_its_callers() {
-    assert_eq!(once(1, &[1], &[2]), 2, "a lone caller");
-    assert_eq!(once(4, &[4], &[1, 5, 5, 6, 6]), 6, "all return");
-    assert_eq!(once(4, &[4], &[1, 5]), 8, "some do not");
-    assert_eq!(once(40, &[4], &[9]), 9, "an idle core");
-    assert_eq!(once(40, &[4], &[1; COMMANDS_ENOUGH as usize]), 1, "a full round");
+fn a_round_waits_for_the_commit_before_it() {
+    assert_eq!(once(4, &[3], &[1, 4]), 3);
+    assert_eq!(once(40, &[3], &[1; COMMANDS_ENOUGH as usize]), 1, "a full round");
+}
+
+#[test]
+fn after_a_slow_commit_it_waits_for_most_callers() {
+    assert_eq!(once(4, &[6], &[1, 7, 7, 8, 9]), 8, "they return");
+    assert!(matches!(once(4, &[6], &[1, 7]), 11..=12), "they do not");
+    assert_eq!(once(1, &[6], &[7]), 7, "a lone caller");
+    assert_eq!(once(40, &[6], &[13]), 13, "an idle core");
 }
 
 #[test]
 fn a_region_without_a_quorum_delays_others_within_a_bound() {
-    assert_eq!(once(40, &[4, 4, NEVER], &[1]), 8);
+    assert_eq!(once(40, &[3, 3, NEVER], &[1]), 3);
     assert_eq!(once(1, &[NEVER], &[1]), WAIT_PER_COMMAND.as_micros() / STEP.as_micros());
     assert_eq!(once(10_000, &[NEVER], &[1]), WAIT_MAX.as_micros() / STEP.as_micros());
-}
-
-#[test]
-fn rounds_rarely_wait_for_callers_that_keep_their_own_pace() {
-    let waits = |commands: &[u32]| {
-        sim::run(sim::Config::new(1), |simulation| {
-            simulation.block_on(async {
-                let (rounds, mut waits) = (Rounds::default(), 0);
-                for _ in 0..3000 {
-                    waits += u32::from(next_round(&rounds, 4, &[4], commands).await > 4);
-                }
-                waits
-            })
-        })
-    };
-    assert_eq!(waits(&[1, 5, 5, 5, 5]), 3000);
-    assert!(waits(&[1, 3, 5, 7]) < 300);
 }

@@ -147,14 +147,14 @@ fn no_write_is_lost_or_done_twice_while_keys_move_and_a_leader_dies() {
             let change = async {
                 match round {
                     0..3 => drop(client.split(&[vec![b'a' + round, 12]]).await.unwrap()),
-                    3..7 => _ = client.transfer_leader(region, Store::id(2)).await.unwrap(),
+                    3..7 => client.transfer_leader(region, Store::id(2)).await.unwrap(),
                     _ => sleep(2 * MS).map(|()| cluster.cut_power(2)).await,
                 }
             };
             unknown += join!(join_all((0..24).map(write)), change).0.iter().sum::<u32>();
             while !seen.is_superset(&done.borrow()) {
                 for event in watcher.next().await.unwrap().events {
-                    assert!(seen.insert(event.key.to_vec()), "{event:?} was done twice");
+                    assert!(seen.insert(event.key.clone()), "{event:?} was done twice");
                 }
             }
         }
