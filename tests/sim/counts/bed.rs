@@ -137,16 +137,21 @@ impl Bed {
         sleep(Duration::from_secs(1)).await;
     }
 
-    /// Runs `operation` with a connection's index and each number below `count`. Each connection
-    /// has `depth` operations in flight.
-    pub(super) async fn load(&self, count: u64, depth: usize, operation: impl AsyncFn(usize, u64)) {
+    /// Runs `operation` with a connection's index and each number below `count`. The
+    /// connections have `callers` operations in flight together.
+    pub(super) async fn load(
+        &self,
+        count: u64,
+        callers: usize,
+        operation: impl AsyncFn(usize, u64),
+    ) {
         let next = Cell::new(0);
         let caller = async |caller| {
             while next.get() < count {
                 operation(caller % CONNECTIONS, next.replace(next.get() + 1)).await;
             }
         };
-        join_all((0..CONNECTIONS * depth).map(caller)).await;
+        join_all((0..callers).map(caller)).await;
     }
 
     /// Like [`load`](Self::load), but warms up first, and prints the work for an operation.
@@ -154,13 +159,13 @@ impl Bed {
     pub(super) async fn count(
         &self,
         name: &str,
-        (count, depth): (u64, usize),
+        (count, callers): (u64, usize),
         operation: impl AsyncFn(usize, u64),
     ) -> Counts {
-        self.load(count / 2, depth, &operation).await;
+        self.load(count / 2, callers, &operation).await;
         let (before, begun) = (self.sums(), now());
         allocator::begin_sampling();
-        self.load(count, depth, &operation).await;
+        self.load(count, callers, &operation).await;
         let (after, each) = (self.sums(), |sum: u64| sum as f64 / count as f64);
         let [allocations, tasks, entries, syncs, frames, inserts] =
             std::array::from_fn(|kind| each(after[kind] - before[kind]));

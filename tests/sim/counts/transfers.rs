@@ -6,9 +6,8 @@ use pinion_runtime::random_u64;
 
 const ACCOUNTS: u64 = 10_000;
 const ACCOUNTS_IN_A_COMMIT: u64 = 250;
-/// Transfers, and those in flight on each connection.
-const PIPELINED: (u64, usize) = (1500, 16);
-const ANY: [f64; 6] = [1000.0; 6];
+/// Transfers, and those in flight.
+const PIPELINED: (u64, usize) = (1500, 64);
 
 fn uniform() -> u64 {
     random_u64() % ACCOUNTS
@@ -34,7 +33,7 @@ async fn transfers(
         transaction.commit().await.unwrap();
         bed.ours[at].finish_cleanups().await.unwrap();
     };
-    bed.load(ACCOUNTS / ACCOUNTS_IN_A_COMMIT, 1, open).await;
+    bed.load(ACCOUNTS / ACCOUNTS_IN_A_COMMIT, 4, open).await;
     let transfer = async |at: usize, _| {
         let mut pairs = std::iter::repeat_with(|| (key(draw()), key(draw())));
         let (from, to) = pairs.find(|(from, to)| suit(from, to)).unwrap();
@@ -52,7 +51,9 @@ async fn transfers(
 #[test]
 fn in_one_region() {
     Bed::run(3, Zone::Transactional, 1, async |bed| {
-        transfers(bed, "1 region, a transfer", uniform, <[u8]>::ne).await.assert_within(ANY);
+        transfers(bed, "1 region, a transfer", uniform, <[u8]>::ne)
+            .await
+            .assert_within([23.0, 0.26, 0.053, 0.16, 0.22, 2.2]);
     });
 }
 
@@ -60,14 +61,18 @@ fn in_one_region() {
 fn across_two_regions() {
     Bed::run(3, Zone::Transactional, 2, async |bed| {
         let across = |from: &[u8], to: &[u8]| (from < &b"user8"[..]) != (to < &b"user8"[..]);
-        transfers(bed, "2 regions, a transfer across", uniform, across).await.assert_within(ANY);
+        transfers(bed, "2 regions, a transfer across", uniform, across)
+            .await
+            .assert_within([60.0, 0.46, 0.11, 0.31, 0.43, 6.5]);
     });
 }
 
 #[test]
 fn in_many_regions() {
     Bed::run(3, Zone::Transactional, 64, async |bed| {
-        transfers(bed, "64 regions, a transfer", uniform, <[u8]>::ne).await.assert_within(ANY);
+        transfers(bed, "64 regions, a transfer", uniform, <[u8]>::ne)
+            .await
+            .assert_within([90.0, 0.75, 1.5, 0.38, 0.55, 6.5]);
     });
 }
 
@@ -75,6 +80,6 @@ fn in_many_regions() {
 fn of_hot_accounts() {
     Bed::run(3, Zone::Transactional, 64, async |bed| {
         let counts = transfers(bed, "64 regions, a zipfian transfer", zipfian, <[u8]>::ne).await;
-        counts.assert_within(ANY);
+        counts.assert_within([260.0, 4.0, 2.3, 2.3, 3.6, 8.6]);
     });
 }
