@@ -21,8 +21,23 @@ const SHORT: Duration = Duration::from_millis(50);
 pub(super) fn with_two_regions(test: impl AsyncFnOnce(&Cluster<'_>, &Client) + Send) {
     with_client_of(limits(), async |cluster, client| {
         client.split_in(Zone::Transactional, &[b"m".into()]).await.unwrap();
+        until_leaders_stay(client).await;
         Box::pin(test(cluster, client)).await;
     });
+}
+
+/// Waits until the scheduler has spread the leaders. A leader that moves loses what it has in memory.
+pub(super) async fn until_leaders_stay(client: &Client) {
+    let mut before = Vec::new();
+    loop {
+        let regions = client.regions().await.unwrap();
+        let leaders: Vec<_> = regions.iter().map(|info| info.leader).collect();
+        if leaders == before {
+            return;
+        }
+        before = leaders;
+        sleep(Duration::from_secs(2)).await;
+    }
 }
 
 pub(super) async fn put(client: &Client, key: &[u8], value: &[u8]) {

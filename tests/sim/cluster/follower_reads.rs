@@ -61,6 +61,7 @@ fn all() -> TxnScan {
 #[test]
 fn a_follower_waits_for_a_one_phase_commit_in_flight() {
     with_client_of(limits(), async |cluster, client| {
+        super::contention::until_leaders_stay(client).await;
         write(client, b"a", b"old").await;
         let before = client.timestamp().await.unwrap();
         assert_eq!(on_follower(cluster, before).await.unwrap().unwrap(), "old");

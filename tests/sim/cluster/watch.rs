@@ -260,6 +260,7 @@ fn a_commit_of_another_client_right_after_the_beginning_is_delivered() {
 #[test]
 fn a_reader_that_is_behind_follows_its_region_to_another_core() {
     with_client_of(limits(), async |_, client| {
+        super::contention::until_leaders_stay(client).await;
         let mut watcher = watch_now(client, WatchRange::raw(b"", b"")).await;
         client.split(&[b"m".into()]).await.unwrap();
         client.compare_and_swap(FAMILY, b"z", None, b"1", None).await.unwrap();

@@ -87,8 +87,10 @@ fn watches_go_on_after_a_restart_and_end_after_going_back() {
                 read_through(watcher, b"lost").await;
             }
             restart_all(cluster, Duration::from_secs(later), &copies).await;
-            write(client, b"kept").await;
-            write(client, b"more").await;
+            // The old client writes only above its last commit, which the oracle has yet to reach.
+            let writer = connect(cluster).await;
+            write(&writer, b"kept").await;
+            write(&writer, b"more").await;
             sleep(Duration::from_secs(10)).await;
 
             let [_, txn] = ranges();
