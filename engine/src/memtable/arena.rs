@@ -16,7 +16,9 @@ use crate::table::{EntryKind, EntryRef};
 /// Length of a chunk at most; a longer entry has a chunk of its own.
 const CHUNK_BYTES: usize = 1 << 20;
 /// Length of the first chunks, so that many small trees cost little.
-const FIRST_CHUNK_BYTES: usize = 2 << 10;
+const FIRST_CHUNK_BYTES: usize = 512;
+/// A smaller arena doubles.
+const DOUBLING_BYTES_MAX: usize = 2 << 10;
 /// A new chunk adds at most one part in so many to the arena. Its unused room counts against the
 /// budget of all memtables.
 const GROWTH_SHARE: usize = 16;
@@ -148,7 +150,8 @@ impl Arena {
 
     #[cold]
     fn add_chunk(&mut self, len: usize) {
-        let wanted = (self.allocated / GROWTH_SHARE).clamp(FIRST_CHUNK_BYTES, CHUNK_BYTES);
+        let least = self.allocated.clamp(FIRST_CHUNK_BYTES, DOUBLING_BYTES_MAX);
+        let wanted = (self.allocated / GROWTH_SHARE).clamp(least, CHUNK_BYTES);
         // With few lengths, the allocator can give one memtable the chunks that another has freed.
         let chunk = Vec::with_capacity(len.max(1 << wanted.ilog2()));
         self.allocated += chunk.capacity();
@@ -272,7 +275,7 @@ mod tests {
         let address = arena.key(first).0.as_ptr();
         for count in 2..20_000 {
             push(&mut arena, entry(b"key", 2, &[1; 109]));
-            assert!(arena.allocated <= count * 136 + FIRST_CHUNK_BYTES, "{count} entries");
+            assert!(arena.allocated <= count * 136 + DOUBLING_BYTES_MAX, "{count} entries");
         }
         assert_eq!(arena.key(first).0.as_ptr(), address);
     }
