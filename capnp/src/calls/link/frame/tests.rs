@@ -69,9 +69,13 @@ fn a_frame_arrives_whole_or_is_refused() {
         let liveness = Liveness { store: StoreId(2), life: seed, epoch: !seed };
         let frame = Frame { messages, liveness: random.bool().then_some(liveness) };
         let (mut rows, payloads, read) = send(&frame);
-        let mut entries =
-            read.iter().flat_map(|it| &it.messages).flat_map(|it| &it.message.entries);
-        assert!(entries.all(|entry| entry.data.is_empty() || entry.data.is_unique()));
+        let entries = read.iter().flat_map(|it| &it.messages).flat_map(|it| &it.message.entries);
+        // Slices of one buffer would follow each other in memory.
+        let data: Vec<_> = entries.map(|it| &it.data).filter(|it| !it.is_empty()).collect();
+        assert!(
+            data.windows(2)
+                .all(|it| it[0].is_unique() || it[0].as_ptr_range().end != it[1].as_ptr())
+        );
         assert_eq!(read, Some(frame), "seed {seed}");
         assert!(read_rows(rows.split_last().unwrap().1, &payloads).is_err(), "seed {seed}");
         assert!(read_rows(&rows, &[&*payloads, &[0]].concat()).is_err(), "seed {seed}");
