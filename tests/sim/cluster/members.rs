@@ -262,8 +262,9 @@ fn two_who_add_a_peer_on_one_store_at_the_same_time_add_one() {
         let client = story.cluster.client(story.leader().await).await.with_timeout(WITHIN);
         let changes = [PeerChange { store: Store::id(4), kind: PeerChangeKind::AddLearner }];
         let call = admin::ChangePeers { region: story.region, changes: changes.to_vec() };
-        let add = || client.ask(&call);
-        let answers: [Result<_, ClientError>; 2] = futures_util::join!(add(), add()).into();
+        // The calls get their ids one after the other, so the last ones outlast the first change.
+        let answers: Vec<Result<_, ClientError>> =
+            futures_util::future::join_all((0..8).map(|_| client.ask(&call))).await;
         assert!(answers.iter().any(Result::is_ok), "{answers:?}");
         let peers = story.region().await.peers;
         assert_eq!(peers.iter().filter(|peer| peer.store == Store::id(4)).count(), 1, "{peers:?}");
