@@ -27,7 +27,7 @@ const FILL_ENTRIES_FACTOR: u64 = 16;
 /// space.
 const FILL_BYTES_FACTOR: u64 = 2;
 
-/// Between two ticks, the log is measured again when it has grown by one part in so many of a bound.
+/// Between ticks, the log is measured when it has grown by one part in so many of a bound.
 const MEASURED_PART: u64 = 16;
 
 /// The entries and bytes that were applied since the log was last measured.

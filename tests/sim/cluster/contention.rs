@@ -26,7 +26,7 @@ pub(super) fn with_two_regions(test: impl AsyncFnOnce(&Cluster<'_>, &Client) + S
     });
 }
 
-/// Waits until the scheduler has spread the leaders. A leader that moves loses what it has in memory.
+/// Waits until the scheduler has spread the leaders. A leader that moves loses its memory.
 pub(super) async fn until_leaders_stay(client: &Client) {
     let mut before = Vec::new();
     loop {
@@ -84,6 +84,8 @@ async fn ask_once(cluster: &Cluster<'_>, start_ts: Timestamp) -> Result<LockOutc
 #[test]
 fn waiters_get_a_key_in_their_order_with_its_newest_value() {
     with_two_regions(async |_, client| {
+        // A store balances its cores after ten seconds, and a move would end the locks too.
+        sleep(Duration::from_secs(10)).await;
         let order = RefCell::new(Vec::new());
         let queue = async |place: u32| {
             let transaction = begin(client).await;
