@@ -74,7 +74,8 @@ impl Qemu<'_> {
     }
 
     fn command(&self, monitor: &Path) -> Result<Command> {
-        let has_kvm = File::options().read(true).write(true).open("/dev/kvm").is_ok();
+        // Within a virtual machine, `/dev/kvm` may open and still be unable to boot a kernel.
+        let has_kvm = std::env::var_os("PINION_KVM").is_some();
         let (package, program, console) = match self.architecture {
             Architecture::Amd64 => ("qemu-system-x86", "qemu-system-x86_64", "ttyS0"),
             Architecture::Arm64 => ("qemu-system-arm", "qemu-system-aarch64", "ttyAMA0"),
