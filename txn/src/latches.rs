@@ -230,7 +230,7 @@ impl Latches {
         self.0.borrow().write_before_read(key, Timestamp::MAX).is_some()
     }
 
-    /// What a reader knows of transactions, with the outcomes that cleanups are writing on `keys`.
+    /// Returns `known` with the outcomes that cleanups in flight are writing on `keys`.
     #[doc(hidden)]
     pub fn add_outcomes<'a>(
         &self,

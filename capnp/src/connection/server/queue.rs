@@ -84,7 +84,7 @@ impl PlainCalls {
         &self.each
     }
 
-    /// What a call asks for.
+    /// Returns the operation of a call.
     #[inline]
     pub fn operation(&self, index: usize) -> Operation<'_> {
         self.each.operations.operations().at(index)
