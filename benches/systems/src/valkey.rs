@@ -177,7 +177,8 @@ impl Store {
         let (settings, status) = (tempfile::NamedTempFile::new()?, metrics::free_address()?);
         std::fs::write(&settings, format!("[tree]\nmemtable_size = {:?}\n", place.memtable_size))?;
         let flags = ["--config", &settings.path().to_string_lossy(), "--status", &status];
-        let (server, address) = stores::start_pinned(pinion, place.server_cpu, directory, &flags)?;
+        let (server, address) =
+            stores::start_pinned_with(pinion, place.server_cpu, directory, &flags)?;
         let (cpu, data) = (Some(place.client_cpu), Some(directory.to_owned()));
         let status_addresses = vec![status];
         let client = Client { cpu, data, status_addresses, ..Client::new(pinion, &address, keys) };

@@ -84,7 +84,18 @@ pub fn server_command(pinion: &Path, cores: &str, directory: &Path) -> Command {
 }
 
 /// Starts a new store of one core, with all of its threads on one processor.
-pub fn start_pinned(pinion: &Path, cpu: usize, directory: &Path, more: &[&str]) -> Result<Store> {
+pub fn start_pinned(pinion: &Path, cpu: usize, directory: &Path) -> Result<Store> {
+    start_pinned_with(pinion, cpu, directory, &[])
+}
+
+/// The same with more arguments for the store.
+#[doc(hidden)]
+pub fn start_pinned_with(
+    pinion: &Path,
+    cpu: usize,
+    directory: &Path,
+    more: &[&str],
+) -> Result<Store> {
     fresh(directory)?;
     found(pinion, directory)?;
     let mut command = pinned(cpu, pinion);
