@@ -7,7 +7,7 @@ use crate::lease::Renewals;
 use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
-use crate::txn::{Clocks, Lines, Replicas, SharedGets};
+use crate::txn::{Clocks, HeldCleanups, Lines, Replicas, SharedGets};
 use crate::{Error, Options};
 use futures_util::future::{LocalBoxFuture, join_all};
 use futures_util::stream::FuturesUnordered;
@@ -41,6 +41,7 @@ pub struct Cluster {
     pub(crate) pool: Rc<Pool>,
     /// Gets that go over the pool's connections together.
     pub(crate) shared_gets: Rc<SharedGets>,
+    pub(crate) held_cleanups: Rc<HeldCleanups>,
     pub(crate) options: Rc<Options>,
     /// Whether scans and watches show the records of leases.
     pub(crate) shows_leases: bool,
@@ -185,8 +186,14 @@ impl Cluster {
             let pool = Rc::new(Pool::default());
             pool.put(info.store, *address, connection);
             let (known, options) = (Rc::new(known), Rc::new(options));
-            let cluster =
-                Self { known, pool, shared_gets: Rc::default(), options, shows_leases: false };
+            let cluster = Self {
+                known,
+                pool,
+                shared_gets: Rc::default(),
+                held_cleanups: Rc::default(),
+                options,
+                shows_leases: false,
+            };
             cluster.learn_stores().await;
             return Ok(cluster);
         }
@@ -221,7 +228,12 @@ impl Cluster {
     /// turn.
     #[must_use]
     pub fn with_own_connections(&self) -> Self {
-        Self { pool: Rc::default(), shared_gets: Rc::default(), ..self.clone() }
+        Self {
+            pool: Rc::default(),
+            shared_gets: Rc::default(),
+            held_cleanups: Rc::default(),
+            ..self.clone()
+        }
     }
 
     pub(crate) fn retry(&self) -> Retry {

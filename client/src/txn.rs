@@ -14,6 +14,7 @@
 //! - `thin`: transactions that a store runs;
 //! - `confined`: the steps of a client with prefixes, whose transactions a store runs;
 //! - `shared_gets`: one call for the gets of many transactions;
+//! - `cleanups`: when the cleanups of commits leave;
 //! - `versions`: which versions are kept, and what they are;
 //! - `pessimistic`: waiting in line for keys; `held`: keeping those locks, and giving them up;
 //! - `lines`: the waiters of one client; `caller`: when a store stops waiting for somebody;
@@ -28,6 +29,7 @@
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
 mod caller;
+mod cleanups;
 mod clocks;
 mod commit;
 mod computed;
@@ -59,6 +61,7 @@ mod versions;
 
 pub use caller::Caller;
 pub(crate) use caller::Patience;
+pub(crate) use cleanups::HeldCleanups;
 pub(crate) use limits::{Size, check_size};
 pub(crate) use lines::Lines;
 pub use range::TxnRange;

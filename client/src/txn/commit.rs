@@ -223,6 +223,7 @@ impl<'a> Committing<'a> {
     ) -> Result<Timestamp, Error> {
         let keys: Vec<Key> = mutations.iter().map(|mutation| mutation.key.clone()).collect();
         let mut left = mutations;
+        let start = self.cluster.held_cleanups.begin_commit();
         while !left.is_empty() {
             let round = match first.take() {
                 Some(answer) => self.judge(vec![(std::mem::take(&mut left), answer)]).await,
@@ -264,7 +265,10 @@ impl<'a> Committing<'a> {
             return self.give_up(&keys, refusal).await;
         }
         let start_ts = self.transaction.start_ts;
-        self.cluster.resolve_regions(start_ts, Some(self.min_commit_ts), keys);
+        let hold_max = self.cluster.held_cleanups.end_commit(start);
+        // Others probably wait in line for keys that were locked pessimistically.
+        let hold_max = if self.transaction.locking.is_in_use() { Duration::ZERO } else { hold_max };
+        self.cluster.resolve_regions_within(hold_max, start_ts, Some(self.min_commit_ts), keys);
         Ok(self.min_commit_ts)
     }
 
@@ -359,6 +363,9 @@ impl<'a> Committing<'a> {
 
     /// Sends a prewrite once.
     async fn send(&self, (entry, command): (Rc<Entry>, command::Prewrite)) -> Answered {
+        if let Some(core) = self.cluster.leading_core(&entry) {
+            self.cluster.held_cleanups.release_core(core);
+        }
         let lock_wait = self.transaction.options.lock_wait;
         let mut header = self.cluster.txn_header(&entry, &self.retry, lock_wait);
         header.observed_ts = self.observed_ts;

@@ -17,8 +17,11 @@ pub(super) type Part<T> = (Rc<Entry>, Vec<T>);
 
 impl Cluster {
     /// The header of a call for a region. The store waits for other transactions' locks for
-    /// `lock_wait`.
+    /// `lock_wait`, so the cleanups that this client holds for the region leave now.
     pub(super) fn txn_header(&self, entry: &Entry, retry: &Retry, lock_wait: Duration) -> Header {
+        if !lock_wait.is_zero() {
+            self.held_cleanups.release_region(entry.region.id);
+        }
         Header {
             context: Some(Box::new(entry.context())),
             observed_ts: self.known.clocks.observed(),

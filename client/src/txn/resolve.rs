@@ -211,6 +211,17 @@ impl Cluster {
         commit_ts: Option<Timestamp>,
         keys: Vec<Key>,
     ) {
+        self.resolve_regions_within(Duration::ZERO, start_ts, commit_ts, keys);
+    }
+
+    /// The same, but the calls may be [held](super::cleanups) for `hold_max`.
+    pub(super) fn resolve_regions_within(
+        &self,
+        hold_max: Duration,
+        start_ts: Timestamp,
+        commit_ts: Option<Timestamp>,
+        keys: Vec<Key>,
+    ) {
         let cluster = self.clone();
         self.known.cleanups.update(|count| count + 1);
         drop(pinion_runtime::spawn(async move {
@@ -219,7 +230,8 @@ impl Cluster {
             let mut parts: Vec<Part<Key>> = parts.unwrap_or_default();
             if is_small {
                 let resolve = ResolveLocks { start_ts, commit_ts };
-                let tries = parts.into_iter().map(|part| cluster.resolve_shared(part, resolve));
+                let tries =
+                    parts.into_iter().map(|part| cluster.resolve_shared(part, resolve, hold_max));
                 parts = join_all(tries).await.into_iter().flatten().collect();
             }
             let calls =
@@ -231,7 +243,15 @@ impl Cluster {
 
     /// Tries once to resolve the locks of a part, in a call that other cleanups share. Returns the
     /// part if it may have locks left.
-    async fn resolve_shared(&self, part: Part<Key>, command: ResolveLocks) -> Option<Part<Key>> {
+    async fn resolve_shared(
+        &self,
+        part: Part<Key>,
+        command: ResolveLocks,
+        hold_max: Duration,
+    ) -> Option<Part<Key>> {
+        if let Some(core) = self.leading_core(&part.0) {
+            self.held_cleanups.hold(core, &part, hold_max).await;
+        }
         let retry = self.retry();
         let call = InRegion { header: self.txn_header(&part.0, &retry, Duration::ZERO), command };
         let ask =

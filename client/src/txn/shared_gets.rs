@@ -25,7 +25,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// A core of a store.
-type Core = (StoreId, CoreId);
+pub(super) type Core = (StoreId, CoreId);
 
 /// The gets that were not sent yet.
 #[derive(Default)]
@@ -77,6 +77,7 @@ impl Cluster {
         get: (Key, Timestamp),
         retry: &Retry,
     ) -> Result<Option<Found>, Failure> {
+        self.held_cleanups.release_key(entry.region.id, &get.0);
         let shared = &self.shared_gets;
         let Some(core) = self.leading_core(entry).filter(|_| shared.backoff.may_share()) else {
             return Ok(None);
@@ -122,6 +123,7 @@ impl Cluster {
             if let Some(entry) = self.known.cache.borrow().find(key.stored())
                 && let Some(core) = self.leading_core(&entry)
             {
+                self.held_cleanups.release_key(entry.region.id, key);
                 by_core.entry(core).or_default().push((place, entry));
             }
         }

@@ -1,8 +1,10 @@
 //! Transactions that read two accounts and write both.
 
-use super::bed::{Bed, Counts, key};
+use super::bed::{Bed, Counts, key, key_at};
+use futures_util::future::join_all;
 use pinion_client::{Transaction, TxnOptions, Zone};
-use pinion_runtime::random_u64;
+use pinion_runtime::{now, random_u64};
+use std::time::Duration;
 
 const ACCOUNTS: u64 = 10_000;
 const ACCOUNTS_IN_A_COMMIT: u64 = 250;
@@ -73,6 +75,40 @@ fn in_many_regions() {
         transfers(bed, "64 regions, a transfer", uniform, <[u8]>::ne)
             .await
             .assert_within([90.0, 0.75, 1.5, 0.38, 0.55, 6.5]);
+    });
+}
+
+/// Commits the `number`th key of each half of the key space, after reading both.
+async fn change_pair(bed: &Bed, client: usize, number: u64) {
+    let keys = [key_at(number), key_at(u64::MAX - number)];
+    let work = async |transaction: &Transaction| {
+        futures_util::try_join!(transaction.get(&keys[0]), transaction.get(&keys[1]))?;
+        keys.iter().try_for_each(|key| transaction.put(key, b"value"))
+    };
+    bed.ours[client].transact(TxnOptions::default(), work).await.unwrap();
+}
+
+/// The simulated time in which four callers of a client each commit a pair, from `first` on.
+async fn time_of_pairs(bed: &Bed, client: usize, first: u64) -> Duration {
+    let begun = now();
+    join_all((first..first + 4).map(|number| change_pair(bed, client, number))).await;
+    begun.elapsed()
+}
+
+#[test]
+fn a_held_cleanup_delays_only_other_clients_and_those_by_less_than_a_commit() {
+    Bed::run(3, Zone::Transactional, 2, async |bed| {
+        time_of_pairs(bed, 1, 0).await;
+        time_of_pairs(bed, 0, 4).await;
+        let [mut unlocked, mut own, mut other] = [Duration::ZERO; 3];
+        for first in (8..200).step_by(4) {
+            unlocked += time_of_pairs(bed, 0, first).await;
+            own += time_of_pairs(bed, 0, first).await;
+            other += time_of_pairs(bed, 1, first).await;
+        }
+        println!("unlocked keys {unlocked:?}, its own {own:?}, those of another client {other:?}");
+        assert!(own < unlocked * 11 / 10);
+        assert!(other < unlocked * 2);
     });
 }
 

@@ -134,6 +134,8 @@ impl Shared {
         if target.interface == RAW && !state.groups[Kind::Writes as usize].questions.is_empty() {
             state.send_group(Kind::Writes);
         }
+        // A get that overtook the cleanup of its key would meet the lock.
+        state.send_group(Kind::Cleanups);
         state.push(&call_message(id, capability, target, words, write));
         Ok(Pending { shared: self.clone(), id })
     }

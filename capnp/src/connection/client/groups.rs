@@ -37,7 +37,8 @@ pub(super) enum Kind {
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 4] = [Self::Gets, Self::Writes, Self::Prewrites, Self::Cleanups];
+    /// In the order of sending: a prewrite may need the key of a cleanup.
+    pub(super) const ALL: [Self; 4] = [Self::Gets, Self::Writes, Self::Cleanups, Self::Prewrites];
 }
 
 /// The unsent parts of one kind. They are either all in `raw` or all in `commands`.
