@@ -188,6 +188,16 @@ impl TimeSlice {
     }
 }
 
+/// Whether this task has run well beyond its slice, so that even short steps should wait. A
+/// simulated task takes no time, and never has.
+#[doc(hidden)]
+pub fn is_overdue() -> bool {
+    dispatch! {
+        real => crate::lanes::task::is_overdue(),
+        simulated => false,
+    }
+}
+
 /// Whether this task has run long enough that it should yield. Cheap enough for inner loops.
 pub fn should_yield() -> bool {
     dispatch! {

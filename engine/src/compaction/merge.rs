@@ -5,11 +5,13 @@ use super::survivors::Survivors;
 use crate::Error;
 use crate::table::{EntryKind, EntryRef};
 use crate::tree::{Merging, TableHandle, Verdict};
-use pinion_runtime::{should_yield, yield_now};
+use pinion_runtime::{is_overdue, should_yield, yield_now};
 use std::rc::Rc;
 
 /// Entries between two looks at the clock.
 const ENTRIES_PER_LOOK: u32 = 64;
+/// The same in bytes, for large entries. Those that are dropped never wait for the output.
+const BYTES_PER_LOOK: u64 = 64 << 10;
 
 /// A pass that is under way.
 pub(super) struct Merge {
@@ -19,6 +21,8 @@ pub(super) struct Merge {
     started: bool,
     /// Bytes of keys and values that were read.
     read_bytes: u64,
+    /// At so many of them it looks at the clock again.
+    next_look: u64,
 }
 
 /// Why the loop that does not wait has stopped.
@@ -39,7 +43,14 @@ enum Stop {
 
 impl Merge {
     pub(super) fn new(merging: Merging, survivors: Survivors, output: Output) -> Self {
-        Self { merging, survivors, output, started: false, read_bytes: 0 }
+        Self {
+            merging,
+            survivors,
+            output,
+            started: false,
+            read_bytes: 0,
+            next_look: BYTES_PER_LOOK,
+        }
     }
 
     /// Goes on for `budget` bytes of input; `true` when all is done.
@@ -73,6 +84,12 @@ impl Merge {
             let Some(entry) = self.merging.entry() else { return Stop::End };
             if self.read_bytes >= end {
                 return Stop::Budget;
+            }
+            if self.read_bytes >= self.next_look {
+                self.next_look = self.read_bytes + BYTES_PER_LOOK;
+                if is_overdue() {
+                    return Stop::Yield;
+                }
             }
             looked += 1;
             if looked == ENTRIES_PER_LOOK {

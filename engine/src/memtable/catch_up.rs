@@ -6,7 +6,7 @@
 
 use super::family::SHORT_TAIL_MAX;
 use super::{GROUP, Memtable, place_of};
-use pinion_runtime::{Lane, should_yield, spawn_in, yield_now};
+use pinion_runtime::{Lane, is_overdue, should_yield, spawn_in, yield_now};
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
 
@@ -21,6 +21,9 @@ impl Memtable {
     /// Prepares a family for reads at `at`, the sequence of a write that was made.
     pub(crate) async fn catch_up(self: &Rc<Self>, family: ColumnFamily, at: u64) {
         while !self.try_catch_up(family, at) {
+            if is_overdue() {
+                yield_now().await;
+            }
             let turn = self.indexing[place_of(family)].get_or_init(Rc::default).take().await;
             // Outside a core no slice ends, so a tree needs no task there.
             if self.index_for_a_slice(family, at) {
@@ -61,7 +64,12 @@ impl Memtable {
             return true;
         }
         // One task may read many trees, so their short tails add up.
-        if family.tail_work() > SHORT_TAIL_MAX || (family.tail_work() > GROUP && should_yield()) {
+        let must_wait = match family.tail_work() {
+            work if work > SHORT_TAIL_MAX => true,
+            work if work > GROUP => should_yield(),
+            _ => is_overdue(),
+        };
+        if must_wait {
             return false;
         }
         let nodes = family.index.nodes();

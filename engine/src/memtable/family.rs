@@ -12,6 +12,9 @@ use crate::table::EntryRef;
 
 /// The [work](work_of) of the longest tail that a reader indexes without a pause: about 0.2 ms.
 pub(super) const SHORT_TAIL_MAX: usize = 512;
+/// The work of one step through a sorted tail. In their order, entries are inserted several times
+/// as fast.
+const SORTED_STEP_WORK: usize = 4 * GROUP;
 /// If two reads had at most so many writes between them, as many further writes keep the index up
 /// to date. Too few: reads between large batches wait. Too many: rare reads make all writes slower.
 pub(super) const READ_DISTANCE_MAX: usize = 16 << 10;
@@ -167,8 +170,7 @@ impl Family {
     fn insert_sorted(&mut self, mut tail: Box<SortedTail>) {
         let mut work = 0;
         while let Some(position) = tail.sort.get(tail.inserted) {
-            // In their order, entries are inserted several times as fast.
-            if work >= 4 * GROUP {
+            if work >= SORTED_STEP_WORK {
                 self.sorted_tail = Some(tail);
                 return;
             }

@@ -42,6 +42,12 @@ pub(crate) fn should_yield() -> bool {
     try_core().is_some_and(|core| now() >= core.tasks.slice_ends.get())
 }
 
+/// Whether the running task has also used up the time in which it may finish short steps.
+pub(crate) fn is_overdue() -> bool {
+    const OVERTIME_MAX: Duration = Duration::from_micros(300);
+    try_core().is_some_and(|core| now() >= core.tasks.slice_ends.get() + OVERTIME_MAX)
+}
+
 /// The tasks of a core.
 pub(super) struct Tasks {
     /// A task's place is empty while the task is polled.
@@ -55,6 +61,9 @@ pub(super) struct Tasks {
     turn: Cell<u64>,
     slice_ends: Cell<Instant>,
 }
+
+/// A task that runs longer without a pause is logged.
+const LONG_TASK: Duration = Duration::from_millis(1);
 
 struct Task {
     work: Work,
@@ -110,7 +119,13 @@ impl Tasks {
             self.slice_ends.set(polled + slice);
             before_task();
             self.poll(key);
-            polled = now();
+            let started = std::mem::replace(&mut polled, now());
+            if polled.since(started) > LONG_TASK {
+                log::debug!(
+                    "a task of the lane {lane:?} ran for {} us",
+                    polled.since(started).as_micros()
+                );
+            }
             let took = polled.since(begun);
             match (took < slice).then(|| self.pop(lane)).flatten() {
                 Some(next) => key = next,

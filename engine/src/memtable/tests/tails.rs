@@ -95,3 +95,29 @@ fn prefixes_by_words_equal_those_by_bytes() {
         assert_eq!(common_len(&bytes[..len], &padded), len.min(at));
     }
 }
+
+#[test]
+fn an_overdue_task_indexes_none_of_many_short_tails() {
+    pinion_runtime::machine::block_on(async {
+        let memtables: Vec<_> = (0..300).map(|_| memtable()).collect();
+        for memtable in &memtables {
+            (0..GROUP).for_each(|number| append(memtable, &number.to_le_bytes(), b""));
+        }
+        let (before, at) = (index_inserts(), GROUP as u64);
+        while !pinion_runtime::is_overdue() {
+            std::hint::spin_loop();
+        }
+        for memtable in &memtables {
+            assert!(!memtable.try_catch_up(Default, at));
+            assert!(
+                futures_util::FutureExt::now_or_never(memtable.catch_up(Default, at)).is_none()
+            );
+        }
+        assert_eq!(index_inserts(), before);
+        for memtable in &memtables {
+            memtable.catch_up(Default, at).await;
+        }
+        assert_eq!(index_inserts() - before, 300 * at);
+    })
+    .unwrap();
+}
