@@ -35,6 +35,7 @@ mod merge;
 mod needs;
 mod open;
 mod options;
+mod purge_pace;
 mod reclaimer;
 mod region;
 mod removal;

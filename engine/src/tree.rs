@@ -132,6 +132,8 @@ pub(crate) struct Inner {
     state: RefCell<TreeState>,
     /// How many snapshots there are at each sequence.
     snapshots: RefCell<BTreeMap<u64, usize>>,
+    /// How many of them need what the compaction filter would remove.
+    garbage_readers: Cell<usize>,
     committing: Rc<Turn>,
     flushing: Rc<Turn>,
     pub(crate) compactor: Compactor,
@@ -220,6 +222,7 @@ impl Tree {
             gaps: Gaps::default(),
             state: RefCell::new(state),
             snapshots: RefCell::default(),
+            garbage_readers: Cell::new(0),
             committing: Rc::default(),
             flushing: Rc::default(),
             compactor: Compactor::default(),
@@ -348,7 +351,18 @@ impl Tree {
     /// The tree as it is now, for as long as the snapshot is kept. It keeps old versions from being
     /// dropped.
     pub fn snapshot(&self) -> TreeSnapshot {
-        TreeSnapshot::new(self.clone(), self.last_sequence())
+        TreeSnapshot::new(self.clone(), self.last_sequence(), true)
+    }
+
+    /// The same for a reader that ignores garbage, so that the compaction filter may remove it.
+    #[doc(hidden)]
+    pub fn snapshot_without_garbage(&self) -> TreeSnapshot {
+        TreeSnapshot::new(self.clone(), self.last_sequence(), false)
+    }
+
+    /// Whether a snapshot needs what the compaction filter would remove.
+    pub(crate) fn has_garbage_readers(&self) -> bool {
+        self.0.garbage_readers.get() > 0
     }
 
     /// The last Raft entry that was applied.

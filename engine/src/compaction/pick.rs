@@ -46,8 +46,7 @@ impl Conditions<'_> {
     /// Whether about half of the table's garbage can go.
     fn has_due_garbage(&self, table: &TableHandle) -> bool {
         let Some(from) = table.table.garbage_from() else { return false };
-        let mark = self.filter.as_ref().map_or(0, |filter| filter.mark(&table.first));
-        self.snapshots.is_empty() && from <= mark
+        self.filter.as_ref().is_some_and(|it| !it.spares_snapshots && from <= it.mark(&table.first))
     }
 }
 

@@ -16,6 +16,8 @@ use std::rc::Rc;
 pub(super) struct Filter {
     pub(super) filter: Rc<dyn CompactionFilter>,
     pub(super) marks: Marks,
+    /// Whether the versions that snapshots see are kept from it.
+    pub(super) spares_snapshots: bool,
 }
 
 impl Filter {
@@ -100,7 +102,9 @@ impl Survivors {
             return Verdict::Drop;
         }
         let verdict = match (entry.kind, &self.filter) {
-            (EntryKind::Put, Some(Filter { filter, marks })) if stripe == self.snapshots.len() => {
+            (EntryKind::Put, Some(Filter { filter, marks, spares_snapshots }))
+                if !spares_snapshots || stripe == self.snapshots.len() =>
+            {
                 let verdict = filter.judge(self.family, &entry.key[1..], entry.value, *marks);
                 self.has_filtered |= verdict != Verdict::Keep;
                 verdict

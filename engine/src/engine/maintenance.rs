@@ -14,6 +14,7 @@
 
 use super::Engine;
 use super::compactions::Compactions;
+use super::purge_pace::PurgePace;
 use super::reclaimer::Reclaimer;
 use super::region::OpenRegion;
 use super::statistics::count;
@@ -47,8 +48,6 @@ const TIDY_EVERY: Duration = Duration::from_secs(1);
 const STOP_LOOK_EVERY: Duration = Duration::from_millis(1);
 /// Tables that may wait for their removal before compaction waits for it: a gigabyte, of full ones.
 const OBSOLETE_FILES_MAX: usize = 16;
-/// From this pressure of a tree on, files that compaction waits for are removed at full speed.
-const HURRIED_REMOVAL_PRESSURE: f64 = 0.5;
 /// The delay of a writer at twice the memtables' budget, and at the debt's bound.
 const DELAY_MAX: Duration = Duration::from_millis(4);
 /// Pressure at which writers are told that the core is busy. 1 is the budget.
@@ -373,16 +372,17 @@ impl Engine {
     /// Removes the tables that compactions have replaced, and those that failed steps have left. A
     /// large table takes a second, so flushes, compactions and splits do not wait for it.
     async fn purge_loop(self) {
-        let mut last = RegionId(0);
+        let (mut last, mut pace) = (RegionId(0), PurgePace::default());
         while !self.0.closing.get() {
             let seen = self.0.maintenance.work.rings.get();
             let Some(region) = self.purge_wanted(last) else {
+                pace.note_caught_up();
                 self.0.maintenance.work.wait_past(seen).await;
                 continue;
             };
             last = region.id;
             let was_behind = self.is_removal_behind();
-            if was_behind && self.needs().pressure() > HURRIED_REMOVAL_PRESSURE {
+            if pace.is_hurried(now(), was_behind && self.compaction_wanted().is_some()) {
                 fs::hurry_large_writes();
             }
             let purged = region.purge_next().await;

@@ -11,12 +11,14 @@ use pinion_types::ColumnFamily;
 pub struct TreeSnapshot {
     tree: Tree,
     at: u64,
+    keeps_garbage: bool,
 }
 
 impl TreeSnapshot {
-    pub(super) fn new(tree: Tree, at: u64) -> Self {
+    pub(super) fn new(tree: Tree, at: u64, keeps_garbage: bool) -> Self {
         *tree.0.snapshots.borrow_mut().entry(at).or_default() += 1;
-        Self { tree, at }
+        tree.0.garbage_readers.update(|count| count + usize::from(keeps_garbage));
+        Self { tree, at, keeps_garbage }
     }
 
     /// The sequence of the last write that the snapshot sees.
@@ -50,12 +52,16 @@ impl TreeSnapshot {
 
 impl Clone for TreeSnapshot {
     fn clone(&self) -> Self {
-        Self::new(self.tree.clone(), self.at)
+        Self::new(self.tree.clone(), self.at, self.keeps_garbage)
     }
 }
 
 impl Drop for TreeSnapshot {
     fn drop(&mut self) {
+        if self.keeps_garbage {
+            self.tree.0.garbage_readers.update(|count| count - 1);
+            self.tree.forget_debt();
+        }
         let mut snapshots = self.tree.0.snapshots.borrow_mut();
         if let Some(count) = snapshots.get_mut(&self.at) {
             *count -= 1;

@@ -147,7 +147,7 @@ impl Shard {
         }
         if !on_disk.is_empty() {
             // Nothing was written since the first read, so this snapshot is the same state.
-            let snapshot = peer.tree().snapshot();
+            let snapshot = peer.tree().snapshot_without_garbage();
             let bytes = BATCH_BYTES.min(on_disk.len() * GET_BYTES);
             let _turn = self.0.budgets.turn_to_read(execution, bytes).await?;
             for gets in on_disk.chunks(KEYS_TOGETHER) {
