@@ -20,6 +20,7 @@ mod cluster;
 mod cold_reads;
 mod counts;
 mod coverage;
+mod crowds;
 mod expiry;
 mod io_failures;
 mod power;

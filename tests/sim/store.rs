@@ -115,6 +115,8 @@ pub(crate) fn choose_retention(seed: u64) {
 thread_local! {
     /// The size of new segments of the stores' logs, from their next start on.
     pub(crate) static SEGMENT_BYTES: Cell<u64> = const { Cell::new(512 << 10) };
+    /// The memory of a core's connections, from its next start on.
+    pub(crate) static CONNECTIONS_BYTES_MAX: Cell<usize> = const { Cell::new(64 << 20) };
     /// Whether stores have the sizes of real ones, from their next start on.
     pub(crate) static FULL_SIZE: Cell<bool> = const { Cell::new(false) };
     /// What stores keep for those that are behind, from their next start on.
@@ -151,7 +153,7 @@ fn new_gate(address: SocketAddr) -> Option<Gate> {
 fn accept_limits() -> AcceptLimits {
     AcceptLimits {
         connection: Limits::default(),
-        connections_bytes_max: 64 << 20,
+        connections_bytes_max: CONNECTIONS_BYTES_MAX.get(),
         places: Places::new(u64::MAX),
     }
 }

@@ -218,6 +218,13 @@ impl SendBuffer {
         other.taken(other.len());
     }
 
+    /// Frees the memory, if nothing is left to send.
+    pub(crate) fn shrink(&mut self) {
+        if self.len() == 0 {
+            *self = Self::default();
+        }
+    }
+
     /// What the socket has not taken yet.
     pub(crate) fn pending(&self) -> &[u8] {
         &self.bytes[self.taken..]

@@ -1,5 +1,7 @@
 //! The methods of `Raw` whose answer is data.
 
+use crate::OperationKind;
+
 /// A method of `Raw` whose answer is data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RawMethod {
@@ -35,6 +37,16 @@ impl RawMethod {
     /// The method of this number, if there is one.
     pub(crate) fn of(number: u16) -> Option<Self> {
         Self::ALL.get(usize::from(number)).copied()
+    }
+
+    /// The method that does one operation of this kind.
+    #[inline]
+    pub(crate) fn of_operation(kind: OperationKind<'_>) -> Self {
+        match kind {
+            OperationKind::Get => Self::Get,
+            OperationKind::Put { .. } => Self::Put,
+            OperationKind::Delete => Self::Delete,
+        }
     }
 
     /// The schema's number of the method.

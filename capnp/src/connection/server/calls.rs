@@ -32,6 +32,8 @@ pub(super) struct Calls<F> {
     woken: Arc<Woken>,
     /// Bytes that all calls are charged.
     bytes: usize,
+    /// The part of them that is reserved for answers.
+    reserved: usize,
 }
 
 pub(super) struct Place<F> {
@@ -39,6 +41,7 @@ pub(super) struct Place<F> {
     waker: Waker,
     question: u32,
     bytes: usize,
+    reserved: usize,
     /// Whether a `Finish` of the peer drops the call.
     pub(super) may_cancel: bool,
     /// Whether the call pauses while there is no room for answers.
@@ -79,6 +82,7 @@ impl<F: Future> Calls<F> {
             due: Vec::new(),
             postponed: Vec::new(),
             woken: Arc::new(Woken { bits, task: AtomicWaker::new() }),
+            reserved: 0,
             bytes: 0,
         }
     }
@@ -96,6 +100,23 @@ impl<F: Future> Calls<F> {
     /// Bytes of memory that the calls take: those that they are charged, their futures and places.
     pub(super) fn held_bytes(&self) -> usize {
         self.bytes + self.len() * size_of::<F>() + self.places.len() * size_of::<Place<F>>()
+    }
+
+    /// The part of the [`bytes`](Self::bytes) that is reserved for answers.
+    pub(super) fn reserved_bytes(&self) -> usize {
+        self.reserved
+    }
+
+    /// Charges a call in flight for the largest answer that it may get.
+    pub(super) fn reserve(&mut self, question: u32, bytes: usize) {
+        if bytes > 0
+            && let Some(&index) = self.by_question.get(&question)
+        {
+            self.places[index].bytes += bytes;
+            self.places[index].reserved += bytes;
+            self.bytes += bytes;
+            self.reserved += bytes;
+        }
     }
 
     /// Gives back all places but `kept`, if no call is in flight.
@@ -156,6 +177,7 @@ impl<F: Future> Calls<F> {
             may_cancel: true,
             may_postpone: true,
             is_postponed: false,
+            reserved: 0,
             bytes: 0,
         });
         place
@@ -182,6 +204,7 @@ impl<F: Future> Calls<F> {
         let place = &mut self.places[index];
         place.future = None;
         self.bytes -= place.bytes;
+        self.reserved -= std::mem::take(&mut place.reserved);
         self.by_question.remove(&place.question);
         if std::mem::take(&mut place.is_postponed) {
             self.postponed.retain(|&postponed| postponed != index);

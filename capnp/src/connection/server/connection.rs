@@ -36,6 +36,10 @@ use std::time::Duration;
 /// Calls that wait long for locks may take so many eighths of a connection's calls in flight.
 const WAITERS_EIGHTHS_MAX: usize = 7;
 
+/// Answers may take one part in so many of a connection's allowance. They wait in two places, and
+/// a buffer may be half empty.
+const ANSWERS_PART: usize = 4;
+
 /// How often a turn goes round at most before other tasks of the core get theirs.
 const ROUNDS_MAX: usize = 16;
 /// How often the watch looks at least and at most.
@@ -52,6 +56,9 @@ const GIVEN_UP: &str = "the store stopped during this call; it may have been exe
 pub(super) struct Connection<S, F, M, J> {
     stream: S,
     pub(super) limits: Rc<Limits>,
+    /// These two limits, lowered to what the pool allows in this turn.
+    bytes_in_flight_max: usize,
+    answer_bytes_max: usize,
     receive: ReceiveBuffer,
     pub(super) send: SendBuffer,
     /// Makes a task's future.
@@ -108,6 +115,8 @@ where
         let now = now();
         Self {
             stream,
+            bytes_in_flight_max: limits.bytes_in_flight_max,
+            answer_bytes_max: limits.answer_bytes_max,
             receive: ReceiveBuffer::default(),
             send: SendBuffer::default(),
             start,
@@ -153,6 +162,7 @@ where
             return Poll::Pending;
         }
         self.membership.begin_turn(now);
+        self.set_bounds(if is_link { usize::MAX } else { self.membership.allowance() });
         let turn = match membership {
             Ok(()) => match self.poll_rounds(context, now) {
                 Poll::Pending if self.is_to_stop() || self.has_ended_session(now) => {
@@ -163,6 +173,11 @@ where
             },
             Err(error) => Poll::Ready(Err(error)),
         };
+        if !is_link && self.membership.is_pool_tight() {
+            self.receive.shrink();
+            self.send.shrink();
+            self.plain.inbox.borrow_mut().shrink();
+        }
         self.report_held();
         if !is_link {
             self.membership.turns().has_run(&mut self.usage, now);
@@ -179,6 +194,12 @@ where
                 self.poll_watch(context, now)
             }
         }
+    }
+
+    fn set_bounds(&mut self, allowance: usize) {
+        self.bytes_in_flight_max = self.limits.bytes_in_flight_max.min(allowance);
+        self.answer_bytes_max = self.limits.answer_bytes_max.min(allowance / ANSWERS_PART);
+        self.room.set_max(self.answer_bytes_max);
     }
 
     fn is_to_stop(&self) -> bool {
@@ -287,9 +308,15 @@ where
 
     /// The memory that the connection holds, in bytes.
     fn held_bytes(&self) -> usize {
+        // No allowance holds back a connection's first scan, and most pages are far smaller than
+        // their bound. While the peer reads, that page is counted when it is in the send buffer.
+        let uncounted = match self.watch.unsent_since.is_none() || self.calls.are_all_waiting() {
+            true => self.calls.reserved_bytes().min(self.limits.request.scan_bytes_max),
+            false => 0,
+        };
         self.receive.capacity()
             + self.send.capacity()
-            + self.calls.held_bytes()
+            + (self.calls.held_bytes() - uncounted)
             + self.room.bytes()
             + self.room.tickets().held_bytes()
             + self.plain.inbox.borrow().held_bytes()
@@ -305,13 +332,12 @@ where
     }
 
     fn is_at_bound(&self) -> bool {
-        self.is_full() || self.send.len() >= self.limits.answer_bytes_max
+        self.is_full() || self.send.len() >= self.answer_bytes_max
     }
 
     fn is_full(&self) -> bool {
         self.calls_in_flight() >= self.limits.calls_in_flight_max
-            || self.calls.bytes() + self.plain.inbox.borrow().bytes()
-                >= self.limits.bytes_in_flight_max
+            || self.calls.bytes() + self.plain.inbox.borrow().bytes() >= self.bytes_in_flight_max
     }
 
     /// Handles the messages that are there whole, up to a bound. Says whether there were any.
@@ -429,7 +455,7 @@ where
 
     /// Tells the inbox how many bytes of answers it may take.
     fn offer_room(&self) {
-        let room_bytes = self.limits.answer_bytes_max.saturating_sub(self.send.len());
+        let room_bytes = self.answer_bytes_max.saturating_sub(self.send.len());
         self.plain.inbox.borrow_mut().room_bytes = room_bytes;
     }
 
@@ -461,7 +487,7 @@ where
     fn collect_answers(&mut self, context: &mut Context<'_>, slice: TimeSlice) -> bool {
         let mut any = false;
         loop {
-            let has_room = self.send.len() < self.limits.answer_bytes_max;
+            let has_room = self.send.len() < self.answer_bytes_max;
             let Poll::Ready((_, message)) = self.calls.poll_next(context, has_room) else { break };
             self.send.push(&message);
             self.cork.answers += 1;

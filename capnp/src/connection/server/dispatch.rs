@@ -287,7 +287,8 @@ where
             }
             _ => return Err(rpc::no_such_method(id)),
         };
-        self.start(id, question.bytes + answer_bytes, task);
+        self.start(id, question.bytes, task);
+        self.calls.reserve(id, answer_bytes);
         Ok(())
     }
 
@@ -311,7 +312,8 @@ where
         })?;
         self.guard.check_keys(id, |keys| permits::raw(keys, &request.call))?;
         let answer_bytes = if let RawCall::Scan(scan) = &request.call { scan.bytes_max } else { 0 };
-        self.start(id, question.bytes + answer_bytes, Task::Raw { method, request });
+        self.start(id, question.bytes, Task::Raw { method, request });
+        self.calls.reserve(id, answer_bytes);
         Ok(())
     }
 

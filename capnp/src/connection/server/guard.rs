@@ -5,6 +5,7 @@
 
 use super::permits::{self, Permit};
 use super::work::{Guarded, Task};
+use crate::Operation;
 use crate::calls::admin::AdminCall;
 use crate::calls::identity::{Enroll, Identity, Login};
 use crate::calls::raw::method::RawMethod;
@@ -16,7 +17,6 @@ use crate::connection::rpc;
 use crate::convert::sight;
 use crate::interface::{Interface, Message, Method, write_answer};
 use crate::server::Ticket;
-use crate::{Operation, OperationKind};
 use capnp_rpc::rpc_capnp::exception;
 use pinion_runtime::{Instant, now, sleep};
 use pinion_security::audit::Event;
@@ -120,11 +120,8 @@ impl Guard {
     /// Whether a raw get, put or delete would pass all checks. No denial is counted.
     #[inline]
     pub(super) fn admits_plain(&self, operation: Operation<'_>) -> bool {
-        let (method, access) = match operation.kind {
-            OperationKind::Get => (RawMethod::Get, Access::Read),
-            OperationKind::Put { .. } => (RawMethod::Put, Access::Write),
-            OperationKind::Delete => (RawMethod::Delete, Access::Write),
-        };
+        let method = RawMethod::of_operation(operation.kind);
+        let access = if method == RawMethod::Get { Access::Read } else { Access::Write };
         let has_rights = || {
             permits::method(&self.rights, (RAW, method.number())).is_ok()
                 && self.rights.prefixes().is_none_or(|keys| keys.has_key(access, operation.key))

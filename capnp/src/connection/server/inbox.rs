@@ -6,7 +6,7 @@
 use crate::calls::raw::RegionOperations;
 use crate::calls::raw::method::RawMethod;
 use crate::connection::frame::SendBuffer;
-use crate::{Operation, OperationKind, RawRequest, Refusal};
+use crate::{Operation, RawRequest, Refusal};
 use pinion_runtime::{Instant, now, sleep};
 use pinion_types::map::{Entry, HashMap};
 use std::any::Any;
@@ -66,11 +66,7 @@ impl Inbox {
         operation: Operation<'_>,
         deadline: Option<Instant>,
     ) -> CallId {
-        let method = match operation.kind {
-            OperationKind::Get => RawMethod::Get,
-            OperationKind::Put { .. } => RawMethod::Put,
-            OperationKind::Delete => RawMethod::Delete,
-        };
+        let method = RawMethod::of_operation(operation.kind);
         let (serial, bytes) = (self.last_serial + 1, RegionOperations::message_bytes_of(operation));
         (self.last_serial, self.bytes) = (serial, self.bytes + bytes);
         if deadline.is_some_and(|new| self.first_deadline.is_none_or(|first| new < first)) {
@@ -168,6 +164,11 @@ impl Inbox {
     pub(super) fn take_answers(&mut self, send: &mut SendBuffer) -> usize {
         send.append(&mut self.answers);
         std::mem::take(&mut self.answer_count)
+    }
+
+    /// Frees the buffer for answers, if it is empty.
+    pub(super) fn shrink(&mut self) {
+        self.answers.shrink();
     }
 
     /// Takes the other outcomes, in their order.

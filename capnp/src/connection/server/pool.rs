@@ -6,6 +6,9 @@
 //! its bound, the connection that holds the most ends. When there is no descriptor for another
 //! connection, one ends that has never called or has been silent for long.
 //!
+//! Long before that, connections are held back: each has an [allowance](Membership::allowance) for
+//! its calls and answers, which shrinks as the pool fills.
+//!
 //! An evicted connection frees its memory in its next turn, and the others let it go first. So the
 //! pool exceeds its bound only until then, and only by what one connection took in one turn.
 
@@ -24,6 +27,14 @@ const INTRODUCTION: Duration = Duration::from_secs(1);
 const SILENCE_MAX: Duration = Duration::from_mins(1);
 /// How long clients get to learn that the pool is closed: more than a round trip.
 pub(super) const CLOSE_WAIT: Duration = Duration::from_millis(100);
+
+/// Connections may fill one part in so many of the pool as they come.
+const OPEN_PART: usize = 2;
+/// Beyond that they share this part equally. The rest is for their buffers, and for the one call
+/// and the one answer by which each may exceed its allowance.
+const SHARED_PART: usize = 8;
+/// The least allowance. Calls that wait for locks or events must not use it up.
+const ALLOWANCE_BYTES_MIN: usize = 64 << 10;
 
 /// The connections of one core.
 pub struct Pool {
@@ -204,6 +215,18 @@ impl Membership {
         let evictions = self.pool.evictions.get();
         self.pool.bytes() > self.pool.bytes_max
             && std::mem::replace(&mut self.evictions_seen, evictions) != evictions
+    }
+
+    /// The bytes of calls in flight at which the connection stops reading for the pool's sake.
+    pub(super) fn allowance(&self) -> usize {
+        let Self { pool, member, .. } = self;
+        let open = (pool.bytes_max / OPEN_PART).saturating_sub(pool.bytes() - member.bytes.get());
+        open.max(pool.bytes_max / SHARED_PART / pool.len()).max(ALLOWANCE_BYTES_MIN)
+    }
+
+    /// Whether the pool is too full for connections to keep spare buffers.
+    pub(super) fn is_pool_tight(&self) -> bool {
+        self.pool.bytes() > self.pool.bytes_max / OPEN_PART
     }
 
     /// The connection begins a turn.

@@ -18,7 +18,7 @@ pub struct AnswerRoom(Rc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    max: usize,
+    max: Cell<usize>,
     taken: Cell<usize>,
     /// The part of it that was taken for answers of a known size.
     known: Cell<usize>,
@@ -33,7 +33,7 @@ impl AnswerRoom {
     /// Room for `bytes_max` bytes. One answer always has room.
     pub fn new(bytes_max: usize) -> Self {
         Self(Rc::new(Inner {
-            max: bytes_max,
+            max: Cell::new(bytes_max),
             taken: Cell::new(0),
             known: Cell::new(0),
             waiting: RefCell::default(),
@@ -78,9 +78,14 @@ impl AnswerRoom {
         self.0.known.get()
     }
 
+    /// Changes the bound. Callers that wait see it when the next answer leaves.
+    pub(super) fn set_max(&self, bytes_max: usize) {
+        self.0.max.set(bytes_max);
+    }
+
     fn fits(&self, bytes: usize) -> bool {
         let taken = self.0.taken.get();
-        taken == 0 || taken.saturating_add(bytes) <= self.0.max
+        taken == 0 || taken.saturating_add(bytes) <= self.0.max.get()
     }
 
     fn taken(&self, bytes: usize, known: usize) -> TakenRoom {
