@@ -5,7 +5,7 @@
 use bytes::Bytes;
 use pinion_raft::{
     ApplyAhead, Config, DropReason, HardState, MemoryStorage, Message, MessageKind, RaftError,
-    RawNode, ReadState, Role,
+    RawNode, ReadState, Role, Work,
 };
 use pinion_types::{LogIndex, PeerId};
 
@@ -248,4 +248,22 @@ fn a_steady_flow_reads_nothing_back_from_storage() {
         node.advance(ready);
         assert_eq!(node.storage_error(), None);
     }
+}
+
+#[test]
+fn a_write_must_be_synced_for_its_own_entries_and_for_those_in_a_list() {
+    let storage = MemoryStorage::with_voters([1]);
+    let mut node = start(&storage, |config| config.async_storage_writes = true);
+    node.campaign();
+    while let Some(write) = node.take_work(&mut Work::default()) {
+        storage.append(&write.entries).unwrap();
+        node.written(write);
+    }
+    node.propose(Bytes::from_static(b"a")).unwrap();
+    let mut write = node.take_work(&mut Work::default()).unwrap();
+    assert!(write.must_sync());
+    write.entries.clear();
+    assert!(!write.must_sync());
+    node.propose(Bytes::from_static(b"b")).unwrap();
+    assert!(node.take_work_into(&mut Work::default(), &mut Vec::new()).unwrap().must_sync());
 }

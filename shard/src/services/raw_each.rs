@@ -11,7 +11,7 @@
 
 use super::raw_lookup::{KEY_BYTES_EXPECTED, Lookup, set_value};
 use super::raw_writes::{batch_for, encode};
-use super::route::{may_issue_tickets, serving_peer};
+use super::route::serving_peer;
 use super::tasks::ROOM_AT_FIRST;
 use crate::core::Shard;
 use crate::core::admission::Admitted;
@@ -258,7 +258,8 @@ impl SharedCall<'_> {
             endings.wait(self.parts.len().saturating_sub(1)).await;
         }
         let ended = self.shard.0.watch.until(now() + self.call.patience, endings.wait(0)).await;
-        if ended.is_none() && !may_issue_tickets(self.shard, self.room, endings.open()) {
+        // A store that stops waits for pending parts, and then for their callers to ask.
+        if ended.is_none() && !self.room.tickets().make_room(endings.open()) {
             endings.wait(0).await;
         }
         self.shard.0.metrics.proposed(Ending { outcome: Outcome::Done, times: endings.times() });

@@ -2,6 +2,8 @@
 
 use super::route::{serving_peer, serving_peer_of};
 use crate::core::Shard;
+use crate::core::metrics::CallKind;
+use crate::core::waits::Waits;
 use crate::replica::Peer;
 use pinion_capnp::raw::{Each, RegionOperations};
 use pinion_capnp::{Context, Operation, Operations, Results};
@@ -118,7 +120,7 @@ impl Lookup {
     }
 }
 
-/// Answers the gets that need no waiting.
+/// Answers and counts the gets that need no waiting.
 pub(super) fn get_ready(
     shard: &Shard,
     gets: &RegionOperations,
@@ -126,7 +128,10 @@ pub(super) fn get_ready(
 ) {
     if let Ok(_admitted) = shard.admit(gets.operations().size_bytes()) {
         let lookup = Lookup::of_readable(shard, gets.operations().iter().zip(gets.contexts()));
-        lookup.run(|index, value| _ = answer(index, value));
+        let (metrics, mut count) = (&shard.0.metrics, 0);
+        lookup.run(|index, value| count += usize::from(answer(index, value)));
+        let waits = lookup.first_region().map(Waits::in_region).unwrap_or_default();
+        metrics.called_together(CallKind::RawGet, count, metrics.arrived(), None, waits);
     }
 }
 

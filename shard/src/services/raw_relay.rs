@@ -9,7 +9,7 @@ mod lists;
 pub(super) use lists::CoreLists;
 
 use super::raw_each;
-use super::route::{RETRY_AFTER, may_issue_tickets};
+use super::route::RETRY_AFTER;
 use super::tasks::ROOM_AT_FIRST;
 use crate::core::Shard;
 use crate::core::disk_reads::SMALL_ANSWER_BYTES_MAX;
@@ -96,7 +96,7 @@ pub(super) async fn run(
                 continue;
             }
             let outcome = outcome(replying.clone(), part.first);
-            if may_issue_tickets(shard, room, 1) {
+            if room.tickets().make_room(1) {
                 answer.progress[part.indexes]
                     .fill(Progress::Pending(room.tickets().issue(outcome)));
                 continue;

@@ -16,6 +16,7 @@ static ALLOCATOR: Counting = Counting;
 
 thread_local! {
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    static FREED_BYTES: Cell<usize> = const { Cell::new(0) };
     /// Zero takes no samples.
     static SAMPLE_EVERY: Cell<u64> = const { Cell::new(0) };
     static SAMPLES: RefCell<Vec<Backtrace>> = const { RefCell::new(Vec::new()) };
@@ -24,6 +25,13 @@ thread_local! {
 /// The allocations and reallocations in this thread's world.
 pub(super) fn allocations() -> u64 {
     ALLOCATIONS.get()
+}
+
+/// The bytes that go back to the allocator when `value` is dropped.
+pub(super) fn bytes_freed_by<T>(value: T) -> usize {
+    FREED_BYTES.set(0);
+    drop(std::hint::black_box(value));
+    FREED_BYTES.get()
 }
 
 pub(super) fn begin_sampling() {
@@ -78,6 +86,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 
     unsafe fn dealloc(&self, block: *mut u8, layout: Layout) {
+        FREED_BYTES.set(FREED_BYTES.get().wrapping_add(layout.size()));
         // SAFETY: the caller's promise is the same.
         unsafe { MiMalloc.dealloc(block, layout) }
     }

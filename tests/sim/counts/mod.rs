@@ -5,5 +5,6 @@
 
 mod allocator;
 mod bed;
+mod frames;
 mod raw;
 mod transfers;

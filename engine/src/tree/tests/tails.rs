@@ -146,3 +146,15 @@ fn a_lookup_within_another_may_index_another_family() {
         assert_eq!(&*inner.unwrap().unwrap(), b"lock");
     });
 }
+
+#[test]
+fn a_get_needs_no_wait_once_all_memtables_are_indexed() {
+    simulated(1, |directory| async {
+        let mut fixture = filled(directory).await;
+        fixture.tree.rotate();
+        burst(&mut fixture, KEYS / 2, b"new");
+        assert_eq!(fixture.tree.get_cached(Values, &key(KEYS - 1)), None);
+        fixture.tree.until_indexed(Values).await;
+        assert_eq!(&*fixture.tree.get_cached(Values, &key(KEYS - 1)).unwrap().unwrap(), b"old");
+    });
+}

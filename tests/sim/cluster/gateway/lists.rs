@@ -1,5 +1,7 @@
 //! Plain gets, puts and deletes that arrive together, in the core's queue and in forwarded lists.
 
+mod bounds;
+
 use super::{Client, Cluster, FAMILY, Store, connect, keys, refusal, with_gateways};
 use crate::store::{QUORUM_READS, WITH_GATEWAYS, limits};
 use futures_util::future::join_all;
