@@ -229,6 +229,7 @@ mod tests {
             include_str!("../docs/security.md"),
             include_str!("../docs/settings.md"),
             include_str!("../docs/watch.md"),
+            include_str!("../docs/workloads.md"),
         ];
         let mut commands = 0;
         for line in documents.iter().flat_map(|document| document.lines()) {

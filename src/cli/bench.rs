@@ -3,8 +3,9 @@
 use super::raw::{ClusterId, ConnectArguments, Output};
 use super::security::IdentityArguments;
 use super::{duration, size};
-use crate::reports::{Condition, Unit};
-use clap::{Args, Subcommand, ValueEnum};
+use crate::reports::{Condition, Limit, Unit};
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, Command, FromArgMatches, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -29,6 +30,9 @@ pub(crate) enum BenchTarget {
 #[derive(Clone, Debug, Args)]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct BenchOptions {
+    // It must come first: each later field takes its option out of the parser's matches.
+    #[command(flatten)]
+    pub(crate) given: Given,
     /// Addresses of stores of the cluster that is measured, with commas between them. Without it, a
     /// cluster is started for the run, and removed after it.
     #[arg(long, env = "PINION_CONNECT", value_name = "ADDRESS,...")]
@@ -36,6 +40,12 @@ pub(crate) struct BenchOptions {
     /// How many stores the cluster has that is started for the run.
     #[arg(long, default_value_t = 1, value_name = "N", conflicts_with = "connect")]
     pub(crate) stores: u16,
+    /// How many cores each of these stores has; by default they share the machine's processors.
+    #[arg(long, value_name = "N", conflicts_with = "connect")]
+    pub(crate) cores: Option<u16>,
+    /// How much memory each of these stores may take, such as 256M.
+    #[arg(long, value_parser = size, value_name = "SIZE", conflicts_with = "connect")]
+    pub(crate) memory: Option<u64>,
     /// How long to wait for an answer.
     #[arg(
         long,
@@ -60,15 +70,36 @@ pub(crate) struct BenchOptions {
     /// The mix of operations.
     #[arg(long, value_enum, default_value = "a")]
     pub(crate) workload: Workload,
+    /// A file that describes the workload: TOML, or the properties of YCSB. Flags override it.
+    #[arg(long, value_name = "FILE")]
+    pub(crate) workload_file: Option<PathBuf>,
+    /// Replays a trace, in Twitter's format or with lines `SECONDS OPERATION KEY SIZE TTL`. It may
+    /// be compressed with zstd or gzip, and `-` is standard input.
+    #[arg(long, value_name = "FILE", conflicts_with_all = [
+        "workload", "workload_file", "records", "value_size", "distribution", "batch", "rate",
+        "find_rate", "operations", "print_operations", "one_call", "snapshot",
+    ])]
+    pub(crate) trace: Option<PathBuf>,
+    /// Replays the trace so many times faster; `max` ignores its times.
+    #[arg(long, value_parser = speed, value_name = "FACTOR|max", requires = "trace")]
+    pub(crate) speed: Option<f64>,
+    /// Replays the trace on the cluster's own keys with this prefix, which may be empty. It then
+    /// overwrites and deletes them. By default a trace gets a prefix that no key has.
+    #[arg(long, value_name = "PREFIX", requires = "trace")]
+    pub(crate) key_prefix: Option<String>,
     /// How many records there are, or `load` writes.
     #[arg(long, default_value_t = 100_000, value_name = "N")]
     pub(crate) records: u64,
     /// Bytes of a value.
     #[arg(long, default_value = "100", value_parser = size, value_name = "BYTES")]
     pub(crate) value_size: u64,
-    /// How long to measure. `load` ends with its last record.
+    /// How long to measure. `load` ends with its last record, and a trace by default with its last
+    /// line. With --find-rate it is the time for each rate, by default 2s.
     #[arg(long, default_value = "10s", value_parser = duration, value_name = "TIME")]
     pub(crate) duration: Duration,
+    /// Ends after so many operations, or after --duration if that is given and comes first.
+    #[arg(long, value_name = "N", conflicts_with = "find_rate")]
+    pub(crate) operations: Option<u64>,
     /// How long to run before measuring.
     #[arg(long, default_value = "0s", value_parser = duration, value_name = "TIME")]
     pub(crate) warmup: Duration,
@@ -79,7 +110,8 @@ pub(crate) struct BenchOptions {
     /// How many connections, of all threads together.
     #[arg(long, default_value_t = 50, value_name = "C")]
     pub(crate) connections: usize,
-    /// How many calls each connection has outstanding.
+    /// How many calls each connection has outstanding. If it is not given, a run with a rate has
+    /// as many as the rate needs.
     #[arg(long, default_value_t = 1, value_name = "D")]
     pub(crate) depth: usize,
     /// How many operations go in one call, or in one transaction. It is lowered to fit a call.
@@ -91,6 +123,10 @@ pub(crate) struct BenchOptions {
     /// each answer is followed by the next call.
     #[arg(long, value_name = "R,...", value_delimiter = ',')]
     pub(crate) rate: Vec<u64>,
+    /// Finds the highest rate that keeps a limit, such as 'p99<2ms' or 'read.p50<300us,max<1s'.
+    /// The status is 1 if no rate keeps it.
+    #[arg(long, value_name = "LIMIT", conflicts_with = "rate")]
+    pub(crate) find_rate: Option<Limit>,
     /// Which records are chosen.
     #[arg(long, value_enum, default_value = "zipfian")]
     pub(crate) distribution: Distribution,
@@ -144,6 +180,47 @@ impl BenchOptions {
             identity: self.identity.clone(),
         }
     }
+}
+
+/// The options that the user gave, as opposed to those that have their defaults.
+#[derive(Clone, Debug)]
+pub(crate) struct Given(Vec<clap::Id>);
+
+impl Given {
+    /// Whether the user gave the option whose field has this name.
+    pub(crate) fn has(&self, field: &str) -> bool {
+        self.0.iter().any(|id| id == field)
+    }
+}
+
+impl FromArgMatches for Given {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let is_given =
+            |id: &&clap::Id| matches.value_source(id.as_str()) != Some(ValueSource::DefaultValue);
+        Ok(Self(matches.ids().filter(is_given).cloned().collect()))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|given| self.0.extend(given.0))
+    }
+}
+
+impl Args for Given {
+    fn augment_args(command: Command) -> Command {
+        command
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        command
+    }
+}
+
+fn speed(text: &str) -> Result<f64, &'static str> {
+    if text.eq_ignore_ascii_case("max") {
+        return Ok(f64::INFINITY);
+    }
+    let factor = text.trim_end_matches('x').parse().ok();
+    factor.filter(|factor| *factor >= 0.001).ok_or("write a factor of at least 0.001, or `max`")
 }
 
 /// Where a report is written.

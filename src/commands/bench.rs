@@ -8,51 +8,61 @@
 //!
 //! Each of `threads` threads has a fixed share of the work, so no call waits for another thread.
 //!
+//! `phases` leads through a run, which has four parts:
+//!
+//! | part | modules |
+//! | --- | --- |
+//! | workload | `plan` reads flags and files; `workload` or `trace` gives the requests of a `call` |
+//! | pacing | `worker` in a closed loop; `pacer`, `schedule` and `timer` in an open one; `search` |
+//! | recording | `meter` for latencies, `outcome` and `achieved` for counts |
+//! | report | `report` and `bottleneck` |
+//!
 //! The figures go to a report's folder (`crate::reports`), and in short to standard output.
 
+mod achieved;
+mod amounts;
+mod bottleneck;
+mod call;
 mod caller;
 mod cleanup;
 mod interrupt;
+mod key_order;
+mod keys;
 mod meter;
+mod outcome;
 mod own_cluster;
+mod pacer;
 mod phases;
+mod plan;
 mod random;
 mod records;
 mod report;
+mod request;
 mod schedule;
+mod search;
+mod shape;
 mod share;
 mod thin;
 mod threads;
-mod ticks;
+mod timer;
+mod trace;
 mod transaction;
 mod worker;
 mod workload;
 
-use crate::cli::bench::{BenchArguments, BenchOptions, BenchTarget, Workload};
+use crate::cli::bench::{BenchArguments, BenchTarget};
 use crate::cli::exit;
+use crate::failure::Failure;
 use crate::reports::Folder;
 use anyhow::Context as _;
 use own_cluster::OwnCluster;
 use pinion_runtime::machine::{Io, MachineConfig, raise_open_files};
 use pinion_runtime::wall_clock;
+use plan::Plan;
 use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
-use workload::{Action, Generator};
-
-/// Bytes of the records in one call at most: just under the message that a store takes by default.
-const BATCH_BYTES_MAX: u64 = (32 << 20) - (64 << 10);
-/// The same for a batch with reads, whose values must fit one answer.
-const READ_BATCH_BYTES_MAX: u64 = pinion_capnp::raw::VALUES_BYTES_MAX as u64;
-/// Bytes of a batch whose size the run chooses, unless one record is larger. Every connection has
-/// one in flight, and a small store must write them all within the timeout.
-const CHOSEN_BATCH_BYTES_MAX: u64 = 1 << 20;
-/// Bytes that a record takes in a call beside its value.
-const RECORD_OVERHEAD_BYTES: u64 = 64;
-/// Connections at most.
-const CONNECTIONS_MAX: usize = 4096;
-/// Threads at most.
-const THREADS_MAX: usize = 256;
+use workload::Generator;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
@@ -60,16 +70,14 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         BenchTarget::Raw(arguments) => (arguments, Interface::Raw),
         BenchTarget::Txn(arguments) => (arguments, Interface::Txn),
     };
-    if let Some(wrong) = wrong_usage(arguments, interface) {
-        eprintln!("pinion: {wrong}");
-        return Ok(ExitCode::from(exit::USAGE));
-    }
+    let plan = Plan::new(arguments.clone(), interface)
+        .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     if let Some(count) = arguments.print_operations {
-        print_operations(arguments, count)?;
+        print_operations(&plan, count)?;
         return Ok(ExitCode::SUCCESS);
     }
     interrupt::listen().context("cannot receive signals")?;
-    let ended = run_checked(arguments.clone(), interface);
+    let ended = run_checked(plan);
     if interrupt::has_arrived() {
         if let Err(error) = &ended {
             say(format!("pinion: {error:#}"));
@@ -80,16 +88,14 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
 }
 
 /// Prints the operations of a run, without asking a cluster which records exist.
-fn print_operations(arguments: &BenchOptions, count: usize) -> std::io::Result<()> {
-    let mut generator = Generator::new(arguments, records::Records::default(), share::Share::WHOLE);
+fn print_operations(plan: &Plan, count: usize) -> std::io::Result<()> {
+    let mut generator = Generator::new(plan, records::Records::default(), share::Share::WHOLE);
     let mut stdout = std::io::BufWriter::new(std::io::stdout().lock());
     for _ in 0..count {
         let Some(action) = generator.next() else { break };
         writeln!(stdout, "{action}")?;
         // A run draws a random number for each value.
-        if matches!(action, Action::Update(_) | Action::Insert(_) | Action::ReadModifyWrite(_)) {
-            generator.value();
-        }
+        generator.request(action);
         if let Some(first) = generator.end_call() {
             generator.acknowledge(first);
         }
@@ -97,24 +103,21 @@ fn print_operations(arguments: &BenchOptions, count: usize) -> std::io::Result<(
     stdout.flush()
 }
 
-fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Result<ExitCode> {
+fn run_checked(mut plan: Plan) -> anyhow::Result<ExitCode> {
     // The folder comes first, so that a name that is taken costs no run.
-    let what = format!("{interface:?}-{:?}", arguments.workload).to_lowercase();
-    let name = arguments.report.name.as_deref();
-    let folder = arguments.report.parent().map(|to| Folder::create(to, name, &what, wall_clock()));
+    let (what, report) = (plan.folder_name(), &plan.options.report);
+    let name = report.name.as_deref();
+    let folder = report.parent().map(|to| Folder::create(to, name, &what, wall_clock()));
     let folder = folder.transpose()?.map(Arc::new);
-    bound_batch(&mut arguments, interface);
     // The stores end with this function.
-    let own = match &arguments.connect {
+    let _own = match &plan.options.connect {
         Some(_) => None,
-        None => Some(OwnCluster::start(arguments.stores)?),
+        None => {
+            let program = std::env::current_exe().context("where is this program?")?;
+            Some(OwnCluster::start(&program, &mut plan.options)?)
+        }
     };
-    if let Some(own) = &own {
-        arguments.connect = Some(own.address.clone());
-        arguments.identity.is_unused = true;
-        // Nobody reads them again.
-        arguments.keep = true;
-    }
+    let arguments = &plan.options;
     // Each connection has a socket for each core. If the limit stays too low, the calls say so.
     let _ = raise_open_files();
     let cpu = |thread| arguments.cpu.map(|first| first.saturating_add(thread));
@@ -123,9 +126,7 @@ fn run_checked(mut arguments: BenchOptions, interface: Interface) -> anyhow::Res
     if Io::Portable.check(&config).is_ok() && Io::Uring.check(&config).is_err() {
         say("io_uring is not available, so the client uses epoll and takes more processor time");
     }
-    threads::run(&config, async move |threads| {
-        phases::run(threads, &arguments, interface, folder.as_deref()).await
-    })
+    threads::run(&config, async move |threads| phases::run(threads, &plan, folder.as_deref()).await)
 }
 
 /// Writes a line to standard error. Ctrl-C also ends the reader of a pipe; `eprintln!` would then
@@ -134,27 +135,21 @@ fn say(line: impl AsRef<str>) {
     let _ = writeln!(std::io::stderr(), "{}", line.as_ref());
 }
 
-/// Lowers `--batch` if it does not fit one call. A measured transaction keeps its size, because the
-/// client sends it in several calls.
-fn bound_batch(arguments: &mut BenchOptions, interface: Interface) {
-    let is_bounded =
-        interface == Interface::Raw || arguments.one_call || arguments.workload == Workload::Load;
-    let asked = arguments.batch;
-    let bytes_max = match arguments.workload {
-        Workload::Load | Workload::Put => BATCH_BYTES_MAX,
-        _ => READ_BATCH_BYTES_MAX,
-    };
-    if is_bounded && asked > records_in(bytes_max, arguments.value_size) {
-        let batch = records_in(CHOSEN_BATCH_BYTES_MAX, arguments.value_size);
-        say(format!("pinion: {asked} such values do not fit one call; using --batch {batch}"));
-        arguments.batch = batch;
-    }
+/// A count as a number to calculate with.
+#[expect(clippy::cast_precision_loss, reason = "counts and sizes are far below 2^53")]
+fn real(count: u64) -> f64 {
+    count as f64
 }
 
-/// How many records fit into so many bytes; at least one.
-fn records_in(bytes: u64, value_size: u64) -> usize {
-    let records = bytes / value_size.saturating_add(RECORD_OVERHEAD_BYTES);
-    usize::try_from(records).unwrap_or(usize::MAX).max(1)
+/// The whole part of a number, within the range of a count.
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
+fn whole(number: f64) -> u64 {
+    number as u64
+}
+
+/// A count as a length in memory.
+fn length(count: u64) -> usize {
+    usize::try_from(count).unwrap_or(usize::MAX)
 }
 
 /// How the store is asked.
@@ -162,73 +157,4 @@ fn records_in(bytes: u64, value_size: u64) -> usize {
 enum Interface {
     Raw,
     Txn,
-}
-
-fn wrong_usage(arguments: &BenchOptions, interface: Interface) -> Option<&'static str> {
-    if arguments.records == 0
-        || arguments.connections == 0
-        || arguments.depth == 0
-        || arguments.batch == 0
-    {
-        return Some("records, connections, depth and batch are at least 1");
-    }
-    if arguments.connections > CONNECTIONS_MAX {
-        return Some("there are 4096 connections at most");
-    }
-    if !(1..=THREADS_MAX).contains(&arguments.threads) {
-        return Some("--threads is from 1 to 256");
-    }
-    if arguments.threads > arguments.connections {
-        return Some("each thread needs a connection: raise --connections, or lower --threads");
-    }
-    if arguments.workload == Workload::Timestamp && interface == Interface::Raw {
-        return Some("timestamps are for transactions: use `pinion bench txn`");
-    }
-    if arguments.workload == Workload::Timestamp && arguments.through_store {
-        return Some("--through-store is not for --workload timestamp");
-    }
-    let is_too_many = arguments.batch > pinion_capnp::txn::TIMESTAMPS_MAX as usize;
-    if arguments.workload == Workload::Timestamp && is_too_many {
-        return Some("a batch has 65536 timestamps at most");
-    }
-    if arguments.workload == Workload::Transfer {
-        if interface == Interface::Raw {
-            return Some("a transfer is a transaction: use `pinion bench txn`");
-        }
-        if arguments.records < 2 || arguments.value_size < 8 {
-            return Some("a transfer needs two records, of 8 bytes or more");
-        }
-    }
-    if arguments.across && arguments.workload != Workload::Transfer {
-        return Some("--across is for `pinion bench txn` with --workload transfer");
-    }
-    if interface == Interface::Raw
-        && (arguments.serializable || arguments.workload == Workload::Add)
-    {
-        return Some("--serializable and --workload add are for `pinion bench txn`");
-    }
-    let writes = matches!(arguments.workload, Workload::Put | Workload::Load | Workload::Add);
-    if arguments.one_call && (interface == Interface::Raw || !writes) {
-        return Some("--one-call is for `pinion bench txn` with --workload put, load or add");
-    }
-    let gets = matches!(arguments.workload, Workload::Get | Workload::C);
-    if arguments.snapshot && (interface == Interface::Raw || !gets) {
-        return Some("--snapshot is for `pinion bench txn` with --workload get or c");
-    }
-    if interface == Interface::Raw
-        && arguments.batch > 1
-        && matches!(arguments.workload, Workload::E | Workload::Scan | Workload::F | Workload::Rmw)
-    {
-        return Some("scans and read-modify-writes do not go in batches");
-    }
-    if arguments.rate.contains(&0) {
-        return Some("a rate is at least 1");
-    }
-    if arguments.rate.len() > 1 && arguments.workload == Workload::Load {
-        return Some("nobody knows how long `load` takes: give it one rate");
-    }
-    if arguments.duration.is_zero() {
-        return Some("the duration is more than 0");
-    }
-    None
 }

@@ -26,8 +26,8 @@ impl Progress {
     }
 
     /// Of a run that ends after so many calls.
-    pub(crate) fn of_calls(calls: u64) -> Self {
-        Self { bar: bar(calls, "loading"), goal: Goal::Calls }
+    pub(crate) fn of_calls(calls: u64, what: &'static str) -> Self {
+        Self { bar: bar(calls, what), goal: Goal::Calls }
     }
 
     pub(super) fn show(&self, interval: &Interval) {

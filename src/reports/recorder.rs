@@ -6,6 +6,7 @@ use super::histogram;
 use super::interval_log::{Interval, write};
 use super::merger::Merger;
 use super::progress::Progress;
+use super::run::LOG_RESOLUTION;
 use anyhow::Context as _;
 use hdrhistogram::Histogram;
 use std::collections::BTreeMap;
@@ -13,6 +14,7 @@ use std::fs::File;
 use std::io::{BufWriter, Write as _};
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 /// Intervals that wait to be written. A run that is so far ahead of its disk waits.
 const QUEUE_INTERVALS_MAX: usize = 256;
@@ -21,7 +23,7 @@ const QUEUE_INTERVALS_MAX: usize = 256;
 pub(crate) type Latencies = BTreeMap<String, Histogram<u64>>;
 
 /// Merges a histogram with those of its tag.
-pub(super) fn add(latencies: &mut Latencies, tag: &str, part: &Histogram<u64>) {
+pub(crate) fn add(latencies: &mut Latencies, tag: &str, part: &Histogram<u64>) {
     let total = match latencies.get_mut(tag) {
         Some(total) => total,
         None => latencies.entry(tag.to_owned()).or_insert_with(histogram),
@@ -32,24 +34,33 @@ pub(super) fn add(latencies: &mut Latencies, tag: &str, part: &Histogram<u64>) {
 /// A run's log, of which the heading is written.
 pub(crate) struct Log(pub(super) File);
 
+impl Log {
+    /// Another handle of the log, for one of several measurements that follow each other in it.
+    pub(crate) fn try_clone(&self) -> std::io::Result<Self> {
+        self.0.try_clone().map(Self)
+    }
+}
+
 /// The way to the thread that writes.
 pub(crate) struct Recorder {
     /// The feeds that no thread has taken yet.
     feeds: Vec<Feed>,
-    thread: JoinHandle<anyhow::Result<Latencies>>,
+    thread: JoinHandle<anyhow::Result<Vec<Latencies>>>,
 }
 
 impl Recorder {
     /// Starts the thread, for a run with so many threads. Without a log it only adds up.
+    /// `starts` has the time in the log at which each step begins, and is not empty.
     pub(crate) fn start(
         log: Option<Log>,
         progress: Progress,
         threads: usize,
+        starts: Vec<Duration>,
     ) -> anyhow::Result<Self> {
         let (sender, queue) = sync_channel(QUEUE_INTERVALS_MAX);
         let thread = std::thread::Builder::new()
             .name("recorder".to_owned())
-            .spawn(move || record(merged(queue, threads), log, &progress))?;
+            .spawn(move || record(merged(queue, threads), log, &progress, &starts))?;
         let feeds = (0..threads).map(|thread| Feed { thread, sender: sender.clone() }).collect();
         Ok(Self { feeds, thread })
     }
@@ -59,8 +70,8 @@ impl Recorder {
         self.feeds.pop().expect("each thread takes one feed")
     }
 
-    /// Waits until all feeds are dropped, and all is written.
-    pub(crate) fn finish(self) -> anyhow::Result<Latencies> {
+    /// Waits until all feeds are dropped, and all is written. Returns the latencies of each step.
+    pub(crate) fn finish(self) -> anyhow::Result<Vec<Latencies>> {
         drop(self.feeds);
         let ended = self.thread.join();
         ended.unwrap_or_else(|_| Err(anyhow::anyhow!("the recorder panicked")))
@@ -106,19 +117,22 @@ fn record(
     intervals: impl Iterator<Item = Interval>,
     log: Option<Log>,
     progress: &Progress,
-) -> anyhow::Result<Latencies> {
+    starts: &[Duration],
+) -> anyhow::Result<Vec<Latencies>> {
     let mut file = log.map(|log| BufWriter::new(log.0));
-    let mut totals = Latencies::new();
-    for interval in intervals {
+    let mut totals = vec![Latencies::new(); starts.len()];
+    for mut interval in intervals {
+        progress.show(&interval);
+        interval.start += starts[0];
         if let Some(file) = &mut file {
             // The log of a run that is killed ends with its last whole second.
             write(file, &interval)
                 .and_then(|()| Ok(file.flush()?))
                 .context("cannot write the log of latencies")?;
         }
-        progress.show(&interval);
+        let step = starts.iter().rposition(|start| *start <= interval.start + LOG_RESOLUTION);
         for (tag, histogram) in &interval.histograms {
-            add(&mut totals, tag, histogram);
+            add(&mut totals[step.unwrap_or(0)], tag, histogram);
         }
     }
     progress.end();

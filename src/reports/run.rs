@@ -4,7 +4,7 @@ use super::folder::{LOG, SUMMARY};
 use super::log_file::{LogFile, Unit};
 use super::recorder::add;
 use super::timeline::Timeline;
-use super::{ALL, FAILED, Figures, all, brief, full, shown};
+use super::{ALL, FAILED, Figures, all, full, shown};
 use anyhow::{Context as _, ensure};
 use hdrhistogram::Histogram;
 use serde::Deserialize;
@@ -13,7 +13,7 @@ use std::path::Path;
 use std::time::Duration;
 
 /// Times in the log are rounded to this.
-const LOG_RESOLUTION: Duration = Duration::from_millis(1);
+pub(super) const LOG_RESOLUTION: Duration = Duration::from_millis(1);
 
 /// A run that was made before.
 pub(crate) struct Run {
@@ -83,6 +83,8 @@ impl Run {
     /// Completes the summary of a benchmark with the figures from its log.
     pub(super) fn of_bench(summary: Value, log: &LogFile, steps: &[Step]) -> anyhow::Result<Self> {
         let counts = Counts::deserialize(&summary)?;
+        // A single step is the whole run, and is compared with a run of any other single rate.
+        let steps = if counts.rate.len() > 1 { steps } else { &[] };
         let mut run = Self::read(summary, log, Unit::Ns, steps)?;
         run.whole = Figures {
             rate: counts.rate.first().copied().filter(|_| counts.rate.len() == 1),
@@ -92,7 +94,6 @@ impl Run {
             missed: Some(counts.missed),
             ..run.whole
         };
-        let mut described = Vec::new();
         for (place, (step, figures)) in steps.iter().zip(&mut run.steps).enumerate() {
             // The last rate lasts until the last answer, or until the interruption.
             let end =
@@ -103,18 +104,6 @@ impl Run {
             figures.operations = calls.len().saturating_mul(counts.batch);
             figures.errors = Some(figures.latencies.get(FAILED).map_or(0, Histogram::len));
             figures.missed = Some(step.missed);
-            described.push(json!({
-                "rate": step.rate,
-                "start_seconds": step.start.as_secs_f64(),
-                "end_seconds": step.end.as_secs_f64(),
-                "calls_per_second": figures.per_second(calls.len()),
-                "errors": figures.errors,
-                "missed": step.missed,
-                "latency_us": brief(&calls),
-            }));
-        }
-        if !described.is_empty() {
-            run.summary["steps"] = described.into();
         }
         Ok(run)
     }

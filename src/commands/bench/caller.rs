@@ -1,22 +1,32 @@
 //! One thread's client of the cluster, and the steps in which it makes its share of the calls.
 
+use super::bottleneck::Sampler;
+use super::call::Connection;
 use super::interrupt::or_signal;
 use super::meter::Meter;
+use super::outcome::Outcome;
+use super::pacer::Pacer;
+use super::plan::Plan;
 use super::records::Records;
-use super::report::Outcome;
 use super::schedule::Schedule;
 use super::share::Share;
-use super::worker::{Run, Window, work};
+use super::trace::Replay;
+use super::worker::{Run, work};
 use super::workload::Generator;
-use super::{Interface, thin};
 use crate::cli::bench::BenchOptions;
 use anyhow::Context as _;
-use pinion_client::{Cluster, ThinClient};
-use pinion_runtime::spawn;
-use std::cell::{Cell, OnceCell};
+use futures_util::future::join_all;
+use pinion_client::Cluster;
+use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, now, sleep, spawn};
+use std::cell::{Cell, OnceCell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::time::Duration;
+
+/// How long an open loop waits for its sockets before it starts.
+const OPEN_MAX: Duration = Duration::from_secs(2);
 
 /// The state that a thread keeps between steps.
 #[derive(Default)]
@@ -26,18 +36,19 @@ pub(super) struct Caller {
 }
 
 struct Prepared {
-    arguments: BenchOptions,
-    clients: Vec<(Cluster, Option<ThinClient>)>,
-    generator: Generator,
+    connections: Rc<[Connection]>,
+    generator: Rc<RefCell<Generator>>,
+    replay: Option<Replay>,
 }
 
 /// What a prepared thread needs to start its calls.
 pub(super) struct Start {
-    pub(super) interface: Interface,
-    pub(super) window: Window,
-    pub(super) schedule: Option<Schedule>,
+    pub(super) plan: Plan,
+    pub(super) share: Share,
+    /// When the warm-up begins.
+    pub(super) time: Instant,
     pub(super) meter: Meter,
-    /// See [`Run::has_failed`].
+    /// Whether a call of any thread has failed; `None` if that does not stop the run.
     pub(super) has_failed: Option<Arc<AtomicBool>>,
 }
 
@@ -60,14 +71,20 @@ impl Caller {
     /// Does the work that would make the first calls late, such as generating large values.
     pub(super) async fn prepare(
         self: Rc<Self>,
-        (arguments, records, share): (BenchOptions, Records, Share),
+        (plan, records, mut replay, share): (Plan, Records, Option<Replay>, Share),
     ) -> anyhow::Result<()> {
-        let mut clients = Vec::new();
-        for _ in 0..share.of(arguments.connections as u64) {
-            clients.push((self.cluster().with_own_connections(), thin::connect(&arguments).await?));
+        let mut connections = Vec::new();
+        for _ in 0..share.of(plan.options.connections as u64) {
+            connections.push(Connection::new(self.cluster(), &plan.options).await?);
         }
-        let generator = Generator::new(&arguments, records, share);
-        self.prepared.set(Some(Prepared { arguments, clients, generator }));
+        if plan.is_open_loop() {
+            timeout(OPEN_MAX, join_all(connections.iter().map(|it| it.open_sockets(&plan)))).await;
+        }
+        if let Some(replay) = &mut replay {
+            or_signal(replay.fill()).await;
+        }
+        let generator = Rc::new(RefCell::new(Generator::new(&plan, records, share)));
+        self.prepared.set(Some(Prepared { connections: connections.into(), generator, replay }));
         Ok(())
     }
 
@@ -76,27 +93,40 @@ impl Caller {
         self: Rc<Self>,
         start: Start,
     ) -> anyhow::Result<(Outcome, Records)> {
-        let Prepared { arguments, clients, generator } =
-            self.prepared.take().context("no calls are prepared")?;
-        let Start { interface, window, schedule, meter, has_failed } = start;
-        let busy = self.cluster().busy_count();
-        let mut run = Run::new(generator, window, &arguments, interface, schedule, meter);
-        run.has_failed = has_failed;
-        let run = Rc::new(run);
-        let workers: Vec<_> = (0..arguments.depth)
-            .flat_map(|_| &clients)
-            .map(|(client, thin)| spawn(work(client.clone(), thin.clone(), run.clone())))
-            .collect();
-        let ended = or_signal(async {
-            for worker in workers {
-                worker.await;
+        let mut prepared = self.prepared.take().context("no calls are prepared")?;
+        let (busy, share) = (self.cluster().busy_count(), start.share);
+        let run =
+            Rc::new(Run::new(start, prepared.connections.clone(), prepared.generator.clone()));
+        let (options, (count, step)) = (&run.plan.options, run.plan.steps());
+        let starts = (0..count).map(|place| run.begin + step.unwrap_or_default() * place);
+        let sampler = Sampler::start(starts.collect());
+        let step = step.unwrap_or(Duration::MAX);
+        let mut schedule = Schedule::new(&options.rate, options.batch, options.warmup, step, share);
+        let calls = async {
+            if let Some(replay) = prepared.replay.take() {
+                Pacer::new(&run).replay(replay).await;
+            } else if run.plan.is_open_loop() {
+                Pacer::new(&run).follow(&mut schedule).await;
+            } else {
+                sleep(run.start.since(now())).await;
+                let connections = (0..options.depth).flat_map(|_| 0..run.connections.len());
+                let workers: Vec<_> = connections.map(|it| spawn(work(run.clone(), it))).collect();
+                for worker in workers {
+                    worker.await;
+                }
             }
-            run.wait_for_end().await;
-        });
-        if ended.await.is_none() {
+        };
+        if or_signal(calls).await.is_none() {
             run.stop().await;
         }
-        Ok((run.take_outcome(self.cluster().busy_count() - busy)?, run.take_records()))
+        let mut outcome = run.take_outcome(&schedule)?;
+        outcome.busy = self.cluster().busy_count() - busy;
+        for (step, client) in outcome.steps.iter_mut().zip(sampler.finish()) {
+            step.client = client;
+        }
+        let records = prepared.generator.borrow_mut().take_records();
+        self.prepared.set(Some(prepared));
+        Ok((outcome, records))
     }
 
     pub(super) async fn finish_cleanups(self: Rc<Self>, (): ()) -> anyhow::Result<()> {

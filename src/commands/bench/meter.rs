@@ -1,6 +1,6 @@
 //! Counts latencies, and hands them over interval by interval.
 
-use super::report::Kind;
+use super::shape::Kind;
 use crate::reports::{FAILED, Feed, Interval, SERVICE, histogram};
 use hdrhistogram::Histogram;
 use pinion_runtime::Instant;
@@ -168,7 +168,8 @@ mod tests {
         let reports = tempfile::tempdir().unwrap();
         let folder = Folder::create(reports.path(), Some("run"), "", Duration::ZERO).unwrap();
         let log = folder.begin_log(Duration::ZERO).unwrap();
-        let mut recorder = Recorder::start(Some(log), Progress::of_calls(5), 1).unwrap();
+        let mut recorder =
+            Recorder::start(Some(log), Progress::of_calls(5, ""), 1, vec![Duration::ZERO]).unwrap();
         let at = |millis| Instant::default() + Duration::from_millis(millis);
         let mut meter = Meter::new(recorder.feed(), at(0), Some((2, Duration::from_secs(2))), true);
         for (due, done) in [(0, 1), (2000, 2001), (500, 2100), (600, 2200), (2900, 3100)] {

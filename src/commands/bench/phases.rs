@@ -4,43 +4,39 @@
 use super::caller::{Caller, Start};
 use super::interrupt::{self, or_signal};
 use super::meter::Meter;
+use super::outcome::Outcome;
+use super::plan::Plan;
 use super::records::{self, Records};
-use super::report::{Outcome, Report};
-use super::schedule::Schedule;
+use super::report::Report;
+use super::shape::Kind;
 use super::threads::Threads;
-use super::worker::Window;
-use super::{CHOSEN_BATCH_BYTES_MAX, Interface, cleanup, records_in, say};
-use crate::cli::bench::{BenchOptions, Workload};
+use super::{Interface, cleanup, length, say, search};
 use crate::cli::exit;
-use crate::reports::{Folder, Log, Progress, Recorder, Step, describe_machine};
+use crate::failure::Failure;
+use crate::reports::{Folder, Log, Progress, Recorder, describe_machine};
 use anyhow::{Context as _, bail, ensure};
-use pinion_client::Cluster;
-use pinion_runtime::{now, wall_clock};
+use pinion_capnp::limits::SMALL_TXN_VALUE_BYTES_MAX;
+use pinion_client::{Cluster, Error, RawCall, Refusal};
+use pinion_runtime::{Instant, now, random_u64, wall_clock};
+use pinion_types::ColumnFamily;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Puts in one call at most while records are loaded before a measurement.
-const LOAD_BATCH_MAX: usize = 128;
-/// Connections of a thread that load the records. Further threads add theirs up to `--connections`.
-const LOAD_CONNECTIONS: usize = 8;
-const NOT_MEASURED: &str = "interrupted before anything was measured";
+/// The time in which the recorder and the threads get ready, so that the first calls are not late.
+const START_AFTER: Duration = Duration::from_millis(2);
+pub(super) const NOT_MEASURED: &str = "interrupted before anything was measured";
 
 /// Runs all phases.
 pub(super) async fn run(
     threads: Threads,
-    arguments: &BenchOptions,
-    interface: Interface,
+    plan: &Plan,
     folder: Option<&Folder>,
 ) -> anyhow::Result<ExitCode> {
-    let mut bench =
-        or_signal(Bench::connect(threads, arguments, interface)).await.context(NOT_MEASURED)??;
-    let measured = bench.load_and_measure(arguments, folder).await;
-    let removed =
-        cleanup::remove(&bench.threads, interface, &bench.records, arguments.timeout).await;
-    // If this fails, the next reader of each key removes the lock of the finished transaction.
-    let _ = bench.threads.each(Caller::finish_cleanups, |_| ()).await;
+    let mut bench = or_signal(Bench::connect(threads, plan)).await.context(NOT_MEASURED)??;
+    let measured = bench.load_and_measure(plan, folder).await;
+    let removed = bench.clean_up(plan).await;
     if let (Err(_), Err(error)) = (&measured, &removed) {
         say(format!("pinion: {error:#}"));
     }
@@ -48,69 +44,102 @@ pub(super) async fn run(
 }
 
 /// The state that the phases share.
-struct Bench {
+pub(super) struct Bench {
     threads: Threads,
     /// The first thread's client.
     cluster: Cluster,
-    interface: Interface,
     records: Records,
-    /// The bytes of an existing record's value, if they are not `--value-size`.
+    /// The bytes of an existing record's value, if the workload has no such values.
     other_value_size: Option<u64>,
 }
 
-/// The reason for which calls are made.
-enum Purpose {
-    /// The load before a measurement, of so many records.
-    Preload(u64),
-    Measurement(Option<Log>),
+/// Where a measurement is written. The default is nowhere.
+#[derive(Default)]
+pub(super) struct Recording {
+    pub(super) log: Option<Log>,
+    /// The moment from which times count; by default the end of the measurement's warm-up.
+    pub(super) origin: Option<Instant>,
 }
 
 impl Bench {
-    async fn connect(
-        threads: Threads,
-        arguments: &BenchOptions,
-        interface: Interface,
-    ) -> anyhow::Result<Self> {
-        threads.each(Caller::connect, |_| arguments.clone()).await?;
+    pub(super) async fn connect(threads: Threads, plan: &Plan) -> anyhow::Result<Self> {
+        threads.each(Caller::connect, |_| plan.options.clone()).await?;
         let cluster = threads.own.cluster().clone();
-        let records = match needs_existing_records(arguments) {
-            true => Records::find(&cluster, interface, !arguments.keep)
+        check_sizes(&cluster, plan).await?;
+        if let Some(trace) = &plan.trace {
+            trace.check_prefix(&cluster, plan).await?;
+        }
+        let records = match needs_existing_records(plan) {
+            true => Records::find(&cluster, plan)
                 .await
                 .context("cannot find out which records exist")?,
             false => Records::default(),
         };
-        Ok(Self { threads, cluster, interface, records, other_value_size: None })
+        Ok(Self { threads, cluster, records, other_value_size: None })
     }
 
-    async fn load_and_measure(
-        &mut self,
-        arguments: &BenchOptions,
-        folder: Option<&Folder>,
-    ) -> anyhow::Result<ExitCode> {
-        let needs_records =
-            !matches!(arguments.workload, Workload::Load | Workload::Timestamp | Workload::Add);
-        if !arguments.no_load && needs_records {
-            self.load(arguments).await?;
+    /// Writes the records that the workload needs, and prepares the threads to measure it.
+    pub(super) async fn load(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        if loads_records(plan) {
+            self.load_records(plan).await?;
         }
-        let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
-        if !arguments.warmup.is_zero() {
+        if !plan.options.warmup.is_zero() {
             // This fills the region cache. The calls would look up one region at a time, which can
             // outlast the warm-up. If it fails, they still do that.
             let filled = self.threads.each(Caller::fill_region_cache, |_| ());
             let _ = or_signal(filled).await.context(NOT_MEASURED)?;
         }
-        let started = wall_clock() + arguments.warmup;
+        self.prepare(plan).await
+    }
+
+    /// Measures, after [`Self::load`] and any number of times. Each measurement keeps the
+    /// connections of the one before, and continues its sequence of operations. So the plans may
+    /// differ only in their times and rates.
+    pub(super) async fn measure(&mut self, plan: &Plan, to: Recording) -> anyhow::Result<Outcome> {
+        let options = &plan.options;
+        let calls = |operations| operations / options.batch as u64;
+        let progress = match (&plan.trace, options.operations) {
+            _ if plan.is_timed => Progress::of_time(options.duration),
+            (Some(trace), _) => Progress::of_calls(trace.requests, "replaying"),
+            (None, Some(operations)) => Progress::of_calls(calls(operations), "measuring"),
+            (None, None) => Progress::of_calls(calls(options.records), "loading"),
+        };
+        self.make_calls(plan, to, progress, false).await
+    }
+
+    /// Removes the records that the run has created.
+    pub(super) async fn clean_up(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        let removed = cleanup::remove(&self.threads, plan, &self.records).await;
+        // If this fails, the next reader of each key removes the lock of the finished transaction.
+        let _ = self.threads.each(Caller::finish_cleanups, |_| ()).await;
+        removed
+    }
+
+    async fn load_and_measure(
+        &mut self,
+        plan: &Plan,
+        folder: Option<&Folder>,
+    ) -> anyhow::Result<ExitCode> {
+        self.load(plan).await?;
+        let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
+        let mut plan = plan.clone();
+        let search = search::Search::prepare(self, &plan).await?;
+        let warmup = if search.is_some() { Duration::ZERO } else { plan.options.warmup };
+        let started = wall_clock() + warmup;
         let log = folder.map(|folder| folder.begin_log(started)).transpose()?;
-        let outcome = self.make_calls(arguments, Purpose::Measurement(log)).await?;
+        let outcome = match search {
+            Some(search) => search.run(self, &mut plan, log).await?,
+            None => self.measure(&plan, Recording { log, origin: None }).await?,
+        };
         if outcome.is_interrupted && outcome.elapsed.is_zero() {
             folder.map(Folder::remove_log).transpose()?;
-            bail!(NOT_MEASURED);
+            bail!(outcome.bad_input.unwrap_or_else(|| NOT_MEASURED.to_owned()));
         }
 
-        let report = Report { arguments, outcome: &outcome };
+        let report = Report::new(&plan, &outcome);
         let written = folder.map(|folder| {
             let mut summary = report.json();
-            summary["interface"] = format!("{:?}", self.interface).to_lowercase().into();
+            summary["interface"] = summary["options"]["interface"].clone();
             let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
             summary["command"] = ["pinion".to_owned()].into_iter().chain(words).collect();
             let started = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + started);
@@ -118,44 +147,38 @@ impl Bench {
             summary["machine"] = describe_machine();
             summary["stores"] = stores;
             summary["other_value_size_bytes"] = self.other_value_size.into();
-            folder.finish(summary, &steps(arguments, &outcome))?;
+            folder.finish(summary, &report.steps())?;
             say(format!("report: {}", folder.page()));
             anyhow::Ok(())
         });
         // The figures are printed even if their files cannot be written.
         report.print()?;
         written.transpose()?;
-        Ok(if outcome.errors.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(exit::ERROR) })
+        Ok(report.status().into())
     }
 
     /// Writes those records of the workload that do not exist.
-    async fn load(&mut self, arguments: &BenchOptions) -> anyhow::Result<()> {
-        let BenchOptions { records, value_size, connections, threads, .. } = *arguments;
-        let load = BenchOptions {
-            workload: Workload::Load,
-            one_call: false,
-            across: false,
-            snapshot: false,
-            through_store: false,
-            connections: connections.clamp(LOAD_CONNECTIONS, LOAD_CONNECTIONS * threads),
-            depth: 1,
-            batch: records_in(CHOSEN_BATCH_BYTES_MAX, value_size).min(LOAD_BATCH_MAX),
-            rate: Vec::new(),
-            warmup: Duration::ZERO,
-            ..arguments.clone()
-        };
+    async fn load_records(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        let (load, records, sizes) = (plan.preload(), plan.options.records, &plan.shape.value_size);
         let existing = self.records.existing_below(records).count() as u64;
-        let outcome = self.make_calls(&load, Purpose::Preload(records - existing)).await?;
+        let absent = plan.trace.as_ref().map_or(records - existing, |trace| trace.requests);
+        let progress = Progress::of_calls(absent / load.options.batch as u64, "loading");
+        self.prepare(&load).await?;
+        let outcome = self.make_calls(&load, Recording::default(), progress, true).await?;
         if let Some((_, error)) = &outcome.first_error {
             bail!("cannot load the records: {error}");
         }
         ensure!(!interrupt::has_arrived(), NOT_MEASURED);
-        let Outcome { operations, elapsed, .. } = outcome;
-        say(format!("loaded {operations} records of {value_size} B in {elapsed:.2?}"));
+        let (operations, elapsed) = (outcome.whole().operations, outcome.elapsed);
+        let value_size = plan.options.value_size;
+        say(match plan.trace {
+            Some(_) => format!("loaded {operations} keys that the trace reads in {elapsed:.2?}"),
+            None => format!("loaded {operations} records of {value_size} B in {elapsed:.2?}"),
+        });
         let Some(sample) = self.records.existing_below(records).min() else { return Ok(()) };
         say(format!("{existing} records exist already: the run uses them, and they stay"));
-        let found = records::value_size(&self.cluster, self.interface, sample).await?;
-        self.other_value_size = found.filter(|found| *found != value_size);
+        let found = records::value_size(&self.cluster, plan, sample).await?;
+        self.other_value_size = found.filter(|found| !(sizes.min()..=sizes.max()).contains(found));
         if let Some(found) = self.other_value_size {
             say(format!(
                 "pinion: an existing record has {found} B, not {value_size} B; `--workload load` \
@@ -165,59 +188,89 @@ impl Bench {
         Ok(())
     }
 
+    async fn prepare(&self, plan: &Plan) -> anyhow::Result<()> {
+        let replays = plan.trace.as_ref().map(|trace| trace.replay(plan)).transpose()?;
+        let mut replays = replays.into_iter().flatten();
+        let input = |share| (plan.clone(), self.records.for_thread(), replays.next(), share);
+        self.threads.each(Caller::prepare, input).await.map(drop)
+    }
+
     async fn make_calls(
         &mut self,
-        arguments: &BenchOptions,
-        purpose: Purpose,
+        plan: &Plan,
+        Recording { log, origin }: Recording,
+        progress: Progress,
+        stops_at_error: bool,
     ) -> anyhow::Result<Outcome> {
-        let input = |share| (arguments.clone(), self.records.for_thread(), share);
-        self.threads.each(Caller::prepare, input).await?;
-        let (to_load, log, has_failed) = match purpose {
-            Purpose::Preload(absent) => (absent, None, Some(Arc::default())),
-            Purpose::Measurement(log) => (arguments.records, log, None),
-        };
-        let rates = &arguments.rate;
-        let (parts, progress) = match arguments.workload {
-            Workload::Load => (None, Progress::of_calls(to_load / arguments.batch as u64)),
-            _ => {
-                let parts = u32::try_from(rates.len().max(1)).unwrap_or(u32::MAX);
-                (Some((parts, step_length(arguments))), Progress::of_time(arguments.duration))
-            }
-        };
-        let step = parts.map_or(Duration::MAX, |(_, length)| length);
-        let mut recorder = Recorder::start(log, progress, arguments.threads)?;
-
-        let start = now();
-        let begin = start + arguments.warmup;
-        let window = Window { start, begin, end: begin + arguments.duration };
+        let (count, step) = plan.steps();
+        let start = now() + START_AFTER;
+        let begin = start + plan.options.warmup;
+        let offset = begin.since(origin.unwrap_or(begin));
+        let starts = (0..count).map(|place| offset + step.unwrap_or_default() * place).collect();
+        let mut recorder = Recorder::start(log, progress, plan.options.threads, starts)?;
+        let has_failed = stops_at_error.then(Arc::default);
         let ended = self.threads.each(Caller::make_calls, |share| {
-            let schedule = (!rates.is_empty())
-                .then(|| Schedule::new(rates, arguments.batch, arguments.warmup, step, share));
-            let meter = Meter::new(recorder.feed(), begin, parts, schedule.is_some());
-            let (interface, has_failed) = (self.interface, has_failed.clone());
-            Start { interface, window, schedule, meter, has_failed }
+            let parts = step.map(|step| (count, step));
+            let meter = Meter::new(recorder.feed(), begin, parts, plan.is_open_loop());
+            Start { plan: plan.clone(), share, time: start, meter, has_failed: has_failed.clone() }
         });
         let mut outcome = Outcome::default();
         for (counts, records) in ended.await? {
             outcome.merge(counts);
             self.records.merge(records);
         }
-        Ok(Outcome { latencies: recorder.finish()?, ..outcome })
+        outcome.complete(offset, recorder.finish()?);
+        Ok(outcome)
     }
 }
 
+/// Whether the run writes its records before it measures.
+fn loads_records(plan: &Plan) -> bool {
+    let has_records = match &plan.trace {
+        Some(trace) => trace.is_file && plan.options.key_prefix.is_none(),
+        None => !plan.shape.has(&[Kind::Timestamp, Kind::Add]),
+    };
+    has_records && !plan.options.no_load && !plan.is_load()
+}
+
 /// Whether the run could load over an existing record, insert over one, or remove one.
-fn needs_existing_records(arguments: &BenchOptions) -> bool {
-    match arguments.workload {
-        Workload::Load | Workload::Timestamp => false,
-        Workload::D | Workload::E => true,
-        Workload::Add => !arguments.keep,
-        // A transfer writes only to accounts that it has found.
-        Workload::C | Workload::Get | Workload::Scan | Workload::Transfer => !arguments.no_load,
-        Workload::A | Workload::B | Workload::F | Workload::Put | Workload::Rmw => {
-            !arguments.no_load || !arguments.keep
+fn needs_existing_records(plan: &Plan) -> bool {
+    // A transfer writes only to accounts that it has found.
+    let creates = plan.shape.has(&[Kind::Update, Kind::ReadModifyWrite, Kind::Add]);
+    plan.trace.is_none()
+        && !plan.is_load()
+        && (loads_records(plan) || plan.shape.has(&[Kind::Insert]) || creates && !plan.options.keep)
+}
+
+/// Asks whether the store takes a file's largest key and value. It checks the sizes of a swap
+/// first, and this swap changes nothing, because it expects a random value.
+async fn check_sizes(cluster: &Cluster, plan: &Plan) -> anyhow::Result<()> {
+    let ((key_bytes, key_place), (value_bytes, value_place)) =
+        (&plan.largest.key, &plan.largest.value);
+    let is_allowed =
+        plan.interface == Interface::Txn && length(*value_bytes) <= SMALL_TXN_VALUE_BYTES_MAX;
+    let value_bytes = if is_allowed { 0 } else { *value_bytes };
+    for (key_bytes, value_bytes, place) in
+        [(*key_bytes, 0, key_place), (0, value_bytes, value_place)]
+    {
+        if key_bytes + value_bytes == 0 {
+            continue;
+        }
+        let mut key = plan.key_range().0;
+        key.resize(length(key_bytes).max(key.len()).max(1), b'_');
+        let swap = RawCall::CompareAndSwap {
+            family: ColumnFamily::Default,
+            key,
+            expected: Some([random_u64(), random_u64()].map(u64::to_le_bytes).concat()),
+            value: vec![0; length(value_bytes)],
+            ttl: None,
+        };
+        // The run reports any other error itself.
+        if let Err(error @ Error::Refused(Refusal::TooLarge { .. })) = cluster.call(swap).await {
+            bail!(Failure::new(exit::USAGE, format!("{place}: {error}")));
         }
     }
+    Ok(())
 }
 
 /// The stores, each with its version and its number of cores.
@@ -230,24 +283,4 @@ async fn describe_cluster(cluster: &Cluster) -> anyhow::Result<Value> {
         stores.push(json!({ "store": record.id.0, "version": version, "cores": cores }));
     }
     Ok(stores.into())
-}
-
-/// How long each rate of an open loop lasts.
-fn step_length(arguments: &BenchOptions) -> Duration {
-    arguments.duration / u32::try_from(arguments.rate.len().max(1)).unwrap_or(u32::MAX)
-}
-
-/// The rates that a run with several rates has reached.
-fn steps(arguments: &BenchOptions, outcome: &Outcome) -> Vec<Step> {
-    let length = step_length(arguments);
-    (0..)
-        .zip(arguments.rate.iter().zip(&outcome.missed))
-        .map(|(place, (&rate, &missed))| Step {
-            rate,
-            start: length * place,
-            end: length * (place + 1),
-            missed,
-        })
-        .filter(|step| arguments.rate.len() > 1 && step.start < outcome.elapsed)
-        .collect()
 }

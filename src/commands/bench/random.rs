@@ -1,7 +1,10 @@
 //! The random numbers of the workloads.
 //!
 //! Source of the zipfian numbers: Gray et al., "Quickly Generating Billion-Record Synthetic
-//! Databases" (SIGMOD 1994).
+//! Databases" (SIGMOD 1994). Source of those for any exponent: Hörmann and Derflinger,
+//! "Rejection-inversion to generate variates from monotone discrete distributions" (TOMACS 1996).
+
+use super::{real, whole};
 
 /// The zipfian constant, as in YCSB.
 const THETA: f64 = 0.99;
@@ -42,7 +45,7 @@ impl Random {
 
     /// A fraction in `[0, 1)`.
     #[expect(clippy::cast_precision_loss, reason = "53 bits are exact")]
-    fn fraction(&mut self) -> f64 {
+    pub(super) fn fraction(&mut self) -> f64 {
         (self.next() >> 11) as f64 / (1_u64 << 53) as f64
     }
 }
@@ -85,9 +88,64 @@ impl Zipfian {
     }
 }
 
+/// Numbers from 0, each `n` with a probability in exact proportion to `(n + 1)^-exponent`.
+pub(super) struct Zipf {
+    items: f64,
+    exponent: f64,
+    /// The areas under the curve between which a draw falls.
+    from: f64,
+    to: f64,
+}
+
+impl Zipf {
+    pub(super) fn new(items: u64, exponent: f64) -> Self {
+        let zipf = Self { items: real(items), exponent, from: 0.0, to: 0.0 };
+        Self { from: zipf.area(1.5) - 1.0, to: zipf.area(zipf.items + 0.5), ..zipf }
+    }
+
+    /// More than nine of ten tries are accepted, whatever the exponent.
+    pub(super) fn next(&self, random: &mut Random) -> u64 {
+        loop {
+            let area = self.from + random.fraction() * (self.to - self.from);
+            let place = self.place(area);
+            let rank = place.round().clamp(1.0, self.items);
+            if place >= rank || area >= self.area(rank + 0.5) - rank.powf(-self.exponent) {
+                return whole(rank) - 1;
+            }
+        }
+    }
+
+    /// The integral of `x^-exponent` from 1 to `place`.
+    fn area(&self, place: f64) -> f64 {
+        let power = 1.0 - self.exponent;
+        if power == 0.0 { place.ln() } else { (power * place.ln()).exp_m1() / power }
+    }
+
+    /// The inverse of [`Self::area`].
+    fn place(&self, area: f64) -> f64 {
+        let power = 1.0 - self.exponent;
+        if power == 0.0 { area.exp() } else { ((power * area).max(-1.0).ln_1p() / power).exp() }
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn every_rank_has_its_share_for_any_exponent() {
+        for exponent in [0.0, 0.02, 0.74, 1.0, 1.21, 3.0, 100.0] {
+            let (zipf, mut random, mut counts) = (Zipf::new(6, exponent), Random(1), [0.0; 6]);
+            for _ in 0..100_000 {
+                counts[usize::try_from(zipf.next(&mut random)).unwrap()] += 1e-5;
+            }
+            let weights = [1, 2, 3, 4, 5, 6].map(|rank| real(rank).powf(-exponent));
+            for (share, weight) in counts.iter().zip(weights) {
+                let expected = weight / weights.iter().sum::<f64>();
+                assert!((share - expected).abs() < 0.005, "{exponent}: {counts:?}");
+            }
+        }
+    }
 
     #[test]
     fn zeta_is_the_sum_over_all_ranks() {

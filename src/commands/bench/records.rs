@@ -1,14 +1,13 @@
 //! Tells the records that a run creates from those that the cluster had before.
 
 use super::Interface;
-use super::workload::{key, record_of};
+use super::keys::Keys;
+use super::plan::Plan;
 use pinion_client::{At, Cluster, Error, Scan, TxnScan};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashMap;
 use std::sync::Arc;
 
-/// The key of every record is in this range.
-pub(super) const KEYS: (&[u8], &[u8]) = (b"user0", b"userg");
 /// Keys in one page of a raw scan.
 const RAW_PAGE_KEYS: usize = 16_384;
 /// Pairs in one page of a transactional scan, which also returns the values.
@@ -25,26 +24,30 @@ pub(super) struct Records {
 impl Records {
     /// Lists the records that the cluster has. The scan covers all of them, not only the first
     /// `--records`, because inserts go beyond that number.
-    pub(super) async fn find(
-        cluster: &Cluster,
-        interface: Interface,
-        notes_writes: bool,
-    ) -> Result<Self, Error> {
+    pub(super) async fn find(cluster: &Cluster, plan: &Plan) -> Result<Self, Error> {
         let mut existing = RecordSet::default();
-        let mut next = Some(KEYS.0.to_vec());
+        let mut next = Some(plan.keys.range().0);
         while let Some(start) = next {
-            next = match interface {
-                Interface::Raw => scan_raw(cluster, start, &mut existing).await?,
-                Interface::Txn => scan_txn(cluster, start, &mut existing).await?,
+            next = match plan.interface {
+                Interface::Raw => scan_raw(cluster, &plan.keys, start, &mut existing).await?,
+                Interface::Txn => scan_txn(cluster, &plan.keys, start, &mut existing).await?,
             };
         }
-        Ok(Self { existing: Arc::new(existing), written: notes_writes.then(RecordSet::default) })
+        Ok(Self {
+            existing: Arc::new(existing),
+            written: (!plan.options.keep).then(RecordSet::default),
+        })
     }
 
     /// The same existing records, for a thread that notes its own writes.
     pub(super) fn for_thread(&self) -> Self {
         let written = self.written.is_some().then(RecordSet::default);
         Self { existing: self.existing.clone(), written }
+    }
+
+    /// Takes the writes that were noted so far.
+    pub(super) fn take_writes(&mut self) -> Self {
+        std::mem::replace(self, self.for_thread())
     }
 
     /// Adds the writes that a thread has noted.
@@ -90,12 +93,12 @@ impl Records {
 /// The bytes of a record's value, if the record exists.
 pub(super) async fn value_size(
     cluster: &Cluster,
-    interface: Interface,
+    plan: &Plan,
     record: u64,
 ) -> Result<Option<u64>, Error> {
-    let value = match interface {
-        Interface::Raw => cluster.get(ColumnFamily::Default, &key(record)).await?,
-        Interface::Txn => cluster.snapshot(At::Now).await?.get(&key(record)).await?,
+    let value = match plan.interface {
+        Interface::Raw => cluster.get(ColumnFamily::Default, &plan.keys.key(record)).await?,
+        Interface::Txn => cluster.snapshot(At::Now).await?.get(&plan.keys.key(record)).await?,
     };
     Ok(value.map(|value| value.len() as u64))
 }
@@ -103,25 +106,30 @@ pub(super) async fn value_size(
 /// Adds one page of records to `found`, and returns the start of the next page.
 async fn scan_raw(
     cluster: &Cluster,
+    keys: &Keys,
     start: Vec<u8>,
     found: &mut RecordSet,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let end = KEYS.1.to_vec();
+    let end = keys.range().1;
     let scan = Scan { start, end, limit: RAW_PAGE_KEYS, keys_only: true, ..Scan::default() };
     let page = cluster.scan(scan).await?;
-    page.pairs.iter().filter_map(|(key, _)| record_of(key)).for_each(|record| found.insert(record));
+    page.pairs
+        .iter()
+        .filter_map(|(key, _)| keys.record_of(key))
+        .for_each(|record| found.insert(record));
     Ok(page.resume)
 }
 
 /// As [`scan_raw`]. Each page has a new snapshot, so that a long scan does not become too old.
 async fn scan_txn(
     cluster: &Cluster,
+    keys: &Keys,
     start: Vec<u8>,
     found: &mut RecordSet,
 ) -> Result<Option<Vec<u8>>, Error> {
-    let scan = TxnScan { start, end: KEYS.1.to_vec(), limit: TXN_PAGE_PAIRS };
+    let scan = TxnScan { start, end: keys.range().1, limit: TXN_PAGE_PAIRS };
     let pairs = cluster.snapshot(At::Now).await?.scan(scan).await?;
-    pairs.iter().filter_map(|(key, _)| record_of(key)).for_each(|record| found.insert(record));
+    pairs.iter().filter_map(|(key, _)| keys.record_of(key)).for_each(|record| found.insert(record));
     Ok(pairs.get(TXN_PAGE_PAIRS - 1).map(|(last, _)| [last, &[0][..]].concat()))
 }
 

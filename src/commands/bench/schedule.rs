@@ -13,7 +13,7 @@ use std::time::Duration;
 pub(super) const LATE_MAX: Duration = Duration::from_millis(500);
 /// How long the backlog of the last rate is still sent, from the first answer after the run's end.
 /// A store that paused across the end thus pays for the calls that it held up.
-const CATCH_UP_MAX: Duration = Duration::from_millis(250);
+pub(super) const CATCH_UP_MAX: Duration = Duration::from_millis(250);
 
 /// Planned times: at one rate, or at several, one after the other.
 pub(super) struct Schedule {
@@ -33,7 +33,7 @@ struct Part {
     share: Share,
     /// The calls of this thread.
     calls: u64,
-    /// Calls that workers have taken.
+    /// Calls that were taken.
     taken: u64,
 }
 
@@ -82,7 +82,7 @@ impl Schedule {
     }
 
     /// Takes the next call and returns when it is due; `None` at the run's end. `has_failed` says
-    /// that the worker's last call failed: catching up could then take another timeout.
+    /// that the last call failed: catching up could then take another timeout.
     pub(super) fn take(&mut self, now: Duration, has_failed: bool) -> Option<Duration> {
         loop {
             let is_last = self.current + 1 == self.parts.len();

@@ -1,13 +1,14 @@
 //! `--through-store`: the calls of a client that knows no regions.
 
-use super::records::KEYS;
-use super::transaction::{Mode, Step, with_balance};
-use super::workload::key;
+use super::call::Mode;
+use super::request::Request;
+use super::transaction::{scan, with_balance};
 use crate::cli::bench::BenchOptions;
 use crate::commands::connection::resolve;
 use anyhow::anyhow;
-use pinion_client::{Error, Operation, Refusal, ThinClient, ThinTransaction, TxnScan};
+use pinion_client::{Error, Operation, Refusal, ThinClient, ThinTransaction};
 use pinion_runtime::{now, sleep};
+use std::cell::Cell;
 
 /// A connection to the first store of `--connect`, if the run is to go through it.
 pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<ThinClient>> {
@@ -28,12 +29,18 @@ pub(super) async fn connect(arguments: &BenchOptions) -> anyhow::Result<Option<T
 
 /// Lets the store run steps as one transaction, again while others are in its way. Returns how
 /// many keys were not there.
-pub(super) async fn run(client: &ThinClient, steps: &[Step], mode: Mode) -> Result<u64, Error> {
+pub(super) async fn run(
+    client: &ThinClient,
+    steps: &[Request],
+    mode: &Mode,
+    tries: &Cell<u64>,
+) -> Result<u64, Error> {
     let deadline = now() + mode.timeout;
     let begin = || client.begin_with(|options| options.is_serializable = mode.is_serializable);
     let mut transaction = begin()?;
     loop {
-        match try_once(&transaction, steps).await {
+        tries.update(|tries| tries + 1);
+        match try_once(&transaction, steps, mode).await {
             outcome if now() >= deadline => return outcome,
             Err(error) if error.is_retryable() => transaction.restart(),
             Err(Error::Refused(Refusal::ServerBusy { retry_after })) => {
@@ -45,21 +52,26 @@ pub(super) async fn run(client: &ThinClient, steps: &[Step], mode: Mode) -> Resu
     }
 }
 
-async fn try_once(transaction: &ThinTransaction<'_>, steps: &[Step]) -> Result<u64, Error> {
+async fn try_once(
+    transaction: &ThinTransaction<'_>,
+    steps: &[Request],
+    mode: &Mode,
+) -> Result<u64, Error> {
     let mut not_found = 0;
     for step in steps {
         match step {
-            Step::Read(record) => {
-                not_found += u64::from(transaction.get([&key(*record)]).await? == [None]);
+            Request::Read(key) => not_found += u64::from(transaction.get([key]).await? == [None]),
+            Request::Scan(key, limit) => _ = transaction.scan(scan(key, *limit, mode)).await?,
+            Request::Update(key, value) | Request::Insert(key, value) => {
+                transaction.put(key, value.bytes());
             }
-            Step::Scan(record, limit) => {
-                let start = key(*record).to_vec();
-                transaction.scan(TxnScan { start, end: KEYS.1.to_vec(), limit: *limit }).await?;
+            Request::ReadModifyWrite(key, value) => {
+                not_found += u64::from(transaction.get([key]).await? == [None]);
+                transaction.put(key, value.bytes());
             }
-            Step::Write(record, value) => transaction.put(&key(*record), value.bytes()),
-            Step::Add(record) => transaction.compute(&key(*record), Operation::add(1)),
-            Step::Transfer(from, to) => {
-                let (from, to) = (&key(*from), &key(*to));
+            Request::Add(key) => transaction.compute(key, Operation::add(1)),
+            Request::Delete(_) | Request::Timestamp => unreachable!("it is refused before"),
+            Request::Transfer(from, to) => {
                 let [Some(source), Some(target)] = transaction.get([from, to]).await? else {
                     not_found += 1;
                     continue;

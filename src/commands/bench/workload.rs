@@ -1,25 +1,23 @@
-//! Which operations a workload consists of: YCSB's core workloads.
+//! Draws the operations of a workload from its [`Shape`].
 //!
 //! Source: Cooper et al., "Benchmarking Cloud Serving Systems with YCSB" (SoCC 2010).
 
-use super::random::{Random, Zipfian, mix, unmix};
+use super::achieved::Ranks;
+use super::keys::Keys;
+use super::plan::Plan;
+use super::random::{Random, Zipf, Zipfian, mix};
 use super::records::Records;
+use super::request::{Request, Value, Values};
+use super::shape::{Choice, Kind, Shape};
 use super::share::Share;
-use crate::cli::bench::{BenchOptions, Distribution, Workload};
+use super::{length, real, whole};
 use std::collections::BTreeSet;
 use std::fmt;
-use std::ops::Range;
-use std::rc::Rc;
+use std::time::Duration;
 
-/// Pairs of the longest scan, as in YCSB.
-const SCAN_MAX: u64 = 100;
 /// YCSB draws a zipfian rank among so many items, whatever the number of records, and hashes it to
 /// a record. The first rank gets 3.8 % of the draws.
 const SCRAMBLED_ITEMS: u64 = 10_000_000_000;
-/// One part in so many of the records is hot, and all operations but one in so many choose there.
-const HOT_PARTS: u64 = 5;
-/// Bytes that values are cut from: far more than any compressor looks back over.
-const POOL_BYTES: usize = 1 << 20;
 /// The bit that tells the records of counters from the others, whose values are no numbers.
 const COUNTERS: u64 = 1 << 63;
 
@@ -29,6 +27,7 @@ pub(super) enum Action {
     Read(u64),
     Update(u64),
     Insert(u64),
+    Delete(u64),
     Scan(u64, usize),
     ReadModifyWrite(u64),
     Transfer(u64, u64),
@@ -42,6 +41,7 @@ impl fmt::Display for Action {
             Self::Read(record) => write!(f, "read {record}"),
             Self::Update(record) => write!(f, "update {record}"),
             Self::Insert(record) => write!(f, "insert {record}"),
+            Self::Delete(record) => write!(f, "delete {record}"),
             Self::Scan(record, limit) => write!(f, "scan {record} {limit}"),
             Self::ReadModifyWrite(record) => write!(f, "read-modify-write {record}"),
             Self::Transfer(from, to) => write!(f, "transfer {from} {to}"),
@@ -51,36 +51,24 @@ impl fmt::Display for Action {
     }
 }
 
-/// A value of a [`Generator`].
-#[derive(Clone)]
-pub(super) struct Value {
-    pool: Rc<[u8]>,
-    place: Range<usize>,
-}
-
-impl Value {
-    pub(super) fn bytes(&self) -> &[u8] {
-        &self.pool[self.place.clone()]
-    }
-}
-
 /// A source of operations, the same for the same seed.
 ///
 /// Each thread has one. It numbers its inserts as if it were alone, and [`Self::record`] turns
 /// these numbers into records that no other thread inserts.
 pub(super) struct Generator {
-    workload: Workload,
-    distribution: Distribution,
+    shape: Shape,
+    keys: Keys,
     across: bool,
     /// The number of records at the start. Inserts do not change it, so the same records stay
     /// popular.
     records: u64,
     share: Share,
     /// The end of this thread's records in a load.
-    load_end: u64,
+    load_end: Option<u64>,
     /// The next insert takes the first absent record from this one on.
     next_insert: u64,
-    /// The first record of each call with inserts that is not answered yet, in workload D.
+    /// The first record of each call with inserts that is not answered yet, if the latest
+    /// records are preferred.
     unanswered: BTreeSet<u64>,
     /// The first insert of the call that is being put together.
     first_in_call: Option<u64>,
@@ -90,86 +78,93 @@ pub(super) struct Generator {
     /// Whether an update may create its record, because the run did not load the records.
     updates_create: bool,
     zipfian: Zipfian,
+    zipf: Zipf,
+    /// The choices that `Choice::Sequential` has made.
+    sequence: u64,
+    /// The ranks that `Choice::Zipf` has drawn.
+    pub(super) ranks: Ranks,
     random: Random,
-    pool: Rc<[u8]>,
-    value_size: usize,
+    values: Values,
 }
 
 impl Generator {
-    pub(super) fn new(arguments: &BenchOptions, known: Records, share: Share) -> Self {
-        let mut random = Random(share.seed(arguments.seed));
-        let value_size = usize::try_from(arguments.value_size).unwrap_or(usize::MAX).min(1 << 30);
-        let pool =
-            (0..=(POOL_BYTES + value_size) / 8).flat_map(|_| random.next().to_le_bytes()).collect();
+    pub(super) fn new(plan: &Plan, known: Records, share: Share) -> Self {
+        let Plan { options, shape, .. } = plan;
+        let records = options.records;
+        let mut random = Random(share.seed(options.seed));
+        let largest = shape.value_size.max().max(plan.largest.value.0);
         // A contiguous range keeps the thread's bitmap of written records dense.
-        let to_load = match arguments.workload {
-            Workload::Load => share.range(known.next_absent(0)..arguments.records),
-            _ => arguments.records..arguments.records,
-        };
-        let reads_latest = arguments.workload == Workload::D;
+        let to_load = plan.is_load().then(|| share.range(known.next_absent(0)..records));
         Self {
-            workload: arguments.workload,
-            distribution: arguments.distribution,
-            across: arguments.across,
-            records: arguments.records,
+            shape: shape.clone(),
+            keys: plan.keys.clone(),
+            across: options.across,
+            records,
             share,
-            load_end: to_load.end,
-            next_insert: to_load.start,
+            load_end: to_load.as_ref().map(|range| range.end),
+            next_insert: to_load.map_or(records, |range| range.start),
             unanswered: BTreeSet::new(),
             first_in_call: None,
-            answered: arguments.records,
-            updates_create: arguments.no_load
-                && (known.existing_below(arguments.records).count() as u64) < arguments.records,
+            answered: records,
+            updates_create: options.no_load
+                && (known.existing_below(records).count() as u64) < records,
             known,
-            zipfian: Zipfian::new(if reads_latest { arguments.records } else { SCRAMBLED_ITEMS }),
+            zipfian: Zipfian::new(if shape.prefers_latest { records } else { SCRAMBLED_ITEMS }),
+            zipf: Zipf::new(records, if let Choice::Zipf(it) = shape.choice { it } else { 0.0 }),
+            sequence: 0,
+            ranks: Ranks::default(),
+            values: Values::new(largest, shape.compressibility, &mut random),
             random,
-            pool,
-            value_size,
         }
     }
 
     /// The next operation; `None` when a load has no record left.
     pub(super) fn next(&mut self) -> Option<Action> {
-        let percent = self.random.below(100);
-        Some(match self.workload {
-            Workload::A | Workload::F if percent < 50 => Action::Read(self.choose()),
-            Workload::B if percent < 95 => Action::Read(self.choose()),
-            Workload::A | Workload::B | Workload::Put => Action::Update(self.choose_to_write()),
-            Workload::C | Workload::Get => Action::Read(self.choose()),
-            Workload::D if percent < 95 => Action::Read(self.choose_latest()),
-            Workload::E if percent < 95 => self.scan(),
-            Workload::Scan => self.scan(),
-            Workload::D | Workload::E => Action::Insert(self.insert()),
-            Workload::F | Workload::Rmw => Action::ReadModifyWrite(self.choose_to_write()),
-            Workload::Timestamp => Action::Timestamp,
-            Workload::Add => {
+        Some(match self.shape.kind_at(self.random.fraction()) {
+            Kind::Read => Action::Read(self.choose()),
+            Kind::Update => Action::Update(self.choose_to_write()),
+            Kind::Delete => Action::Delete(self.choose()),
+            Kind::ReadModifyWrite => Action::ReadModifyWrite(self.choose_to_write()),
+            Kind::Scan => {
+                let pairs = length(self.shape.scan_length.draw(&mut self.random));
+                Action::Scan(self.choose(), pairs)
+            }
+            Kind::Insert => {
+                if let Some(end) = self.load_end {
+                    self.next_insert = self.known.next_absent(self.next_insert);
+                    if self.next_insert >= end {
+                        return None;
+                    }
+                }
+                Action::Insert(self.insert())
+            }
+            Kind::Transfer => self.transfer(),
+            Kind::Timestamp => Action::Timestamp,
+            Kind::Add => {
                 let counter = self.choose() ^ COUNTERS;
                 self.known.note_write(counter);
                 Action::Add(counter)
             }
-            Workload::Transfer if self.across => {
-                let (from, mut to) = (self.choose(), self.choose());
-                // With few records, all keys may be in one half.
-                for _ in 0..self.records {
-                    if is_in_upper_half(to) != is_in_upper_half(from) {
-                        break;
-                    }
-                    to = (to + 1) % self.records;
-                }
-                self.transfer(from, to)
-            }
-            Workload::Transfer => {
-                let (from, to) = (self.choose(), self.choose());
-                self.transfer(from, to)
-            }
-            Workload::Load => {
-                self.next_insert = self.known.next_absent(self.next_insert);
-                if self.next_insert >= self.load_end {
-                    return None;
-                }
-                Action::Insert(self.insert())
-            }
+            Kind::Batch => unreachable!("no mix has it"),
         })
+    }
+
+    /// Gives an operation its keys and its value.
+    pub(super) fn request(&mut self, action: Action) -> Request {
+        let key = |record| self.keys.key(record);
+        match action {
+            Action::Read(record) => Request::Read(key(record)),
+            Action::Update(record) => Request::Update(key(record), self.drawn_value()),
+            Action::Insert(record) => Request::Insert(key(record), self.drawn_value()),
+            Action::Delete(record) => Request::Delete(key(record)),
+            Action::Scan(record, pairs) => Request::Scan(key(record), pairs),
+            Action::ReadModifyWrite(record) => {
+                Request::ReadModifyWrite(key(record), self.drawn_value())
+            }
+            Action::Transfer(from, to) => Request::Transfer(key(from), key(to)),
+            Action::Timestamp => Request::Timestamp,
+            Action::Add(record) => Request::Add(key(record)),
+        }
     }
 
     /// Ends the operations of one call. If later reads depend on its inserts, returns the record
@@ -189,32 +184,30 @@ impl Generator {
 
     /// Returns the records, with the writes of this generator noted.
     pub(super) fn take_records(&mut self) -> Records {
-        std::mem::take(&mut self.known)
+        self.known.take_writes()
     }
 
-    /// A value, different each time.
-    pub(super) fn value(&mut self) -> &[u8] {
-        let place = self.value_place();
-        &self.pool[place]
+    /// A value, different each time. With a `ttl` of zero it lives for ever.
+    pub(super) fn value(&mut self, bytes: u64, ttl: Duration) -> Value {
+        self.values.next(bytes, ttl, &mut self.random)
     }
 
-    /// The same without a copy, for a transaction that may need it again.
-    pub(super) fn kept_value(&mut self) -> Value {
-        Value { place: self.value_place(), pool: self.pool.clone() }
+    fn drawn_value(&mut self) -> Value {
+        let bytes = self.shape.value_size.draw(&mut self.random);
+        let ttl = Duration::from_millis(self.shape.ttl_ms.draw(&mut self.random));
+        self.value(bytes, ttl)
     }
 
-    fn value_place(&mut self) -> Range<usize> {
-        let start = usize::try_from(self.random.below(POOL_BYTES as u64)).unwrap_or(0);
-        start..start + self.value_size
-    }
-
-    fn transfer(&self, from: u64, to: u64) -> Action {
+    fn transfer(&mut self) -> Action {
+        let (from, mut to) = (self.choose(), self.choose());
+        // With few records, all keys may be in one half.
+        for _ in 0..self.records {
+            if !self.across || is_in_upper_half(to) != is_in_upper_half(from) {
+                break;
+            }
+            to = (to + 1) % self.records;
+        }
         Action::Transfer(from, if from == to { (to + 1) % self.records } else { to })
-    }
-
-    fn scan(&mut self) -> Action {
-        let length = 1 + self.random.below(SCAN_MAX);
-        Action::Scan(self.choose(), usize::try_from(length).unwrap_or(1))
     }
 
     fn insert(&mut self) -> u64 {
@@ -223,7 +216,7 @@ impl Generator {
             number += 1;
         }
         self.next_insert = number.saturating_add(1);
-        if self.workload == Workload::D {
+        if self.shape.prefers_latest {
             self.first_in_call.get_or_insert(number);
         }
         let record = self.record(number);
@@ -245,50 +238,35 @@ impl Generator {
         record
     }
 
+    /// Draws a rank, which counts from the first record or back from the latest one.
     fn choose(&mut self) -> u64 {
-        match self.distribution {
-            Distribution::Uniform => self.random.below(self.records),
-            Distribution::Hotspot => self.choose_hot(),
+        let rank = match self.shape.choice {
+            Choice::Uniform => self.random.below(self.answered),
+            Choice::Zipfian if self.shape.prefers_latest => self.zipfian.next(&mut self.random),
             // Scattered, so that the most popular records are not neighbours.
-            Distribution::Zipfian => mix(self.zipfian.next(&mut self.random)) % self.records,
-        }
-    }
-
-    /// Mostly one of the first fifth.
-    fn choose_hot(&mut self) -> u64 {
-        let hot = (self.records / HOT_PARTS).max(1);
-        match self.random.below(HOT_PARTS) {
-            0 if hot < self.records => hot + self.random.below(self.records - hot),
-            _ => self.random.below(hot),
-        }
-    }
-
-    /// The newest records most often.
-    fn choose_latest(&mut self) -> u64 {
-        let age = match self.distribution {
-            Distribution::Uniform => self.random.below(self.answered),
-            Distribution::Hotspot => self.choose_hot(),
-            Distribution::Zipfian => self.zipfian.next(&mut self.random),
+            Choice::Zipfian => mix(self.zipfian.next(&mut self.random)) % self.records,
+            Choice::Zipf(_) => self.ranks.note(self.zipf.next(&mut self.random)),
+            Choice::Hotspot { records, operations } => {
+                let hot = whole(real(self.records) * records).max(1);
+                match self.random.fraction() < 1.0 - operations && hot < self.records {
+                    true => hot + self.random.below(self.records - hot),
+                    false => self.random.below(hot),
+                }
+            }
+            Choice::Exponential { mean } => {
+                let share = -(1.0 - self.random.fraction()).ln() * mean;
+                whole(share * real(self.records)) % self.answered
+            }
+            Choice::Sequential => {
+                self.sequence += 1;
+                self.share.item(self.sequence - 1) % self.records
+            }
         };
-        self.record((self.answered - 1).saturating_sub(age))
+        match self.shape.prefers_latest {
+            true => self.record((self.answered - 1).saturating_sub(rank)),
+            false => rank,
+        }
     }
-}
-
-/// The key of a record: neighbours in number are nowhere near in order.
-pub(super) fn key(record: u64) -> [u8; 20] {
-    // `format!` would allocate twice, and shows in the profile of batches.
-    let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
-    let digits = mix(record).to_be_bytes().map(|byte| [digit(byte >> 4), digit(byte & 15)]);
-    let mut key = *b"user0000000000000000";
-    key[4..].copy_from_slice(digits.as_flattened());
-    key
-}
-
-/// The record that has this key, if any.
-pub(super) fn record_of(bytes: &[u8]) -> Option<u64> {
-    let digits = str::from_utf8(bytes.strip_prefix(b"user")?).ok()?;
-    let record = unmix(u64::from_str_radix(digits, 16).ok()?);
-    (key(record) == bytes).then_some(record)
 }
 
 /// Whether a record's key is `user8` or later.
@@ -299,22 +277,18 @@ fn is_in_upper_half(record: u64) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::{Cli, Mode};
-    use clap::Parser;
+    use crate::commands::bench::plan::tests::plan;
 
     fn generator(options: &str) -> Generator {
         generator_of(Share::WHOLE, options)
     }
 
     fn generator_of(share: Share, options: &str) -> Generator {
-        let line = format!("pinion bench raw {options}");
-        let Mode::Bench(arguments) = Cli::parse_from(line.split_whitespace()).mode else {
-            panic!("{line}")
-        };
-        let crate::cli::bench::BenchTarget::Raw(arguments) = arguments.target else {
-            panic!("{line}")
-        };
-        Generator::new(&arguments, Records::default(), share)
+        Generator::new(&plan(&format!("txn {options}")).unwrap(), Records::default(), share)
+    }
+
+    fn key(record: u64) -> Vec<u8> {
+        Keys::Usual.key(record).to_vec()
     }
 
     #[test]
@@ -454,10 +428,10 @@ mod tests {
     #[test]
     fn only_the_key_of_a_record_names_a_record() {
         for record in (0..1000).chain((0..1000).map(mix)) {
-            assert_eq!(record_of(&key(record)), Some(record));
+            assert_eq!(Keys::Usual.record_of(&key(record)), Some(record));
         }
         for other in ["user", "user1", "user+000000000000001", "user000000000000000A", "zebra"] {
-            assert_eq!(record_of(other.as_bytes()), None, "{other}");
+            assert_eq!(Keys::Usual.record_of(other.as_bytes()), None, "{other}");
         }
     }
 

@@ -1,5 +1,7 @@
 //! Benchmarks that meet existing records, signals, overload and large values.
 
+mod files;
+mod rates;
 mod threads;
 
 use crate::process::{PINION, Server, assert_refused, run, scratch, text};

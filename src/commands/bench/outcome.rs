@@ -1,0 +1,185 @@
+//! The counts of a measurement, step by step.
+
+use super::achieved::Achieved;
+use super::bottleneck::{ClientUsage, Usage};
+use super::plan::Plan;
+use super::real;
+use crate::reports::{Latencies, add, histogram};
+use hdrhistogram::Histogram;
+use pinion_client::{Error, Refusal};
+use pinion_runtime::Instant;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// What a measurement came to.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// From the origin of its times to its end.
+    pub(super) elapsed: Duration,
+    /// One for each rate, or else a single one.
+    pub(super) steps: Vec<Tally>,
+    pub(super) achieved: Achieved,
+    pub(super) busy: u64,
+    /// How many calls failed, by kind of error.
+    pub(super) errors: BTreeMap<&'static str, u64>,
+    pub(super) first_error: Option<(Instant, Error)>,
+    /// Why a trace could not be read to its end.
+    pub(super) bad_input: Option<String>,
+    pub(super) is_interrupted: bool,
+}
+
+/// The counts of one step, or of several together. A call counts for the step in which it was due.
+#[derive(Clone, Default)]
+pub(super) struct Tally {
+    pub(super) rate: Option<u64>,
+    pub(super) start: Duration,
+    pub(super) end: Duration,
+    last_answer: Duration,
+    pub(super) operations: u64,
+    pub(super) reads: u64,
+    pub(super) not_found: u64,
+    /// The tries of transactions beyond their first.
+    pub(super) retries: u64,
+    /// Operations that were due and were never sent.
+    pub(super) missed: u64,
+    /// The sum over the threads.
+    pub(super) calls_in_flight_max: u64,
+    /// How long a thread held due calls back, because it had too many in flight.
+    pub(super) held: Duration,
+    /// Nanoseconds from when a call was due until it was sent, in an open loop.
+    pub(super) lateness: Option<Histogram<u64>>,
+    pub(super) latencies: Latencies,
+    pub(super) client: ClientUsage,
+    pub(super) stores: Option<Usage>,
+    /// Whether the step kept the limit of a search.
+    pub(super) is_kept: Option<bool>,
+}
+
+impl Outcome {
+    /// The empty counts of one thread.
+    pub(super) fn new(plan: &Plan) -> Self {
+        let ((count, length), mut rates) = (plan.steps(), plan.options.rate.iter());
+        let length = length.unwrap_or(Duration::MAX);
+        let step = |place| Tally {
+            rate: rates.next().copied(),
+            start: length * place,
+            end: length * (place + 1),
+            lateness: plan.is_open_loop().then(histogram),
+            ..Tally::default()
+        };
+        Self { steps: (0..count).map(step).collect(), ..Self::default() }
+    }
+
+    /// The step that has this time.
+    pub(super) fn step_at(&mut self, time: Duration) -> &mut Tally {
+        let index = self.steps[1..].partition_point(|step| step.start <= time);
+        &mut self.steps[index]
+    }
+
+    /// Adds the counts of another thread.
+    pub(super) fn merge(&mut self, mut thread: Self) {
+        if !self.steps.is_empty() {
+            for (all, part) in self.steps.iter_mut().zip(thread.steps.drain(..)) {
+                all.calls_in_flight_max += part.calls_in_flight_max;
+                all.add(&part);
+            }
+        }
+        self.append(thread);
+    }
+
+    /// Adds a later measurement with the same origin, whose steps follow.
+    pub(super) fn append(&mut self, other: Self) {
+        self.elapsed = self.elapsed.max(other.elapsed);
+        self.steps.extend(other.steps);
+        self.achieved.merge(&other.achieved);
+        self.busy += other.busy;
+        for (kind, count) in other.errors {
+            *self.errors.entry(kind).or_default() += count;
+        }
+        let errors = self.first_error.take().into_iter().chain(other.first_error);
+        self.first_error = errors.min_by_key(|(time, _)| *time);
+        self.bad_input = self.bad_input.take().or(other.bad_input);
+        self.is_interrupted |= other.is_interrupted;
+    }
+
+    /// Gives the steps their latencies, drops those that never began, and moves all times by
+    /// `offset`.
+    pub(super) fn complete(&mut self, offset: Duration, latencies: Vec<Latencies>) {
+        self.steps.retain(|step| step.start < self.elapsed);
+        for (step, latencies) in self.steps.iter_mut().zip(latencies) {
+            step.latencies = latencies;
+            step.start += offset;
+            step.end = step.end.min(self.elapsed) + offset;
+            step.last_answer += offset;
+        }
+        if !self.steps.is_empty() {
+            self.elapsed += offset;
+        }
+    }
+
+    /// All steps together.
+    pub(super) fn whole(&self) -> Tally {
+        let mut whole = self.steps.first().cloned().unwrap_or_default();
+        for step in self.steps.iter().skip(1) {
+            whole.add(step);
+        }
+        whole
+    }
+
+    pub(super) fn error_count(&self) -> u64 {
+        self.errors.values().sum()
+    }
+}
+
+impl Tally {
+    pub(super) fn note_call(&mut self, in_flight: u64, late: Duration, done: Duration) {
+        self.calls_in_flight_max = self.calls_in_flight_max.max(in_flight);
+        self.last_answer = done;
+        if let Some(lateness) = &mut self.lateness {
+            lateness.saturating_record(u64::try_from(late.as_nanos()).unwrap_or(u64::MAX));
+        }
+    }
+
+    /// A step lasts until its last answer, so a backlog that is worked off late lowers its rate.
+    pub(super) fn length(&self) -> Duration {
+        self.end.max(self.last_answer).saturating_sub(self.start)
+    }
+
+    pub(super) fn per_second(&self, count: u64) -> f64 {
+        real(count) / self.length().as_secs_f64().max(f64::EPSILON)
+    }
+
+    fn add(&mut self, other: &Self) {
+        self.end = self.end.max(other.end);
+        self.last_answer = self.last_answer.max(other.last_answer);
+        self.operations += other.operations;
+        self.reads += other.reads;
+        self.not_found += other.not_found;
+        self.retries += other.retries;
+        self.missed = self.missed.saturating_add(other.missed);
+        self.calls_in_flight_max = self.calls_in_flight_max.max(other.calls_in_flight_max);
+        self.held = self.held.max(other.held);
+        if let (Some(all), Some(part)) = (&mut self.lateness, &other.lateness) {
+            all.add(part).expect("both have the same bounds");
+        }
+        for (tag, part) in &other.latencies {
+            add(&mut self.latencies, tag, part);
+        }
+        self.client.add(other.client);
+    }
+}
+
+/// What an error is counted as.
+pub(super) fn error_kind(error: &Error) -> &'static str {
+    match error {
+        Error::Refused(Refusal::ServerBusy { .. }) => "server busy",
+        Error::Refused(Refusal::DiskFull) => "disk full",
+        Error::Refused(_) => "refused",
+        _ if error.is_undetermined() => "outcome unknown",
+        Error::Txn(_) if error.is_retryable() => "transaction conflict",
+        Error::Txn(_) => "transaction refused",
+        Error::TimedOut { .. } => "timed out",
+        Error::Unreachable { .. } => "unreachable",
+        _ => "other",
+    }
+}

@@ -1,0 +1,217 @@
+//! Starts the calls of an open loop or a trace when they are due, each as a task.
+//!
+//! A call takes one of `connections` × `depth` slots. If none is free and the user gave no depth,
+//! it starts without one, within the bounds below. Otherwise it waits, which counts as latency.
+
+use super::call::Call;
+use super::key_order::{KeyOrder, Turn};
+use super::plan::CHOSEN_BATCH_BYTES_MAX;
+use super::schedule::{CATCH_UP_MAX, LATE_MAX, Schedule};
+use super::shape::Kind;
+use super::timer::Timer;
+use super::trace::Replay;
+use super::worker::{Ending, Run};
+use super::{Interface, whole};
+use pinion_runtime::task::after_ready_tasks;
+use pinion_runtime::{Instant, now, sleep, spawn};
+use std::cell::RefCell;
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+/// Raw calls in flight to which a thread grows.
+const CALLS_IN_FLIGHT_MAX: usize = 4096;
+/// The same for transactions, which may all wait for one key and must still end in time.
+const TRANSACTIONS_IN_FLIGHT_MAX: usize = 1024;
+/// Bytes of values in flight to which a thread grows.
+const BYTES_IN_FLIGHT_MAX: u64 = 32 << 20;
+/// So many calls without a slot take the same connection, so that they can share a message.
+const CALLS_TOGETHER: usize = 32;
+/// How long the pacer starts overdue calls before it lets them run.
+const BURST_MAX: Duration = Duration::from_micros(200);
+
+pub(super) struct Pacer {
+    run: Rc<Run>,
+    flight: Rc<RefCell<Flight>>,
+    slots: usize,
+    /// The calls in flight up to which a call needs no slot.
+    calls_max: usize,
+    without_slot: usize,
+    timer: Timer,
+    burst_start: Instant,
+}
+
+/// The calls in flight.
+#[derive(Default)]
+struct Flight {
+    /// The connection of each free slot.
+    free: VecDeque<usize>,
+    calls: usize,
+    bytes: u64,
+    last: Ending,
+    fatal_in_a_row: usize,
+    pacer: Option<Waker>,
+}
+
+impl Pacer {
+    pub(super) fn new(run: &Rc<Run>) -> Self {
+        let free: VecDeque<_> =
+            (0..run.plan.options.depth).flat_map(|_| 0..run.connections.len()).collect();
+        Self {
+            run: run.clone(),
+            slots: free.len(),
+            flight: Rc::new(RefCell::new(Flight { free, ..Flight::default() })),
+            calls_max: match run.plan.interface {
+                _ if !run.plan.grows() => 0,
+                Interface::Raw => CALLS_IN_FLIGHT_MAX,
+                Interface::Txn => TRANSACTIONS_IN_FLIGHT_MAX,
+            },
+            without_slot: 0,
+            timer: Timer::new(),
+            burst_start: now(),
+        }
+    }
+
+    /// Makes the workload's calls at the times of a schedule.
+    pub(super) async fn follow(mut self, schedule: &mut Schedule) {
+        let run = self.run.clone();
+        let pairs = whole(run.plan.shape.scan_length.mean());
+        while let Some((asked, time)) = self.room().await {
+            let has_failed = self.flight.borrow().last != Ending::Answered;
+            let Some(due) = schedule.take(time.since(run.start), has_failed) else { break };
+            let planned = run.start + due;
+            self.wait(planned, asked, time).await;
+            let Some(call) = run.draw(planned) else { break };
+            let values = if call.kind == Kind::Scan { pairs } else { call.operations };
+            self.start(call, planned, values.saturating_mul(run.plan.options.value_size), None);
+        }
+        self.until(|flight| flight.calls == 0).await;
+        // The throughput of a low rate would be too high without the time after its last call.
+        if let Some(end) = run.end.filter(|_| schedule.missed(Duration::MAX).last() == Some(0)) {
+            sleep(end.since(now())).await;
+        }
+    }
+
+    /// Makes the calls of a trace, or loads its keys.
+    pub(super) async fn replay(mut self, mut replay: Replay) {
+        let (run, order) = (self.run.clone(), Rc::<KeyOrder>::default());
+        let is_paced = run.plan.is_open_loop();
+        let deadline = run.end.map(|end| if is_paced { end + CATCH_UP_MAX } else { end });
+        let mut entries = Vec::new();
+        while let Some((asked, time)) = self.room().await {
+            if deadline.is_some_and(|deadline| time >= deadline) {
+                break;
+            }
+            let mut bytes = 0;
+            while entries.len() < run.plan.options.batch && bytes < CHOSEN_BATCH_BYTES_MAX {
+                let Some(entry) = replay.next(deadline).await else { break };
+                bytes += entry.bytes();
+                entries.push(entry);
+            }
+            let Some(first) = entries.first() else { break };
+            let planned = if is_paced { run.start + first.time } else { run.start.max(now()) };
+            self.wait(planned, asked, now()).await;
+            let turn = order.enter(first.hash, !matches!(first.kind, Kind::Read | Kind::Scan));
+            let requests = entries.drain(..).map(|it| it.request(&mut run.generator.borrow_mut()));
+            let Some(call) = run.call_of(requests, planned) else { break };
+            self.start(call, planned, bytes, Some(turn));
+        }
+        self.until(|flight| flight.calls == 0).await;
+        let mut outcome = run.outcome.borrow_mut();
+        if is_paced {
+            outcome.steps[0].missed += replay.left();
+        }
+        outcome.bad_input = replay.error;
+    }
+
+    /// Waits until another call may start. Returns when the wait began and ended, or `None` if the
+    /// cluster cannot be reached.
+    async fn room(&self) -> Option<(Instant, Instant)> {
+        let has_room = |flight: &Flight| {
+            !flight.free.is_empty()
+                || flight.calls < self.calls_max && flight.bytes < BYTES_IN_FLIGHT_MAX
+        };
+        let asked = now();
+        let mut time = asked;
+        if !has_room(&self.flight.borrow()) {
+            self.until(has_room).await;
+            time = now();
+        }
+        (self.flight.borrow().fatal_in_a_row < self.slots).then_some((asked, time))
+    }
+
+    async fn until(&self, holds: impl Fn(&Flight) -> bool) {
+        poll_fn(|context| {
+            let mut flight = self.flight.borrow_mut();
+            if holds(&flight) {
+                return Poll::Ready(());
+            }
+            flight.pacer = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+
+    /// Waits until a call is due, which has waited for room from `asked` until `time`.
+    async fn wait(&mut self, planned: Instant, asked: Instant, time: Instant) {
+        if time < planned {
+            self.timer.wait(planned, || self.flight.borrow().calls > 0).await;
+            self.burst_start = now();
+            return;
+        }
+        if asked < time {
+            let begin = self.run.begin;
+            let held = time.since(asked.max(planned).max(begin));
+            self.run.outcome.borrow_mut().step_at(planned.since(begin)).held += held;
+        }
+        if time.since(self.burst_start) > BURST_MAX {
+            after_ready_tasks().await;
+            self.burst_start = now();
+        }
+    }
+
+    fn start(&mut self, call: Call, planned: Instant, bytes: u64, mut turn: Option<Turn>) {
+        let (mut flight, bytes) = (self.flight.borrow_mut(), bytes.min(BYTES_IN_FLIGHT_MAX));
+        flight.calls += 1;
+        flight.bytes += bytes;
+        let slot = flight.free.pop_front();
+        let connection = slot.unwrap_or_else(|| {
+            self.without_slot += 1;
+            self.without_slot / CALLS_TOGETHER % self.run.connections.len()
+        });
+        let (run, flight) = (self.run.clone(), self.flight.clone());
+        drop(spawn(async move {
+            let has_waited = match &mut turn {
+                Some(turn) => turn.wait().await,
+                None => false,
+            };
+            let (sent, last) = (now(), flight.borrow().last);
+            // The calls that wait for one key would outlast the run, or time out one by one.
+            let is_over = last == Ending::Fatal || run.end.is_some_and(|it| sent > it + LATE_MAX);
+            let ending = if run.is_stopped() {
+                last
+            } else if has_waited && is_over {
+                run.outcome.borrow_mut().steps[0].missed += u64::from(run.plan.is_open_loop());
+                last
+            } else {
+                run.make(connection, call, planned, sent).await.1
+            };
+            flight.borrow_mut().end(slot, bytes, ending);
+        }));
+    }
+}
+
+impl Flight {
+    fn end(&mut self, slot: Option<usize>, bytes: u64, ending: Ending) {
+        self.free.extend(slot);
+        self.calls -= 1;
+        self.bytes -= bytes;
+        self.last = ending;
+        self.fatal_in_a_row = if ending == Ending::Fatal { self.fatal_in_a_row + 1 } else { 0 };
+        if let Some(pacer) = self.pacer.take() {
+            pacer.wake();
+        }
+    }
+}

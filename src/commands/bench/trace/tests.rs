@@ -1,0 +1,74 @@
+//! Traces as people have them.
+
+use super::super::plan::tests::{mutations, with_file};
+use std::io::Write as _;
+
+const TWITTER: &str = "1583020800,a,b,5,10,1,set,60\n1583020800,c,1,7,1,gets,0\n\
+                       1583020802,c,1,1,2,incr,0\n1583020802,c,1,0,2,delete,0\n";
+const PLAIN: &str = "# a comment\n0 put a\\x20b 10 1.5\n\n0.25\tGET c\n0.25 scan a 5\n";
+
+fn read(bytes: &[u8], flags: &str) -> Result<Vec<String>, String> {
+    let (plan, _file) = with_file(&format!("raw {flags} --trace"), bytes)?;
+    let mut all = Vec::new();
+    let read = plan.trace.unwrap().read(|it| {
+        let key = it.key.escape_ascii();
+        all.push(format!("{:?} {} '{key}' {} {:?}", it.time, it.kind.name(), it.size, it.ttl));
+        true
+    });
+    read.unwrap();
+    Ok(all)
+}
+
+#[test]
+fn twitters_requests_count_from_the_first_and_are_spread_over_their_second() {
+    let expected = [
+        "0ns update 'a,b  ' 10 60s",
+        "500ms read 'c' 7 0ns",
+        "2s read-modify-write 'c' 1 0ns",
+        "2.5s delete 'c' 0 0ns",
+    ];
+    let mut gzip = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    gzip.write_all(TWITTER.as_bytes()).unwrap();
+    for packed in [gzip.finish().unwrap(), zstd::encode_all(TWITTER.as_bytes(), 1).unwrap()] {
+        assert_eq!(read(&packed, "").unwrap(), expected);
+        assert!(read(&packed[..packed.len() - 3], "").unwrap_err().contains("cut or damaged"));
+    }
+    let saved = format!("\u{feff}timestamp,key\n{TWITTER}").replace('\n', "\r\n");
+    assert_eq!(read(saved.as_bytes(), "").unwrap(), expected);
+    assert_eq!(read(TWITTER.as_bytes(), "--speed 2 --duration 1.1s").unwrap(), expected[..3]);
+}
+
+#[test]
+fn plain_requests_keep_their_times() {
+    let expected =
+        ["0ns update 'p/a b' 10 1.5s", "250ms read 'p/c' 0 0ns", "250ms scan 'p/a' 5 0ns"];
+    assert_eq!(read(PLAIN.as_bytes(), "--key-prefix p/").unwrap(), expected);
+}
+
+#[test]
+fn a_wrong_line_is_named_with_its_cause() {
+    for (text, cause) in [
+        ("5,a,1,1,1,get,0\n5,a,1,1", "cut"),
+        ("5,a,1,1,1,get,0\n5,a,1,1,1,get,", "cut"),
+        ("5,a,1,1,1,get,0\n4,a,1,1,1,get,0", "not sorted"),
+        ("5,a,1,1,1,get,0\n5,a,1,1,1,touch,0", "`touch`"),
+        ("5,a,1,1,1,get,0\n5,a,99999999999,1,1,get,0", "over the limit"),
+        ("0 get a\n1 put a", "needs a size"),
+        ("0 get a\n1 put a 999999999", "over the limit"),
+        ("0 get a\nnan get a", "no number of seconds"),
+        ("\n# nothing", "without a request"),
+    ] {
+        let error = read(text.as_bytes(), "").unwrap_err();
+        assert!(error.starts_with("line 2 of ") && error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn any_text_is_read_or_refused_with_a_line() {
+    for text in mutations(TWITTER).chain(mutations(PLAIN)) {
+        match read(text.as_bytes(), "") {
+            Ok(requests) => assert!(!requests.is_empty(), "{text}"),
+            Err(error) => assert!(error.starts_with("line "), "{text}: {error}"),
+        }
+    }
+}

@@ -1,0 +1,66 @@
+//! The limit of `pinion bench --find-rate`: `[KIND.]FIGURE<TIME`, or several with commas.
+
+use super::condition::{Condition, Test};
+use super::{Latencies, all, micros};
+use std::str::FromStr;
+
+/// Latencies that a rate has to keep.
+#[derive(Clone, Debug)]
+pub(crate) struct Limit {
+    /// The limit as the user wrote it.
+    pub(crate) text: String,
+    /// The conditions under which the limit is not kept.
+    breaches: Vec<Condition>,
+}
+
+impl Limit {
+    /// Whether the latencies keep the limit; `None` if they lack the calls that it names.
+    pub(crate) fn is_kept(&self, latencies: &Latencies) -> Option<bool> {
+        let all = all(latencies);
+        self.breaches.iter().try_fold(true, |is_kept, breach| {
+            let Test::Latency(latency) = &breach.test else { return None };
+            let calls = latency.kind.as_ref().map_or(Some(&all), |kind| latencies.get(kind))?;
+            let nanos = match latency.percentile {
+                Some(percentile) => micros(calls.value_at_percentile(percentile)) * 1000.0,
+                None => calls.mean(),
+            };
+            (!calls.is_empty()).then_some(is_kept && nanos <= breach.limit)
+        })
+    }
+}
+
+impl FromStr for Limit {
+    type Err = &'static str;
+
+    fn from_str(written: &str) -> Result<Self, Self::Err> {
+        let text = written.trim().trim_matches(['\'', '"']);
+        let breach = |part: &str| {
+            let (figure, time) = part.split_once('<')?;
+            let breach: Condition = format!("{figure}>{time}").parse().ok()?;
+            matches!(breach.test, Test::Latency(_)).then_some(breach)
+        };
+        let breaches = text.split(',').map(breach).collect::<Option<_>>().ok_or(
+            "write the latency to keep with < and a unit, in quotes: 'p99<2ms', 'read.mean<300us'",
+        )?;
+        Ok(Self { text: text.to_owned(), breaches })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_limit_is_kept_if_all_of_its_parts_are() {
+        let mut reads = crate::reports::histogram();
+        (1..=100).for_each(|millis| reads.record(millis * 1_000_000).unwrap());
+        let latencies = Latencies::from([("read".to_owned(), reads)]);
+        let is_kept = |text: &str| text.parse::<Limit>().unwrap().is_kept(&latencies);
+        assert_eq!(is_kept("'P50 < 51 ms, read.max<=1s'"), Some(true));
+        assert_eq!(is_kept("p50<51ms,p99<51ms"), Some(false));
+        assert_eq!(is_kept("scan.p50<1s"), None);
+        for wrong in ["", "p99", "p99>2ms", "p99<2", "p99<1,5ms", "p99<5%", "errors<1"] {
+            assert!(wrong.parse::<Limit>().is_err(), "{wrong}");
+        }
+    }
+}

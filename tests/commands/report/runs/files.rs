@@ -1,0 +1,100 @@
+//! Benchmarks whose workload is a file or a trace.
+
+use super::{Stage, first_line};
+use crate::process::{assert_refused, text};
+use std::io::Write as _;
+use std::process::Stdio;
+
+impl Stage {
+    fn write(&self, name: &str, text: &str) {
+        std::fs::write(self.directory.path().join(name), text).unwrap();
+    }
+}
+
+#[test]
+fn the_files_of_ycsb_run_as_they_are() {
+    let Ok(folder) = std::env::var("PINION_YCSB_WORKLOADS") else {
+        return eprintln!("not run: PINION_YCSB_WORKLOADS names no folder with YCSB's workloads");
+    };
+    let stage = Stage::new();
+    for name in ["a", "b", "c", "d", "e", "f", "_template"] {
+        let is_template = name == "_template";
+        let mut bench = stage.command("bench raw --threads 3 --records 50 --workload-file");
+        bench.arg(format!("{folder}/workload{name}"));
+        let done = bench.args(is_template.then_some("--operations=1000")).output().unwrap();
+        assert_refused(&done, 0, &["50 records of 1000 B"]);
+        let printed = first_line(&done);
+        assert!(printed["operations"] == 1000 && printed["not_found"] == 0, "{printed}");
+        assert_eq!(text(&done.stderr).matches("measurementtype").count(), usize::from(is_template));
+    }
+    assert_eq!(stage.pairs("raw").len(), 0);
+}
+
+#[test]
+fn deletes_and_times_to_live_leave_other_keys_alone() {
+    let stage = Stage::new();
+    let mix = "records = 20\nmix = { read = 30, update = 30, delete = 20, scan = 10, insert = 10 }";
+    stage.write("raw.toml", &format!("name = '../<b>'\nttl = '1h'\n{mix}"));
+    stage.write("txn.toml", mix);
+    stage.write("trace", "0.0 delete mine\n0.0 put mine 5 1\n0.0 put other 5\n");
+    for interface in ["raw", "txn"] {
+        stage.json(&format!("bench {interface} --workload load --records 20"));
+        assert_refused(
+            &stage.command(&format!("{interface} put mine 1")).output().unwrap(),
+            0,
+            &[],
+        );
+        let before = stage.pairs(interface);
+        let words = format!("bench {interface} --operations 200 --workload-file {interface}.toml");
+        assert!(stage.json(&words)["latency_us"]["delete"]["calls"].as_u64() > Some(0));
+        assert_eq!(stage.json(&format!("bench {interface} --trace trace"))["operations"], 3);
+        assert_eq!(stage.pairs(interface), before);
+    }
+}
+
+#[test]
+fn the_keys_of_a_workload_expire() {
+    let stage = Stage::new();
+    stage.write("w.toml", "records = 5\nttl = '50ms'\nmix.update = 1");
+    assert_eq!(stage.json("bench raw --workload-file w.toml --operations 3 --keep")["errors"], 0);
+    super::wait(|| stage.pairs("raw").is_empty());
+}
+
+#[test]
+fn a_trace_keeps_the_order_of_each_key_and_finds_what_it_found() {
+    let stage = Stage::new();
+    let round = |number: u32| {
+        let key = number % 3;
+        ["set", "get", "delete", "get"].map(|it| format!("7,k{key},20,9,1,{it},0\n")).concat()
+    };
+    let rounds: String = (0..30).map(round).collect();
+    stage.write("trace", &format!("{rounds}9,hit,3,9,1,get,0\n9,miss,4,0,1,get,0\n"));
+    for (speed, seconds_min) in [("10", 0.25), ("max --threads 2", 0.0)] {
+        let printed = stage.json(&format!("bench raw --trace trace --speed {speed}"));
+        assert!(printed["reads"] == 62 && printed["not_found"] == 31, "{printed}");
+        assert!(printed["seconds"].as_f64() >= Some(seconds_min));
+    }
+}
+
+#[test]
+fn a_pipe_is_replayed_until_its_wrong_line() {
+    let stage = Stage::new();
+    let mut bench = stage.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
+    bench.stdin.take().unwrap().write_all(b"0.1 put a 5000\n0.2 get a\n0.1 get a\n").unwrap();
+    let done = bench.wait_with_output().unwrap();
+    assert_refused(&done, 2, &["line 3 of standard input", "not sorted"]);
+    assert_eq!(first_line(&done)["operations"], 2);
+    assert_eq!(stage.pairs("raw").len(), 0);
+}
+
+#[test]
+fn sizes_over_the_limits_of_the_store_are_refused_before_the_run() {
+    let stage = Stage::new();
+    stage.write("trace", "0 put a 1\n1 put b 9000000\n");
+    stage.write("w.toml", "mix.read = 1\nkey_size = 5000\n");
+    for (words, size) in [("--trace trace", "9000000"), ("--workload-file w.toml", "5000")] {
+        let done = stage.command(&format!("bench raw --keep {words}")).output().unwrap();
+        assert_refused(&done, 2, &["line 2 of", size]);
+    }
+    assert_eq!(stage.pairs("raw").len(), 0);
+}

@@ -1,0 +1,80 @@
+//! Open loops: the figures of each rate, the calls in flight, and the search.
+
+use super::{Stage, first_line};
+use crate::process::{assert_refused, text};
+
+const READS: &str = "bench raw --workload c --records 10 --connections 2";
+
+#[test]
+fn each_rate_has_its_figures_and_the_warm_up_has_none() {
+    let stage = Stage::new();
+    let words = format!("{READS} --no-load --rate 311,733 --duration 400ms --warmup 200ms");
+    let printed = stage.json(&words);
+    assert_eq!(printed["not_found"], printed["operations"]);
+    assert_eq!(printed["reads"], printed["operations"]);
+    assert_eq!(printed["lateness_us"]["calls"], printed["operations"]);
+    assert_eq!([0, 1].map(|step| printed["steps"][step]["rate"].clone()), [311, 733]);
+    assert!(printed["steps"][1]["processor"]["client_busy"].as_f64() > Some(0.0));
+    let plain = text(&stage.command(&format!("{words} --output plain")).output().unwrap().stdout);
+    let rates = plain.lines().filter_map(|line| line.split_whitespace().next()?.parse().ok());
+    assert_eq!(rates.collect::<Vec<u64>>(), [311, 733], "{plain}");
+}
+
+#[test]
+fn calls_in_flight_grow_within_bounds_unless_a_depth_is_given() {
+    let stage = Stage::new();
+    let in_flight = |more: &str| {
+        let printed = stage.json(&format!("{READS} --rate 100000000 --timeout 60s {more}"));
+        printed["calls_in_flight_max"].as_u64().unwrap()
+    };
+    assert_eq!(in_flight("--operations 100 --depth 1"), 2);
+    assert!((3..=4098).contains(&in_flight("--operations 6000")));
+    assert!((3..=34).contains(&in_flight("--operations 500 --value-size 1M --no-load")));
+}
+
+#[test]
+fn a_search_reports_its_probes_and_the_best_of_them() {
+    let stage = Stage::new();
+    let search = |limit: &str| {
+        let words = format!("{READS} --depth 1 --duration 60ms --find-rate {limit}");
+        stage.command(&words).output().unwrap()
+    };
+    let done = search("p50<1s --name found");
+    let printed = first_line(&done);
+    let steps = printed["steps"].as_array().unwrap();
+    let kept = steps.iter().filter(|step| step["keeps_limit"] == true);
+    let best = kept.filter_map(|step| step["rate"].as_u64()).max();
+    assert_eq!((printed["search"]["rate"].as_u64(), done.status.success()), (best, best.is_some()));
+    let reported = stage.json("report found");
+    for (place, step) in steps.iter().enumerate() {
+        assert_eq!(reported["steps"][place]["operations"], step["latency_us"]["calls"]);
+    }
+    assert_refused(&search("p50<1ns"), 1, &["no rate that was tried keeps p50<1ns"]);
+    assert_refused(&search("scan.p50<1s"), 2, &["no calls of the kind"]);
+}
+
+#[test]
+fn transactions_count_their_retries() {
+    let stage = Stage::new();
+    let retries = |more: &str| {
+        let words = format!("bench txn --workload rmw --records 1 --operations 40 {more}");
+        stage.json(&words)["retries"].as_u64().unwrap()
+    };
+    assert_eq!(retries("--connections 1"), 0);
+    assert!(retries("--connections 8") > 0 && retries("--connections 8 --through-store") > 0);
+}
+
+#[test]
+fn clusters_of_runs_start_at_once_with_their_cores() {
+    let stage = Stage::new();
+    let runs = ["a", "b"].map(|name| {
+        let words = format!("{READS} --operations 9 --cores 1 --memory 256M --name {name}");
+        (name, stage.command(&words).env_remove("PINION_CONNECT").spawn().unwrap())
+    });
+    for (name, run) in runs {
+        assert_refused(&run.wait_with_output().unwrap(), 0, &[]);
+        let summary = std::fs::read(stage.directory.path().join(name).join("summary.json"));
+        let summary: serde_json::Value = serde_json::from_slice(&summary.unwrap()).unwrap();
+        assert_eq!(summary["stores"][0]["cores"], 1);
+    }
+}
