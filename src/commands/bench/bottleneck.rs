@@ -119,7 +119,9 @@ pub(super) fn limit(step: &Tally, grows: bool) -> (&'static str, &'static str) {
     let is_closed = step.lateness.is_none();
     let is_behind = is_closed || is_behind(step);
     if !is_behind && step.is_kept != Some(false) {
-        ("none", "The rate was kept.")
+        let crowded =
+            "The rate was kept, but latencies include the client's waits for a processor.";
+        ("none", if waiting >= CROWDED { crowded } else { "The rate was kept." })
     } else if busy >= SATURATED.max(core) {
         ("client", "A thread of the client was always busy: raise --threads.")
     } else if waiting >= CROWDED && busy + waiting >= SATURATED {

@@ -123,8 +123,8 @@ impl Rates {
     fn note(&mut self, rate: u64, is_kept: bool) {
         self.probes += 1;
         if is_kept {
-            // Two passes in a row show that the failure of the larger factor was noise.
-            self.factor = self.factor.saturating_sub(usize::from(self.failures == 0));
+            // The failure of the larger factor may have been noise.
+            self.factor = self.factor.saturating_sub(1);
             (self.best, self.failures) = (Some(rate), 0);
             return;
         }

@@ -121,7 +121,7 @@ impl Trace {
             }
             true
         })?;
-        say(format!("the trace has {} requests in {last:.2?}", trace.requests));
+        eprintln!("the trace has {} requests in {last:.2?}", trace.requests);
         ensure!(
             speed.is_infinite() || last.div_f64(speed) >= options.warmup,
             "the trace ends within --warmup"
