@@ -12,7 +12,7 @@
 //!
 //! | part | modules |
 //! | --- | --- |
-//! | workload | `plan` reads flags and files; `workload` or `trace` gives the requests of a `call` |
+//! | workload | `plan` reads flags and files; `workload` or `trace` gives requests to `call` |
 //! | pacing | `worker` in a closed loop; `pacer`, `schedule` and `timer` in an open one; `search` |
 //! | recording | `meter` for latencies, `outcome` and `achieved` for counts |
 //! | report | `report` and `bottleneck` |

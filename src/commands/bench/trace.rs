@@ -165,7 +165,7 @@ impl Trace {
                 && !std::mem::take(&mut entry.ttl).is_zero()
                 && !std::mem::replace(&mut has_warned, true)
             {
-                say("pinion: transactional keys have no time to live; those of the trace are ignored");
+                say("pinion: transactions ignore the trace's times to live");
             }
             entry.time = entry.time.div_f64(self.speed);
             bytes += entry.memory();

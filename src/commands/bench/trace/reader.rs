@@ -61,7 +61,7 @@ impl Reader {
     pub(super) fn next(&mut self) -> anyhow::Result<Option<Entry>> {
         while let Some(line) = self.lines.read()? {
             let line = line.trim_ascii();
-            let is_blank = line.iter().all(|byte| *byte == b',') || line.starts_with(b"#");
+            let is_blank = line.iter().all(|byte| *byte == b',') || is_comment(line);
             if !(is_blank || self.times.is_none() && has_titles(line)) {
                 return self.parse(line).map(Some).with_context(|| self.place());
             }
@@ -101,6 +101,12 @@ impl Reader {
         let time = time.saturating_sub(first);
         Ok(Entry { time, kind, hash: hasher.finish(), key: full, size, ttl })
     }
+}
+
+/// A row that begins with the error of a spreadsheet, such as `#N/A` or `#REF!`, is no comment.
+fn is_comment(line: &[u8]) -> bool {
+    let first = line.split(|byte| b",\t ".contains(byte)).next().unwrap_or_default();
+    line.starts_with(b"#") && !matches!(first, b"#N/A" | [_, b'A'..=b'Z', .., b'!' | b'?'])
 }
 
 fn has_titles(line: &[u8]) -> bool {

@@ -53,6 +53,7 @@ fn a_wrong_line_is_named_with_its_cause() {
         ("5,a,1,1,1,get,0\n4,a,1,1,1,get,0", "not sorted"),
         ("5,a,1,1,1,get,0\n5,a,1,1,1,touch,0", "`touch`"),
         ("5,a,1,1,1,get,0\n5,a,99999999999,1,1,get,0", "over the limit"),
+        ("5,a,1,1,1,get,0\n#REF!,a,1,1,1,get,0", "no number of seconds"),
         ("0 get a\n1 put a", "needs a size"),
         ("0 get a\n1 put a 999999999", "over the limit"),
         ("0 get a\nnan get a", "no number of seconds"),
