@@ -2,6 +2,7 @@
 
 use super::outcome::Tally;
 use super::real;
+use crate::reports::FAILED;
 use pinion_runtime::{Instant, now, processor_time, sleep, spawn};
 use serde_json::{Value, json};
 use std::cell::RefCell;
@@ -118,7 +119,9 @@ pub(super) fn limit(step: &Tally, grows: bool) -> (&'static str, &'static str) {
     let (core, disk) = step.stores.map_or((0.0, 0.0), |it| (it.busiest_core, it.busiest_disk));
     let is_closed = step.lateness.is_none();
     let is_behind = is_closed || is_behind(step);
-    if !is_behind && step.is_kept != Some(false) {
+    if step.latencies.contains_key(FAILED) {
+        ("stores", "The stores refused calls, or did not answer them in time.")
+    } else if !is_behind && step.is_kept != Some(false) {
         let crowded =
             "The rate was kept, but latencies include the client's waits for a processor.";
         ("none", if waiting >= CROWDED { crowded } else { "The rate was kept." })
@@ -162,6 +165,8 @@ mod tests {
             step.client = ClientUsage { processor, busy, waiting };
             step.stores = Some(Usage { processor, busiest_core, busiest_disk });
             assert_eq!(limit(&step, grows).0, expected);
+            step.latencies.insert(FAILED.to_owned(), crate::reports::histogram());
+            assert_eq!(limit(&step, grows).0, "stores");
         }
     }
 }
