@@ -20,6 +20,7 @@ mod embedded;
 mod exit;
 mod failure;
 mod health;
+mod host;
 mod lines;
 #[cfg(feature = "cli")]
 mod logging;

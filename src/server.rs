@@ -4,6 +4,7 @@
 //! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
 //! - [`preflight`]: whether the machine allows that, and [`listener`]: the cores' ports;
 //! - [`labels`]: tells the cluster where the store stands;
+//! - [`host_thread`]: reports the process, its pauses and its settings to benchmarks;
 //! - [`purger`]: returns freed memory to the operating system;
 //! - [`security`]: the store's certificates, and [`audit_log`]: the record of who did what;
 //! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
@@ -12,6 +13,7 @@
 
 mod audit_log;
 pub(crate) mod data_dir;
+mod host_thread;
 mod labels;
 mod listener;
 mod metrics;

@@ -110,6 +110,12 @@ impl Cluster {
         self.ask_store(store, &admin::StartScrub).await
     }
 
+    /// Asks a store for its counters as text. Their names are not API.
+    #[doc(hidden)]
+    pub async fn store_statistics(&self, store: StoreId) -> Result<String, Error> {
+        self.ask_store(store, &admin::Statistics).await
+    }
+
     pub(crate) async fn ask_store<C: Method<admin::Admin>>(
         &self,
         store: StoreId,

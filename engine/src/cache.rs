@@ -31,6 +31,7 @@ pub(crate) use self::frame::{Frames, Home};
 pub(crate) use self::rows::{Owner, RowKey, Rows};
 
 use self::state::State;
+use crate::disk_times::{DiskTimes, ReadTimer};
 use crate::error::Result;
 use crate::table::{Block, OpenTables};
 use futures_channel::oneshot;
@@ -80,6 +81,7 @@ pub struct BlockCache {
     hits: Cell<u64>,
     misses: Cell<u64>,
     damage: Cell<u64>,
+    pub(crate) read_timer: ReadTimer,
 }
 
 impl BlockCache {
@@ -96,7 +98,14 @@ impl BlockCache {
             hits: Cell::new(0),
             misses: Cell::new(0),
             damage: Cell::new(0),
+            read_timer: ReadTimer::default(),
         })
+    }
+
+    /// An estimate of the reads of tables since the start, without those of compactions.
+    #[doc(hidden)]
+    pub fn disk_times(&self) -> DiskTimes {
+        self.read_timer.times.get()
     }
 
     /// Notes that a table of the core was found to be damaged.

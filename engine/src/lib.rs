@@ -3,6 +3,8 @@
 pub mod batch;
 pub mod cache;
 mod compaction;
+#[doc(hidden)]
+pub mod disk_times;
 mod engine;
 pub mod error;
 pub mod log;

@@ -1,5 +1,6 @@
 //! A store's life: every core starts, core 0 says that the store is ready, a signal stops them.
 
+use super::host_thread::{HostThread, Questions};
 use super::listener::{advertised, listen};
 use super::preflight::Preflight;
 use super::purger::Purger;
@@ -77,6 +78,7 @@ struct CoreKit {
 struct Access {
     places: Places,
     transfers: TransferLimits,
+    host: Questions,
     /// `None` if the store has no status port.
     reporter: Option<Reporter>,
 }
@@ -123,9 +125,11 @@ pub(crate) fn run(
         announce(&ready_line(shard, addresses), addresses, status_address);
     });
     let transfers = plan::transfers(config);
+    let host = HostThread::start(config).context("cannot start a thread")?;
     let access = || Access {
         places: places.clone(),
         transfers: transfers.clone(),
+        host: host.questions(),
         reporter: status.as_ref().map(StatusPort::reporter),
     };
     let mut first = Some((process, stop, announce));
@@ -399,11 +403,12 @@ fn accept(
     shard: &Shard,
     listener: TcpListener,
     addresses: &[SocketAddr],
-    Access { places, transfers, reporter }: Access,
+    Access { places, transfers, host, reporter }: Access,
 ) {
     let addresses = advertised(config, addresses);
     let limits = plan::accept(config, places);
     transfers.attach(shard);
+    host.attach(shard);
     plan::memory(config).attach(shard);
     Gateway::attach(shard, &limits.connection);
     let interval = Duration::from_secs(config.scrub.interval_seconds);

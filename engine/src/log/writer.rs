@@ -4,6 +4,7 @@ use super::format::{BLOCK, GROUP_HEADER, GroupHeader, SegmentHeader, group_bytes
 use super::segments::Durable;
 use super::{Durability, Log, LogConfig};
 use crate::Error;
+use crate::disk_times::{DiskTimes, WriteTimer};
 use pinion_runtime::Instant;
 use pinion_runtime::fs::{self, Buffer, File};
 use std::cell::{Cell, RefCell};
@@ -167,6 +168,7 @@ pub(super) struct Writer {
     fastest: Option<Duration>,
     /// When the last write ended.
     last_written: Instant,
+    timer: WriteTimer,
     /// The task in [`Log::wait_for_gap`], and from when on a gap is of use to it.
     waiting_for_gap: Option<(Instant, Waker)>,
     marker_waits: bool,
@@ -187,6 +189,7 @@ impl Writer {
             told: next_group - 1,
             fastest: None,
             last_written: Instant::default(),
+            timer: WriteTimer::default(),
             waiting_for_gap: None,
             marker_waits: false,
             failed: false,
@@ -387,6 +390,14 @@ impl Log {
         total.checked_div(count).max(waits.map(|group| group.begun.elapsed()))
     }
 
+    /// The writes since the start, and the time in which at least one was in flight.
+    #[doc(hidden)]
+    pub fn disk_times(&self) -> (DiskTimes, Duration) {
+        let writer = self.0.writer.borrow();
+        let oldest = writer.in_flight.iter().find(|group| !group.written);
+        (writer.timer.times, writer.timer.busy(oldest.map(|group| group.begun)))
+    }
+
     /// How long the fastest of the recent writes took. Zero before the first.
     pub fn fastest_write_time(&self) -> Duration {
         self.0.writer.borrow().fastest.unwrap_or_default()
@@ -549,6 +560,7 @@ impl Log {
                     fs::favour_small_io(begun + FAVOURED_FOR);
                 }
                 writer.last_written = begun + took;
+                writer.timer.note(begun, took);
                 let gap = writer.waiting_for_gap.take_if(|(earliest, _)| begun + took >= *earliest);
                 if let Some((_, task)) = gap {
                     task.wake();

@@ -374,11 +374,19 @@ impl Table {
     }
 
     /// Bytes of the file.
-    pub(super) async fn read(&self, section: Section) -> Result<ReadBuffer> {
+    pub(super) fn read(&self, section: Section) -> impl Future<Output = Result<ReadBuffer>> {
+        self.read_for(section, true)
+    }
+
+    /// The same. Only the reads that a call may wait for are timed.
+    pub(super) async fn read_for(&self, section: Section, is_call: bool) -> Result<ReadBuffer> {
         balance::start_if_due(&self.0.cache);
         let file = self.1.file.as_ref();
         let file = file.ok_or_else(|| self.corrupt(0, "the table could not be opened"))?;
-        open::read(file, &self.1.path, section).await.inspect_err(|error| {
+        let begun = if is_call { self.0.cache.read_timer.begin() } else { None };
+        let read = open::read(file, &self.1.path, section).await;
+        self.0.cache.read_timer.end(begun);
+        read.inspect_err(|error| {
             if error.damage().is_some() {
                 self.set_damaged();
             }

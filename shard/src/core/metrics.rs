@@ -9,6 +9,7 @@
 //! takes one, when it has its answer. What calls wait for is in [`waits`].
 
 use crate::core::Shard;
+use crate::core::counters::Counters;
 use crate::core::health::{CoreHealth, Probed, system_leader};
 use crate::core::scrub::ScrubProgress;
 use crate::core::waits::{self, Waits, Watching};
@@ -149,6 +150,7 @@ pub struct Metrics {
     /// Operators that the schedulers of earlier terms have begun on this core.
     pub(crate) earlier_operators: Cell<u64>,
     pub(crate) probed: RefCell<Probed>,
+    pub(super) counters: Counters,
 }
 
 impl Metrics {
@@ -171,6 +173,18 @@ impl Metrics {
             times
         };
         CallKind::ALL.map(of_kind).into()
+    }
+
+    pub(super) fn call_count(&self) -> u64 {
+        self.count.get()
+    }
+
+    /// Each stage's name, with the number and the total time of the sampled waits.
+    pub(super) fn stage_totals(&self) -> impl Iterator<Item = (&'static str, u64, Duration)> {
+        waits::Stage::ALL.into_iter().zip(&self.stages).map(|((_, name), times)| {
+            let count = times.counts.iter().map(Cell::get).sum();
+            (name, count, Duration::from_nanos(times.sum_ns.get()))
+        })
     }
 
     /// When the call came that begins to run now.

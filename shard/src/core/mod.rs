@@ -19,6 +19,7 @@
 //! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
 //! - `shutdown`, `failure`: the end of a core or a peer;
 //! - [`metrics`]: what the core counts of its work; `load`: the load of cores and regions;
+//! - `counters`: the figures that a benchmark reads;
 //! - `scrub`: how far the check of the store's tables is;
 //! - [`health`]: the health of the cluster as this store sees it;
 //! - [`waits`]: what each call waits for, and the log's lines about slow ones;
@@ -30,6 +31,8 @@ pub(crate) mod catch_up;
 pub mod checks;
 mod cluster_ids;
 pub(crate) mod connections;
+#[doc(hidden)]
+pub mod counters;
 mod deferred;
 mod departures;
 mod describe;

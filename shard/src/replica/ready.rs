@@ -82,6 +82,8 @@ impl Peer {
         if work.soft_state.is_some_and(|state| state.role != Role::Leader) {
             self.drop_reads();
             self.forget_compaction();
+        } else if work.soft_state.is_some() {
+            self.roster.elections_won.update(|count| count + 1);
         }
         let (mut append, mut entries) = (write?, start..of_turn.len());
         if append.snapshot.is_some() {

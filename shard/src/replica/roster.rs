@@ -36,6 +36,8 @@ pub(crate) struct Roster {
     lock_queues_bytes: Rc<Cell<usize>>,
     work: RefCell<WorkCounter>,
     has_quorum_reads: Cell<bool>,
+    /// How often a peer has become its region's leader.
+    pub(crate) elections_won: Cell<u64>,
 }
 
 impl Roster {

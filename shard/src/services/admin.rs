@@ -3,7 +3,7 @@
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::cluster::{borders, leader_transfer};
 use crate::core::mailbox::NoAnswer;
-use crate::core::{Shard, health, load};
+use crate::core::{Shard, counters, health, load};
 use crate::region_changes::relocate;
 use crate::services::{maintenance, raw_cursor, tunnel};
 use crate::system::access::AccessRecord;
@@ -90,7 +90,10 @@ impl AdminService for StoreAdmin {
 
     async fn statistics(&self, _: Statistics) -> Result<String, Refusal> {
         let statistics = async |shard: Shard| shard.statistics();
-        self.shard.call(self.port, statistics).await.map_err(NoAnswer::for_read)
+        let mut lines = self.shard.call(self.port, statistics).await.map_err(NoAnswer::for_read)?;
+        lines.extend(counters::lines(&self.shard).await);
+        lines.sort();
+        Ok(lines.join("\n") + "\n")
     }
 
     async fn stores(&self, _: Stores) -> Result<Vec<StoreRecord>, Refusal> {
@@ -272,11 +275,11 @@ impl AdminService for StoreAdmin {
 }
 
 impl Shard {
-    /// The core's statistics as text: one `name value` in each line, sorted by name.
-    fn statistics(&self) -> String {
+    /// The core's statistics as lines of text, each `name value`.
+    fn statistics(&self) -> Vec<String> {
         let engine = &self.0.engine;
         let cache = engine.cache().stats();
-        let mut lines = [
+        vec![
             format!("admission_calls {}", self.0.admission.calls()),
             format!("cache {cache:?}"),
             format!("core {}", self.0.core),
@@ -289,9 +292,7 @@ impl Shard {
             format!("regions_merged {}", self.0.regions.merges.merged.get()),
             format!("merges_rolled_back {}", self.0.regions.merges.rolled_back.get()),
             format!("regions_split {}", self.0.metrics.regions_split.get()),
-        ];
-        lines.sort();
-        lines.join("\n") + "\n"
+        ]
     }
 
     /// All stores of the cluster, in the order of their ids. If the system region cannot be asked,

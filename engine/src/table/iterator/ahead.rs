@@ -53,7 +53,7 @@ impl Ahead {
     /// Reads a piece of the file in place of the one before.
     pub(in crate::table) async fn fill(&mut self, table: &Table, window: Section) -> Result<()> {
         self.window = None;
-        let bytes = table.read(window).await?;
+        let bytes = table.read_for(window, matches!(self.options, ReadOptions::Scan)).await?;
         self.window = Some((window.offset, bytes));
         Ok(())
     }
