@@ -9,8 +9,20 @@ const PARTS: [(&str, &str); 4] = [
     ("{{uplot-style}}", include_str!("assets/uplot/uPlot.min.css")),
     ("{{style}}", include_str!("assets/page.css")),
     ("{{uplot}}", include_str!("assets/uplot/uPlot.iife.min.js")),
-    ("{{script}}", include_str!("assets/page.js")),
+    ("{{script}}", SCRIPT),
 ];
+/// The scripts share one scope. The last one draws the page.
+const SCRIPT: &str = concat!(
+    include_str!("assets/format.js"),
+    include_str!("assets/elements.js"),
+    include_str!("assets/plots.js"),
+    include_str!("assets/settings.js"),
+    include_str!("assets/rates.js"),
+    include_str!("assets/stores.js"),
+    include_str!("assets/run.js"),
+    include_str!("assets/comparison.js"),
+    include_str!("assets/page.js"),
+);
 
 /// A page that shows these runs.
 pub(super) fn page(title: &str, data: &Value) -> String {

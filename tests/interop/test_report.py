@@ -138,6 +138,31 @@ def test_the_plots_show_what_the_summary_says(run_folder, tmp_path):
     assert sum(map(sum, timeline["heat"]["calls"])) == summary["latency_us"]["all"]["calls"]
 
 
+def test_several_rates_begin_with_latency_against_throughput(run_folder, tmp_path):
+    elements, _ = open_page(run_folder / "index.html", tmp_path)
+    assert re.findall("<h2>(.*?)</h2>", elements)[0] == "Latency against throughput"
+    assert "<span>p50</span>" not in elements
+    summary = summary_of(run_folder)
+    medians = [step["latency_us"]["p50"] for step in summary["steps"]]
+    assert columns_of(elements, "operations a second")["p50"] == medians
+
+    syncs = columns_of(elements.split("<h3>In the log's sync</h3>")[1], "time (s)")
+    store = summary["stores_side"]["stores"][0]
+    assert syncs[f"store {store['store']}"] == store["series"]["log_sync_us"]
+
+
+def test_causes_and_marks_stay_text(run_folder, tmp_path):
+    summary = summary_of(run_folder)
+    event = {"start_seconds": 1, "end_seconds": 2, "kind": "<i>", "text": "<i>paused"}
+    summary["stores_side"] |= {"slow_spans": [event], "marks": [event], "missing": ["<i>"]}
+    shutil.copytree(run_folder, tmp_path / "run")
+    (tmp_path / "run" / "summary.json").write_text(json.dumps(summary))
+    assert report(tmp_path, "run", "--name", "shown").returncode == 0
+    elements, said = open_page(tmp_path / "shown" / "index.html", tmp_path / "profile")
+    assert said == [] and "<i>" not in elements
+    assert elements.count("&lt;i&gt;paused") == 3
+
+
 def test_runs_are_compared_and_merged(run_folder, tmp_path):
     command = [os.environ["PINION_SERVER"], "report", str(run_folder), str(run_folder)]
     command += ["--reports", str(tmp_path), "--name", "twice"]
@@ -191,6 +216,9 @@ def test_a_comparison_shows_errors_rates_and_any_tag(run_folder, tmp_path):
         del summary[field]
     for step in summary["steps"]:
         del step["missed"], step["errors"]
+        step.pop("operations_per_second", None)
+    for field in ["stores_side", "cluster", "options", "processor"]:
+        summary.pop(field, None)
     shutil.copytree(run_folder, tmp_path / "old")
     (tmp_path / "old" / "summary.json").write_text(json.dumps(summary))
     write_log(tmp_path / "other.hlog", 1_500_000, "Tag=../GET/<i>,")
@@ -204,6 +232,8 @@ def test_a_comparison_shows_errors_rates_and_any_tag(run_folder, tmp_path):
 
     elements, said = open_page(tmp_path / "all" / "index.html", tmp_path / "profile")
     assert said == [] and "<i>" not in elements
-    rows = {name: figures for name, *figures in Tables(elements).tables[0]}
+    curves, changes, *_ = Tables(elements).tables
+    assert curves[0][:2] == ["operations a second", "run (µs)"]
+    rows = {name: figures for name, *figures in changes}
     assert rows[summary["name"]][0] == "192"
     assert {"run at 500/s", "merged at 1000/s", "other.hlog"} <= set(rows)
