@@ -40,6 +40,7 @@ mod scheduler;
 mod security;
 mod shell;
 mod shortages;
+mod slow_runs;
 mod sockets;
 mod split_check;
 mod start;

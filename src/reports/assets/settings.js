@@ -11,7 +11,7 @@ function settings(run) {
     ["distribution", run.distribution],
     ["threads", run.threads ?? 1],
     ["connections", run.connections],
-    ["calls in flight on each", run.options?.depth ?? run.depth],
+    ["calls in flight on each", run.options?.depth_grows ? "as the rate needs" : run.depth],
     ["operations in a call", run.batch],
     ["planned rate", run.rate.length > 0 ? run.rate.map(count).join(", ") : pace],
     ["seed", run.seed],
