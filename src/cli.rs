@@ -8,6 +8,7 @@ pub(crate) mod file;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod raw;
+pub(crate) mod rounds;
 pub(crate) mod security;
 pub(crate) mod server;
 mod settings;
@@ -218,6 +219,7 @@ mod tests {
         let documents = [
             include_str!("../README.md"),
             include_str!("../docs/command-line.md"),
+            include_str!("../docs/comparing.md"),
             include_str!("../docs/getting-started.md"),
             include_str!("../docs/monitoring.md"),
             include_str!("../docs/operating/backups.md"),

@@ -23,7 +23,7 @@ mod rows;
 pub(crate) mod server;
 pub(crate) mod shell;
 mod signals;
-mod table;
+pub(crate) mod table;
 pub(crate) mod text;
 pub(crate) mod top;
 pub(crate) mod txn;

@@ -6,9 +6,10 @@ use super::text;
 use crate::cli::bench::ReportArguments;
 use crate::cli::exit;
 use crate::cli::raw::Output;
-use crate::reports::{Comparison, Folder, NAMED, Row, Run, Verdict, all, micros};
+use crate::reports::{Comparison, Folder, NAMED, Row, Run, Verdict, all, micros, sum};
 use pinion_runtime::wall_clock;
 use std::io::Write;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// The exit status when a run meets a condition of `--fail-if`.
@@ -19,6 +20,10 @@ const CHANGES: [&str; 4] = ["operations_per_second", "p50", "p99", "p99.9"];
 /// Runs the mode.
 pub(crate) fn run(arguments: &ReportArguments) -> anyhow::Result<ExitCode> {
     let relative = arguments.fail_if.iter().find(|condition| condition.needs_baseline());
+    if relative.is_some() && arguments.sum {
+        eprintln!("pinion: a sum has no baseline: write two sums, and compare their folders");
+        return Ok(ExitCode::from(exit::USAGE));
+    }
     if let (Some(condition), [_]) = (relative, &arguments.runs[..]) {
         let condition = text::name(&condition.text);
         eprintln!("pinion: --fail-if '{condition}' needs two runs: give the baseline first");
@@ -33,11 +38,22 @@ pub(crate) fn run(arguments: &ReportArguments) -> anyhow::Result<ExitCode> {
     if units > without_unit {
         eprintln!("pinion: --unit is not used: every log tells its unit");
     }
-    let comparison = Comparison::new(runs);
-    let verdict = Verdict::new(&comparison.runs, &arguments.fail_if);
-    if let Some(parent) = arguments.report.parent() {
-        let name = arguments.report.name.as_deref();
-        let folder = Folder::create(parent, name, "comparison", wall_clock())?;
+    let name = arguments.report.name.as_deref();
+    let create = |parent: &PathBuf| Folder::create(parent, name, "comparison", wall_clock());
+    let folder = arguments.report.parent().map(create).transpose()?;
+    let mut comparison = Comparison::new(runs);
+    if arguments.sum {
+        let scratch = tempfile::tempdir()?;
+        let inner = match &folder {
+            Some(folder) => folder.inner("sum")?,
+            None => Folder::create(scratch.path(), Some("sum"), "", wall_clock())?,
+        };
+        let mut sum = sum(&mut comparison.runs, &arguments.runs, &inner)?;
+        sum.summary["name"] = "sum".into();
+        comparison.add_sum(sum);
+    }
+    let verdict = Verdict::new(comparison.checked(), &arguments.fail_if);
+    if let Some(folder) = folder {
         folder.compare(&comparison, &verdict)?;
         eprintln!("report: {}", folder.page());
     }
@@ -81,11 +97,13 @@ fn print(out: &mut impl Write, rows: &[Row<'_>], output: Output) -> std::io::Res
     }
     let headings = [&["run", "calls"], &NAMED.map(|(name, _)| name)[..], &["max"]].concat();
     let mut latencies = Table::new(&headings);
-    let mut counts = Table::new(&["run", "operations/s", "errors", "missed"]);
+    let absent = rows.iter().any(|row| row.not_found > Some(0)).then_some("not found");
+    let mut counts =
+        Table::new(&[&["run", "operations/s", "errors", "missed"], absent.as_slice()].concat());
     let mut changes = None;
     for row in rows.iter().flat_map(|row| std::iter::once(row).chain(&row.steps)) {
         latencies.row(latency_fields(row));
-        counts.row(count_fields(row));
+        counts.row(count_fields(row, absent.is_some()));
         if !row.changes.is_null() {
             let table = || Table::new(&[&["run", "operations/s"], &CHANGES[1..]].concat());
             changes.get_or_insert_with(table).row(change_fields(row));
@@ -108,10 +126,11 @@ fn latency_fields(row: &Row<'_>) -> Vec<String> {
     fields(row, figures)
 }
 
-fn count_fields(row: &Row<'_>) -> Vec<String> {
+fn count_fields(row: &Row<'_>, has_not_found: bool) -> Vec<String> {
     let throughput = row.figures.throughput().map(|rate| format!("{rate:.0}"));
     let count = |count: Option<u64>| count.map(|count| count.to_string());
-    fields(row, [throughput, count(row.figures.errors), count(row.figures.missed)])
+    let counts = [throughput, count(row.figures.errors), count(row.figures.missed)];
+    fields(row, counts.into_iter().chain(has_not_found.then(|| count(row.not_found))))
 }
 
 fn change_fields(row: &Row<'_>) -> Vec<String> {

@@ -1,28 +1,16 @@
 //! Runs side by side. The first run is the baseline of the others.
 
-use super::{Figures, Run};
+use super::{Figures, Run, differences};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
-
-/// The fields of a summary that describe the load. Runs that differ in one did different work.
-const SETTINGS: [&str; 10] = [
-    "interface",
-    "workload",
-    "distribution",
-    "records",
-    "value_size_bytes",
-    "threads",
-    "connections",
-    "depth",
-    "batch",
-    "rate",
-];
 
 /// At least one run, and all runs merged.
 pub(crate) struct Comparison {
     /// The runs in the user's order.
     pub(crate) runs: Vec<Run>,
     pub(super) merged: Run,
+    /// Whether the last run is the sum of the others. Then there is no baseline.
+    has_sum: bool,
 }
 
 /// A row of the comparison's tables.
@@ -33,6 +21,8 @@ pub(crate) struct Row<'a> {
     pub(crate) figures: &'a Figures,
     /// Per cent against the baseline, by name of the figure; null if nothing corresponds there.
     pub(crate) changes: Value,
+    /// Reads that found nothing, if the run tells them.
+    pub(crate) not_found: Option<u64>,
     /// A row for each rate, if the run had several.
     pub(crate) steps: Vec<Self>,
 }
@@ -47,20 +37,34 @@ impl Comparison {
             let parts = runs.iter().flat_map(Run::parts).filter(|part| part.rate == rate);
             Figures::merged(&parts.collect::<Vec<_>>(), rate)
         };
+        let add = |sum: u64, run: &Run| sum.checked_add(run.summary["not_found"].as_u64()?);
         let merged = Run {
-            summary: json!({ "name": "merged" }),
+            summary: json!({ "name": "merged", "not_found": runs.iter().try_fold(0, add) }),
             whole: Figures::merged(&wholes, None),
             steps: rates.into_iter().map(at_rate).collect(),
             is_unit_assumed: false,
         };
-        Self { runs, merged }
+        Self { runs, merged, has_sum: false }
+    }
+
+    /// Appends the sum of the runs.
+    pub(crate) fn add_sum(&mut self, sum: Run) {
+        self.runs.push(sum);
+        self.has_sum = true;
+    }
+
+    /// The runs that limits apply to: the sum, or else all.
+    pub(crate) fn checked(&self) -> &[Run] {
+        &self.runs[if self.has_sum { self.runs.len() - 1 } else { 0 }..]
     }
 
     /// A row for each run, and last the row of the merged runs.
     pub(crate) fn rows(&self) -> Vec<Row<'_>> {
         let baseline = &self.runs[0];
         let mut rows = vec![Row::new(baseline, None)];
-        rows.extend(self.runs[1..].iter().map(|run| Row::new(run, Some(baseline))));
+        rows.extend(
+            self.runs[1..].iter().map(|run| Row::new(run, (!self.has_sum).then_some(baseline))),
+        );
         rows.push(Row::new(&self.merged, None));
         rows
     }
@@ -68,39 +72,17 @@ impl Comparison {
     /// The reasons why the figures may mislead.
     pub(crate) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
-        let baseline = &self.runs[0].summary;
-        for run in &self.runs {
-            let (name, summary) = (run.name(), &run.summary);
-            let mut warn = |text: &str| warnings.push(format!("{name}: {text}"));
-            if let Some(errors @ 1..) = run.whole.errors {
-                warn(&format!("{errors} calls failed, and are not among its latencies"));
-            }
-            if let Some(missed @ 1..) = run.whole.missed {
-                warn(&format!("it missed its rate, and did not send {missed} operations"));
-            }
-            if summary["interrupted"] == true {
-                warn("it was interrupted");
-            }
-            if let Some(bytes) = summary["other_value_size_bytes"].as_u64() {
-                warn(&format!("it used existing records of {bytes} B, not of its --value-size"));
-            }
+        let runs = self.checked();
+        for run in runs {
+            let mut summary = run.summary.clone();
+            // A log alone has its errors only among its figures.
+            summary["errors"] = run.whole.errors.into();
+            let mut found = differences::warnings(&summary, &runs[0].summary);
             if run.is_unit_assumed {
-                warn("the log does not tell its unit, and is read as nanoseconds; see --unit");
+                let text = "the log does not tell its unit, and is read as nanoseconds; see --unit";
+                found.push(text.to_owned());
             }
-            for setting in SETTINGS {
-                let (theirs, ours) = (&baseline[setting], &summary[setting]);
-                if theirs != ours && !theirs.is_null() && !ours.is_null() {
-                    warn(&format!("{setting} is {ours}, but {theirs} in the baseline"));
-                }
-            }
-            let is_skewed =
-                |run: &Value| matches!(run["distribution"].as_str(), Some("zipfian" | "hotspot"));
-            if is_skewed(summary)
-                && is_skewed(baseline)
-                && summary["key_choice"] != baseline["key_choice"]
-            {
-                warn("the baseline is from a version of pinion that chooses keys differently");
-            }
+            warnings.extend(found.iter().map(|text| format!("{}: {text}", run.name())));
         }
         warnings
     }
@@ -112,13 +94,18 @@ impl<'a> Row<'a> {
             name: run.name_of(figures),
             figures,
             changes: before.map(|before| figures.changes(before)).into(),
+            not_found: run.summary["not_found"].as_u64(),
             steps: Vec::new(),
         };
         let part =
             |index| row(&run.parts()[index], baseline.and_then(|to| run.counterpart(index, to)));
+        let step = |index: usize| Self {
+            not_found: run.summary["steps"][index]["not_found"].as_u64(),
+            ..part(index)
+        };
         match run.steps.len() {
             0 => part(0),
-            steps => Self { steps: (0..steps).map(part).collect(), ..row(&run.whole, None) },
+            steps => Self { steps: (0..steps).map(step).collect(), ..row(&run.whole, None) },
         }
     }
 
@@ -133,6 +120,7 @@ impl<'a> Row<'a> {
             "operations_per_second": figures.throughput(),
             "errors": figures.errors,
             "missed": figures.missed,
+            "not_found": self.not_found,
             "change_percent": self.changes,
             "latency_us": figures.latencies_json(),
             "steps": self.steps.iter().map(Self::json).collect::<Vec<_>>(),

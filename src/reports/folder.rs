@@ -21,7 +21,7 @@ const FILE_NAME_CHARS_MAX: usize = 50;
 
 /// A folder that is being filled. Dropping it while it is empty frees its name.
 pub(crate) struct Folder {
-    path: PathBuf,
+    pub(super) path: PathBuf,
     name: String,
 }
 
@@ -74,6 +74,13 @@ impl Folder {
         unreachable!("the last name returns")
     }
 
+    /// Makes a folder in this one.
+    pub(crate) fn inner(&self, name: &str) -> anyhow::Result<Self> {
+        let mut inner = Self::create(&self.path, Some(name), "", Duration::ZERO)?;
+        inner.name = format!("{}/{name}", self.name);
+        Ok(inner)
+    }
+
     /// The path of the page, for a terminal.
     pub(crate) fn page(&self) -> String {
         shown(&self.path.join(PAGE))
@@ -109,20 +116,29 @@ impl Folder {
     pub(crate) fn compare(&self, comparison: &Comparison, verdict: &Verdict) -> anyhow::Result<()> {
         let merged = &comparison.merged.whole;
         self.write_hgrms(&merged.latencies)?;
-        let data = json!({
-            "name": self.name,
+        self.publish(json!({
             "runs": comparison.runs.iter().map(|run| &run.summary).collect::<Vec<_>>(),
             "merged": merged.latencies_json(),
             "rows": comparison.rows().iter().map(Row::json).collect::<Vec<_>>(),
             "warnings": comparison.warnings(),
             "verdict": verdict,
-        });
-        self.write(SUMMARY, &format!("{data:#}\n"))?;
+        }))
+    }
+
+    /// Writes the summary, and a page with the same data.
+    pub(super) fn publish(&self, mut data: Value) -> anyhow::Result<()> {
+        self.write_summary(&mut data)?;
         self.write(PAGE, &page::page(&self.name, &data))
     }
 
+    /// Gives the summary the folder's name, and writes it.
+    pub(super) fn write_summary(&self, summary: &mut Value) -> anyhow::Result<()> {
+        summary["name"] = self.name.as_str().into();
+        self.write(SUMMARY, &format!("{summary:#}\n"))
+    }
+
     /// Writes a file for each tag. Another tool's tag may be any text, such as `GET/users`.
-    fn write_hgrms(&self, latencies: &Latencies) -> anyhow::Result<()> {
+    pub(super) fn write_hgrms(&self, latencies: &Latencies) -> anyhow::Result<()> {
         let plain = |c: char| if c.is_alphanumeric() || matches!(c, '-' | '.') { c } else { '_' };
         let mut taken = BTreeSet::new();
         for (place, (tag, histogram)) in latencies.iter().enumerate() {

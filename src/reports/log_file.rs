@@ -37,6 +37,8 @@ pub(super) struct LogFile {
     pub(super) unit: Option<Unit>,
     /// Whether `pinion bench` wrote the log. Only then is every failed call in it.
     pub(super) is_ours: bool,
+    /// The start from the Unix epoch, if the log tells it.
+    pub(super) started: Option<Duration>,
 }
 
 /// A line with a histogram. Times are seconds.
@@ -57,12 +59,13 @@ impl LogFile {
 
     fn read(input: impl Read + 'static, name: String) -> anyhow::Result<Self> {
         let mut lines = Lines::new(input, &name)?;
-        let (mut entries, mut tool) = (Vec::new(), Tool::Unknown);
+        let (mut entries, mut tool, mut started) = (Vec::new(), Tool::Unknown, None);
         while let Some(line) = lines.read()? {
             let line = String::from_utf8_lossy(&line);
             let line = line.trim().trim_start_matches('"');
             if let Some(comment) = line.strip_prefix('#') {
                 tool = Tool::of_comment(comment).unwrap_or(tool);
+                started = started.or_else(|| start_time(comment));
             } else if !line.is_empty() && !line.starts_with("StartTimestamp") {
                 let entry = Entry::parse(line, lines.number, tool.default_tag());
                 entries.push(entry.with_context(|| lines.place(lines.number))?);
@@ -85,7 +88,7 @@ impl LogFile {
                 (entry.start, entry.length) = (0.0, 0.0);
             }
         }
-        Ok(Self { name, entries, unit: tool.unit(), is_ours })
+        Ok(Self { name, entries, unit: tool.unit(), is_ours, started })
     }
 
     /// The end of the last interval; 0 if the log has no times.
@@ -146,6 +149,11 @@ impl Entry {
             encoded: encoded.to_owned(),
         })
     }
+}
+
+fn start_time(comment: &str) -> Option<Duration> {
+    let seconds = comment.strip_prefix("[StartTime: ")?.split(' ').next()?.parse().ok()?;
+    Duration::try_from_secs_f64(seconds).ok().filter(|_| seconds < EPOCH_SECONDS_MAX)
 }
 
 /// Makes the sorted times of another tool count in seconds from its first interval.

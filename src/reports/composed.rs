@@ -1,0 +1,137 @@
+//! A run that is put together from pieces: the rounds of one side, or runs that are added up. Its
+//! folder has the log and the summary of any other run.
+
+use super::differences::{OBJECTS, SETTINGS};
+use super::recorder::add;
+use super::{ALL, Folder, Interval, Latencies, SERVICE, all, full, interval_log};
+use hdrhistogram::serialization::{Deserializer, Serializer as _, V2Serializer};
+use serde_json::{Value, json};
+use std::time::Duration;
+
+/// The counts of a summary that add up.
+const COUNTS: [&str; 7] =
+    ["operations", "reads", "not_found", "retries", "busy", "errors", "missed"];
+/// The fields of a description that hold for the whole, beside the settings.
+const DESCRIBED: [&str; 6] =
+    ["command", "started", "stores", "seed", "key_choice", "other_value_size_bytes"];
+
+pub(super) struct Composed {
+    /// The description and the counts.
+    pub(super) fields: Value,
+    /// The start of the log, from the Unix epoch.
+    pub(super) started: Duration,
+    steps: Vec<Step>,
+    latencies: Latencies,
+}
+
+/// The pieces of one rate. They follow each other in the log, in whatever order they came.
+struct Step {
+    fields: Value,
+    intervals: Vec<Encoded>,
+}
+
+/// An interval in a hundredth of its memory.
+struct Encoded {
+    length: Duration,
+    histograms: Vec<(String, Vec<u8>)>,
+}
+
+impl Composed {
+    /// Takes the settings from `description`. A rate of `None` is a closed loop.
+    pub(super) fn new(mut description: Value, rates: &[Option<u64>]) -> Self {
+        let names = SETTINGS.into_iter().chain(DESCRIBED).chain(OBJECTS.map(|(name, _)| name));
+        let mut fields: Value = names.map(|name| (name, description[name].take())).collect();
+        fields["rate"] = rates.iter().flatten().copied().collect();
+        fields["errors_by_kind"] = json!({});
+        add_counts(&mut fields, &json!({ "operations": 0, "errors": 0, "missed": 0 }), COUNTS);
+        let step = |rate| Step { fields: json!({ "rate": rate }), intervals: Vec::new() };
+        let (steps, started) = (rates.iter().map(step).collect(), pinion_runtime::wall_clock());
+        Self { fields, started, steps, latencies: Latencies::new() }
+    }
+
+    /// Adds the counts of a piece's summary to those of the whole.
+    pub(super) fn add_counts(&mut self, summary: &Value) {
+        add_counts(&mut self.fields, summary, COUNTS);
+        let errors = &summary["errors_by_kind"];
+        let kinds = errors.as_object().into_iter().flatten().map(|(kind, _)| kind.as_str());
+        add_counts(&mut self.fields["errors_by_kind"], errors, kinds);
+        let neighbours = self.fields["neighbours"].as_u64().max(summary["neighbours"].as_u64());
+        self.fields["neighbours"] = neighbours.into();
+    }
+
+    /// Adds those counts of a rate that the log does not have.
+    pub(super) fn add_step_counts(&mut self, step: usize, counts: &Value) {
+        add_counts(&mut self.steps[step].fields, counts, ["missed", "not_found"]);
+    }
+
+    pub(super) fn add_interval(
+        &mut self,
+        step: usize,
+        length: Duration,
+        latencies: &Latencies,
+    ) -> anyhow::Result<()> {
+        let mut histograms = Vec::new();
+        for (tag, histogram) in latencies.iter().filter(|(_, it)| !it.is_empty()) {
+            add(&mut self.latencies, tag, histogram);
+            let mut bytes = Vec::new();
+            V2Serializer::new().serialize(histogram, &mut bytes)?;
+            histograms.push((tag.clone(), bytes));
+        }
+        self.steps[step].intervals.push(Encoded { length, histograms });
+        Ok(())
+    }
+
+    /// The settings, counts and latencies, under the names that they have for any run.
+    pub(super) fn summary(&self) -> Value {
+        let (mut summary, mut steps, mut seconds) = (self.fields.clone(), Vec::new(), 0.0);
+        for step in self.steps.iter().filter(|step| !step.intervals.is_empty()) {
+            let mut fields = step.fields.clone();
+            fields["start_seconds"] = seconds.into();
+            seconds += step.intervals.iter().map(|it| it.length.as_secs_f64()).sum::<f64>();
+            fields["end_seconds"] = seconds.into();
+            steps.push(fields);
+        }
+        if self.steps.len() > 1 {
+            summary["steps"] = steps.into();
+        }
+        summary["seconds"] = seconds.into();
+        let throughput = summary["operations"].as_f64().map(|count| count / seconds);
+        summary["operations_per_second"] = throughput.into();
+        summary["missed_rate"] = (summary["missed"] != 0).into();
+        summary["service_time_us"] = json!({});
+        summary["latency_us"][ALL] = full(&all(&self.latencies));
+        for (tag, histogram) in &self.latencies {
+            match tag.strip_suffix(SERVICE) {
+                Some(kind) => summary["service_time_us"][kind] = full(histogram),
+                None => summary["latency_us"][tag] = full(histogram),
+            }
+        }
+        summary
+    }
+
+    /// Writes all files of a run but the page.
+    pub(super) fn write(&self, folder: &Folder, is_interrupted: bool) -> anyhow::Result<()> {
+        let (mut log, mut start) = (folder.begin_log(self.started)?, Duration::ZERO);
+        for encoded in self.steps.iter().flat_map(|step| &step.intervals) {
+            let mut histograms = Vec::new();
+            for (tag, bytes) in &encoded.histograms {
+                histograms.push((tag.clone(), Deserializer::new().deserialize(&mut &bytes[..])?));
+            }
+            let length = encoded.length;
+            interval_log::write(&mut log.0, &Interval { start, length, histograms })?;
+            start += length;
+        }
+        let mut summary = self.summary();
+        summary["interrupted"] = is_interrupted.into();
+        folder.write_hgrms(&self.latencies)?;
+        folder.write_summary(&mut summary)
+    }
+}
+
+fn add_counts<'a>(sums: &mut Value, part: &Value, names: impl IntoIterator<Item = &'a str>) {
+    for name in names {
+        if let Some(count) = part[name].as_u64() {
+            sums[name] = count.saturating_add(sums[name].as_u64().unwrap_or(0)).into();
+        }
+    }
+}

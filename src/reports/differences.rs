@@ -1,0 +1,113 @@
+//! Warnings about a run: calls that it lost, and all that differs from the baseline.
+
+use super::not_found::NotFound;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The fields that describe the load in the summaries of all versions.
+pub(super) const SETTINGS: [&str; 11] = [
+    "interface",
+    "workload",
+    "distribution",
+    "records",
+    "value_size_bytes",
+    "threads",
+    "connections",
+    "depth",
+    "batch",
+    "serializable",
+    "rate",
+];
+/// The objects of which every key is compared, each with the words before a key's name.
+pub(super) const OBJECTS: [(&str, &str); 3] =
+    [("options", ""), ("cluster", "the cluster's "), ("machine", "the client's ")];
+/// Flags that the summaries of earlier versions have only in their command.
+const FLAGS: [&str; 5] = ["--one-call", "--across", "--snapshot", "--through-store", "--no-load"];
+
+/// The reasons why the figures of a summary may mislead.
+pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
+    let count = |name: &str| summary[name].as_u64().filter(|count| *count > 0);
+    let shares = NotFound::of(summary).zip(NotFound::of(baseline));
+    let is_skewed =
+        |run: &Value| matches!(run["distribution"].as_str(), Some("zipfian" | "hotspot"));
+    let has_other_keys = is_skewed(summary)
+        && is_skewed(baseline)
+        && summary["key_choice"] != baseline["key_choice"];
+    let other_keys = "the baseline is from a version of pinion that chooses keys differently";
+    let own = [
+        count("errors").map(|it| format!("{it} calls failed, and are not among its latencies")),
+        count("missed").map(|it| format!("it missed its rate, and did not send {it} operations")),
+        count("not_found").map(|it| format!("{it} reads found nothing")),
+        shares.and_then(|(ours, theirs)| ours.change_from(theirs)),
+        count("neighbours").map(|it| format!("other benchmarks used its cluster, {it} at most")),
+        (summary["interrupted"] == true).then(|| "it was interrupted".to_owned()),
+        (summary["other_value_size_bytes"].as_u64())
+            .map(|it| format!("it used existing records of {it} B, not of its --value-size")),
+        has_other_keys.then(|| other_keys.to_owned()),
+    ];
+    let differing = properties([summary, baseline]).into_iter().filter(|(_, [a, b])| a != b);
+    let text = |value: Value| if value.is_null() { "not given".into() } else { value.to_string() };
+    let differences = differing.map(|(name, [ours, theirs])| {
+        format!("{name} is {}, but {} in the baseline", text(ours), text(theirs))
+    });
+    own.into_iter().flatten().chain(differences).collect()
+}
+
+/// The properties that both summaries can tell, by name.
+fn properties(runs: [&Value; 2]) -> BTreeMap<String, [Value; 2]> {
+    let mut found = BTreeMap::new();
+    let has = |name: &str| runs.iter().all(|run| !run[name].is_null());
+    for setting in SETTINGS.into_iter().filter(|setting| has(setting)) {
+        found.insert(setting.to_owned(), runs.map(|run| run[setting].clone()));
+    }
+    for (object, owner) in OBJECTS.into_iter().filter(|(object, _)| has(object)) {
+        let maps = runs.iter().filter_map(|run| run[object].as_object());
+        for key in maps.flat_map(serde_json::Map::keys).collect::<BTreeSet<_>>() {
+            found.insert(format!("{owner}{key}"), runs.map(|run| run[object][key].clone()));
+        }
+    }
+    let list = |run: &Value, name: &str| run[name].as_array().cloned().unwrap_or_default();
+    if !has("options") && has("command") {
+        for flag in FLAGS {
+            let is_given = |run| list(run, "command").contains(&flag.into()).into();
+            found.insert(flag.to_owned(), runs.map(is_given));
+        }
+    }
+    if !has("cluster") && has("stores") {
+        for key in ["version", "cores"] {
+            let values = |run| list(run, "stores").iter().map(|it| it[key].clone()).collect();
+            found.insert(format!("each store's {key}"), runs.map(values));
+        }
+    }
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    #[test]
+    fn every_difference_is_named_once() {
+        let baseline = json!({
+            "batch": 1, "options": { "batch": 1 }, "cluster": { "filesystem": "ext4" },
+            "machine": { "kernel": "6" }, "command": [], "stores": [{ "cores": 1 }],
+            "serializable": false, "operations": 1000, "not_found": 0,
+        });
+        assert!(warnings(&baseline, &baseline).is_empty());
+        assert!(warnings(&json!({ "name": "a log" }), &baseline).is_empty());
+        for (summary, said) in [
+            (json!({ "batch": 2, "options": { "batch": 2 } }), "batch is 2, but 1"),
+            (json!({ "options": { "batch": 1, "new": 5 } }), "new is 5, but not given"),
+            (json!({ "cluster": { "filesystem": "tmpfs" } }), "filesystem is \"tmpfs\""),
+            (json!({ "machine": { "kernel": "7" } }), "the client's kernel"),
+            (json!({ "serializable": true }), "serializable is true"),
+            (json!({ "command": ["--one-call"] }), "--one-call is true"),
+            (json!({ "stores": [{ "cores": 2 }] }), "cores is [2], but [1]"),
+            (json!({ "operations": 1000, "not_found": 1 }), "1 reads found nothing"),
+        ] {
+            let found = warnings(&summary, &baseline);
+            assert!(found.len() == 1 && found[0].contains(said), "{found:?}");
+        }
+    }
+}
