@@ -20,7 +20,9 @@
 )]
 
 mod comparison;
+mod composed;
 mod condition;
+mod differences;
 mod figures;
 mod folder;
 mod interval_log;
@@ -28,11 +30,14 @@ mod limit;
 mod log_file;
 mod machine;
 mod merger;
+mod not_found;
 mod page;
 mod percentiles;
 mod progress;
 mod recorder;
+mod rounds;
 mod run;
+mod sum;
 mod timeline;
 mod verdict;
 
@@ -47,7 +52,9 @@ pub(crate) use machine::describe as describe_machine;
 pub(crate) use percentiles::{NAMED, brief, full, micros};
 pub(crate) use progress::Progress;
 pub(crate) use recorder::{Feed, Latencies, Log, Recorder, add};
+pub(crate) use rounds::{Answer, Look, ROUNDS_IN_TURN, Round, Rounds};
 pub(crate) use run::{Run, Step};
+pub(crate) use sum::sum;
 pub(crate) use verdict::Verdict;
 
 use hdrhistogram::Histogram;

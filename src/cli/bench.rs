@@ -1,6 +1,7 @@
 //! Options of `pinion bench`.
 
 use super::raw::{ClusterId, ConnectArguments, Output};
+use super::rounds::RoundsOptions;
 use super::security::IdentityArguments;
 use super::{duration, size};
 use crate::reports::{Condition, Limit, Unit};
@@ -67,6 +68,9 @@ pub(crate) struct BenchOptions {
     /// The folder and the name of the report.
     #[command(flatten)]
     pub(crate) report: ReportFolder,
+    /// Rounds, and the baseline of a comparison.
+    #[command(flatten)]
+    pub(crate) rounds: RoundsOptions,
     /// The mix of operations.
     #[arg(long, value_enum, default_value = "a")]
     pub(crate) workload: Workload,
@@ -256,6 +260,9 @@ pub(crate) struct ReportArguments {
     /// cannot be checked, the status is 2 or 3. The option may be repeated.
     #[arg(long, value_name = "CONDITION")]
     pub(crate) fail_if: Vec<Condition>,
+    /// Adds up runs that ran at once, over their common time. --fail-if then checks the sum.
+    #[arg(long)]
+    pub(crate) sum: bool,
     /// The unit of logs that do not tell theirs: one for all of them, or one for each in order.
     /// Without it they are read as nanoseconds, with a warning.
     #[arg(long, value_enum, ignore_case = true, value_delimiter = ',', value_name = "UNIT,...")]

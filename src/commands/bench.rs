@@ -29,6 +29,7 @@ mod interrupt;
 mod key_order;
 mod keys;
 mod meter;
+mod neighbours;
 mod outcome;
 mod own_cluster;
 mod pacer;
@@ -42,11 +43,13 @@ mod schedule;
 mod search;
 mod shape;
 mod share;
+mod side;
 mod thin;
 mod threads;
 mod timer;
 mod trace;
 mod transaction;
+mod turns;
 mod worker;
 mod workload;
 
@@ -60,6 +63,7 @@ use pinion_runtime::machine::{Io, MachineConfig, raise_open_files};
 use pinion_runtime::wall_clock;
 use plan::Plan;
 use std::io::Write as _;
+use std::path::Path;
 use std::process::ExitCode;
 use std::sync::Arc;
 use workload::Generator;
@@ -71,6 +75,7 @@ pub(crate) fn run(arguments: &BenchArguments) -> anyhow::Result<ExitCode> {
         BenchTarget::Txn(arguments) => (arguments, Interface::Txn),
     };
     let plan = Plan::new(arguments.clone(), interface)
+        .and_then(turns::fit)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     if let Some(count) = arguments.print_operations {
         print_operations(&plan, count)?;
@@ -109,12 +114,24 @@ fn run_checked(mut plan: Plan) -> anyhow::Result<ExitCode> {
     let name = report.name.as_deref();
     let folder = report.parent().map(|to| Folder::create(to, name, &what, wall_clock()));
     let folder = folder.transpose()?.map(Arc::new);
+    if plan.options.rounds.is_used() {
+        return turns::run(&plan, folder.as_deref());
+    }
     // The stores end with this function.
-    let _own = match &plan.options.connect {
+    let (_own, config) = prepare(&mut plan, None)?;
+    threads::run(&config, async move |threads| phases::run(threads, &plan, folder.as_deref()).await)
+}
+
+/// Chooses the client's threads. Without an address, `program` or else this one starts a cluster.
+fn prepare(
+    plan: &mut Plan,
+    program: Option<&Path>,
+) -> anyhow::Result<(Option<OwnCluster>, MachineConfig)> {
+    let own = match &plan.options.connect {
         Some(_) => None,
         None => {
-            let program = std::env::current_exe().context("where is this program?")?;
-            Some(OwnCluster::start(&program, &mut plan.options)?)
+            let this = std::env::current_exe().context("where is this program?")?;
+            Some(OwnCluster::start(program.unwrap_or(&this), &mut plan.options)?)
         }
     };
     let arguments = &plan.options;
@@ -126,7 +143,7 @@ fn run_checked(mut plan: Plan) -> anyhow::Result<ExitCode> {
     if Io::Portable.check(&config).is_ok() && Io::Uring.check(&config).is_err() {
         say("io_uring is not available, so the client uses epoll and takes more processor time");
     }
-    threads::run(&config, async move |threads| phases::run(threads, &plan, folder.as_deref()).await)
+    Ok((own, config))
 }
 
 /// Writes a line to standard error. Ctrl-C also ends the reader of a pipe; `eprintln!` would then

@@ -98,6 +98,14 @@ impl Keys {
         (*self.key(record) == *key).then_some(record)
     }
 
+    /// The number of records that have different keys, without counters.
+    pub(super) fn capacity(&self) -> u64 {
+        match self {
+            Self::Usual => 1 << 63,
+            Self::Sized { digits, .. } => 1 << (6 * digits),
+        }
+    }
+
     /// The start and the end of the range that has all keys.
     pub(super) fn range(&self) -> (Vec<u8>, Vec<u8>) {
         match self {

@@ -26,6 +26,8 @@ pub(super) struct Outcome {
     /// Why a trace could not be read to its end.
     pub(super) bad_input: Option<String>,
     pub(super) is_interrupted: bool,
+    /// The most other benchmarks that were seen on the cluster at once.
+    pub(super) neighbours: Option<usize>,
 }
 
 /// The counts of one step, or of several together. A call counts for the step in which it was due.
@@ -99,6 +101,7 @@ impl Outcome {
         let errors = self.first_error.take().into_iter().chain(other.first_error);
         self.first_error = errors.min_by_key(|(time, _)| *time);
         self.bad_input = self.bad_input.take().or(other.bad_input);
+        self.neighbours = self.neighbours.max(other.neighbours);
         self.is_interrupted |= other.is_interrupted;
     }
 

@@ -4,6 +4,7 @@
 use super::caller::{Caller, Start};
 use super::interrupt::{self, or_signal};
 use super::meter::Meter;
+use super::neighbours::Neighbours;
 use super::outcome::Outcome;
 use super::plan::Plan;
 use super::records::{self, Records};
@@ -34,13 +35,7 @@ pub(super) async fn run(
     plan: &Plan,
     folder: Option<&Folder>,
 ) -> anyhow::Result<ExitCode> {
-    let mut bench = or_signal(Bench::connect(threads, plan)).await.context(NOT_MEASURED)??;
-    let measured = bench.load_and_measure(plan, folder).await;
-    let removed = bench.clean_up(plan).await;
-    if let (Err(_), Err(error)) = (&measured, &removed) {
-        say(format!("pinion: {error:#}"));
-    }
-    measured.and_then(|status| removed.map(|()| status))
+    Bench::with(threads, plan, async |bench| bench.load_and_measure(plan, folder).await).await
 }
 
 /// The state that the phases share.
@@ -49,6 +44,7 @@ pub(super) struct Bench {
     /// The first thread's client.
     cluster: Cluster,
     records: Records,
+    neighbours: Option<Neighbours>,
     /// The bytes of an existing record's value, if the workload has no such values.
     other_value_size: Option<u64>,
 }
@@ -62,26 +58,57 @@ pub(super) struct Recording {
 }
 
 impl Bench {
-    pub(super) async fn connect(threads: Threads, plan: &Plan) -> anyhow::Result<Self> {
+    /// Connects, does the work, and cleans up however the work ends.
+    pub(super) async fn with<T>(
+        threads: Threads,
+        plan: &Plan,
+        work: impl AsyncFnOnce(&mut Self) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let mut bench = or_signal(Self::connect(threads, plan)).await.context(NOT_MEASURED)??;
+        let measured = work(&mut bench).await;
+        let removed = bench.clean_up(plan).await;
+        if let (Err(_), Err(error)) = (&measured, &removed) {
+            say(format!("pinion: {error:#}"));
+        }
+        measured.and_then(|status| removed.map(|()| status))
+    }
+
+    async fn connect(threads: Threads, plan: &Plan) -> anyhow::Result<Self> {
         threads.each(Caller::connect, |_| plan.options.clone()).await?;
         let cluster = threads.own.cluster().clone();
         check_sizes(&cluster, plan).await?;
         if let Some(trace) = &plan.trace {
             trace.check_prefix(&cluster, plan).await?;
         }
-        let records = match needs_existing_records(plan) {
-            true => Records::find(&cluster, plan)
-                .await
-                .context("cannot find out which records exist")?,
-            false => Records::default(),
-        };
-        Ok(Self { threads, cluster, records, other_value_size: None })
+        Ok(Self {
+            threads,
+            cluster,
+            records: Records::default(),
+            neighbours: None,
+            other_value_size: None,
+        })
     }
 
     /// Writes the records that the workload needs, and prepares the threads to measure it.
     pub(super) async fn load(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        // Only a run's own cluster needs no identity, and no other run knows that cluster.
+        if !plan.options.identity.is_unused {
+            self.neighbours = Neighbours::join(&self.cluster, plan).await;
+        }
+        if let Some(neighbours) = &self.neighbours {
+            or_signal(neighbours.wait_for_cleanups()).await.context(NOT_MEASURED)??;
+        }
+        if needs_existing_records(plan) {
+            let found =
+                or_signal(Records::find(&self.cluster, plan)).await.context(NOT_MEASURED)?;
+            self.records = found.context("cannot find out which records exist")?;
+        }
         if loads_records(plan) {
             self.load_records(plan).await?;
+        }
+        if let Some(neighbours) = &mut self.neighbours {
+            self.records.insert_offset =
+                or_signal(neighbours.wait_for_loads(plan)).await.context(NOT_MEASURED)??;
         }
         if !plan.options.warmup.is_zero() {
             // This fills the region cache. The calls would look up one region at a time, which can
@@ -109,10 +136,43 @@ impl Bench {
 
     /// Removes the records that the run has created.
     pub(super) async fn clean_up(&mut self, plan: &Plan) -> anyhow::Result<()> {
+        if let Some(neighbours) = &mut self.neighbours
+            && let Ok(records) = neighbours.settle(&self.records).await
+        {
+            self.records = records;
+        }
         let removed = cleanup::remove(&self.threads, plan, &self.records).await;
         // If this fails, the next reader of each key removes the lock of the finished transaction.
         let _ = self.threads.each(Caller::finish_cleanups, |_| ()).await;
+        if let Some(neighbours) = self.neighbours.take() {
+            neighbours.leave().await;
+        }
         removed
+    }
+
+    /// The fields of a summary that describe the cluster.
+    pub(super) async fn describe_cluster(&self) -> anyhow::Result<Vec<(&'static str, Value)>> {
+        let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
+        Ok(vec![("stores", stores)])
+    }
+
+    /// Adds to a summary how, when and where the run was made.
+    pub(super) fn describe(
+        &self,
+        summary: &mut Value,
+        cluster: Vec<(&str, Value)>,
+        started: Duration,
+    ) {
+        summary["interface"] = summary["options"]["interface"].clone();
+        let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
+        summary["command"] = ["pinion".to_owned()].into_iter().chain(words).collect();
+        let started = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + started);
+        summary["started"] = started.to_string().into();
+        summary["machine"] = describe_machine();
+        for (name, value) in cluster {
+            summary[name] = value;
+        }
+        summary["other_value_size_bytes"] = self.other_value_size.into();
     }
 
     async fn load_and_measure(
@@ -121,7 +181,7 @@ impl Bench {
         folder: Option<&Folder>,
     ) -> anyhow::Result<ExitCode> {
         self.load(plan).await?;
-        let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
+        let cluster = self.describe_cluster().await?;
         let mut plan = plan.clone();
         let search = search::Search::prepare(self, &plan).await?;
         let warmup = if search.is_some() { Duration::ZERO } else { plan.options.warmup };
@@ -139,14 +199,7 @@ impl Bench {
         let report = Report::new(&plan, &outcome);
         let written = folder.map(|folder| {
             let mut summary = report.json();
-            summary["interface"] = summary["options"]["interface"].clone();
-            let words = std::env::args_os().skip(1).map(|word| word.display().to_string());
-            summary["command"] = ["pinion".to_owned()].into_iter().chain(words).collect();
-            let started = humantime::format_rfc3339_seconds(std::time::UNIX_EPOCH + started);
-            summary["started"] = started.to_string().into();
-            summary["machine"] = describe_machine();
-            summary["stores"] = stores;
-            summary["other_value_size_bytes"] = self.other_value_size.into();
+            self.describe(&mut summary, cluster, started);
             folder.finish(summary, &report.steps())?;
             say(format!("report: {}", folder.page()));
             anyhow::Ok(())
@@ -219,6 +272,7 @@ impl Bench {
             outcome.merge(counts);
             self.records.merge(records);
         }
+        outcome.neighbours = self.neighbours.as_ref().map(Neighbours::count);
         outcome.complete(offset, recorder.finish()?);
         Ok(outcome)
     }

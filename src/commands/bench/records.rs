@@ -19,6 +19,8 @@ pub(super) struct Records {
     existing: Arc<RecordSet>,
     /// Records that the run has tried to write; `None` if it will not remove any.
     written: Option<RecordSet>,
+    /// Added to the numbers of inserted records, so that they are not those of another run.
+    pub(super) insert_offset: u64,
 }
 
 impl Records {
@@ -36,13 +38,21 @@ impl Records {
         Ok(Self {
             existing: Arc::new(existing),
             written: (!plan.options.keep).then(RecordSet::default),
+            insert_offset: 0,
         })
+    }
+
+    /// The records of a run that has created just these.
+    pub(super) fn of_created(created: impl Iterator<Item = u64>) -> Self {
+        let mut records = Self { written: Some(RecordSet::default()), ..Self::default() };
+        created.for_each(|record| records.note_write(record));
+        records
     }
 
     /// The same existing records, for a thread that notes its own writes.
     pub(super) fn for_thread(&self) -> Self {
         let written = self.written.is_some().then(RecordSet::default);
-        Self { existing: self.existing.clone(), written }
+        Self { existing: self.existing.clone(), written, ..*self }
     }
 
     /// Takes the writes that were noted so far.

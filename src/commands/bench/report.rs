@@ -283,6 +283,7 @@ impl<'a> Report<'a> {
             "errors_by_kind": outcome.errors,
             "missed": whole.missed,
             "missed_rate": !self.missed_rates().is_empty(),
+            "neighbours": outcome.neighbours,
             "interrupted": outcome.is_interrupted,
             "calls_in_flight_max": whole.calls_in_flight_max,
             "latency_us": latencies,

@@ -227,7 +227,9 @@ impl Generator {
     /// The record that has this number in this thread. Beyond `records`, the threads take turns.
     fn record(&self, number: u64) -> u64 {
         let beyond = number.checked_sub(self.records);
-        beyond.map_or(number, |own| self.records.wrapping_add(self.share.item(own)))
+        beyond.map_or(number, |own| {
+            self.records.wrapping_add(self.known.insert_offset + self.share.item(own))
+        })
     }
 
     fn choose_to_write(&mut self) -> u64 {

@@ -1,5 +1,6 @@
 //! Benchmarks that meet existing records, signals, overload and large values.
 
+mod comparing;
 mod files;
 mod rates;
 mod threads;
