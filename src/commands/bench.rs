@@ -44,6 +44,7 @@ mod search;
 mod shape;
 mod share;
 mod side;
+mod stores;
 mod thin;
 mod threads;
 mod timer;

@@ -103,6 +103,12 @@ impl Folder {
         std::fs::remove_file(&path).with_context(|| format!("cannot remove {}", shown(&path)))
     }
 
+    /// The latencies over time of a run whose log is complete, as its summary will have them.
+    pub(crate) fn timeline(&self) -> Value {
+        let run = Run::open(&self.path.join(LOG), || None);
+        run.map(|mut run| run.summary["timeline"].take()).unwrap_or_default()
+    }
+
     /// Writes all other files of a run whose log is complete.
     pub(crate) fn finish(&self, mut summary: Value, steps: &[Step]) -> anyhow::Result<()> {
         summary["name"] = self.name.as_str().into();

@@ -21,6 +21,7 @@ const SCRIPT: &str = concat!(
     include_str!("assets/stores.js"),
     include_str!("assets/run.js"),
     include_str!("assets/comparison.js"),
+    include_str!("assets/rounds.js"),
     include_str!("assets/page.js"),
 );
 

@@ -15,14 +15,6 @@ const CROWDED: f64 = 0.2;
 /// A step is behind if it held calls back, or ran over, for one part in so many of its time.
 const BEHIND_PARTS: u32 = 10;
 
-/// The stores' load in a span of the run.
-#[derive(Clone, Copy)]
-pub(super) struct Usage {
-    pub(super) processor: Duration,
-    pub(super) busiest_core: f64,
-    pub(super) busiest_disk: f64,
-}
-
 /// The client's load in a step.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ClientUsage {
@@ -141,6 +133,7 @@ pub(super) fn limit(step: &Tally, grows: bool) -> (&'static str, &'static str) {
 
 #[cfg(test)]
 mod tests {
+    use super::super::stores::Usage;
     use super::*;
 
     #[test]

@@ -1,9 +1,10 @@
 //! The counts of a measurement, step by step.
 
 use super::achieved::Achieved;
-use super::bottleneck::{ClientUsage, Usage};
+use super::bottleneck::ClientUsage;
 use super::plan::Plan;
 use super::real;
+use super::stores::Usage;
 use crate::reports::{Latencies, add, histogram};
 use hdrhistogram::Histogram;
 use pinion_client::{Error, Refusal};

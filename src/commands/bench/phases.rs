@@ -10,6 +10,7 @@ use super::plan::Plan;
 use super::records::{self, Records};
 use super::report::Report;
 use super::shape::Kind;
+use super::stores::{self, StoresSide};
 use super::threads::Threads;
 use super::{Interface, cleanup, length, say, search};
 use crate::cli::exit;
@@ -47,6 +48,8 @@ pub(super) struct Bench {
     neighbours: Option<Neighbours>,
     /// The bytes of an existing record's value, if the workload has no such values.
     other_value_size: Option<u64>,
+    /// The moment from which the times of the last measurement count.
+    origin: Instant,
 }
 
 /// Where a measurement is written. The default is nowhere.
@@ -86,6 +89,7 @@ impl Bench {
             records: Records::default(),
             neighbours: None,
             other_value_size: None,
+            origin: now(),
         })
     }
 
@@ -153,7 +157,8 @@ impl Bench {
     /// The fields of a summary that describe the cluster.
     pub(super) async fn describe_cluster(&self) -> anyhow::Result<Vec<(&'static str, Value)>> {
         let stores = or_signal(describe_cluster(&self.cluster)).await.context(NOT_MEASURED)??;
-        Ok(vec![("stores", stores)])
+        let cluster = or_signal(stores::describe_cluster(&self.cluster)).await;
+        Ok(vec![("stores", stores), ("cluster", cluster.context(NOT_MEASURED)?)])
     }
 
     /// Adds to a summary how, when and where the run was made.
@@ -185,9 +190,12 @@ impl Bench {
         let mut plan = plan.clone();
         let search = search::Search::prepare(self, &plan).await?;
         let warmup = if search.is_some() { Duration::ZERO } else { plan.options.warmup };
+        let address = plan.options.connect.as_deref().unwrap_or_default();
+        let side = StoresSide::start(plan.options.connection(address));
+        let side = or_signal(side).await.context(NOT_MEASURED)?;
         let started = wall_clock() + warmup;
         let log = folder.map(|folder| folder.begin_log(started)).transpose()?;
-        let outcome = match search {
+        let mut outcome = match search {
             Some(search) => search.run(self, &mut plan, log).await?,
             None => self.measure(&plan, Recording { log, origin: None }).await?,
         };
@@ -196,16 +204,23 @@ impl Bench {
             bail!(outcome.bad_input.unwrap_or_else(|| NOT_MEASURED.to_owned()));
         }
 
+        let observed = side.observed(self.origin).await;
+        for step in &mut outcome.steps {
+            step.stores = observed.usage(step.start, step.end);
+        }
+        let side = observed.json(&folder.map(Folder::timeline).unwrap_or_default());
         let report = Report::new(&plan, &outcome);
         let written = folder.map(|folder| {
             let mut summary = report.json();
             self.describe(&mut summary, cluster, started);
+            summary["stores_side"] = side.clone();
             folder.finish(summary, &report.steps())?;
             say(format!("report: {}", folder.page()));
             anyhow::Ok(())
         });
         // The figures are printed even if their files cannot be written.
         report.print()?;
+        stores::lines(&side).into_iter().for_each(say);
         written.transpose()?;
         Ok(report.status().into())
     }
@@ -258,7 +273,8 @@ impl Bench {
         let (count, step) = plan.steps();
         let start = now() + START_AFTER;
         let begin = start + plan.options.warmup;
-        let offset = begin.since(origin.unwrap_or(begin));
+        self.origin = origin.unwrap_or(begin);
+        let offset = begin.since(self.origin);
         let starts = (0..count).map(|place| offset + step.unwrap_or_default() * place).collect();
         let mut recorder = Recorder::start(log, progress, plan.options.threads, starts)?;
         let has_failed = stops_at_error.then(Arc::default);

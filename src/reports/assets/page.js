@@ -4,7 +4,8 @@
 
 const data = JSON.parse(document.getElementById("data").textContent);
 
-if (data.merged) showComparison(data);
+if (data.rounds) showRounds(data);
+else if (data.merged) showComparison(data);
 else showRun(data.runs[0]);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () =>
   plots.forEach((place) => place.draw()),
