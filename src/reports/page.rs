@@ -9,7 +9,7 @@ const PARTS: [(&str, &str); 4] = [
     ("{{uplot-style}}", include_str!("assets/uplot/uPlot.min.css")),
     ("{{style}}", include_str!("assets/page.css")),
     ("{{uplot}}", include_str!("assets/uplot/uPlot.iife.min.js")),
-    ("{{script}}", include_str!("assets/page.js")),
+    ("{{script}}", concat!(include_str!("assets/rounds.js"), include_str!("assets/page.js"))),
 ];
 
 /// A page that shows these runs.

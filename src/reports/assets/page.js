@@ -568,7 +568,8 @@ function sectionDifferences(runs) {
   runs.forEach((run) => commands.append(element("code", {}, run.command.join(" "))));
 }
 
-if (data.merged) showComparison(data);
+if (data.rounds) showRounds(data);
+else if (data.merged) showComparison(data);
 else showRun(data.runs[0]);
 matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () =>
   plots.forEach((place) => place.draw()),
