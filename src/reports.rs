@@ -20,18 +20,24 @@
 )]
 
 mod comparison;
+mod composed;
 mod condition;
+mod differences;
 mod figures;
 mod folder;
 mod interval_log;
+mod limit;
 mod log_file;
 mod machine;
 mod merger;
+mod not_found;
 mod page;
 mod percentiles;
 mod progress;
 mod recorder;
+mod rounds;
 mod run;
+mod sum;
 mod timeline;
 mod verdict;
 
@@ -40,13 +46,15 @@ pub(crate) use condition::Condition;
 pub(crate) use figures::Figures;
 pub(crate) use folder::Folder;
 pub(crate) use interval_log::Interval;
+pub(crate) use limit::Limit;
 pub(crate) use log_file::Unit;
 pub(crate) use machine::describe as describe_machine;
-use percentiles::brief;
-pub(crate) use percentiles::{NAMED, full, micros};
+pub(crate) use percentiles::{NAMED, brief, full, micros};
 pub(crate) use progress::Progress;
-pub(crate) use recorder::{Feed, Latencies, Log, Recorder};
+pub(crate) use recorder::{Feed, Latencies, Log, Recorder, add};
+pub(crate) use rounds::{Answer, Look, ROUNDS_IN_TURN, Round, Rounds};
 pub(crate) use run::{Run, Step};
+pub(crate) use sum::sum;
 pub(crate) use verdict::Verdict;
 
 use hdrhistogram::Histogram;
