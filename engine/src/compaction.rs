@@ -305,7 +305,11 @@ impl Tree {
     /// The filter, at the present marks.
     fn filter(&self) -> Option<Filter> {
         let filter = self.0.env.filter.clone()?;
-        Some(Filter { filter, marks: self.marks(), spares_snapshots: self.has_garbage_readers() })
+        Some(Filter {
+            rules: filter,
+            marks: self.marks(),
+            spares_snapshots: self.has_garbage_readers(),
+        })
     }
 
     /// Writes one family of `memtables` to level 0; the tables, and the pass that still owns their

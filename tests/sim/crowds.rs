@@ -19,7 +19,7 @@ fn crowd(call: impl AsyncFn(&Client, &[u8]) + Sync) {
         let host = simulation.add_host("store");
         assert!(Life::begin(&host, 1).wait(simulation, &host));
         simulation.block_on(async {
-            let (cluster, keys) = (connect(&host).await, Vec::from_iter(0..KEYS));
+            let (cluster, keys) = (connect(&host).await, (0..KEYS).collect::<Vec<_>>());
             for key in keys.chunks(1) {
                 cluster.put(FAMILY, key, VALUE, None).await.unwrap();
             }

@@ -14,7 +14,7 @@ use std::rc::Rc;
 
 /// A compaction filter, with the marks by which it judges.
 pub(super) struct Filter {
-    pub(super) filter: Rc<dyn CompactionFilter>,
+    pub(super) rules: Rc<dyn CompactionFilter>,
     pub(super) marks: Marks,
     /// Whether the versions that snapshots see are kept from it.
     pub(super) spares_snapshots: bool,
@@ -23,7 +23,7 @@ pub(super) struct Filter {
 impl Filter {
     /// The mark that counts for the entries around a tree key.
     pub(super) fn mark(&self, key: &[u8]) -> u64 {
-        self.filter.mark(key.get(1..).unwrap_or_default(), self.marks)
+        self.rules.mark(key.get(1..).unwrap_or_default(), self.marks)
     }
 }
 
@@ -102,10 +102,10 @@ impl Survivors {
             return Verdict::Drop;
         }
         let verdict = match (entry.kind, &self.filter) {
-            (EntryKind::Put, Some(Filter { filter, marks, spares_snapshots }))
+            (EntryKind::Put, Some(Filter { rules, marks, spares_snapshots }))
                 if !spares_snapshots || stripe == self.snapshots.len() =>
             {
-                let verdict = filter.judge(self.family, &entry.key[1..], entry.value, *marks);
+                let verdict = rules.judge(self.family, &entry.key[1..], entry.value, *marks);
                 self.has_filtered |= verdict != Verdict::Keep;
                 verdict
             }

@@ -66,7 +66,7 @@ pub(super) fn serving_peer_of(shard: &Shard, stored_key: &[u8]) -> Option<Rc<Pee
     serving_peer(shard, &Context { region, ..Context::default() })
 }
 
-/// Whether a shared call may answer `count` parts with tickets. A store that stops may be gone
+/// Whether a shared call may answer `count` commands with tickets. A store that stops may be gone
 /// before the caller uses them.
 pub(super) fn may_issue_tickets(shard: &Shard, room: &AnswerRoom, count: usize) -> bool {
     !shard.0.shutdown.is_draining() && room.tickets().make_room(count)

@@ -74,7 +74,7 @@ impl Shard {
                 Sent::Answer(answer) => return Ok(answer),
                 Sent::TooLarge(bytes) => {
                     drop(taken.take());
-                    taken = Some(room.take(bytes).await);
+                    taken = Some(room.take_for_ready(bytes).await);
                     bytes_max = bytes;
                 }
             }

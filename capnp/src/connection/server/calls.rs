@@ -34,6 +34,8 @@ pub(super) struct Calls<F> {
     bytes: usize,
     /// The part of them that is reserved for answers.
     reserved: usize,
+    /// The part of them for calls that may wait for other calls.
+    dependent: usize,
 }
 
 pub(super) struct Place<F> {
@@ -42,6 +44,8 @@ pub(super) struct Place<F> {
     question: u32,
     bytes: usize,
     reserved: usize,
+    /// All of its bytes if it may wait for other calls, and otherwise 0.
+    dependent: usize,
     /// Whether a `Finish` of the peer drops the call.
     pub(super) may_cancel: bool,
     /// Whether the call pauses while there is no room for answers.
@@ -83,6 +87,7 @@ impl<F: Future> Calls<F> {
             postponed: Vec::new(),
             woken: Arc::new(Woken { bits, task: AtomicWaker::new() }),
             reserved: 0,
+            dependent: 0,
             bytes: 0,
         }
     }
@@ -107,6 +112,19 @@ impl<F: Future> Calls<F> {
         self.reserved
     }
 
+    /// The part of the [`bytes`](Self::bytes) for calls that end without the help of later calls.
+    pub(super) fn independent_bytes(&self) -> usize {
+        self.bytes - self.dependent
+    }
+
+    /// Notes that the call which was just started may wait for later calls.
+    pub(super) fn mark_dependent(&mut self) {
+        if let Some(&index) = self.fresh.last() {
+            self.places[index].dependent = self.places[index].bytes;
+            self.dependent += self.places[index].bytes;
+        }
+    }
+
     /// Charges a call in flight for the largest answer that it may get.
     pub(super) fn reserve(&mut self, question: u32, bytes: usize) {
         if bytes > 0
@@ -116,6 +134,10 @@ impl<F: Future> Calls<F> {
             self.places[index].reserved += bytes;
             self.bytes += bytes;
             self.reserved += bytes;
+            if self.places[index].dependent > 0 {
+                self.places[index].dependent += bytes;
+                self.dependent += bytes;
+            }
         }
     }
 
@@ -178,6 +200,7 @@ impl<F: Future> Calls<F> {
             may_postpone: true,
             is_postponed: false,
             reserved: 0,
+            dependent: 0,
             bytes: 0,
         });
         place
@@ -204,6 +227,7 @@ impl<F: Future> Calls<F> {
         let place = &mut self.places[index];
         place.future = None;
         self.bytes -= place.bytes;
+        self.dependent -= std::mem::take(&mut place.dependent);
         self.reserved -= std::mem::take(&mut place.reserved);
         self.by_question.remove(&place.question);
         if std::mem::take(&mut place.is_postponed) {

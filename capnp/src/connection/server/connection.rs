@@ -199,7 +199,7 @@ where
     fn set_bounds(&mut self, allowance: usize) {
         self.bytes_in_flight_max = self.limits.bytes_in_flight_max.min(allowance);
         self.answer_bytes_max = self.limits.answer_bytes_max.min(allowance / ANSWERS_PART);
-        self.room.set_max(self.answer_bytes_max);
+        self.room.set_ready_max(self.answer_bytes_max);
     }
 
     fn is_to_stop(&self) -> bool {
@@ -284,6 +284,10 @@ where
     ) -> Result<bool, ConnectionError> {
         self.room.presence().set_full(self.is_full(), now);
         if self.is_at_bound() {
+            // A peer that is not read is not silent.
+            if self.has_used_allowance() {
+                self.room.presence().hear(now);
+            }
             self.watch.held_back = now;
             return Ok(false);
         }
@@ -332,12 +336,19 @@ where
     }
 
     fn is_at_bound(&self) -> bool {
-        self.is_full() || self.send.len() >= self.answer_bytes_max
+        self.is_full() || self.has_used_allowance() || self.send.len() >= self.answer_bytes_max
     }
 
     fn is_full(&self) -> bool {
         self.calls_in_flight() >= self.limits.calls_in_flight_max
-            || self.calls.bytes() + self.plain.inbox.borrow().bytes() >= self.bytes_in_flight_max
+            || self.calls.bytes() + self.plain.inbox.borrow().bytes()
+                >= self.limits.bytes_in_flight_max
+    }
+
+    /// Transactions and watches do not count: the call that they wait for may be the next one.
+    fn has_used_allowance(&self) -> bool {
+        self.calls.independent_bytes() + self.plain.inbox.borrow().bytes()
+            >= self.bytes_in_flight_max
     }
 
     /// Handles the messages that are there whole, up to a bound. Says whether there were any.
@@ -409,8 +420,12 @@ where
         self.has_unpolled_write |= task.is_raw_write();
         self.cork.is_reading = matches!(task, Task::Raw { method: RawMethod::Get, .. });
         let (may_postpone, may_cancel) = (!task.takes_latches(), task.may_cancel());
+        let is_dependent = matches!(task, Task::Txn(_) | Task::Hosted(_) | Task::Watch(_));
         let place = self.calls.start(question, bytes, (self.start)(question, task));
         (place.may_postpone, place.may_cancel) = (may_postpone, may_cancel);
+        if is_dependent {
+            self.calls.mark_dependent();
+        }
     }
 
     /// Queues a raw get, put or delete. Returns `false` if it needs an ordinary call.

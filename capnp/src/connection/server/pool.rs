@@ -33,7 +33,7 @@ const OPEN_PART: usize = 2;
 /// Beyond that they share this part equally. The rest is for their buffers, and for the one call
 /// and the one answer by which each may exceed its allowance.
 const SHARED_PART: usize = 8;
-/// The least allowance. Calls that wait for locks or events must not use it up.
+/// The least allowance. Small calls still form groups within it.
 const ALLOWANCE_BYTES_MIN: usize = 64 << 10;
 
 /// The connections of one core.

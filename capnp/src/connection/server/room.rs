@@ -18,7 +18,10 @@ pub struct AnswerRoom(Rc<Inner>);
 
 #[derive(Debug)]
 struct Inner {
-    max: Cell<usize>,
+    max: usize,
+    /// The part of the room that answers which are ready may take now, and what they have taken.
+    ready_max: Cell<usize>,
+    ready: Cell<usize>,
     taken: Cell<usize>,
     /// The part of it that was taken for answers of a known size.
     known: Cell<usize>,
@@ -33,7 +36,9 @@ impl AnswerRoom {
     /// Room for `bytes_max` bytes. One answer always has room.
     pub fn new(bytes_max: usize) -> Self {
         Self(Rc::new(Inner {
-            max: Cell::new(bytes_max),
+            max: bytes_max,
+            ready_max: Cell::new(bytes_max),
+            ready: Cell::new(0),
             taken: Cell::new(0),
             known: Cell::new(0),
             waiting: RefCell::default(),
@@ -58,7 +63,20 @@ impl AnswerRoom {
     /// dropped. Callers get it in the order in which they came.
     pub async fn take(&self, bytes: usize) -> TakenRoom {
         let place = Place { room: self, number: self.0.next.replace(self.0.next.get() + 1) };
-        poll_fn(|context| place.poll(bytes, context)).await
+        poll_fn(|context| place.poll(bytes, true, context)).await
+    }
+
+    /// The same for an answer that waits for nothing but room. Such answers also keep to the
+    /// connection's allowance. Others do not, since one that is stuck would hold up all.
+    #[doc(hidden)]
+    pub async fn take_for_ready(&self, bytes: usize) -> TakenRoom {
+        let Inner { next, ready, ready_max, .. } = &*self.0;
+        let place = Place { room: self, number: next.replace(next.get() + 1) };
+        let is_allowed = || ready.get() == 0 || ready.get() + bytes <= ready_max.get();
+        let mut taken = poll_fn(|context| place.poll(bytes, is_allowed(), context)).await;
+        ready.update(|ready| ready + bytes);
+        taken.ready = bytes;
+        taken
     }
 
     /// Takes room for an answer of at most `bytes` bytes, if it is there and nobody waits for it.
@@ -78,20 +96,20 @@ impl AnswerRoom {
         self.0.known.get()
     }
 
-    /// Changes the bound. Callers that wait see it when the next answer leaves.
-    pub(super) fn set_max(&self, bytes_max: usize) {
-        self.0.max.set(bytes_max);
+    /// Sets the allowance. Callers that wait see it when the next answer leaves.
+    pub(super) fn set_ready_max(&self, bytes_max: usize) {
+        self.0.ready_max.set(bytes_max);
     }
 
     fn fits(&self, bytes: usize) -> bool {
         let taken = self.0.taken.get();
-        taken == 0 || taken.saturating_add(bytes) <= self.0.max.get()
+        taken == 0 || taken.saturating_add(bytes) <= self.0.max
     }
 
     fn taken(&self, bytes: usize, known: usize) -> TakenRoom {
         self.0.taken.set(self.0.taken.get() + bytes);
         self.0.known.set(self.bytes() + known);
-        TakenRoom { room: self.clone(), bytes, known }
+        TakenRoom { room: self.clone(), bytes, known, ready: 0 }
     }
 
     /// Wakes the caller that has waited longest.
@@ -109,10 +127,10 @@ struct Place<'a> {
 }
 
 impl Place<'_> {
-    fn poll(&self, bytes: usize, context: &Context<'_>) -> Poll<TakenRoom> {
+    fn poll(&self, bytes: usize, is_allowed: bool, context: &Context<'_>) -> Poll<TakenRoom> {
         let mut waiting = self.room.0.waiting.borrow_mut();
         let is_first = waiting.front().is_none_or(|(first, _)| *first == self.number);
-        if is_first && self.room.fits(bytes) {
+        if is_first && is_allowed && self.room.fits(bytes) {
             return Poll::Ready(self.room.taken(bytes, bytes));
         }
         let waker = context.waker().clone();
@@ -137,6 +155,7 @@ pub struct TakenRoom {
     room: AnswerRoom,
     bytes: usize,
     known: usize,
+    ready: usize,
 }
 
 impl TakenRoom {
@@ -150,6 +169,7 @@ impl Drop for TakenRoom {
     fn drop(&mut self) {
         self.room.0.taken.set(self.room.0.taken.get() - self.bytes);
         self.room.0.known.set(self.room.bytes() - self.known);
+        self.room.0.ready.update(|ready| ready - self.ready);
         self.room.wake_first();
     }
 }
@@ -158,6 +178,18 @@ impl Drop for TakenRoom {
 mod tests {
     use super::*;
     use futures_util::FutureExt as _;
+
+    #[test]
+    fn only_answers_that_are_ready_share_the_allowance() {
+        let room = AnswerRoom::new(100);
+        room.set_ready_max(10);
+        let _stuck = room.take(10).now_or_never().unwrap();
+        let ready = room.take_for_ready(20).now_or_never().unwrap();
+        assert!(room.take_for_ready(1).now_or_never().is_none());
+        assert!(room.take(10).now_or_never().is_some());
+        drop(ready);
+        assert!(room.take_for_ready(1).now_or_never().is_some());
+    }
 
     #[test]
     fn answers_wait_for_room_and_a_single_one_never_does() {
