@@ -137,7 +137,7 @@ pub(crate) enum Mode {
     /// Exit status: 0 done, 2 wrong usage, 3 an error from the cluster.
     Token(AccessArguments<TokenCommand>),
     /// Measures a store or cluster, and writes a report of its latencies.
-    Bench(BenchArguments),
+    Bench(Box<BenchArguments>),
     /// Compares reports of `pinion bench`, and merges their histograms.
     Report(ReportArguments),
     /// Looks into the data directory of a stopped store.

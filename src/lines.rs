@@ -43,6 +43,8 @@ pub(crate) struct Lines {
     /// The end of the line before the last one, and of the latest line that ended a row.
     previous_end: &'static [u8],
     row_end: &'static [u8],
+    /// Bytes in the buffer after the last line end.
+    buffered: usize,
     after_cr: bool,
     ended: bool,
 }
@@ -61,6 +63,7 @@ impl Lines {
             odd_end: None,
             previous_end: b"",
             row_end: b"",
+            buffered: 0,
             after_cr: false,
             ended: false,
         })
@@ -112,6 +115,12 @@ impl Lines {
         Ok(Some(line))
     }
 
+    /// Whether a further line with text can be read without waiting for the input.
+    pub(crate) fn has_line(&mut self) -> bool {
+        let has_end = |rest: &[u8]| rest.trim_ascii_start().iter().any(|it| b"\n\r".contains(it));
+        !self.ended && self.buffered > 0 && self.input.fill_buf().is_ok_and(has_end)
+    }
+
     /// Names a line for a message: `line 7 of pairs.tsv`.
     pub(crate) fn place(&self, number: u64) -> String {
         format!("line {number} of {}", self.name)
@@ -147,6 +156,7 @@ impl Lines {
             if let Some(end) = end {
                 self.after_cr = buffer[end] == b'\r';
                 self.is_plain &= !self.after_cr;
+                self.buffered = buffer.len() - end - 1;
                 self.input.consume(end + 1);
                 break;
             }

@@ -65,6 +65,8 @@ const LATENCY_NS_MAX: u64 = 600_000_000_000;
 pub(crate) const SERVICE: &str = ".service";
 /// The tag of calls that ended with an error.
 pub(crate) const FAILED: &str = "failed";
+/// A thread, a core or a disk that is busy for this share of the time is saturated.
+pub(crate) const SATURATED: f64 = 0.85;
 /// The name of all kinds of answered calls together.
 const ALL: &str = "all";
 

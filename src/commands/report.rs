@@ -114,7 +114,21 @@ fn print(out: &mut impl Write, rows: &[Row<'_>], output: Output) -> std::io::Res
     if let Some(changes) = changes {
         write!(out, "\nchange against {}\n{}", text::name(&rows[0].name), changes.text())?;
     }
+    let mut searches = None;
+    for row in rows.iter().filter(|row| row.search.is_object()) {
+        let table = || Table::new(&["run", "limit", "operations/s", "change"]);
+        searches.get_or_insert_with(table).row(search_fields(row));
+    }
+    if let Some(searches) = searches {
+        write!(out, "\nthe highest rate that keeps the limit\n{}", searches.text())?;
+    }
     Ok(())
+}
+
+fn search_fields(row: &Row<'_>) -> Vec<String> {
+    let rate = row.search["rate"].as_u64().map(|rate| rate.to_string());
+    let change = row.search["change_percent"].as_f64().map(|by| format!("{by:+.1}%"));
+    fields(row, [row.search["limit"].as_str().map(text::name), rate, change])
 }
 
 fn latency_fields(row: &Row<'_>) -> Vec<String> {

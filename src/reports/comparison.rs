@@ -1,5 +1,6 @@
 //! Runs side by side. The first run is the baseline of the others.
 
+use super::figures::change_percent;
 use super::{Figures, Run, differences};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
@@ -23,6 +24,8 @@ pub(crate) struct Row<'a> {
     pub(crate) changes: Value,
     /// Reads that found nothing, if the run tells them.
     pub(crate) not_found: Option<u64>,
+    /// The `limit`, the `rate` and its `change_percent` of a search; otherwise null.
+    pub(crate) search: Value,
     /// A row for each rate, if the run had several.
     pub(crate) steps: Vec<Self>,
 }
@@ -84,6 +87,12 @@ impl Comparison {
             }
             warnings.extend(found.iter().map(|text| format!("{}: {text}", run.name())));
         }
+        if let ([first, parts @ .., _], true) = (&self.runs[..], self.has_sum) {
+            for part in parts {
+                let found = differences::between(&part.summary, &first.summary, first.name());
+                warnings.extend(found.iter().map(|text| format!("{}: {text}", part.name())));
+            }
+        }
         warnings
     }
 }
@@ -95,6 +104,7 @@ impl<'a> Row<'a> {
             figures,
             changes: before.map(|before| figures.changes(before)).into(),
             not_found: run.summary["not_found"].as_u64(),
+            search: Value::Null,
             steps: Vec::new(),
         };
         let part =
@@ -103,9 +113,17 @@ impl<'a> Row<'a> {
             not_found: run.summary["steps"][index]["not_found"].as_u64(),
             ..part(index)
         };
+        let mut search = run.summary["search"].clone();
+        if search.is_object() {
+            let found = |run: &Run| run.summary["search"]["rate"].as_f64();
+            let rates = baseline.and_then(found).zip(found(run));
+            search["change_percent"] = rates.and_then(|(from, to)| change_percent(from, to)).into();
+        }
         match run.steps.len() {
-            0 => part(0),
-            steps => Self { steps: (0..steps).map(step).collect(), ..row(&run.whole, None) },
+            0 => Self { search, ..part(0) },
+            steps => {
+                Self { search, steps: (0..steps).map(step).collect(), ..row(&run.whole, None) }
+            }
         }
     }
 
@@ -121,6 +139,7 @@ impl<'a> Row<'a> {
             "errors": figures.errors,
             "missed": figures.missed,
             "not_found": self.not_found,
+            "search": self.search,
             "change_percent": self.changes,
             "latency_us": figures.latencies_json(),
             "steps": self.steps.iter().map(Self::json).collect::<Vec<_>>(),

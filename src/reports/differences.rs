@@ -36,7 +36,10 @@ pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
     let other_keys = "the baseline is from a version of pinion that chooses keys differently";
     let own = [
         count("errors").map(|it| format!("{it} calls failed, and are not among its latencies")),
-        count("missed").map(|it| format!("it missed its rate, and did not send {it} operations")),
+        // A search overloads the stores on purpose.
+        count("missed")
+            .filter(|_| summary["search"].is_null())
+            .map(|it| format!("it missed its rate, and did not send {it} operations")),
         count("not_found").map(|it| format!("{it} reads found nothing")),
         shares.and_then(|(ours, theirs)| ours.change_from(theirs)),
         count("neighbours").map(|it| format!("other benchmarks used its cluster, {it} at most")),
@@ -45,12 +48,17 @@ pub(super) fn warnings(summary: &Value, baseline: &Value) -> Vec<String> {
             .map(|it| format!("it used existing records of {it} B, not of its --value-size")),
         has_other_keys.then(|| other_keys.to_owned()),
     ];
-    let differing = properties([summary, baseline]).into_iter().filter(|(_, [a, b])| a != b);
+    own.into_iter().flatten().chain(between(summary, baseline, "the baseline")).collect()
+}
+
+/// A sentence for each property in which a summary differs from another.
+pub(super) fn between(summary: &Value, other: &Value, other_name: &str) -> Vec<String> {
+    let differing = properties([summary, other]).into_iter().filter(|(_, [a, b])| a != b);
     let text = |value: Value| if value.is_null() { "not given".into() } else { value.to_string() };
     let differences = differing.map(|(name, [ours, theirs])| {
-        format!("{name} is {}, but {} in the baseline", text(ours), text(theirs))
+        format!("{name} is {}, but {} in {other_name}", text(ours), text(theirs))
     });
-    own.into_iter().flatten().chain(differences).collect()
+    differences.collect()
 }
 
 /// The properties that both summaries can tell, by name.
@@ -65,6 +73,11 @@ fn properties(runs: [&Value; 2]) -> BTreeMap<String, [Value; 2]> {
         for key in maps.flat_map(serde_json::Map::keys).collect::<BTreeSet<_>>() {
             found.insert(format!("{owner}{key}"), runs.map(|run| run[object][key].clone()));
         }
+    }
+    if !has("options") && has("depth") {
+        // Earlier versions keep their depth at any rate.
+        let grows = |run: &Value| (run["options"]["depth_grows"] == true).into();
+        found.insert("depth_grows".to_owned(), runs.map(grows));
     }
     let list = |run: &Value, name: &str| run[name].as_array().cloned().unwrap_or_default();
     if !has("options") && has("command") {
@@ -109,5 +122,13 @@ mod tests {
             let found = warnings(&summary, &baseline);
             assert!(found.len() == 1 && found[0].contains(said), "{found:?}");
         }
+    }
+
+    #[test]
+    fn the_depth_of_an_earlier_version_did_not_grow() {
+        let new = |grows: bool| json!({ "depth": 1, "options": { "depth_grows": grows } });
+        let old = json!({ "depth": 1 });
+        assert_eq!(warnings(&new(true), &old), ["depth_grows is true, but false in the baseline"]);
+        assert!(warnings(&new(false), &old).is_empty());
     }
 }

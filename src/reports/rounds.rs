@@ -62,6 +62,10 @@ struct Series {
     errors: u64,
     missed: u64,
     not_found: NotFound,
+    /// Whether the workload has deletes or times to live.
+    removes: bool,
+    /// The sum over the rounds of the share of the time that the client's busiest thread ran.
+    client_busy: f64,
 }
 
 /// The figures of a round. Latencies are microseconds, and 0 without an answered call.
@@ -89,9 +93,10 @@ enum Figure {
 impl Rounds {
     /// Takes a description of each side, with the fields of a summary.
     pub(crate) fn new(sides: Vec<Value>, rates: &[Option<u64>], margin_percent: f64) -> Self {
-        let side = |description| Side {
-            run: Composed::new(description, rates),
-            series: vec![Series::new(); rates.len()],
+        let side = |description| {
+            let mut run = Composed::new(description, rates);
+            run.fields["in_rounds"] = true.into();
+            Side { run, series: vec![Series::new(); rates.len()] }
         };
         let sides = sides.into_iter().map(side).collect();
         Self { sides, rates: rates.to_vec(), margin_percent, is_interrupted: false }
@@ -116,6 +121,8 @@ impl Rounds {
         series.errors += count("errors");
         series.missed = series.missed.saturating_add(count("missed"));
         series.not_found.add(NotFound::of(summary).unwrap_or_default());
+        series.removes = summary["removes"] == true;
+        series.client_busy += summary["client_busy"].as_f64().unwrap_or(0.0);
         side.run.add_counts(summary);
         side.run.add_step_counts(step, summary);
         side.run.add_interval(step, Duration::try_from_secs_f64(seconds)?, &round.latencies)
@@ -149,8 +156,15 @@ impl Rounds {
 
 impl Series {
     fn new() -> Self {
-        let not_found = NotFound::default();
-        Self { samples: Vec::new(), calls: histogram(), errors: 0, missed: 0, not_found }
+        Self {
+            samples: Vec::new(),
+            calls: histogram(),
+            errors: 0,
+            missed: 0,
+            not_found: NotFound::default(),
+            removes: false,
+            client_busy: 0.0,
+        }
     }
 
     fn pairs<'a>(&'a self, candidate: &'a Self) -> Vec<[&'a Sample; 2]> {

@@ -100,8 +100,11 @@ impl Run {
                 if place + 1 == steps.len() { counts.seconds } else { step.end.as_secs_f64() };
             let calls = all(&figures.latencies);
             figures.rate = Some(step.rate);
-            figures.seconds = Some(end - step.start.as_secs_f64());
-            figures.operations = calls.len().saturating_mul(counts.batch);
+            // Earlier versions, rounds and sums leave these two to the log.
+            let told = &run.summary["steps"][place];
+            figures.seconds = told["seconds"].as_f64().or(Some(end - step.start.as_secs_f64()));
+            figures.operations =
+                told["operations"].as_u64().unwrap_or(calls.len().saturating_mul(counts.batch));
             figures.errors = Some(figures.latencies.get(FAILED).map_or(0, Histogram::len));
             figures.missed = Some(step.missed);
         }

@@ -11,6 +11,7 @@
 )]
 
 use super::composed::Composed;
+use super::differences::OBJECTS;
 use super::folder::LOG;
 use super::log_file::LogFile;
 use super::recorder::add;
@@ -28,7 +29,11 @@ pub(crate) fn sum(runs: &mut [Run], paths: &[PathBuf], folder: &Folder) -> anyho
     let (mut logs, mut starts) = (Vec::new(), Vec::new());
     for (run, path) in runs.iter().zip(paths) {
         let refusal = || format!("{}: --sum takes the folders of whole runs", shown(path));
-        ensure!(run.summary["batch"].is_u64() && run.summary["rounds"].is_null(), refusal());
+        ensure!(run.summary["batch"].is_u64(), refusal());
+        let is_plain = ["in_rounds", "search"].iter().all(|name| run.summary[name].is_null());
+        ensure!(is_plain, "{}, not rounds or searches", refusal());
+        let copies = runs.iter().filter(|other| other.summary == run.summary);
+        ensure!(copies.count() == 1, "{}: --sum was given this run twice", shown(path));
         let log = LogFile::open(&path.join(LOG))?;
         starts.push(log.started.with_context(refusal)?);
         logs.push(log);
@@ -75,7 +80,7 @@ pub(crate) fn sum(runs: &mut [Run], paths: &[PathBuf], folder: &Folder) -> anyho
     Run::open(&folder.path, || None)
 }
 
-/// A sum with the settings that all runs share, and the counts of the whole runs.
+/// A sum with the settings of the runs, and the counts of the whole runs.
 fn describe(runs: &[Run]) -> anyhow::Result<Composed> {
     let first = &runs[0];
     let steps = first.parts().len();
@@ -93,11 +98,19 @@ fn describe(runs: &[Run]) -> anyhow::Result<Composed> {
             description[name] = value.clone();
         }
     }
+    for (object, _) in OBJECTS {
+        description[object] = joined(runs, object).into();
+    }
     for name in ["threads", "connections"] {
         let add = |sum: u64, run: &Run| sum.checked_add(run.summary[name].as_u64()?);
         description[name] = runs.iter().try_fold(0, add).into();
     }
     let mut sum = Composed::new(description, &(0..steps).map(rate).collect::<Vec<_>>());
+    if sum.fields["options"].is_object() {
+        for name in ["threads", "connections", "rate"] {
+            sum.fields["options"][name] = sum.fields[name].clone();
+        }
+    }
     for run in runs {
         sum.add_counts(&run.summary);
         (0..steps).for_each(|step| sum.add_step_counts(step, &run.summary["steps"][step]));
@@ -108,10 +121,23 @@ fn describe(runs: &[Run]) -> anyhow::Result<Composed> {
     Ok(sum)
 }
 
+/// One object of all summaries, if each has it. A key that differs gets the list of its values.
+fn joined(runs: &[Run], object: &str) -> Option<Value> {
+    let maps: Vec<_> =
+        runs.iter().map(|run| run.summary[object].as_object()).collect::<Option<_>>()?;
+    let join = |key: &String| {
+        let mut values: Vec<_> = runs.iter().map(|run| run.summary[object][key].clone()).collect();
+        values.sort_by_key(Value::to_string);
+        values.dedup();
+        (key.clone(), if values.len() == 1 { values.remove(0) } else { values.into() })
+    };
+    Some(maps.into_iter().flat_map(serde_json::Map::keys).map(join).collect())
+}
+
 /// The seconds of one rate, from the run's own start.
 fn span(run: &Run, step: usize) -> Range<f64> {
-    let until = |step| run.parts().iter().take(step).filter_map(|part| part.seconds).sum();
-    until(step)..until(step + 1)
+    let start = |step: usize| run.summary["steps"][step]["start_seconds"].as_f64();
+    start(step).unwrap_or(0.0)..start(step + 1).or(run.whole.seconds).unwrap_or(0.0)
 }
 
 /// Reads a log up to any moment.
@@ -167,7 +193,8 @@ mod tests {
         let folder = || Folder::create(home.path(), None, "run", Duration::ZERO);
         let (mut opened, mut paths) = (Vec::new(), Vec::new());
         for &(start, rate) in runs {
-            let mut run = Composed::new(json!({ "batch": 1 }), &[Some(rate)]);
+            let options = json!({ "rate": [rate], "records": rate, "depth": 1 });
+            let mut run = Composed::new(json!({ "batch": 1, "options": options }), &[Some(rate)]);
             run.started = Duration::from_millis(1_700_000_000_000 + start);
             let mut calls = histogram();
             (1..=rate).try_for_each(|latency| calls.record(latency))?;
@@ -187,6 +214,8 @@ mod tests {
         assert_eq!((sum.whole.operations, sum.whole.rate), (1800, Some(720)));
         assert!((sum.whole.throughput().unwrap() - 720.0).abs() < 0.1);
         assert!(all(&sum.whole.latencies).value_at_quantile(0.5).abs_diff(240) <= 1);
+        let options = ["rate", "records", "depth"].map(|name| &sum.summary["options"][name]);
+        assert_eq!(json!(options), json!([[720], [120, 600], 1]));
         let apart = sum_of(&[(0, 100), (5000, 100)]).err().unwrap();
         assert!(apart.to_string().contains("no time in common"));
     }

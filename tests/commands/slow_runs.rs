@@ -54,7 +54,7 @@ fn assert_named(summary: &Value, cause: &str) {
 fn a_paused_store_is_named_and_its_cluster_is_described() {
     let home = scratch();
     let store = Server::start(&home.path().join("data"), &["--memory", "256M"]);
-    let summary = troubled(home.path(), &store.address, "3s", |_| pause(|it| store.signal(it)));
+    let summary = troubled(home.path(), &store.address, "5s", |_| pause(|it| store.signal(it)));
     assert_named(&summary, "store 1 was paused");
     assert!(summary["processor"]["stores_us_per_operation"].as_f64() > Some(0.0));
     let cluster = &summary["cluster"];
@@ -67,7 +67,7 @@ fn a_paused_client_names_itself() {
     let home = scratch();
     let store = Server::start(&home.path().join("data"), &[]);
     let stop = |bench| pause(|signal| kill_process(bench, signal).unwrap());
-    assert_named(&troubled(home.path(), &store.address, "3s", stop), "the client stood still");
+    assert_named(&troubled(home.path(), &store.address, "5s", stop), "the client stood still");
 }
 
 #[test]
@@ -78,7 +78,7 @@ fn a_killed_leader_and_the_election_are_named() {
     stores.extend(["2", "3"].map(|it| Server::start(&home.path().join(it), &["--join", &address])));
     wait_until(&address, is_whole);
     let mut leader = 0;
-    let summary = troubled(home.path(), &address, "5s", |_| {
+    let summary = troubled(home.path(), &address, "8s", |_| {
         let regions = regions(PINION.as_ref(), &address).unwrap();
         // The raw keys begin with this byte.
         let raw = regions.iter().find(|region| region["start"] == "72").unwrap();
@@ -99,7 +99,7 @@ fn a_disk_that_stands_still_is_named() {
     BufReader::new(disk.stdout.take().unwrap()).lines().next().unwrap().unwrap();
     let store = Server::start(format!("/proc/{}/cwd/inner/data", disk.id()).as_ref(), &[]);
     let stall = |_| writeln!(disk.stdin.as_ref().unwrap()).unwrap();
-    let summary = troubled(home.path(), &store.address, "4s", stall);
+    let summary = troubled(home.path(), &store.address, "5s", stall);
     drop(store);
     disk.wait().unwrap();
     assert_named(&summary, "the disk of store 1 was slow");

@@ -112,7 +112,7 @@ impl Run<'_> {
     fn window(&self, address: &str, name: &str) -> Result<PathBuf> {
         let mut command = self.bench(address, "put");
         command.args(["--no-load", "--connections", "32", "--name", name]);
-        command.args(["--rate", &self.arguments.rate.to_string()]);
+        command.args(["--depth", "1", "--rate", &self.arguments.rate.to_string()]);
         let printed = shell::output(command.args(["--duration", &format!("{WINDOW_SECONDS}s")]))?;
         eprintln!("  {name}: p99 {:.1} ms", figure(&printed, "/latency_us/update/p99")? / 1000.0);
         Ok(self.directory.join("reports").join(name))

@@ -2,15 +2,13 @@
 
 use super::outcome::Tally;
 use super::real;
-use crate::reports::FAILED;
+use crate::reports::{FAILED, SATURATED};
 use pinion_runtime::{Instant, now, processor_time, sleep, spawn};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// A thread, a core or a disk that is busy for this share of the time is saturated.
-const SATURATED: f64 = 0.85;
 /// A client that waits for a processor for this share of the time is on a full machine.
 const CROWDED: f64 = 0.2;
 /// A step is behind if it held calls back, or ran over, for one part in so many of its time.
@@ -22,7 +20,7 @@ pub(super) struct ClientUsage {
     /// Of all threads that make calls.
     processor: Duration,
     /// The largest share of the time that one thread ran.
-    busy: f64,
+    pub(super) busy: f64,
     /// The largest share of the time that one thread waited for a processor.
     waiting: f64,
 }

@@ -7,7 +7,8 @@
 //! | any other | `user` and 16 hexadecimal digits |
 //!
 //! So a workload never removes the records of one that keeps them, and a short key is never one
-//! that an application is likely to have, such as `user1234`.
+//! that an application is likely to have, such as `user1234`. The digits are salted with the sizes
+//! and the order, so two workloads with long keys share all of them or none.
 
 use super::amounts::Amounts;
 use super::random::{mix, unmix};
@@ -24,6 +25,8 @@ const DIGITS_MAX: u64 = 10;
 const PREFIX_BYTES: u64 = 5;
 /// Inserts for which the keys must have room.
 const INSERTS_MAX: u64 = 1 << 32;
+/// Quantiles of the sizes that make the salt.
+const SALT_QUANTILES: u64 = 1024;
 /// 2^64 divided by the golden ratio. Its multiples are spread as evenly as can be.
 const GOLDEN: u64 = 0x9e37_79b9_7f4a_7c15;
 /// Its inverse modulo 2^64, and so modulo every smaller power of two.
@@ -33,12 +36,12 @@ const GOLDEN_INVERSE: u64 = 0xf1de_83e1_9937_733d;
 #[derive(Clone)]
 pub(super) enum Keys {
     Usual,
-    Sized { prefix: &'static [u8], digits: u64, sizes: Amounts, is_ordered: bool },
+    Sized { prefix: &'static [u8], digits: u64, sizes: Amounts, is_ordered: bool, salt: u64 },
 }
 
 impl Keys {
     pub(super) fn new(shape: &Shape, records: u64) -> anyhow::Result<Self> {
-        let removes = shape.has(&[Kind::Delete]) || shape.ttl_ms.max() > 0;
+        let removes = shape.removes();
         let (sizes, is_ordered) = (shape.key_size.clone(), shape.has_ordered_keys);
         if !removes && !is_ordered && sizes == Shape::default().key_size {
             return Ok(Self::Usual);
@@ -52,16 +55,21 @@ impl Keys {
             "{records} records{more} need keys of at least {needed} bytes"
         );
         let digits = (sizes.min() - PREFIX_BYTES).min(DIGITS_MAX);
+        let quantiles = (1..SALT_QUANTILES).map(|at| sizes.at(real(at) / real(SALT_QUANTILES)));
+        let traits = quantiles.chain([sizes.min(), sizes.max()]);
+        let salt = traits.fold(u64::from(is_ordered), |salt, size| mix(salt ^ size));
         Ok(Self::Sized {
             prefix: if removes { b"user~" } else { b"user^" },
             digits,
             sizes,
             is_ordered,
+            // Ordered keys keep their low bits.
+            salt: if is_ordered { salt.wrapping_mul(INSERTS_MAX) } else { salt },
         })
     }
 
     pub(super) fn key(&self, record: u64) -> Key {
-        let Self::Sized { prefix, digits, sizes, is_ordered } = self else {
+        let Self::Sized { prefix, digits, sizes, is_ordered, salt } = self else {
             let digit = |nibble: u8| b"0123456789abcdef"[usize::from(nibble)];
             let digits = mix(record).to_be_bytes().map(|byte| [digit(byte >> 4), digit(byte & 15)]);
             let mut key = *b"user0000000000000000";
@@ -71,7 +79,7 @@ impl Keys {
         let scattered = record.wrapping_mul(GOLDEN);
         // The sizes of the first records, which are the most popular ones, surround the median.
         let size = length(sizes.at(real((scattered ^ (1 << 63)) >> 11) / real(1 << 53)));
-        let number = if *is_ordered { record } else { scattered };
+        let number = salt ^ if *is_ordered { record } else { scattered };
         let mut key = Vec::with_capacity(size);
         key.extend_from_slice(prefix);
         key.extend((0..*digits).rev().map(|place| DIGITS[length((number >> (6 * place)) & 63)]));
@@ -86,13 +94,13 @@ impl Keys {
                 let digits = str::from_utf8(key.strip_prefix(b"user")?).ok()?;
                 unmix(u64::from_str_radix(digits, 16).ok()?)
             }
-            Self::Sized { prefix, digits, is_ordered, .. } => {
+            Self::Sized { prefix, digits, is_ordered, salt, .. } => {
                 let mut text = key.strip_prefix(*prefix)?.iter().take(length(*digits));
                 let number = text.try_fold(0_u64, |number, digit| {
                     Some(number * 64 + DIGITS.binary_search(digit).ok()? as u64)
                 })?;
                 let factor = if *is_ordered { 1 } else { GOLDEN_INVERSE };
-                number.wrapping_mul(factor) % (1 << (6 * digits))
+                (number ^ salt).wrapping_mul(factor) % (1 << (6 * digits))
             }
         };
         (*self.key(record) == *key).then_some(record)
@@ -133,6 +141,17 @@ mod tests {
             assert!(all.iter().all(|key| (keys.range().0..keys.range().1).contains(key)));
             assert_eq!(all.is_sorted(), is_ordered);
             assert_eq!(Keys::new(&shape, 4097).is_ok(), min > 7);
+        }
+    }
+
+    #[test]
+    fn workloads_with_other_sizes_or_another_order_share_no_key() {
+        let mut all = std::collections::BTreeSet::new();
+        for (max, is_ordered) in [(60, false), (61, false), (60, true), (61, true)] {
+            let mut shape = Shape::default();
+            (shape.key_size, shape.has_ordered_keys) = (Amounts::uniform(18, max), is_ordered);
+            let keys = Keys::new(&shape, 1000).unwrap();
+            assert!((0..1000).all(|record| all.insert(keys.key(record).to_vec())));
         }
     }
 }

@@ -36,7 +36,8 @@ pub(super) async fn run(
     plan: &Plan,
     folder: Option<&Folder>,
 ) -> anyhow::Result<ExitCode> {
-    Bench::with(threads, plan, async |bench| bench.load_and_measure(plan, folder).await).await
+    Bench::with(threads, plan, async |bench| Box::pin(bench.load_and_measure(plan, folder)).await)
+        .await
 }
 
 /// The state that the phases share.

@@ -107,6 +107,10 @@ impl Plan {
         let flag_decides = |field| !has_file || options.given.has(field);
         if flag_decides("workload") {
             shape.set_workload(options.workload);
+            if options.workload != Workload::Load {
+                // This mix may need room for inserts.
+                Keys::new(&shape, options.records).context(largest.key.1.clone())?;
+            }
         }
         if flag_decides("distribution") {
             shape.choice = options.distribution.into();

@@ -11,6 +11,8 @@ use hdrhistogram::Histogram;
 use serde_json::{Map, Value, json};
 use std::io::{self, Write};
 
+/// A run warns if one in so many of its reads found nothing.
+const NOT_FOUND_ONE_IN: u64 = 100;
 /// The columns of the table of rates: each title, where a step has the figure, and its decimals.
 const COLUMNS: [(&str, &str, usize); 12] = [
     ("rate", "/rate", 0),
@@ -46,6 +48,9 @@ impl<'a> Report<'a> {
             Output::Json => writeln!(stdout, "{}", self.json())?,
         }
         stdout.flush()?;
+        for warning in self.warnings() {
+            say(format!("warning: {warning}"));
+        }
         if let Some((_, error)) = &self.outcome.first_error {
             let count = self.outcome.error_count();
             say(format!("pinion: {count} calls failed, the first one with: {error}"));
@@ -61,6 +66,18 @@ impl<'a> Report<'a> {
             None => self.missed_rates().iter().for_each(|how| say(format!("pinion: missed {how}"))),
         }
         Ok(())
+    }
+
+    /// The reasons why the figures of a run that went well may mislead.
+    fn warnings(&self) -> Vec<String> {
+        let Tally { reads, not_found, .. } = self.whole;
+        let absent = (not_found > reads / NOT_FOUND_ONE_IN).then(|| {
+            format!("{not_found} of {reads} reads found nothing, and such reads are cheap.")
+        });
+        let neighbours = self.outcome.neighbours.filter(|count| *count > 0);
+        let shared =
+            neighbours.map(|it| format!("Other benchmarks used the cluster, {it} at most."));
+        absent.into_iter().chain(shared).collect()
     }
 
     /// The exit status. A search overloads the stores on purpose, so its calls may fail.
@@ -229,6 +246,8 @@ impl<'a> Report<'a> {
             "rate": step.rate,
             "start_seconds": step.start.as_secs_f64(),
             "end_seconds": step.end.as_secs_f64(),
+            "seconds": step.length().as_secs_f64(),
+            "operations": step.operations,
             "calls_per_second": step.per_second(calls.len()),
             "operations_per_second": step.per_second(step.operations),
             "errors": step.latencies.get(FAILED).map_or(0, Histogram::len),
@@ -291,6 +310,7 @@ impl<'a> Report<'a> {
             "lateness_us": whole.lateness.as_ref().map(brief),
             "processor": bottleneck::json(self.telling_step(), plan.grows()),
         });
+        summary["warnings"] = self.warnings().into();
         if !options.rate.is_empty() {
             summary["steps"] = outcome.steps.iter().map(|step| self.step_json(step)).collect();
         }

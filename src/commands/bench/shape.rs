@@ -160,6 +160,11 @@ impl Default for Shape {
 }
 
 impl Shape {
+    /// Whether records disappear during a run.
+    pub(super) fn removes(&self) -> bool {
+        self.has(&[Kind::Delete]) || self.ttl_ms.max() > 0
+    }
+
     /// Takes the name and the mix of a built-in workload.
     pub(super) fn set_workload(&mut self, workload: Workload) {
         self.name = format!("{workload:?}").to_lowercase();

@@ -38,7 +38,9 @@ impl Side {
         let (own, config) = prepare(&mut plan, program)?;
         let ((order, orders), (played, rounds)) = (flume::bounded(1), flume::bounded(1));
         let lead = async move |threads| {
-            let work = async |bench: &mut Bench| serve(bench, plan.clone(), orders, played).await;
+            let work = async |bench: &mut Bench| {
+                Box::pin(serve(bench, plan.clone(), orders, played)).await
+            };
             Bench::with(threads, &plan, work).await
         };
         let thread = std::thread::Builder::new().name("side".to_owned());
@@ -114,6 +116,8 @@ async fn serve(
             "busy": outcome.busy,
             "errors": outcome.error_count(),
             "errors_by_kind": outcome.errors,
+            "client_busy": whole.client.busy,
+            "removes": plan.shape.removes(),
             "neighbours": outcome.neighbours,
         });
         round = Round { summary, latencies: whole.latencies };

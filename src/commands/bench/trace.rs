@@ -109,7 +109,7 @@ impl Trace {
             return Ok((trace, Largest::default()));
         }
         let mut last = Duration::ZERO;
-        let largest = trace.clone().read(|entry| {
+        let largest = trace.clone().read(|entry, _| {
             trace.requests += 1;
             trace.dealt[length(entry.hash) % options.threads] += 1;
             last = entry.time;
@@ -148,11 +148,11 @@ impl Trace {
         // Every thread gets a chunk, even an empty one, so none waits for another's full queue.
         let send = |chunks: &mut [Vec<Entry>]| {
             let sent = threads.iter().zip(chunks).map(|(to, it)| to.send(Ok(std::mem::take(it))));
-            sent.filter(Result::is_ok).count() > 0
+            sent.flatten().count() > 0
         };
         let mut known = vec![0; if is_load { KNOWN_KEYS_MAX } else { 0 }];
         let (mut bytes, mut has_warned) = (0, false);
-        let read = self.read(|mut entry| {
+        let read = self.read(|mut entry, may_pause| {
             if is_load {
                 let slot = &mut known[length(entry.hash) % KNOWN_KEYS_MAX];
                 let is_first = std::mem::replace(slot, entry.hash) != entry.hash;
@@ -170,7 +170,7 @@ impl Trace {
             entry.time = entry.time.div_f64(self.speed);
             bytes += entry.memory();
             chunks[length(entry.hash) % threads.len()].push(entry);
-            if bytes < CHUNK_BYTES_MAX {
+            if bytes < CHUNK_BYTES_MAX && !may_pause {
                 return true;
             }
             bytes = 0;
@@ -183,30 +183,38 @@ impl Trace {
     }
 
     /// Gives the requests to `take` until that returns false. Requests whose time is a whole number
-    /// are spread evenly over their second, which is all that Twitter's traces tell.
-    fn read(&self, mut take: impl FnMut(Entry) -> bool) -> anyhow::Result<Largest> {
+    /// are spread evenly over their second, which is all that Twitter's traces tell. `take` is also
+    /// told whether a pipe may pause after the request.
+    fn read(&self, mut take: impl FnMut(Entry, bool) -> bool) -> anyhow::Result<Largest> {
         let mut reader = Reader::open(&self.path, &self.prefix)?;
         let (mut held, mut bytes, mut from) = (Vec::<Entry>::new(), 0, Duration::ZERO);
         loop {
             let next = reader.next();
             let time = next.as_ref().ok().and_then(|entry| Some(entry.as_ref()?.time));
             if let Some(stamp) = held.first().map(|entry| entry.time)
-                && (time != Some(stamp) || bytes > SECOND_BYTES_MAX)
+                && (time != Some(stamp) || bytes > SECOND_BYTES_MAX || reader.resolution.is_zero())
             {
                 from = from.max(stamp);
                 let rest = (stamp + reader.resolution).saturating_sub(from);
                 // Nobody knows how many more requests a second has that is too large to hold.
                 let span = if time == Some(stamp) { rest / 2 } else { rest };
-                let count = real(held.len() as u64);
+                let count = held.len() as u64;
                 for (place, mut entry) in (0..).zip(held.drain(..)) {
-                    entry.time = from + span.mul_f64(real(place) / count);
-                    if entry.time >= self.end || !take(entry) {
+                    entry.time = from + span.mul_f64(real(place) / real(count));
+                    if entry.time >= self.end || !take(entry, !self.is_file && place + 1 == count) {
                         return Ok(reader.largest);
                     }
                 }
                 (from, bytes) = (from + span, 0);
             }
             let Some(entry) = next? else { return Ok(reader.largest) };
+            if reader.resolution.is_zero() {
+                let may_pause = !self.is_file && !reader.lines.has_line();
+                if entry.time >= self.end || !take(entry, may_pause) {
+                    return Ok(reader.largest);
+                }
+                continue;
+            }
             bytes += entry.memory();
             held.push(entry);
         }

@@ -194,9 +194,13 @@ impl Run {
 /// Makes one call after the other, until the run ends or the cluster cannot be reached. A call
 /// counts from the end of the last one: reading the clock is a good part of a short call's cost.
 pub(super) async fn work(run: Rc<Run>, connection: usize) {
-    let (mut time, mut ending) = (now(), Ending::Answered);
-    while ending != Ending::Fatal && run.end.is_none_or(|end| time < end) {
-        let Some(call) = run.draw(time) else { return };
-        (time, ending) = run.make(connection, call, time, time).await;
+    let mut time = now();
+    // The first call is made however late it is, so that a short round is never empty.
+    while let Some(call) = run.draw(time) {
+        let (done, ending) = run.make(connection, call, time, time).await;
+        if ending == Ending::Fatal || run.end.is_some_and(|end| done >= end) {
+            return;
+        }
+        time = done;
     }
 }

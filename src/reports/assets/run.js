@@ -115,6 +115,7 @@ function showRun(run) {
     !run.search && run.missed > 0 && `${count(run.missed)} operations were due and not sent.`,
     run.other_value_size_bytes != null &&
       `It used existing records of ${run.other_value_size_bytes} bytes, not of its --value-size.`,
+    ...(run.warnings ?? []),
   ];
   if (hasRates(run)) sectionRates(run);
   notices("Warnings", warnings.filter(Boolean));

@@ -45,10 +45,18 @@ pub(super) struct Judgement {
 impl Judgement {
     /// Judges the second side against the first. The margin is in per cent.
     pub(super) fn new(sides: [&Series; 2], margin: f64, look: Look) -> Self {
-        let reasons = obstacles(sides);
-        if !reasons.is_empty() {
+        let (mut judgement, reasons) = (Self::of_figures(sides, margin, look), obstacles(sides));
+        // With deletes or times to live, a slower side finds another share of its records.
+        let is_explained = judgement.answer == Answer::Slower
+            && sides.iter().all(|side| side.removes && side.errors == 0);
+        if !reasons.is_empty() && !is_explained {
             return Self { answer: Answer::NotComparable, reasons };
         }
+        judgement.reasons.extend(reasons);
+        judgement
+    }
+
+    fn of_figures(sides: [&Series; 2], margin: f64, look: Look) -> Self {
         let pairs = sides[0].pairs(sides[1]);
         if pairs.len() < PAIRS_MIN {
             let reasons = vec![format!("a verdict needs {PAIRS_MIN} rounds of each side")];

@@ -3,7 +3,7 @@
 use super::estimate::Estimate;
 use super::{Answer, Figure, Look, Rounds, SIDES, Series};
 use crate::commands::table::Table;
-use crate::reports::{Folder, brief, differences};
+use crate::reports::{Folder, SATURATED, brief, differences};
 use serde_json::{Value, json};
 use std::io::Write;
 
@@ -65,7 +65,16 @@ impl Rounds {
     pub(crate) fn warnings(&self) -> Vec<String> {
         let baseline = self.sides[0].run.summary();
         let of_sides = self.side_names().iter().zip(&self.sides).flat_map(|(name, side)| {
-            let warnings = differences::warnings(&side.run.summary(), &baseline);
+            let mut warnings = differences::warnings(&side.run.summary(), &baseline);
+            let shares = side.series.iter().map(|it| it.client_busy / it.samples.len() as f64);
+            let busy = shares.fold(0.0, f64::max);
+            if busy >= SATURATED {
+                warnings.push(format!(
+                    "a thread of the client was {:.0}% busy, which can hide a change of the \
+                     stores; raise --threads",
+                    busy * 100.0
+                ));
+            }
             warnings.into_iter().map(move |warning| format!("{name}: {warning}"))
         });
         of_sides.collect()

@@ -112,3 +112,27 @@ fn one_rate_with_lost_calls_or_absent_records_decides() {
         assert_eq!(rounds.answer(Look::Last), Some(answer), "{field}");
     }
 }
+
+#[test]
+fn a_loss_stands_if_the_workload_removes_records_and_a_busy_client_is_named() {
+    for (removes, latency, answer) in [
+        (true, 200, Answer::Slower),
+        (true, 100, Answer::NotComparable),
+        (false, 200, Answer::NotComparable),
+    ] {
+        let mut rounds = Rounds::new(vec![json!({}); 2], &[None], 10.0);
+        for (side, latency, busy) in [(0, 100, 0.9), (1, latency, 0.8)].repeat(8) {
+            let mut calls = histogram();
+            calls.record_n(latency, 100).unwrap();
+            let summary = json!({
+                "seconds": 1.0, "operations": 100, "not_found": side * 9,
+                "removes": removes, "client_busy": busy,
+            });
+            let latencies = [("read".to_owned(), calls)].into();
+            rounds.add(side, 0, &Round { summary, latencies }).unwrap();
+        }
+        assert_eq!(rounds.answer(Look::Last), Some(answer));
+        let said = rounds.warnings().concat();
+        assert!(said.contains("found nothing, but") && said.matches("% busy").count() == 1);
+    }
+}

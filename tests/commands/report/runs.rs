@@ -114,9 +114,11 @@ fn a_run_that_is_interrupted_before_it_measures_leaves_nothing() {
     for (interface, is_loading) in [("raw", true), ("txn", true), ("raw", false)] {
         let records = if is_loading { 100_000_000 } else { 100 };
         let words = format!("bench {interface} --records {records} --warmup 3m --name cut");
-        let mut bench = stage.command(&words).spawn().unwrap();
+        let mut bench = stage.command(&words).args(["--timeout", "1m"]).spawn().unwrap();
+        // The load goes on during a scan, and the run must then remove all of it.
+        let mut scan = stage.command(&format!("{interface} scan --limit 1 --output plain"));
         match is_loading {
-            true => wait(|| !stage.pairs(interface).is_empty()),
+            true => wait(|| !scan.output().unwrap().stdout.is_empty()),
             false => stage.wait_for_log("cut", "StartTimestamp"),
         }
         // Ctrl-C also ends the reader of a pipe.

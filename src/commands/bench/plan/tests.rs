@@ -181,3 +181,10 @@ fn any_text_gives_usable_sizes_or_is_refused_with_a_line() {
         }
     }
 }
+
+#[test]
+fn the_inserts_of_a_flag_need_room_in_the_keys_of_a_file() {
+    let text = "mix.read = 1\nkey_size = 7\nrecords = 4000";
+    assert!(described("raw --workload d", text).err().unwrap().contains("at least 11 bytes"));
+    assert!(described("raw --workload load", text).is_ok());
+}

@@ -73,7 +73,7 @@ fn set(file: &mut Described, key: &str, value: &Value, place: &str) -> anyhow::R
     let shape = &mut file.shape;
     match (key, &mut shape.choice) {
         ("name", _) => {
-            value.as_str().context("write a text in quotes")?.clone_into(&mut shape.name)
+            value.as_str().context("write a text in quotes")?.clone_into(&mut shape.name);
         }
         ("records", _) => file.records = Some(count(value)?),
         ("key_size", _) => {
@@ -102,9 +102,9 @@ fn set(file: &mut Described, key: &str, value: &Value, place: &str) -> anyhow::R
             }
         },
         ("zipf", choice @ Choice::Zipfian) => *choice = Choice::Zipf(number(value, EXPONENT_MAX)?),
-        ("hot_records", Choice::Hotspot { records: share, .. })
-        | ("hot_operations", Choice::Hotspot { operations: share, .. }) => {
-            *share = number(value, 1.0)?;
+        ("hot_records", Choice::Hotspot { records: hot, .. })
+        | ("hot_operations", Choice::Hotspot { operations: hot, .. }) => {
+            *hot = number(value, 1.0)?;
         }
         ("zipf" | "hot_records" | "hot_operations", _) => bail!("it is for another distribution"),
         _ => bail!("unknown property; there are {PROPERTIES}"),

@@ -68,10 +68,10 @@ pub(super) fn parse(text: &str, name: &str) -> anyhow::Result<Described> {
     let (mut shares, mut named) = (Vec::new(), Vec::new());
     for (key, kind, default) in PROPORTIONS {
         let given = properties.number(key, 100.0)?;
-        let share = given.unwrap_or(default);
+        let part = given.unwrap_or(default);
         let source = if given.is_some() { "" } else { " by default" };
-        named.extend((share > 0.0).then(|| format!("{key}={share}{source}")));
-        shares.push((kind, share));
+        named.extend((part > 0.0).then(|| format!("{key}={part}{source}")));
+        shares.push((kind, part));
     }
     // A misspelled proportion is the cause of shares that do not add up, so it is named first.
     let ignored = properties.ignored()?;

@@ -72,9 +72,9 @@ impl Track {
         match self.last.clone() {
             Some((before, last)) if is_same(&last) => {
                 // The store's clock tells the moment, even if the answer has waited in a socket.
-                let passed = reading.host.since(&last.host, "clock_us");
-                at = (before + passed).max(asked.from).min(asked.to);
-                if passed <= 0.0 || at <= before {
+                let elapsed = reading.host.since(&last.host, "clock_us");
+                at = (before + elapsed).max(asked.from).min(asked.to);
+                if elapsed <= 0.0 || at <= before {
                     return;
                 }
                 let mut figures = reading.since(&last);

@@ -22,7 +22,7 @@ use std::time::Duration;
 const SECONDS_MAX: u64 = 100_000_000_000;
 
 pub(super) struct Reader {
-    lines: Lines,
+    pub(super) lines: Lines,
     prefix: Vec<u8>,
     is_twitter: Option<bool>,
     /// The times of the first and the latest request.

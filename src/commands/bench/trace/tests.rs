@@ -10,7 +10,7 @@ const PLAIN: &str = "# a comment\n0 put a\\x20b 10 1.5\n\n0.25\tGET c\n0.25 scan
 fn read(bytes: &[u8], flags: &str) -> Result<Vec<String>, String> {
     let (plan, _file) = with_file(&format!("raw {flags} --trace"), bytes)?;
     let mut all = Vec::new();
-    let read = plan.trace.unwrap().read(|it| {
+    let read = plan.trace.unwrap().read(|it, _| {
         let key = it.key.escape_ascii();
         all.push(format!("{:?} {} '{key}' {} {:?}", it.time, it.kind.name(), it.size, it.ttl));
         true

@@ -50,6 +50,8 @@ fn each_verdict_has_its_status() {
     let against = format!("--against {} --rounds 8", other.server.address);
     compare(&format!("{against} --margin 1e30% --name it"), 0, "not slower");
     assert_eq!(stage.json("report it/baseline it/candidate")["run"], "it/baseline");
+    let sum = stage.command("report --sum it/baseline it/candidate").output().unwrap();
+    assert_refused(&sum, 3, &["not rounds"]);
     compare(&format!("--against-program {PINION} --rounds 2"), 4, "too noisy to tell");
     // The candidate lacks the records (redis/memtier_benchmark#71).
     other.json(&format!("bench raw {SMALL} --workload load"));
@@ -84,10 +86,12 @@ fn the_last_of_two_runs_removes_the_records_and_their_reports_add_up() {
         assert!(stage.pairs(interface).len() > 50 + inserts(&first));
         let second = first_line(&interrupt(second, Signal::INT));
         assert!(second["not_found"] == 0 && second["neighbours"] == 1, "{second}");
+        assert!(second["warnings"][0].as_str().unwrap().contains("Other benchmarks"));
         assert_eq!((stage.pairs(interface).len(), announcements(&stage)), (0, 0));
     }
     stage.json("report --sum raw1 raw2 --name both");
     assert_eq!(stage.json("report both/sum")["rate"], 400);
+    assert_refused(&stage.command("report --sum raw1 ./raw1").output().unwrap(), 3, &["twice"]);
     let apart = stage.command("report --sum raw1 txn2").output().unwrap();
     assert_refused(&apart, 3, &["no time in common"]);
 }

@@ -98,3 +98,16 @@ fn sizes_over_the_limits_of_the_store_are_refused_before_the_run() {
     }
     assert_eq!(stage.pairs("raw").len(), 0);
 }
+
+#[test]
+fn a_request_from_a_pipe_does_not_wait_for_the_next_one() {
+    let stage = Stage::new();
+    let bench = stage.command("bench raw --trace -").stdin(Stdio::piped()).spawn().unwrap();
+    // The encoding is detected from the first 4 KiB, before the run begins.
+    writeln!(bench.stdin.as_ref().unwrap(), "{}", "#".repeat(4096)).unwrap();
+    for count in 1..=3 {
+        write!(bench.stdin.as_ref().unwrap(), "0.{count} put key{count} 5\r\n").unwrap();
+        super::wait(|| stage.pairs("raw").len() == count);
+    }
+    assert_eq!(first_line(&bench.wait_with_output().unwrap())["operations"], 3);
+}

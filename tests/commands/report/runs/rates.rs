@@ -11,6 +11,7 @@ fn each_rate_has_its_figures_and_the_warm_up_has_none() {
     let words = format!("{READS} --no-load --rate 311,733 --duration 400ms --warmup 200ms");
     let printed = stage.json(&words);
     assert_eq!(printed["not_found"], printed["operations"]);
+    assert!(printed["warnings"][0].as_str().unwrap().contains("reads found nothing"));
     assert_eq!(printed["reads"], printed["operations"]);
     assert_eq!(printed["lateness_us"]["calls"], printed["operations"]);
     assert_eq!([0, 1].map(|step| printed["steps"][step]["rate"].clone()), [311, 733]);
@@ -48,7 +49,15 @@ fn a_search_reports_its_probes_and_the_best_of_them() {
     let reported = stage.json("report found");
     for (place, step) in steps.iter().enumerate() {
         assert_eq!(reported["steps"][place]["operations"], step["latency_us"]["calls"]);
+        let [ours, theirs] = [step, &reported["steps"][place]]
+            .map(|it| it["operations_per_second"].as_f64().unwrap());
+        assert!((ours - theirs).abs() < 0.001, "{ours} {theirs}");
     }
+    assert_eq!(reported["search"]["rate"].as_u64(), best);
+    let both = stage.command("report found found --output plain").output().unwrap();
+    assert_eq!(text(&both.stdout).matches("p50<1s").count(), 2);
+    assert!(!text(&both.stderr).contains("missed its rate"));
+    assert_refused(&stage.command("report --sum found").output().unwrap(), 3, &["searches"]);
     assert_refused(&search("p50<1ns"), 1, &["no rate that was tried keeps p50<1ns"]);
     assert_refused(&search("scan.p50<1s"), 2, &["no calls of the kind"]);
 }
