@@ -111,7 +111,8 @@ pub(crate) struct BenchOptions {
     /// load, and give one report.
     #[arg(long, default_value_t = 1, value_name = "N", conflicts_with = "print_operations")]
     pub(crate) threads: usize,
-    /// How many connections, of all threads together.
+    /// How many connections, of all threads together. With `--find-rate`, the default is one for
+    /// each thread.
     #[arg(long, default_value_t = 50, value_name = "C")]
     pub(crate) connections: usize,
     /// How many calls each connection has outstanding. If it is not given, a run with a rate has

@@ -126,7 +126,7 @@ impl Bench {
 
     /// Measures, after [`Self::load`] and any number of times. Each measurement keeps the
     /// connections of the one before, and continues its sequence of operations. So the plans may
-    /// differ only in their times and rates.
+    /// differ only in their times, rates and depth.
     pub(super) async fn measure(&mut self, plan: &Plan, to: Recording) -> anyhow::Result<Outcome> {
         let options = &plan.options;
         let calls = |operations| operations / options.batch as u64;

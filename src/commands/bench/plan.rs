@@ -266,6 +266,10 @@ impl Described {
             if !given.has("duration") {
                 options.duration = super::search::PROBE;
             }
+            // With a packet for each call, the search would find the client's limit.
+            if !(given.has("connections") || given.has("depth") || options.through_store) {
+                options.connections = options.threads.max(1);
+            }
             return true;
         }
         if options.rate.is_empty() {

@@ -185,7 +185,12 @@ impl<'a> Report<'a> {
         let at = step.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
         writeln!(out, "limit{at}: {limit}. {advice}")?;
         if let Some((limit, rate)) = options.find_rate.as_ref().zip(self.found()) {
-            writeln!(out, "the highest rate that keeps {}: {rate} operations/s", limit.text)?;
+            let with = format!("with --connections {}", options.connections);
+            writeln!(
+                out,
+                "the highest rate that keeps {}: {rate} operations/s, {with}",
+                limit.text
+            )?;
         }
         Ok(())
     }

@@ -26,6 +26,8 @@ const FAILURES_MAX: u32 = 10;
 const FACTORS: [f64; 5] = [2.0, 1.5, 1.22, 1.1, 1.05];
 /// Calls of a probe below which the rate is not lowered: fewer have no 99th percentile.
 const CALLS_MIN: u64 = 200;
+/// The calls in flight of the closed loop that gives the first rate.
+const FIRST_CALLS: usize = 50;
 /// The warm-up before each probe is one part in so many of it.
 const WARMUP_PARTS: u32 = 10;
 /// The same for the pause in which the stores catch up after a probe that overloaded them.
@@ -44,6 +46,9 @@ impl Search {
         let Some(limit) = plan.options.find_rate.clone() else { return Ok(None) };
         let mut closed = plan.clone();
         closed.options.duration = plan.options.duration.min(PROBE / 2);
+        if !plan.options.given.has("depth") {
+            closed.options.depth = FIRST_CALLS.div_ceil(plan.options.connections);
+        }
         let outcome = bench.measure(&closed, Recording::default()).await?;
         ensure!(!outcome.is_interrupted, NOT_MEASURED);
         let all = outcome.whole();

@@ -122,6 +122,13 @@ fn properties_are_read_as_java_reads_them() {
 }
 
 #[test]
+fn a_search_takes_one_connection_a_thread_unless_the_calls_in_flight_are_given() {
+    let connections =
+        |more| plan(&format!("raw --find-rate p99<2ms {more}")).unwrap().options.connections;
+    assert_eq!(["--threads 3", "--connections 7", "--depth 2"].map(connections), [3, 7, 50]);
+}
+
+#[test]
 fn flags_override_a_file_even_with_their_default_values() {
     let flags = "raw --records 100000 --value-size 100 --duration 10s --connections 50 \
                  --distribution zipfian --workload a";
