@@ -13,6 +13,8 @@ use std::time::Duration;
 const CROWDED: f64 = 0.2;
 /// A step is behind if it held calls back, or ran over, for one part in so many of its time.
 const BEHIND_PARTS: u32 = 10;
+/// A busy client that sends most calls so late has a backlog, even if it reaches the rate.
+const BACKLOG_MIN: Duration = Duration::from_millis(1);
 
 /// The client's load in a step.
 #[derive(Clone, Copy, Default)]
@@ -98,9 +100,12 @@ pub(super) fn json(step: &Tally, grows: bool) -> Value {
 pub(super) fn is_behind(step: &Tally) -> bool {
     let planned = step.end.saturating_sub(step.start);
     let overrun = step.length().saturating_sub(planned);
-    let late = step.lateness.as_ref().map_or(0, |lateness| lateness.value_at_quantile(0.5));
-    step.missed > 0
-        || step.held.max(overrun).max(Duration::from_nanos(late)) > planned / BEHIND_PARTS
+
+    step.missed > 0 || step.held.max(overrun).max(median_lateness(step)) > planned / BEHIND_PARTS
+}
+
+fn median_lateness(step: &Tally) -> Duration {
+    Duration::from_nanos(step.lateness.as_ref().map_or(0, |it| it.value_at_quantile(0.5)))
 }
 
 /// The part that limited a step, as a word and as a sentence.
@@ -108,7 +113,8 @@ pub(super) fn limit(step: &Tally, grows: bool) -> (&'static str, &'static str) {
     let ClientUsage { busy, waiting, .. } = step.client;
     let (core, disk) = step.stores.map_or((0.0, 0.0), |it| (it.busiest_core, it.busiest_disk));
     let is_closed = step.lateness.is_none();
-    let is_behind = is_closed || is_behind(step);
+    let is_behind =
+        is_closed || is_behind(step) || (busy >= SATURATED && median_lateness(step) > BACKLOG_MIN);
     if step.latencies.contains_key(FAILED) {
         ("stores", "The stores refused calls, or did not answer them in time.")
     } else if !is_behind && step.is_kept != Some(false) {
@@ -138,6 +144,14 @@ pub(super) fn limit(step: &Tally, grows: bool) -> (&'static str, &'static str) {
 mod tests {
     use super::super::stores::Usage;
     use super::*;
+
+    #[test]
+    fn a_busy_client_that_sends_most_calls_late_is_the_limit_of_a_rate_that_it_reaches() {
+        let mut step = Tally::default();
+        (step.end, step.client.busy) = (Duration::from_secs(2), 0.99);
+        step.lateness.insert(crate::reports::histogram()).record(4_000_000).unwrap();
+        assert_eq!(limit(&step, true).0, "client");
+    }
 
     #[test]
     fn the_saturated_part_is_the_limit_of_a_missed_rate() {

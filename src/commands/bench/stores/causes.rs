@@ -18,6 +18,8 @@ const FURTHER_MIN: f64 = 0.5;
 const CAUSES_MAX: usize = 3;
 /// A thread that runs or wants to for this share of the time has none to spare.
 const SATURATED: f64 = 0.9;
+/// One that runs for this share never waits for an answer.
+const OVERLOADED: f64 = 0.95;
 /// Waiting for a greater share of the time is trouble, even if it lasts for the whole run.
 const USUAL_SHARE_MAX: f64 = 0.25;
 /// A wait is unusual from so many times the usual one.
@@ -162,7 +164,20 @@ impl Inquiry<'_> {
         let text = format!("a {part} of {} had no time to spare", subject(self.store));
         // A closed loop keeps a core busy in its fast seconds too, so that explains little.
         let rank = if self.excess(Figure::Running) > 0.0 { Rank::Origin } else { Rank::Wait };
-        self.offer(rank, kind, busy, text);
+        match self.client_overload() {
+            Some(cost) if rank == Rank::Wait => self.offer(Rank::Origin, kind, cost, text),
+            _ => self.offer(rank, kind, busy, text),
+        }
+    }
+
+    /// The seconds in which a client that usually has some time to spare had none, if that is most
+    /// of the span. An open loop is rather busy long before its limit, so it shows no excess.
+    fn client_overload(&self) -> Option<f64> {
+        let share = |slice: &Slice| slice.figures[Figure::Running] / slice.window.length();
+        let usual = lowest(4, self.track.within(self.run).map(share));
+        let full = self.total(|it| if share(it) >= OVERLOADED { it.window.length() } else { 0.0 });
+        (self.store.is_none() && usual < OVERLOADED && 2.0 * full > self.window.length())
+            .then_some(full)
     }
 
     fn storage(&mut self) {
@@ -178,11 +193,12 @@ impl Inquiry<'_> {
             let awake = self.total(|it| it.figures[Figure::Running] + it.figures[Figure::Runnable]);
             self.offer(Rank::Origin, "disk-reads", self.excess(Figure::Reading) - awake, text);
         }
-        // The regions that a split makes elect their leaders, so splits come first.
+        // The regions that a split makes elect their leaders, so a split stands for both.
         for (kind, figure) in [("split", Figure::Splits), ("election", Figure::Elections)] {
             let count = self.total(|slice| slice.figures[figure]);
             if count > 0.0 {
                 self.offer(Rank::Event, kind, self.span.delay, sentence(store, figure, count));
+                break;
             }
         }
     }

@@ -83,6 +83,16 @@ fn each_trouble_has_its_own_cause() {
 }
 
 #[test]
+fn a_busy_client_that_reaches_its_limit_is_blamed_before_the_store_that_it_crowds() {
+    let store = [("runnable_us", 300_000), ("splits", 1), ("elections", 2)];
+    let mut observed = observed([track(10, &[], &store)]);
+    observed.client = track(10, &[("running_us", 800_000)], &[("running_us", 990_000)]);
+    let span = &report(&observed)["slow_spans"][0];
+    assert_eq!(span["cause"], "client");
+    assert!(!span.to_string().contains("elected"), "{span}");
+}
+
+#[test]
 fn trouble_that_lasts_for_the_whole_run_is_named() {
     let starved = report(&observed([track(10, &[("runnable_us", 800_000)], &[])]));
     assert_eq!(starved["slow_spans"][0]["cause"], "processor");
