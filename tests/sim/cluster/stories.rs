@@ -280,11 +280,13 @@ fn test_one_split_3b() {
         );
         // A key of the right half, asked of the left one.
         let get = |key: &[u8]| RawCall::Get { family: FAMILY, key: key.to_vec() };
-        let asked = story.call_region(left, None, get(b"k60")).await;
-        assert!(
-            matches!(asked, Err(ClientError::Refused(Refusal::KeyNotInRegion { .. }))),
-            "{asked:?}"
-        );
+        for key in [b"k50", b"k60"] {
+            let asked = story.call_region(left, None, get(key)).await;
+            assert!(
+                matches!(asked, Err(ClientError::Refused(Refusal::KeyNotInRegion { .. }))),
+                "{asked:?}"
+            );
+        }
         // Who knows the region as it was learns what it is, though its key is still there.
         let put =
             RawCall::Put { family: FAMILY, key: b"k10".to_vec(), value: b"v".to_vec(), ttl: None };
