@@ -1,4 +1,4 @@
-//! What the kernel tells about this process and its machine. Stores and benchmarks both report it.
+//! Reads the kernel's figures for this process and its machine. Stores and benchmarks report them.
 //!
 //! None of this may run on a core: reading `/proc/stat` takes milliseconds on a large machine.
 

@@ -45,7 +45,7 @@ impl Mode {
     }
 }
 
-/// What is done and measured as one.
+/// A request, batch or transaction. The run records one latency for it.
 pub(super) struct Call {
     pub(super) kind: Kind,
     pub(super) operations: u64,

@@ -39,7 +39,7 @@ pub(super) struct StoresSide {
     requests: flume::Sender<oneshot::Sender<Observed>>,
 }
 
-/// What the stores and the client's process have done.
+/// The samples that a run has taken of each store and of its own process.
 #[derive(Clone, Default)]
 pub(super) struct Observed {
     stores: BTreeMap<u64, Track>,
