@@ -60,7 +60,9 @@ pub use throttle::{Slowed, WriterPlace};
 
 use crate::Error;
 use crate::cache::BlockCache;
+use crate::formats::Formats;
 use crate::log::Log;
+
 use crate::patience::Patience;
 use crate::tree::{Files, Tree, TreeEnv};
 use bytes::Bytes;
@@ -101,7 +103,14 @@ impl Engine {
         &self.0.log
     }
 
+    /// The formats that the core may write.
+    #[doc(hidden)]
+    pub fn formats(&self) -> &Formats {
+        self.0.log.formats()
+    }
+
     /// The core's settings.
+
     pub fn options(&self) -> &EngineOptions {
         &self.0.options
     }

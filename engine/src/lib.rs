@@ -7,6 +7,8 @@ mod compaction;
 pub mod disk_times;
 mod engine;
 pub mod error;
+#[doc(hidden)]
+pub mod formats;
 pub mod log;
 pub mod manifest;
 mod memtable;

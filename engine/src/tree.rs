@@ -61,6 +61,8 @@ pub(crate) use self::watch::{Changed, Watch};
 use pinion_runtime::compiled_once;
 
 use crate::Error;
+use crate::formats::Formats;
+
 use crate::batch::BatchView;
 use crate::cache::BlockCache;
 use crate::compaction::Compactor;
@@ -94,12 +96,13 @@ pub struct TreeEnv {
     /// Whether flushes and compactions remove the files that nobody reads any more before they
     /// return. Otherwise the owner of the trees does it, with [`Tree::purge_next`].
     pub(crate) removes_files: bool,
+    pub(crate) formats: Rc<Formats>,
 }
 
 impl TreeEnv {
     /// An environment without a compaction filter.
     pub fn new(options: TreeOptions, cache: Rc<BlockCache>) -> Self {
-        Self { options, cache, filter: None, removes_files: true }
+        Self { options, cache, filter: None, removes_files: true, formats: Rc::default() }
     }
 
     /// The same with a compaction filter.

@@ -106,6 +106,7 @@ impl Opening {
         let tree_env = TreeEnv {
             filter,
             removes_files: false,
+            formats: log.formats().clone(),
             ..TreeEnv::new(options.tree.clone(), cache.clone())
         };
         let engine = Engine(Rc::new(Inner {

@@ -53,6 +53,8 @@ pub use recover::{Examined, Recovered, RecoveredStream, examine};
 pub use writer::Ticket;
 
 use crate::Error;
+use crate::formats::Formats;
+
 use archive::Archive;
 use bounds::Bounds;
 use bytes::Bytes;
@@ -161,6 +163,8 @@ struct Inner {
     writer: RefCell<Writer>,
     bounds: RefCell<Bounds>,
     archive: RefCell<Archive>,
+    formats: Rc<Formats>,
+
     /// Whether released entries are kept for others.
     retains: Cell<bool>,
     /// Retained entries have gone since the last attempt to free something.
@@ -199,6 +203,11 @@ struct State {
 }
 
 impl Log {
+    /// The formats that the log and the trees of its core may write.
+    pub(crate) fn formats(&self) -> &Rc<Formats> {
+        &self.0.formats
+    }
+
     /// Opens the log in `directory`, or makes it. The directory must exist.
     ///
     /// # Errors

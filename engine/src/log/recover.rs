@@ -169,6 +169,8 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         retains: Cell::new(false),
         is_reclaim_due: Cell::new(false),
         is_paused: Cell::new(false),
+        formats: Rc::default(),
+
         waiting_for_place: RefCell::default(),
         waiting_for_failure: RefCell::default(),
         write_times: Cell::default(),
