@@ -13,6 +13,8 @@ use std::ptr::NonNull;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
+/// The alignment that `malloc` gives every block of at least this size.
+const MALLOC_ALIGN: usize = 16;
 /// Smaller blocks share small pages. Larger ones would share pages of 4 MiB, one for each size.
 const BUFFER_BYTES_MIN: usize = 80 << 10;
 /// The smallest block to which mimalloc gives a page of its own.
@@ -25,6 +27,7 @@ static IS_STREAMING: AtomicBool = AtomicBool::new(false);
 static SPARES: Mutex<Spares> = Mutex::new(Spares::new());
 
 unsafe extern "C" {
+    safe fn mi_malloc(bytes: usize) -> *mut c_void;
     fn mi_usable_size(block: *const c_void) -> usize;
     fn mi_free(block: *mut c_void);
 }
@@ -44,6 +47,11 @@ unsafe impl GlobalAlloc for Allocator {
     #[inline]
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         if !is_buffer(layout) {
+            // mimalloc's aligned functions pad most blocks, which puts a block of 8 KiB into the
+            // class of 10 KiB.
+            if layout.align() <= MALLOC_ALIGN.min(layout.size()) {
+                return mi_malloc(layout.size()).cast();
+            }
             // SAFETY: the caller's promise is the same.
             return unsafe { MiMalloc.alloc(layout) };
         }
@@ -184,6 +192,20 @@ mod tests {
 
     fn layout(bytes: usize) -> Layout {
         Layout::array::<u8>(bytes).unwrap()
+    }
+
+    #[test]
+    fn blocks_are_aligned_and_stay_in_their_size_class() {
+        for (bytes, align) in [(8, 16), (24, 16), (40, 16), (48, 64), (8 << 10, 16), (32 << 10, 8)]
+        {
+            let layout = Layout::from_size_align(bytes, align).unwrap();
+            // SAFETY: the layout is not empty, and each block is new.
+            let blocks = [(); 50].map(|()| unsafe { Buffer::own(Allocator.alloc(layout)) });
+            for block in blocks {
+                assert!(block.start.addr().get().is_multiple_of(align), "{layout:?}");
+                assert!(bytes < 4096 || block.bytes == bytes, "{layout:?} takes {}", block.bytes);
+            }
+        }
     }
 
     #[test]
