@@ -1,8 +1,8 @@
 //! Returns freed memory to the operating system.
 //!
-//! mimalloc purges free pages after a second, but only when a thread frees another page. An idle
-//! store frees none, so it would keep all that its start or its last load has needed. The purge has
-//! a thread of its own, because it can take milliseconds.
+//! mimalloc purges free pages after a delay, on a thread that frees another page. An idle store
+//! frees none, and a busy core would be held up for milliseconds. So the purge has a thread of its
+//! own, and mimalloc's delay is longer than that thread's period.
 //!
 //! While the store starts, freed pages are purged at once. Otherwise objects that stay would land
 //! in the pages of the start's buffers, and keep megabytes of them resident. The same holds near
@@ -17,9 +17,11 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 
-/// The time between two purges. Below mimalloc's own second, a busy store would have more page
-/// faults. Too large: memory comes back later.
+/// The time between two purges. Too small: a busy store has more page faults. Too large: memory
+/// comes back later.
 const PERIOD: Duration = Duration::from_secs(2);
+/// After so long, a core purges what the thread has not.
+const FALLBACK_DELAY_MS: c_long = 5000;
 /// The time between two looks at the resident memory, once that is half of the budget.
 const WATCH_PERIOD: Duration = Duration::from_millis(100);
 /// What a busy core can free between two looks.
@@ -28,7 +30,7 @@ const MARGIN_BYTES_MIN: u64 = 32 << 20;
 /// `mi_option_purge_delay` of mimalloc.h.
 const PURGE_DELAY: c_int = 15;
 
-/// The value of that option for a store that serves: mimalloc's default, or the environment's.
+/// The value of that option for a store that serves: ours, or the environment's.
 static SERVING_DELAY_MS: OnceLock<c_long> = OnceLock::new();
 static SERVES: AtomicBool = AtomicBool::new(false);
 
@@ -41,6 +43,7 @@ unsafe extern "C" {
     safe fn mi_good_size(bytes: usize) -> usize;
     safe fn mi_option_get(option: c_int) -> c_long;
     safe fn mi_option_set(option: c_int, value: c_long);
+    safe fn mi_option_set_default(option: c_int, value: c_long);
 }
 
 /// Makes a command return freed pages at once. The price is a page fault for each new page.
@@ -62,6 +65,7 @@ impl Purger {
                  CFLAGS=-DMI_ENABLE_LARGE_PAGES=0, which `cargo install --git` does not set"
             );
         }
+        mi_option_set_default(PURGE_DELAY, FALLBACK_DELAY_MS);
         let delay_ms = *SERVING_DELAY_MS.get_or_init(|| mi_option_get(PURGE_DELAY));
         mi_option_set(PURGE_DELAY, 0);
         let (running, dropped) = mpsc::channel();

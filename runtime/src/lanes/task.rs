@@ -4,6 +4,7 @@
 //! goes into the core's inbox, and makes a system call only if the core sleeps.
 
 use super::{core, try_core};
+use crate::os::time::cpu_time;
 use crate::task::{Lane, Work};
 use crate::{Instant, now};
 use crossbeam_queue::SegQueue;
@@ -118,12 +119,14 @@ impl Tasks {
         loop {
             self.slice_ends.set(polled + slice);
             before_task();
+            let used = log::log_enabled!(log::Level::Debug).then(cpu_time);
             self.poll(key);
             let started = std::mem::replace(&mut polled, now());
-            if polled.since(started) > LONG_TASK {
+            if let Some(used) = used.filter(|_| polled.since(started) > LONG_TASK) {
                 log::debug!(
-                    "a task of the lane {lane:?} ran for {} us",
-                    polled.since(started).as_micros()
+                    "a task of the lane {lane:?} ran for {} us, {} of them on the processor",
+                    polled.since(started).as_micros(),
+                    cpu_time().saturating_sub(used).as_micros()
                 );
             }
             let took = polled.since(begun);
