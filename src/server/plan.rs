@@ -22,6 +22,8 @@ use std::time::Duration;
 /// The resident code of the program, and the stacks, rings and fixed buffers of a core.
 const PROGRAM_BYTES: usize = 16 << 20;
 const CORE_BYTES: usize = 8 << 20;
+/// A busy core needs at least so much for a compaction's buffers and the allocator's free blocks.
+const UNCOUNTED_BYTES_MIN: usize = 14 << 20;
 /// Bytes of a memtable at most, where no setting says otherwise.
 const MEMTABLE_BYTES_MAX: usize = 64 << 20;
 /// Bytes of cached log entries at most.
@@ -83,19 +85,31 @@ fn part_of_core(config: &Config) -> usize {
     config.memory_bytes().bytes().saturating_sub(pinion_shard::mailbox_bytes(cores)) / cores
 }
 
+/// A core's part of the memory that an idle store has.
+fn fixed_bytes(config: &Config) -> usize {
+    PROGRAM_BYTES / config.core_count() + CORE_BYTES
+}
+
 /// What the counted shares of a core may have together. An eighth of its part is left for the
 /// allocator's free blocks, and for the buffers of flushes, compactions and reads.
 pub(super) fn memory(config: &Config) -> MemoryLimit {
-    let program = PROGRAM_BYTES / config.core_count() + CORE_BYTES;
-    MemoryLimit((part_of_core(config) / 8 * 7).saturating_sub(program))
+    let part = part_of_core(config);
+    MemoryLimit(part.saturating_sub(fixed_bytes(config) + (part / 8).max(UNCOUNTED_BYTES_MIN)))
+}
+
+/// The memory of which memtables and the log get their fractions. It is less than the core's part
+/// in a small store, where they would leave the other shares too little of the limit.
+fn part_for_writes(config: &Config) -> usize {
+    let part = part_of_core(config);
+    (memory(config).0 / 2 * 3).clamp(part / 2, part)
 }
 
 /// The storage of one core.
 pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
-    let part = part_of_core(config);
+    let (part, for_writes) = (part_of_core(config), part_for_writes(config));
     let memtable_bytes = match config.tree.memtable_size.bytes() {
         0 => (part / 12).min(MEMTABLE_BYTES_MAX),
-        set => set.min(part / 6),
+        set => set.min(for_writes / 6),
     };
     let compression = if config.tree.compress { Compression::Lz4 } else { Compression::None };
     EngineOptions {
@@ -105,7 +119,7 @@ pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
             core,
             segment_bytes: config.log.segment_size.0,
             groups_in_flight_max: config.log.groups_in_flight,
-            cache_bytes: (part / 16).min(ENTRY_CACHE_BYTES_MAX),
+            cache_bytes: (for_writes / 16).min(ENTRY_CACHE_BYTES_MAX),
             segments_kept: usize::try_from(config.log.replay_max.0 / config.log.segment_size.0)
                 .unwrap_or(usize::MAX),
             ..LogConfig::default()
@@ -119,7 +133,7 @@ pub(super) fn engine(config: &Config, core: CoreId) -> EngineOptions {
             ..TreeOptions::default()
         },
         cache_bytes: part / 5 * 2,
-        memtables_bytes_max: part / 6,
+        memtables_bytes_max: for_writes / 6,
         replay_bytes_max: config.log.replay_max.0,
         edits_max: EDITS_MAX,
     }
