@@ -3,7 +3,8 @@
 
 use super::differences::{OBJECTS, SETTINGS};
 use super::recorder::add;
-use super::{ALL, Folder, Interval, Latencies, SERVICE, all, full, interval_log};
+use super::{ALL, FAILED, Folder, Interval, Latencies, SERVICE, all, brief, full, interval_log};
+use hdrhistogram::Histogram;
 use hdrhistogram::serialization::{Deserializer, Serializer as _, V2Serializer};
 use serde_json::{Value, json};
 use std::time::Duration;
@@ -28,6 +29,7 @@ pub(super) struct Composed {
 struct Step {
     fields: Value,
     intervals: Vec<Encoded>,
+    latencies: Latencies,
 }
 
 /// An interval in a hundredth of its memory.
@@ -44,7 +46,11 @@ impl Composed {
         fields["rate"] = rates.iter().flatten().copied().collect();
         fields["errors_by_kind"] = json!({});
         add_counts(&mut fields, &json!({ "operations": 0, "errors": 0, "missed": 0 }), COUNTS);
-        let step = |rate| Step { fields: json!({ "rate": rate }), intervals: Vec::new() };
+        let step = |rate| Step {
+            fields: json!({ "rate": rate }),
+            intervals: Vec::new(),
+            latencies: Latencies::new(),
+        };
         let (steps, started) = (rates.iter().map(step).collect(), pinion_runtime::wall_clock());
         Self { fields, started, steps, latencies: Latencies::new() }
     }
@@ -73,6 +79,7 @@ impl Composed {
         let mut histograms = Vec::new();
         for (tag, histogram) in latencies.iter().filter(|(_, it)| !it.is_empty()) {
             add(&mut self.latencies, tag, histogram);
+            add(&mut self.steps[step].latencies, tag, histogram);
             let mut bytes = Vec::new();
             V2Serializer::new().serialize(histogram, &mut bytes)?;
             histograms.push((tag.clone(), bytes));
@@ -87,8 +94,13 @@ impl Composed {
         for step in self.steps.iter().filter(|step| !step.intervals.is_empty()) {
             let mut fields = step.fields.clone();
             fields["start_seconds"] = seconds.into();
-            seconds += step.intervals.iter().map(|it| it.length.as_secs_f64()).sum::<f64>();
+            let length: f64 = step.intervals.iter().map(|it| it.length.as_secs_f64()).sum();
+            seconds += length;
             fields["end_seconds"] = seconds.into();
+            fields["latency_us"] = brief(&all(&step.latencies));
+            let calls = fields["latency_us"]["calls"].as_f64();
+            fields["calls_per_second"] = calls.map(|calls| calls / length).into();
+            fields["errors"] = step.latencies.get(FAILED).map_or(0, Histogram::len).into();
             steps.push(fields);
         }
         if self.steps.len() > 1 {

@@ -35,6 +35,9 @@ fn rounds_give_intervals_and_a_folder_like_any_run() {
         ["low", "value", "high"].map(|it| side["figures"]["p50"][it].as_f64().unwrap()).is_sorted()
     );
     assert_eq!(stage.json("report it")["steps"][1]["operations"], side["latency_us"]["calls"]);
+    let step = &printed["steps"][1];
+    assert_eq!(step["latency_us"]["calls"], side["latency_us"]["calls"]);
+    assert!(step["calls_per_second"].as_f64() > Some(0.0) && step["errors"] == 0, "{step}");
     assert_eq!((stage.pairs("raw").len(), announcements(&stage)), (0, 0));
 }
 
