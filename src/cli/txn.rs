@@ -129,6 +129,9 @@ pub(crate) enum TxnCommand {
         /// From the last key backwards.
         #[arg(long)]
         reverse: bool,
+        /// Without values.
+        #[arg(long)]
+        keys_only: bool,
         /// Which state is read; the present one without it.
         #[command(flatten)]
         at: AtArguments,

@@ -95,7 +95,7 @@ pub(super) fn explain(
 /// A command with its keys and values as bytes.
 pub(super) enum Request {
     Get { key: Vec<u8>, at: AtArguments, exact: bool },
-    Scan { range: TxnRange, limit: usize, at: AtArguments },
+    Scan { range: TxnRange, limit: usize, keys_only: bool, at: AtArguments },
     Run(Vec<Step>),
     DeleteRange(Vec<u8>, Vec<u8>),
     Locks { older: Duration, limit: usize },
@@ -150,10 +150,10 @@ impl Request {
             }
             TxnCommand::Max(given) => compute(&given.key, Operation::max(given.number))?,
             TxnCommand::Min(given) => compute(&given.key, Operation::min(given.number))?,
-            TxnCommand::Scan { range, limit, reverse, at } => {
+            TxnCommand::Scan { range, limit, reverse, keys_only, at } => {
                 let (start, end) = notation.range(range)?;
                 let range = TxnRange::new(&start, &end).reverse(*reverse);
-                Self::Scan { range, limit: *limit, at: *at }
+                Self::Scan { range, limit: *limit, keys_only: *keys_only, at: *at }
             }
             TxnCommand::Cas { key, value, expect, absent: _ } => {
                 let key = notation.argument(key)?;
@@ -228,9 +228,12 @@ impl Call {
                 let value = at.snapshot(&self.client).await?.get(&key).await?;
                 self.printer.value(&key, value.as_deref(), exact)
             }
-            Request::Scan { range, limit, at } => {
+            Request::Scan { range, limit, keys_only, at } => {
                 let snapshot = at.snapshot(&self.client).await?;
-                self.print_pages(range, limit, async |range| snapshot.scan_page(range).await).await
+                self.print_pages(range, limit, keys_only, async |range| {
+                    snapshot.scan_page(range).await
+                })
+                .await
             }
             Request::Run(steps) => {
                 let work = async |transaction: &Transaction| {
@@ -285,14 +288,16 @@ impl Call {
         &self,
         range: TxnRange,
         limit: usize,
+        keys_only: bool,
         read_page: impl AsyncFn(&TxnRange) -> Result<TxnPage, Error>,
     ) -> anyhow::Result<ExitCode> {
+        let range = range.keys_only(keys_only);
         // One pair more tells whether the limit has cut the scan short.
         let (mut rest, mut left) = (Some(range.limit(limit.saturating_add(1))), limit);
         while let Some(range) = rest {
             let page = read_page(&range).await?;
             for pair in page.pairs.iter().take(left) {
-                self.printer.pair(&pair.key, &pair.value, false)?;
+                self.printer.pair(&pair.key, &pair.value, keys_only)?;
             }
             if page.pairs.len() > left {
                 warn_of_limit(limit, "pairs");

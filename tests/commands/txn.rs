@@ -32,6 +32,7 @@ fn a_key_has_its_past_and_is_no_raw_key() {
     assert_eq!(server.told(&["get", "k"]), "new");
     assert_eq!(server.told(&["get", "k", "--at", &then]), "old");
     assert_eq!(server.told(&["scan", "--start", "k"]), "k\tnew\nl\tother");
+    assert_eq!(server.told(&["scan", "--start", "k", "--keys-only"]), "k\nl");
     assert_eq!(server.told(&["scan", "--at", &then]), "k\told");
     assert_refused(&server.raw(&["get", "k"]), 1, &["no such key: k"]);
     server.told(&["delete", "k"]);

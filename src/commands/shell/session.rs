@@ -209,9 +209,9 @@ impl Open {
             Request::Get { key, at, .. } if at.is_default() => {
                 printer.value(&key, self.transaction.get(&key).await?.as_deref(), false)?;
             }
-            Request::Scan { range, limit, at } if at.is_default() => {
+            Request::Scan { range, limit, keys_only, at } if at.is_default() => {
                 let page = async |range: &TxnRange| self.transaction.scan_page(range).await;
-                call.print_pages(range, limit, page).await?;
+                call.print_pages(range, limit, keys_only, page).await?;
             }
             Request::Run(steps) => {
                 for step in steps {
