@@ -169,6 +169,7 @@ pub(super) struct Writer {
     /// When the last write ended.
     last_written: Instant,
     timer: WriteTimer,
+    written_bytes: u64,
     /// The task in [`Log::wait_for_gap`], and from when on a gap is of use to it.
     waiting_for_gap: Option<(Instant, Waker)>,
     marker_waits: bool,
@@ -190,6 +191,7 @@ impl Writer {
             fastest: None,
             last_written: Instant::default(),
             timer: WriteTimer::default(),
+            written_bytes: 0,
             waiting_for_gap: None,
             marker_waits: false,
             failed: false,
@@ -398,6 +400,12 @@ impl Log {
         (writer.timer.times, writer.timer.busy(oldest.map(|group| group.begun)))
     }
 
+    /// Bytes of the groups that were written since the start, with their padding.
+    #[doc(hidden)]
+    pub fn written_bytes(&self) -> u64 {
+        self.0.writer.borrow().written_bytes
+    }
+
     /// How long the fastest of the recent writes took. Zero before the first.
     pub fn fastest_write_time(&self) -> Duration {
         self.0.writer.borrow().fastest.unwrap_or_default()
@@ -497,6 +505,7 @@ impl Log {
         };
         header.encode(&mut group);
         self.0.segments.borrow_mut().note_group(number, segment, offset);
+        self.0.writer.borrow_mut().written_bytes += bytes as u64;
         let mut buffer = Buffer::new(bytes);
         buffer[..group.len()].copy_from_slice(&group);
         buffer[group.len()..].fill(0);

@@ -496,6 +496,7 @@ impl Shard {
 
         let live = usize::try_from(log.replay_bytes()).unwrap_or(usize::MAX);
         samples.level("log_bytes", "Log that a start would have to read", live);
+        samples.count("log_written_bytes_total", "Bytes written to the log", log.written_bytes());
         samples.level("log_cached_bytes", "Log entries in memory", log.cached_bytes());
         let [retained, archive] = [log.retained_bytes(), log.archive_bytes()]
             .map(|bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
