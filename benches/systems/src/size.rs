@@ -1,10 +1,13 @@
 //! `cargo xtask bench size`: stores with many times more data than memory.
 
 mod bed;
+mod documents;
 mod peers;
 mod sheet;
+mod streams;
 mod table;
 mod trials;
+mod values;
 
 use crate::load::Interface::{Raw, Txn};
 use crate::rounds::named_or_release;
@@ -17,6 +20,7 @@ use std::time::Duration;
 
 /// A key of `pinion bench` and its value.
 const PAIR_BYTES: u32 = 120;
+const KEY_BYTES: u32 = 20;
 const KEYS_IN_A_GB: u32 = 1_000_000_000 / PAIR_BYTES;
 const SMALL_KEYS: u32 = 6_000_000;
 const LARGE_KEYS: u32 = 60_000_000;
@@ -41,7 +45,7 @@ pub(crate) struct SizeArguments {
     /// Run RocksDB in this `pinion-bench-peers` program. By default it is built
     #[arg(long, value_name = "PATH")]
     peers_program: Option<PathBuf>,
-    /// Rounds of gets and of fio, in turn; the medians count
+    /// Rounds of gets and of fio, or of zstd and of LZ4, in turn; the medians count
     #[arg(long, default_value = "3")]
     rounds: NonZeroUsize,
     /// Rounds of the small and the large load, in turn. Three give a reliable processor time
@@ -77,6 +81,14 @@ enum Row {
     Overwrites,
     /// The room of 1 GB of compressible pairs, loaded in order and shuffled
     Compression,
+    /// Bytes written, kept and read for 256 MiB of values of 64 KiB, raw and transactional
+    Values,
+    /// 500 MB of Debian's package records as JSON, with zstd and with LZ4. Needs `apt-cache`
+    Documents,
+    /// Bytes read by cold scans in pages, and written by a restore, of 480 MB
+    Restore,
+    /// Bytes logged by `import txn` of 100 MB of the package records
+    Import,
     /// The loads and gets of `raw` in RocksDB, with the same memory
     Rocksdb,
     /// 200 million keys with 1 GiB; every key is checked
@@ -131,6 +143,10 @@ impl Run<'_> {
             Row::Flushes => trials::flushes(self),
             Row::Overwrites => trials::overwrites(self),
             Row::Compression => trials::compression(self),
+            Row::Values => values::measure(self),
+            Row::Documents => documents::compare_compression(self),
+            Row::Restore => streams::measure(self),
+            Row::Import => documents::import_txn(self),
             Row::Rocksdb => peers::rocksdb(self),
             Row::Huge => trials::huge(self),
         }

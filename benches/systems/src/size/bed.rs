@@ -1,13 +1,13 @@
 //! A test bed: stores with a bound on their memory, their client, and what they have used.
 
 use super::sheet::Column;
-use super::{MEMORY_MIB, PAIR_BYTES, Run};
+use super::{KEY_BYTES, MEMORY_MIB, PAIR_BYTES, Run};
 use crate::bounds::Bound;
 use crate::cluster::Cluster;
 use crate::load::{Client, Interface};
 use crate::server::{PATIENCE, Server, memory_kib};
 use crate::usage::{device_reads, disk_bytes, process_io, processor_time};
-use crate::{data_folder, metrics, stores};
+use crate::{data_folder, metrics, shell, stores};
 use anyhow::{Result, ensure};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -15,6 +15,8 @@ use std::time::{Duration, Instant};
 use tempfile::TempDir;
 
 pub(super) const RESIDENT_MIB: &str = "resident at most, MiB";
+pub(super) const LOGGED_BYTES: &str = "pinion_log_written_bytes_total";
+const SETTINGS_FILE: &str = "settings.toml";
 const RESIDENT: Bound = Bound::new(1.0, 0.9).exact();
 /// A store may have to receive all data again.
 const CATCH_UP_MAX: Duration = Duration::from_mins(30);
@@ -28,12 +30,23 @@ pub(super) struct Shape {
     pub(super) memory_mib: u32,
     /// Regions at the start.
     pub(super) regions: usize,
+    pub(super) pair_bytes: u32,
+    /// The text of the stores' settings file.
+    pub(super) settings: &'static str,
 }
 
 impl Shape {
     /// One store with raw keys.
     pub(super) fn of(keys: u32) -> Self {
-        Self { interface: Interface::Raw, stores: 1, keys, memory_mib: MEMORY_MIB, regions: 1 }
+        Self {
+            interface: Interface::Raw,
+            stores: 1,
+            keys,
+            memory_mib: MEMORY_MIB,
+            regions: 1,
+            pair_bytes: PAIR_BYTES,
+            settings: "",
+        }
     }
 
     pub(super) fn scaled(self, run: &Run) -> Self {
@@ -43,7 +56,7 @@ impl Shape {
 
     /// The bytes of all keys and values.
     pub(super) fn bytes(self) -> f64 {
-        f64::from(self.keys) * f64::from(PAIR_BYTES)
+        f64::from(self.keys) * f64::from(self.pair_bytes)
     }
 
     pub(super) fn column(self, table: &str) -> Column {
@@ -78,9 +91,12 @@ impl<'a> Bed<'a> {
     pub(super) fn start(run: &'a Run<'a>, table: &str, shape: Shape) -> Result<Self> {
         let (shape, folder) = (shape.scaled(run), data_folder(run.arguments.directory.as_deref())?);
         let (mut started, mut status_addresses) = (Vec::<stores::Store>::new(), Vec::new());
+        let settings = folder.path().join(SETTINGS_FILE).display().to_string();
+        std::fs::write(&settings, shape.settings)?;
         for store in 0..shape.stores {
             let status = metrics::free_address()?;
-            let flags = ["--memory", &format!("{}M", shape.memory_mib), "--status", &status];
+            let memory = format!("{}M", shape.memory_mib);
+            let flags = ["--memory", &memory, "--status", &status, "--config", &settings];
             let directory = folder.path().join(store.to_string());
             let first = started.first().map(|(_, address)| address.as_str());
             started.push(stores::start_one(&run.pinion, &directory, first, &flags)?);
@@ -104,12 +120,32 @@ impl<'a> Bed<'a> {
     /// `pinion bench` with this workload and these flags, over so many keys.
     pub(super) fn command(&self, keys: u64, workload: &str) -> Result<Command> {
         let client = Client::new(&self.run.pinion, &self.cluster.addresses.join(","), keys);
+        let client = Client { value_bytes: (self.shape.pair_bytes - KEY_BYTES) as usize, ..client };
         let (interface, seed) = (self.shape.interface.name(), fastrand::u32(..));
         client.command(&format!("{interface} --seed {seed} --workload {workload}"))
     }
 
     pub(super) fn spawn(&self, keys: u64, workload: &str) -> Result<Child> {
         Ok(self.command(keys, workload)?.arg("--no-load").stdout(Stdio::piped()).spawn()?)
+    }
+
+    /// Runs a command of `pinion` in the bed's folder, and returns what it has printed.
+    pub(super) fn pinion(&self, line: &str) -> Result<String> {
+        let mut command = Command::new(std::path::absolute(&self.run.pinion)?);
+        command.args(line.split(' ')).current_dir(self.folder.path());
+        shell::output(command.env("PINION_CONNECT", &self.cluster.addresses[0]))
+    }
+
+    /// Does `work`, and says what the stores have used until they are idle again.
+    pub(super) fn until_idle<T>(&self, work: impl FnOnce() -> Result<T>) -> Result<Used> {
+        Ok(self.using(|| work().and_then(|_| self.wait_until_idle()))?.1)
+    }
+
+    /// Empties the caches of a single store.
+    pub(super) fn restart(&mut self) -> Result<()> {
+        self.stop(0)?;
+        self.start_again(0)?;
+        self.wait_until_idle()
     }
 
     /// Runs a workload over all keys, and returns its JSON.
@@ -168,6 +204,7 @@ impl<'a> Bed<'a> {
     pub(super) fn start_again(&mut self, store: usize) -> Result<f64> {
         let mut command = stores::server_command(&self.run.pinion, "1", &self.directory(store));
         command.args(["--memory", &format!("{}M", self.shape.memory_mib)]);
+        command.arg("--config").arg(self.folder.path().join(SETTINGS_FILE));
         command.args(["--listen", &self.cluster.addresses[store]]);
         let server = &mut self.cluster.servers[store];
         *server = Server::launch(command.args(["--status", &self.status_addresses[store]]))?;

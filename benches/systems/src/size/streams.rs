@@ -1,0 +1,55 @@
+//! The row `restore` of `bench size`: sorted data that leaves a store in pages, and enters another.
+
+use super::bed::{Bed, Shape};
+use super::table::FULL_SPEED;
+use super::{PAIR_BYTES, Run};
+use crate::bounds::Bound;
+use anyhow::{Context, Result};
+use std::time::Instant;
+
+const KEYS: u32 = 4_000_000;
+const PAGES: u32 = 200;
+const PAGE_PAIRS: u32 = 1024;
+const READ_BY_PAGES: Bound = Bound::new(1.3, 1.1).exact();
+const WRITTEN_BY_RESTORE: Bound = Bound::new(2.2, 2.0).exact();
+
+pub(super) fn measure(run: &Run) -> Result<()> {
+    let start = || Bed::start(run, "pages and a restore", Shape::of(KEYS));
+    let mut source = start()?;
+    source.until_idle(|| source.bench(&format!("load {FULL_SPEED}")))?;
+    source.restart()?;
+    scan_pages(&source, "pages forward", "--start")?;
+    scan_pages(&source, "pages in reverse", "--reverse --end")?;
+    source.pinion("backup create backup")?;
+    source.stop(0)?;
+
+    let target = start()?;
+    std::fs::rename(source.folder.path().join("backup"), target.folder.path().join("backup"))?;
+    let used = target.until_idle(|| {
+        let begun = Instant::now();
+        target.pinion("restore --parallel 4 backup")?;
+        target.note("restore: seconds", begun.elapsed().as_secs_f64());
+        Ok(())
+    })?;
+    let written = used.written_bytes / target.shape.bytes();
+    target.judge("restore: bytes written for a byte", written, WRITTEN_BY_RESTORE);
+    target.note("restore: processor us a key", used.processor_us / f64::from(target.shape.keys));
+    target.judge_memory()
+}
+
+/// Reads page after page from the middle of the keys. `flag` takes the last key of the page before.
+fn scan_pages(bed: &Bed, phase: &str, flag: &str) -> Result<()> {
+    let (pages, mut key) = (bed.run.scaled(PAGES), "user8".to_owned());
+    let ((), used) = bed.using(|| {
+        for _ in 0..pages {
+            let page = bed.pinion(&format!("raw scan --limit {PAGE_PAIRS} {flag} {key}"))?;
+            let last = page.lines().last().and_then(|line| line.split_once('\t'));
+            last.context("a page is empty")?.0.clone_into(&mut key);
+        }
+        Ok(())
+    })?;
+    let read = used.read_bytes / f64::from(pages * PAGE_PAIRS * PAIR_BYTES);
+    bed.judge(&format!("{phase}: bytes read for a byte"), read, READ_BY_PAGES);
+    bed.note(&format!("{phase}: disk reads a page"), used.reads / f64::from(pages));
+    Ok(())
+}
