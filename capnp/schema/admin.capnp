@@ -443,6 +443,8 @@ struct JoinRequest {
   # Drawn by the joiner at random and kept before it asks, so that asking again is safe. Never 0.
   addresses @1 :List(Text);
   # Where each core of the joiner listens, in the order of the cores.
+  knownFormats @2 :UInt64;
+  # The stored formats that the joiner reads (docs/formats.md). It must know those of the cluster.
 }
 
 struct JoinAnswer {

@@ -27,6 +27,9 @@ struct LinkHello {
 
   addresses @4 :List(Text);
   # Where each core of the sender listens, in the order of the cores.
+
+  knownFormats @5 :UInt64;
+  # The formats that the sender reads, as in `FormatSet`. It must know those of the cluster.
 }
 
 struct LinkAnswer {
@@ -36,6 +39,9 @@ struct LinkAnswer {
 
     error @1 :Common.Error;
   }
+
+  formats @2 :UInt64;
+  # The formats that the receiver has recorded, as in `FormatSet`.
 }
 
 interface Link {
@@ -99,7 +105,8 @@ interface Link {
   features @16 (agreed :UInt64) -> (known :UInt64, agreed :UInt64);
   # Asks which features a store knows, one bit each. `agreed` has those that all stores were found
   # to know, by the sender or by the receiver. Bit 0: transactional values of more than 64 KiB.
-  # Bit 1: the record of users.
+  # Bit 1: the record of users. From bit 32 on, `known` has the `FormatSet` that the store's
+  # settings let the cluster adopt.
 
   readIndexAt @17 ReadIndexAt -> ReadIndexAnswer;
   # Asks a region's leader on this store what a replica must apply before it answers reads of
@@ -110,6 +117,26 @@ interface Link {
 
   timeSpans @19 () -> TimeSpansAnswer;
   # Asks the leader of the system region which timestamps belong to the cluster's history.
+
+  recordFormats @20 FormatSet -> FormatsAnswer;
+  # The cluster has adopted these formats. The answer comes when the receiver has recorded them
+  # durably. No data in a format is sent to a store before that.
+
+  adoptFormats @21 FormatSet -> FormatsAnswer;
+  # Asks the leader of the system region to adopt those of the formats that all stores accept.
+}
+
+struct FormatSet {
+  formats @0 :UInt64;
+  # The bits are those of the record of formats in docs/formats.md.
+}
+
+struct FormatsAnswer {
+  union {
+    formats @0 :UInt64;
+    # All formats of the cluster, as far as the receiver knows.
+    error @1 :Common.Error;
+  }
 }
 
 struct TimeSpansAnswer {

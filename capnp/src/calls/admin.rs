@@ -157,6 +157,23 @@ interface! {
             std::future::ready(Err(not_served("join")))
         }
 
+        /// Does what `join` or `join_as` does, for a caller that knows these stored formats.
+        #[doc(hidden)]
+        fn join_knowing(
+            &self,
+            store: Option<StoreId>,
+            call: JoinRequest,
+            formats: u64,
+        ) -> impl Future<Output = Result<Joined, Refusal>> {
+            let _ = formats;
+            async move {
+                match store {
+                    Some(store) => self.join_as(store, call).await,
+                    None => self.join(call).await,
+                }
+            }
+        }
+
         /// Serves `Pinion.enroll`.
         fn enroll(&self, call: Enroll) -> impl Future<Output = Result<Enrolled, Refusal>> {
             let _ = call;

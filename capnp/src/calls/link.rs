@@ -20,6 +20,7 @@ use pinion_types::{CoreId, Epoch, Peer, RegionId, StoreId, Timestamp};
 
 mod access;
 mod features;
+mod formats;
 mod frame;
 mod heartbeat;
 mod merge;
@@ -30,6 +31,8 @@ mod spans;
 mod terms;
 pub use access::{AccessReply, AccessRequest};
 pub use features::{AskFeatures, Features};
+#[doc(hidden)]
+pub use formats::{AdoptFormats, ClusterFormats, KNOWN_FORMATS, RecordFormats};
 pub use frame::{Frame, Liveness};
 pub use heartbeat::{HEARTBEAT_REGIONS_MAX, HoldRegion};
 pub use merge::{MarkBorders, Merge, MergeFate, MergeStep, MergeStepKind};
@@ -88,9 +91,21 @@ interface! {
         @18 access(AccessRequest);
         /// Says which timestamps belong to the cluster's history.
         @19 time_spans(AskSpans);
+        /// Records the formats that the cluster has adopted.
+        @20 record_formats(RecordFormats);
+        /// Adopts formats, if the store leads the system region.
+        @21 adopt_formats(AdoptFormats);
     } and {
         /// Judges who opens a link; an error refuses it. See [`LinkHello::check`].
         fn hello(&self, hello: &LinkHello) -> Result<(), Refusal>;
+
+        /// Judges the formats that the sender of a hello knows. Returns those that this store has
+        /// recorded.
+        #[doc(hidden)]
+        fn compare_formats(&self, from: StoreId, known: u64) -> Result<u64, Refusal> {
+            let _ = (from, known);
+            Ok(0)
+        }
     }
 }
 
@@ -166,6 +181,7 @@ pub(crate) fn write_hello(mut builder: schema::link_hello::Builder<'_>, hello: &
     builder.set_from_store_id(hello.from.0);
     builder.set_from_core(hello.from_core.0);
     builder.set_to_store_id(hello.to.0);
+    builder.set_known_formats(KNOWN_FORMATS);
     write_addresses(builder.init_addresses(list_length(hello.addresses.len())), &hello.addresses);
 }
 

@@ -172,7 +172,10 @@ where
 {
     let room = AnswerRoom::new(limits.answer_bytes_max);
     let start = |question, task| work::start(&services, &room, question, task);
-    let judge = |hello: &LinkHello| services.link.hello(hello);
+    let judge = |hello: &LinkHello, known_formats: u64| {
+        services.link.hello(hello)?;
+        services.link.compare_formats(hello.from, known_formats)
+    };
     let plain = queue::QueueEnd::new(services.clone());
     let mut connection = Connection::new(stream, limits, pool.join(), &room, plain, start, judge);
     connection.guard = guard::Guard::new(session);

@@ -24,6 +24,7 @@ use std::rc::Rc;
 pub struct LinkClient {
     shared: Rc<Open>,
     link: u32,
+    formats: u64,
 }
 
 struct Open(Rc<Shared>);
@@ -66,8 +67,14 @@ impl LinkClient {
         let pending = shared.0.call(pinion, target, words, |params| {
             write_hello(params.init_as(), hello);
         })?;
-        let link = capability(pending.await?)?;
-        Ok(Self { shared, link })
+        let (link, formats) = answer(pending.await?)?;
+        Ok(Self { shared, link, formats })
+    }
+
+    /// The formats that the other store had recorded when the connection was opened.
+    #[doc(hidden)]
+    pub fn formats(&self) -> u64 {
+        self.formats
     }
 
     /// Makes a call of the interface `Link`.
@@ -98,8 +105,12 @@ impl LinkClient {
 
 /// Reads the link, or why there is none.
 fn read_link(method: u16, payload: payload::Reader<'_>) -> Result<Reply, ClientError> {
-    match payload.get_content().get_as::<link_answer::Reader<'_>>()?.which()? {
-        link_answer::Link(_) => read_capability(method, payload),
+    let results = payload.get_content().get_as::<link_answer::Reader<'_>>()?;
+    match results.which()? {
+        link_answer::Link(_) => {
+            let link = capability(read_capability(method, payload)?)?;
+            Ok(Reply::Answer(Box::new((link, results.get_formats()))))
+        }
         link_answer::Error(error) => Err(read_error(error?)?.into()),
     }
 }

@@ -101,7 +101,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Message>,
     M: Fn(u32, Task) -> Pin<Box<F>>,
-    J: Fn(&LinkHello) -> Result<(), Refusal>,
+    J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
     pub(super) fn new(
         stream: S,

@@ -51,7 +51,7 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
     F: Future<Output = Message>,
     M: Fn(u32, Task) -> Pin<Box<F>>,
-    J: Fn(&LinkHello) -> Result<(), Refusal>,
+    J: Fn(&LinkHello, u64) -> Result<u64, Refusal>,
 {
     /// Queues the message if it is a plain call that passes all checks. Any other message needs
     /// [`Self::handle`].
@@ -247,7 +247,7 @@ where
                 begin_load(loader, &self.guard, id, method, params, limits)?
             }
             (Target::Admin, (Admin::ID, method)) => {
-                Task::Admin(Box::new(AdminCall::read(id, method, params, limits)?))
+                self.guard.check_admin(id, AdminCall::read(id, method, params, limits)?, params)?
             }
             (Target::Link, (Link::ID, method)) => {
                 Task::Link(Box::new(LinkCall::read(id, method, params, limits)?))
@@ -370,13 +370,14 @@ where
         question: u32,
         params: any_pointer::Reader<'_>,
     ) -> Result<(), DecodeError> {
-        let judged = read_hello(params.get_as()?).and_then(|hello| Ok((self.judge)(&hello)?));
+        let hello: link_capnp::link_hello::Reader<'_> = params.get_as()?;
+        let known = hello.get_known_formats();
+        let judged = read_hello(hello).and_then(|hello| Ok((self.judge)(&hello, known)?));
         if let Err(DecodeError::Refused(refusal)) = &judged {
             // The answer carries this refusal as data, but pipelined calls need an exception.
             self.failed.note(question, &rpc::refusal(question, refusal), true);
         }
-        judged?;
-        self.grant(question, Grant::Link);
+        self.grant(question, Grant::Link(judged?));
         Ok(())
     }
 

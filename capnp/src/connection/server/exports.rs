@@ -49,7 +49,8 @@ pub(super) enum Grant {
     Pinion,
     Raw,
     Admin,
-    Link,
+    /// With the formats that the store has recorded.
+    Link(u64),
     Txn,
     Host,
     Watch,
@@ -65,7 +66,7 @@ impl Grant {
             Self::Pinion => PINION,
             Self::Raw => RAW,
             Self::Admin => ADMIN,
-            Self::Link => LINK,
+            Self::Link(_) => LINK,
             Self::Txn => TXN,
             Self::Host => HOST,
             Self::Watch => WATCH,
@@ -232,7 +233,7 @@ impl Exports {
             (Grant::Pinion, 0) => Some(Target::Pinion),
             (Grant::Raw, 1) => Some(Target::Raw),
             (Grant::Admin, 1) => Some(Target::Admin),
-            (Grant::Link, 1) => Some(Target::Link),
+            (Grant::Link(_), 1) => Some(Target::Link),
             (Grant::Txn, 1) => Some(Target::Txn),
             (Grant::Watch, 1) => Some(Target::Watch),
             (Grant::Host, 1) => self.imported(HOST),
@@ -293,10 +294,10 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
         Grant::Admin => content
             .init_as::<pinion_capnp::pinion::admin_results::Builder<'_>>()
             .set_admin(capnp_rpc::new_client(Stand)),
-        Grant::Link => {
-            content
-                .init_as::<link_capnp::link_answer::Builder<'_>>()
-                .set_link(capnp_rpc::new_client(Stand));
+        Grant::Link(formats) => {
+            let mut answer = content.init_as::<link_capnp::link_answer::Builder<'_>>();
+            answer.set_formats(formats);
+            answer.set_link(capnp_rpc::new_client(Stand));
         }
         Grant::Txn => content
             .init_as::<pinion_capnp::pinion::txn_kv_results::Builder<'_>>()
@@ -340,7 +341,7 @@ mod tests {
     fn no_capability_is_there_until_it_is_handed_out() {
         let mut exports = Exports::new();
         assert!((0..FIRST_OPENED).all(|export| exports.imported(export).is_none()));
-        exports.grant(0, Grant::Link);
+        exports.grant(0, Grant::Link(0));
         assert!(matches!(exports.imported(LINK), Some(Target::Link)));
         assert!(exports.has_link() && exports.imported(ADMIN).is_none());
     }

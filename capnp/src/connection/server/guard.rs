@@ -15,6 +15,7 @@ use crate::calls::watch::WatchCall;
 use crate::connection::methods::{LOADER, PINION, PINION_LIMITS, RAW, RAW_OUTCOME};
 use crate::connection::rpc;
 use crate::convert::sight;
+use crate::generated::admin_capnp::join_request;
 use crate::interface::{Interface, Message, Method, write_answer};
 use crate::server::Ticket;
 use capnp_rpc::rpc_capnp::exception;
@@ -167,20 +168,28 @@ impl Guard {
             }
             _ => {}
         }
-        match task {
-            Task::Admin(call) => self.check_admin(question, call),
-            other => Ok(other),
-        }
+        Ok(task)
     }
 
-    fn check_admin(&self, question: u32, call: Box<AdminCall>) -> Result<Task, Message> {
+    /// The same for a call of `Admin`, which was read from `params`.
+    pub(super) fn check_admin(
+        &self,
+        question: u32,
+        call: AdminCall,
+        params: capnp::any_pointer::Reader<'_>,
+    ) -> Result<Task, Message> {
         self.answer(question, permits::admin(&self.rights, &call))?;
         if let Some(change) = permits::change_of(&call) {
             self.record(Event::Admin, &change);
         }
         let rights = || self.rights.clone();
-        let guarded = match (*call, &*self.rights) {
-            (AdminCall::JoinRequest(call), Rights::Store(own)) => Guarded::Join(*own, call),
+        let guarded = match (call, &*self.rights) {
+            (AdminCall::JoinRequest(call), it) => {
+                let own = if let Rights::Store(own) = it { Some(*own) } else { None };
+                // The released type `JoinRequest` cannot get a field for the formats.
+                let formats = params.get_as().map_or(0, join_request::Reader::get_known_formats);
+                Guarded::Join(own, call, formats)
+            }
             (AdminCall::Regions(call), it) if !it.is_monitor() => Guarded::Regions(rights(), call),
             (AdminCall::FindRegion(call), it) if !it.is_monitor() => {
                 self.check_keys(question, |keys| match Zone::Raw.caller_key(&call.stored_key) {

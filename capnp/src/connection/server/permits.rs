@@ -291,6 +291,8 @@ pub(super) fn link(own: StoreId, call: &LinkCall) -> Permit {
         | LinkCall::MarkBorders(_)
         | LinkCall::AskFeatures(_)
         | LinkCall::AskSpans(_)
+        | LinkCall::RecordFormats(_)
+        | LinkCall::AdoptFormats(_)
         | LinkCall::ReadIndexAt(_)
         | LinkCall::AccessRequest(_) => Ok(()),
     }

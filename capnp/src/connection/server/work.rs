@@ -51,7 +51,8 @@ pub(super) enum Task {
 pub(super) enum Guarded {
     Regions(Rc<Rights>, Regions),
     Region(Rc<Rights>, FindRegion),
-    Join(StoreId, JoinRequest),
+    /// With the id of the caller's certificate, and the formats that the caller knows.
+    Join(Option<StoreId>, JoinRequest, u64),
     /// A refusal is sent only after the pause.
     Enroll(Enroll, Duration),
 }
@@ -65,7 +66,9 @@ impl Guarded {
             Self::Region(rights, call) => {
                 write_answer(question, &clipped::region(service, &rights, call).await)
             }
-            Self::Join(store, call) => write_answer(question, &service.join_as(store, call).await),
+            Self::Join(store, call, formats) => {
+                write_answer(question, &service.join_knowing(store, call, formats).await)
+            }
             Self::Enroll(call, pause) => match service.enroll(call).await {
                 Err(Refusal::InvalidArgument(why)) => {
                     sleep(pause).await;

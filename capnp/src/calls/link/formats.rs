@@ -1,0 +1,69 @@
+//! The calls by which stores agree on stored formats. A set of formats has one bit for each.
+
+use super::schema::{format_set, formats_answer};
+use crate::Refusal;
+use crate::convert::DecodeError;
+use crate::convert::refusal::{read_error, write_error};
+use crate::interface::{Answer, Call};
+use crate::limits::RequestLimits;
+
+/// The formats that this release reads. Every hello and every request to join names them.
+pub const KNOWN_FORMATS: u64 = 0b1_1111;
+
+/// Tells a store which formats the cluster has adopted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct RecordFormats(pub u64);
+
+/// Asks the leader of the system region to adopt formats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct AdoptFormats(pub u64);
+
+/// The formats that the cluster has adopted.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ClusterFormats(pub u64);
+
+impl Call for RecordFormats {
+    type Params = format_set::Owned;
+    type Answer = ClusterFormats;
+
+    fn write(&self, mut params: format_set::Builder<'_>) {
+        params.set_formats(self.0);
+    }
+
+    fn read(params: format_set::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+        Ok(Self(params.get_formats()))
+    }
+}
+
+impl Call for AdoptFormats {
+    type Params = format_set::Owned;
+    type Answer = ClusterFormats;
+
+    fn write(&self, mut params: format_set::Builder<'_>) {
+        params.set_formats(self.0);
+    }
+
+    fn read(params: format_set::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+        Ok(Self(params.get_formats()))
+    }
+}
+
+impl Answer for ClusterFormats {
+    type Results = formats_answer::Owned;
+
+    fn write(&self, mut results: formats_answer::Builder<'_>) {
+        results.set_formats(self.0);
+    }
+
+    fn write_refusal(refusal: &Refusal, results: formats_answer::Builder<'_>) -> bool {
+        write_error(results.init_error(), refusal);
+        true
+    }
+
+    fn read(results: formats_answer::Reader<'_>) -> Result<Result<Self, Refusal>, DecodeError> {
+        match results.which()? {
+            formats_answer::Formats(formats) => Ok(Ok(Self(formats))),
+            formats_answer::Error(error) => Ok(Err(read_error(error?)?)),
+        }
+    }
+}
