@@ -3,7 +3,9 @@
 //! A writer asks before each use, and falls back on the older format. The engine's owner allows a
 //! format once all stores know it. Every format is always read.
 
-use std::cell::Cell;
+use std::cell::{Cell, RefCell};
+use std::future::poll_fn;
+use std::task::{Poll, Waker};
 
 /// A stored format that release 0.2.0 does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +26,7 @@ pub enum Format {
 pub struct Formats {
     allowed: Cell<u8>,
     wanted: Cell<u8>,
+    owner: RefCell<Option<Waker>>,
 }
 
 impl Format {
@@ -40,7 +43,10 @@ impl Formats {
     /// Whether `format` may be written now. Ask only with data at hand that would use it: the
     /// question makes the cluster adopt the format, which closes the way back.
     pub fn request(&self, format: Format) -> bool {
-        self.wanted.update(|wanted| wanted | format.bit());
+        if !self.is_wanted(format) {
+            self.wanted.update(|wanted| wanted | format.bit());
+            self.owner.take().into_iter().for_each(Waker::wake);
+        }
         self.is_allowed(format)
     }
 
@@ -52,6 +58,19 @@ impl Formats {
     /// Whether a writer has requested `format`.
     pub fn is_wanted(&self, format: Format) -> bool {
         self.wanted.get() & format.bit() != 0
+    }
+
+    /// Waits until a writer requests a format for the first time. Only one task may wait.
+    pub async fn next_request(&self) {
+        let before = self.wanted.get();
+        poll_fn(|context| {
+            if self.wanted.get() != before {
+                return Poll::Ready(());
+            }
+            self.owner.replace(Some(context.waker().clone()));
+            Poll::Pending
+        })
+        .await;
     }
 
     /// Lets writers use `format` from now on.

@@ -6,7 +6,7 @@ use crate::core::mailbox::CorePort;
 use crate::error::ShardError;
 use crate::lifecycle::found::found;
 use crate::lifecycle::join::Join;
-use crate::options::ShardLimits;
+use crate::options::{FormatChoice, ShardLimits};
 use crate::records::garbage::GarbageFilter;
 use crate::replica::Proposal;
 use futures_util::future::LocalBoxFuture;
@@ -57,7 +57,8 @@ async fn found_and_start(
             fs::write_atomically(&done, b"").await.map_err(failed)?;
         }
     }
-    Shard::start(options, limits, port, join).await
+    let formats = port.formats.unwrap_or(FormatChoice::USUAL);
+    Shard::start(options, limits, port.with_formats(formats), join).await
 }
 
 /// The state of a peer.
@@ -192,6 +193,11 @@ pub fn messages_sent(shard: &Shard) -> (u64, u64) {
 /// Makes a core that has just started speak as a store of a release without frames.
 pub fn go_without_frames(shard: &Shard) {
     shard.0.links.lacks_frames.set(true);
+}
+
+/// Makes a core that accepts no format answer as one of release 0.2.0, which cannot record any.
+pub fn go_without_formats(shard: &Shard) {
+    shard.0.links.formats.are_unknown.set(true);
 }
 
 /// Makes a store use no tunnels, as one of an earlier release.

@@ -2,6 +2,7 @@
 //! [tunnel](crate::core::tunnels) if the probes have found no direct route. Links, the store's own
 //! client and administrative calls all connect here, so none of them needs to know of a cut link.
 
+use crate::cluster::formats::StoreFormats;
 use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::core::Shard;
 use crate::core::tunnels::Tunnel;
@@ -67,14 +68,16 @@ impl<'a> Dialer<'a> {
 
     /// Opens a connection of a link.
     pub(crate) async fn link(&self, hello: &LinkHello) -> Result<LinkClient, ClientError> {
-        self.open(hello.from_core, |address, credentials| {
+        let opening = self.open(hello.from_core, |address, credentials| {
             Box::pin(async move {
                 let connecting = LinkClient::connect_with(address, hello, &credentials);
                 let late = || Err(ClientError::TimedOut(2 * ASK_TIMEOUT));
                 timeout(2 * ASK_TIMEOUT, connecting).await.unwrap_or_else(late)
             })
-        })
-        .await
+        });
+        let link = opening.await?;
+        let shared = timeout(ASK_TIMEOUT, StoreFormats(self.shard).share(self.store, &link)).await;
+        shared.unwrap_or(Err(ClientError::TimedOut(ASK_TIMEOUT))).map(|()| link)
     }
 
     /// Lets `connect` try the addresses of a core, modulo the store's cores.

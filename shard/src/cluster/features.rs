@@ -5,7 +5,9 @@
 //! restarted is told again when it opens its links. It is asked then too, and that answer counts
 //! if it is down when a feature is first needed.
 
+use crate::cluster::formats::StoreFormats;
 use crate::core::Shard;
+use crate::records::formats::FormatSet;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use pinion_capnp::ClientError;
 use pinion_capnp::link::{AskFeatures, Features};
@@ -19,6 +21,8 @@ const KNOWN: u64 = Features::LARGE_TXN_VALUES
     | Features::LEASES
     | Features::LOG_ARCHIVE
     | Features::SNAPSHOT_WINDOW;
+/// From this bit on, a store's features are the formats that it accepts.
+const FORMATS_SHIFT: u32 = 32;
 /// How long a store may take to answer. A client waits a second before it asks another store.
 const ANSWER_MAX: Duration = Duration::from_millis(400);
 /// Tries to reach a store that has just opened a link.
@@ -50,13 +54,23 @@ pub(crate) async fn require(shard: &Shard, feature: u64) -> Result<(), StoreId> 
     Ok(())
 }
 
+/// The formats that each other store accepts. A silent store counts with its last answer.
+pub(crate) async fn accepted_formats(shard: &Shard) -> Vec<(StoreId, FormatSet)> {
+    let accepted = ask_all(shard).map(|(store, answer)| {
+        let known = answer.unwrap_or_else(|| last_answer(shard, store)).known;
+        (store, FormatSet(known >> FORMATS_SHIFT))
+    });
+    accepted.collect().await
+}
+
 /// Answers the question of another store.
 pub(crate) fn answer(shard: &Shard, AskFeatures { agreed }: AskFeatures) -> Features {
     if shard.0.links.lacks_frames.get() {
         return Features::default();
     }
     agree(shard, agreed);
-    Features { known: KNOWN, agreed: shard.0.links.agreed_features.get() }
+    let known = KNOWN | (StoreFormats(shard).accepted().0 << FORMATS_SHIFT);
+    Features { known, agreed: shard.0.links.agreed_features.get() }
 }
 
 /// Tells a store that has opened a link what all stores know, and learns what it knows. It may have

@@ -6,10 +6,11 @@ use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::{Inner, Shard, health};
 use crate::error::ShardError;
+use crate::records::formats::FormatSet;
 use futures_util::FutureExt as _;
 use pinion_capnp::link::{
-    AllocateIds, AskSpans, FirstId, HoldRegion, LinkHello, LinkTimestamps, RegionMessage,
-    SpansRecord,
+    AdoptFormats, AllocateIds, AskSpans, FirstId, HoldRegion, LinkHello, LinkTimestamps,
+    RegionMessage, SpansRecord,
 };
 use pinion_capnp::system_records::{SystemRecord as _, TimestampBound};
 use pinion_capnp::txn::GetTimestamps;
@@ -168,6 +169,10 @@ impl Shard {
                 }
                 record => record.map(ClusterReply::Spans),
             },
+            ClusterCall::AdoptFormats(wanted) => {
+                let adopted = link.ask(&AdoptFormats(wanted.0)).await;
+                adopted.map(|adopted| ClusterReply::Formats(FormatSet(adopted.0)))
+            }
             ClusterCall::Access(request) => link.ask(request).await.map(ClusterReply::Access),
             ClusterCall::MarkBorders(marks) => match link.ask(marks).await {
                 // A scheduler of an earlier version keeps all borders.

@@ -8,7 +8,7 @@
 //! | `\0s`, store id (8, big-endian) | the store's entry |
 //! | `\0d`, store id (8, big-endian) | what an administrator has set of it: `system.capnp` |
 //! | `\0c` | settings of the scheduler: `system.capnp` |
-//! | `\0f` | 1, if the cluster has known splits by load from its first start on: 1 |
+//! | `\0f` | 1, if the cluster has known splits by load from its first start on; 2, zstd too: 1 |
 //! | `\0l` | 1, if the cluster has ever had a lease: 1 |
 //! | `\0m`, region id (8, big-endian) | a store has split it off by size (1) or by load (2): 1 |
 //! | `\0p` | the scheduler's rules for ranges of keys: `system.capnp` |
@@ -16,6 +16,7 @@
 //! | `\0t` | the upper bound of the issued timestamps: `system.capnp` |
 //! | `\0g` | the safe points: `system.capnp` |
 //! | `\0u` | users, roles, tokens and revoked certificates: `AccessTable` of `admin.capnp` |
+//! | `\0v` | the [formats](crate::records::formats) that were adopted after the first start: 8 |
 //! | `\0h`, owner | a GC barrier: `system.capnp` |
 //!
 //! An entry is: format 1 (1), token 8, version 8, number of addresses 4, and for each address
@@ -81,6 +82,11 @@ pub(crate) fn restores_key() -> Bytes {
 /// The key that a cluster lacks until its first lease.
 pub(crate) fn leases_key() -> Bytes {
     Zone::System.stored(b"l").into()
+}
+
+/// The key of the adopted formats.
+pub(crate) fn formats_key() -> Bytes {
+    Zone::System.stored(b"v").into()
 }
 
 /// The key of the safe points.

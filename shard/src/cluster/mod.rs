@@ -5,7 +5,7 @@
 //! - `dial`: how connections to the other stores are opened;
 //! - `quiet_leaders`: confirms them without waking their regions;
 //! - `read_rounds`: confirms leaders for quorum reads;
-//! - `features`: whether all stores know a feature;
+//! - `features`: whether all stores know a feature; `formats`: which formats a store may hold;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
 //! - [`own_client`]: the store as a client of its cluster;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores;
@@ -14,6 +14,7 @@
 pub(crate) mod borders;
 pub(crate) mod dial;
 pub(crate) mod features;
+pub(crate) mod formats;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;
 pub(crate) mod leader_transfer;

@@ -8,6 +8,7 @@ use crate::cluster::metadata::{self, MalformedMetadata, StoreEntry};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::records::command::CompareAndSwap;
+use crate::records::formats::FormatSet;
 use crate::records::value;
 use crate::replica::{Peer, Proposal, ScanLimits};
 use bytes::Bytes;
@@ -35,7 +36,7 @@ pub(crate) enum ClusterCall {
     /// Returns this many new ids.
     AllocateIds(u64),
     /// A new store joins the cluster, with the id of its certificate if it has one.
-    Join { token: u64, addresses: Vec<String>, id: Option<StoreId> },
+    Join { token: u64, addresses: Vec<String>, id: Option<StoreId>, known: FormatSet },
     /// A store has these addresses now. Without an address, it has left the cluster.
     Announce { store: StoreId, addresses: Vec<String> },
     /// Returns all stores.
@@ -56,6 +57,8 @@ pub(crate) enum ClusterCall {
     Access(AccessRequest),
     /// Reads the oracle's record, for its spans of time.
     Spans,
+    /// Adopts those of the formats that all stores accept.
+    AdoptFormats(FormatSet),
 }
 
 /// The answer to a [`ClusterCall`].
@@ -83,6 +86,8 @@ pub(crate) enum ClusterReply {
     Access(AccessReply),
     /// The oracle's record.
     Spans(SpansRecord),
+    /// The cluster's formats.
+    Formats(FormatSet),
 }
 
 pub(crate) type ClusterAnswer = Result<ClusterReply, Refusal>;
@@ -121,6 +126,13 @@ impl ClusterReply {
         match self {
             Self::Spans(record) => Ok(record),
             _ => Err(other_than("spans of time")),
+        }
+    }
+
+    pub(crate) fn formats(self) -> Result<FormatSet, Refusal> {
+        match self {
+            Self::Formats(formats) => Ok(formats),
+            _ => Err(other_than("formats")),
         }
     }
 

@@ -40,6 +40,7 @@ pub(crate) struct Links {
     /// other stores go on as if it were down.
     pub(crate) is_withdrawn: Cell<bool>,
     pub(crate) catch_up: CatchUp,
+    pub(crate) formats: crate::core::formats::FormatState,
     pub(crate) read_rounds: crate::core::read_rounds::ReadRounds,
     /// The features that all stores know, as far as this core has found out.
     pub(crate) agreed_features: Cell<u64>,

@@ -8,7 +8,8 @@
 //! it has taken in its regions; before that it would say of each that it is not there.
 
 use crate::core::Shard;
-use crate::options::Retention;
+use crate::options::{FormatChoice, Retention};
+use crate::records::formats::FormatSet;
 use crate::records::log_positions::Doubts;
 use crate::records::structures::Tombstone;
 use bytes::Bytes;
@@ -66,6 +67,8 @@ pub(crate) struct Opened {
     pub(crate) streams: Vec<(RegionId, u64, CoreId)>,
     /// Peers that do not come back.
     pub(crate) tombstones: Vec<Tombstone>,
+    /// The formats that its log has recorded.
+    pub(crate) formats: FormatSet,
 }
 
 /// The ends of the mailboxes between a store's cores, to be handed to [`Shard::start`], each on its
@@ -77,6 +80,7 @@ pub struct CorePort {
     pub(crate) retention: Option<Retention>,
     pub(crate) waits: bool,
     pub(crate) has_quorum_reads: bool,
+    pub(crate) formats: Option<FormatChoice>,
 }
 
 impl CorePort {
@@ -92,6 +96,13 @@ impl CorePort {
     #[must_use]
     pub fn with_retention(self, retention: Option<Retention>) -> Self {
         Self { retention, ..self }
+    }
+
+    /// Lets the core write formats that release 0.2.0 does not read.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_formats(self, choice: FormatChoice) -> Self {
+        Self { formats: Some(choice), ..self }
     }
 
     /// Lets a new store wait for its cluster however long that takes. Otherwise its start fails
@@ -120,6 +131,7 @@ pub fn ports(cores: usize) -> Vec<CorePort> {
         retention: None,
         waits: false,
         has_quorum_reads: false,
+        formats: None,
     })
     .collect()
 }

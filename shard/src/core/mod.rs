@@ -7,6 +7,7 @@
 //! - `links`, `transfers`, `timestamps`, `placement`, `log_loss`: what the core keeps for its work
 //!   with other stores;
 //! - `connections`, `pipe`: how sockets of other cores, and its own calls, reach the core;
+//! - `formats`: the stored formats that the cluster has adopted;
 //! - `tunnels`: the routes to stores that are not reached directly;
 //! - `relay`: the bound on messages of links for other cores;
 //! - `liveness`: which stores are live; `survey`: facts about the peers, for periodic work;
@@ -41,6 +42,7 @@ pub(crate) mod event;
 mod events;
 mod expected_keys;
 mod failure;
+pub(crate) mod formats;
 pub mod forwarding;
 mod group_commit;
 pub mod health;

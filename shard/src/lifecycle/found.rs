@@ -9,9 +9,10 @@ use crate::records::identity::Identity;
 use crate::records::meta::Meta;
 use crate::records::structures::Structures;
 use futures_util::future::LocalBoxFuture;
-use pinion_engine::{EngineOptions, NewTree, Opening};
+use pinion_engine::{EngineOptions, NewTree, Opening, RecoveredRegion};
 use pinion_runtime::fs;
 use pinion_types::key::Zone;
+use pinion_types::region::INITIAL_POSITION;
 use pinion_types::{Epoch, PeerId, Region, RegionId, StoreId};
 use std::io::ErrorKind::NotFound;
 use std::path::Path;
@@ -47,6 +48,12 @@ async fn found_in(options: EngineOptions) -> Result<u64, ShardError> {
     engine.bootstrap(identity.encode(), first_regions(identity.store)).await?;
     engine.close().await?;
     Ok(cluster)
+}
+
+/// Whether a start has found the system region as [`found`] has left it: it never had a leader.
+pub(super) fn is_first_start(regions: &[RecoveredRegion]) -> bool {
+    let (index, term) = INITIAL_POSITION;
+    regions.iter().any(|region| region.id == RegionId(1) && region.hard_state == (term, 0, index))
 }
 
 fn refuse_used(structures: &Structures) -> Result<(), ShardError> {

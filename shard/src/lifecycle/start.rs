@@ -4,6 +4,7 @@
 //! hold the same region, the one with the higher generation owns it. Core 0's log holds the store's
 //! identity; a store without one joins a cluster first.
 
+use crate::cluster::formats::StoreFormats;
 use crate::cluster::known_addresses;
 use crate::core::log_loss::LogLoss;
 use crate::core::mailbox::{CorePort, Message, Opened, StartMessage};
@@ -15,6 +16,7 @@ use crate::lifecycle::join::Join;
 use crate::lifecycle::orphans::{self, Orphan};
 use crate::lifecycle::tasks::Tasks;
 use crate::options::{AcceptLimits, ShardLimits};
+use crate::records::formats::FormatSet;
 use crate::records::garbage::GarbageFilter;
 use crate::records::identity::Identity;
 use crate::records::log_positions::{Doubts, LogPositions};
@@ -25,7 +27,7 @@ use crate::services::admin::StoreAdmin;
 use crate::services::server::CoreServer;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::StoreRecord;
-use pinion_engine::{EngineOptions, Opening, StagedMerge};
+use pinion_engine::{EngineOptions, Opening, RecoveredRegion, StagedMerge};
 use pinion_runtime::mailbox;
 use pinion_runtime::net::TcpListener;
 use pinion_security::{Credentials, Gate};
@@ -61,7 +63,7 @@ impl Shard {
         port: CorePort,
         join: &Join,
     ) -> Result<Self, ShardError> {
-        let CorePort { sender, receiver, gate, retention, waits, has_quorum_reads } = port;
+        let CorePort { sender, receiver, gate, retention, waits, has_quorum_reads, formats } = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
         let orphans = match core {
@@ -94,11 +96,8 @@ impl Shard {
         let bound = early.credentials.bind(identity.store);
         bound.map_err(|it| ShardError::Identity(it.to_string()))?;
         let opening = opening.with_filter(Rc::new(GarbageFilter));
-        let (engine, mut recovered) =
+        let (engine, recovered) =
             opening.finish(|region| owners.get(&region) == Some(&core)).await?;
-                for format in pinion_engine::formats::Format::ALL {
-            engine.formats().allow(format);
-        }
         let shard = Self::new(Parts {
             core,
             store: identity.store,
@@ -112,6 +111,10 @@ impl Shard {
         if let Some(gate) = gate {
             shard.0.security.gate.get_or_init(|| gate);
         }
+        StoreFormats(&shard).start(formats.unwrap_or_default(), early.formats);
+        if early.stores.is_empty() && core == CoreId(0) && found::is_first_start(&recovered) {
+            StoreFormats(&shard).found().await?;
+        }
         shard.0.links.catch_up.limits.set(retention);
         shard.0.regions.roster().set_quorum_reads(has_quorum_reads);
         shard.0.regions.merges.staged.replace(staged);
@@ -119,13 +122,7 @@ impl Shard {
             shard.take(message);
         }
         Tasks(&shard).start_mailbox(early.receiver);
-        // Applying a split again may need the uninitialized peer of a new region, on any core.
-        // Peers without data are opened first.
-        recovered.sort_by_key(|region| (region.tree.applied().0, region.id));
-        for region in recovered {
-            let peer = shard.recover_peer(region, Past::Unknown).await?;
-            shard.begin_peer(&peer);
-        }
+        open_peers(&shard, recovered).await?;
         Tasks(&shard).start_regions();
         shard.learn_stores(&early.stores);
         shard.set_join_list(&join.stores);
@@ -195,6 +192,17 @@ impl Shard {
     }
 }
 
+async fn open_peers(shard: &Shard, mut recovered: Vec<RecoveredRegion>) -> Result<(), ShardError> {
+    // Applying a split again may need the uninitialized peer of a new region, on any core.
+    // Peers without data are opened first.
+    recovered.sort_by_key(|region| (region.tree.applied().0, region.id));
+    for region in recovered {
+        let peer = shard.recover_peer(region, Past::Unknown).await?;
+        shard.begin_peer(&peer);
+    }
+    Ok(())
+}
+
 /// The mailbox of a core that is starting. It keeps messages that are for later.
 struct Early {
     receiver: mailbox::Receiver<Message>,
@@ -208,6 +216,8 @@ struct Early {
     positions: LogPositions,
     /// Peers that may have forgotten what they promised.
     doubts: Doubts,
+    /// The formats that the store has recorded.
+    formats: FormatSet,
     /// What the store joins with.
     credentials: Credentials,
     waits_for_cluster: bool,
@@ -222,6 +232,7 @@ impl Early {
             found: Vec::new(),
             positions: LogPositions::default(),
             doubts: Doubts::default(),
+            formats: FormatSet::NONE,
             credentials: Credentials::default(),
             waits_for_cluster: false,
         }
@@ -262,6 +273,7 @@ impl Early {
             positions: vec![(core, opening.log_position())],
             streams: held_by(core, opening),
             tombstones: tombstones.to_vec(),
+            formats: FormatSet::recorded(opening.structures())?,
         };
         for orphan in orphans {
             own.positions.push((orphan.core, orphan.opening.log_position()));
@@ -285,6 +297,7 @@ impl Early {
         let mut best: HashMap<RegionId, (u64, CoreId)> = HashMap::default();
         let mut buried: HashMap<RegionId, Tombstone> = HashMap::default();
         for opened in held {
+            self.formats = self.formats | opened.formats;
             for (core, position) in opened.positions {
                 let place = usize::from(core.0);
                 self.found.resize(self.found.len().max(place + 1), 0);

@@ -2,6 +2,8 @@
 //! envelope of values, and the store's identity. Each module begins with a table of the bytes.
 
 pub mod command;
+#[doc(hidden)]
+pub mod formats;
 pub mod garbage;
 pub mod identity;
 pub mod log_positions;

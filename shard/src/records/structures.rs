@@ -3,7 +3,7 @@
 //!
 //! | offset | bytes | what |
 //! | --- | --- | --- |
-//! | 0 | 4 | kind: 1 the store's [identity](crate::records::identity), 2 a tombstone |
+//! | 0 | 4 | kind: 1 the store's [identity](crate::records::identity), 2 a tombstone, 3 formats |
 //! | 4 | rest | depends on the kind |
 //!
 //! A tombstone is `region: u64, peer: u64, generation: u64`. The store has removed this peer and
@@ -11,6 +11,7 @@
 //! whose log does not know of the removal does not take the region for its own. Integers are
 //! little-endian.
 
+use crate::records::formats::FormatSet;
 use crate::records::identity::Identity;
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use pinion_types::{PeerId, RegionId};
@@ -89,6 +90,7 @@ impl Structures {
             match kind {
                 Identity::KIND => structures.identity = Some(Identity::decode(record.clone())?),
                 TOMBSTONE => structures.tombstones.push(Tombstone::decode(body)?),
+                FormatSet::KIND => FormatSet::decode(&body).map(drop)?,
                 _ => {
                     return Err(MalformedStructure(format!(
                         "a record of kind {kind}, which this program does not know"

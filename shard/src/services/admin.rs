@@ -4,6 +4,7 @@ use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::cluster::{borders, leader_transfer};
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, counters, health, load};
+use crate::records::formats::FormatSet;
 use crate::region_changes::relocate;
 use crate::services::{maintenance, raw_cursor, tunnel};
 use crate::system::access::AccessRecord;
@@ -49,9 +50,14 @@ impl StoreAdmin {
         Self { port, ..self.clone() }
     }
 
-    async fn take_in(&self, call: JoinRequest, id: Option<StoreId>) -> Result<Joined, Refusal> {
+    async fn take_in(
+        &self,
+        call: JoinRequest,
+        id: Option<StoreId>,
+        known: FormatSet,
+    ) -> Result<Joined, Refusal> {
         let (shard, JoinRequest { token, addresses }) = (&self.shard, call);
-        match shard.cluster_call(ClusterCall::Join { token, addresses, id }).await? {
+        match shard.cluster_call(ClusterCall::Join { token, addresses, id, known }).await? {
             ClusterReply::Joined(store) => {
                 let stores = shard.all_stores().await?;
                 // The new store opens links at once.
@@ -101,11 +107,20 @@ impl AdminService for StoreAdmin {
     }
 
     async fn join(&self, call: JoinRequest) -> Result<Joined, Refusal> {
-        self.take_in(call, None).await
+        self.take_in(call, None, FormatSet::KNOWN).await
     }
 
     async fn join_as(&self, store: StoreId, call: JoinRequest) -> Result<Joined, Refusal> {
-        self.take_in(call, Some(store)).await
+        self.take_in(call, Some(store), FormatSet::KNOWN).await
+    }
+
+    async fn join_knowing(
+        &self,
+        store: Option<StoreId>,
+        call: JoinRequest,
+        formats: u64,
+    ) -> Result<Joined, Refusal> {
+        self.take_in(call, store, FormatSet(formats)).await
     }
 
     async fn enroll(&self, call: Enroll) -> Result<Enrolled, Refusal> {

@@ -1,20 +1,23 @@
 //! The calls that other stores make over their links.
 
+use crate::cluster::formats::StoreFormats;
 use crate::cluster::system_region::ClusterCall;
 use crate::cluster::{features, newcomers, quiet_leaders};
 use crate::core::Shard;
 use crate::core::liveness::FailureDetector;
+use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
 use crate::system::access;
 use pinion_capnp::link::{
-    AccessReply, AccessRequest, AllocateIds, AskFeatures, AskSpans, CleanReport, ConfirmTerms,
-    Confirmed, Features, FirstId, Frame, HoldRegion, LinkHello, LinkService, LinkTimestamps,
-    MarkBorders, MergeFate, MergeStep, Messages, ReadIndex, ReadIndexAt, SnapshotAbort,
-    SnapshotChunk, SnapshotDone, SnapshotOffer, SpansRecord, Taken,
+    AccessReply, AccessRequest, AdoptFormats, AllocateIds, AskFeatures, AskSpans, CleanReport,
+    ClusterFormats, ConfirmTerms, Confirmed, Features, FirstId, Frame, HoldRegion, LinkHello,
+    LinkService, LinkTimestamps, MarkBorders, MergeFate, MergeStep, Messages, ReadIndex,
+    ReadIndexAt, RecordFormats, SnapshotAbort, SnapshotChunk, SnapshotDone, SnapshotOffer,
+    SpansRecord, Taken,
 };
 use pinion_capnp::txn::{GcBarrier, SafePointsReport};
 use pinion_scheduler::{Directions, Heartbeat, HeartbeatReply, StoreReport};
-use pinion_types::{Issued, Refusal};
+use pinion_types::{Issued, Refusal, StoreId};
 
 impl LinkService for Shard {
     fn hello(&self, hello: &LinkHello) -> Result<(), Refusal> {
@@ -30,6 +33,21 @@ impl LinkService for Shard {
         self.hear_store(hello.from, &hello.addresses);
         features::remind(self, hello.from, hello.from_core);
         Ok(())
+    }
+
+    fn compare_formats(&self, from: StoreId, known: u64) -> Result<u64, Refusal> {
+        let formats = StoreFormats(self);
+        formats.check_sender(from, FormatSet(known)).map(|()| formats.adopted().0)
+    }
+
+    async fn record_formats(&self, call: RecordFormats) -> Result<ClusterFormats, Refusal> {
+        let formats = StoreFormats(self);
+        formats.record(FormatSet(call.0)).await.map(|()| ClusterFormats(formats.adopted().0))
+    }
+
+    async fn adopt_formats(&self, call: AdoptFormats) -> Result<ClusterFormats, Refusal> {
+        let reply = self.cluster_call(ClusterCall::AdoptFormats(FormatSet(call.0))).await?;
+        Ok(ClusterFormats(reply.formats()?.0))
     }
 
     async fn messages(&self, Messages(messages): Messages) -> Result<Taken, Refusal> {

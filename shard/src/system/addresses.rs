@@ -85,6 +85,7 @@ impl Shard {
             | ClusterCall::MarkBorders(_)
             | ClusterCall::Access(_)
             | ClusterCall::Spans
+            | ClusterCall::AdoptFormats(_)
             | ClusterCall::HoldRegion(_) => self.ask_by_link(store, call).await,
             ClusterCall::Join { token, addresses, .. } => {
                 let request = JoinRequest { token: *token, addresses: addresses.clone() };

@@ -1,6 +1,7 @@
 //! Passes each call for the leader of the system region to the part that decides it.
 
 use super::access::AccessRecord;
+use super::formats::Adoption;
 use crate::cluster::borders::Borders;
 use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
@@ -44,7 +45,12 @@ impl Shard {
             ClusterCall::AllocateIds(count) => {
                 self.give_ids(&peer, count).await.map(ClusterReply::Ids)
             }
-            ClusterCall::Join { token, addresses, id } => {
+            ClusterCall::AdoptFormats(wanted) => {
+                let adoption = Adoption { shard: self, system: &peer };
+                Box::pin(adoption.adopt(wanted)).await.map(ClusterReply::Formats)
+            }
+            ClusterCall::Join { token, addresses, id, known } => {
+                let _no_adoption = Adoption { shard: self, system: &peer }.admit(known).await?;
                 self.enter(&peer, token, addresses, id).await.map(ClusterReply::Joined)
             }
             ClusterCall::Access(request) => {

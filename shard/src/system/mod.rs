@@ -6,6 +6,7 @@
 //! - `safe_points`: decides which versions may be removed; `garbage`: removes them;
 //! - `scheduler`, `scheduler_admin`: decide which stores keep and lead regions; `heartbeat`:
 //!   reports to the scheduler, and executes its steps; `dry_run`: checks a change;
+//! - `formats`: decides when the cluster adopts a stored format;
 //! - `leases`: grants, prolongs and ends leases;
 //! - `merges`: decides which regions merge;
 //! - `settings`: the settings of the cluster, and the options of rules.
@@ -14,6 +15,7 @@ pub(crate) mod access;
 mod addresses;
 mod calls;
 mod dry_run;
+pub(crate) mod formats;
 mod garbage;
 mod heartbeat;
 pub(crate) mod leases;

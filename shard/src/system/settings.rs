@@ -1,5 +1,6 @@
 //! All settings of the cluster under one set of names, and the options of rules.
 
+use super::formats::FOUNDED_WITH_ZSTD;
 use super::scheduler::RETRY_AFTER;
 use crate::cluster::metadata;
 use crate::core::Shard;
@@ -39,9 +40,10 @@ impl AllSettings {
     }
 }
 
-/// Records that the cluster has known splits by load from its first start on.
+/// Records that the cluster has known splits by load and zstd from its first start on.
 pub(super) async fn note_founding(shard: &Shard, peer: &Rc<Peer>) -> Result<(), Refusal> {
-    shard.swap(peer, metadata::founding_key(), None, Bytes::from_static(&[1])).await.map(drop)
+    let age = if shard.0.links.formats.are_unknown.get() { 1 } else { FOUNDED_WITH_ZSTD };
+    shard.swap(peer, metadata::founding_key(), None, Bytes::from(vec![age])).await.map(drop)
 }
 
 /// The rules that forbid splits by load, from the record of all rules.

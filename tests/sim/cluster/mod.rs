@@ -55,6 +55,7 @@ mod coverage;
 mod dead_locks;
 mod disks;
 mod follower_reads;
+mod formats;
 mod founding;
 mod garbage;
 mod gateway;
