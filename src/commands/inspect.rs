@@ -13,6 +13,7 @@ use bytes::Bytes;
 use pinion_engine::log::{ReadBody, inspect};
 use pinion_engine::{ExaminedRegion, ExaminedStore, core_directory, examine};
 use pinion_shard::records::command::{self, Body, Command};
+use pinion_shard::records::formats::FormatSet;
 use pinion_shard::records::identity::Identity;
 use pinion_shard::records::merge::MergeEntry;
 use pinion_shard::records::meta::Meta;
@@ -142,6 +143,7 @@ fn overview(store: &ExaminedStore, printer: &mut Printer) {
 
 /// Who the store is, and which peers it must never have again, as far as a core's log says.
 fn own(structures: &[Bytes], printer: &mut Printer) {
+    let formats = FormatSet::recorded(structures).unwrap_or_default();
     let structures = match Structures::decode(structures) {
         Ok(structures) => structures,
         Err(error) => return printer.damage("identity", &error),
@@ -151,6 +153,9 @@ fn own(structures: &[Bytes], printer: &mut Printer) {
             "store",
             &[("id", store.0.into()), ("cluster", format!("{cluster:016x}").into())],
         );
+    }
+    if !formats.is_empty() {
+        printer.line("formats", &[("adopted", formats.to_string().into())]);
     }
     for Tombstone { region, peer, .. } in structures.tombstones {
         printer.line("tombstone", &[("region", region.0.into()), ("peer", peer.0.into())]);
