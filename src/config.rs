@@ -1,6 +1,7 @@
 //! Every setting of a store. A flag wins over the environment, the environment over the file, the
 //! file over the default.
 
+mod formats;
 pub(crate) mod labels;
 pub(crate) mod ports;
 mod problems;
@@ -11,6 +12,7 @@ mod sources;
 pub(crate) mod spelling;
 mod store_list;
 
+pub(crate) use formats::LastLevelCompression;
 use labels::Labels;
 use pinion_runtime::machine;
 use pinion_security::JoinToken;
@@ -54,6 +56,7 @@ pub(crate) struct Config {
     pub(crate) status: Option<StatusAddress>,
     /// Whether the live view shows keys: the bounds of regions, and hot keys. Default false,
     /// because everybody who reaches the status port of a store without certificates sees it.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) status_keys: bool,
     /// The folder of the store's certificates. Default: `certs` in the data directory, if that is
     /// there. Counterpart: TiKV's `security.cert-path`.
@@ -78,6 +81,7 @@ pub(crate) struct Config {
     /// or as `cpus`, the memory and the limit on open files allow.
     /// Fewer leave processors idle; more than the machine has are refused unless `cpus` is `none`,
     /// because pinned threads would wait for each other.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) cores: usize,
     /// `auto` pins core n to the nth processor that this process may use; `none` pins nothing; a
     /// list (`0,2,4-6`) names the processors. Default `auto`. Unpinned, latencies grow where the
@@ -91,6 +95,7 @@ pub(crate) struct Config {
     pub(crate) io: Io,
     /// Whether a thread may interrupt other busy processes while they delay the log's writes.
     /// Default true. Without it, a write beside such a process can take 4 ms.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) ticker: bool,
     /// Memory of the whole process in bytes, shared out to memtables, caches and buffers. Default
     /// 0: a quarter of what the machine or the container has, and 64M a core at least. Less than
@@ -104,6 +109,7 @@ pub(crate) struct Config {
     /// other a copy. Too small: no store may be lost (1 or 2), or only one (3 or 4). Too large:
     /// each write is made so many times, and waits for most of them. Counterpart: PD's
     /// `max-replicas`.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) replicas: usize,
     /// What is logged to stderr: `error`, `warn`, `info`, `debug` or `trace`. Default `info`.
     #[serde(deserialize_with = "spelling::choice")]
@@ -138,6 +144,7 @@ pub(crate) struct LogSection {
     pub(crate) segment_size: Size,
     /// Groups written at the same time. Default 2. One waits for every sync; more than four split
     /// the groups without shortening the wait.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) groups_in_flight: usize,
     /// Bytes of log that a restart may have to replay, for each core. Default 256M. Too small:
     /// memtables are flushed before they are full. Too large: a restart takes longer. While a peer
@@ -150,6 +157,10 @@ pub(crate) struct LogSection {
     /// too. Too small: a store that restarts is sent its regions again. Too large: disk, but at
     /// most half of what is free. Counterpart: PostgreSQL's `max_slot_wal_keep_size`.
     pub(crate) retain_max: Size,
+    /// Whether files of the archive have a checksum for each entry. Default true. Release 0.2.0
+    /// does not read them.
+    #[serde(deserialize_with = "spelling::quoted")]
+    pub(crate) archive_checksums: bool,
 }
 
 /// Settings of the trees.
@@ -165,7 +176,16 @@ pub(crate) struct TreeSection {
     pub(crate) block_size: Size,
     /// Whether blocks are compressed with LZ4. Default true. Costs processor time on writes, saves
     /// disk.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) compress: bool,
+    /// How the last level is compressed. Default `auto`. Release 0.2.0 does not read zstd.
+    /// Counterpart: RocksDB's `bottommost_compression`.
+    #[serde(deserialize_with = "spelling::choice")]
+    pub(crate) last_level_compression: LastLevelCompression,
+    /// Whether tables keep large values apart from their keys. Default true. Release 0.2.0 does not
+    /// read such tables.
+    #[serde(deserialize_with = "spelling::quoted")]
+    pub(crate) value_frames: bool,
 }
 
 /// Settings of the regions' Raft groups.
@@ -175,6 +195,7 @@ pub(crate) struct RaftSection {
     /// Entries that a region's log keeps below its applied index. Default 16384; at least 16. Too
     /// small: a follower that was away for a moment needs a snapshot. Too large: memory for the
     /// log's index. Counterpart: TiKV's `raft-log-gc-count-limit`.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) log_entries_max: u64,
     /// Bytes of entries that a region's log keeps below its applied index. Default 16M; at least
     /// 64K. As above, and too large: disk, and a restart takes longer. A slow follower is waited
@@ -192,11 +213,12 @@ pub(crate) struct RaftSection {
     pub(crate) store_snapshot_rate: Size,
     /// How a leader makes sure that a read or a timestamp is the newest. Default `lease`.
     /// Counterpart: etcd's `ReadOnlyOption`.
+    #[serde(deserialize_with = "spelling::choice")]
     pub(crate) reads: Reads,
 }
 
 /// What a leader relies on when it answers a read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, clap::ValueEnum)]
 #[serde(rename_all = "lowercase")]
 pub(crate) enum Reads {
     /// Its lease, and so a clock that never stops.
@@ -218,6 +240,7 @@ pub(crate) struct RegionSection {
     /// Keys from which on a region is split in two, every version of a transactional key counted.
     /// Default 2560000; at least 1000; 0 splits none by its keys. Too small and too large: as
     /// above. Counterpart: TiKV's `region-split-keys`.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) split_keys: u64,
 }
 
@@ -230,7 +253,12 @@ pub(crate) struct TxnSection {
     /// transactional keys are kept. Default 600; at least 10. Too small: long transactions and old
     /// snapshots are refused. Too large: disk space, for keys that are written often. Counterpart:
     /// TiDB's `tidb_gc_life_time`.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) retention_seconds: u64,
+    /// Whether a large value is written once, in a record of its own. Default true. Release 0.2.0
+    /// does not read such records.
+    #[serde(deserialize_with = "spelling::quoted")]
+    pub(crate) value_records: bool,
 }
 
 /// What callers may ask for.
@@ -253,14 +281,18 @@ pub(crate) struct LimitsSection {
     /// bursts are refused. Too large: a burst waits long and takes memory.
     pub(crate) inflight_bytes_max: Size,
     /// Calls under way on one core before it answers `serverBusy`. Default 16384.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) inflight_calls_max: usize,
     /// Calls under way on one connection before it is not read any further. Default 1024.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) connection_calls_max: usize,
     /// Percent of the time that connections with many calls may run on a busy core while others
     /// with few calls are active. Default 70.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) busy_percent: u32,
     /// Seconds after which a connection without a call is closed. Default 3600. 0 keeps idle
     /// connections.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) idle_seconds_max: u64,
 }
 
@@ -273,6 +305,7 @@ pub(crate) struct ScrubSection {
     pub(crate) rate: Size,
     /// Seconds from the beginning of one pass to that of the next. Default 604800, a week; at least
     /// one. Too small: the disk never rests. Too large: damage stays hidden for longer.
+    #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) interval_seconds: u64,
 }
 
@@ -315,13 +348,20 @@ impl Default for LogSection {
             groups_in_flight: 2,
             replay_max: Size(256 << 20),
             retain_max: Size(8 << 30),
+            archive_checksums: true,
         }
     }
 }
 
 impl Default for TreeSection {
     fn default() -> Self {
-        Self { memtable_size: Size(0), block_size: Size(4 << 10), compress: true }
+        Self {
+            memtable_size: Size(0),
+            block_size: Size(4 << 10),
+            compress: true,
+            last_level_compression: LastLevelCompression::Auto,
+            value_frames: true,
+        }
     }
 }
 
@@ -345,7 +385,7 @@ impl Default for RegionSection {
 
 impl Default for TxnSection {
     fn default() -> Self {
-        Self { retention_seconds: 600 }
+        Self { retention_seconds: 600, value_records: true }
     }
 }
 
@@ -439,7 +479,7 @@ impl Io {
 
 /// Which processors the cores run on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "toml::Value", into = "String")]
 pub(crate) enum Cpus {
     /// Core n on the nth processor that the process may use.
     #[default]
@@ -479,11 +519,11 @@ impl FromStr for Cpus {
     }
 }
 
-impl TryFrom<String> for Cpus {
+impl TryFrom<toml::Value> for Cpus {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
+    fn try_from(value: toml::Value) -> Result<Self, String> {
+        spelling::list(value)?.parse()
     }
 }
 

@@ -17,6 +17,7 @@ mod host_thread;
 mod labels;
 mod listener;
 mod metrics;
+mod overrides;
 mod plan;
 mod preflight;
 pub(crate) mod purger;

@@ -1,5 +1,6 @@
 //! The labels of a store, as `--labels` takes them.
 
+use super::spelling;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -10,7 +11,7 @@ const TEXT_BYTES_MAX: usize = 256;
 
 /// `NAME=VALUE`, with commas in between.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "toml::Value", into = "String")]
 pub(crate) struct Labels(pub(crate) BTreeMap<String, String>);
 
 impl Labels {
@@ -45,11 +46,20 @@ impl FromStr for Labels {
     }
 }
 
-impl TryFrom<String> for Labels {
+impl TryFrom<toml::Value> for Labels {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
+    fn try_from(value: toml::Value) -> Result<Self, String> {
+        let toml::Value::Table(table) = value else { return spelling::list(value)?.parse() };
+        let mut labels = Vec::new();
+        for (name, value) in table {
+            let label = format!("{name}={}", spelling::item(value)?);
+            if label.contains(',') {
+                return Err(format!("the label {label:?} has a comma"));
+            }
+            labels.push(label);
+        }
+        labels.join(",").parse()
     }
 }
 

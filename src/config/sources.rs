@@ -80,6 +80,15 @@ mod tests {
     }
 
     #[test]
+    fn every_number_and_boolean_may_be_quoted() {
+        let quoted = TEMPLATE.lines().map(|line| match line.split_once(" = ") {
+            Some((key, value)) => format!("{key} = '{}'\n", value.trim_matches('"')),
+            None => format!("{line}\n"),
+        });
+        assert_eq!(Config::from_toml(&quoted.collect::<String>()).unwrap(), Config::default());
+    }
+
+    #[test]
     fn what_is_printed_reads_back() {
         let config = Config {
             cores: 3,
@@ -102,12 +111,33 @@ mod tests {
             ("log_format = 'Json'", "log_format = 'json'"),
             ("io = 'Portable'", "io = 'portable'"),
             ("cpus = 'None'", "cpus = 'none'"),
+            ("cpus = [0, '2-3']", "cpus = '0,2,3'"),
+            ("join = ['a:1', 'b:2']", "join = 'a:1,b:2'"),
+            ("join = []", ""),
+            ("labels = ['zone=a', 'rack=7']", "labels = 'zone=a,rack=7'"),
+            ("[labels]\nzone = 'a'\nrack = 7", "labels = 'zone=a,rack=7'"),
+            ("ticker = ' False'", "ticker = false"),
+            ("raft.reads = 'Quorum'", "raft.reads = 'quorum'"),
         ] {
             assert_eq!(read(spelled), read(plain));
         }
         let named = read("listen = 'localhost:7'\nstatus = 'localhost:7'");
         assert!(named.listen.ip().is_loopback() && named.status_address() == named.listen);
-        for wrong in ["memory = -1", "memory = 1.5", "log_level = 'loud'", "listen = 'localhost'"] {
+        for wrong in [
+            "memory = -1",
+            "memory = 1.5",
+            "log_level = 'loud'",
+            "listen = 'localhost'",
+            "cores = '-1'",
+            "cores = '1.000'",
+            "cores = 'true'",
+            "ticker = ''",
+            "cpus = 2",
+            "cpus = []",
+            "join = [['a:1']]",
+            "labels.zone = 'a,b=c'",
+            "labels.version = 1.10",
+        ] {
             assert!(Config::from_toml(wrong).unwrap_err().to_string().contains("line 1"));
         }
     }

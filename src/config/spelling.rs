@@ -1,9 +1,10 @@
-//! Lets the configuration file spell names and addresses as the flags do.
+//! Lets the configuration file spell values as the flags do, and as templates write them.
 
 use anyhow::Context as _;
 use clap::ValueEnum;
-use serde::de::{Deserialize as _, Deserializer, Error as _};
+use serde::de::{Deserialize as _, DeserializeOwned, Deserializer, Error as _};
 use std::net::{SocketAddr, ToSocketAddrs as _};
+use toml::Value;
 
 /// The first address that `HOST:PORT` stands for.
 pub(crate) fn resolve(text: &str) -> anyhow::Result<SocketAddr> {
@@ -32,4 +33,38 @@ pub(super) fn address<'de, D: Deserializer<'de>, T: From<SocketAddr>>(
 
 pub(super) fn choice<'de, D: Deserializer<'de>, T: ValueEnum>(setting: D) -> Result<T, D::Error> {
     choose(&String::deserialize(setting)?).map_err(D::Error::custom)
+}
+
+/// A whole number or a boolean, with or without quotes.
+pub(super) fn quoted<'de, D: Deserializer<'de>, T: DeserializeOwned>(
+    setting: D,
+) -> Result<T, D::Error> {
+    let value = match Value::deserialize(setting)? {
+        Value::String(text) => match text.trim().to_ascii_lowercase().parse() {
+            Ok(plain @ (Value::Integer(_) | Value::Boolean(_))) => plain,
+            _ => Value::String(text),
+        },
+        other => other,
+    };
+    T::deserialize(value).map_err(|error| D::Error::custom(error.message()))
+}
+
+/// A list as its flag takes it, with commas. A bare number is refused: it could be a count.
+pub(super) fn list(value: Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text),
+        Value::Array(items) => {
+            Ok(items.into_iter().map(item).collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        other => Err(format!("{other} is neither a list in brackets nor a text in quotes")),
+    }
+}
+
+/// An item of a list or of a table, as text.
+pub(super) fn item(value: Value) -> Result<String, String> {
+    match value {
+        Value::String(text) => Ok(text),
+        Value::Integer(_) | Value::Boolean(_) => Ok(value.to_string()),
+        other => Err(format!("{other} is neither a whole number nor a text in quotes")),
+    }
 }

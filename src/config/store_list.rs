@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 /// Stores, each as `HOST:PORT`. Names of hosts are looked up when they are needed, not here.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(try_from = "String", into = "String")]
+#[serde(try_from = "toml::Value", into = "String")]
 pub(crate) struct StoreList(pub(crate) Vec<String>);
 
 impl StoreList {
@@ -37,11 +37,11 @@ fn is_address(text: &str) -> bool {
     is_host && port.parse::<u16>().is_ok_and(|port| port != 0)
 }
 
-impl TryFrom<String> for StoreList {
+impl TryFrom<toml::Value> for StoreList {
     type Error = String;
 
-    fn try_from(text: String) -> Result<Self, String> {
-        text.parse()
+    fn try_from(value: toml::Value) -> Result<Self, String> {
+        super::spelling::list(value)?.parse()
     }
 }
 

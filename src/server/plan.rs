@@ -181,7 +181,7 @@ fn connections_bytes_max(config: &Config) -> usize {
 }
 
 /// Bytes of a message at most: the setting, or what a core's connections have room for.
-fn message_bytes_max(config: &Config) -> usize {
+pub(super) fn message_bytes_max(config: &Config) -> usize {
     config.limits.message_max.bytes().min(connections_bytes_max(config) / MESSAGE_FACTOR)
 }
 

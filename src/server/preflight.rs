@@ -1,6 +1,6 @@
 //! The checks of a start that change nothing. `pinion config check` makes them too.
 
-use super::{data_dir, listener, plan, security};
+use super::{data_dir, listener, overrides, plan, security};
 use crate::config::{Config, Io};
 use anyhow::{Result, ensure};
 use pinion_runtime::machine::{self, Choice, MachineConfig};
@@ -40,6 +40,9 @@ impl Preflight {
         let machine = plan::machine(config);
         let backend = choose_backend(config, &machine, files_max)?;
         plan::warn_of_memory(config);
+        for warning in overrides::warnings(config) {
+            log::warn!("{warning}");
+        }
         if let Some(why) = unreachable(config) {
             log::warn!("{why}. No other store can join until then");
         }

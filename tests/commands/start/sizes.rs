@@ -54,6 +54,18 @@ fn a_store_of_24_cores_needs_no_other_ports_few_files_and_little_disk() {
 }
 
 #[test]
+fn an_overridden_setting_is_warned_of_and_can_be_used() {
+    let home = scratch();
+    let file = home.path().join("settings");
+    for (settings, warns) in [("", false), ("log.replay_max = '128M'", true)] {
+        fs::write(&file, settings).unwrap();
+        let output = check(&format!("--listen 127.0.0.1:0 --config {}", file.display()));
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(text(&output.stderr).contains("overrides"), warns, "{output:?}");
+    }
+}
+
+#[test]
 fn little_memory_gives_few_cores() {
     let home = scratch();
     found(home.path());
