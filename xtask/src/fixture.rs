@@ -9,9 +9,11 @@
 //! there is with the program of the day.
 //!
 //! A program that has TLS also writes the fixture of [`secure`], and one that retains entries that
-//! of [`archive`]. One that has leases writes that of [`leases`].
+//! of [`archive`]. One that has leases writes that of [`leases`], and one that has zstd that of
+//! [`large`].
 
 mod archive;
+mod large;
 mod leases;
 mod pack;
 mod secure;
@@ -76,7 +78,10 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     );
     let archived = fixtures.join(format!("archive/{}.fixture", arguments.name));
     let leased = fixtures.join(format!("leases/{}.fixture", arguments.name));
-    if let Some(packed) = [&packed, &archived, &leased].into_iter().find(|path| path.exists()) {
+    let large = fixtures.join(format!("large/{}.fixture", arguments.name));
+    if let Some(packed) =
+        [&packed, &archived, &leased, &large].into_iter().find(|path| path.exists())
+    {
         bail!("{} is there: what a version wrote is never written anew", packed.display());
     }
     let program = match (&arguments.program, &arguments.at) {
@@ -99,6 +104,11 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     if shell::succeeds(Command::new(&program).args(["lease", "--help"])) {
         let lease = leases::work(&Maker::new(&program, &home, config()))?;
         save(&home, &leased, &lease)?;
+        crate::server::fresh(&home)?;
+    }
+    if shell::output(Command::new(&program).args(["config", "print"]))?.contains("zstd") {
+        large::work(&mut Maker::new(&program, &home, fixtures.join("large/config.toml")))?;
+        save_folder(&home, &large)?;
         crate::server::fresh(&home)?;
     }
     let mut maker = Maker::new(&program, &home, config());
