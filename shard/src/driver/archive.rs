@@ -1,6 +1,7 @@
 //! Tells the log whether it may write its archive, and how much it may keep for other stores.
 
 use crate::cluster::features;
+use crate::cluster::formats::StoreFormats;
 use crate::core::Shard;
 use crate::options::Retention;
 use pinion_capnp::link::Features;
@@ -23,7 +24,9 @@ pub(crate) async fn keep_within_limits(shard: Shard, limits: Retention) {
             is_known = all_know_archives(&shard).await;
         }
         let room = engine.room_for_archive(shard.0.mailbox.cores());
-        let may_write = is_known || log.has_had_archive();
+        // Every format is younger than the archive, and its record outlasts a restart.
+        let has_formats = !StoreFormats(&shard).adopted().is_empty();
+        let may_write = is_known || has_formats || log.has_had_archive();
         let is_allowed = (may_write || !is_early).then_some(may_write && room > 0);
         // A log that is longer than the data costs more than snapshots of all regions.
         let mut worth = engine.options().replay_bytes_max;

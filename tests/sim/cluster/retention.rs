@@ -121,6 +121,21 @@ fn a_store_needs_no_snapshot_though_regions_split_and_the_others_restart() {
 }
 
 #[test]
+fn stores_that_restart_together_begin_an_archive_for_one_that_stays_away() {
+    play(1, AMPLE_RETENTION, async |scene| {
+        assert_eq!(scene.most(|log| log.has_had_archive().into()), 0);
+        (0..3).for_each(|place| scene.cluster.cut_power(place));
+        scene.start(0).await;
+        scene.start(1).await;
+        sleep(SOON).await;
+        scene.write(PUTS, u64::MAX).await;
+        assert!(scene.most(Log::retained_bytes) > 1 << 19);
+        scene.start(AWAY).await;
+        assert_eq!(scene.converge().await, 0);
+    });
+}
+
+#[test]
 fn a_slow_store_catches_up_under_writes_within_its_bounds() {
     play(1, AMPLE_RETENTION, async |scene| {
         scene.miss_writes(u64::MAX).await;
