@@ -14,6 +14,7 @@ pub mod manifest;
 mod memtable;
 mod patience;
 pub mod table;
+mod tombstones;
 pub mod tree;
 
 pub use compaction::CompactionStep;

@@ -3,7 +3,7 @@
 //! A memtable is written to until it is rotated, and read until it is flushed and its last reader
 //! is gone. A write only appends to the arena of its column [`family`]. The family's [`index`] is
 //! brought up to date when it is read ([`catch_up`]), and a [`flush`] sorts what nobody has read.
-//! Range tombstones stand apart, fragmented ([`TombstoneSet`]); lookups consult them only when
+//! Range tombstones stand apart ([`TombstoneHistory`]); lookups consult them only when
 //! there are any. See docs/decisions/0062-indexed-when-read.md.
 //!
 //! Invariants:
@@ -31,15 +31,15 @@ pub(crate) use self::arena::WritePosition;
 pub(crate) use self::flush::FlushCursor;
 pub(crate) use self::iterator::MemtableIterator;
 pub(crate) use self::many::{GROUP, Newest};
-pub(crate) use self::tombstones::TombstoneSet;
 
 use self::family::Family;
 use self::node::Access;
+use self::tombstones::TombstoneHistory;
 use crate::batch::{BatchView, Operation};
 use crate::table::{EntryKind, EntryRef, Found, Value};
 use crate::tree::{Turn, Watch};
 use pinion_types::{ColumnFamily, LogIndex, Term};
-use std::cell::{Cell, OnceCell, RefCell};
+use std::cell::{Cell, OnceCell, Ref, RefCell};
 use std::rc::Rc;
 
 /// Bytes of a memtable at most, whatever the options say.
@@ -129,7 +129,7 @@ impl Memtable {
     /// Whether nothing was written, an applied entry without writes aside.
     pub(crate) fn is_empty(&self) -> bool {
         let mut families = self.families.iter().map(RefCell::borrow);
-        families.all(|family| family.entries() == 0 && family.tombstones.is_empty())
+        families.all(|family| family.entries() == 0 && family.tombstones.is_none())
     }
 
     /// Whether something was deleted.
@@ -218,17 +218,10 @@ impl Memtable {
         Some((key_at(index.first()?), key_at(index.last()?)))
     }
 
-    /// Copies to `into` what readers at these moments see of the family's range tombstones in
-    /// `[start, end)`.
-    pub(crate) fn collect_tombstones(
-        &self,
-        family: ColumnFamily,
-        start: &[u8],
-        end: &[u8],
-        moments: &[u64],
-        into: &mut TombstoneSet,
-    ) {
-        self.family(family).borrow().tombstones.collect(start, end, moments, into);
+    /// The range tombstones of a family, if it has any.
+    #[inline]
+    pub(crate) fn tombstones(&self, family: ColumnFamily) -> Option<Ref<'_, TombstoneHistory>> {
+        Ref::filter_map(self.family(family).borrow(), |family| family.tombstones.as_deref()).ok()
     }
 
     #[inline]
@@ -242,7 +235,11 @@ impl Memtable {
         self.last_range_deletion.set(sequence);
         let byte = family.as_byte();
         let end = if end.is_empty() { vec![byte + 1] } else { [&[byte], end].concat() };
-        self.family(family).borrow_mut().tombstones.add(&[&[byte], start].concat(), &end, sequence);
+        let start = [&[byte], start].concat();
+        if start < end {
+            let mut family = self.family(family).borrow_mut();
+            family.tombstones.get_or_insert_default().add(&start, &end, sequence);
+        }
     }
 
     fn count_bytes(&self) {

@@ -7,7 +7,7 @@ use super::arena::{Arena, Position, WritePosition};
 use super::index::Index;
 use super::node::Access;
 use super::sort::{AHEAD, Sort};
-use super::{GROUP, INDEX_INSERTS, TombstoneSet, work_of};
+use super::{GROUP, INDEX_INSERTS, TombstoneHistory, work_of};
 use crate::table::EntryRef;
 
 /// The [work](work_of) of the longest tail that a reader indexes without a pause: about 0.2 ms.
@@ -39,7 +39,7 @@ pub(super) struct Family {
     indexed: usize,
     tail: WritePosition,
     pub(super) index: Index,
-    pub(super) tombstones: TombstoneSet,
+    pub(super) tombstones: Option<Box<TombstoneHistory>>,
     sorted_tail: Option<Box<SortedTail>>,
     /// Bytes of the sort of a flush.
     pub(super) flush_bytes: usize,
@@ -87,7 +87,7 @@ impl Family {
         let sort = self.sorted_tail.as_ref().map_or(0, |tail| tail.sort.allocated_bytes());
         let order = self.index.allocated_bytes() + sort + self.flush_bytes;
         self.arena.allocated_bytes()
-            + self.tombstones.allocated_bytes()
+            + self.tombstones.as_deref().map_or(0, TombstoneHistory::allocated_bytes)
             + order.max(self.reserved * RESERVED_BYTES)
     }
 
@@ -121,7 +121,7 @@ impl Family {
     pub(super) fn get(&self, key: &[u8], at: u64) -> (Option<EntryRef<'_>>, u64) {
         assert!(self.is_indexed(at), "a reader has the tail indexed first");
         let Self { arena, index, tombstones, .. } = self;
-        let covered = if tombstones.is_empty() { 0 } else { tombstones.newest_over(key, at) };
+        let covered = tombstones.as_ref().map_or(0, |history| history.span(key, at).sequence);
         let place = index.seek(arena, key, at).filter(|place| index.may_have_key(*place, key));
         let entry = place.map(|place| arena.entry(index.entry(place)));
         (entry.filter(|entry| entry.key == key), covered)

@@ -231,9 +231,11 @@ fn families_are_apart_and_share_sequences() {
     assert_eq!((found.unwrap().sequence, covered), (2, 3));
     let (found, covered) = memtable.get(Default, b"\0k", 9);
     assert_eq!((&*found.unwrap().value, covered), (&b"value"[..], 0));
-    let mut tombstones = TombstoneSet::default();
-    memtable.collect_tombstones(Lock, &[], &[0xff], &[9], &mut tombstones);
-    assert_eq!(tombstones.iter().collect::<Vec<_>>(), [(&b"\x01a"[..], &[2][..], &[3][..])]);
+    let tombstones = memtable.tombstones(Lock).map(|history| {
+        let span = history.span(b"\x01k", 9);
+        (span.start.to_vec(), span.end.to_vec(), span.sequence)
+    });
+    assert_eq!(tombstones, Some((b"\x01a".to_vec(), vec![2], 3)));
     assert_eq!(memtable.key_range(Default, 9), Some((b"\0k".to_vec(), b"\0k".to_vec())));
     assert_eq!(memtable.key_range(pinion_types::ColumnFamily::Write, 9), None);
 }

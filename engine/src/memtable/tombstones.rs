@@ -1,264 +1,272 @@
-//! Range tombstones, cut into fragments that do not overlap.
+//! The range tombstones of a memtable, as they were at each sequence.
 //!
-//! Each fragment has the sequences of all tombstones over it, in order, so that the newest one that
-//! a reader may see is found by one search for the fragment and one for the sequence. Adding a
-//! tombstone cuts the fragments at its ends; in the worst case (all nested) there are twice as many
-//! fragments as tombstones, each with the sequences of all. A reader, or a compaction, needs only
-//! the newest of each that it can see: what it collects are one or a few sequences of a fragment,
-//! and neighbours with the same ones become one fragment.
+//! A *border* is a key from which on another tombstone is the newest, or none is. The borders form
+//! an AVL tree. A deletion replaces those within its range by two, and copies the nodes that it
+//! changes. So each deletion has a root of its own, and a reader searches the one of its sequence.
+//!
+//! Cost: with n borders, a deletion takes time and memory in proportion to log n, however many
+//! tombstones it overlaps. So does the time of a search, however old the reader is.
+//!
+//! Papers: Sarnak and Tarjan, "Planar Point Location Using Persistent Search Trees", 1986, for path
+//! copying; Blelloch et al., "Just Join for Parallel Ordered Sets", 2016.
 
-use std::collections::BTreeMap;
-use std::ops::Bound;
+use crate::tombstones::{Span, count_visit, deleted_bytes};
+use std::cmp::Ordering;
+use std::ops::Range;
 
-/// What a map's entry costs beside its own bytes, about.
-const ENTRY_OVERHEAD_BYTES: usize = 32;
+/// The index of a node, and the tree below it.
+type NodeId = u32;
+/// The tree without borders.
+const EMPTY: NodeId = 0;
 
-/// Fragments of range tombstones by their start.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct TombstoneSet {
-    fragments: BTreeMap<Vec<u8>, Fragment>,
-    allocated: usize,
+/// All states of a family's range tombstones.
+pub(crate) struct TombstoneHistory {
+    /// The sequence of each deletion, ascending, and the tree after it.
+    roots: Vec<(u64, NodeId)>,
+    nodes: Vec<Node>,
+    /// So many nodes belong to earlier roots, and never change.
+    frozen: usize,
+    borders: Vec<Border>,
+    keys: Vec<u8>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Fragment {
-    end: Vec<u8>,
-    /// Ascending: most tombstones are newer than all others.
-    sequences: Vec<u64>,
+struct Border {
+    key: Range<usize>,
+    /// The newest tombstone up to the next border; 0 for none.
+    sequence: u64,
 }
 
-impl Fragment {
-    /// The newest sequence that is visible at `at`.
-    fn newest(&self, at: u64) -> Option<u64> {
-        let visible = self.sequences.partition_point(|sequence| *sequence <= at);
-        self.sequences[..visible].last().copied()
+#[derive(Clone, Copy, Default)]
+struct Node {
+    border: u32,
+    left: NodeId,
+    right: NodeId,
+    /// The borders of this node and of all below it.
+    count: u32,
+    height: u8,
+}
+
+impl Default for TombstoneHistory {
+    fn default() -> Self {
+        let (roots, nodes) = (vec![(0, EMPTY)], vec![Node::default()]);
+        Self { roots, nodes, frozen: 1, borders: Vec::new(), keys: Vec::new() }
     }
 }
 
-impl TombstoneSet {
-    pub(crate) fn is_empty(&self) -> bool {
-        self.fragments.is_empty()
+impl TombstoneHistory {
+    /// Bytes taken from the allocator.
+    pub(super) fn allocated_bytes(&self) -> usize {
+        size_of::<Self>()
+            + self.roots.capacity() * size_of::<(u64, NodeId)>()
+            + self.nodes.capacity() * size_of::<Node>()
+            + self.borders.capacity() * size_of::<Border>()
+            + self.keys.capacity()
     }
 
-    /// Bytes taken from the allocator, about: the map's own nodes are estimated.
-    pub(crate) fn allocated_bytes(&self) -> usize {
-        self.allocated
+    /// Adds a tombstone that is newer than all others.
+    pub(super) fn add(&mut self, start: &[u8], end: &[u8], sequence: u64) {
+        let (newest, root) = self.roots[self.roots.len() - 1];
+        assert!(start < end && newest < sequence, "a tombstone has keys, and is the newest");
+        let behind = self.span(end, newest).sequence;
+        let (first, last) = (self.new_border(start, sequence), self.new_border(end, behind));
+        let root = self.replace(root, first, last);
+        self.roots.push((sequence, root));
+        self.frozen = self.nodes.len();
     }
 
-    /// Adds a tombstone; one without keys is nothing.
-    pub(crate) fn add(&mut self, start: &[u8], end: &[u8], sequence: u64) {
-        if start >= end {
-            return;
-        }
-        self.cut(start);
-        self.cut(end);
-        let mut gaps = Vec::new();
-        let mut at = start.to_vec();
-        for (fragment_start, fragment) in
-            self.fragments.range_mut::<[u8], _>((Bound::Included(start), Bound::Excluded(end)))
-        {
-            if at < *fragment_start {
-                gaps.push((std::mem::take(&mut at), fragment_start.clone()));
+    /// The span around a tree key for a reader at `at`. Later deletions do not change it.
+    pub(crate) fn span(&self, key: &[u8], at: u64) -> Span<'_> {
+        let (mut span, mut id) = (Span::ALL, self.root_at(at));
+        while id != EMPTY {
+            let (start, sequence) = self.border(id);
+            if start <= key {
+                (span.start, span.sequence, id) = (start, sequence, self.node(id).right);
+            } else {
+                (span.end, id) = (start, self.node(id).left);
             }
-            let place = fragment.sequences.partition_point(|other| *other < sequence);
-            if fragment.sequences.get(place) != Some(&sequence) {
-                let capacity = fragment.sequences.capacity();
-                fragment.sequences.insert(place, sequence);
-                self.allocated += (fragment.sequences.capacity() - capacity) * size_of::<u64>();
-            }
-            at.clone_from(&fragment.end);
         }
-        if at.as_slice() < end {
-            gaps.push((at, end.to_vec()));
-        }
-        for (start, end) in gaps {
-            self.insert(start, Fragment { end, sequences: vec![sequence] });
-        }
+        span
     }
 
-    /// Makes `key` a border between fragments when it lies within one.
-    fn cut(&mut self, key: &[u8]) {
-        let Some((_, fragment)) = self
-            .fragments
-            .range_mut::<[u8], _>((Bound::Unbounded, Bound::Excluded(key)))
-            .next_back()
-        else {
-            return;
+    /// About how many bytes the tombstones delete, given the bytes of any range.
+    pub(crate) fn deleted_bytes(&self, bytes_of: &dyn Fn(&[u8], &[u8]) -> u64) -> u64 {
+        let root = self.root_at(u64::MAX);
+        let span = |index| {
+            let (start, sequence) = self.nth_border(root, index);
+            Span { start, end: self.nth_border(root, index + 1).0, sequence }
         };
-        if fragment.end.as_slice() > key {
-            let right =
-                Fragment { end: fragment.end.clone(), sequences: fragment.sequences.clone() };
-            fragment.end = key.to_vec();
-            self.insert(key.to_vec(), right);
+        deleted_bytes((self.node(root).count as usize).saturating_sub(1), &span, bytes_of)
+    }
+
+    fn root_at(&self, at: u64) -> NodeId {
+        match self.roots.last() {
+            Some((newest, root)) if *newest <= at => *root,
+            _ => self.roots[self.roots.partition_point(|(sequence, _)| *sequence <= at) - 1].1,
         }
     }
 
-    fn insert(&mut self, start: Vec<u8>, fragment: Fragment) {
-        self.allocated += size_of::<(Vec<u8>, Fragment)>()
-            + ENTRY_OVERHEAD_BYTES
-            + start.capacity()
-            + fragment.end.capacity()
-            + fragment.sequences.capacity() * size_of::<u64>();
-        let replaced = self.fragments.insert(start, fragment);
-        assert!(replaced.is_none(), "fragments do not overlap");
+    fn node(&self, id: NodeId) -> Node {
+        self.nodes[id as usize]
     }
 
-    /// The newest tombstone over `key` that is visible at `at`; 0 for none.
-    pub(crate) fn newest_over(&self, key: &[u8], at: u64) -> u64 {
-        self.covering(key, at).0
+    fn height(&self, id: NodeId) -> u8 {
+        self.node(id).height
     }
 
-    /// The same, and how far that holds: `(sequence, start, end)`, `start` and `end` being borders
-    /// of a fragment or of a gap between fragments, `None` where there is none.
-    pub(crate) fn covering(&self, key: &[u8], at: u64) -> (u64, Option<&[u8]>, Option<&[u8]>) {
-        let mut before = self.fragments.range::<[u8], _>((Bound::Unbounded, Bound::Included(key)));
-        match before.next_back() {
-            Some((start, fragment)) if key < fragment.end.as_slice() => {
-                (fragment.newest(at).unwrap_or(0), Some(start), Some(&fragment.end))
+    fn border(&self, id: NodeId) -> (&[u8], u64) {
+        count_visit();
+        let border = &self.borders[self.node(id).border as usize];
+        (&self.keys[border.key.clone()], border.sequence)
+    }
+
+    fn nth_border(&self, tree: NodeId, index: usize) -> (&[u8], u64) {
+        let Node { left, right, .. } = self.node(tree);
+        let before = self.node(left).count as usize;
+        match index.cmp(&before) {
+            Ordering::Less => self.nth_border(left, index),
+            Ordering::Equal => self.border(tree),
+            Ordering::Greater => self.nth_border(right, index - before - 1),
+        }
+    }
+
+    fn is_before(&self, a: NodeId, b: NodeId) -> bool {
+        self.border(a).0 < self.border(b).0
+    }
+
+    fn new_border(&mut self, key: &[u8], sequence: u64) -> NodeId {
+        let border = u32::try_from(self.borders.len()).expect("a memtable is bounded");
+        self.borders.push(Border { key: self.keys.len()..self.keys.len() + key.len(), sequence });
+        self.keys.extend_from_slice(key);
+        self.push(Node { border, ..Node::default() })
+    }
+
+    fn push(&mut self, node: Node) -> NodeId {
+        self.nodes.push(node);
+        NodeId::try_from(self.nodes.len() - 1).expect("a memtable is bounded")
+    }
+
+    /// The tree with the borders `first` and `last` in place of all from the one to the other.
+    fn replace(&mut self, tree: NodeId, first: NodeId, last: NodeId) -> NodeId {
+        let Node { left, right, .. } = self.node(tree);
+        let (left, middle, right) = if tree != EMPTY && self.is_before(tree, first) {
+            (left, tree, self.replace(right, first, last))
+        } else if tree != EMPTY && self.is_before(last, tree) {
+            (self.replace(left, first, last), tree, right)
+        } else {
+            let behind = self.part_behind(right, last);
+            (self.part_before(left, first), first, self.join(EMPTY, last, behind))
+        };
+        self.join(left, middle, right)
+    }
+
+    fn part_before(&mut self, tree: NodeId, bound: NodeId) -> NodeId {
+        let Node { left, right, .. } = self.node(tree);
+        if tree == EMPTY {
+            EMPTY
+        } else if self.is_before(tree, bound) {
+            let right = self.part_before(right, bound);
+            self.join(left, tree, right)
+        } else {
+            self.part_before(left, bound)
+        }
+    }
+
+    fn part_behind(&mut self, tree: NodeId, bound: NodeId) -> NodeId {
+        let Node { left, right, .. } = self.node(tree);
+        if tree == EMPTY {
+            EMPTY
+        } else if self.is_before(bound, tree) {
+            let left = self.part_behind(left, bound);
+            self.join(left, tree, right)
+        } else {
+            self.part_behind(right, bound)
+        }
+    }
+
+    /// A balanced tree of two trees of any heights, with the border of `middle` between them.
+    fn join(&mut self, left: NodeId, middle: NodeId, right: NodeId) -> NodeId {
+        let (low, high) = (self.node(left), self.node(right));
+        if low.height > high.height + 1 {
+            let joined = self.join(low.right, middle, right);
+            self.balance(low.left, left, joined)
+        } else if high.height > low.height + 1 {
+            let joined = self.join(left, middle, high.left);
+            self.balance(joined, right, high.right)
+        } else {
+            self.link(left, middle, right)
+        }
+    }
+
+    /// The same for heights that differ by two at most.
+    fn balance(&mut self, left: NodeId, middle: NodeId, right: NodeId) -> NodeId {
+        let (low, high) = (self.node(left), self.node(right));
+        let (left, middle, right) = if low.height > high.height + 1 {
+            let inner = self.node(low.right);
+            if inner.height > self.height(low.left) {
+                let left = self.link(low.left, left, inner.left);
+                (left, low.right, self.link(inner.right, middle, right))
+            } else {
+                (low.left, left, self.link(low.right, middle, right))
             }
-            before => {
-                let start = before.map(|(_, fragment)| fragment.end.as_slice());
-                let mut after =
-                    self.fragments.range::<[u8], _>((Bound::Excluded(key), Bound::Unbounded));
-                (0, start, after.next().map(|(start, _)| start.as_slice()))
+        } else if high.height > low.height + 1 {
+            let inner = self.node(high.left);
+            if inner.height > self.height(high.right) {
+                let right = self.link(inner.right, right, high.right);
+                (self.link(left, middle, inner.left), high.left, right)
+            } else {
+                (self.link(left, middle, high.left), right, high.right)
             }
+        } else {
+            (left, middle, right)
+        };
+        self.link(left, middle, right)
+    }
+
+    /// Gives `middle` these children, or a copy of it if it is frozen.
+    fn link(&mut self, left: NodeId, middle: NodeId, right: NodeId) -> NodeId {
+        let (low, high) = (self.node(left), self.node(right));
+        assert!(low.height.abs_diff(high.height) <= 1, "the tree is balanced");
+        let (count, height) = (low.count + 1 + high.count, low.height.max(high.height) + 1);
+        let node = Node { border: self.node(middle).border, left, right, count, height };
+        if (middle as usize) < self.frozen {
+            return self.push(node);
         }
-    }
-
-    /// Adds to `into` what readers at these moments see in `[start, end)`, clipped to that range.
-    pub(crate) fn collect(&self, start: &[u8], end: &[u8], moments: &[u64], into: &mut Self) {
-        let mut run: Option<(&[u8], &[u8], Vec<u64>)> = None;
-        for (fragment_start, fragment) in self.overlapping(start, end) {
-            let (start, end) = (fragment_start.max(start), fragment.end.as_slice().min(end));
-            let mut seen: Vec<_> = moments.iter().filter_map(|at| fragment.newest(*at)).collect();
-            seen.dedup();
-            match &mut run {
-                Some((_, until, sequences)) if *until == start && *sequences == seen => {
-                    *until = end;
-                }
-                _ => {
-                    into.add_all(run.take());
-                    run = Some((start, end, seen));
-                }
-            }
-        }
-        into.add_all(run);
-    }
-
-    fn add_all(&mut self, tombstones: Option<(&[u8], &[u8], Vec<u64>)>) {
-        let Some((start, end, sequences)) = tombstones else { return };
-        for sequence in sequences {
-            self.add(start, end, sequence);
-        }
-    }
-
-    fn overlapping<'a>(
-        &'a self,
-        start: &'a [u8],
-        end: &'a [u8],
-    ) -> impl Iterator<Item = (&'a [u8], &'a Fragment)> {
-        let first = self
-            .fragments
-            .range::<[u8], _>((Bound::Unbounded, Bound::Included(start)))
-            .next_back()
-            .filter(|(_, fragment)| fragment.end.as_slice() > start)
-            .map_or(start, |(start, _)| start.as_slice());
-        let end = if start < end { end } else { first };
-        self.fragments
-            .range::<[u8], _>((Bound::Included(first), Bound::Excluded(end)))
-            .map(|(start, fragment)| (start.as_slice(), fragment))
-    }
-
-    /// Fragments in order, with their sequences, ascending.
-    pub(crate) fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8], &[u64])> {
-        self.fragments.iter().map(|(start, fragment)| {
-            (start.as_slice(), fragment.end.as_slice(), fragment.sequences.as_slice())
-        })
+        self.nodes[middle as usize] = node;
+        middle
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    /// For each key of `a..=z` and each moment, what a list of tombstones says.
-    fn check(tombstones: &[(&[u8], &[u8], u64)]) {
-        let mut set = TombstoneSet::default();
-        for (start, end, sequence) in tombstones {
-            set.add(start, end, *sequence);
-        }
-        for key in (b'a'..=b'z').map(|byte| [byte]) {
-            for at in 0..=10 {
-                let expected = tombstones
-                    .iter()
-                    .filter(|(start, end, sequence)| {
-                        *start <= &key[..] && &key[..] < *end && *sequence <= at
-                    })
-                    .map(|(_, _, sequence)| *sequence)
-                    .max();
-                let (got, start, end) = set.covering(&key, at);
-                assert_eq!(got, expected.unwrap_or(0), "key {key:?} at {at}");
-                assert!(
-                    start.is_none_or(|start| start <= &key[..])
-                        && end.is_none_or(|end| &key[..] < end)
-                );
-            }
-        }
-        let fragments: Vec<_> = set.iter().collect();
-        assert!(fragments.iter().all(|(start, end, _)| start < end));
-        assert!(
-            fragments.windows(2).all(|pair| pair[0].1 <= pair[1].0),
-            "fragments do not overlap"
-        );
-    }
+    use crate::table::hash_key;
 
     #[test]
     fn the_newest_visible_tombstone_is_found_whatever_the_nesting() {
-        check(&[]);
-        check(&[(b"c", b"f", 3)]);
-        check(&[(b"c", b"f", 3), (b"f", b"h", 4), (b"a", b"z", 5), (b"d", b"e", 6)]);
-        check(&[(b"a", b"z", 1), (b"b", b"y", 2), (b"c", b"x", 3), (b"b", b"y", 4)]);
-        check(&[(b"d", b"e", 6), (b"a", b"z", 5), (b"f", b"h", 4), (b"c", b"f", 3)]);
-        check(&[(b"m", b"m", 1), (b"n", b"a", 2)]);
-    }
-
-    #[test]
-    fn collecting_clips_to_the_range_and_the_moment() {
-        let mut set = TombstoneSet::default();
-        set.add(b"b", b"m", 1);
-        set.add(b"d", b"f", 5);
-        let mut into = TombstoneSet::default();
-        set.collect(b"c", b"e", &[4], &mut into);
-        let fragments: Vec<_> = into.iter().collect();
-        assert_eq!(fragments, [(&b"c"[..], &b"e"[..], &[1][..])]);
-        for (start, end) in [(b"m", b"z"), (b"a", b"b"), (b"z", b"a"), (b"d", b"d")] {
-            let mut into = TombstoneSet::default();
-            set.collect(start, end, &[9], &mut into);
-            assert!(into.is_empty(), "nothing overlaps {start:?}..{end:?}");
+        const KEYS: u8 = 200;
+        for seed in 0..8 {
+            let mut history = TombstoneHistory::default();
+            let mut state = [0; KEYS as usize];
+            let mut states = vec![state];
+            for sequence in 1..=250 {
+                let [start, width, kind, ..] = hash_key(&[seed, sequence]).to_le_bytes();
+                let (start, width) = (start % KEYS, if kind < 16 { width / 2 } else { width % 3 });
+                let end = start.saturating_add(1 + width).min(KEYS);
+                history.add(&[start], &[end], sequence.into());
+                state[start.into()..end.into()].fill(u64::from(sequence));
+                states.push(state);
+            }
+            for (at, state) in (0..).zip(&states) {
+                let mut start = 0;
+                for run in state.chunk_by(|a, b| a == b) {
+                    let end = start + u8::try_from(run.len()).unwrap();
+                    let span = history.span(&[start], at);
+                    assert_eq!(span, history.span(&[end - 1], at), "seed {seed} at {at}");
+                    let borders = (*span.start.first().unwrap_or(&0), span.end[0].min(KEYS));
+                    assert_eq!((span.sequence, borders), (run[0], (start, end)), "seed {seed}");
+                    start = end;
+                }
+            }
         }
-    }
-
-    #[test]
-    fn nested_tombstones_cost_a_reader_no_more_than_their_number() {
-        let mut set = TombstoneSet::default();
-        for number in 1..=500_u64 {
-            set.add(b"queue/", format!("queue/{number:04}").as_bytes(), number);
-        }
-        let collected = |moments: &[u64]| {
-            let mut into = TombstoneSet::default();
-            set.collect(b"a", b"z", moments, &mut into);
-            let of = |(_, end, sequences): (&[u8], &[u8], &[u64])| {
-                (String::from_utf8_lossy(end).into_owned(), sequences.to_vec())
-            };
-            into.iter().map(of).collect::<Vec<_>>()
-        };
-        let until = |number: u64| format!("queue/{number:04}");
-        assert_eq!(collected(&[u64::MAX]), [(until(500), vec![500])]);
-        assert_eq!(collected(&[7]), [(until(7), vec![7])]);
-        assert_eq!(
-            collected(&[7, 300, u64::MAX]),
-            [(until(7), vec![7, 300, 500]), (until(300), vec![300, 500]), (until(500), vec![500])]
-        );
-        assert_eq!(collected(&[0]), []);
     }
 }

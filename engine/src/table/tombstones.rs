@@ -12,6 +12,13 @@
 
 use super::{KEY_LEN_MAX, RangeTombstone};
 
+impl RangeTombstone {
+    /// Its bytes in a table.
+    pub(crate) fn encoded_len(&self) -> u64 {
+        (2 * size_of::<u32>() + size_of::<u64>() + self.start.len() + self.end.len()) as u64
+    }
+}
+
 /// Orders and encodes.
 pub(super) fn encode(tombstones: &mut [RangeTombstone]) -> Vec<u8> {
     sort(tombstones);

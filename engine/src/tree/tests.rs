@@ -6,6 +6,7 @@ mod gaps;
 mod many;
 mod model;
 mod promises;
+mod ranges;
 mod tails;
 mod tiers;
 

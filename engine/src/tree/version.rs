@@ -5,15 +5,16 @@
 //! version that names it is gone.
 //!
 //! Invariants, for each family: the tables of level 0 are ordered by their sequences, the newest
-//! first, and their sequences do not overlap; the tables of each other level are ordered by key and
-//! do not overlap; for each key, what is in a level is newer than what is in those below.
+//! first, and two that have the same key have its versions in that order; the tables of each other
+//! level are ordered by key and do not overlap; for each key, what is in a level is newer than what
+//! is in those below.
 
 use super::files::Files;
 use crate::Error;
 use crate::cache::BlockCache;
 use crate::manifest::{LEVELS_MAX, TableRef, TreeState};
-use crate::memtable::TombstoneSet;
 use crate::table::{Table, TableId};
+use crate::tombstones::TombstoneSet;
 use futures_util::stream::{self, StreamExt as _};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashMap;
@@ -36,7 +37,7 @@ pub(crate) struct TableHandle {
     pub(crate) end: Vec<u8>,
     /// Whether the file holds keys outside of that.
     pub(crate) is_clipped: bool,
-    /// Its range tombstones, clipped.
+    /// Its range tombstones that reach into those keys.
     pub(crate) tombstones: TombstoneSet,
     /// Bytes of the file that count.
     pub(crate) bytes: u64,
@@ -81,25 +82,27 @@ impl TableHandle {
     pub(crate) fn new(reference: TableRef, table: Table, files: &Rc<Files>) -> Rc<Self> {
         let (number, files) = (reference.file, files.clone());
         let file = TableFile { number, files, obsolete: Cell::new(false) };
-        Self::with_file(reference, table, Rc::new(file))
+        let tombstones = TombstoneSet::of(&table);
+        Self::with_file(reference, table, &tombstones, Rc::new(file))
     }
 
     /// The same table, with another level or other bounds.
     pub(crate) fn changed(&self, reference: TableRef) -> Rc<Self> {
         assert_eq!(reference.file, self.reference.file, "a table stays in its file");
-        Self::with_file(reference, self.table.clone(), self.file.clone())
+        Self::with_file(reference, self.table.clone(), &self.tombstones, self.file.clone())
     }
 
-    fn with_file(reference: TableRef, table: Table, file: Rc<TableFile>) -> Rc<Self> {
+    fn with_file(
+        reference: TableRef,
+        table: Table,
+        tombstones: &TombstoneSet,
+        file: Rc<TableFile>,
+    ) -> Rc<Self> {
         let (first, end) = reference.clipped();
         let unclipped =
             TableRef { bound_start: Vec::new(), bound_end: Vec::new(), ..reference.clone() };
         let is_clipped = unclipped.clipped() != (first.clone(), end.clone());
-        let mut tombstones = TombstoneSet::default();
-        for tombstone in table.range_tombstones() {
-            let start = tombstone.start.as_slice().max(&first);
-            tombstones.add(start, tombstone.end.as_slice().min(&end), tombstone.sequence);
-        }
+        let tombstones = tombstones.within(&first, &end);
         let bytes = match is_clipped {
             true => table.approximate_size(&first, Some(&end)).max(1),
             false => reference.meta.file_len,
