@@ -29,8 +29,9 @@ use self::pick::{Conditions, Plan};
 use self::survivors::{Filter, Older, Survivors};
 use crate::Error;
 use crate::manifest::TableRef;
-use crate::memtable::{FlushCursor, Memtable, TombstoneSet};
+use crate::memtable::{FlushCursor, Memtable};
 use crate::table::ReadOptions;
+use crate::tombstones::{Layer, Span, TombstoneSet};
 use crate::tree::{
     LAST_LEVEL, Merging, Source, TableHandle, Tables, TablesSource, Tree, Turn, Version,
 };
@@ -211,7 +212,7 @@ impl Tree {
             self.move_tables(&plan).await?;
             return Ok(CompactionStep::Done(0));
         }
-        let merge = self.merge_of(&plan, version);
+        let merge = self.merge_of(&plan, version).await;
         self.go_on(Box::new(Job { plan, merge }), budget).await
     }
 
@@ -257,13 +258,10 @@ impl Tree {
     }
 
     /// The pass of a compaction.
-    fn merge_of(&self, plan: &Plan, version: &Version) -> Merge {
+    async fn merge_of(&self, plan: &Plan, version: &Version) -> Merge {
         let levels = version.family(plan.family);
         let snapshots = self.snapshot_sequences();
-        let (mut tombstones, moments) = (TombstoneSet::default(), moments(&snapshots));
-        for table in plan.inputs() {
-            table.tombstones.collect(&table.first, &table.end, &moments, &mut tombstones);
-        }
+        let tombstones = TombstoneSet::collect(&Layer::of_tables(plan.inputs()), &snapshots).await;
         let is_read = |table: &&Rc<TableHandle>| !is_deleted_whole(table, &tombstones, &snapshots);
         let read: Vec<_> = plan.inputs().filter(is_read).cloned().collect();
         let runs = read.chunk_by(|a, b| a.level() == b.level() && a.level() > 0);
@@ -296,7 +294,7 @@ impl Tree {
             plan.output_level,
             limit,
             below,
-            survivors.tombstones(),
+            survivors.tombstones().await,
             is_last,
         );
         Merge::new(Merging::new(sources, &smallest, &largest), survivors, output)
@@ -321,11 +319,12 @@ impl Tree {
         memtables: &[Rc<Memtable>],
     ) -> Result<(Vec<Rc<TableHandle>>, FlushedFiles), Error> {
         let snapshots = self.snapshot_sequences();
-        let (mut tombstones, moments) = (TombstoneSet::default(), moments(&snapshots));
+        let layers: Vec<_> =
+            memtables.iter().filter_map(|it| Layer::of_memtable(it, family)).collect();
+        let tombstones = TombstoneSet::collect(&layers, &snapshots).await;
         let mut range: Option<(Vec<u8>, Vec<u8>)> = None;
         let mut sources = Vec::new();
         for memtable in memtables {
-            memtable.collect_tombstones(family, &[], &[u8::MAX], &moments, &mut tombstones);
             if let Some((cursor, last)) = FlushCursor::new(memtable, family).await {
                 let first = cursor.entry().key.to_vec();
                 sources.push(Source::Flush(Box::new(cursor)));
@@ -357,7 +356,7 @@ impl Tree {
             0,
             u64::MAX,
             no_tables(),
-            survivors.tombstones(),
+            survivors.tombstones().await,
             is_last,
         );
         let mut merge = Merge::new(Merging::new(sources, &smallest, &largest), survivors, output);
@@ -383,21 +382,15 @@ fn source(tables: Vec<Rc<TableHandle>>) -> Source {
     Source::Tables(Box::new(TablesSource::new(tables, all, ReadOptions::Bulk)))
 }
 
-/// The sequences at which somebody may read: those of the snapshots, and the newest one.
-fn moments(snapshots: &[u64]) -> Vec<u64> {
-    [snapshots, &[u64::MAX]].concat()
-}
-
 fn no_tables() -> Tables {
     Rc::from([])
 }
 
 /// Whether one range tombstone deletes all of a table for everyone, so that it need not be read.
 fn is_deleted_whole(table: &TableHandle, tombstones: &TombstoneSet, snapshots: &[u64]) -> bool {
-    let (sequence, start, end) = tombstones.covering(&table.first, u64::MAX);
+    let Span { sequence, end, .. } = tombstones.span(&table.first, u64::MAX);
     let meta = &table.reference.meta;
     sequence > meta.largest_sequence
-        && start.is_some()
-        && end.is_some_and(|end| table.end.as_slice() <= end)
+        && table.end.as_slice() <= end
         && !snapshots.iter().any(|snapshot| (meta.smallest_sequence..sequence).contains(snapshot))
 }

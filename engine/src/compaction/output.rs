@@ -9,6 +9,7 @@ use crate::manifest::TableRef;
 use crate::table::{
     EntryKind, EntryRef, RangeTombstone, Table, TableId, TableOptions, TableWriter,
 };
+use crate::tombstones::{Pending, Span};
 use crate::tree::{TableHandle, Tables, Tree};
 use pinion_runtime::compiled_once;
 use pinion_types::ColumnFamily;
@@ -30,10 +31,8 @@ pub(super) struct Output {
     below: Tables,
     below_next: usize,
     overlap: u64,
-    tombstones: Vec<RangeTombstone>,
+    tombstones: Pending,
     writer: Option<TableWriter>,
-    /// The first key that the current table may have; empty for the first table.
-    lower: Vec<u8>,
     /// Files that were begun.
     files: Vec<u64>,
     done: Vec<TableRef>,
@@ -51,6 +50,7 @@ impl Output {
     ) -> Self {
         let options = tree.0.env.options.table_options(is_last_level);
         Self {
+            tombstones: Pending::new(tombstones, &tree.0.env.options),
             tree,
             family,
             level: u8::try_from(level).expect("levels are few"),
@@ -59,9 +59,7 @@ impl Output {
             below,
             below_next: 0,
             overlap: 0,
-            tombstones,
             writer: None,
-            lower: Vec::new(),
             files: Vec::new(),
             done: Vec::new(),
         }
@@ -72,7 +70,9 @@ impl Output {
     /// added.
     #[inline]
     pub(super) fn push(&mut self, entry: EntryRef<'_>, begins_key: bool) -> Option<bool> {
-        if begins_key && self.should_end(entry.key) {
+        if begins_key
+            && (self.should_end(entry.key) || self.tombstones.border_up_to(entry.key).is_some())
+        {
             return None;
         }
         let writer = self.writer.as_mut()?;
@@ -88,6 +88,7 @@ impl Output {
 
     /// Ends the current table when it is long enough, and begins the next one.
     pub(super) async fn prepare(&mut self, key: &[u8], begins_key: bool) -> Result<(), Error> {
+        self.end_full_tables(key).await?;
         if begins_key && self.should_end(key) {
             self.end_table(Some(key)).await?;
         }
@@ -106,6 +107,7 @@ impl Output {
 
     /// Ends the last table, makes all of them durable with their names, and opens them.
     pub(super) async fn finish(&mut self) -> Result<Vec<Rc<TableHandle>>, Error> {
+        self.end_full_tables(Span::ALL.end).await?;
         self.end_table(None).await?;
         let inner = &self.tree.0;
         let mut tables = Vec::new();
@@ -164,10 +166,18 @@ impl Output {
         Ok(())
     }
 
+    /// Ends the tables that the range tombstones before `key` fill.
+    async fn end_full_tables(&mut self, key: &[u8]) -> Result<(), Error> {
+        while let Some(border) = self.tombstones.border_up_to(key).map(<[u8]>::to_vec) {
+            self.end_table(Some(&border)).await?;
+        }
+        Ok(())
+    }
+
     /// Ends the current table before `border`, the first key of the next one.
     #[compiled_once(?Send)]
     async fn end_table(&mut self, border: Option<&[u8]>) -> Result<(), Error> {
-        let tombstones = clip(&self.tombstones, &self.lower, border);
+        let tombstones = self.tombstones.take_before(border);
         if self.writer.is_none() && !tombstones.is_empty() {
             self.begin_table().await?;
         }
@@ -178,7 +188,6 @@ impl Output {
         let meta = writer.finish().await?;
         let file = *self.files.last().expect("a table that was begun has a file");
         self.done.push(TableRef { file, level: self.level, meta, ..TableRef::default() });
-        self.lower = border.map(<[u8]>::to_vec).unwrap_or_default();
         Ok(())
     }
 }
@@ -187,17 +196,4 @@ impl Drop for Output {
     fn drop(&mut self) {
         self.discard();
     }
-}
-
-/// What of the tombstones lies in `[lower, upper)`.
-fn clip(tombstones: &[RangeTombstone], lower: &[u8], upper: Option<&[u8]>) -> Vec<RangeTombstone> {
-    let clipped = tombstones.iter().map(|tombstone| {
-        let end = tombstone.end.as_slice();
-        RangeTombstone {
-            start: tombstone.start.as_slice().max(lower).to_vec(),
-            end: upper.map_or(end, |upper| end.min(upper)).to_vec(),
-            sequence: tombstone.sequence,
-        }
-    });
-    clipped.filter(|tombstone| tombstone.start < tombstone.end).collect()
 }

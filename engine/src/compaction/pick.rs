@@ -3,6 +3,7 @@
 use super::levels::Shape;
 use super::survivors::Filter;
 use super::tiers;
+use crate::tombstones::table_bytes_within;
 use crate::tree::{LAST_LEVEL, Levels, TableHandle, TreeOptions, Version};
 use pinion_types::ColumnFamily;
 use std::cmp::Ordering;
@@ -293,19 +294,22 @@ fn covers_much(table: &TableHandle, levels: &Levels) -> bool {
     let mut below = (table.level() + 1..=LAST_LEVEL)
         .filter(|level| !levels.level(*level).is_empty())
         .peekable();
-    below.peek().is_none() || below.any(|level| covers_much_of(table, levels, level))
+    // The end of each snapshot brings the question up again.
+    let bytes = below.clone().map(|level| levels.bytes(level)).sum();
+    let pays = match table.tombstones.pays.get() {
+        Some((pays, bytes_then)) if bytes_then == bytes => pays,
+        _ => below.peek().is_none() || below.any(|level| covers_much_of(table, levels, level)),
+    };
+    table.tombstones.pays.set(Some((pays, bytes)));
+    pays
 }
 
 fn covers_much_of(table: &TableHandle, levels: &Levels, level: usize) -> bool {
     let cost = table.bytes + overlapping_bytes(levels, level, &table.first, &table.end);
-    let freed: u64 = table
-        .tombstones
-        .iter()
-        .flat_map(|(start, end, _)| {
-            overlapping(levels, level, start, end).into_iter().map(move |below| (below, start, end))
-        })
-        .map(|(below, start, end)| below.table.approximate_size(start, Some(end)))
-        .sum();
+    let freed = table.tombstones.deleted_bytes(&|start, end| {
+        let (start, end) = (start.max(&table.first), end.min(&table.end));
+        table_bytes_within(overlapping_part(levels, level, start, end), start, end)
+    });
     freed * COST_OF_FREEING_MAX >= cost
 }
 

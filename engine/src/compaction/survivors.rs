@@ -5,8 +5,8 @@
 //! version survives, unless a range tombstone of that stripe deletes it. A tombstone of the first
 //! stripe survives only where something older may lie below.
 
-use crate::memtable::TombstoneSet;
 use crate::table::{EntryKind, EntryRef, RangeTombstone};
+use crate::tombstones::TombstoneSet;
 use crate::tree::{CompactionFilter, Marks, Tables, Verdict};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
@@ -131,27 +131,13 @@ impl Survivors {
         self.snapshots.get(stripe).copied().unwrap_or(u64::MAX)
     }
 
-    /// The range tombstones that survive: of each stripe the newest, and none of the first stripe
-    /// where nothing older may lie below.
-    pub(super) fn tombstones(&self) -> Vec<RangeTombstone> {
-        let mut survivors: Vec<RangeTombstone> = Vec::new();
-        for (start, end, sequences) in self.tombstones.iter() {
-            let mut last = None;
-            for sequence in sequences.iter().rev() {
-                let stripe = self.stripe_of(*sequence);
-                if last.replace(stripe) == Some(stripe)
-                    || (stripe == 0 && !self.older.overlaps(start, end))
-                {
-                    continue;
-                }
-                survivors.push(RangeTombstone {
-                    start: start.to_vec(),
-                    end: end.to_vec(),
-                    sequence: *sequence,
-                });
-            }
-        }
-        survivors
+    /// The range tombstones that survive. Only the newest of each stripe were collected, and those
+    /// of the first stripe go where nothing older may lie below.
+    pub(super) async fn tombstones(&self) -> Vec<RangeTombstone> {
+        let survives = |it: &RangeTombstone| {
+            self.stripe_of(it.sequence) > 0 || self.older.overlaps(&it.start, &it.end)
+        };
+        self.tombstones.select(survives).await
     }
 }
 

@@ -5,6 +5,7 @@
 //! together they are worth the rewrite (lazy leveling: Dayan and Idreos, "Dostoevsky", 2018).
 
 use super::pick::{Conditions, Plan, plan_down};
+use crate::tombstones::fit_one_table;
 use crate::tree::{Levels, TableHandle};
 use pinion_types::ColumnFamily;
 use std::rc::Rc;
@@ -45,6 +46,10 @@ pub(super) fn plan(
     let tier = (TIER_FACTOR * options.level0_tables).min(options.level0_tables_max).max(2);
     (tables.len() >= tier).then(|| {
         let upper = tables[..merged_count(tables.iter().map(|table| table.bytes))].to_vec();
+        // Their merge would not make them fewer.
+        if !fit_one_table(&upper, options) {
+            return down;
+        }
         Plan { family, upper, lower: Vec::new(), output_level: 0, is_move: false }
     })
 }

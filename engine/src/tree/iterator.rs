@@ -16,8 +16,8 @@ use super::gaps::{Finder, Gap};
 use super::merging::Merging;
 use super::source::{Direction, MemtableSource, Source, TablesSource};
 use crate::Error;
-use crate::memtable::TombstoneSet;
 use crate::table::{EntryKind, ReadOptions};
+use crate::tombstones::{Cover, Layer};
 use pinion_runtime::{should_yield, yield_now};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
@@ -101,37 +101,6 @@ enum Todo {
     TakeNewest,
 }
 
-/// Range tombstones, and what they say around the last key that was asked for.
-struct Cover {
-    set: TombstoneSet,
-    sequence: u64,
-    start: Option<Vec<u8>>,
-    end: Option<Vec<u8>>,
-    known: bool,
-}
-
-impl Cover {
-    /// `None` if there are no tombstones.
-    fn of(set: TombstoneSet) -> Option<Self> {
-        (!set.is_empty()).then_some(Self { set, sequence: 0, start: None, end: None, known: false })
-    }
-
-    /// The newest visible tombstone over `key`; 0 for none.
-    fn newest_over(&mut self, key: &[u8]) -> u64 {
-        let holds = self.known
-            && self.start.as_deref().is_none_or(|start| start <= key)
-            && self.end.as_deref().is_none_or(|end| key < end);
-        if !holds {
-            // Only what is visible was collected.
-            let (sequence, start, end) = self.set.covering(key, u64::MAX);
-            (self.sequence, self.start, self.end) =
-                (sequence, start.map(<[u8]>::to_vec), end.map(<[u8]>::to_vec));
-            self.known = true;
-        }
-        self.sequence
-    }
-}
-
 impl TreeIterator {
     /// The range has stored keys; an empty `end` is the family's end.
     pub(super) fn new(
@@ -145,10 +114,10 @@ impl TreeIterator {
         let byte = family.as_byte();
         let lower = [&[byte], start].concat();
         let upper = if end.is_empty() { vec![byte + 1] } else { [&[byte], end].concat() };
-        let mut collected = TombstoneSet::default();
+        let mut layers = Vec::new();
         let mut parts = Parts::default();
         for memtable in view.memtables() {
-            memtable.collect_tombstones(family, &lower, &upper, &[at], &mut collected);
+            layers.extend(Layer::of_memtable(memtable, family));
             if let Some((first, last)) = memtable.key_range(family, at) {
                 parts.add(
                     Source::Memtable(MemtableSource::new(memtable.clone(), family, at)),
@@ -168,11 +137,6 @@ impl TreeIterator {
                     start..end.max(start)
                 }
             };
-            for table in
-                tables[overlapping.clone()].iter().filter(|table| !table.tombstones.is_empty())
-            {
-                table.tombstones.collect(&lower, &upper, &[at], &mut collected);
-            }
             let sources: Vec<_> = match level {
                 0 => overlapping
                     .filter(|index| tables[*index].overlaps(&lower, &upper))
@@ -181,6 +145,7 @@ impl TreeIterator {
                 _ => vec![overlapping],
             };
             for range in sources.into_iter().filter(|range| !range.is_empty()) {
+                layers.extend(Layer::of_run(tables, range.clone()));
                 let (first, last) = (&tables[range.start].first, &tables[range.end - 1].end);
                 let source = TablesSource::new(tables.clone(), range.clone(), options.read);
                 parts.add(Source::Tables(Box::new(source)), first, last);
@@ -192,7 +157,7 @@ impl TreeIterator {
             at,
             lower,
             upper,
-            tombstones: Cover::of(collected),
+            tombstones: Cover::new(&layers, at),
             finder,
             gap: None,
             state: State::Nowhere,
@@ -402,10 +367,9 @@ impl TreeIterator {
     async fn pass_deleted(&mut self, sequence: u64) -> Result<(), Error> {
         let cover = self.tombstones.as_ref().expect("a deleted range has a tombstone");
         let border = match self.merging.direction() {
-            Direction::Forward => &cover.end,
-            Direction::Backward => &cover.start,
+            Direction::Forward => cover.deleted().end,
+            Direction::Backward => cover.deleted().start,
         };
-        let border = border.as_deref().expect("a deleted range has ends");
         self.merging.skip_deleted(border, sequence).await
     }
 

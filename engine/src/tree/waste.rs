@@ -7,7 +7,7 @@
 
 use super::{TableHandle, Tree};
 use crate::Error;
-use crate::memtable::TombstoneSet;
+use crate::tombstones::table_bytes_within;
 use pinion_runtime::fs::ALIGNMENT;
 use pinion_types::ColumnFamily;
 use std::cell::Cell;
@@ -176,13 +176,13 @@ impl Tree {
 
     fn covered_bytes(&self) -> u64 {
         let view = self.view();
-        let covered = |handle: &TableHandle| {
-            let TableHandle { table, first, end, reference, .. } = handle;
-            let (mut over, family) = (TombstoneSet::default(), reference.family()?);
-            view.active.collect_tombstones(family, first, end, &[u64::MAX], &mut over);
-            let sizes = over.iter().map(|(start, end, _)| table.approximate_size(start, Some(end)));
-            Some(sizes.sum::<u64>())
+        let covered = |family| {
+            let (tombstones, levels) =
+                (view.active.tombstones(family)?, view.version.family(family));
+            Some(
+                tombstones.deleted_bytes(&|from, to| table_bytes_within(levels.tables(), from, to)),
+            )
         };
-        view.version.tables().filter_map(|table| covered(table)).sum()
+        ColumnFamily::ALL.into_iter().filter_map(covered).sum()
     }
 }
