@@ -7,6 +7,9 @@ use clap::{Args, Subcommand};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+/// The values of `--layout` in tests/torture.
+const LAYOUTS: [&str; 3] = ["default", "small", "three"];
+
 /// What is done to the server, and how often.
 #[derive(Args)]
 pub(crate) struct TortureArguments {
@@ -33,6 +36,10 @@ enum Torture {
         /// Cuts of the block device's power
         #[arg(long, default_value_t = 50)]
         cuts: u64,
+        /// Each gets all shutdowns and cuts: one store with default settings; one with small sizes,
+        /// which writes tables and archives; three such stores, of which one is away
+        #[arg(long, value_delimiter = ',', value_parser = LAYOUTS, default_values = LAYOUTS)]
+        layouts: Vec<String>,
         /// Leave O_DSYNC out, and demand that the cuts find it
         #[arg(long, conflicts_with = "program")]
         plant_no_dsync: bool,
@@ -72,7 +79,7 @@ pub(crate) fn run(arguments: &TortureArguments) -> Result<()> {
             command.args(["kill", "--rounds", &rounds.to_string()]);
             shell::run(with_common(&mut command, common, &server))
         }
-        Torture::Power { shutdowns, cuts, plant_no_dsync, common } => {
+        Torture::Power { shutdowns, cuts, layouts, plant_no_dsync, common } => {
             ensure!(setup::is_root()?, "loop devices and mounts need root: run this task as root");
             setup::debian(&[
                 "xfsprogs",
@@ -90,15 +97,24 @@ pub(crate) fn run(arguments: &TortureArguments) -> Result<()> {
             let mut command = Command::new(&torture);
             command.args(["device-check", "--plugin"]).arg(&plugin);
             shell::run(&mut command)?;
-            if *shutdowns > 0 {
-                let mut command = Command::new(&torture);
-                command.args(["shutdown", "--rounds", &shutdowns.to_string()]);
-                shell::run(with_common(&mut command, common, &server))?;
-            }
-            if *cuts > 0 {
-                let mut command = Command::new(&torture);
-                command.args(["cut", "--rounds", &cuts.to_string(), "--plugin"]).arg(&plugin);
-                shell::run(with_common(&mut command, common, &server))?;
+            for layout in layouts {
+                if *shutdowns > 0 {
+                    let mut command = Command::new(&torture);
+                    command.args([
+                        "shutdown",
+                        "--layout",
+                        layout,
+                        "--rounds",
+                        &shutdowns.to_string(),
+                    ]);
+                    shell::run(with_common(&mut command, common, &server))?;
+                }
+                if *cuts > 0 {
+                    let mut command = Command::new(&torture);
+                    command.args(["cut", "--layout", layout, "--rounds", &cuts.to_string()]);
+                    command.arg("--plugin").arg(&plugin);
+                    shell::run(with_common(&mut command, common, &server))?;
+                }
             }
             Ok(())
         }

@@ -3,12 +3,25 @@
 //! A round is one failure of a server that serves, after a number of acknowledged writes, and every
 //! fourth round has one more, of the server that starts again: a fifth of all failures hit the
 //! start-up.
+//!
+//! Of three stores, one is away for three rounds, and returns right before the failure of the
+//! third. After the restart it must catch up, lead all regions and show every write. Then the next
+//! store is away.
 
-use crate::medium::{Medium, run};
-use crate::server::{Launch, STOP_MAX};
+use crate::documents::{self, Writer};
+use crate::files::Files;
+use crate::layout::Layout;
+use crate::medium::Medium;
+use crate::stores::{Launch, Stores};
 use anyhow::{Context, Result, bail};
-use pinion_harness::server::{Server, found};
+use futures_util::future::{Either, join_all, select, try_join_all};
+use pinion_client::{Cluster, ColumnFamily, StoreId};
+use pinion_harness::server::output;
+use pinion_harness::stores::wait_until_whole;
+use pinion_runtime::machine::block_on;
 use pinion_workload::{Connection, Model, Random, Session, session};
+use std::pin::pin;
+use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -19,6 +32,12 @@ const READERS: usize = 2;
 const WRITERS: usize = CONNECTIONS * DEPTH;
 /// Every so many rounds the start is hit, too.
 const START_EVERY: u64 = 4;
+/// Of three stores, one is away for so many rounds.
+const AWAY_ROUNDS: u64 = 3;
+/// A single store archives its log if that spares 16 regions of a core a flush.
+const SPARSE_REGIONS_PER_CORE: usize = 24;
+/// The pause between two looks at the progress of a round.
+const LOOK_EVERY: Duration = Duration::from_millis(5);
 /// Tries to hit a start before it is over.
 const START_TRIES_MAX: u32 = 20;
 /// The failure comes up to so long after the last write that was asked for.
@@ -33,6 +52,7 @@ const CALLS_END_MAX: Duration = Duration::from_secs(30);
 
 /// What a campaign does.
 pub(crate) struct Plan {
+    pub(crate) layout: Layout,
     pub(crate) rounds: u64,
     /// Acknowledged writes of a round, at least.
     pub(crate) writes: u64,
@@ -51,13 +71,36 @@ struct Tally {
     slowest_start: Duration,
 }
 
-/// All that goes through a round. The server goes first when it is dropped: it has the medium's
+/// All that goes through a round. The servers go first when it is dropped: they have the medium's
 /// files open.
 struct Round {
-    server: Server,
+    stores: Stores,
     medium: Box<dyn Medium + Send>,
-    model: Model,
+    raw: Model,
+    documents: Model,
     random: Random,
+    files: Files,
+}
+
+/// What happens in a round before its failure.
+#[derive(Clone, Copy)]
+struct Load {
+    writes: u64,
+    /// Only the [`Writer::Sparse`] writes.
+    is_sparse: bool,
+    /// The failure waits for a new archive file of each store that runs.
+    archives: bool,
+    /// The store that is away returns.
+    brings_back: bool,
+}
+
+impl Plan {
+    fn load(&self, round: u64) -> Load {
+        let is_three = self.layout == Layout::Three;
+        let is_sparse = self.layout == Layout::Small && round.is_multiple_of(2);
+        let brings_back = is_three && (round.is_multiple_of(AWAY_ROUNDS) || round == self.rounds);
+        Load { writes: self.writes, is_sparse, archives: is_sparse || is_three, brings_back }
+    }
 }
 
 /// Runs the campaign on `medium`.
@@ -92,60 +135,111 @@ fn rounds(
     random: Random,
     tally: &mut Tally,
 ) -> Result<u64> {
-    found(&plan.launch.program, &medium.data_dir())?;
-    let server = plan.launch.ready(&medium.data_dir())?;
-    split(plan, &server)?;
-    let mut round = Round { server, medium, model: Model::new(session::keys(WRITERS)), random };
+    let mut round = prepare(plan, medium, random)?;
+    let mut absentees = (0..plan.layout.stores()).rev().cycle();
     for number in 1..=plan.rounds {
-        let before = round.model.acknowledged();
-        round = on_runtime(round, plan.writes, tally).with_context(|| format!("round {number}"))?;
-        tally.serving += 1;
-        tally.open += round.model.open();
-        println!(
-            "round {number}: {} writes acknowledged, {} open at the failure",
-            round.model.acknowledged() - before,
-            round.model.open()
-        );
-        round.medium.recover()?;
-        if number.is_multiple_of(START_EVERY) {
-            fail_start(plan, &mut round, tally)?;
+        if plan.layout == Layout::Three
+            && round.stores.away.is_none()
+            && let Some(index) = absentees.next()
+        {
+            round.stores.send_away(index)?;
         }
-        round.server = plan.launch.ready(&round.medium.data_dir())?;
-        tally.slowest_start = tally.slowest_start.max(round.server.start_took());
+        round = play(plan, round, number, tally).with_context(|| format!("round {number}"))?;
     }
     // A clean stop must keep everything, too.
-    round = look(round)?;
-    round.server.stop_within(STOP_MAX)?;
-    round.server = plan.launch.ready(&round.medium.data_dir())?;
-    round = look(round)?;
-    round.server.stop_within(STOP_MAX)?;
-    Ok(round.model.acknowledged())
-}
-
-/// Splits the one region that there is at first, so that every core has one.
-fn split(plan: &Plan, server: &Server) -> Result<()> {
-    let cores = server.addresses().len();
-    let keys = session::keys(WRITERS);
-    for core in 1..cores {
-        let border = session::slice(WRITERS * core / cores).start;
-        let key = std::str::from_utf8(&keys[border])?;
-        let program = plan.launch.program.to_str().context("the program's path is not UTF-8")?;
-        run(program, &["region", "split", key, "--connect", &server.addresses()[0]])?;
+    round = look(round, None)?;
+    round.stores.stop()?;
+    round.stores.launch()?;
+    round.stores.wait_until_ready()?;
+    round = look(round, None)?;
+    round.stores.stop()?;
+    for data_dir in &round.stores.data_dirs {
+        round.files.inspect(&plan.launch.program, data_dir)?;
     }
-    Ok(())
+    println!("{}", round.files.report());
+    if plan.layout != Layout::Default {
+        round.files.check_reached()?;
+    }
+    Ok(round.raw.acknowledged() + round.documents.acknowledged())
 }
 
-/// Fails the medium, and kills the server, before the server says that it is ready.
-fn fail_start(plan: &Plan, round: &mut Round, tally: &mut Tally) -> Result<()> {
-    let mut window = u64::try_from(round.server.start_took().as_micros())?.max(1000);
+/// Founds the cluster. Every core gets a region of raw keys.
+fn prepare(plan: &Plan, medium: Box<dyn Medium + Send>, random: Random) -> Result<Round> {
+    let (program, count) = (&plan.launch.program, plan.layout.stores());
+    let stores = Stores::found(&plan.launch, &medium.data_dir(), count)?;
+    let addresses = stores.addresses();
+    if count > 1 {
+        wait_until_whole(program, &addresses[0], count)?;
+        // Leaders stay on the store that is looked at.
+        output(Command::new(program).args([
+            "cluster",
+            "--connect",
+            &addresses[0],
+            "balance",
+            "off",
+        ]))?;
+    }
+    let (cores, keys) = (addresses.len() / count, session::keys(WRITERS));
+    let groups = match plan.layout {
+        Layout::Small => SPARSE_REGIONS_PER_CORE * cores,
+        Layout::Default | Layout::Three => documents::LARGE_GROUPS,
+    };
+    let (raw, documents) = (Model::new(keys.clone()), Model::new(Vec::new()));
+    let mut round = Round { stores, medium, raw, documents, random, files: Files::default() };
+    block_on(async move {
+        let cluster = round.stores.connect().await?;
+        for core in 1..cores {
+            let border = session::slice(WRITERS * core / cores).start;
+            cluster.split(&keys[border..=border]).await?;
+        }
+        round.documents = documents::prepare(&cluster, groups).await?;
+        Ok(round)
+    })?
+}
+
+/// One round, up to the restart after its failure.
+fn play(plan: &Plan, mut round: Round, number: u64, tally: &mut Tally) -> Result<Round> {
+    let start_took = round.stores.wait_until_ready()?;
+    let (load, away) = (plan.load(number), round.stores.away);
+    let before = (round.raw.acknowledged(), round.documents.acknowledged());
+    let (mut round, reads) = block_on(serve_and_fail(look(round, None)?, load))??;
+    let open = round.raw.open() + round.documents.open();
+    tally.reads += reads;
+    tally.serving += 1;
+    tally.open += open;
+    println!(
+        "round {number}: {} raw and {} transactional writes acknowledged, {open} open at the \
+         failure",
+        round.raw.acknowledged() - before.0,
+        round.documents.acknowledged() - before.1,
+    );
+    round.medium.recover()?;
+    round.stores.data_dirs.iter().for_each(|data_dir| round.files.look(data_dir));
+    if number.is_multiple_of(START_EVERY) {
+        fail_start(&mut round, start_took, tally)?;
+    }
+    round.stores.launch()?;
+    tally.slowest_start = tally.slowest_start.max(round.stores.wait_until_ready()?);
+    if let Some(index) = away.filter(|_| load.brings_back) {
+        wait_until_whole(&plan.launch.program, &round.stores.addresses()[0], plan.layout.stores())?;
+        let store = StoreId(index as u64 + 1);
+        round = look(round, Some(store))?;
+        println!("store {store} has caught up, and has every write");
+    }
+    Ok(round)
+}
+
+/// Fails the medium, and kills the servers, before all of them say that they are ready.
+fn fail_start(round: &mut Round, start_took: Duration, tally: &mut Tally) -> Result<()> {
+    let mut window = u64::try_from(start_took.as_micros())?.max(1000);
     for _ in 0..START_TRIES_MAX {
-        let mut starting = plan.launch.start(&round.medium.data_dir())?;
+        round.stores.launch()?;
         let after = Duration::from_micros(round.random.below(window));
-        let hit = !starting.is_ready_within(after).with_context(|| plan.launch.see_log())?;
+        let hit = !round.stores.are_ready_within(after)?;
         if hit {
             round.medium.fail(&mut round.random)?;
         }
-        starting.kill()?;
+        round.stores.kill()?;
         if hit {
             tally.starting += 1;
             return round.medium.recover();
@@ -155,21 +249,48 @@ fn fail_start(plan: &Plan, round: &mut Round, tally: &mut Tally) -> Result<()> {
     bail!("the server was ready too soon, {START_TRIES_MAX} times")
 }
 
-/// One round on an executor of its own.
-fn on_runtime(round: Round, writes: u64, tally: &mut Tally) -> Result<Round> {
-    let (round, reads) = pinion_runtime::machine::block_on(serve_and_fail(round, writes))??;
-    tally.reads += reads;
-    Ok(round)
+/// Writes, and ends with the failure. The answer has the number of reads.
+async fn serve_and_fail(mut round: Round, load: Load) -> Result<(Round, u64)> {
+    let (raw, txn) = (Rc::new(session_of(&mut round.raw)), session_of(&mut round.documents));
+    let cluster = round.stores.connect().await?;
+    let (writers, tasks) = match load.is_sparse {
+        true => (vec![Writer::Sparse], Vec::new()),
+        false => (
+            (0..documents::WRITERS).map(Writer::Large).collect(),
+            start_raw(&raw, &mut round).await?,
+        ),
+    };
+    let write = |writer| documents::write(&txn, &cluster, writer, round.random.fork());
+    let mut writing = try_join_all(writers.into_iter().map(write));
+    let counted = if load.is_sparse { &txn } else { &*raw };
+    match select(pin!(wait_for_writes(counted, load, &mut round)), &mut writing).await {
+        Either::Left((waited, _)) => waited?,
+        Either::Right((ended, _)) => drop(ended.context("a transaction on a sound medium")?),
+    }
+    // The client would try for long to reach the servers, so its transactions are left open.
+    let mut round = match select(pin!(fail(round, load)), writing).await {
+        Either::Left((failed, _)) => failed?,
+        Either::Right((_, failing)) => failing.await?,
+    };
+    raw.stop();
+    end(tasks).await?;
+    raw.fault()?;
+    round.raw = raw.model.replace(Model::new(Vec::new()));
+    round.documents = txn.model.replace(Model::new(Vec::new()));
+    Ok((round, raw.reads()))
 }
 
-/// Looks at everything, writes, and ends with the failure. The answer has the number of reads.
-async fn serve_and_fail(mut round: Round, writes: u64) -> Result<(Round, u64)> {
-    let session =
-        Rc::new(Session::new(std::mem::replace(&mut round.model, Model::new(Vec::new()))));
-    let address = |index: usize| &round.server.addresses()[index % round.server.addresses().len()];
-    let first = Connection::connect(address(0)).await?;
-    session::verify(&session, &first, &mut round.random).await?;
-    let before = session.acknowledged();
+fn session_of(model: &mut Model) -> Session {
+    Session::new(std::mem::replace(model, Model::new(Vec::new())))
+}
+
+/// Starts the writers and readers of raw keys.
+async fn start_raw(
+    session: &Rc<Session>,
+    round: &mut Round,
+) -> Result<Vec<pinion_runtime::JoinHandle<()>>> {
+    let addresses = round.stores.addresses();
+    let address = |index: usize| &addresses[index % addresses.len()];
     let mut tasks = Vec::new();
     for index in 0..CONNECTIONS {
         let connection = Rc::new(Connection::connect(address(index)).await?);
@@ -192,71 +313,83 @@ async fn serve_and_fail(mut round: Round, writes: u64) -> Result<(Round, u64)> {
             }));
         }
     }
-    wait_for_writes(&session, before + writes, &mut round).await?;
-    let mut round = fail(round).await?;
-    session.stop();
-    end(tasks).await?;
-    session.fault()?;
-    round.model = session.model.replace(Model::new(Vec::new()));
-    Ok((round, session.reads()))
+    Ok(tasks)
 }
 
-async fn wait_for_writes(session: &Session, wanted: u64, round: &mut Round) -> Result<()> {
-    let began = pinion_runtime::now();
-    while session.acknowledged() < wanted && !session.stopped() {
-        round.server.check_running()?;
+async fn wait_for_writes(session: &Session, load: Load, round: &mut Round) -> Result<()> {
+    let (began, wanted) = (pinion_runtime::now(), session.acknowledged() + load.writes);
+    let folders = round.stores.log_folders().into_iter().filter(|_| load.archives);
+    let mut awaited: Vec<_> = folders.map(|it| (round.files.archives_in(&it), it)).collect();
+    while (session.acknowledged() < wanted || !awaited.is_empty()) && !session.stopped() {
+        round.stores.check_running()?;
         if began.elapsed() > WRITES_TAKE_MAX {
             let (have, why) = (session.acknowledged(), session.last_unknown());
             bail!(
-                "{have} of {wanted} writes acknowledged after {WRITES_TAKE_MAX:?}; the last \
-                 writer that gave up: {why}"
+                "{have} of {wanted} writes acknowledged after {WRITES_TAKE_MAX:?}; stores without \
+                 a new archive file: {}; the last writer that gave up: {why}",
+                awaited.len()
             );
         }
-        pinion_runtime::sleep(Duration::from_millis(1)).await;
+        pinion_runtime::sleep(LOOK_EVERY).await;
+        awaited.retain(|(before, folder)| round.files.archives_in(folder) == *before);
     }
     Ok(())
 }
 
-/// Fails the medium, then kills the server, from a thread of its own: the clients work on
+/// Fails the medium, then kills the servers, from a thread of its own: the clients work on
 /// meanwhile, so that it may hit anything.
-async fn fail(round: Round) -> Result<Round> {
-    let Round { mut server, mut medium, model, mut random } = round;
-    let pid = server.id().to_string();
+async fn fail(mut round: Round, load: Load) -> Result<Round> {
     let failing = std::thread::spawn(move || {
-        std::thread::sleep(Duration::from_micros(random.below(DELAY_US_MAX)));
-        medium.fail(&mut random)?;
-        std::thread::sleep(Duration::from_micros(random.below(AFTERMATH_US_MAX)));
-        run("kill", &["-KILL", &pid])?;
-        anyhow::Ok((medium, random))
+        if load.brings_back {
+            round.stores.bring_back()?;
+        }
+        std::thread::sleep(Duration::from_micros(round.random.below(DELAY_US_MAX)));
+        round.medium.fail(&mut round.random)?;
+        std::thread::sleep(Duration::from_micros(round.random.below(AFTERMATH_US_MAX)));
+        round.stores.kill()?;
+        Ok(round)
     });
     while !failing.is_finished() {
         pinion_runtime::sleep(Duration::from_millis(1)).await;
     }
-    let failed =
-        failing.join().map_err(|_| anyhow::anyhow!("the thread that fails the server panicked"))?;
-    let (medium, random) = failed?;
-    server.kill()?;
-    Ok(Round { server, medium, model, random })
+    failing.join().map_err(|_| anyhow::anyhow!("the thread that fails the server panicked"))?
 }
 
 /// Waits for every task; a connection that broke must end them all.
 async fn end(tasks: Vec<pinion_runtime::JoinHandle<()>>) -> Result<()> {
-    use futures_util::future::{Either, join_all, select};
-    let all = std::pin::pin!(join_all(tasks));
-    let timer = std::pin::pin!(pinion_runtime::sleep(CALLS_END_MAX));
+    let all = pin!(join_all(tasks));
+    let timer = pin!(pinion_runtime::sleep(CALLS_END_MAX));
     match select(all, timer).await {
         Either::Left(_) => Ok(()),
         Either::Right(_) => bail!("calls are still open {CALLS_END_MAX:?} after the server's end"),
     }
 }
 
-/// Compares everything with the model; nothing fails.
-fn look(mut round: Round) -> Result<Round> {
-    pinion_runtime::machine::block_on(async move {
-        let session = Session::new(std::mem::replace(&mut round.model, Model::new(Vec::new())));
-        let connection = Connection::connect(&round.server.addresses()[0]).await?;
+/// Compares everything with the models, as the store `leader` has it if one is named.
+fn look(mut round: Round, leader: Option<StoreId>) -> Result<Round> {
+    block_on(async move {
+        let cluster = round.stores.connect().await?;
+        if let Some(store) = leader {
+            for info in cluster.regions().await? {
+                cluster.transfer_leader(info.region.id, store).await?;
+            }
+        }
+        if round.stores.data_dirs.len() > 1 {
+            wait_for_leaders(&cluster).await?;
+        }
+        let session = session_of(&mut round.raw);
+        let connection = Connection::connect(&round.stores.addresses()[0]).await?;
         session::verify(&session, &connection, &mut round.random).await?;
-        round.model = session.model.into_inner();
+        round.raw = session.model.into_inner();
+        documents::verify(&mut round.documents, &cluster).await?;
         anyhow::Ok(round)
     })?
+}
+
+/// Reads a raw key of each writer. Unlike a plain connection, the client waits for elections.
+async fn wait_for_leaders(cluster: &Cluster) -> Result<()> {
+    for key in session::keys(WRITERS).iter().step_by(session::slice(0).len()) {
+        cluster.get(ColumnFamily::Default, key).await?;
+    }
+    Ok(())
 }

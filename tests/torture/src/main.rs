@@ -3,23 +3,28 @@
 //! `cargo xtask torture` builds and runs this. Several connections write, overwrite, delete and
 //! batch; others read all the while. At a random moment the medium fails or the process is killed,
 //! a fifth of the times during its start. After the restart every key is compared with what the
-//! clients know ([`pinion_workload::model`]).
+//! clients know ([`pinion_workload::model`]). Transactions write [`documents`] meanwhile. The
+//! [`layout`] says how many stores there are.
 
 mod campaign;
 mod device_check;
+mod documents;
+mod files;
+mod layout;
 mod medium;
-mod server;
+mod stores;
 
 use anyhow::{Context, Result};
 use campaign::Plan;
 use clap::{Args, Parser, Subcommand};
+use layout::Layout;
 use medium::device::Device;
 use medium::filesystem::Filesystem;
 use medium::{Folder, Medium};
 use pinion_workload::Random;
-use server::Launch;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use stores::Launch;
 
 #[derive(Parser)]
 struct Arguments {
@@ -63,6 +68,9 @@ struct CampaignArguments {
     /// Acknowledged writes before each, at least
     #[arg(long, default_value_t = 1000)]
     writes: u64,
+    /// The stores and their settings
+    #[arg(long, value_enum, default_value_t = Layout::Default)]
+    layout: Layout,
     /// The program pinion
     #[arg(long)]
     server: PathBuf,
@@ -119,13 +127,17 @@ fn campaign(
     medium: Box<dyn Medium + Send>,
     random: Random,
 ) -> Result<()> {
+    let settings = work.join("settings.toml");
+    std::fs::write(&settings, arguments.layout.settings())?;
     let plan = Plan {
+        layout: arguments.layout,
         rounds: arguments.rounds,
         writes: arguments.writes,
         launch: Launch {
             program: absolute(&arguments.server)?,
             arguments: arguments.server_arguments.clone(),
-            log: work.join("servers.log"),
+            settings,
+            logs: work.to_owned(),
         },
         expect_loss: arguments.expect_loss,
     };
