@@ -260,7 +260,8 @@ impl Tree {
     /// The pass of a compaction.
     async fn merge_of(&self, plan: &Plan, version: &Version) -> Merge {
         let levels = version.family(plan.family);
-        let snapshots = self.snapshot_sequences();
+        // No pause between the two: later marks could remove what a later snapshot still sees.
+        let (snapshots, filter) = (self.snapshot_sequences(), self.filter());
         let tombstones = TombstoneSet::collect(&Layer::of_tables(plan.inputs()), &snapshots).await;
         let is_read = |table: &&Rc<TableHandle>| !is_deleted_whole(table, &tombstones, &snapshots);
         let read: Vec<_> = plan.inputs().filter(is_read).cloned().collect();
@@ -285,7 +286,7 @@ impl Tree {
         } else {
             no_tables()
         };
-        let survivors = Survivors::new(plan.family, self.filter(), snapshots, tombstones, older);
+        let survivors = Survivors::new(plan.family, filter, snapshots, tombstones, older);
         let is_last = plan.output_level == LAST_LEVEL;
         let limit = if plan.output_level == 0 { u64::MAX } else { self.0.env.options.table_bytes };
         let output = Output::new(

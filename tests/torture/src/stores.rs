@@ -67,8 +67,7 @@ impl Stores {
         (0..self.listen.len()).filter(|it| Some(*it) != away).try_for_each(|it| self.launch_one(it))
     }
 
-    /// Kills one store. The others run on, because they begin their first archive only if they
-    /// have heard since their start that all stores know archives.
+    /// Kills one store. The others run on.
     pub(crate) fn send_away(&mut self, index: usize) -> Result<()> {
         self.away = Some(index);
         self.running.remove(&index).context("the store does not run")?.kill()
