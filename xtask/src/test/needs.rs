@@ -10,7 +10,7 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 10] = [
+const NEEDS: [Need; 11] = [
     ("io_uring", io_uring),
     ("root", root),
     ("mounts", mounts),
@@ -21,6 +21,7 @@ const NEEDS: [Need; 10] = [
     ("Python", || setup::python(super::released::REQUIREMENTS).map(drop)),
     ("capnp", || setup::debian(&["capnproto"])),
     ("openssl", || setup::debian(&["openssl"])),
+    ("age", || setup::debian(&["age"]).or_else(|why| setup::conda("age").map(drop).ok_or(why))),
     ("C++", || setup::debian(super::CPP_PACKAGES)),
 ];
 
