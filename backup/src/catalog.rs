@@ -1,7 +1,7 @@
 //! Finding the backups of a destination.
 
 use crate::format::manifest::Manifest;
-use crate::format::names::MANIFEST;
+use crate::format::names::{MANIFEST, START};
 use crate::history::History;
 use crate::progress::Observer;
 use crate::reader::Reader;
@@ -18,6 +18,8 @@ pub struct Listed {
     pub state: State,
     /// The latest time to which the kept changes can bring it, if there are any after it.
     pub until: Option<Timestamp>,
+    /// Whether it is known to be encrypted.
+    pub is_encrypted: bool,
 }
 
 /// Whether a backup counts. Only [`verify`](crate::verify()) reads its data.
@@ -34,6 +36,8 @@ pub enum State {
     Unreadable(Error),
     /// It has a manifest, but a file that it needs is missing or cut short, or an index is damaged.
     Broken(Summary, Error),
+    /// It is encrypted with a key that the destination does not have. It may be sound.
+    NeedsKey(Error),
 }
 
 impl State {
@@ -42,7 +46,7 @@ impl State {
     pub fn summary(&self) -> Option<&Summary> {
         match self {
             Self::Complete(it) | Self::WithoutBase(it, _) | Self::Broken(it, _) => Some(it),
-            Self::Unfinished | Self::Unreadable(_) => None,
+            Self::Unfinished | Self::Unreadable(_) | Self::NeedsKey(_) => None,
         }
     }
 
@@ -52,7 +56,9 @@ impl State {
         match self {
             Self::Complete(_) | Self::Unfinished => None,
             Self::WithoutBase(it, base) => Some(format!("{} needs the missing {base}", it.id)),
-            Self::Unreadable(error) | Self::Broken(_, error) => Some(error.to_string()),
+            Self::Unreadable(error) | Self::Broken(_, error) | Self::NeedsKey(error) => {
+                Some(error.to_string())
+            }
         }
     }
 }
@@ -111,13 +117,20 @@ pub async fn list(destination: &Destination) -> Result<Vec<Listed>, Error> {
             }
             // Some servers list a folder for a while after its last file is removed.
             Ok(None) if destination.list(id).await?.is_empty() => continue,
-            Ok(None) => State::Unfinished,
+            Ok(None) => match destination.get(&id.path(START), None).await {
+                Err(error) if error.needs_key() => State::NeedsKey(error),
+                _ => State::Unfinished,
+            },
+            Err(error) if error.needs_key() => State::NeedsKey(error),
             Err(error @ Error::Format { .. }) => State::Unreadable(error),
             Err(error) => return Err(error),
         };
         let from = if let State::Complete(it) = &state { Some(it.timestamp) } else { None };
         let until = from.map(|from| history.reach(from)).filter(|until| Some(*until) > from);
-        listed.push(Listed { id, state, until });
+        let record = id.path(if state.summary().is_some() { MANIFEST } else { START });
+        let is_encrypted = matches!(state, State::NeedsKey(_))
+            || matches!(destination.key_of(&record).await, Ok(Some(_)));
+        listed.push(Listed { id, state, until, is_encrypted });
     }
     Ok(listed)
 }
@@ -126,6 +139,7 @@ async fn state_of(reader: Reader<'_>) -> Result<State, Error> {
     let summary = Summary::of(reader.manifest);
     match reader.check_files().await {
         Ok(_) => Ok(State::Complete(summary)),
+        Err(error) if error.needs_key() => Ok(State::NeedsKey(error)),
         Err(error) if !error.is_damage() => Err(error),
         Err(error) => match reader.destination.record::<Manifest>(summary.id, MANIFEST).await? {
             Some(_) => Ok(State::Broken(summary, error)),

@@ -103,6 +103,7 @@ pub async fn create(
         options.hold = options.hold.min(STREAM_HOLD_MAX);
     }
     let backup = Backup { cluster, destination, options, observer };
+    crate::key_check::before_change(destination).await?;
     let unfinished = backup.survey().await?;
     crate::lineage::check_newest(cluster, destination).await?;
     let base = match options.incremental {
@@ -110,6 +111,9 @@ pub async fn create(
         false => None,
     };
     if let Some(manifest) = &base {
+        if !destination.has_current_key(&manifest.id().path(MANIFEST)).await? {
+            return Err(Error::NewKey { base: manifest.id() });
+        }
         crate::unread::tell(destination, observer).await;
         Reader { destination, manifest }.check_files().await?;
     }
@@ -218,6 +222,12 @@ impl<'a> Backup<'a> {
     async fn take_over(&self, start: &Start) -> Result<Option<Barrier<'a>>, Error> {
         let Self { cluster, destination, options, observer } = *self;
         let (id, timestamp) = (start.id, Timestamp(start.timestamp));
+        if !destination.has_current_key(&id.path(START)).await? {
+            observer(Event::Notice(format!(
+                "the unfinished backup {id} lacks the first key; making another one"
+            )));
+            return Ok(None);
+        }
         let owner = Barrier::owner(cluster, start).await?;
         if owner == Owner::Running {
             observer(Event::Notice(format!("backup {id} is still running; making another one")));

@@ -2,6 +2,7 @@
 
 mod archive;
 mod directory;
+mod encrypted;
 #[cfg(feature = "s3")]
 mod s3;
 mod s3_options;
@@ -10,11 +11,13 @@ mod threads;
 
 pub use s3_options::S3Options;
 
+use crate::encryption::{Keys, Layout};
 use crate::format::manifest::Record;
 use crate::format::names::TEMPORARY_SUFFIX;
 use crate::{BackupId, Error, FormatError};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
 use std::ops::Range;
@@ -59,12 +62,17 @@ pub trait Storage {
 
 /// A place for backups. Its errors name the file.
 #[derive(Clone)]
-pub struct Destination(Rc<dyn Storage>);
+pub struct Destination {
+    storage: Rc<dyn Storage>,
+    keys: Keys,
+    /// The data files whose headers were read, by their paths. `None` for a plain one.
+    layouts: Rc<RefCell<BTreeMap<String, Option<Layout>>>>,
+}
 
 impl Destination {
     /// A destination on any storage.
     pub fn new(storage: impl Storage + 'static) -> Self {
-        Self(Rc::new(storage))
+        Self { storage: Rc::new(storage), keys: Keys::default(), layouts: Rc::default() }
     }
 
     /// A directory for new backups. It is made if it is missing, but its parent is not: that may be
@@ -109,15 +117,20 @@ impl Destination {
     }
 
     pub(crate) fn is_stream(&self) -> bool {
-        self.0.is_stream()
+        self.storage.is_stream()
     }
 
     pub(crate) fn locate(&self, path: &str) -> String {
-        self.0.locate(path)
+        self.storage.locate(path)
     }
 
     pub(crate) async fn put(&self, path: &str, bytes: impl Into<Bytes>) -> Result<(), Error> {
-        self.0.put(path.to_owned(), bytes.into()).await.map_err(failed("write", self.locate(path)))
+        self.put_sealed(path, self.seal(path, bytes.into())?).await
+    }
+
+    /// Writes what [`Self::seal`] has returned.
+    pub(crate) async fn put_sealed(&self, path: &str, bytes: Bytes) -> Result<(), Error> {
+        self.storage.put(path.to_owned(), bytes).await.map_err(failed("write", self.locate(path)))
     }
 
     /// Fails unless a folder takes a file of this size. A command checks that before it renews an
@@ -128,8 +141,17 @@ impl Destination {
         self.delete_path(&path).await
     }
 
+    /// Reads a file or a range of it, and decrypts that if it is encrypted.
     pub(crate) async fn get(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
-        let read = self.0.get(path.to_owned(), range.clone()).await;
+        match range {
+            None => self.get_whole(path).await,
+            Some(_) if self.keys.is_empty() => self.get_stored(path, range).await,
+            Some(range) => Box::pin(self.get_range(path, range)).await,
+        }
+    }
+
+    async fn get_stored(&self, path: &str, range: Option<Range<u64>>) -> Result<Bytes, Error> {
+        let read = self.storage.get(path.to_owned(), range.clone()).await;
         let bytes = read.map_err(failed("read", self.locate(path)))?;
         match range.is_none_or(|range| range.end - range.start == bytes.len() as u64) {
             true => Ok(bytes),
@@ -152,11 +174,11 @@ impl Destination {
     }
 
     pub(crate) async fn folders(&self) -> Result<Vec<String>, Error> {
-        self.0.folders().await.map_err(failed("list", self.locate("")))
+        self.storage.folders().await.map_err(failed("list", self.locate("")))
     }
 
     pub(crate) async fn passed_over(&self) -> Vec<String> {
-        self.0.passed_over().await
+        self.storage.passed_over().await
     }
 
     /// The complete and the unfinished backups, the oldest first. Other folders are ignored.
@@ -170,7 +192,7 @@ impl Destination {
     /// The names and sizes of a backup's files.
     pub(crate) async fn list(&self, backup: BackupId) -> Result<BTreeMap<String, u64>, Error> {
         let folder = backup.to_string();
-        let files = self.0.list(folder.clone()).await;
+        let files = self.storage.list(folder.clone()).await;
         Ok(files.map_err(failed("list", self.locate(&folder)))?.into_iter().collect())
     }
 
@@ -178,23 +200,25 @@ impl Destination {
     pub(crate) async fn delete(&self, backup: BackupId, files: &[String]) -> Result<(), Error> {
         use futures_util::{StreamExt as _, TryStreamExt as _};
         const AT_ONCE_MAX: usize = 16;
-        let delete = async |path: String| {
-            self.0.delete(path.clone()).await.map_err(failed("remove", self.locate(&path)))
-        };
+        let delete = async |path: String| self.delete_path(&path).await;
         let paths = futures_util::stream::iter(files).map(|file| Ok(backup.path(file)));
         paths.try_for_each_concurrent(AT_ONCE_MAX, delete).await
     }
 
     /// The names of the files in a folder.
     pub(crate) async fn list_folder(&self, folder: &str) -> Result<Vec<String>, Error> {
-        let files =
-            self.0.list(folder.to_owned()).await.map_err(failed("list", self.locate(folder)))?;
+        let files = self
+            .storage
+            .list(folder.to_owned())
+            .await
+            .map_err(failed("list", self.locate(folder)))?;
         Ok(files.into_iter().map(|(name, _)| name).collect())
     }
 
     /// Removes a file if it exists.
     pub(crate) async fn delete_path(&self, path: &str) -> Result<(), Error> {
-        self.0.delete(path.to_owned()).await.map_err(failed("remove", self.locate(path)))
+        self.layouts.borrow_mut().remove(path);
+        self.storage.delete(path.to_owned()).await.map_err(failed("remove", self.locate(path)))
     }
 
     pub(crate) fn damaged(&self, path: &str, error: FormatError) -> Error {

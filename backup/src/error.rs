@@ -17,6 +17,15 @@ pub enum Error {
     Storage { action: &'static str, file: String, error: io::Error },
     #[error("{file} {error}")]
     Format { file: String, error: FormatError },
+    /// The message never quotes the key file.
+    #[error("{0}")]
+    KeyFile(String),
+    #[error("{file} is encrypted, and no key was given")]
+    MissingKey { file: String },
+    #[error("wrong key: {file} is encrypted with a key that was not given")]
+    WrongKey { file: String },
+    #[error("backup {base} is not encrypted with the first key: a new key needs a full backup")]
+    NewKey { base: BackupId },
     #[error("{file} is missing, so backup {backup} cannot be restored")]
     Missing { file: String, backup: BackupId },
     #[error("{file} is missing: backup {backup} is incremental, and needs its base {base}")]
@@ -81,6 +90,11 @@ impl Error {
     pub(crate) fn is_damage(&self) -> bool {
         matches!(self, Self::Format { .. } | Self::Missing { .. } | Self::MissingBase { .. })
             || self.is_not_found()
+    }
+
+    /// Whether a file may be sound, and needs a key that the destination does not have.
+    pub(crate) fn needs_key(&self) -> bool {
+        matches!(self, Self::MissingKey { .. } | Self::WrongKey { .. })
     }
 
     pub(crate) fn is_not_found(&self) -> bool {

@@ -14,7 +14,6 @@ use crate::progress::Observer;
 use crate::retry::{is_outage, is_passing, patiently};
 use crate::{Destination, Error, Event};
 use backlog::Backlog;
-use bytes::Bytes;
 use futures_util::future::{Either, FutureExt as _, select};
 use pinion_client::{
     Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, WatchFrom, WatchRange,
@@ -26,7 +25,7 @@ use std::time::Duration;
 /// A file ends with the commit timestamp at which its changes reach so many bytes.
 const FILE_BYTES: usize = 8 << 20;
 /// The end of the name of the empty file that tells destinations apart.
-const ID_SUFFIX: &str = ".id";
+pub(crate) const ID_SUFFIX: &str = ".id";
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// How often a follower says that its files do not get further.
 const STALL_TELL: Duration = Duration::from_mins(1);
@@ -91,11 +90,13 @@ async fn follow_until(
     if destination.is_stream() {
         return Err(Error::Destination("changes need a directory or S3".to_owned()));
     }
+    crate::key_check::before_change(destination).await?;
     let mut follower = Follower::begin(cluster, destination, options, observer).await?;
     let (range, from) = (WatchRange::txn(b"", b""), WatchFrom::After(follower.written));
     let cluster = cluster.with_lease_records();
     let mut watcher = patiently(async || cluster.watch(&range, from.clone()).await).await?;
-    let (mut backlog, mut stop, mut last_write) = (Backlog::new(observer), pin!(stop), now());
+    let mut backlog = Backlog::new(observer, destination.keys().clone());
+    let (mut stop, mut last_write) = (pin!(stop), now());
     let mut progress = (follower.complete, now());
     loop {
         let polled = match select(stop.as_mut(), pin!(watcher.poll(options.every))).await {
@@ -240,12 +241,13 @@ impl<'a> Follower<'a> {
             let after = replaced.map_or(self.written, |span| span.after);
             let span = Span { after, through: self.complete, is_empty: plain.is_empty() };
             let file = ChangeFile { cluster: self.cluster.id(), span, plain };
-            let bytes = Bytes::from(file.encode());
+            let path = span.path();
+            let bytes = self.destination.seal(&path, file.encode().into())?;
             // A buffer that grows anew for each file would leave its earlier sizes behind.
             self.plain = file.plain;
             self.plain.clear();
             self.plain.shrink_to(2 * FILE_BYTES);
-            self.outlast(async || self.destination.put(&span.path(), bytes.clone()).await).await?;
+            self.outlast(async || self.destination.put_sealed(&path, bytes.clone()).await).await?;
             if let Some(replaced) = replaced {
                 self.outlast(async || self.destination.delete_path(&replaced.path()).await).await?;
             }

@@ -24,7 +24,7 @@ use pinion_types::ColumnFamily;
 use pinion_types::key::Zone;
 use serde::{Deserialize, Serialize};
 
-const MAGIC: &[u8; 8] = b"PINIBACK";
+pub(crate) const MAGIC: &[u8; 8] = b"PINIBACK";
 const VERSION: u32 = 1;
 pub(crate) const HEADER_BYTES: u64 = 16;
 
@@ -50,6 +50,9 @@ pub enum FormatError {
     /// The checksum is right, but the content is impossible.
     #[error("is invalid: {0}")]
     Invalid(String),
+    /// An encrypted file has a malformed header, or does not match its authentication tags.
+    #[error("is damaged or cut short: it fails the checks of its encryption")]
+    Authentication,
 }
 
 impl FormatError {

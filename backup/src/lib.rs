@@ -5,6 +5,7 @@
 //! cluster. Everything runs on `pinion_runtime`, so the simulator can run it too.
 //!
 //! [`follow()`] keeps the commits after the backups, so that a restore can stop at any later time.
+//! [`Destination::with_keys`] encrypts all files.
 //!
 //! Invariants:
 //! - A file is written once, as a whole, and is never changed.
@@ -20,10 +21,12 @@ mod catalog;
 mod configuration;
 mod create;
 mod destination;
+mod encryption;
 mod error;
 mod follow;
 mod format;
 mod history;
+mod key_check;
 mod leases;
 mod lineage;
 mod pace;
@@ -41,6 +44,7 @@ mod verify;
 pub use catalog::{Listed, State, Summary, list};
 pub use create::{CreateOptions, create};
 pub use destination::{Destination, S3Options, Storage};
+pub use encryption::EncryptionKey;
 pub use error::Error;
 pub use follow::{FollowOptions, follow};
 pub use format::{BackupId, FormatError};

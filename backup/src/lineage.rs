@@ -40,10 +40,17 @@ impl BackupTimes {
         (after, through): (Timestamp, Timestamp),
     ) -> Result<(), Error> {
         let mut times = BTreeMap::new();
-        for id in destination.backups().await? {
+        let backups = destination.backups().await?;
+        for &id in &backups {
             let known = self.0.borrow().get(&id).copied();
-            let time =
-                if known.is_some() { known } else { time_of_backup(destination, id).await? };
+            let read =
+                if known.is_some() { Ok(known) } else { time_of_backup(destination, id).await };
+            let time = match read {
+                // The key of an old backup may have been put away. That of the newest one is
+                // current, and a follower without it must not go on.
+                Err(error) if error.needs_key() && Some(&id) != backups.last() => None,
+                read => read?,
+            };
             if let Some(time) = time.filter(|time| after < *time && *time <= through) {
                 check(cluster, destination, time).await?;
             }
@@ -60,7 +67,7 @@ async fn time_of_backup(
     id: BackupId,
 ) -> Result<Option<Timestamp>, Error> {
     match destination.record::<Start>(id, START).await {
-        Err(error) if is_outage(&error) => Err(error),
+        Err(error) if is_outage(&error) || error.needs_key() => Err(error),
         read => Ok(read.ok().flatten().map(|start| Timestamp(start.timestamp))),
     }
 }

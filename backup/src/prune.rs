@@ -58,7 +58,7 @@ impl PruneOptions {
 /// oldest first. It also removes the changes from before the oldest backup that stays.
 ///
 /// # Errors
-/// If a manifest is unreadable, nothing is removed: it may need any other backup.
+/// If a manifest is unreadable or lacks its key, nothing is removed: it may need any other backup.
 pub async fn prune(
     destination: &Destination,
     options: PruneOptions,
@@ -74,10 +74,11 @@ pub async fn prune_observed(
     observer: &dyn Fn(Event),
 ) -> Result<Vec<BackupId>, Error> {
     crate::unread::tell(destination, observer).await;
+    crate::key_check::before_change(destination).await?;
     let mut listed = Vec::new();
     for backup in list(destination).await? {
         match backup.state {
-            State::Unreadable(error) => return Err(error),
+            State::Unreadable(error) | State::NeedsKey(error) => return Err(error),
             _ => listed.push(backup),
         }
     }

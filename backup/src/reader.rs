@@ -16,6 +16,8 @@ const WINDOW_BYTES_MAX: u64 = 2 << 20;
 const GAP_BYTES_MAX: u64 = 128 << 10;
 /// Requests for one window, or for indexes, that are under way at most.
 const REQUESTS_MAX: usize = 8;
+/// Headers of encrypted files that are read at the same time.
+const HEADERS_MAX: usize = 32;
 
 /// A backup in its destination.
 #[derive(Clone, Copy)]
@@ -61,12 +63,15 @@ impl<'a> Reader<'a> {
         let files: Vec<_> = ends.keys().copied().collect();
         for of_backup in files.chunk_by(|a, b| a.backup == b.backup) {
             let sizes = self.destination.list(of_backup[0].backup).await?;
-            for file in of_backup {
-                let size = sizes.get(&file.name());
-                if *size.ok_or_else(|| self.missing(file.backup, &file.path()))? < ends[file] {
-                    return Err(self.destination.damaged(&file.path(), FormatError::CutShort));
+            let check = async |file: &DataFile| {
+                let (path, size) = (file.path(), sizes.get(&file.name()));
+                let size = *size.ok_or_else(|| self.missing(file.backup, &path))?;
+                match self.destination.plain_bytes(&path, size).await? < ends[file] {
+                    true => Err(self.destination.damaged(&path, FormatError::CutShort)),
+                    false => Ok(()),
                 }
-            }
+            };
+            stream::iter(of_backup).map(check).buffered(HEADERS_MAX).try_collect::<()>().await?;
         }
         Ok(files)
     }

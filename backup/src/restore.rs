@@ -162,6 +162,7 @@ pub async fn restore(
     let earlier = unfinished::read(cluster).await?;
     let options = &unfinished::complete(options, &earlier, observer)?;
     let manifest = choice::choose(destination, options.backup, options.until, observer).await?;
+    crate::key_check::tell_if_plain(destination, manifest.id(), observer).await?;
     let reader = Reader { destination, manifest: &manifest };
     let range = KeyRange::of_prefix(options.prefix.as_deref().unwrap_or_default());
     let target = Target::new(cluster, Pace::new(options.bytes_per_second)).await?;

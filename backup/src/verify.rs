@@ -23,6 +23,7 @@ pub async fn verify(
 ) -> Result<Summary, Error> {
     crate::unread::tell(destination, observer).await;
     let manifest = catalog::choose(destination, backup, observer).await?;
+    crate::key_check::tell_if_plain(destination, manifest.id(), observer).await?;
     let (reader, summary) = (Reader { destination, manifest: &manifest }, Summary::of(&manifest));
     let files = reader.check_files().await?;
     observer(Event::Planned(summary.bytes));

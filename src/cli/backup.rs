@@ -6,6 +6,7 @@ use pinion_backup::{BackupId, Until};
 use pinion_client::Timestamp;
 use std::ffi::OsString;
 use std::num::NonZeroUsize;
+use std::path::PathBuf;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Regions that are read or written at the same time, at most. A core has no more cursors.
@@ -52,6 +53,10 @@ pub(crate) struct DestinationArguments {
     /// Without keys for S3, asks the cloud for the credentials of this machine or container.
     #[arg(long, env = "PINION_INSTANCE_CREDENTIALS")]
     pub(crate) instance_credentials: bool,
+    /// A file with secret keys, as `age-keygen` writes it. The first key encrypts all new files.
+    /// Repeat the option to read the files of earlier keys too.
+    #[arg(long, env = "PINION_BACKUP_KEY_FILE", hide_env_values = true, value_name = "FILE")]
+    pub(crate) key_file: Vec<PathBuf>,
 }
 
 /// Options of `pinion backup create`.
@@ -161,7 +166,7 @@ pub(crate) struct RestoreArguments {
     /// Bytes of keys and values to write in a second at most; 0 for no limit.
     #[arg(long, default_value = "0", value_parser = super::size, value_name = "SIZE")]
     pub(crate) rate: u64,
-    /// Regions to write at the same time.
+    /// Batches to write at the same time, each to another region while there are enough.
     #[arg(long, default_value = "4", value_parser = parallel, value_name = "COUNT")]
     pub(crate) parallel: NonZeroUsize,
 }

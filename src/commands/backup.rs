@@ -3,6 +3,7 @@
 
 mod destination;
 mod follow;
+mod keys;
 mod list;
 mod progress;
 pub(crate) mod restore;
@@ -79,6 +80,7 @@ async fn create(connection: &ConnectArguments, arguments: &CreateArguments) -> a
         Output::Json => {
             let mut object = summary_json(&summary);
             object["continued"] = is_continued.get().into();
+            object["encrypted"] = (!arguments.destination.key_file.is_empty()).into();
             object.to_string()
         }
         Output::Plain => format!("created {}", described(&summary)),
@@ -157,6 +159,12 @@ async fn check_versions(cluster: &Cluster, error: Option<&Error>) -> anyhow::Res
 /// An error with advice. Files and servers may have put any text into it.
 fn failure(error: &Error, advice: &str) -> anyhow::Error {
     let status = if matches!(error, Error::Destination(_)) { exit::USAGE } else { exit::ERROR };
+    let advice = match error {
+        Error::MissingKey { .. } => "pass --key-file",
+        Error::WrongKey { .. } => "pass --key-file for each key, the newest first",
+        Error::NewKey { .. } => "leave out --incremental",
+        _ => advice,
+    };
     let separator = if advice.is_empty() { "" } else { "; " };
     Failure::new(status, printable(format!("{error}{separator}{advice}").as_bytes())).into()
 }

@@ -2,6 +2,7 @@
 
 mod bad_input;
 mod choice;
+mod encrypted;
 mod follow;
 mod leases;
 mod left_out;

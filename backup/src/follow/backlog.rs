@@ -5,6 +5,7 @@
 //! blocks. A block is read back when its first commit is the next one. So memory has the rest of
 //! one block for each time that it was full, and that is written out again if it is too much.
 
+use crate::encryption::Keys;
 use crate::format::changes::{Change, ChangeFile, Span};
 use crate::leases::is_saved;
 use crate::progress::Observer;
@@ -39,14 +40,14 @@ pub(super) struct Backlog<'a> {
 }
 
 impl<'a> Backlog<'a> {
-    pub(super) fn new(observer: Observer<'a>) -> Self {
+    pub(super) fn new(observer: Observer<'a>, keys: Keys) -> Self {
         Self {
             observer,
             mark: Timestamp::ZERO,
             held: BTreeMap::new(),
             held_bytes: 0,
             held_bytes_max: HELD_BYTES_MAX,
-            spool: Spool::default(),
+            spool: Spool::new(keys),
             blocks: BTreeMap::new(),
         }
     }
@@ -87,7 +88,7 @@ impl<'a> Backlog<'a> {
             }
         }
         if self.blocks.is_empty() {
-            self.spool = Spool::default();
+            self.spool.close();
         }
         while self.held.first_key_value().is_some_and(|(key, _)| key.0 == next) {
             self.take_first(plain);
@@ -164,7 +165,7 @@ mod tests {
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         for seed in 0..20 {
             let (mut random, mut commits) = (fastrand::Rng::with_seed(seed), Commits::default());
-            let (mut backlog, mut mark) = (Backlog::new(&drop), 0);
+            let (mut backlog, mut mark) = (Backlog::new(&drop, Keys::default()), 0);
             backlog.held_bytes_max = 2000;
             for _ in 0..40 {
                 let events = (0..random.usize(..10)).map(|_| event(&mut random, mark)).collect();

@@ -102,7 +102,8 @@ impl<'a> Replay<'a> {
         }
         let mut chain = history.chain(from);
         chain.retain(|(after, _)| *after < until);
-        let (mut kept, mut spool, mut total) = (BTreeMap::new(), Spool::default(), 0_usize);
+        let (mut kept, mut total) = (BTreeMap::new(), 0_usize);
+        let mut spool = Spool::new(destination.keys().clone());
         let keep = async |span: Span, bytes: Bytes| {
             total = total.saturating_add(bytes.len());
             if total <= MEMORY_BYTES_MAX {

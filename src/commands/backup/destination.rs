@@ -1,6 +1,6 @@
 //! Opens the destination that a command line names.
 
-use super::failure;
+use super::{failure, keys};
 use crate::cli::backup::DestinationArguments;
 use pinion_backup::{Destination, Error, S3Options};
 use std::io::IsTerminal as _;
@@ -15,6 +15,7 @@ impl DestinationArguments {
 
 /// Opens a destination for a new backup.
 pub(super) fn for_writing(arguments: &DestinationArguments) -> anyhow::Result<Destination> {
+    let keys = keys::read(&arguments.key_file)?;
     let opened = match arguments.is_standard() {
         true if std::io::stdout().is_terminal() => {
             Err(refused("standard output is a terminal: redirect it to a file or a pipe"))
@@ -22,7 +23,7 @@ pub(super) fn for_writing(arguments: &DestinationArguments) -> anyhow::Result<De
         true => Destination::standard_output(),
         false => open(arguments, Destination::directory),
     };
-    opened.map_err(|error| failure(&error, ""))
+    Ok(opened.map_err(|error| failure(&error, ""))?.with_keys(keys))
 }
 
 /// Opens a destination for changes. A follower's hold is named after it, so its path is absolute.
@@ -30,15 +31,17 @@ pub(super) fn for_following(arguments: &DestinationArguments) -> anyhow::Result<
     if arguments.is_standard() {
         return for_writing(arguments);
     }
+    let keys = keys::read(&arguments.key_file)?;
     let opened = open(arguments, |path| {
         let absolute = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
         Destination::directory(&absolute.components().collect::<PathBuf>())
     });
-    opened.map_err(|error| failure(&error, ""))
+    Ok(opened.map_err(|error| failure(&error, ""))?.with_keys(keys))
 }
 
 /// Opens a destination that has backups.
 pub(super) fn for_reading(arguments: &DestinationArguments) -> anyhow::Result<Destination> {
+    let keys = keys::read(&arguments.key_file)?;
     let opened = match arguments.is_standard() {
         true if std::io::stdin().is_terminal() => {
             Err(refused("standard input is a terminal: redirect a backup to it"))
@@ -46,7 +49,7 @@ pub(super) fn for_reading(arguments: &DestinationArguments) -> anyhow::Result<De
         true => Destination::standard_input(),
         false => open(arguments, Destination::existing),
     };
-    opened.map_err(|error| failure(&error, ""))
+    Ok(opened.map_err(|error| failure(&error, ""))?.with_keys(keys))
 }
 
 fn open(

@@ -19,12 +19,14 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
     let mut table =
         Table::new(&["backup", "state", "keys", "size", "stored", "base", "changes until"]);
     let mut problems = Vec::new();
-    for Listed { id, state, until, .. } in listed {
+    let without_key = listed.iter().filter(|it| matches!(it.state, State::NeedsKey(_))).count();
+    for Listed { id, state, until, is_encrypted, .. } in listed {
         let name = match state {
             State::Complete(_) => "complete",
             State::Broken(..) => "broken",
             State::WithoutBase(..) => "without-base",
             State::Unreadable(_) => "unreadable",
+            State::NeedsKey(_) => "needs-key",
             _ => "unfinished",
         };
         let summary = state.summary();
@@ -32,6 +34,7 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
         if output == Output::Json {
             let mut object = summary.map_or_else(|| json!({"name": id}), summary_json);
             object["state"] = name.into();
+            object["encrypted"] = is_encrypted.into();
             object["changes_until"] = until.map(time_of).into();
             json_line(&object)?;
         }
@@ -52,6 +55,11 @@ pub(super) async fn run(arguments: &DestinationArguments, output: Output) -> any
     for problem in pinion_backup::unread(&destination).await.iter().chain(&problems) {
         warn(printable(problem.as_bytes()));
     }
-    ensure!(problems.is_empty(), "{} of the backups cannot be restored", problems.len());
+    let broken = problems.len() - without_key;
+    ensure!(broken == 0, "{broken} of the backups cannot be restored");
+    ensure!(
+        without_key == 0,
+        "the key of {without_key} of the backups is missing; pass --key-file"
+    );
     Ok(())
 }

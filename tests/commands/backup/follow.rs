@@ -8,7 +8,7 @@ use std::path::Path;
 use std::process::Command;
 
 /// Follows until a commit is in a file of the folder `b`.
-fn follow_a_commit(home: &Path, server: &Server, place: &str) {
+pub(super) fn follow_a_commit(home: &Path, server: &Server, place: &str) {
     let files = || files_of(&home.join("b/changes"), ".changes").len();
     let (before, line) = (files(), format!("backup follow {place} --every 100ms"));
     let mut follower = command(home, server, &line).spawn().unwrap();

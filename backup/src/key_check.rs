@@ -1,0 +1,54 @@
+//! Whether a command has the keys that its destination needs.
+
+use crate::follow::ID_SUFFIX;
+use crate::format::changes::FOLDER;
+use crate::format::names::{MANIFEST, START};
+use crate::history::History;
+use crate::progress::Observer;
+use crate::retry::is_outage;
+use crate::{BackupId, Destination, Error, Event};
+
+/// Refuses to change a destination with a forgotten or a wrong key.
+///
+/// Without keys, no backup may be encrypted. With keys, the newest backup and the last changes must
+/// open; the keys of older files may have been put away.
+pub(crate) async fn before_change(destination: &Destination) -> Result<(), Error> {
+    let has_keys = !destination.keys().is_empty();
+    for id in destination.backups().await?.into_iter().rev() {
+        let is_open = opens(destination, &id.path(START)).await?
+            || opens(destination, &id.path(MANIFEST)).await?;
+        if is_open && has_keys {
+            break;
+        }
+    }
+    if let Some(last) = History::of(destination).await?.last()
+        && (opens(destination, &last.path()).await? || has_keys)
+    {
+        return Ok(());
+    }
+    // A follower that has just begun has written only this file.
+    for name in destination.list_folder(FOLDER).await?.iter().filter(|it| it.ends_with(ID_SUFFIX)) {
+        opens(destination, &format!("{FOLDER}/{name}")).await?;
+    }
+    Ok(())
+}
+
+/// False for a file that is missing or damaged, and so says nothing about keys.
+async fn opens(destination: &Destination, path: &str) -> Result<bool, Error> {
+    match destination.get(path, None).await {
+        Err(error) if error.needs_key() || is_outage(&error) => Err(error),
+        read => Ok(read.is_ok_and(|file| file.starts_with(crate::format::MAGIC))),
+    }
+}
+
+/// Warns of a plain backup, which a caller with keys may believe to be encrypted.
+pub(crate) async fn tell_if_plain(
+    destination: &Destination,
+    id: BackupId,
+    observer: Observer<'_>,
+) -> Result<(), Error> {
+    if !destination.keys().is_empty() && destination.key_of(&id.path(MANIFEST)).await?.is_none() {
+        observer(Event::Notice(format!("warning: backup {id} is not encrypted")));
+    }
+    Ok(())
+}
