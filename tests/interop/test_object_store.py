@@ -3,6 +3,7 @@
 import collections
 import contextlib
 import os
+import pathlib
 import random
 import subprocess
 import threading
@@ -13,6 +14,7 @@ from cluster import PATIENCE_SECONDS, output, wait_until
 from launcher import Server
 
 URL = "s3://bucket/shop"
+KEY_FILE = pathlib.Path(__file__).parents[1] / "fixtures/backup-1-encrypted.key"
 
 
 class Shop:
@@ -96,6 +98,32 @@ def test_a_lasting_refusal_is_not_repeated_and_the_checksum_can_be_left_out(shop
     assert "InvalidRequest" in refused.value.output and methods.count("PUT") == 1
     shop.environment["AWS_CHECKSUM_ALGORITHM"] = "none"
     shop.run(f"backup create {URL}")
+
+
+@pytest.mark.parametrize(
+    ("status", "code", "is_named"),
+    [(400, "InvalidArgument", True), (501, "NotImplemented", True), (403, "AccessDenied", False)],
+)
+def test_a_refused_checksum_names_the_variable(shop, status, code, is_named):
+    shop.bucket.trouble = lambda method, _: error(status, code) if method == "PUT" else None
+    with pytest.raises(subprocess.CalledProcessError) as refused:
+        shop.run(f"backup create {URL}", stderr=subprocess.STDOUT)
+    assert ("AWS_CHECKSUM_ALGORITHM=none" in refused.value.output) == is_named
+
+
+def test_an_encrypted_backup_shows_the_bucket_nothing_and_bears_lost_answers(shop):
+    shop.environment["PINION_BACKUP_KEY_FILE"] = str(KEY_FILE)
+    puts = ["lost", None] * 4
+    shop.bucket.trouble = lambda method, _: puts.pop(0) if puts and method == "PUT" else None
+    for number, option in enumerate(["", "", "--incremental"]):
+        shop.run(f"txn put k{number}planted planted")
+        shop.run(f"backup create {URL} {option}")
+    with shop.following():
+        shop.run("txn put k9planted planted")
+    for name, data in shop.bucket.objects.items():
+        assert data.startswith(b"age-encryption.org/v1") and b"planted" not in name.encode() + data
+    assert "removed" in shop.run(f"backup prune {URL} --keep 1")
+    assert shop.comes_back()
 
 
 def test_a_restore_reads_change_files_once_and_several_at_a_time(shop):

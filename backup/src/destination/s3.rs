@@ -7,6 +7,7 @@ use super::{Destination, Pending, S3Options, Storage, failed};
 use crate::Error;
 use bytes::Bytes;
 use futures_channel::oneshot;
+use futures_util::TryFutureExt as _;
 use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode};
@@ -41,7 +42,7 @@ impl S3Options {
             builder = builder.with_checksum_algorithm(Checksum::SHA256);
         }
         for (name, value) in &self.variables {
-            if name == CHECKSUM && value.eq_ignore_ascii_case("none") {
+            if name == CHECKSUM && !self.sends_checksums() {
                 continue;
             }
             let Ok(key) = name.to_ascii_lowercase().parse() else { continue };
@@ -74,6 +75,10 @@ impl S3Options {
         }
     }
 
+    fn sends_checksums(&self) -> bool {
+        self.variables.get(CHECKSUM).is_none_or(|value| !value.eq_ignore_ascii_case("none"))
+    }
+
     /// The values that no message may have, the longest first.
     fn secrets(&self) -> Vec<String> {
         let is_secret = |name: &str| SECRET_WORDS.iter().any(|word| name.contains(word));
@@ -89,6 +94,7 @@ struct S3 {
     prefix: Path,
     bucket: Arc<Bucket>,
     secrets: Vec<String>,
+    sends_checksums: bool,
     runtime: tokio::runtime::Handle,
     /// The thread ends when this is dropped.
     _alive: oneshot::Sender<()>,
@@ -126,7 +132,16 @@ pub(super) fn open(url: &str, options: &S3Options) -> Result<Destination, Error>
     let bucket = Arc::new(Bucket { store, uploader, link: Link::default() });
     let (runtime, alive) = start_tokio().map_err(failed("use", url))?;
     let url = url.trim_end_matches('/').to_owned();
-    Ok(Destination::new(S3 { url, prefix, bucket, secrets, runtime, _alive: alive }))
+    let sends_checksums = options.sends_checksums();
+    Ok(Destination::new(S3 {
+        url,
+        prefix,
+        bucket,
+        secrets,
+        sends_checksums,
+        runtime,
+        _alive: alive,
+    }))
 }
 
 fn parse(url: &str) -> Option<(&str, Path)> {
@@ -167,6 +182,19 @@ fn hidden(error: &object_store::Error, secrets: &[String]) -> io::Error {
         _ => io::ErrorKind::Other,
     };
     io::Error::new(kind, shown.chars().take(MESSAGE_CHARS_MAX).collect::<String>())
+}
+
+/// Adds the way out to the error of a write, if the server may have refused the checksum's header.
+/// Servers do that in many ways, and few of them name the header.
+fn with_checksum_advice(error: io::Error) -> io::Error {
+    const SIGNS: [&str; 5] =
+        ["400 bad request", "501 not implemented", "checksum", "signaturedoesnotmatch", "header"];
+    let text = error.to_string().to_ascii_lowercase();
+    if !SIGNS.iter().any(|sign| text.contains(sign)) {
+        return error;
+    }
+    let advice = format!("if the server refuses the checksum header, set {CHECKSUM}=none");
+    io::Error::new(error.kind(), format!("{error}; {advice}"))
 }
 
 impl S3 {
@@ -221,7 +249,8 @@ impl Storage for S3 {
     }
 
     fn put(&self, path: String, bytes: Bytes) -> Pending<'_, ()> {
-        self.run(&path, move |bucket, path| put_new(bucket, path, bytes.clone()))
+        let put = self.run(&path, move |bucket, path| put_new(bucket, path, bytes.clone()));
+        if self.sends_checksums { Box::pin(put.map_err(with_checksum_advice)) } else { put }
     }
 
     fn get(&self, path: String, range: Option<Range<u64>>) -> Pending<'_, Bytes> {
