@@ -5,7 +5,7 @@
 //!    that equal the backup's, and so learns where to go on.
 //! 3. Set rules, settings and users. Record in the cluster which restore this is. Split at the
 //!    borders of the backup's regions, and scatter.
-//! 4. Write the pairs, several indexes at a time.
+//! 4. Write the pairs, several regions at a time, and those of a region in their order.
 //! 5. For a later time, write the changes since the backup.
 //! 6. Let the borders go that could go in the old cluster.
 //! 7. Write the leases, and remove the record.
@@ -15,6 +15,7 @@ mod existing;
 mod layout;
 mod leases;
 mod omissions;
+mod pairs;
 mod replay;
 mod target;
 pub(crate) mod unfinished;
@@ -28,7 +29,7 @@ use crate::format::manifest::Segment;
 use crate::pace::Pace;
 use crate::progress::Observer;
 use crate::range::KeyRange;
-use crate::reader::{Reader, plain_bytes, windows};
+use crate::reader::{Reader, windows};
 use crate::{BackupId, Destination, Error, Event, Summary, catalog};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
@@ -116,7 +117,8 @@ impl RestoreOptions {
         Self { bytes_per_second, ..self }
     }
 
-    /// Regions that are written at the same time. Default 4. Each takes about 8 MiB of memory.
+    /// Batches that are written at the same time, each to another region while there are enough.
+    /// Default 4. Each takes about 8 MiB of memory.
     pub fn parallel(self, regions: NonZeroUsize) -> Self {
         Self { parallel: regions.get(), ..self }
     }
@@ -192,8 +194,7 @@ pub async fn restore(
         borders.retain(|key, _| is_repeated || new.binary_search(key).is_ok());
         made.push((zone, borders));
     }
-    let segments = stream::iter(&segments).map(Ok);
-    segments.try_for_each_concurrent(options.parallel, |it| restore.write(it)).await?;
+    Box::pin(pairs::write(&restore, &segments)).await?;
     let (mut timestamp, mut replayed) = (Timestamp(manifest.start.timestamp), 0);
     if let Some(replay) = replay {
         let pace = Pace::new(options.bytes_per_second);
@@ -325,20 +326,6 @@ impl<'a> Restore<'a> {
         let Some(first) = missing else { return Ok(None) };
         segment.range.start = first;
         Ok(Some(segment))
-    }
-
-    async fn write(&self, Segment { index, range }: &Segment<'_>) -> Result<(), Error> {
-        let all = self.reader.index(index).await?;
-        let wanted = within(&all, range);
-        (self.observer)(Event::Advanced(plain_bytes(&all) - plain_bytes(wanted)));
-        for chunks in windows(wanted) {
-            let window = self.reader.window(chunks).await?;
-            let mut pairs = window.pairs()?;
-            pairs.retain(|it| range.contains(it.key) && !self.is_deferred(index.keyspace, it.key));
-            self.target.write(index.keyspace, pairs).await?;
-            (self.observer)(Event::Advanced(plain_bytes(chunks)));
-        }
-        Ok(())
     }
 }
 

@@ -81,6 +81,17 @@ impl<'a> Target<'a> {
         (self.written.get(), self.expired.get())
     }
 
+    /// How many of these pairs the next batch takes; at least 1.
+    pub(super) fn batch_len(&self, keyspace: Keyspace, pairs: &[Pair<'_>]) -> usize {
+        let pairs_max = if keyspace.family().is_some() { RAW_PAIRS_MAX } else { TXN_PAIRS_MAX };
+        let mut bytes = 0;
+        let fitting = pairs.iter().take(pairs_max).take_while(|pair| {
+            bytes += pair.size_bytes() + PAIR_OVERHEAD_BYTES;
+            bytes <= self.batch_bytes_max.get()
+        });
+        fitting.count().max(1)
+    }
+
     /// Writes those of the ascending pairs that have not expired.
     pub(super) async fn write(
         &self,
@@ -90,15 +101,9 @@ impl<'a> Target<'a> {
         let (all, now_ms) = (pairs.len(), self.now_ms());
         pairs.retain(|pair| !pair.is_expired(now_ms));
         self.expired.update(|count| count + (all - pairs.len()) as u64);
-        let pairs_max = if keyspace.family().is_some() { RAW_PAIRS_MAX } else { TXN_PAIRS_MAX };
         let mut rest = pairs.as_slice();
         while !rest.is_empty() {
-            let mut bytes = 0;
-            let fitting = rest.iter().take(pairs_max).take_while(|pair| {
-                bytes += pair.size_bytes() + PAIR_OVERHEAD_BYTES;
-                bytes <= self.batch_bytes_max.get()
-            });
-            let (batch, after) = rest.split_at(fitting.count().max(1));
+            let (batch, after) = rest.split_at(self.batch_len(keyspace, rest));
             let bytes = batch.iter().map(Pair::size_bytes).sum();
             self.check_fits(keyspace, batch[0].key, bytes)?;
             let written = match keyspace.family() {
