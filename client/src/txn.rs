@@ -28,6 +28,7 @@
 //! - `delete_range`: deleting a range, a page at a time;
 //! - `commit`: the ways to commit, and how a transaction is given up.
 
+mod bulk;
 mod caller;
 mod cleanups;
 mod clocks;
@@ -266,6 +267,7 @@ impl Cluster {
             seen: RefCell::default(),
             computed: RefCell::default(),
             is_serializable: Cell::new(false),
+            is_bulk: Cell::new(false),
             locking: pessimistic::Locking::default(),
             footprint: RefCell::default(),
         })
@@ -367,6 +369,8 @@ pub struct Transaction {
     /// What the store is to compute. Each of these keys has a check in `writes`.
     computed: RefCell<BTreeMap<Key, Vec<Operation>>>,
     is_serializable: Cell<bool>,
+    /// Whether a one-phase commit may have any size.
+    is_bulk: Cell<bool>,
     locking: pessimistic::Locking,
     /// What earlier tries have used, and a commit that has failed.
     footprint: RefCell<Footprint>,

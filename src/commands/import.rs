@@ -13,12 +13,14 @@ use crate::cli::exit;
 use crate::cli::export::{Existing, Format, ImportArguments, ImportCommand, ImportOptions};
 use crate::cli::file::ExtraCells;
 use crate::cli::raw::Output;
-use crate::failure::Failure;
+use crate::failure::{Failure, warn};
 use anyhow::ensure;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use json::JsonLines;
 use pinion_capnp::limits::{ENTRY_BYTES_MAX, RequestLimits};
-use pinion_client::{Atomicity, Error, OperationKind, Operations, Transaction, TxnRefusal};
+use pinion_client::{
+    Atomicity, Cluster, Error, OperationKind, Operations, Refusal, Transaction, TxnRefusal,
+};
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashSet;
 use serde_json::json;
@@ -28,6 +30,8 @@ use std::time::Duration;
 
 /// Pairs of one transaction at most. More take more of a core's room for locks.
 const TXN_PAIRS_MAX: usize = 4096;
+/// Bytes of a batch that commits in one phase, at most. It is one entry of the log.
+const ONE_PHASE_BYTES_MAX: usize = 8 << 20;
 /// Calls of compare-and-swap that are in flight at most.
 const SWAPS_MAX: usize = 256;
 
@@ -53,6 +57,10 @@ struct Import {
     batches: Batches,
     /// Pairs that were left out because their keys exist.
     skipped: u64,
+    /// The stores' limit, if they have told it. They close the connection on a longer message.
+    message_bytes_max: Option<usize>,
+    /// The last line of any batch that was sent. One that was halved may be written in part.
+    sent_line: u64,
 }
 
 impl Import {
@@ -78,14 +86,23 @@ impl Import {
             let records = parse(input, format, options)?;
             Ok(Box::new(Selection { records, options: options.clone(), is_raw }))
         })?;
-        Ok(Self { options: options.clone(), family, batches, skipped: 0 })
+        Ok(Self {
+            options: options.clone(),
+            family,
+            batches,
+            skipped: 0,
+            message_bytes_max: None,
+            sent_line: 0,
+        })
     }
 
     async fn write(&mut self, call: &txn::Call) -> Result<(), Failure> {
         self.batches.progress.tick();
+        self.message_bytes_max = call.client.message_bytes_max().await.ok().flatten();
         let mut has_batch = !self.batches.batch.is_empty();
         while has_batch {
-            self.skipped += self.send(call).await.map_err(|error| self.explain(&error))? as u64;
+            let sent = self.send_fitting(call).await;
+            self.skipped += sent.map_err(|error| self.explain(&error))? as u64;
             has_batch = self.batches.advance().map_err(|error| {
                 Failure::new(exit::USAGE, format!("{error:#}; {}", self.so_far()))
             })?;
@@ -93,8 +110,66 @@ impl Import {
         Ok(())
     }
 
+    /// Cuts the current batch until the stores take it. A file of one batch stays one transaction
+    /// if that is possible in any way.
+    async fn send_fitting(&mut self, call: &txn::Call) -> Result<usize, Error> {
+        let mut is_bulk = self.family.is_none() && self.batches.bytes <= ONE_PHASE_BYTES_MAX;
+        if is_bulk && !self.batches.is_whole_file() {
+            self.cut_at_border(&call.client).await;
+        }
+        let is_raw_batch = self.family.is_some() && self.options.existing == Existing::Replace;
+        if is_raw_batch || is_bulk && !self.batches.is_whole_file() {
+            while self.fits_message() == Some(false) && self.batches.batch.len() > 1 {
+                self.halve();
+            }
+        }
+        is_bulk &= self.fits_message() == Some(true);
+        loop {
+            self.sent_line = self.batches.lines.iter().copied().fold(self.sent_line, u64::max);
+            let error = match self.send(call, is_bulk).await {
+                Err(error) if is_too_large(&error) && self.batches.culprit(&error).is_none() => {
+                    error
+                }
+                done => return done,
+            };
+            let has_several = self.batches.batch.len() > 1;
+            if is_bulk && (self.batches.is_whole_file() || !has_several) {
+                is_bulk = false;
+            } else if has_several && (is_raw_batch || self.family.is_none()) {
+                self.halve();
+            } else {
+                return Err(error);
+            }
+        }
+    }
+
+    /// Ends a batch of ascending keys with its first region, so that it commits in one phase.
+    async fn cut_at_border(&mut self, client: &Cluster) {
+        let keys: Vec<_> = puts(&self.batches.batch).map(|(key, ..)| key).collect();
+        if keys.is_sorted()
+            && let Some(count) = client.count_in_first_region(&keys).await
+            && (1..keys.len()).contains(&count)
+        {
+            self.batches.cut(count);
+        }
+    }
+
+    fn fits_message(&self) -> Option<bool> {
+        // A transactional pair takes up to 32 bytes more, and the call has a header.
+        let more = if self.family.is_none() { 32 * self.batches.batch.len() } else { 0 };
+        self.message_bytes_max.map(|limit| self.batches.bytes + more + 2048 <= limit)
+    }
+
+    fn halve(&mut self) {
+        if self.batches.is_whole_file() {
+            let warning = "warning: the stores do not take the file as one batch; writing several";
+            self.batches.progress.suspend(|| warn(warning));
+        }
+        self.batches.halve();
+    }
+
     /// Writes the current batch. Returns how many of its pairs were left out.
-    async fn send(&self, call: &txn::Call) -> Result<usize, Error> {
+    async fn send(&self, call: &txn::Call, is_bulk: bool) -> Result<usize, Error> {
         let (client, batch) = (&call.client, &self.batches.batch);
         let written = match (self.family, self.options.existing) {
             (Some(_), Existing::Replace) => {
@@ -109,8 +184,10 @@ impl Import {
                 swaps.buffer_unordered(SWAPS_MAX).try_fold(0, count).await?
             }
             (None, existing) => {
-                let work =
-                    async |transaction: &Transaction| put(transaction, batch, existing).await;
+                let work = async |transaction: &Transaction| {
+                    transaction.set_bulk(is_bulk);
+                    put(transaction, batch, existing).await
+                };
                 client.transact(call.options.clone(), work).await?
             }
         };
@@ -130,17 +207,12 @@ impl Import {
             None if error.is_undetermined() => "may be written, all or none",
             None => "are not written",
         };
-        parts.push(format!("lines {} to {} {outcome}", lines[0], lines[lines.len() - 1]));
+        let last = if self.family.is_some() { self.sent_line } else { lines[lines.len() - 1] };
+        parts.push(format!("lines {} to {last} {outcome}", lines[0]));
         parts.extend((self.batches.written > 0).then(|| self.so_far()));
-        match error {
-            // A store closes the connection on a message that is too long.
-            Error::Undetermined(_) | Error::Failed(_) => {
-                parts.push("--batch-size must be below the stores' limits.message_max".to_owned());
-            }
-            Error::Txn(TxnRefusal::TooLarge { .. }) if culprit.is_none() => {
-                parts.push("a smaller --batch-size may help".to_owned());
-            }
-            _ => {}
+        // A store closes the connection on a message that is too long.
+        if matches!(error, Error::Undetermined(_) | Error::Failed(_)) {
+            parts.push("--batch-size must be below the stores' limits.message_max".to_owned());
         }
         let status = match error {
             _ if error.is_undetermined() => exit::UNKNOWN,
@@ -170,6 +242,13 @@ impl Import {
         };
         line(format!("imported {}{existing}", counted(self.imported(), "pair")).as_bytes())
     }
+}
+
+fn is_too_large(error: &Error) -> bool {
+    matches!(
+        error,
+        Error::Refused(Refusal::TooLarge { .. }) | Error::Txn(TxnRefusal::TooLarge { .. })
+    )
 }
 
 fn parse(

@@ -1,5 +1,7 @@
 //! `pinion export` and `pinion import`.
 
+mod batches;
+
 use crate::cluster::cluster;
 use crate::process::{PINION, Server, assert_refused, scratch, text};
 use serde_json::{Value, json};

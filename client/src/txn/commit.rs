@@ -2,7 +2,7 @@
 //!
 //! | path | when | round trips |
 //! | --- | --- | --- |
-//! | one-phase commit | all keys are in one region, and few | 1 |
+//! | one-phase commit | all keys are in one region, and few or of a load | 1 |
 //! | async commit | up to 256 keys, whose bytes fit a lock | 1 |
 //! | two-phase commit | more | 2 |
 //! | the same, with validation | serializable, and it has read what it does not write | 3 |
@@ -239,7 +239,7 @@ impl<'a> Committing<'a> {
                 Round::Left(
                     rest,
                     Some(Failure::Final(Error::Refused(Refusal::TooLarge { .. }))),
-                ) if self.path == CommitPath::OnePhase => {
+                ) if self.path == CommitPath::OnePhase && self.fits_one_phase(keys.len()) => {
                     left = rest;
                     self.path = self.choose_path(usize::MAX, &keys);
                 }
@@ -306,7 +306,8 @@ impl<'a> Committing<'a> {
     }
 
     fn choose_path(&self, regions: usize, keys: &[Key]) -> CommitPath {
-        if regions == 1 && self.fits_one_phase(keys.len()) {
+        let is_bulk = self.transaction.is_bulk.get() && self.reads_to_validate.is_none();
+        if regions == 1 && (is_bulk || self.fits_one_phase(keys.len())) {
             return CommitPath::OnePhase;
         }
         let is_few = keys.len() <= KEYS_AT_ONCE_MAX && self.reads_to_validate.is_none();

@@ -9,6 +9,7 @@ use anyhow::Context as _;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
 use pinion_client::{Atomicity, Cluster, Error, OperationKind, Operations, Refusal, TxnRefusal};
 use pinion_types::ColumnFamily;
+use std::collections::VecDeque;
 use std::io::{Read, Seek as _, SeekFrom};
 use std::time::Duration;
 
@@ -46,8 +47,10 @@ pub(crate) struct Batches {
     /// The current batch, and the line of each of its pairs.
     pub(crate) batch: Operations,
     pub(crate) lines: Vec<u64>,
-    /// The pair for which the batch had no room.
-    waiting: Option<(u64, Record)>,
+    /// The pair for which the batch had no room, after those that were cut off from it.
+    waiting: VecDeque<(u64, Record)>,
+    /// The size of the current batch in a message.
+    pub(crate) bytes: usize,
     /// Pairs of the earlier batches.
     pub(crate) written: u64,
     pub(crate) progress: ProgressBar,
@@ -89,7 +92,8 @@ impl Batches {
             is_checked,
             batch: Operations::default(),
             lines: Vec::new(),
-            waiting: None,
+            waiting: VecDeque::new(),
+            bytes: 0,
             written: 0,
             progress,
         };
@@ -99,7 +103,7 @@ impl Batches {
 
     /// Whether the file has pairs after the current batch.
     pub(crate) fn has_more(&self) -> bool {
-        self.waiting.is_some()
+        !self.waiting.is_empty()
     }
 
     /// Counts the current batch as written, and reads the next one. Returns whether there is one.
@@ -111,6 +115,35 @@ impl Batches {
             return Ok(false);
         }
         self.read_batch().map(|()| true)
+    }
+
+    /// Whether the current batch has all pairs of the file.
+    pub(crate) fn is_whole_file(&self) -> bool {
+        self.written == 0 && !self.has_more()
+    }
+
+    /// Leaves the pairs after the first `count`, which is at least 1, to the next batch.
+    pub(crate) fn cut(&mut self, count: usize) {
+        let whole = std::mem::take(&mut self.batch);
+        let mut rest = VecDeque::new();
+        for (put, line) in whole.iter().zip(&self.lines) {
+            let OperationKind::Put { value, ttl } = put.kind else { continue };
+            if self.batch.len() < count {
+                self.batch.put(self.options.family, put.key, value, ttl);
+            } else {
+                self.bytes -= put.key.len() + value.len() + PAIR_OVERHEAD_BYTES;
+                rest.push_back((*line, Record { key: put.key.into(), value: value.into(), ttl }));
+            }
+        }
+        self.lines.truncate(count);
+        rest.append(&mut self.waiting);
+        self.waiting = rest;
+    }
+
+    /// Halves the current batch, which has several pairs, and the bound of the later ones.
+    pub(crate) fn halve(&mut self) {
+        self.options.bytes_max = self.bytes / 2;
+        self.cut(self.batch.len() / 2);
     }
 
     /// Writes the current batch as raw keys.
@@ -135,19 +168,20 @@ impl Batches {
 
     fn read_batch(&mut self) -> anyhow::Result<()> {
         let BatchOptions { family, pairs_max, bytes_max, .. } = self.options;
-        (self.batch, self.lines) = Default::default();
-        if self.waiting.is_none() {
-            self.waiting = self.records.record()?;
-        }
-        let mut bytes = 0;
-        while let Some((line, Record { key, value, ttl })) = &self.waiting {
-            bytes += key.len() + value.len() + PAIR_OVERHEAD_BYTES;
+        (self.batch, self.lines, self.bytes) = Default::default();
+        loop {
+            if self.waiting.is_empty() {
+                self.waiting.extend(self.records.record()?);
+            }
+            let Some((line, Record { key, value, ttl })) = self.waiting.front() else { break };
+            let bytes = self.bytes + key.len() + value.len() + PAIR_OVERHEAD_BYTES;
             if self.batch.len() == pairs_max || (bytes > bytes_max && !self.batch.is_empty()) {
                 break;
             }
             self.batch.put(family, key, value, ttl.or(self.options.ttl));
             self.lines.push(*line);
-            self.waiting = self.records.record()?;
+            self.bytes = bytes;
+            self.waiting.pop_front();
         }
         if self.is_checked { Ok(()) } else { self.progress.suspend(|| self.records.settle()) }
     }

@@ -1,0 +1,50 @@
+//! How an import cuts its batches.
+
+use super::rows;
+use crate::backup::{done, json};
+use crate::process::{Server, scratch};
+use std::fs;
+
+#[test]
+fn an_import_halves_batches_that_are_too_large_for_a_message_or_for_the_log() {
+    let scratch = scratch();
+    let (home, pairs) = (scratch.path(), rows(600, &"v".repeat(2500)));
+    fs::write(home.join("in.tsv"), format!("00599\tfirst\n{pairs}")).unwrap();
+    for (name, setting) in
+        [("message", "message_max = '512K'"), ("log", "[log]\nsegment_size = '1M'")]
+    {
+        let config = home.join("small.toml");
+        fs::write(&config, format!("[limits]\nvalue_max = '64K'\n{setting}\n")).unwrap();
+        let server = Server::start(&home.join(name), &["--config", config.to_str().unwrap()]);
+        for (kind, size) in [("raw", "4M"), ("txn", "1400K"), ("txn", "4M")] {
+            let said = json(home, &server, &format!("import {kind} in.tsv --batch-size {size}"));
+            assert_eq!(said[0]["imported"], 601);
+            assert!(done(home, &server, &format!("{kind} scan --limit 1000")) == pairs);
+        }
+        let commit =
+            |key| json(home, &server, &format!("txn history {key}"))[0]["commit_ts"].take();
+        assert_eq!(commit("00000").as_u64().unwrap(), commit("00599"), "one batch is atomic");
+    }
+}
+
+#[test]
+fn an_import_of_ascending_keys_logs_each_value_once() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let config = home.join("small.toml");
+    fs::write(&config, "[limits]\nvalue_max = '64K'\n[log]\nsegment_size = '2M'\n").unwrap();
+    let server = Server::start(&home.join("store"), &["--config", config.to_str().unwrap()]);
+    done(home, &server, "cluster split --txn 00500 01500");
+    fs::write(home.join("in.tsv"), rows(2000, "planted-value")).unwrap();
+    done(home, &server, "import txn in.tsv --batch-size 80K");
+    let (mut paths, mut copies) = (vec![home.join("store")], 0);
+    while let Some(path) = paths.pop() {
+        if path.is_dir() {
+            paths.extend(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+        } else if !path.ends_with("RESERVE") {
+            let bytes = fs::read(path).unwrap_or_default();
+            copies += String::from_utf8_lossy(&bytes).matches("planted-value").count();
+        }
+    }
+    assert_eq!(copies, 2000);
+}
