@@ -7,6 +7,7 @@ mod batches;
 mod doubts;
 mod quotes;
 mod record;
+mod separator_line;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -23,6 +24,7 @@ use crate::lines::{BYTE_ORDER_MARK, Lines};
 use anyhow::{Context as _, bail, ensure};
 use doubts::Doubts;
 use pinion_capnp::limits::KEY_BYTES_MAX;
+use std::collections::VecDeque;
 use std::io::Read;
 use std::os::fd::AsFd as _;
 
@@ -30,6 +32,10 @@ const QUOTES: &str = "a cell begins with a quote, which is kept; pass --quotes i
     quoted and may span lines, or --no-quotes if the quotes are data";
 const ODD_END: &str = "the line ends otherwise than the one before; if a CR or LF there is part \
     of a cell, put that cell in quotes and pass --quotes";
+const INDEX: &str = "the first column has no title, like an index of pandas; if it is one, write \
+    the file with `index=False`";
+const INDEX_IS_KEY: &str = "the first column has no title, and is taken as the key; if it is an \
+    index of pandas, write the file with `index=False`";
 
 /// The cells of a row, without their quotes but still escaped.
 pub(super) type Cells = Vec<Vec<u8>>;
@@ -59,10 +65,14 @@ impl FileArguments {
 /// The rows of a file.
 pub(super) struct Rows {
     lines: Lines,
-    /// The last line of `lines`, if it is to be read again.
-    unread: Option<Vec<u8>>,
+    /// Up to two lines that are to be read again, with their numbers.
+    unread: VecDeque<(u64, Vec<u8>)>,
     format: FileArguments,
     separator: u8,
+    /// The separator that the file's first line has named.
+    named_separator: Option<u8>,
+    /// Whether the first row has titles for all columns but the first.
+    has_index: bool,
     notation: Notation,
     /// Whether cells after the value may be part of it without `--extra-cells keep`.
     may_join_cells: bool,
@@ -77,16 +87,39 @@ pub(super) struct Rows {
 }
 
 impl Rows {
+    /// The rows of a file of pairs.
     pub(super) fn new(
+        input: impl Read + 'static,
+        format: &FileArguments,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
+        let mut rows = Self::at_start(input, format, notation)?;
+        rows.read_separator_line(format.separator, |_, _| false).map(|()| rows)
+    }
+
+    /// The rows of a transaction's file. None of them can begin with `sep=`.
+    pub(super) fn of_steps(
+        input: impl Read + 'static,
+        format: &FileArguments,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
+        let mut rows = Self::at_start(input, format, notation)?;
+        let is_step = !format.header && format.skip_lines == 0;
+        rows.read_separator_line(format.separator, |_, _| is_step).map(|()| rows)
+    }
+
+    fn at_start(
         input: impl Read + 'static,
         format: &FileArguments,
         notation: Notation,
     ) -> anyhow::Result<Self> {
         Ok(Self {
             lines: Lines::new(input, &format.name())?,
-            unread: None,
+            unread: VecDeque::new(),
             format: format.clone(),
             separator: format.separator.unwrap_or(b'\t'),
+            named_separator: None,
+            has_index: false,
             notation,
             may_join_cells: true,
             key_column: 0,
@@ -106,17 +139,19 @@ impl Rows {
                 let separator = separator_name(separator);
                 bail!("there is no {separator} between key and value{}", rows.advice(cells));
             }
+            let cells = rows.without_index(cells)?;
             if !(rows.format.header || rows.format.no_header) {
                 rows.doubts.look_for_titles(rows.line, &cells[0], &cells[1], rows.is_plain());
+                if let Some(warning) = rows.doubts.stored_titles(&cells[0], &cells[1]) {
+                    rows.note(&warning);
+                }
             }
             rows.look_for_quotes(cells, true);
             if cells[0] == b"#" || cells[0].starts_with(b"# ") {
                 rows.note("the line has a separator, so it is a pair and no comment");
             }
             if cells.len() > 2 && rows.format.extra_cells.is_none() {
-                // Scripts write tabs into values. Further cells of a spreadsheet are columns.
-                let is_padded = cells.last().is_some_and(Vec::is_empty);
-                ensure!(rows.may_join_cells && rows.is_plain() && !is_padded, EXTRA_CELLS);
+                ensure!(rows.joins(cells), EXTRA_CELLS);
                 rows.note("the value includes further cells; --extra-cells ignore leaves them out");
             }
             Ok((rows.key(&cells[0])?, rows.value(&cells[1..])?))
@@ -133,7 +168,6 @@ impl Rows {
         parse: impl FnOnce(&mut Self, &[Vec<u8>]) -> anyhow::Result<T>,
     ) -> anyhow::Result<Option<T>> {
         while let Some(line) = self.next_line()? {
-            self.line = self.lines.number;
             if self.line <= self.format.skip_lines || is_comment(&line) {
                 continue;
             }
@@ -151,6 +185,11 @@ impl Rows {
                 self.note(QUOTES);
             }
             self.count += 1;
+            if self.count == 1
+                && let [index, key, value, ..] = cells.as_slice()
+            {
+                self.has_index = index.is_empty() && !(key.is_empty() || value.is_empty());
+            }
             if !(self.format.header && self.count == 1) {
                 return parse(self, &cells).map(Some).with_context(|| self.lines.place(self.line));
             }
@@ -204,11 +243,49 @@ impl Rows {
         if self.count == 1 {
             advice.push(format!("if it is a title, pass --header or --skip-lines {}", self.line));
         }
+        advice.extend(self.has_index.then(|| INDEX.to_owned()));
         advice.join("; ")
     }
 
+    /// Whether further cells are part of the value without an option. Scripts write tabs into
+    /// values, but further cells of a spreadsheet are columns.
+    fn joins(&self, cells: &[Vec<u8>]) -> bool {
+        self.may_join_cells && self.is_plain() && !cells.last().is_some_and(Vec::is_empty)
+    }
+
+    /// The cells of a pair. An index is left out only if the row cannot be read with it.
+    fn without_index<'a>(&mut self, cells: &'a [Vec<u8>]) -> anyhow::Result<&'a [Vec<u8>]> {
+        if !self.has_index {
+            return Ok(cells);
+        }
+        ensure!(self.format.header, "the key is empty; {INDEX}");
+        if cells.len() == 2 || self.format.extra_cells.is_some() || self.joins(cells) {
+            self.note(INDEX_IS_KEY);
+            return Ok(cells);
+        }
+        ensure!(!self.may_join_cells && cells.len() == 3, "{INDEX}; otherwise {EXTRA_CELLS}");
+        self.skip_index(&cells[0]).map(|()| &cells[1..])
+    }
+
+    /// Checks the cell of a first column without a title. Only numbers are left out.
+    fn skip_index(&mut self, cell: &[u8]) -> anyhow::Result<()> {
+        ensure!(
+            cell.trim_ascii().iter().all(u8::is_ascii_digit),
+            "{INDEX}; otherwise {EXTRA_CELLS}"
+        );
+        self.note("the first column has numbers and no title; it is left out as an index");
+        Ok(())
+    }
+
+    /// Reads a line, and makes it the current one.
     fn next_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        self.unread.take().map_or_else(|| self.read_line(), |line| Ok(Some(line)))
+        let next = match self.unread.pop_front() {
+            None => self.read_line()?.map(|line| (self.lines.number, line)),
+            unread => unread,
+        };
+        let Some((number, line)) = next else { return Ok(None) };
+        self.line = number;
+        Ok(Some(line))
     }
 
     /// Reads a line. A byte order mark before it is from a joined file, or is part of a key.
@@ -274,7 +351,7 @@ impl Rows {
         }
     }
 
-    fn note(&mut self, warning: &'static str) {
+    fn note(&mut self, warning: &str) {
         self.warnings.note(warning, self.line);
     }
 }

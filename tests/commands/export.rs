@@ -1,6 +1,7 @@
 //! `pinion export` and `pinion import`.
 
 mod batches;
+mod saved_files;
 
 use crate::cluster::cluster;
 use crate::process::{PINION, Server, assert_refused, scratch, text};

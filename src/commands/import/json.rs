@@ -5,7 +5,7 @@ use crate::commands::rows::{Record, Records, Title, Warnings, checked_key};
 use crate::commands::text::{Notation, excerpt, printable};
 use crate::lines::Lines;
 use anyhow::{Context as _, anyhow, bail, ensure};
-use serde::de::{Deserializer as _, MapAccess, Visitor};
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use std::io::Read;
 
@@ -37,6 +37,12 @@ impl JsonLines {
         for (name, json) in fields(line)? {
             let is_repeated = match Title::parse(name.as_bytes()) {
                 Some((Title::Key, is_hex)) => {
+                    ensure!(
+                        !json.is_document(),
+                        "the field {} is not a string, a whole number or a boolean; write it as a \
+                         string",
+                        excerpt(name.as_bytes())
+                    );
                     key.replace(self.bytes(&name, json, is_hex)?).is_some()
                 }
                 Some((Title::Value, is_hex)) => {
@@ -44,9 +50,9 @@ impl JsonLines {
                 }
                 Some((Title::Ttl, _)) => {
                     let text = match json {
-                        Value::Null => String::new(),
-                        Value::String(text) => text,
-                        other => other.to_string(),
+                        Json::Other("null") => String::new(),
+                        Json::String(text) => text,
+                        Json::Other(text) => text.parse::<Value>()?.to_string(),
                     };
                     ttl.replace(Record::parse_ttl(text.as_bytes())?).is_some()
                 }
@@ -66,16 +72,22 @@ impl JsonLines {
         })
     }
 
-    fn bytes(&mut self, name: &str, json: Value, is_hex: bool) -> anyhow::Result<Vec<u8>> {
+    fn bytes(&mut self, name: &str, json: Json<'_>, is_hex: bool) -> anyhow::Result<Vec<u8>> {
         let text = match json {
-            Value::String(text) => text,
-            Value::Bool(truth) => truth.to_string(),
-            Value::Number(number) if !number.is_f64() => number.to_string(),
-            // The parser does not keep the spelling of fractions, or the order of an object.
-            _ => bail!(
-                "the field {} is not a string, a whole number or a boolean; write it as a string",
-                excerpt(name.as_bytes())
-            ),
+            Json::String(text) => text,
+            Json::Other("null") => {
+                bail!("the field {} is null; write it as a string", excerpt(name.as_bytes()))
+            }
+            // The backslashes of a document are those of JSON, and stay.
+            Json::Other(text) if json.is_document() => {
+                ensure!(
+                    !(is_hex || matches!(self.notation, Notation::Hex)),
+                    "the field {} is not hexadecimal; write it as a string of such digits",
+                    excerpt(name.as_bytes())
+                );
+                return Ok(text.into());
+            }
+            Json::Other(text) => text.to_owned(),
         };
         match self.notation {
             _ if is_hex => Notation::Hex.field(text.as_bytes()),
@@ -110,7 +122,7 @@ impl Records for JsonLines {
 }
 
 /// The fields of the object that a line has.
-fn fields(line: &[u8]) -> anyhow::Result<Vec<(String, Value)>> {
+fn fields(line: &[u8]) -> anyhow::Result<Vec<(String, Json<'_>)>> {
     let advice = match line.trim_ascii() {
         [b'[', ..] => "`jq -c '.[]'` turns an array into one object a line",
         [b'{'] => "`jq -c .` puts each object on one line",
@@ -120,25 +132,61 @@ fn fields(line: &[u8]) -> anyhow::Result<Vec<(String, Value)>> {
     ensure!(advice.is_empty(), "{} is not a JSON object; {advice}", excerpt(line));
     let text =
         str::from_utf8(line).ok().context("the text is not UTF-8; save the file as UTF-8")?;
-    let mut parser = serde_json::Deserializer::from_str(text);
-    let parsed = parser.deserialize_map(Fields).and_then(|fields| parser.end().map(|()| fields));
-    parsed.map_err(|error| {
-        let message = error.to_string().replace(" at line 1 column ", " at column ");
-        anyhow!("{} is not valid JSON: {}", excerpt(line), printable(message.as_bytes()))
+    split(text).with_context(|| {
+        let error = text.parse::<Value>().err().map(|it| it.to_string()).unwrap_or_default();
+        let message = error.replace(" at line 1 column ", " at column ");
+        format!("{} is not valid JSON: {}", excerpt(line), printable(message.as_bytes()))
     })
 }
 
-/// Collects an object's fields. A map would drop a repeated one in silence.
-struct Fields;
+/// The value of a field.
+enum Json<'a> {
+    String(String),
+    /// Anything else, as it is written.
+    Other(&'a str),
+}
 
-impl<'de> Visitor<'de> for Fields {
-    type Value = Vec<(String, Value)>;
-
-    fn expecting(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        formatter.write_str("an object")
+impl Json<'_> {
+    /// Whether it is an object, an array, or a number with a fraction or an exponent.
+    fn is_document(&self) -> bool {
+        let Self::Other(text) = self else { return false };
+        let is_whole = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+        !(is_whole || matches!(*text, "true" | "false" | "null"))
     }
+}
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Self::Value, A::Error> {
-        std::iter::from_fn(|| map.next_entry().transpose()).collect()
+/// The fields of an object; `None` if it is malformed. A map would drop a repeated field in
+/// silence, and would keep neither the spelling of numbers nor the order within a document.
+fn split(text: &str) -> Option<Vec<(String, Json<'_>)>> {
+    let (mut fields, mut rest) = (Vec::new(), after('{', text)?);
+    loop {
+        if let Some(end) = after('}', rest) {
+            return end.is_empty().then_some(fields);
+        }
+        if !fields.is_empty() {
+            rest = after(',', rest)?;
+        }
+        let (name, _) = take(&mut rest)?;
+        rest = after(':', rest)?;
+        let value = match rest.starts_with('"') {
+            true => Json::String(take(&mut rest)?.0),
+            false => Json::Other(take::<IgnoredAny>(&mut rest)?.1),
+        };
+        fields.push((name, value));
     }
+}
+
+/// The text after a mark of punctuation and the spaces around it.
+fn after(mark: char, text: &str) -> Option<&str> {
+    const SPACES: [char; 2] = [' ', '\t'];
+    Some(text.trim_start_matches(SPACES).strip_prefix(mark)?.trim_start_matches(SPACES))
+}
+
+/// Takes the value with which a text begins. Returns its spelling too.
+fn take<'a, T: DeserializeOwned>(text: &mut &'a str) -> Option<(T, &'a str)> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter();
+    let value = values.next()?.ok()?;
+    let (spelling, rest) = text.split_at_checked(values.byte_offset())?;
+    *text = rest;
+    Some((value, spelling))
 }

@@ -168,12 +168,65 @@ fn a_broken_line_is_refused_with_its_cause() {
         ("\n{\"key\":\"a\",\"val", "-", "not valid JSON"),
         ("\n{\"key\":\"a\",\"value\":\"1\"}{}", "-", "not valid JSON"),
         ("\n{\"key\":\"a\",\"key\":\"b\",\"value\":\"1\"}", "-", "repeated"),
-        ("\n{\"key\":\"a\",\"value\":1.50}", "-", "as a string"),
+        ("\n{\"key\":1.50,\"value\":1}", "-", "as a string"),
+        ("\n{\"key\":\"a\",\"value_hex\":1e10}", "-", "not hexadecimal"),
+        (",key,value\nx,a,1\n", "f.csv", "index of pandas"),
+        ("\n\tid\tname\n0\ta\t1\n", "f.tsv", "index of pandas"),
         ("\n{\"key\":\"a\",\"value\":null}", "-", "as a string"),
         ("\n{\"key\":\"a\"}", "-", "no field `value`"),
         ("\n[{\"key\":\"a\",\"value\":\"1\"}]", "-", "array"),
     ] {
         let error = format!("{:#}", records(text, file).unwrap_err());
         assert!(error.starts_with("line 2 of ") && error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_json_document_is_stored_as_it_is_written() {
+    let deep = "[".repeat(500) + &"]".repeat(500);
+    let object = r#"{"z": "C:\\x41\n\u00fc}", "a" :[1.0, null], "z":"ü"}"#;
+    for value in [object, "[ ]", "19.90", "1E+999", "-0", "123456789012345678901234567890", &deep] {
+        for line in [
+            format!(r#"{{"key":"a","value":{value}}}"#),
+            format!(r#" {{ "value" : {value} , "key" : "a" }} "#),
+        ] {
+            assert_eq!(read(&line, "-"), format!("a={value}"));
+        }
+    }
+}
+
+#[test]
+fn a_line_is_malformed_exactly_if_a_json_parser_says_so() {
+    for seed in 0..3000 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut line = r#"{"key":"a","b":true,"value":{"c":[1.5,"\""]},"d":-1}"#.to_owned();
+        for _ in 0..random.usize(1..3) {
+            let at = random.usize(1..line.len());
+            let piece = random.choice(["", " ", ",", ":", "\"", "{", "}", "]", "0", "\\"]).unwrap();
+            line.replace_range(at..at + random.usize(..2), piece);
+        }
+        let read = records(&line, "- --extra-cells ignore --no-escapes");
+        let is_malformed = read.is_err_and(|it| format!("{it:#}").contains("not valid JSON"));
+        assert_eq!(is_malformed, line.parse::<serde_json::Value>().is_err(), "{line}");
+    }
+}
+
+#[test]
+fn separator_lines_spaced_titles_and_indexes_are_understood() {
+    for (text, file, expected) in [
+        ("\u{feff}sep=;\r\nkey;value\r\na;1,5\r\n", "f.csv", "a=1,5"),
+        ("sep=,\n\nkey,value\na,1\n", "f.csv", "a=1"),
+        ("\"SEP=^\"\nkey^value\na^1\n", "f.csv --header", "a=1"),
+        ("sep=\t\nkey\tvalue\na\t1\n", "f.tsv", "a=1"),
+        ("sep=;\nid;name\na;1\n", "f.csv --header", "a=1"),
+        ("sep=;\na;\"1\n2\"\n", "f.csv --no-header", "a=1\n2"),
+        ("sep=,\na,1\n", "f.csv --no-header", "sep==&a=1"),
+        ("key, value, ttl_ms\na,1,\nb, 2,5\n", "f.csv", "a=1&b= 2@5"),
+        (",key,value\n0,a,1\n7,b,2\n", "f.csv", "a=1&b=2"),
+        ("\"\",\"key\",\"value\"\n\"1\",\"a\",1\n", "f.csv", "a=1"),
+        ("\tid\tname\n0\ta\t1\n", "f.tsv --header", "a=1"),
+        (",id,name\n0,a,1\n", "f.csv --header --extra-cells ignore", "0=a"),
+    ] {
+        assert_eq!(read(text, file), expected);
     }
 }

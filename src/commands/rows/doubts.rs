@@ -3,6 +3,7 @@
 //! A doubt only ever refuses a file; it never changes how the file is read. `scan` prints quotes
 //! and words such as `key` as they are, so a plain file needs strong signs to be doubted.
 
+use super::Title;
 use super::quotes::content;
 use crate::commands::text::excerpt;
 
@@ -46,6 +47,23 @@ impl Doubts {
             }
             _ => {}
         }
+    }
+
+    /// A warning, if the row that was looked at last is the first, and has a title of an export.
+    pub(super) fn stored_titles(&self, key: &[u8], value: &[u8]) -> Option<String> {
+        // `a` or `k1` with `value` is sample data.
+        let is_word =
+            || key.len() > 1 && key.iter().all(|it| it.is_ascii_alphabetic() || b" _".contains(it));
+        let has_title = self.table_rows == 1
+            && (Title::parse(key).is_some() || Title::parse(value).is_some() && is_word());
+        has_title.then(|| {
+            format!(
+                "{} and {} look like titles, but are stored as a pair; pass --header to skip them, \
+                 or --no-header if they are data",
+                excerpt(key),
+                excerpt(value)
+            )
+        })
     }
 
     pub(super) fn look_for_quotes(&mut self, line: u64, cells: &[Vec<u8>], is_plain: bool) {

@@ -28,6 +28,10 @@ struct Columns {
     ttl: Option<Column>,
     /// The header's cells.
     titles: Vec<Vec<u8>>,
+    /// The header's line.
+    line: u64,
+    /// The columns with a space before their title, until a row has text in them.
+    spaced: Vec<usize>,
 }
 
 #[derive(Clone, Copy)]
@@ -48,20 +52,27 @@ impl Table {
             format.separator.get_or_insert(b',');
             format.quotes = !format.no_quotes;
         }
-        let mut rows = Rows::new(input, &format, notation)?;
+        let mut rows = Rows::at_start(input, &format, notation)?;
+        rows.read_separator_line(options.separator, |next, separator| {
+            !options.no_header
+                && options.skip_lines == 0
+                && Columns::of_line(next, separator).is_some()
+        })?;
+        let separator = options.separator.or(rows.named_separator);
+        let options = &FileArguments { separator, ..options.clone() };
         // A third cell may be the time to live of a file that has lost its header.
         rows.may_join_cells = false;
         let mut columns = None;
         if let Some(line) = rows.first_line()? {
-            let place = rows.lines.place(rows.lines.number);
+            let place = rows.lines.place(rows.line);
             if !options.no_header {
                 columns = rows.read_header(&line, options.separator).context(place.clone())?;
             }
             if columns.is_none() {
                 if is_csv {
-                    check_first_csv_row(&line, rows.lines.number, options).context(place)?;
+                    check_first_csv_row(&line, rows.line, options).context(place)?;
                 }
-                rows.unread = Some(line);
+                rows.unread.push_front((rows.line, line));
             }
         }
         Ok(Self { rows, columns, awaits_header: !options.no_header })
@@ -87,11 +98,22 @@ impl Table {
 
 impl Records for Table {
     fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
-        let Some(columns) = &self.columns else { return self.record_without_header() };
-        let separator = self.rows.separator;
+        let Some(columns) = &mut self.columns else { return self.record_without_header() };
+        let (separator, mut is_spaced) = (self.rows.separator, false);
         let record = self.rows.read(
             |line| super::is_comment(line, separator),
-            |rows, cells| Ok((rows.line, columns.record(rows, cells)?)),
+            |rows, cells| {
+                is_spaced = columns.is_spaced_too(cells);
+                Ok((rows.line, columns.record(rows, cells)?))
+            },
+        );
+        // `a, b` may or may not have a value that begins with a space.
+        ensure!(
+            !is_spaced,
+            "{}: the header and line {} have spaces after their separators; remove them from the \
+             whole file, or from the header alone if they belong to the values",
+            self.rows.lines.place(columns.line),
+            self.rows.line
         );
         // A quoted cell of several lines shows as a malformed row, and is the real cause.
         record.or_else(|error| self.rows.refuse_doubt().and(Err(error)))
@@ -105,10 +127,10 @@ impl Records for Table {
 impl Rows {
     /// The first line that is neither skipped, blank nor a comment.
     fn first_line(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
-        while let Some(line) = self.read_line()? {
+        while let Some(line) = self.next_line()? {
             let is_blank = line.trim_ascii().is_empty() && !line.contains(&b'\t')
                 || line.iter().all(|byte| *byte == self.separator);
-            let is_skipped = self.lines.number <= self.format.skip_lines;
+            let is_skipped = self.line <= self.format.skip_lines;
             if !(is_skipped || is_blank || super::is_comment(&line, self.separator)) {
                 return Ok(Some(line));
             }
@@ -120,16 +142,12 @@ impl Rows {
     fn read_header(&mut self, line: &[u8], given: Option<u8>) -> anyhow::Result<Option<Columns>> {
         for &separator in given.as_ref().map_or(SEPARATORS, std::slice::from_ref) {
             let cells = || line.split(|byte| *byte == separator);
-            let Some(columns) = Columns::new(cells().map(unquoted).collect()) else { continue };
+            let Some(mut columns) = Columns::of_line(line, separator) else { continue };
             if self.format.extra_cells != Some(ExtraCells::Ignore) {
                 columns.refuse_others()?;
             }
-            // `a, b` may or may not have a value that begins with a space.
-            ensure!(
-                !cells().skip(1).any(|cell| cell.starts_with(b" ")),
-                "the header has spaces after its separators; remove them from the whole file, or \
-                 from the header alone if they belong to the values"
-            );
+            let spaced = cells().enumerate().skip(1).filter(|(_, cell)| cell.starts_with(b" "));
+            (columns.line, columns.spaced) = (self.line, spaced.map(|(index, _)| index).collect());
             let is_quoted = cells().any(|cell| cell.starts_with(b"\""));
             self.format.quotes |= !self.format.no_quotes && (is_quoted || separator != b'\t');
             (self.separator, self.count, self.key_column) = (separator, 1, columns.key.index);
@@ -176,7 +194,21 @@ impl Columns {
             value: find(Title::Value)?,
             ttl: find(Title::Ttl),
             titles,
+            line: 0,
+            spaced: Vec::new(),
         })
+    }
+
+    fn of_line(line: &[u8], separator: u8) -> Option<Self> {
+        Self::new(line.split(|byte| *byte == separator).map(unquoted).collect())
+    }
+
+    /// Whether this row has a column's first text, and a space before it as the title has.
+    fn is_spaced_too(&mut self, cells: &[Vec<u8>]) -> bool {
+        let first_byte = |index: &usize| cells.get(*index)?.first();
+        let is_spaced = self.spaced.iter().any(|index| first_byte(index) == Some(&b' '));
+        self.spaced.retain(|index| first_byte(index).is_none());
+        is_spaced
     }
 
     /// The cells with text that are neither key, value nor time to live.
@@ -209,7 +241,11 @@ impl Columns {
                 cells[self.value.index..].join(&rows.separator)
             }
             _ => {
-                ensure!(self.others(cells).next().is_none(), EXTRA_CELLS);
+                let has_index = self.titles[0].is_empty() && !cells[0].trim_ascii().is_empty();
+                if has_index {
+                    rows.skip_index(&cells[0])?;
+                }
+                ensure!(self.others(cells).count() == usize::from(has_index), EXTRA_CELLS);
                 value.clone()
             }
         };

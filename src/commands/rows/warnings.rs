@@ -10,14 +10,14 @@ const ESCAPES: &str = "a backslash is read as an escape, as `export` and `scan` 
 /// The warnings so far.
 #[derive(Default)]
 pub(crate) struct Warnings {
-    noted: Vec<(&'static str, u64)>,
+    noted: Vec<(String, u64)>,
     printed: usize,
 }
 
 impl Warnings {
-    pub(crate) fn note(&mut self, warning: &'static str, line: u64) {
+    pub(crate) fn note(&mut self, warning: &str, line: u64) {
         if !self.has(warning) {
-            self.noted.push((warning, line));
+            self.noted.push((warning.to_owned(), line));
         }
     }
 

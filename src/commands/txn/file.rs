@@ -11,7 +11,7 @@ use pinion_types::map::HashSet;
 
 /// The steps of a transaction's file.
 pub(super) fn read(input: &FileArguments, notation: Notation) -> anyhow::Result<Vec<Step>> {
-    let mut rows = Rows::new(input.open()?, input, notation)?;
+    let mut rows = Rows::of_steps(input.open()?, input, notation)?;
     let is_comment = |line: &[u8]| matches!(line.trim_ascii_start(), [] | [b'#', ..]);
     let (mut steps, mut keys, mut padded) = (Vec::new(), HashSet::default(), Vec::new());
     while let Some(step) = rows.read(is_comment, |rows, cells| {

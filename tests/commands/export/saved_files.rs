@@ -1,0 +1,25 @@
+//! Files of Excel and pandas, in each command that reads rows.
+
+use super::Place;
+use crate::process::assert_refused;
+
+#[test]
+fn each_command_reads_a_separator_line_and_names_titles_and_an_index() {
+    let place = Place::new();
+    place.write("separator.tsv", "sep=;\r\na;1\r\n");
+    place.write("titles.tsv", "key\tttl_ms\nb\t60000\n");
+    place.write("index.tsv", "\tid\tname\n0\tc\t3\n");
+    for command in ["import raw", "import txn", "raw batch-put"] {
+        place.told(&format!("{command} separator.tsv"));
+        assert_refused(&place.run(&format!("{command} titles.tsv")), 0, &["line 1", "ttl_ms"]);
+        place.told(&format!("{command} titles.tsv --no-header"));
+        assert_refused(&place.run(&format!("{command} index.tsv")), 2, &["index=False"]);
+    }
+    for scan in ["raw scan", "txn scan"] {
+        assert_eq!(place.told(scan), "a\t1\nb\t60000\nkey\tttl_ms\n");
+    }
+    for steps in ["sep=;\nappend;a;2\n", "sep=\t\nappend\ta\t3\n"] {
+        assert!(place.pipe("txn run -", steps).status.success());
+    }
+    assert_eq!(place.told("txn get a"), "123\n");
+}
