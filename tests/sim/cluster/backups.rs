@@ -1,6 +1,7 @@
 //! Backups of clusters in trouble, restored on other clusters.
 
 mod borders;
+mod bulk;
 mod going_back;
 mod outage;
 mod sequences;
