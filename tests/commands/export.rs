@@ -1,5 +1,8 @@
 //! `pinion export` and `pinion import`.
 
+mod batches;
+mod saved_files;
+
 use crate::cluster::cluster;
 use crate::process::{PINION, Server, assert_refused, scratch, text};
 use serde_json::{Value, json};
