@@ -144,11 +144,13 @@ impl Condition {
         newest: Option<&Version<V>>,
         gc_safe_point: Timestamp,
     ) -> bool {
-        let value = newest.and_then(Version::value);
+        let len = newest.and_then(Version::value_len);
         match self {
-            Self::Exists => value.is_some(),
-            Self::Absent => value.is_none(),
-            Self::Equals(expected) => value == Some(expected),
+            Self::Exists => len.is_some(),
+            Self::Absent => len.is_none(),
+            Self::Equals(expected) => {
+                len == Some(expected.len()) && newest.and_then(Version::value) == Some(expected)
+            }
             Self::UnchangedSince(ts) => match newest {
                 Some(version) => version.commit_ts <= *ts,
                 None => *ts == Timestamp::ZERO || *ts >= gc_safe_point,

@@ -39,6 +39,7 @@ pub use resolve_lock::ResolveLock;
 pub use rollback::BatchRollback;
 
 use crate::record::{Lock, LockKind, NewLock, NewVersion, OutcomeRecord, Version};
+use crate::value::{Stored, ValueRef};
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use bytes::Bytes;
 use pinion_types::{ColumnFamily, LockInfo, Timestamp, TxnRefusal};
@@ -226,18 +227,40 @@ fn replace_version<V: Deref<Target = [u8]>>(
     new: NewVersion<'_>,
     to: &mut impl WriteSink,
 ) {
-    let commit_ts = new.other_ts;
+    let mut stored = new.value.map(Stored::Inline);
+    if let Some(value) = new.value
+        && let Some(reference) = ValueRef::of_commit(new.other_ts, value)
+        && to.takes_value_records()
+    {
+        reference.put(key, value, to);
+        stored = Some(Stored::Apart(reference));
+    }
+    replace_by_stored(key, old, (new.start_ts, new.other_ts), stored, to);
+}
+
+/// The same for a value whose form is chosen.
+fn replace_by_stored<V: Deref<Target = [u8]>>(
+    key: &Key,
+    old: Option<&Version<V>>,
+    (start_ts, commit_ts): (Timestamp, Timestamp),
+    value: Option<Stored<'_>>,
+    to: &mut impl WriteSink,
+) {
     if let Some(old) = old {
         assert!(
             old.commit_ts < commit_ts,
             "key {key:?}: a commit at {commit_ts} after one at {}",
             old.commit_ts
         );
-        let past = NewVersion { start_ts: old.start_ts, other_ts: commit_ts, value: old.value() };
-        let value = past.value.unwrap_or_default();
-        to.put(ColumnFamily::Default, &key.at_inline(old.commit_ts), [&past.head(), value]);
+        let past = old.stored();
+        let head = NewVersion::head_of(old.start_ts, commit_ts, past);
+        to.put(ColumnFamily::Default, &key.at_inline(old.commit_ts), [&head, inline(past)]);
+        if let Some(Stored::Apart(reference)) = past {
+            reference.put_end(key, commit_ts, to);
+        }
     }
-    to.put(ColumnFamily::Write, key.stored(), [&new.head(), new.value.unwrap_or_default()]);
+    let head = NewVersion::head_of(start_ts, commit_ts, value);
+    to.put(ColumnFamily::Write, key.stored(), [&head, inline(value)]);
 }
 
 /// Replaces a transaction's lock on a key by what it stands for.
@@ -253,8 +276,7 @@ fn commit_lock<V: Deref<Target = [u8]>>(
     if lock.summary.kind == LockKind::Check {
         return commit_check(key, start_ts, commit_ts, clock, to);
     }
-    let new = NewVersion { start_ts, other_ts: commit_ts, value: lock.value() };
-    replace_version(key, newest, new, to);
+    replace_by_stored(key, newest, (start_ts, commit_ts), lock.stored(), to);
 }
 
 /// Records the commit of a transaction on a key that it does not change.
@@ -273,9 +295,12 @@ fn commit_check(
 }
 
 /// Leaves a rollback record on a key, in the place of the transaction's lock if there is one.
-fn roll_back_lock(key: &Key, start_ts: Timestamp, has_lock: bool, to: &mut impl WriteSink) {
-    if has_lock {
+fn roll_back_lock<V>(key: &Key, start_ts: Timestamp, facts: &Facts<V>, to: &mut impl WriteSink) {
+    if let Some(lock) = facts.lock.as_ref().filter(|lock| lock.start_ts == start_ts) {
         to.delete(ColumnFamily::Lock, key.stored());
+        if let Some(reference) = lock.reference() {
+            to.delete(ColumnFamily::Default, &reference.stored_key(key));
+        }
     }
     put_outcome(key, start_ts, OutcomeRecord::RolledBack, to);
 }
@@ -285,8 +310,15 @@ fn put_outcome(key: &Key, start_ts: Timestamp, outcome: OutcomeRecord, to: &mut 
 }
 
 /// Writes a lock, with its value if it has one.
-fn put_lock(key: &Key, lock: NewLock<'_>, value: Option<&[u8]>, to: &mut impl WriteSink) {
-    to.put(ColumnFamily::Lock, key.stored(), [&lock.head(), value.unwrap_or_default()]);
+fn put_lock(key: &Key, lock: NewLock<'_>, value: Option<Stored<'_>>, to: &mut impl WriteSink) {
+    let head = lock.head_with(&lock.summary.primary, value);
+    to.put(ColumnFamily::Lock, key.stored(), [&head, inline(value)]);
+}
+
+/// The bytes that follow the head of a lock or a version.
+#[inline]
+fn inline(value: Option<Stored<'_>>) -> &[u8] {
+    if let Some(Stored::Inline(value)) = value { value } else { &[] }
 }
 
 /// The refusal of a call whose transaction has ended.

@@ -8,6 +8,7 @@
 //! | that of the last check | `commit_ts <= S` | dropped |
 //! | newest version, a delete | `commit_ts <= S` | a tombstone stays: older records may be below |
 //! | lock, any other newest version | never | |
+//! | value record, end record | never | the leader deletes them |
 
 use crate::Key;
 use crate::record::{OutcomeRecord, Version};

@@ -10,6 +10,8 @@
 //! | lock | `lock` | `x U` |
 //! | outcome record | `lock` | `x U !start_ts` |
 //! | outcome record of the last committed check | `lock` | `x U !0` |
+//! | value record | `default` | `x U !0 reference` |
+//! | end record | `lock` | `x U !0 reference` |
 //!
 //! `!ts` is a timestamp with all bits inverted, big-endian: later timestamps sort first.
 
@@ -111,6 +113,11 @@ impl Key {
         stored.extend_from_slice(self.stored());
         stored.extend_from_slice(&(!ts.0).to_be_bytes());
         stored
+    }
+
+    /// The stored key after the past versions of this key, and before its value records.
+    pub(crate) fn end_of_past(&self) -> Vec<u8> {
+        [&self.at_inline(Timestamp::ZERO)[..], &[0]].concat()
     }
 
     /// The stored key after all records of this key.

@@ -296,7 +296,11 @@ impl LatchGuard {
                 continue;
             }
             let version = predecessor.version(&self.claim.keys[*index]);
-            facts[*index].set_newest(version.expect("a predecessor writes the key"));
+            let version = version.expect("a predecessor writes the key");
+            match predecessor.has_value_records.get() {
+                true => facts[*index].set_newest_apart(version),
+                false => facts[*index].set_newest(version),
+            }
         }
     }
 
@@ -332,6 +336,12 @@ impl LatchGuard {
     /// Tells successors of the command's [computed values](Command::computed_values).
     pub fn set_computed(&self, values: Vec<(usize, Bytes)>) {
         self.claim.computed.get_or_init(|| values);
+    }
+
+    /// Tells successors whether the command's large values have records of their own.
+    #[doc(hidden)]
+    pub fn set_value_records(&self, has_value_records: bool) {
+        self.claim.has_value_records.set(has_value_records);
     }
 
     /// Like [`Self::set_in_flight`], with the result of [`Command::ended`].

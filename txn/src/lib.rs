@@ -8,6 +8,7 @@
 //! One-phase commits share latches, and also see each other's versions in flight.
 //!
 //! - [`record`]: versions, locks and outcome records as bytes, and [`key`], where they are stored;
+//! - `value`: large values, which have records of their own;
 //! - [`read`] and [`scan`]: what a reader at a timestamp sees;
 //! - [`clock`]: what a region's leader knows about timestamps; it alone chooses new ones;
 //! - [`lock_table`]: the locks of a region in memory;
@@ -45,6 +46,8 @@ pub mod read;
 pub mod reader;
 pub mod record;
 pub mod scan;
+#[doc(hidden)]
+pub mod value;
 
 #[doc(hidden)]
 pub mod testing;

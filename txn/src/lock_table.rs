@@ -2,9 +2,11 @@
 //! entries: so reads need no lookup for locks.
 //!
 //! A leader also keeps the values of the small locks of async commits, whose cleanups follow soon.
+//! Of the end records, which are in the same family, the table keeps only a summary.
 
 use crate::Key;
 use crate::record::{InlineRecord, Lock, LockSummary, RecordError};
+use crate::value::{ReplacedValues, Sweep, ValueRef};
 use pinion_types::{LockInfo, Timestamp};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::{Bound, Deref, Range};
@@ -27,6 +29,10 @@ pub struct LockTable {
     bytes: usize,
     /// The starts of the latest transactions that have or had an outcome record, oldest first.
     latest_outcomes: [Timestamp; OUTCOMES_KEPT],
+    /// Covers all end records. Those that were deleted count until this peer completes a sweep.
+    replaced: ReplacedValues,
+    /// The end records that were written since the last sweep began.
+    unswept: ReplacedValues,
 }
 
 /// What the table keeps of a lock.
@@ -34,19 +40,30 @@ pub struct LockTable {
 pub(crate) enum KeptLock {
     Summary(LockSummary),
     Whole(Arc<Lock<InlineRecord>>),
+    /// Its value has a record of its own.
+    Apart(Box<(LockSummary, ValueRef)>),
 }
 
 impl KeptLock {
     pub(crate) fn whole(&self) -> Option<&Lock<InlineRecord>> {
         match self {
-            Self::Summary(_) => None,
+            Self::Summary(_) | Self::Apart(_) => None,
             Self::Whole(lock) => Some(lock),
         }
     }
 
+    pub(crate) fn reference(&self) -> Option<ValueRef> {
+        if let Self::Apart(lock) = self { Some(lock.1) } else { None }
+    }
+
     /// What the lock takes in memory, in bytes, at most.
     fn byte_len(&self, key: &Key) -> usize {
-        bytes_of(key, self) + self.whole().map_or(0, |lock| size_of_val(lock) + lock.record().len())
+        let allocated = match self {
+            Self::Summary(_) => 0,
+            Self::Whole(lock) => size_of_val(&**lock) + lock.record().len(),
+            Self::Apart(lock) => size_of_val(&**lock),
+        };
+        bytes_of(key, self) + allocated
     }
 }
 
@@ -57,6 +74,7 @@ impl Deref for KeptLock {
         match self {
             Self::Summary(summary) => summary,
             Self::Whole(lock) => &lock.summary,
+            Self::Apart(lock) => &lock.0,
         }
     }
 }
@@ -164,6 +182,10 @@ impl LockTable {
         match Key::parse(stored) {
             Some((key, None)) => {
                 let lock = Lock::decode(value)?;
+                if let Some(reference) = lock.reference() {
+                    self.insert(key, KeptLock::Apart(Box::new((lock.summary, reference))));
+                    return Ok(());
+                }
                 match is_leader && lock.summary.is_async && value.len() <= WHOLE_BYTES_MAX {
                     true => self.insert(key, KeptLock::Whole(Arc::new(lock.into_owned()))),
                     false => self.insert(key, KeptLock::Summary(lock.summary)),
@@ -172,6 +194,10 @@ impl LockTable {
             Some((_, Some(start_ts))) if !self.may_have_outcome(start_ts) => {
                 self.latest_outcomes[0] = start_ts;
                 self.latest_outcomes.sort_unstable();
+            }
+            None if let Some(replaced) = ReplacedValues::of(stored, value) => {
+                self.replaced.add(replaced);
+                self.unswept.add(replaced);
             }
             _ => {}
         }
@@ -185,11 +211,34 @@ impl LockTable {
         }
     }
 
+    /// The large values that were replaced and may not be deleted yet.
+    #[doc(hidden)]
+    pub fn replaced_values(&self) -> ReplacedValues {
+        self.replaced
+    }
+
+    /// Begins a sweep. The driver takes its view of the records in the same step.
+    #[doc(hidden)]
+    pub fn begin_sweep(&mut self, gc_safe_point: Timestamp) -> Sweep {
+        self.unswept = ReplacedValues::default();
+        Sweep { gc_safe_point, kept: ReplacedValues::default() }
+    }
+
+    /// Ends the last sweep, which has visited all records, and whose deletes are applied.
+    #[doc(hidden)]
+    pub fn complete_sweep(&mut self, sweep: &Sweep) {
+        self.replaced = sweep.kept;
+        self.replaced.add(self.unswept);
+    }
+
     /// Removes the locks from a stored key on, which is where the region is split, and returns
     /// them.
     #[must_use]
     pub fn split_off(&mut self, at: &[u8]) -> Self {
-        let mut right = Self { latest_outcomes: self.latest_outcomes, ..Self::default() };
+        // Only a sweep can tell which end records each part has.
+        self.replaced.due_from = self.replaced.due_from.and(Some(Timestamp::ZERO));
+        let Self { latest_outcomes, replaced, .. } = *self;
+        let mut right = Self { latest_outcomes, replaced, ..Self::default() };
         let from = (Bound::Included(at), Bound::Unbounded);
         let first = self.by_key.range::<[u8], _>(from).next().map(|(key, _)| key.clone());
         for (key, lock) in first.map(|first| self.by_key.split_off(&first)).unwrap_or_default() {

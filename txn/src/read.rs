@@ -144,14 +144,51 @@ pub async fn get<R: Reader>(
         && let Some(lock) = lock(region, key).await?
         && lock.summary.min_commit_ts <= commit_ts
     {
-        return Ok(Ok(Some(Found::Committed(lock, commit_ts))));
+        return Ok(Ok(Some(committed(region, key, lock, commit_ts).await?)));
     }
     // If the lock has gone since, its change is a version now.
     Ok(Ok(version_at(region, key, at).await?.map(Found::Version)))
 }
 
+/// What a reader finds in the lock of a committed transaction.
+async fn committed<R: Reader>(
+    region: &R,
+    key: &Key,
+    lock: Lock<R::Value>,
+    commit_ts: Timestamp,
+) -> Result<Found<R::Value>, R::Error> {
+    let Some(reference) = lock.reference() else { return Ok(Found::Committed(lock, commit_ts)) };
+    let value = Box::pin(reference.read(region, key)).await?;
+    Ok(Found::Version(Version::loaded(lock.summary.start_ts, commit_ts, reference, value)))
+}
+
+/// Reads a version's value record, if it has one.
+async fn load<R: Reader>(
+    region: &R,
+    key: &Key,
+    version: Option<&mut Version<R::Value>>,
+) -> Result<(), R::Error> {
+    if let Some(version) = version
+        && let Some(reference) = version.unread()
+    {
+        version.load(Box::pin(reference.read(region, key)).await?);
+    }
+    Ok(())
+}
+
 /// The version of a key that is visible at `at`, whatever is locked.
 pub async fn version_at<R: Reader>(
+    region: &R,
+    key: &Key,
+    at: Timestamp,
+) -> Result<Option<Version<R::Value>>, R::Error> {
+    let mut version = stored_at(region, key, at).await?;
+    load(region, key, version.as_mut()).await?;
+    Ok(version)
+}
+
+/// The same without its value record.
+pub(crate) async fn stored_at<R: Reader>(
     region: &R,
     key: &Key,
     at: Timestamp,
@@ -185,11 +222,15 @@ pub async fn get_newest<R: Reader>(
             locks.get(key).filter(|lock| lock.is_change()).and_then(|lock| known.get(lock.start_ts))
         });
         let mut there = None;
-        if let Some(Fate::Committed(commit_ts)) = fate {
-            there = lock(region, key).await?.map(|lock| Found::Committed(lock, commit_ts));
+        if let Some(Fate::Committed(commit_ts)) = fate
+            && let Some(lock) = lock(region, key).await?
+        {
+            there = Some(committed(region, key, lock, commit_ts).await?);
         }
         if there.is_none() {
-            there = newest(region, key).await?.map(Found::Version);
+            let mut version = newest(region, key).await?;
+            load(region, key, version.as_mut()).await?;
+            there = version.map(Found::Version);
         }
         at = at.max(there.as_ref().map_or(Timestamp::ZERO, Found::commit_ts));
         found.push(there);
@@ -256,7 +297,7 @@ pub async fn refresh<R: Reader>(
     Ok(blocked.map_or(Ok(Refreshed::Unchanged), Err))
 }
 
-/// A key's newest version.
+/// A key's newest version, without its value record.
 #[doc(hidden)]
 pub async fn newest<R: Reader>(
     region: &R,
@@ -272,7 +313,7 @@ pub(crate) async fn past<R: Reader>(
     key: &Key,
     at: Timestamp,
 ) -> Result<Option<Version<R::Value>>, R::Error> {
-    let version = first_past(region, key.at(at)..key.end()).await?;
+    let version = first_past(region, key.at(at)..key.end_of_past()).await?;
     // Collection may have removed the version that was visible, and not yet an older one.
     Ok(version.filter(|version| version.end_ts > at))
 }

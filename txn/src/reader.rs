@@ -75,4 +75,11 @@ pub trait WriteSink {
 
     /// Removes a stored key.
     fn delete(&mut self, family: ColumnFamily, key: &[u8]);
+
+    /// Whether large values get records of their own. A command asks when it writes one, and must
+    /// get the same answer each time.
+    #[doc(hidden)]
+    fn takes_value_records(&self) -> bool {
+        false
+    }
 }

@@ -14,6 +14,7 @@ pub use lock::{Lock, LockKind, LockSummary, NewLock};
 pub use outcome::OutcomeRecord;
 pub use version::{NewVersion, Version};
 
+use crate::value::ValueRef;
 use pinion_types::Timestamp;
 
 const PUT: u8 = 1;
@@ -21,8 +22,10 @@ const DELETE: u8 = 2;
 const ROLLED_BACK: u8 = 3;
 const CHECK: u8 = 4;
 
-/// The value follows. Form 1 is kept for values that are stored apart from their records.
+/// The value follows.
 const FORM_INLINE: u8 = 0;
+/// A reference to the value's own record follows.
+const FORM_APART: u8 = 1;
 
 /// Stored bytes that are no record of this version of the program.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -47,6 +50,9 @@ pub enum RecordError {
         /// The byte.
         byte: u8,
     },
+    /// A lock or a version refers to a value record that is not there.
+    #[error("its value is missing")]
+    ValueMissing,
 }
 
 /// Takes bytes from the front of a record.
@@ -84,10 +90,12 @@ impl<'a> Parts<'a> {
         Ok(taken)
     }
 
-    /// The form of a value that follows.
-    fn form(&mut self) -> Result<(), RecordError> {
+    /// The form of a value that follows, and the reference if it is one.
+    #[inline]
+    fn form(&mut self) -> Result<Option<ValueRef>, RecordError> {
         match self.byte()? {
-            FORM_INLINE => Ok(()),
+            FORM_INLINE => Ok(None),
+            FORM_APART if let Some(reference) = ValueRef::decode(self.rest) => Ok(Some(reference)),
             byte => Err(RecordError::Form { record: self.record, byte }),
         }
     }

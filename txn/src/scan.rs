@@ -5,6 +5,7 @@
 
 use crate::read::{self, KnownTransactions, Refreshed, Standing};
 use crate::record::Version;
+use crate::value::Stored;
 use crate::{Cursor, Key, Reader};
 use pinion_types::{ColumnFamily, LockInfo, Timestamp};
 use std::ops::{ControlFlow, Range};
@@ -85,6 +86,38 @@ pub async fn scan<R: Reader>(
     known: &KnownTransactions,
     mut take: impl FnMut(&Key, &[u8], Timestamp) -> ControlFlow<()>,
 ) -> Result<ScanEnd, R::Error> {
+    let (mut start, mut end) = (range.start.to_vec(), range.end.to_vec());
+    loop {
+        let mut unread = None;
+        let rest = ScanRange { start: &start, end: &end, ..range };
+        let ended = scan_stored(region, rest, at, known, |key, value, commit_ts| match value {
+            Stored::Inline(value) => take(key, value, commit_ts),
+            Stored::Apart(reference) => {
+                unread = Some((key.clone(), reference, commit_ts));
+                ControlFlow::Break(())
+            }
+        });
+        let ended = ended.await?;
+        let Some((key, reference, commit_ts)) = unread else { return Ok(ended) };
+        if take(&key, &reference.read(region, &key).await?, commit_ts).is_break() {
+            return Ok(ScanEnd::Full);
+        }
+        match range.is_reverse {
+            true => key.stored().clone_into(&mut end),
+            false => start = key.end(),
+        }
+    }
+}
+
+/// Like [`scan`], but it reads no value record. The caller reads those that it needs.
+#[doc(hidden)]
+pub async fn scan_stored<R: Reader>(
+    region: &R,
+    range: ScanRange<'_>,
+    at: Timestamp,
+    known: &KnownTransactions,
+    mut take: impl FnMut(&Key, Stored<'_>, Timestamp) -> ControlFlow<()>,
+) -> Result<ScanEnd, R::Error> {
     let locks = Locks::look(region, range, at, known);
     let (start, end) = match &locks.blocked {
         Some((key, _)) if range.is_reverse => (key.end(), range.end.to_vec()),
@@ -132,9 +165,9 @@ pub async fn scan<R: Reader>(
 fn take_version<V: std::ops::Deref<Target = [u8]>>(
     key: &Key,
     version: Option<&Version<V>>,
-    take: &mut impl FnMut(&Key, &[u8], Timestamp) -> ControlFlow<()>,
+    take: &mut impl FnMut(&Key, Stored<'_>, Timestamp) -> ControlFlow<()>,
 ) -> ControlFlow<()> {
-    match version.and_then(|version| Some((version.value()?, version.commit_ts))) {
+    match version.and_then(|version| Some((version.stored()?, version.commit_ts))) {
         Some((value, commit_ts)) => take(key, value, commit_ts),
         None => ControlFlow::Continue(()),
     }
@@ -145,14 +178,14 @@ async fn take_locked<R: Reader>(
     region: &R,
     key: &Key,
     (commit_ts, at): (Timestamp, Timestamp),
-    take: &mut impl FnMut(&Key, &[u8], Timestamp) -> ControlFlow<()>,
+    take: &mut impl FnMut(&Key, Stored<'_>, Timestamp) -> ControlFlow<()>,
 ) -> Result<ControlFlow<()>, R::Error> {
     match read::lock(region, key).await? {
         Some(lock) if lock.summary.min_commit_ts <= commit_ts => {
-            Ok(lock.value().map_or(ControlFlow::Continue(()), |value| take(key, value, commit_ts)))
+            Ok(lock.stored().map_or(ControlFlow::Continue(()), |value| take(key, value, commit_ts)))
         }
         // It is a version by now.
-        _ => Ok(take_version(key, read::version_at(region, key, at).await?.as_ref(), take)),
+        _ => Ok(take_version(key, read::stored_at(region, key, at).await?.as_ref(), take)),
     }
 }
 

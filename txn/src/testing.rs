@@ -34,6 +34,7 @@ pub fn try_now<F: Future>(future: F) -> Option<F::Output> {
 pub struct MapRegion {
     records: BTreeMap<(ColumnFamily, Bytes), Bytes>,
     locks: LockTable,
+    has_value_records: bool,
 }
 
 /// A write of a command.
@@ -62,7 +63,43 @@ impl WriteSink for Writes {
     }
 }
 
+/// Writes in which large values have records of their own.
+#[derive(Debug, Default)]
+pub struct WritesApart(pub Writes);
+
+impl WriteSink for WritesApart {
+    fn put(&mut self, family: ColumnFamily, key: &[u8], value: [&[u8]; 2]) {
+        self.0.put(family, key, value);
+    }
+
+    fn delete(&mut self, family: ColumnFamily, key: &[u8]) {
+        self.0.delete(family, key);
+    }
+
+    fn takes_value_records(&self) -> bool {
+        true
+    }
+}
+
 impl MapRegion {
+    /// Says whether large values get records of their own from now on.
+    pub fn set_value_records(&mut self, has_value_records: bool) {
+        self.has_value_records = has_value_records;
+    }
+
+    /// Deletes the values that were replaced up to a GC safe point, as a leader does.
+    pub fn sweep(&mut self, gc_safe_point: Timestamp) {
+        if !self.locks.replaced_values().is_due(gc_safe_point) {
+            return;
+        }
+        let (mut sweep, mut writes) = (self.locks.begin_sweep(gc_safe_point), Writes::default());
+        for (_, stored, record) in self.records().filter(|it| it.0 == ColumnFamily::Lock) {
+            sweep.visit(stored, record, &mut writes);
+        }
+        self.apply(&writes);
+        self.locks.complete_sweep(&sweep);
+    }
+
     /// Decides a command without applying its writes.
     ///
     /// # Errors
@@ -72,10 +109,13 @@ impl MapRegion {
         command: &C,
         clock: &mut Clock,
     ) -> Result<(Decided<C::Answer>, Writes), Undecided> {
-        let mut writes = Writes::default();
+        let mut writes = WritesApart::default();
         let facts = now(command.read(self)).expect("a map has no damaged records");
-        let decided = command.decide(&facts, clock, &mut writes)?;
-        Ok((decided, writes))
+        let decided = match self.has_value_records {
+            true => command.decide(&facts, clock, &mut writes)?,
+            false => command.decide(&facts, clock, &mut writes.0)?,
+        };
+        Ok((decided, writes.0))
     }
 
     /// Runs a command.
@@ -141,7 +181,7 @@ impl MapRegion {
         let (right, left) =
             std::mem::take(&mut self.records).into_iter().partition(|(key, _)| is_right(key));
         self.records = left;
-        Self { records: right, locks: self.locks.split_off(at) }
+        Self { records: right, locks: self.locks.split_off(at), ..*self }
     }
 
     /// The value of a caller's key at a timestamp.

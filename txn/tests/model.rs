@@ -8,10 +8,12 @@ use pinion_txn::command::{
     AtomicWrite, BatchRollback, Commit, CommitPath, Prewrite, Prewritten, Undecided,
 };
 use pinion_txn::garbage::{Verdict, judge};
+use pinion_txn::record::{Lock, Version};
 use pinion_txn::scan::ScanRange;
 use pinion_txn::testing::MapRegion;
+use pinion_txn::value::{LARGE_BYTES_MIN, ValueRef};
 use pinion_txn::{Change, Clock, Condition, Key, Mutation};
-use pinion_types::{Timestamp, TxnRefusal};
+use pinion_types::{ColumnFamily, Timestamp, TxnRefusal};
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
@@ -41,6 +43,8 @@ enum Step {
     Read {
         age: u64,
     },
+    /// Whether large values get records of their own from now on.
+    ValueRecords(bool),
     /// Versions that no read from now less `age` on needs are removed.
     Collect {
         age: u64,
@@ -61,6 +65,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => (key, proptest::option::of(any::<u8>()), any::<bool>())
             .prop_map(|(key, value, if_absent)| Step::Write { key, value, if_absent }),
         3 => (0..20u64).prop_map(|age| Step::Read { age }),
+        1 => proptest::bool::weighted(0.8).prop_map(Step::ValueRecords),
         1 => (0..20u64).prop_map(|age| Step::Collect { age }),
     ]
 }
@@ -84,7 +89,8 @@ struct World {
 }
 
 fn change(value: Option<u8>) -> Change {
-    value.map_or(Change::Delete, |value| Change::Put(Bytes::copy_from_slice(&[value])))
+    let len = |value: u8| [1, LARGE_BYTES_MIN - 1, LARGE_BYTES_MIN, 5000][usize::from(value % 4)];
+    value.map_or(Change::Delete, |value| Change::Put(vec![value; len(value)].into()))
 }
 
 impl World {
@@ -131,6 +137,7 @@ impl World {
                 }
             }
             Step::End { .. } => {}
+            Step::ValueRecords(are_written) => self.region.set_value_records(are_written),
             Step::Write { key, value, if_absent } => self.write(KEYS[key], value, if_absent),
             Step::Read { age } => self.read(age),
             Step::Collect { age } => self.collect(age),
@@ -181,7 +188,11 @@ impl World {
     }
 
     fn write(&mut self, key: &'static [u8], value: Option<u8>, if_absent: bool) {
-        let condition = if if_absent { Condition::Absent } else { Condition::Exists };
+        let condition = match self.model[key].last_key_value() {
+            _ if if_absent => Condition::Absent,
+            Some((_, Some(last))) if value > Some(127) => Condition::Equals(last.clone().into()),
+            _ => Condition::Exists,
+        };
         let mutation =
             Mutation { key: Key::new(key), change: change(value), condition: Some(condition) };
         let mutations = vec![mutation];
@@ -250,6 +261,29 @@ impl World {
         for (family, key) in dead {
             self.region.remove(family, &key);
         }
+        self.region.sweep(safe_point);
+        self.check_value_records();
+    }
+
+    /// After a collection, the value records are exactly those of the locks and versions.
+    fn check_value_records(&self) {
+        let (mut present, mut named) = (Vec::new(), Vec::new());
+        for (family, stored, record) in self.region.records() {
+            let Some((key, ts)) = Key::parse(stored) else {
+                assert!(ValueRef::split(stored).is_some(), "{stored:?}");
+                present.extend((family == ColumnFamily::Default).then(|| stored.to_vec()));
+                continue;
+            };
+            let reference = match (family, ts) {
+                (ColumnFamily::Lock, Some(_)) => None,
+                (ColumnFamily::Lock, None) => Lock::decode(&record[..]).unwrap().reference(),
+                (_, Some(ts)) => Version::past(ts, &record[..]).unwrap().unread(),
+                (_, None) => Version::newest(&record[..]).unwrap().unread(),
+            };
+            named.extend(reference.map(|reference| reference.stored_key(&key).to_vec()));
+        }
+        named.sort();
+        assert_eq!(present, named);
     }
 }
 
@@ -266,6 +300,7 @@ proptest! {
         for step in steps {
             world.play(step);
         }
+        world.collect(0);
         world.read(0);
     }
 }

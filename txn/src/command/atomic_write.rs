@@ -49,8 +49,12 @@ impl Command for AtomicWrite {
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = Vec::with_capacity(self.mutations.len());
-        for key in self.keys() {
-            facts.push(Facts::read_newest(region, key).await?);
+        for Mutation { key, condition, .. } in &self.mutations {
+            let mut found = Facts::read_newest(region, key).await?;
+            if found.lacks_value_for(condition.as_ref()) {
+                Box::pin(found.read_value(region, key)).await?;
+            }
+            facts.push(found);
         }
         Ok(facts)
     }

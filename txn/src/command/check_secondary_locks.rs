@@ -77,7 +77,7 @@ impl CheckSecondaryLocks {
         to: &mut impl WriteSink,
     ) -> Result<SecondaryLocks, Undecided> {
         let mut pairs = self.keys.iter().zip(facts);
-        let Some((missing, _)) = pairs.find(|(_, facts)| !facts.is_own(self.start_ts)) else {
+        let Some((missing, there)) = pairs.find(|(_, facts)| !facts.is_own(self.start_ts)) else {
             let locks = facts.iter().filter_map(|there| there.lock.as_ref());
             let min_commit_ts = locks.map(|lock| lock.min_commit_ts).max().unwrap_or_default();
             return Ok(SecondaryLocks::AllLocked(min_commit_ts));
@@ -88,7 +88,7 @@ impl CheckSecondaryLocks {
         match self.reader {
             // One key that can never be locked is enough: the transaction cannot complete.
             Some(reader) if is_over(self.start_ts, reader.ttl_ms, clock) => {
-                roll_back_lock(missing, self.start_ts, false, to);
+                roll_back_lock(missing, self.start_ts, there, to);
                 Ok(SecondaryLocks::RolledBack)
             }
             Some(reader) => {

@@ -80,7 +80,7 @@ impl Command for CheckTxnStatus {
         }
         if let Some(lock) = &facts.own_lock {
             self.check_primary(&lock.summary)?;
-            return self.decide_locked(lock, clock, to);
+            return self.decide_locked(facts, lock, clock, to);
         }
         let status = match facts.outcome {
             Some(OutcomeRecord::Committed(commit_ts)) => TxnStatus::Committed(commit_ts),
@@ -92,7 +92,7 @@ impl Command for CheckTxnStatus {
             None => match self.reader {
                 None => TxnStatus::NotLocked,
                 Some(reader) if is_over(self.start_ts, reader.ttl_ms, clock) => {
-                    roll_back_lock(&self.primary, self.start_ts, false, to);
+                    roll_back_lock(&self.primary, self.start_ts, facts, to);
                     TxnStatus::RolledBack
                 }
                 Some(reader) => {
@@ -124,6 +124,7 @@ impl CheckTxnStatus {
 
     fn decide_locked<V: Deref<Target = [u8]>>(
         &self,
+        facts: &Facts<V>,
         lock: &Lock<V>,
         clock: &Clock,
         to: &mut impl WriteSink,
@@ -137,7 +138,7 @@ impl CheckTxnStatus {
             return Ok(Decided::invisible(TxnStatus::Locked(info)));
         };
         if is_over(self.start_ts, lock.summary.ttl_ms, clock) {
-            roll_back_lock(&self.primary, self.start_ts, true, to);
+            roll_back_lock(&self.primary, self.start_ts, facts, to);
             return Ok(Decided::invisible(TxnStatus::RolledBack));
         }
         if lock.summary.min_commit_ts > reader.read_ts {
@@ -149,7 +150,7 @@ impl CheckTxnStatus {
         let min_commit_ts = reader.read_ts.next();
         let summary = LockSummary { min_commit_ts, ..lock.summary.clone() };
         let pushed = NewLock { summary: &summary, secondaries: &[] };
-        put_lock(&self.primary, pushed, lock.value(), to);
+        put_lock(&self.primary, pushed, lock.stored(), to);
         Ok(Decided::invisible(TxnStatus::Locked(summary.info(&self.primary))))
     }
 }

@@ -163,7 +163,10 @@ impl Command for ComputedPrewrite {
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
         let mut facts = self.prewrite.read(region).await?;
-        for (key, facts) in self.keys().zip(&mut facts) {
+        for ((key, operations), facts) in self.keys().zip(&self.operations).zip(&mut facts) {
+            if !operations.is_empty() && facts.unread().is_some() {
+                Box::pin(facts.read_value(region, key)).await?;
+            }
             if self.owned.contains_key(key) {
                 facts.read_last_check(region, key).await?;
             }

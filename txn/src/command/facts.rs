@@ -2,8 +2,11 @@
 
 use super::Ended;
 use crate::lock_table::KeptLock;
-use crate::record::{InlineRecord, Lock, LockSummary, NewVersion, OutcomeRecord, Version};
-use crate::{Key, Reader, read};
+use crate::record::{
+    InlineRecord, Lock, LockSummary, NewVersion, OutcomeRecord, RecordError, Version,
+};
+use crate::value::ValueRef;
+use crate::{Condition, Key, Reader, read};
 use pinion_types::{ColumnFamily, Timestamp};
 use std::ops::Deref;
 
@@ -79,6 +82,39 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         Ok(Self { newest, lock, own_lock: None, outcome: None, checked_ts: Timestamp::ZERO })
     }
 
+    /// The value record of the newest version, unless it was read.
+    pub(super) fn unread(&self) -> Option<ValueRef> {
+        self.newest.as_ref()?.unread()
+    }
+
+    /// Whether a condition needs that record.
+    pub(super) fn lacks_value_for(&self, condition: Option<&Condition>) -> bool {
+        let Some(Condition::Equals(expected)) = condition else { return false };
+        self.unread().is_some_and(|reference| reference.byte_len() == expected.len())
+    }
+
+    /// Reads that record.
+    pub(super) async fn read_value<R: Reader<Value = V>>(
+        &mut self,
+        region: &R,
+        key: &Key,
+    ) -> Result<(), R::Error> {
+        while let Some(newest) = &mut self.newest
+            && let Some(reference) = newest.unread()
+        {
+            if let Some(value) = reference.find(region, key).await? {
+                newest.load(value);
+                break;
+            }
+            // A predecessor may have replaced the version, or a split may have taken the key.
+            self.newest = read::newest(region, key).await?;
+            if self.unread() == Some(reference) {
+                return Err(read::damaged(key.stored(), RecordError::ValueMissing));
+            }
+        }
+        Ok(())
+    }
+
     /// Adds what [`Self::last_commit_ts`] needs.
     pub(super) async fn read_last_check<R: Reader<Value = V>>(
         &mut self,
@@ -110,6 +146,20 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         self.lock = None;
     }
 
+    /// The same for a commit without a lock that gives large values records of their own.
+    pub(crate) fn set_newest_apart(&mut self, version: NewVersion<'_>)
+    where
+        V: From<Vec<u8>>,
+    {
+        let (commit_ts, value) = (version.other_ts, version.value.unwrap_or_default());
+        let Some(reference) = ValueRef::of_commit(commit_ts, value) else {
+            return self.set_newest(version);
+        };
+        let value = value.to_vec().into();
+        self.newest = Some(Version::loaded(version.start_ts, commit_ts, reference, value));
+        self.lock = None;
+    }
+
     /// Treats a cleanup as applied. If it is, the lock is gone and nothing changes.
     pub(crate) fn clean_up(&mut self, Ended { start_ts, commit_ts }: Ended)
     where
@@ -130,7 +180,8 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
 
     /// Bytes of the key's newest value, if it was read.
     pub fn value_bytes(&self) -> usize {
-        self.newest.as_ref().and_then(Version::value).map_or(0, <[u8]>::len)
+        let read = self.newest.as_ref().filter(|newest| newest.unread().is_none());
+        read.and_then(Version::value_len).unwrap_or(0)
     }
 
     /// Whether the transaction that began at `start_ts` has locked the key.

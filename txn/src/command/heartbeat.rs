@@ -52,7 +52,7 @@ impl Command for Heartbeat {
             let summary = LockSummary { ttl_ms, ..lock.summary.clone() };
             let secondaries: Vec<_> = lock.secondaries().map(Bytes::copy_from_slice).collect();
             let lock_now = NewLock { summary: &summary, secondaries: &secondaries };
-            put_lock(&self.primary, lock_now, lock.value(), to);
+            put_lock(&self.primary, lock_now, lock.stored(), to);
         }
         Ok(Decided::invisible(ttl_ms))
     }

@@ -62,10 +62,14 @@ impl Command for LockKeys {
     }
 
     async fn read<R: Reader>(&self, region: &R) -> Result<Vec<Facts<R::Value>>, R::Error> {
-        let mut facts = Vec::with_capacity(self.keys.len());
+        let (mut facts, mut bytes) = (Vec::with_capacity(self.keys.len()), 0);
         for key in &self.keys {
             let mut found = Facts::read(region, key, self.start_ts, Needs::Lock).await?;
             found.read_last_check(region, key).await?;
+            bytes += found.newest.as_ref().and_then(Version::value_len).unwrap_or(0);
+            if found.unread().is_some() && !self.keys_only && bytes <= VALUES_BYTES_MAX {
+                Box::pin(found.read_value(region, key)).await?;
+            }
             facts.push(found);
         }
         Ok(facts)
@@ -104,8 +108,11 @@ impl Command for LockKeys {
         clock.admit_blocked(read_ts)?;
         let mut bytes = 0;
         let fitting = newest().take_while(|version| {
-            bytes += version.and_then(Version::value).map_or(0, <[u8]>::len);
-            !self.keys_only && bytes <= VALUES_BYTES_MAX
+            bytes += version.and_then(Version::value_len).unwrap_or(0);
+            // A cleanup in flight may have made room for a value that was not read.
+            version.and_then(Version::unread).is_none()
+                && !self.keys_only
+                && bytes <= VALUES_BYTES_MAX
         });
         let copy = |version: Option<&Version<V>>| {
             (version.and_then(Version::value).map(Bytes::copy_from_slice), commit_ts(version))

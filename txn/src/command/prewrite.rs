@@ -2,9 +2,11 @@
 
 use super::facts::Needs;
 use super::{
-    Command, Decided, Facts, OnePhase, Undecided, Writer, commit_check, ended, replace_version,
+    Command, Decided, Facts, OnePhase, Undecided, Writer, commit_check, ended, inline,
+    replace_version,
 };
 use crate::record::{LockSummary, NewLock, NewVersion, OutcomeRecord};
+use crate::value::{Stored, ValueRef};
 use crate::{Change, Clock, Key, Mutation, Reader, WriteSink};
 use bytes::Bytes;
 use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
@@ -95,8 +97,11 @@ impl Command for Prewrite {
         // A transaction commits all its keys or none. One key without a trace of it saves the
         // search among the past versions of the others, which are mostly on disk.
         let mut needs = Needs::Lock;
-        for Mutation { key, change, .. } in &self.mutations {
-            let found = Facts::read(region, key, self.start_ts, needs).await?;
+        for Mutation { key, change, condition } in &self.mutations {
+            let mut found = Facts::read(region, key, self.start_ts, needs).await?;
+            if found.lacks_value_for(condition.as_ref()) {
+                Box::pin(found.read_value(region, key)).await?;
+            }
             // A check leaves only an outcome record, which may be removed before the versions.
             let leaves_version = self.path == CommitPath::OnePhase && *change != Change::Check;
             if leaves_version && found.has_no_trace_of(self.start_ts) {
@@ -232,9 +237,15 @@ impl Prewrite {
             primary: Bytes::new(),
         };
         let lock = NewLock { summary: &summary, secondaries };
-        let head = lock.head_with(&self.primary.caller_key_inline());
         let value = mutation.change.value().unwrap_or_default();
-        to.put(ColumnFamily::Lock, mutation.key.stored(), [&head, value]);
+        let apart = ValueRef::of_lock(self.start_ts, value).filter(|_| to.takes_value_records());
+        let stored = Some(apart.map_or(Stored::Inline(value), Stored::Apart));
+        let head = lock.head_with(&self.primary.caller_key_inline(), stored);
+        // The lock comes first: the driver knows a prewrite by that.
+        to.put(ColumnFamily::Lock, mutation.key.stored(), [&head, inline(stored)]);
+        if let Some(reference) = apart {
+            reference.put(&mutation.key, value, to);
+        }
     }
 
     /// Changes the keys at once.

@@ -78,7 +78,7 @@ impl Command for ResolveLock {
             let newest = facts.newest.as_ref();
             match (self.commit_ts, facts.whole_lock(self.start_ts), facts.own_lock.as_deref()) {
                 (None, ..) if facts.is_own(self.start_ts) => {
-                    roll_back_lock(key, self.start_ts, true, to);
+                    roll_back_lock(key, self.start_ts, facts, to);
                 }
                 (Some(ts), Some(lock), _) => commit_lock(key, (lock, newest), ts, clock, to),
                 (Some(ts), _, Some(lock)) => commit_lock(key, (lock, newest), ts, clock, to),

@@ -62,7 +62,7 @@ impl Command for BatchRollback {
         }
         for (key, facts) in self.keys.iter().zip(facts) {
             if facts.outcome.is_none() {
-                roll_back_lock(key, self.start_ts, facts.is_own(self.start_ts), to);
+                roll_back_lock(key, self.start_ts, facts, to);
             }
         }
         Ok(Decided::invisible(()))

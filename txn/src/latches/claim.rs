@@ -21,6 +21,8 @@ pub(super) struct Claim {
     one_phase: Option<(Timestamp, SmallVec<[Option<Bytes>; 1]>)>,
     /// The values that replace some of those, by their index, once the command is decided.
     pub(super) computed: OnceCell<Vec<(usize, Bytes)>>,
+    /// Whether its large values have records of their own, once the command is decided.
+    pub(super) has_value_records: Cell<bool>,
     /// Its transaction, if it may follow the cleanups of others.
     pub(super) follows_cleanups_as: Cell<Option<Timestamp>>,
     /// Of a cleanup in flight that others may follow: the outcome that it writes.

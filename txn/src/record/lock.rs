@@ -9,13 +9,14 @@
 //! | 25 | 1 | flags: bit 0, the transaction commits by async commit |
 //! | 26 | 2 + n | the primary key: length u16, bytes. Here and below: callers' keys |
 //! | … | 4 + … | with bit 0: the number u32 of secondary keys, and each like the primary key |
-//! | … | 1 | of a put: the form, 0 |
-//! | … | rest | of a put: the value |
+//! | … | 1 | of a put: the form, 0 or 1 |
+//! | … | rest | of a put: the value; in form 1 a reference to its record |
 //!
 //! The lock of the primary key lists all secondary keys; the others list none.
 
-use super::{CHECK, DELETE, FORM_INLINE, PUT, Parts, RecordError};
+use super::{CHECK, DELETE, FORM_APART, FORM_INLINE, PUT, Parts, RecordError};
 use crate::Key;
+use crate::value::{Stored, ValueRef};
 use bytes::Bytes;
 use pinion_types::{LockInfo, Timestamp};
 use smallvec::SmallVec;
@@ -82,6 +83,7 @@ pub struct Lock<V> {
     pub summary: LockSummary,
     secondaries: Range<usize>,
     value: Range<usize>,
+    reference: Option<ValueRef>,
     record: V,
 }
 
@@ -99,8 +101,8 @@ impl<V: Deref<Target = [u8]>> Lock<V> {
 
     /// The lock with its own copy of the record.
     pub(crate) fn into_owned(self) -> Lock<InlineRecord> {
-        let Self { summary, secondaries, value, record } = self;
-        Lock { summary, secondaries, value, record: InlineRecord::from_slice(&record) }
+        let Self { summary, secondaries, value, reference, record } = self;
+        Lock { summary, secondaries, value, reference, record: InlineRecord::from_slice(&record) }
     }
 
     pub(crate) fn record(&self) -> &[u8] {
@@ -131,22 +133,36 @@ impl<V: Deref<Target = [u8]>> Lock<V> {
             parts.key()?;
         }
         let secondaries = secondaries_from..len - parts.rest.len();
-        if kind == LockKind::Put {
-            parts.form()?;
-        } else if !parts.rest.is_empty() {
+        let reference = if kind == LockKind::Put { parts.form()? } else { None };
+        if kind != LockKind::Put && !parts.rest.is_empty() {
             return Err(RecordError::Length(RECORD));
         }
         let value = len - parts.rest.len()..len;
         let summary = LockSummary { kind, start_ts, ttl_ms, min_commit_ts, is_async, primary };
-        Ok(Self { summary, secondaries, value, record })
+        Ok(Self { summary, secondaries, value, reference, record })
     }
 
     /// The value that the transaction gives the key; `None` if it gives none.
+    ///
+    /// # Panics
+    /// If the value has a record of its own. Reads return such a value as a version.
     pub fn value(&self) -> Option<&[u8]> {
+        assert!(self.reference.is_none(), "the lock's value has a record of its own");
         match self.summary.kind {
             LockKind::Put => self.record.get(self.value.clone()),
             LockKind::Delete | LockKind::Check => None,
         }
+    }
+
+    /// The value as the lock's record has it.
+    pub(crate) fn stored(&self) -> Option<Stored<'_>> {
+        self.reference.map(Stored::Apart).or_else(|| self.value().map(Stored::Inline))
+    }
+
+    /// The value's own record, if it has one.
+    #[doc(hidden)]
+    pub fn reference(&self) -> Option<ValueRef> {
+        self.reference
     }
 
     /// The transaction's other keys, in the lock of the primary key of an async commit.
@@ -173,11 +189,12 @@ impl NewLock<'_> {
     /// # Panics
     /// If a key is longer than 65,535 bytes. Callers' keys are shorter.
     pub fn head(&self) -> Vec<u8> {
-        self.head_with(&self.summary.primary).into_vec()
+        self.head_with(&self.summary.primary, None).into_vec()
     }
 
-    /// The same with `primary` in the place of the summary's primary key.
-    pub(crate) fn head_with(&self, primary: &[u8]) -> InlineRecord {
+    /// The same with `primary` in the place of the summary's primary key. If `value` is a
+    /// reference, it is the whole record.
+    pub(crate) fn head_with(&self, primary: &[u8], value: Option<Stored<'_>>) -> InlineRecord {
         let (summary, mut head) = (self.summary, InlineRecord::new());
         head.push(match summary.kind {
             LockKind::Put => PUT,
@@ -194,7 +211,10 @@ impl NewLock<'_> {
             head.extend_from_slice(&count.to_le_bytes());
             self.secondaries.iter().for_each(|key| push_key(&mut head, key));
         }
-        if summary.kind == LockKind::Put {
+        if let Some(Stored::Apart(reference)) = value {
+            head.push(FORM_APART);
+            head.extend_from_slice(reference.as_bytes());
+        } else if summary.kind == LockKind::Put {
             head.push(FORM_INLINE);
         }
         head
