@@ -29,7 +29,7 @@ pub(crate) struct Reclaim {
     pub(crate) output_bytes: u64,
     /// Deleted keys are dropped. A trim alone frees nothing while another tree has the file.
     pub(crate) drops_keys: bool,
-    /// A shared table was left for a time without writes, because the tree uses much of it.
+    /// A table was left for a time without writes, because the tree uses much of it.
     pub(crate) has_postponed: bool,
 }
 
@@ -57,7 +57,11 @@ impl Reclaim {
             let trimmed: u64 = levels.tables().map(|table| reclaim.trim(table, is_calm)).sum();
             let surplus = (levels.tables().count() as u64).saturating_sub(FEW_TABLES);
             let surplus = surplus * (options.table_bytes / FILE_COST_SHARE);
-            if pays(gone, sample.bytes + flushed) {
+            // On a calm core, deleted value records count twice.
+            let pays_if_calm = pays(gone + sample.deleted_value_bytes(), sample.bytes + flushed);
+            let pays_now = pays(gone, sample.bytes + flushed) || (pays_if_calm && is_calm);
+            reclaim.has_postponed |= pays_if_calm && !pays_now;
+            if pays_now {
                 (reclaim.needs_flush, reclaim.drops_keys) = (true, true);
                 reclaim.files.extend(sample.gone(mark).flatten());
             } else if is_small(levels, options) && pays(trimmed + surplus, sample.bytes) {

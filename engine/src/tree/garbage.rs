@@ -53,6 +53,14 @@ pub trait CompactionFilter {
         false
     }
 
+    /// Whether this stored key has a large value that the owner deletes when it is garbage. A calm
+    /// core spends more on freeing its room.
+    #[doc(hidden)]
+    fn is_value_record(&self, family: ColumnFamily, key: &[u8]) -> bool {
+        let _ = (family, key);
+        false
+    }
+
     /// The mark that a value of [`garbage_from`](Self::garbage_from) is compared with. `key` is a
     /// stored key of the table in question.
     fn mark(&self, key: &[u8], marks: Marks) -> u64 {

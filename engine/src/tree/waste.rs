@@ -17,6 +17,8 @@ use std::cell::Cell;
 const STRATA: u64 = 64;
 /// A sample ends after so many keys, which are evenly spread, if all of them are gone or none is.
 const UNANIMOUS: usize = 16;
+/// A tree is examined soon when its owner has deleted one part in so many of its bytes.
+const DELETED_SHARE: u64 = 16;
 /// The mark of a key that stays.
 const NEVER: u64 = u64::MAX;
 
@@ -28,6 +30,10 @@ pub(crate) struct Estimated {
     pub(crate) until_mark: Cell<Option<u64>>,
     /// The waste may have grown much, whatever was written.
     pub(crate) is_far_off: Cell<bool>,
+    /// Bytes of the values that the owner has deleted since that was last set for them.
+    deleted_bytes: Cell<u64>,
+    /// Whether it has deleted any since the tree was opened.
+    has_deleted: Cell<bool>,
 }
 
 /// Keys that stand for equal shares of some bytes.
@@ -36,12 +42,21 @@ pub(crate) struct Sample {
     pub(crate) bytes: u64,
     /// For each key the mark from which on it is gone, and its file if it has one.
     keys: Vec<(u64, Option<u64>)>,
+    /// Whether a key is a value record, in a tree that may have tombstones over such records.
+    is_thorough: bool,
+    /// How many of the keys are deleted value records.
+    deleted_values: u64,
 }
 
 impl Sample {
     /// The bytes of the keys that are gone at a mark.
     pub(crate) fn gone_bytes(&self, mark: u64) -> u64 {
         self.bytes * self.gone(mark).count() as u64 / self.keys.len().max(1) as u64
+    }
+
+    /// The bytes of the value records that are deleted.
+    pub(crate) fn deleted_value_bytes(&self) -> u64 {
+        self.bytes * self.deleted_values / self.keys.len().max(1) as u64
     }
 
     /// The files of the keys that are gone at a mark.
@@ -53,7 +68,9 @@ impl Sample {
     fn next_place(&self) -> Option<u64> {
         let count = self.keys.len() as u64;
         let are_all = |mark| self.keys.iter().all(|(from, _)| *from == mark);
-        let is_plain = self.keys.len() == UNANIMOUS && (are_all(0) || are_all(NEVER));
+        // So few keys would often miss the share of value records that is worth freeing.
+        let is_plain =
+            self.keys.len() == UNANIMOUS && (are_all(0) || (are_all(NEVER) && !self.is_thorough));
         (self.bytes > 0 && count < STRATA && !is_plain).then(|| {
             let stratum = count.reverse_bits() >> (u64::BITS - STRATA.ilog2());
             (stratum * self.bytes + pinion_runtime::random_u64() % self.bytes) / STRATA
@@ -87,7 +104,9 @@ impl Waste {
         for family in ColumnFamily::ALL {
             let tables = || view.version.family(family).tables().map(|it| (it, room_of(it)));
             let bytes = tables().map(|(_, bytes)| bytes).sum();
-            let mut sample = Sample { bytes, keys: Vec::new() };
+            let has_tombstones = tree.0.estimated.has_deleted.get()
+                || tables().any(|(table, _)| table.reference.meta.tombstones > 0);
+            let mut sample = Sample { bytes, ..Sample::default() };
             while has_deletions && let Some(place) = sample.next_place() {
                 if should_stop() {
                     return Ok(None);
@@ -98,7 +117,11 @@ impl Waste {
                 let data_bytes = u128::from(table.approximate_size(first, Some(end)));
                 let offset = u128::from(offset) * data_bytes / u128::from(room_of(handle));
                 let key = table.sample_key(first, end, u64::try_from(offset).unwrap_or(0)).await?;
-                sample.keys.push((tree.gone_from(key).await?, Some(handle.file())));
+                let is_value = key.as_ref().is_some_and(|key| tree.is_value_record(family, key));
+                let from = tree.gone_from(key).await?;
+                sample.is_thorough |= is_value && has_tombstones;
+                sample.deleted_values += u64::from(is_value && from == 0);
+                sample.keys.push((from, Some(handle.file())));
             }
             waste.families.push((family, sample));
         }
@@ -138,6 +161,23 @@ impl Tree {
         if self.0.estimated.is_current.replace(false) {
             self.0.files.watch.notify();
         }
+    }
+
+    /// Notes that a tombstone was written over a value of so many bytes.
+    #[doc(hidden)]
+    pub fn note_deleted(&self, bytes: u64) {
+        let estimated = &self.0.estimated;
+        estimated.has_deleted.set(true);
+        estimated.deleted_bytes.update(|sum| sum + bytes);
+        if estimated.deleted_bytes.get() >= self.version().bytes / DELETED_SHARE {
+            estimated.deleted_bytes.set(0);
+            estimated.is_far_off.set(true);
+        }
+    }
+
+    fn is_value_record(&self, family: ColumnFamily, tree_key: &[u8]) -> bool {
+        let stored = tree_key.get(1..).unwrap_or_default();
+        self.0.env.filter.as_ref().is_some_and(|filter| filter.is_value_record(family, stored))
     }
 
     /// The sequence of the last range deletion that is not flushed; 0 for none.
