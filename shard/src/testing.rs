@@ -12,7 +12,7 @@ use crate::replica::Proposal;
 use futures_util::future::LocalBoxFuture;
 use pinion_engine::EngineOptions;
 use pinion_engine::batch::WriteBatch;
-use pinion_engine::tree::{CompactionFilter as _, IterOptions};
+use pinion_engine::tree::{CompactionFilter as _, IterOptions, Marks, Verdict};
 use pinion_runtime::fs;
 use pinion_types::{
     ColumnFamily, CoreId, Epoch, LogIndex, PeerId, Refusal, Region, RegionId, Term,
@@ -242,6 +242,13 @@ pub fn merges(shard: &Shard) -> [u64; 2] {
     [shard.0.regions.merges.merged.get(), shard.0.regions.merges.rolled_back.get()]
 }
 
+/// The value records that a core's peers have written, and those that sweeps have deleted.
+#[doc(hidden)]
+pub fn value_records(shard: &Shard) -> [u64; 2] {
+    let roster = shard.0.regions.roster();
+    [roster.values_written.get(), roster.values_swept.get()]
+}
+
 /// The leaders that have left a core for another one.
 pub fn leaders_moved(shard: &Shard) -> u64 {
     shard.0.regions.departures.leaders.get()
@@ -315,7 +322,8 @@ async fn read_content(shard: &Shard, region: RegionId) -> Result<Content, ShardE
         iterator.seek_to_first().await?;
         while iterator.is_valid() {
             let (key, value) = (iterator.key(), iterator.value());
-            if GarbageFilter.garbage_from(family, key, value).is_none() {
+            let some_day = Marks { applied: u64::MAX, flushed: u64::MAX };
+            if GarbageFilter.judge(family, key, value, some_day) == Verdict::Keep {
                 for part in [key, value] {
                     hasher.update(&(part.len() as u64).to_le_bytes());
                     hasher.update(part);

@@ -23,6 +23,9 @@ pub(crate) struct StoreLiveness {
 
 #[derive(Default)]
 pub(crate) struct Roster {
+    /// Value records that the peers have written, and those that sweeps have deleted.
+    pub(crate) values_written: Cell<u64>,
+    pub(crate) values_swept: Cell<u64>,
     awake: RefCell<BTreeSet<RegionId>>,
     /// The quiet regions, numbered from 1 in the order in which they went quiet.
     quiet: RefCell<BTreeMap<u64, RegionId>>,

@@ -5,7 +5,7 @@ use super::administrator::Done;
 use super::clients::Session;
 use super::observer::Seen;
 use super::reshaper::RESHAPINGS;
-use super::stores::{Cluster, RETAINED};
+use super::stores::{Cluster, RETAINED, VALUE_RECORDS};
 use super::trouble::{Counts, Fault};
 use pinion_engine::Statistics;
 use std::collections::BTreeMap;
@@ -19,6 +19,9 @@ pub(super) const SIMULATED: &str = "simulated seconds";
 /// The count of snapshots that peers went on from, those not counted that the cluster's first peers
 /// were made by.
 pub(super) const SNAPSHOTS: &str = "snapshots installed meanwhile";
+
+/// The count of values in records of their own that clients have read.
+pub(super) const VALUES_READ: &str = "value records read";
 
 /// Counts by what they are of, and what they cost, summed over seeds.
 #[derive(Clone, Debug, Default)]
@@ -70,6 +73,19 @@ impl Coverage {
     pub(super) fn add_retained(&mut self, cluster: &Cluster<'_>) {
         for ((what, _), count) in RETAINED.iter().zip(&cluster.retained) {
             self.add(*what, count.get());
+        }
+    }
+
+    pub(super) fn add_value_records(&mut self, cluster: &Cluster<'_>) {
+        for ((what, _), count) in VALUE_RECORDS.iter().zip(&cluster.value_records) {
+            self.add(*what, count.get());
+        }
+    }
+
+    /// Fails unless value records were written, read and collected.
+    pub(super) fn demand_value_records(&self) {
+        for what in VALUE_RECORDS.iter().map(|(what, _)| *what).chain([VALUES_READ]) {
+            assert!(self.get(what) > 0, "there were no {what}");
         }
     }
 

@@ -25,7 +25,7 @@ async fn write(client: &Client, key: &[u8], value: &[u8]) -> Timestamp {
 }
 
 /// The region of the key `a`, and the place of its leader.
-fn leader(cluster: &Cluster<'_>) -> (RegionId, usize) {
+pub(super) fn leader(cluster: &Cluster<'_>) -> (RegionId, usize) {
     let led = |(place, store): (usize, &Store)| {
         let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));
         let peer = peers.find(|peer| peer.serves && peer.region.contains(Key::new(b"a").stored()));
@@ -35,7 +35,10 @@ fn leader(cluster: &Cluster<'_>) -> (RegionId, usize) {
 }
 
 /// Reads the key `a` on a follower, without a second try at the leader.
-async fn on_follower(cluster: &Cluster<'_>, at: Timestamp) -> Result<Option<Bytes>, ClientError> {
+pub(super) async fn on_follower(
+    cluster: &Cluster<'_>,
+    at: Timestamp,
+) -> Result<Option<Bytes>, ClientError> {
     let (region, leader) = leader(cluster);
     let context = Context { region, read_from: ReadFrom::Replica, ..Context::default() };
     let header = Header { context: Some(Box::new(context)), ..Header::default() };
@@ -44,7 +47,7 @@ async fn on_follower(cluster: &Cluster<'_>, at: Timestamp) -> Result<Option<Byte
     Ok(follower.ask_txn(&InRegion { header, command }).await?.unwrap().remove(0).value)
 }
 
-fn is_sent_to_leader(read: &Result<Option<Bytes>, ClientError>) -> bool {
+pub(super) fn is_sent_to_leader(read: &Result<Option<Bytes>, ClientError>) -> bool {
     matches!(read, Err(ClientError::Refused(Refusal::NotLeader { .. })))
 }
 

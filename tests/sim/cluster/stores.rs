@@ -33,6 +33,12 @@ pub(super) const RETAINED: [(&str, Counter); 3] = [
     ("log: retained entries sent", testing::retained_entries_sent),
 ];
 
+/// What a core counts of large transactional values.
+pub(super) const VALUE_RECORDS: [(&str, Counter); 2] = [
+    ("value records written", |shard| testing::value_records(shard)[0]),
+    ("value records collected", |shard| testing::value_records(shard)[1]),
+];
+
 /// Stores of a cluster with what they run on.
 pub(super) struct Cluster<'a> {
     pub(super) simulation: &'a Simulation,
@@ -53,6 +59,8 @@ pub(super) struct Cluster<'a> {
     pub(super) reshaped: [Cell<u64>; RESHAPINGS.len()],
     /// The same of [`RETAINED`].
     pub(super) retained: [Cell<u64>; RETAINED.len()],
+    /// The same of [`VALUE_RECORDS`].
+    pub(super) value_records: [Cell<u64>; VALUE_RECORDS.len()],
 }
 
 pub(super) struct Store {
@@ -131,6 +139,7 @@ impl<'a> Cluster<'a> {
             forwarded: Cell::new(0),
             reshaped: Default::default(),
             retained: Default::default(),
+            value_records: Default::default(),
             gone_quiet: Cell::default(),
         };
         for cores in cores {
@@ -216,8 +225,12 @@ impl<'a> Cluster<'a> {
             self.gone_quiet.update(|before| before + quiet);
             let forwarded = life.shards().iter().map(testing::calls_forwarded).sum::<u64>();
             self.forwarded.update(|before| before + forwarded);
-            for (sum, (_, count)) in
-                self.reshaped.iter().zip(RESHAPINGS).chain(self.retained.iter().zip(RETAINED))
+            for (sum, (_, count)) in self
+                .reshaped
+                .iter()
+                .zip(RESHAPINGS)
+                .chain(self.retained.iter().zip(RETAINED))
+                .chain(self.value_records.iter().zip(VALUE_RECORDS))
             {
                 sum.update(|before| before + life.shards().iter().map(count).sum::<u64>());
             }
