@@ -96,7 +96,7 @@ impl Shard {
         let opening = opening.with_filter(Rc::new(GarbageFilter));
         let (engine, mut recovered) =
             opening.finish(|region| owners.get(&region) == Some(&core)).await?;
-                for format in pinion_engine::formats::Format::ALL {
+        for format in pinion_engine::formats::Format::ALL {
             engine.formats().allow(format);
         }
         let shard = Self::new(Parts {

@@ -10,6 +10,8 @@
 use super::value;
 use pinion_engine::tree::{CompactionFilter, Marks, Verdict};
 use pinion_txn::garbage;
+use pinion_txn::record::Version;
+use pinion_txn::value::ValueRef;
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, Timestamp};
 
@@ -33,7 +35,12 @@ impl CompactionFilter for GarbageFilter {
 
     fn garbage_from(&self, family: ColumnFamily, key: &[u8], value: &[u8]) -> Option<u64> {
         if is_of(Zone::Transactional, key) {
-            return garbage::end_of_life(family, key, value).map(|(from, _)| from.0);
+            let (from, _) = garbage::end_of_life(family, key, value)?;
+            // Such a version is tiny, and no reason to copy the large values around it. It goes in
+            // the compaction that the tombstone of its value causes.
+            let has_value_record = family == ColumnFamily::Default
+                && Version::past(from, value).is_ok_and(|past| past.unread().is_some());
+            return (!has_value_record).then_some(from.0);
         }
         let opened = is_of(Zone::Raw, key).then(|| value::open(value)).flatten();
         opened.and_then(|opened| opened.expiry_ms)
@@ -49,6 +56,10 @@ impl CompactionFilter for GarbageFilter {
 
     fn deletes_by_put(&self, key: &[u8]) -> bool {
         is_of(Zone::Transactional, key)
+    }
+
+    fn is_value_record(&self, family: ColumnFamily, key: &[u8]) -> bool {
+        family == ColumnFamily::Default && ValueRef::split(key).is_some()
     }
 
     fn mark(&self, key: &[u8], marks: Marks) -> u64 {

@@ -5,6 +5,7 @@
 //! show where half of the bytes are, and one seek finds the next key. Each core splits one region
 //! at a time, at most one every [`LOOK_EVERY`]. Superseded versions do not count. Otherwise a
 //! region whose keys are overwritten all the time would be split again and again.
+//! Nor do the value records of past versions, up to [`REPLACED_FACTOR_MAX`] times the limit.
 //!
 //! All versions of a transactional key stay in one region. The system region is never split.
 
@@ -15,9 +16,10 @@ use crate::replica::Peer;
 use pinion_engine::tree::{Tree, TreeSize};
 use pinion_runtime::Instant;
 use pinion_scheduler::merge::SplitCause;
+use pinion_txn::LockTable;
 use pinion_types::key::{Escaped, Zone, inseparable};
 use pinion_types::map::HashMap;
-use pinion_types::{Refusal, Region, RegionId};
+use pinion_types::{ColumnFamily, Refusal, Region, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -28,6 +30,9 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 const REST: Duration = Duration::from_mins(1);
 /// Each half must have at least this fraction of the bytes: one part in so many.
 const PARTS_MAX: u64 = 8;
+/// Replaced values count where they exceed so many times the size at which a region is split. Too
+/// small: overwrites split regions. Too large: snapshots and compactions take long.
+const REPLACED_FACTOR_MAX: u64 = 3;
 
 impl Shard {
     /// Splits the regions that this core leads and that are too large, the largest first. Runs
@@ -64,7 +69,7 @@ impl Shard {
         let is_ours = peer.serves() && !peer.is_joint() && !peer.is_gone() && !peer.is_installing();
         let is_over = |size: TreeSize| {
             let limits = &self.0.limits;
-            (limits.region_split_bytes > 0 && size.lasting_bytes >= limits.region_split_bytes)
+            (limits.region_split_bytes > 0 && has_bytes(peer, size, limits.region_split_bytes))
                 || (limits.region_split_keys > 0 && size.lasting_keys >= limits.region_split_keys)
         };
         is_ours && is_over(peer.tree().size()) && may_be_split(&peer.region())
@@ -89,6 +94,28 @@ impl Shard {
         self.spread(&made).await;
         Ok(true)
     }
+}
+
+/// Whether a region of this size has `limit` bytes that count.
+fn has_bytes(peer: &Peer, size: TreeSize, limit: u64) -> bool {
+    let exempt = || replaced_bytes(peer).min(limit.saturating_mul(REPLACED_FACTOR_MAX));
+    size.lasting_bytes >= limit && size.bytes().saturating_sub(exempt()) >= limit
+}
+
+/// The room of a region's replaced large values, if they compress like the rest of their family.
+fn replaced_bytes(peer: &Peer) -> u64 {
+    let replaced = peer.with_locks(LockTable::replaced_values).bytes;
+    if replaced == 0 {
+        return 0;
+    }
+    let (mut stored, mut raw) = (1, 1);
+    for table in &peer.tree().state().tables {
+        if table.family() == Some(ColumnFamily::Default) {
+            stored += u128::from(table.meta.file_len);
+            raw += u128::from(table.meta.raw_key_bytes + table.meta.raw_value_bytes);
+        }
+    }
+    u64::try_from(u128::from(replaced) * stored.min(raw) / raw).unwrap_or(replaced)
 }
 
 /// Whether regions of this zone may be split. The system's own data must stay in one region.

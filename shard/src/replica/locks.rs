@@ -10,9 +10,10 @@ use pinion_engine::batch::{BatchView, Operation};
 use pinion_engine::tree::{IterOptions, Tree};
 use pinion_runtime::mailbox::oneshot;
 use pinion_txn::record::RecordError;
+use pinion_txn::value::{LARGE_BYTES_MIN, Sweep, ValueRef};
 use pinion_txn::{DamagedRecord, Key, LockTable};
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, Region};
+use pinion_types::{ColumnFamily, Region, Timestamp};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -93,6 +94,16 @@ impl Peer {
         self.tell_all_waiting();
     }
 
+    /// See [`LockTable::begin_sweep`].
+    pub(crate) fn begin_sweep(&self, gc_safe_point: Timestamp) -> Sweep {
+        self.locks.change(|table| table.begin_sweep(gc_safe_point))
+    }
+
+    /// See [`LockTable::complete_sweep`].
+    pub(crate) fn complete_sweep(&self, sweep: &Sweep) {
+        self.locks.change(|table| table.complete_sweep(sweep));
+    }
+
     /// Lets everybody look again who waits for a lock.
     pub(super) fn tell_all_waiting(&self) {
         self.locks.waiters.set(0);
@@ -118,6 +129,16 @@ impl Peer {
                 Operation::Delete { family: ColumnFamily::Lock, key } => {
                     self.locks.change(|table| table.apply_delete(key));
                     self.tell_waiting(key);
+                }
+                Operation::Put { family: ColumnFamily::Default, key, value }
+                    if value.len() >= LARGE_BYTES_MIN && ValueRef::split(key).is_some() =>
+                {
+                    self.locks.roster.values_written.update(|count| count + 1);
+                }
+                Operation::Delete { family: ColumnFamily::Default, key } => {
+                    if let Some((_, reference)) = ValueRef::split(key) {
+                        self.tree().note_deleted(reference.byte_len() as u64);
+                    }
                 }
                 _ => {}
             }

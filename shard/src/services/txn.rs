@@ -31,6 +31,7 @@ mod run;
 
 pub(super) use self::read::changes::{Mark, read_versions};
 pub(super) use self::read::replica::read_index_at;
+pub(super) use self::read::values::read_value;
 
 use self::forward::anywhere;
 use self::run::Started;

@@ -8,6 +8,9 @@
 //!    before. Replicas do so at different times. This is safe because a leader refuses reads below
 //!    the GC safe point: one that leads already raises its clock before the mark, and a new one
 //!    hears the safe points from the oracle before it answers anything.
+//! 4. Leaders delete the value records of those versions.
+
+mod values;
 
 use crate::cluster::own_client;
 use crate::cluster::quiet_leaders::Confirmations;
@@ -43,12 +46,14 @@ impl Shard {
     /// Removes garbage again and again, until the core stops.
     pub(crate) async fn collect_garbage(self) {
         let mut points = SafePointsReport::default();
+        let mut sweeper = values::Sweeper::default();
         loop {
             self.collect_expired().await;
             match self.collect_once(&points).await {
                 Ok(new) => points = new,
                 Err(refusal) => log::debug!("garbage stays for now: {refusal}"),
             }
+            sweeper.run(&self).await;
             self.wait_for_next_round().await;
         }
     }

@@ -8,6 +8,7 @@ use pinion_client::{
 };
 use pinion_runtime::{now, sleep};
 use pinion_workload::Random;
+use std::cell::Cell;
 use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
@@ -21,6 +22,8 @@ const READS_WITHIN: Duration = Duration::from_mins(1);
 const READ_AGAIN_AFTER: Duration = Duration::from_millis(50);
 /// Of so many calls one is a change of a key without a transaction.
 const ATOMIC_EVERY: u64 = 8;
+/// Bytes by which a large value is longer than a small one.
+const PADDING_BYTES: usize = 4 << 10;
 
 /// What a transaction does next.
 #[derive(Clone, Copy, Debug)]
@@ -63,6 +66,8 @@ pub struct Caller {
     /// Stores that run its transactions; without any, the client does.
     hosts: Vec<SocketAddr>,
     hosted_commits: u64,
+    has_large_values: bool,
+    large_reads: Cell<u64>,
     /// What its last transaction has used, if the client ran that and the commit failed.
     footprint: Option<Footprint>,
 }
@@ -78,6 +83,8 @@ impl Caller {
             session,
             hosts: Vec::new(),
             hosted_commits: 0,
+            has_large_values: false,
+            large_reads: Cell::new(0),
             footprint: None,
         }
     }
@@ -86,6 +93,17 @@ impl Caller {
     #[must_use]
     pub fn through(self, hosts: Vec<SocketAddr>) -> Self {
         Self { hosts, ..self }
+    }
+
+    /// The same caller, half of whose writes are large.
+    #[must_use]
+    pub fn with_large_values(self) -> Self {
+        Self { has_large_values: true, ..self }
+    }
+
+    /// How many large values it has read.
+    pub fn large_reads(&self) -> u64 {
+        self.large_reads.get()
     }
 
     /// How many transactions stores have committed for it.
@@ -204,7 +222,7 @@ impl Caller {
         let mut done = Vec::new();
         let get = async |key| {
             let value = transaction.get(&self.history.key_name(key)).await?;
-            Ok::<_, Error>(Access::Read { key, found: Some(decode(value.as_deref())) })
+            Ok::<_, Error>(Access::Read { key, found: Some(self.decode(value.as_deref())) })
         };
         for steps in
             steps.chunk_by(|a, b| a.got_key().zip(b.got_key()).is_some_and(|(a, b)| a <= b))
@@ -225,7 +243,7 @@ impl Caller {
                     done.extend(keys.map(|key| {
                         let name = self.history.key_name(key);
                         let pair = pairs.iter().find(|(there, _)| *there == name);
-                        let found = decode(pair.map(|(_, value)| &**value));
+                        let found = self.decode(pair.map(|(_, value)| &**value));
                         Access::Read { key, found: Some(found) }
                     }));
                 }
@@ -233,14 +251,14 @@ impl Caller {
                     let name = self.history.key_name(key);
                     done.push(Access::Write { key, value });
                     if let (true, Runner::Client(own)) = (appends, &transaction) {
-                        own.compute(&name, Operation::append(&appended(None, value)))?;
+                        own.compute(&name, Operation::append(&self.appended(None, value)))?;
                         continue;
                     }
                     let before = match self.history.kind() {
                         Kind::Lists => transaction.get(&name).await?,
                         Kind::Registers => None,
                     };
-                    transaction.put(&name, &appended(before.as_deref(), value))?;
+                    transaction.put(&name, &self.appended(before.as_deref(), value))?;
                 }
             }
         }
@@ -252,10 +270,10 @@ impl Caller {
     async fn change(&self, host: Option<&ThinClient>, key: u64, value: u64) -> Result<(), Error> {
         let name = self.history.key_name(key);
         let changes = match self.history.kind() {
-            Kind::Registers => Changes::default().put(&name, &appended(None, value)),
+            Kind::Registers => Changes::default().put(&name, &self.appended(None, value)),
             Kind::Lists => {
                 let before = self.client.snapshot(At::Now).await?.get(&name).await?;
-                let list = appended(before.as_deref(), value);
+                let list = self.appended(before.as_deref(), value);
                 let condition = before.map_or(Condition::Absent, Condition::Equals);
                 Changes::default().put_if(condition, &name, &list)
             }
@@ -265,16 +283,30 @@ impl Caller {
             None => self.client.atomic_write(changes).await.map(drop),
         }
     }
+
+    /// A key's values, as text with a blank after each. A large one has its padding after a colon.
+    fn decode(&self, value: Option<&[u8]>) -> Vec<u64> {
+        let text = std::str::from_utf8(value.unwrap_or_default()).expect("all values are text");
+        assert!(value.is_none() || text.ends_with(' '), "a value is cut short");
+        self.large_reads.update(|count| count + u64::from(text.len() > PADDING_BYTES));
+        let number = |item: &str| {
+            let (number, rest) = item.split_at(item.find(':').unwrap_or(item.len()));
+            let number = number.parse().expect("they are numbers");
+            assert!(rest.is_empty() || rest == padding(number), "value {number} has other bytes");
+            number
+        };
+        text.split_terminator(' ').map(number).collect()
+    }
+
+    /// The list with one more value. The others lose their padding, so that it stays short.
+    fn appended(&self, before: Option<&[u8]>, value: u64) -> Vec<u8> {
+        let list: Vec<_> = self.decode(before).iter().chain([&value]).map(u64::to_string).collect();
+        let is_large = self.has_large_values && value.is_multiple_of(2);
+        let padding = if is_large { padding(value) } else { String::new() };
+        format!("{}{padding} ", list.join(" ")).into_bytes()
+    }
 }
 
-/// A key's values, as text with a blank after each.
-fn decode(value: Option<&[u8]>) -> Vec<u64> {
-    let text = std::str::from_utf8(value.unwrap_or_default()).expect("all values are text");
-    text.split_terminator(' ').map(|value| value.parse().expect("they are numbers")).collect()
-}
-
-fn appended(before: Option<&[u8]>, value: u64) -> Vec<u8> {
-    let mut list = before.unwrap_or_default().to_vec();
-    list.extend(format!("{value} ").into_bytes());
-    list
+fn padding(value: u64) -> String {
+    format!(":{value:015}").repeat(PADDING_BYTES / 16)
 }

@@ -3,6 +3,7 @@
 
 mod clocks;
 mod queues;
+mod values;
 
 use super::stores::{Cluster, Store};
 use super::transactions::{Client, begin, read, with_client_of};

@@ -1,7 +1,7 @@
 //! Whether transactions are isolated from each other while everything goes wrong. Code that is not
 //! ours judges that, from what clients saw; but for phantoms, of which there is a test of ours.
 
-use super::coverage::Coverage;
+use super::coverage::{Coverage, VALUES_READ};
 use super::reshaper::reshape;
 use super::stores::{Cluster, Store};
 use super::trouble::{CORES_MAX, Counts, Fault, RESTS_MAX_US, Trouble};
@@ -67,6 +67,8 @@ struct Signals {
     is_calm: Cell<bool>,
     /// Their transactions that stores committed during the trouble.
     hosted: Cell<u64>,
+    /// The large values that they read during the trouble.
+    large_reads: Cell<u64>,
 }
 
 pub(super) async fn connect(stores: &[SocketAddr]) -> pinion_client::Cluster {
@@ -86,7 +88,7 @@ async fn call(
     signals: Rc<Signals>,
 ) {
     let mut pauses = random.fork();
-    let mut caller = Caller::new(connect(&stores).await, history, random);
+    let mut caller = Caller::new(connect(&stores).await, history, random).with_large_values();
     if is_thin {
         caller = caller.through(stores);
     }
@@ -95,6 +97,7 @@ async fn call(
         caller.once().await;
     }
     signals.hosted.update(|count| count + caller.hosted_commits());
+    signals.large_reads.update(|count| count + caller.large_reads());
     while !signals.is_calm.get() {
         sleep(LOOK_EVERY).await;
     }
@@ -114,13 +117,13 @@ async fn split(stores: Vec<SocketAddr>, history: Rc<History>, signals: Rc<Signal
 }
 
 /// Runs callers on a host of their own, amid all kinds of trouble, until they have done enough.
-/// Returns how many transactions stores have committed for them.
+/// Returns how many transactions stores have committed for them, and their large reads.
 async fn let_loose(
     cluster: &Cluster<'_>,
     clients: &Host,
     history: &Rc<History>,
     mut random: Random,
-) -> u64 {
+) -> (u64, u64) {
     let stores: Vec<_> = cluster.stores.iter().map(Store::address).collect();
     let signals = Rc::new(Signals::default());
     let mut tasks: Vec<_> = (0..CALLERS)
@@ -153,7 +156,7 @@ async fn let_loose(
     for ended in join_all(tasks).await {
         ended.expect("the clients' host is up");
     }
-    signals.hosted.get()
+    (signals.hosted.get(), signals.large_reads.get())
 }
 
 /// Troubles stores, links and machines until `ends` is set.
@@ -199,7 +202,8 @@ fn play_mix(mix: Mix, seed: u64) -> Reached {
         let clients = simulation.add_host("clients");
         let kind = if seed.is_multiple_of(2) { Kind::Lists } else { Kind::Registers };
         let history = History::of(mix, kind, "isolation");
-        let hosted = simulation.block_on(let_loose(&cluster, &clients, &history, random));
+        let (hosted, large_reads) =
+            simulation.block_on(let_loose(&cluster, &clients, &history, random));
         let transcript = history.transcript();
         let judged = match transcript.judge() {
             Ok(judged) => judged,
@@ -208,6 +212,8 @@ fn play_mix(mix: Mix, seed: u64) -> Reached {
         (0..STORES).for_each(|place| cluster.end_life(place));
         let mut reshaped = Coverage::default();
         reshaped.add_reshapings(&cluster);
+        reshaped.add_value_records(&cluster);
+        reshaped.add(VALUES_READ, large_reads);
         Reached {
             reshaped,
             seeds: 1,
@@ -231,6 +237,9 @@ fn transactions_are_isolated_in_all_kinds_of_trouble() {
         reached.undecided
     );
     print!("{}", reached.reshaped);
+    if reached.seeds >= MANY {
+        reached.reshaped.demand_value_records();
+    }
     assert!(reached.seeds < MANY || reached.reshaped.get("merges") > 0, "nothing was merged");
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     // One seed that is played again need not have it.
@@ -243,6 +252,9 @@ fn locked_and_serializable_transactions_hold_in_all_kinds_of_trouble() {
     let play = |seed: u64| play_mix(if seed % 8 < 2 { Mix::All } else { Mix::Serializable }, seed);
     let reached = seeds::play("locked_and_serializable_transactions_hold", MANY, u64::MAX, play);
     println!("{} seeds: {} transactions committed", reached.seeds, reached.committed);
+    if reached.seeds >= MANY {
+        reached.reshaped.demand_value_records();
+    }
     assert_eq!(reached.undecided, 0, "the judge ran out of time");
     assert!(reached.seeds < MANY || reached.hosted > 0, "no store has run a transaction");
 }

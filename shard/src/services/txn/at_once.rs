@@ -15,7 +15,6 @@ use crate::core::writers::SlowedWrite;
 use crate::replica::{Endings, Peer};
 use futures_util::FutureExt as _;
 use pinion_capnp::txn::{CommandResult, Header, InRegion, ResolveLocks, Resolved, SharedCommand};
-use pinion_engine::batch::WriteBatch;
 use pinion_runtime::{Instant, now};
 use pinion_txn::Key;
 use pinion_txn::command::{Command, ResolveLock};
@@ -31,7 +30,7 @@ pub(super) struct Starter<'a> {
     endings: &'a Endings,
     begun: Instant,
     proposed: usize,
-    batch: Batch,
+    batch: Batch<'a>,
     /// The keys of the last cleanup.
     keys: Vec<Key>,
 }
@@ -57,7 +56,7 @@ impl Proposed {
 
 impl<'a> Starter<'a> {
     pub(super) fn new(shard: &'a Shard, endings: &'a Endings, begun: Instant) -> Self {
-        let batch = Batch(WriteBatch::with_capacity(2 * KEY_BYTES_EXPECTED));
+        let batch = Batch::new(shard, 2 * KEY_BYTES_EXPECTED);
         Self { shard, endings, begun, proposed: 0, batch, keys: Vec::new() }
     }
 
@@ -128,6 +127,7 @@ impl<'a> Starter<'a> {
         }
         let admitted = shard.admit(CALL_BYTES + bytes).ok()?;
         command.keys().for_each(|key| peer.count_write(key.stored()));
+        latches.set_value_records(batch.has_value_records());
         let may_wait =
             set_in_flight(peer, &leadership, &latches, command, &facts, decided.visible_from);
         peer.propose_part(batch.0.as_bytes(), self.endings.sender(), Some(latches));

@@ -10,6 +10,7 @@
 
 pub(super) mod changes;
 pub(super) mod replica;
+pub(super) mod values;
 
 use self::replica::Follower;
 use super::ahead::Ahead;
@@ -21,6 +22,7 @@ use super::run::{patience_ends, wait_for_lock};
 use crate::core::Shard;
 use crate::core::read_rounds::ReadCheck;
 use crate::core::waits::Stage;
+use crate::error::ShardError;
 use crate::replica::{Leadership, Peer};
 use crate::services::checks;
 use crate::services::route::serving_peer_of;
@@ -32,6 +34,7 @@ use pinion_capnp::txn::{
 use pinion_engine::table::Value;
 use pinion_txn::read::{self, Refreshed};
 use pinion_txn::scan::{self, ScanEnd, ScanRange};
+use pinion_txn::value::Stored;
 use pinion_txn::{Key, record};
 use pinion_types::key::Zone;
 use pinion_types::{ColumnFamily, LockInfo, Refusal, Region, Timestamp, TxnRefusal, memcomparable};
@@ -146,6 +149,10 @@ impl Shard {
             return Some(answer(None));
         };
         let version = record::Version::newest(&*record).ok().filter(|it| it.commit_ts <= at)?;
+        if let Some(reference) = version.unread() {
+            let value = Some(values::cached(peer, key, reference)?);
+            return Some(Found { value, commit_ts: version.commit_ts });
+        }
         let (commit_ts, len) = (version.commit_ts, version.value().map(<[u8]>::len));
         // The value is the end of its record, which may be a copy already.
         let value = len.map(|len| {
@@ -179,7 +186,8 @@ impl Shard {
             }
             Some(at) => {
                 self.admit_read(&peer, &leadership, at, &get.keys, &[]).await?;
-                let found = self.read_keys(&peer, header, &get.keys, at, bytes_max).await?;
+                let found = self.read_keys(&peer, header, &get.keys, at, bytes_max).await;
+                let found = found.map_err(|it| values::reason(&peer, &leadership, at, it))?;
                 finish_read(&peer, &leadership, at)?;
                 Ok(found)
             }
@@ -298,6 +306,10 @@ impl Shard {
             let known = leadership.latches.add_outcomes(&header.known, keys);
             let found = read::get_newest(&reader, keys, floor, &known).await;
             drop((turn, ahead));
+            // An entry may have deleted a value record after its reference was read.
+            if matches!(found, Err(ShardError::TxnRecord(_))) {
+                break;
+            }
             let (at, found) =
                 found.map_err(|error| error.refusal())?.map_err(TxnRefusal::Locked)?;
             if peer.applied() != before {
@@ -325,7 +337,7 @@ impl Shard {
             }
             return Ok(found.iter().map(|found| answer(found.as_ref())).collect());
         }
-        // The keys change all the time: read at a timestamp.
+        // The keys change all the time, or seem damaged: read at a timestamp.
         let issued = self.timestamp().await?;
         leadership.hear(issued);
         let get = GetKeys { keys: keys.to_vec(), read_ts: Some(issued.first) };
@@ -357,7 +369,9 @@ impl Shard {
         let ranges = [(start, end)];
         self.admit_read(&peer, &leadership, scan.read_ts, &[], &ranges).await?;
         let [(start, end)] = &ranges;
-        let page = read_page(&peer, header, scan, (start, end), border).await?;
+        let page = read_page(&peer, header, scan, (start, end), border).await;
+        let page =
+            page.map_err(|it| values::reason(&peer, &leadership, scan.read_ts, it.into()))?;
         finish_read(&peer, &leadership, scan.read_ts)?;
         let page = page.map_err(TxnRefusal::Locked)?;
         peer.count_scan(start, &page.pairs, |pair| stored_start(&pair.key));
@@ -446,9 +460,17 @@ async fn read_page(
     border: Option<Vec<u8>>,
 ) -> Result<read::Answer<TxnPage>, Refusal> {
     let range = ScanRange { start, end, is_reverse: scan.is_reverse };
-    let (mut page, mut bytes) = (TxnPage::default(), 0);
-    let take = |key: &Key, value: &[u8], commit_ts| {
-        let value = if scan.keys_only { &[] } else { value };
+    let (mut page, mut bytes, mut unread) = (TxnPage::default(), 0, Vec::new());
+    let take = |key: &Key, value: Stored<'_>, commit_ts| {
+        let value = match value {
+            _ if scan.keys_only => &[][..],
+            Stored::Inline(value) => value,
+            Stored::Apart(reference) => {
+                unread.push((page.pairs.len(), key.clone(), reference));
+                bytes += reference.byte_len();
+                &[]
+            }
+        };
         let key = key.caller_key();
         bytes += key.len() + value.len();
         page.pairs.push(TxnPair { key, value: Bytes::copy_from_slice(value), commit_ts });
@@ -458,8 +480,12 @@ async fn read_page(
         }
     };
     let reader = PeerReader(peer);
-    let scanned = scan::scan(&reader, range, scan.read_ts, &header.known, take).await;
+    let scanned = scan::scan_stored(&reader, range, scan.read_ts, &header.known, take).await;
     let scanned = scanned.map_err(|error| error.refusal())?;
+    if !unread.is_empty() {
+        let filled = Box::pin(values::fill(peer, &mut page.pairs, unread)).await;
+        filled.map_err(|error| error.refusal())?;
+    }
     page.resume = match scanned {
         ScanEnd::Complete => border,
         ScanEnd::Blocked(lock) if page.pairs.is_empty() => {

@@ -1,9 +1,11 @@
 //! A region's tree as the rules of transactions see it.
 
 use super::facts::FREE_BYTES;
+use crate::core::Shard;
 use crate::error::ShardError;
 use crate::replica::Peer;
 use pinion_engine::batch::{Operation, WriteBatch};
+use pinion_engine::formats::{Format, Formats};
 use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_txn::reader::Entry;
@@ -172,11 +174,20 @@ impl Cursor for TreeCursor {
     }
 }
 
-/// The writes of a command as a batch.
-pub(super) struct Batch(pub(super) WriteBatch);
+/// The writes of a command as a batch, and the formats that they may have.
+pub(super) struct Batch<'a>(pub(super) WriteBatch, &'a Formats);
 
-impl Batch {
-    /// Whether it adds locks. A command that does so writes nothing else.
+impl<'a> Batch<'a> {
+    pub(super) fn new(shard: &'a Shard, capacity_bytes: usize) -> Self {
+        Self(WriteBatch::with_capacity(capacity_bytes), shard.engine().formats())
+    }
+
+    /// Whether the large values that were added in this step have records of their own.
+    pub(super) fn has_value_records(&self) -> bool {
+        self.1.is_allowed(Format::ValueRecords)
+    }
+
+    /// Whether it adds locks. A command that does so begins with one.
     pub(super) fn has_locks(&self) -> bool {
         let first = self.0.view().iter().next();
         let Some(Operation::Put { family: ColumnFamily::Lock, key, .. }) = first else {
@@ -187,12 +198,16 @@ impl Batch {
     }
 }
 
-impl WriteSink for Batch {
+impl WriteSink for Batch<'_> {
     fn put(&mut self, family: ColumnFamily, key: &[u8], value: [&[u8]; 2]) {
         self.0.put_parts(family, key, value);
     }
 
     fn delete(&mut self, family: ColumnFamily, key: &[u8]) {
         self.0.delete(family, key);
+    }
+
+    fn takes_value_records(&self) -> bool {
+        self.1.request(Format::ValueRecords)
     }
 }

@@ -21,7 +21,6 @@ use crate::replica::{Ending, Leadership, Peer, Proposal};
 use crate::services::checks;
 use pinion_capnp::server::TakenRoom;
 use pinion_capnp::txn::Header;
-use pinion_engine::batch::WriteBatch;
 use pinion_runtime::Instant;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
@@ -168,7 +167,7 @@ impl Shard {
             if !peer.is_led_by(leadership) || latches.is_outdated() {
                 return Ok(Tried::Changed);
             }
-            let mut batch = Batch(WriteBatch::with_capacity(facts.len() * KEY_BYTES_EXPECTED));
+            let mut batch = Batch::new(self, facts.len() * KEY_BYTES_EXPECTED);
             let decided = command.decide(facts, &mut leadership.clock.borrow_mut(), &mut batch);
             let refused = match decided {
                 Ok(decided) if !batch.0.is_empty() => {
@@ -179,6 +178,7 @@ impl Shard {
                     if command.adds_data() {
                         self.check_room_for_locks(&batch, command, facts)?;
                     }
+                    latches.set_value_records(batch.has_value_records());
                     let from = decided.visible_from;
                     let may_wait = set_in_flight(peer, leadership, &latches, command, facts, from);
                     let proposal = Proposal::Write(batch.0.into_bytes());
@@ -261,12 +261,12 @@ impl Shard {
     /// its share is refused for good.
     pub(super) fn check_room_for_locks(
         &self,
-        batch: &Batch,
+        batch: &Batch<'_>,
         command: &impl Command,
         facts: &[Facts<impl Deref<Target = [u8]>>],
     ) -> Result<(), TxnRefusal> {
         if command.only_deletes() {
-            // The commit writes the deleted values again, as past versions.
+            // The commit writes the deleted values again, unless they have records of their own.
             let bytes = facts.iter().map(Facts::value_bytes).sum();
             let checked = self.0.engine.check_writes_from_reserve(bytes);
             checked.map_err(|error| ShardError::from(error).refusal())?;

@@ -1,5 +1,8 @@
 //! The events of one answer, and the bounds on their bytes and on the work for them.
 
+use crate::error::ShardError;
+use crate::replica::Peer;
+use crate::services::txn::read_value;
 use bytes::Bytes;
 use pinion_capnp::watch::{Event, EventKind};
 use pinion_txn::Key;
@@ -62,13 +65,17 @@ impl Events {
     }
 }
 
-/// The event of a transactional key's version.
-pub(in crate::services) fn version_event(
+/// The event of a transactional key's version. A value record is read from the peer's tree.
+pub(in crate::services) async fn version_event(
+    peer: &Peer,
     key: &Key,
     version: &Version<impl Deref<Target = [u8]>>,
-) -> Event {
-    let put = |value| EventKind::Put(Bytes::copy_from_slice(value));
-    let mut event = Event::new(key.caller_key(), version.value().map_or(EventKind::Delete, put));
+) -> Result<Event, ShardError> {
+    let value = match version.unread() {
+        Some(reference) => Some(Box::pin(read_value(peer, key, reference)).await?),
+        None => version.value().map(Bytes::copy_from_slice),
+    };
+    let mut event = Event::new(key.caller_key(), value.map_or(EventKind::Delete, EventKind::Put));
     (event.start_ts, event.commit_ts) = (version.start_ts, version.commit_ts);
-    event
+    Ok(event)
 }

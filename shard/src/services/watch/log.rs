@@ -44,6 +44,12 @@ pub(super) enum End {
     Split(Vec<Piece>),
 }
 
+/// An operation that concerns a piece.
+enum Change<'a> {
+    Raw(Event),
+    Version(Key, Version<&'a [u8]>),
+}
+
 /// Reads one peer's log for one kind of keys.
 pub(super) struct LogReader<'a> {
     pub(super) shard: &'a Shard,
@@ -110,7 +116,7 @@ impl LogReader<'_> {
             for entry in self.entries_after(index).await? {
                 let effect =
                     (self.peer.feed.had_effect(entry.index), self.peer.region().epoch.version);
-                if let Some(end) = self.pass(piece, &entry, effect, events)? {
+                if let Some(end) = self.pass(piece, &entry, effect, events).await? {
                     return Ok(end);
                 }
             }
@@ -129,7 +135,7 @@ impl LogReader<'_> {
     ) -> Result<End, Stop> {
         let tail = self.tail_after(place_of(piece)).await?;
         for (entry, had_effect) in tail.after(place_of(piece)).ok_or(Stop::Lost)? {
-            if let Some(end) = self.pass(piece, entry, (*had_effect, tail.version), events)? {
+            if let Some(end) = self.pass(piece, entry, (*had_effect, tail.version), events).await? {
                 return Ok(end);
             }
         }
@@ -150,7 +156,7 @@ impl LogReader<'_> {
     }
 
     /// Reads an entry, and moves the piece's place past it. Returns an end if the reading has one.
-    fn pass(
+    async fn pass(
         &self,
         piece: &mut Piece,
         entry: &Entry,
@@ -158,7 +164,7 @@ impl LogReader<'_> {
         events: &mut Events,
     ) -> Result<Option<End>, Stop> {
         events.count_work(entry.data.len());
-        let read = self.read_entry(piece, entry, effect, events);
+        let read = self.read_entry(piece, entry, effect, events).await;
         let end = match read.map_err(|error| error.refusal())? {
             Continue(()) => None,
             Break(Ok(End::Split(parts))) => Some(End::Split(parts)),
@@ -196,7 +202,7 @@ impl LogReader<'_> {
         entries.collect::<Result<_, _>>().map_err(|error| error.refusal().into())
     }
 
-    fn read_entry(
+    async fn read_entry(
         &self,
         piece: &mut Piece,
         entry: &Entry,
@@ -210,7 +216,7 @@ impl LogReader<'_> {
             let batches: Vec<_> = batches.map(WriteBatch::decode).collect::<Result<_, _>>()?;
             // Writes are refused only if the version has changed since they were proposed.
             let is_certain = had_effect.is_some() || header.epoch.version == version;
-            return self.read_operations(piece, batches.iter().flatten(), is_certain, events);
+            return self.read_operations(piece, batches.iter().flatten(), is_certain, events).await;
         }
         let (region, index) = (self.peer.id(), entry.index);
         let malformed = |source| ShardError::MalformedEntry { region, index, source };
@@ -220,7 +226,7 @@ impl LogReader<'_> {
         match command::decode(&entry.data).map_err(malformed)?.1 {
             Body::Commands(commands) => {
                 let swaps = commands.iter().filter_map(swap_as_operation);
-                self.read_operations(piece, swaps, had_effect.is_some(), events)
+                self.read_operations(piece, swaps, had_effect.is_some(), events).await
             }
             Body::Split(new) if new.first().is_some_and(|first| first.start < piece.end) => {
                 Ok(Break(had_effect.map(|_| End::Split(divide(piece, &new))).ok_or(Stop::Lost)))
@@ -230,7 +236,7 @@ impl LogReader<'_> {
     }
 
     /// Reads the operations of an entry. `is_certain` says that the entry has had its effect.
-    fn read_operations<'a>(
+    async fn read_operations<'a>(
         &self,
         piece: &mut Piece,
         operations: impl Iterator<Item = Operation<'a>>,
@@ -239,24 +245,34 @@ impl LogReader<'_> {
     ) -> Result<ControlFlow<Result<End, Stop>>, ShardError> {
         let first = place_of(piece).operations;
         for (number, operation) in (0..).zip(operations).skip_while(|(at, _)| *at < first) {
-            let Some(event) = self.event_of(piece, operation)? else { continue };
+            let Some(change) = self.change_of(piece, operation)? else { continue };
             if !is_certain {
                 return Ok(Break(Err(Stop::Lost)));
             }
             if !events.has_room() {
                 return Ok(Break(Ok(End::Paused)));
             }
-            events.push(event);
+            events.push(match change {
+                Change::Raw(event) => event,
+                Change::Version(key, version) => {
+                    // A split or a sweep may have taken the value record. The reader then goes on
+                    // with the versions, which also tell whether it is too old or meets damage.
+                    let Ok(event) = version_event(self.peer, &key, &version).await else {
+                        return Ok(Break(Err(self.gap())));
+                    };
+                    event
+                }
+            });
             place_of(piece).operations = number + 1;
         }
         Ok(Continue(()))
     }
 
-    fn event_of(
+    fn change_of<'a>(
         &self,
         piece: &Piece,
-        operation: Operation<'_>,
-    ) -> Result<Option<Event>, ShardError> {
+        operation: Operation<'a>,
+    ) -> Result<Option<Change<'a>>, ShardError> {
         let watched = family_of(self.keys);
         let has =
             |family, key: &[u8]| family == watched && *piece.start <= *key && *key < *piece.end;
@@ -266,23 +282,23 @@ impl LogReader<'_> {
                 let damaged = |error| DamagedRecord { key: key.to_vec(), error };
                 let version = Version::newest(value).map_err(damaged)?;
                 let key = Key::parse(key).filter(|_| version.commit_ts > piece.mark);
-                key.map(|(key, _)| version_event(&key, &version))
+                key.map(|(key, _)| Change::Version(key, version))
             }
             (Keys::Raw(_), Operation::Put { family, key, value }) if has(family, key) => {
                 let opened = value::open(value).ok_or(ShardError::MalformedValue)?;
                 let value = Bytes::copy_from_slice(&value[opened.value_offset..]);
                 let mut event = Event::new(caller_key(key), EventKind::Put(value));
                 event.expiry_ms = opened.expiry_ms;
-                Some(event)
+                Some(Change::Raw(event))
             }
             (Keys::Raw(_), Operation::Delete { family, key }) if has(family, key) => {
-                Some(Event::new(caller_key(key), EventKind::Delete))
+                Some(Change::Raw(Event::new(caller_key(key), EventKind::Delete)))
             }
             (Keys::Raw(_), Operation::DeleteRange { family, start, end }) if family == watched => {
                 let start = start.max(&piece.start);
                 let end = if end.is_empty() { &piece.end } else { end.min(&piece.end) };
                 let kind = EventKind::DeleteRange(caller_key(end));
-                (start < end).then(|| Event::new(caller_key(start), kind))
+                (start < end).then(|| Change::Raw(Event::new(caller_key(start), kind)))
             }
             _ => None,
         })

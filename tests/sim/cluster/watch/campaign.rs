@@ -1,6 +1,6 @@
 //! Copies that are built from watches, while everything goes wrong.
 
-use super::super::coverage::Coverage;
+use super::super::coverage::{Coverage, VALUES_READ};
 use super::super::isolation::all_trouble;
 use super::super::reshaper::reshape;
 use super::super::stores::{Cluster, Store};
@@ -13,12 +13,14 @@ use futures_util::future::join_all;
 use futures_util::join;
 use pinion_capnp::watch::{Next, Stop};
 use pinion_client::{
-    At, Changes, Cluster as Client, Commits, Error, Event, EventKind, Options, Scan, Timestamp,
-    Transaction, TxnOptions, TxnScan, WatchBatch, WatchFrom, WatchRange, Zone,
+    At, Changes, Cluster as Client, Commits, Error, Event, EventKind, GcBarrier, Options, Scan,
+    Timestamp, Transaction, TxnOptions, TxnScan, WatchBatch, WatchFrom, WatchRange, Zone,
 };
 use pinion_runtime::sim::{Config, Host, run};
 use pinion_runtime::sleep;
 use pinion_runtime::time::timeout;
+use pinion_shard::ShardLimits;
+use pinion_txn::value::LARGE_BYTES_MIN;
 use pinion_types::CoreId;
 use pinion_workload::Random;
 use std::cell::{Cell, RefCell};
@@ -34,6 +36,8 @@ const THINKS_MAX_US: u64 = 100_000;
 const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long readers may take to catch up when all trouble is over.
 const CATCHES_UP_WITHIN: Duration = Duration::from_mins(2);
+/// Every fourth seed has this retention, so that only a barrier keeps its old versions.
+const SHORT_RETENTION: Duration = Duration::from_secs(2);
 const LAST: &[u8] = b"last";
 
 type Copy = BTreeMap<Vec<u8>, Bytes>;
@@ -56,6 +60,12 @@ impl Story {
         self.values.get().to_string().into()
     }
 
+    /// Every second one is large.
+    fn fresh_txn_value(&self) -> Bytes {
+        self.values.update(|count| count + 1);
+        txn_value(self.values.get())
+    }
+
     fn count(&self, what: &str, count: usize) {
         self.reached.borrow_mut().add(what, count as u64);
     }
@@ -63,6 +73,11 @@ impl Story {
     async fn connect(&self) -> Client {
         persist(async || Client::connect(&self.stores, Options::default()).await).await
     }
+}
+
+fn txn_value(number: u64) -> Bytes {
+    let times = if number.is_multiple_of(2) { LARGE_BYTES_MIN / size_of::<u64>() } else { 1 };
+    number.to_le_bytes().repeat(times).into()
 }
 
 async fn persist<T>(call: impl AsyncFn() -> Result<T, Error>) -> T {
@@ -87,15 +102,17 @@ async fn write_txns(story: &Story, mut random: Random) {
         let work = async |transaction: &Transaction| {
             transaction.set_serializable(way == 1);
             transaction.get(&c).await?;
-            transaction.put(&a, &story.fresh_value())?;
+            transaction.put(&a, &story.fresh_txn_value())?;
             if way == 2 {
                 transaction.delete(&b)
             } else {
-                transaction.put(&b, &story.fresh_value())
+                transaction.put(&b, &story.fresh_txn_value())
             }
         };
         match way {
-            0 => drop(client.atomic_write(Changes::default().put(&a, &story.fresh_value())).await),
+            0 => drop(
+                client.atomic_write(Changes::default().put(&a, &story.fresh_txn_value())).await,
+            ),
             _ => drop(client.transact(TxnOptions::default(), work).await),
         }
     }
@@ -206,6 +223,12 @@ async fn copy_txns(story: &Story, random: Random) {
         let batch = reader.next().await.expect("a transactional watch is never lost");
         assert!(batch.mark >= mark, "the mark has gone back");
         let is_new = std::mem::replace(&mut mark, batch.mark) < mark;
+        for event in batch.events.iter().filter(|event| event.key != LAST) {
+            let EventKind::Put(value) = &event.kind else { continue };
+            let number = u64::from_le_bytes(*value.first_chunk().unwrap());
+            assert!(*value == txn_value(number), "value {number} has other bytes");
+            story.count(VALUES_READ, usize::from(value.len() >= LARGE_BYTES_MIN));
+        }
         for commit in commits.push(batch) {
             story.count("transactions", 1);
             commit.events.into_iter().for_each(|event| apply(&mut copy, event));
@@ -278,9 +301,17 @@ async fn write_and_copy(story: Rc<Story>, mut random: Random) {
     timeout(LASTS + CATCHES_UP_WITHIN, Box::pin(all)).await.expect("a copy is not complete");
 }
 
-async fn let_loose(cluster: &Cluster<'_>, clients: &Host, mut random: Random) -> Coverage {
+async fn let_loose(
+    cluster: &Cluster<'_>,
+    clients: &Host,
+    is_held: bool,
+    mut random: Random,
+) -> Coverage {
     let stores = cluster.stores.iter().map(Store::address).collect();
     let story = Rc::new(Story { stores, ..Story::default() });
+    if is_held {
+        hold(&story.connect().await, 3_600_000).await;
+    }
     let task = clients.spawn_core(CoreId(0), write_and_copy(story.clone(), random.fork()));
     let enough = async {
         sleep(LASTS).await;
@@ -288,7 +319,24 @@ async fn let_loose(cluster: &Cluster<'_>, clients: &Host, mut random: Random) ->
     };
     join!(all_trouble(cluster, clients, &story.ends, random), enough);
     task.await.expect("the clients' host is up");
+    if is_held {
+        let client = story.connect().await;
+        let present = async || {
+            let all = TxnScan { start: Vec::new(), end: Vec::new(), limit: usize::MAX };
+            client.snapshot(At::Now).await?.scan(all).await
+        };
+        let before = persist(&present).await;
+        hold(&client, 0).await;
+        sleep(2 * SHORT_RETENTION).await;
+        assert!(persist(&present).await == before, "collection has changed the present values");
+    }
     story.reached.take()
+}
+
+/// Keeps the versions from now on for so long.
+async fn hold(client: &Client, ttl_ms: u64) {
+    let barrier = |ts| GcBarrier { owner: "readers".to_owned(), ts, ttl_ms };
+    persist(async || client.set_gc_barrier(barrier(client.timestamp().await?)).await).await;
 }
 
 fn play(seed: u64) -> Coverage {
@@ -298,12 +346,16 @@ fn play(seed: u64) -> Coverage {
         let mut any_cores = || u16::try_from(1 + random.below(CORES_MAX)).unwrap();
         let cores: Vec<u16> = (0..STORES).map(|_| any_cores()).collect();
         WITH_GATEWAYS.set(true);
-        let cluster = Cluster::start_with(simulation, &cores, limits());
+        let is_held = seed.is_multiple_of(4);
+        let retention = if is_held { SHORT_RETENTION } else { limits().retention };
+        let cluster =
+            Cluster::start_with(simulation, &cores, ShardLimits { retention, ..limits() });
         cluster.wait_for_voters(REPLICAS);
         let clients = simulation.add_host("clients");
-        let mut reached = simulation.block_on(let_loose(&cluster, &clients, random));
+        let mut reached = simulation.block_on(let_loose(&cluster, &clients, is_held, random));
         (0..STORES).for_each(|place| cluster.end_life(place));
         reached.add_reshapings(&cluster);
+        reached.add_value_records(&cluster);
         reached.add("seeds", 1);
         reached
     })
@@ -313,6 +365,9 @@ fn play(seed: u64) -> Coverage {
 fn copies_from_watches_are_right_in_all_kinds_of_trouble() {
     let reached = seeds::play("copies_from_watches_are_right", 10, u64::MAX, play);
     print!("{reached}");
+    if reached.get("seeds") >= 10 {
+        reached.demand_value_records();
+    }
     for what in ["merges", "marks", "raw events", "batches through a store"] {
         assert!(reached.get("seeds") < 10 || reached.get(what) > 0, "there were no {what}");
     }

@@ -93,13 +93,13 @@ async fn walk(
             let Some((_, Some(commit_ts))) = Key::split(past.key()) else { continue };
             let damaged = |error| DamagedRecord { key: past.key().to_vec(), error };
             let version = Version::past(commit_ts, past.value()).map_err(damaged)?;
-            events.push(version_event(&key, &version));
+            events.push(version_event(peer, &key, &version).await?);
             rest.after_ts = commit_ts;
             if events.is_full() {
                 return Ok(Some(rest));
             }
         }
-        events.push(version_event(&key, &newest));
+        events.push(version_event(peer, &key, &newest).await?);
     }
     Ok(None)
 }

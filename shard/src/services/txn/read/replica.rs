@@ -7,6 +7,7 @@
 //!
 //! A follower that cannot answer, or meets a lock, says `notLeader`. The caller asks the leader.
 
+use super::values::may_lack_value;
 use super::{border_within, check_led, check_start, range_within, read_page};
 use crate::core::{Shard, checks};
 use crate::replica::{Closed, Peer, WaitingRead, is_transactional};
@@ -51,7 +52,7 @@ impl<'a> Follower<'a> {
         }
         let found = self.shard.read_keys(&self.peer, self.header, keys, at, bytes_max).await;
         self.check(&closed, at)?;
-        found
+        found.map_err(|refusal| self.reason(refusal))
     }
 
     pub(super) async fn scan(self, scan: &ScanKeys) -> Result<TxnPage, TxnRefusal> {
@@ -65,7 +66,13 @@ impl<'a> Follower<'a> {
         }
         let page = read_page(&self.peer, self.header, scan, (&start, &end), border).await;
         self.check(&closed, scan.read_ts)?;
-        page?.map_err(TxnRefusal::Locked)
+        page.map_err(|refusal| self.reason(refusal.into()))?.map_err(TxnRefusal::Locked)
+    }
+
+    /// Why a read has failed. The leader deletes values by a GC safe point that the follower may
+    /// not know yet, so only the leader can tell whether a missing one is damage.
+    fn reason(&self, refusal: TxnRefusal) -> TxnRefusal {
+        if may_lack_value(&refusal) { self.peer.not_leader().into() } else { refusal }
     }
 
     /// Waits until the follower may read at `at`.
