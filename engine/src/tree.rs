@@ -34,6 +34,7 @@ mod row_owners;
 mod snapshot;
 mod source;
 mod space;
+mod stopped;
 mod turn;
 mod version;
 mod waste;
