@@ -1,6 +1,7 @@
 //! `pinion inspect`: a stopped store's files, as a start would read them. Nothing is changed.
 
 mod key;
+mod values;
 mod verify;
 
 use crate::cli::exit;

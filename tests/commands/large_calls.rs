@@ -1,6 +1,6 @@
 //! Calls that are large, or that name much data.
 
-use super::process::{Server, scratch, text};
+use super::process::{Server, run, scratch, text};
 use super::scheduler::wait_for;
 use pinion_capnp::admin::FindRegion;
 use pinion_client::{At, Changes, Cluster, Error, Options, Refusal, Timestamp, TxnOptions, Zone};
@@ -42,9 +42,10 @@ fn a_short_call_does_not_read_all_values_that_it_names() {
     let address = server.address.parse().unwrap();
     pinion_runtime::machine::block_on(async move {
         let client = Cluster::connect(&[address], Options::default()).await.unwrap();
+        // A delete reads only values that have no record of their own.
         let (keys, value) =
-            ((0..300_u32).map(u32::to_be_bytes).collect::<Vec<_>>(), vec![7; 64 << 10]);
-        for some in keys.chunks(50) {
+            ((0..4500_u32).map(u32::to_be_bytes).collect::<Vec<_>>(), vec![7; 4095]);
+        for some in keys.chunks(750) {
             let puts = some.iter().fold(Changes::default(), |all, key| all.put(key, &value));
             client.atomic_write(puts).await.unwrap();
         }
@@ -54,7 +55,7 @@ fn a_short_call_does_not_read_all_values_that_it_names() {
         let refused = delete(&keys).await.unwrap_err().to_string();
         assert!(refused.contains("present values"), "{refused}");
         // These wait for each other's room.
-        futures_util::future::try_join_all(keys.chunks(100).map(delete)).await.unwrap();
+        futures_util::future::try_join_all(keys.chunks(1500).map(delete)).await.unwrap();
     })
     .unwrap();
 }
@@ -105,4 +106,28 @@ fn transactions_write_read_and_delete_values_of_the_largest_size() {
         assert!(before.get(b"a").await.unwrap().unwrap() == old);
     })
     .unwrap();
+}
+
+#[test]
+fn verify_counts_the_value_records() {
+    let home = scratch();
+    let directory = home.path().join("store");
+    let server = Server::start(&directory, &[]);
+    let address = server.address.parse().unwrap();
+    pinion_runtime::machine::block_on(async move {
+        let client = Cluster::connect(&[address], Options::default()).await.unwrap();
+        for key in [b"a", b"a", b"z"] {
+            client.atomic_write(Changes::default().put(key, &[7; 5000])).await.unwrap();
+        }
+        // A split flushes the records, and leaves tables that both regions share.
+        client.split_in(Zone::Transactional, &[b"m".to_vec()]).await.unwrap();
+    })
+    .unwrap();
+    drop(server);
+    let verified = run(&["inspect", directory.to_str().unwrap(), "verify"]);
+    let said = text(&verified.stdout);
+    for records in [1, 2] {
+        let counts = format!("\trecords={records}\twithout_version=0\tversions_without_value=0");
+        assert!(verified.status.success() && said.contains(&counts), "{said}");
+    }
 }

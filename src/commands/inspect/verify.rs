@@ -56,6 +56,7 @@ pub(super) async fn all(store: &ExaminedStore, printer: &mut Printer) {
             }
         }
     }
+    super::values::verify(store, printer).await;
     let outcome = if printer.damaged { "damage was found" } else { "every checksum matches" };
     printer.line("verified", &[("outcome", outcome.into())]);
 }
