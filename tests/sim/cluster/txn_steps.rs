@@ -348,7 +348,9 @@ fn keys_are_deleted_from_the_reserve_of_a_full_disk() {
     alone(async |there| {
         let put = async || there.client.atomic_write(Changes::default().put(b"key", b"")).await;
         put().await.unwrap();
-        there.client.atomic_write(Changes::default().put(b"large", &[7; 5000])).await.unwrap();
+        // These have no value records, so their deletion writes them again.
+        let both = Changes::default().put(b"large", &[7; 2500]).put(b"large too", &[7; 2500]);
+        there.client.atomic_write(both).await.unwrap();
         let (host, shard) = (&there.store.host, there.store.shards()[0].clone());
         let engine = shard.engine();
         // The log makes its next segments ready meanwhile.
@@ -357,7 +359,11 @@ fn keys_are_deleted_from_the_reserve_of_a_full_disk() {
         host.set_disk_size(Some(host.disk_used() + free));
         sleep(Duration::from_secs(2)).await;
         assert_eq!(put().await, Err(Error::Refused(Refusal::DiskFull)));
-        there.client.atomic_write(Changes::default().delete(b"large")).await.unwrap();
+        there
+            .client
+            .atomic_write(Changes::default().delete(b"large").delete(b"large too"))
+            .await
+            .unwrap();
         // A small value is deleted without any free room.
         host.set_disk_size(Some(host.disk_used()));
         sleep(Duration::from_secs(1)).await;

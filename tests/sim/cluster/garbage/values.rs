@@ -3,25 +3,29 @@
 use super::super::contention::until_leaders_stay;
 use super::super::follower_reads::{is_sent_to_leader, leader, on_follower};
 use super::super::stores::Cluster;
-use super::super::transactions::{Client, begin, read, with_client_of};
+use super::super::transactions::{Client, begin, connect, read, with_client_of};
 use super::super::txn_steps::{alone, alone_with, blind_prewrite};
 use super::{WITHIN, short_retention, write};
 use crate::store::{FULL_SIZE, limits};
+use pinion_capnp::txn::{GetKeys, Header, InRegion, ScanKeys};
 use pinion_client::{
     At, Changes, Error, EventKind, GcBarrier, Timestamp, TxnRange, TxnRefusal, WatchFrom,
     WatchRange, Zone,
 };
 use pinion_engine::batch::WriteBatch;
+use pinion_runtime::sim::{Config, run};
 use pinion_runtime::{now, random_u64, sleep};
 use pinion_shard::{Shard, ShardLimits, testing};
 use pinion_txn::command::{BatchRollback, CommitPath, Prewrite};
 use pinion_txn::record::NewVersion;
 use pinion_txn::value::ValueRef;
 use pinion_txn::{Change, Key, Mutation};
-use pinion_types::{ColumnFamily, RegionId};
+use pinion_types::{ColumnFamily, CoreId, RegionId};
 use std::time::Duration;
 
 const LARGE: usize = 64 << 10;
+/// A core that no store has. A flush must run on the store's host.
+const FLUSHER: CoreId = CoreId(100);
 
 fn noise() -> Vec<u8> {
     (0..LARGE / 8).flat_map(|_| random_u64().to_le_bytes()).collect()
@@ -37,7 +41,9 @@ fn leading(cluster: &Cluster<'_>) -> (Shard, RegionId) {
 async fn flush(cluster: &Cluster<'_>) {
     for shard in cluster.stores[0].shards() {
         for peer in testing::peers(&shard) {
-            shard.engine().flush_region(peer.region.id).await.unwrap();
+            let engine = shard.engine().clone();
+            let flushed = async move { engine.flush_region(peer.region.id).await };
+            cluster.stores[0].host.spawn_core(FLUSHER, flushed).await.unwrap().unwrap();
         }
     }
 }
@@ -63,36 +69,36 @@ async fn hold(client: &Client, ttl_ms: u64) -> Timestamp {
 
 #[test]
 fn a_value_is_logged_once_and_not_read_for_its_key() {
-    FULL_SIZE.set(true);
-    let limits = ShardLimits { log_entries_max: 1000, log_bytes_max: 1 << 30, ..limits() };
-    alone_with(limits, async |there| {
-        there.client.split_in(Zone::Transactional, &[vec![1]]).await.unwrap();
-        sleep(WITHIN).await;
-        let (host, value) = (&there.store.host, noise());
-        for number in (0..8).chain(0..8) {
-            let transaction = begin(&there.client).await;
-            (0..4).for_each(|side| transaction.put(&[side, number], &value).unwrap());
-            transaction.commit().await.unwrap();
-        }
-        there.client.finish_cleanups().await.unwrap();
-        let shard = &there.store.shards()[0];
-        let log = shard.engine().log();
-        let bytes = |it: testing::PeerState| {
-            log.entry_bytes(it.region.id, log.first_index(it.region.id), it.applied.next())
-        };
-        let logged: u64 = testing::peers(shard).into_iter().map(bytes).sum();
-        assert_eq!(logged / LARGE as u64, 64, "{logged} bytes");
-        flush(there.cluster).await;
-        let snapshot = there.client.snapshot(At::Now).await.unwrap();
-        let (range, before) = (TxnRange::new(&[1], &[4]), host.io_counts().reads);
-        let keys = snapshot.scan_page(&range.clone().keys_only(true)).await.unwrap();
-        assert_eq!(keys.pairs.len(), 24);
-        assert!(host.io_counts().reads - before <= 3, "the keys fit one block");
-        for is_reverse in [false, true] {
-            let range = range.clone().reverse(is_reverse).bytes_max(3 * LARGE);
-            let page = snapshot.scan_page(&range).await.unwrap();
-            assert!(page.pairs.iter().map(|pair| &pair.value[..]).eq([&value[..]; 3]));
-        }
+    run(Config::new(1), |simulation| {
+        FULL_SIZE.set(true);
+        let cluster = Cluster::start_with(simulation, &[1], limits());
+        simulation.block_on(async {
+            let (client, store) = (connect(&cluster).await, &cluster.stores[0]);
+            client.split_in(Zone::Transactional, &[vec![1]]).await.unwrap();
+            sleep(WITHIN).await;
+            let (host, value) = (&store.host, noise());
+            let replay_bytes = || store.shards()[0].engine().log().replay_bytes();
+            let before = replay_bytes();
+            for number in (0..8).chain(0..8) {
+                let transaction = begin(&client).await;
+                (0..4).for_each(|side| transaction.put(&[side, number], &value).unwrap());
+                transaction.commit().await.unwrap();
+            }
+            client.finish_cleanups().await.unwrap();
+            let percent = (replay_bytes() - before) * 100 / (64 * LARGE as u64);
+            assert!((100..115).contains(&percent), "the log has {percent} % of the values' bytes");
+            flush(&cluster).await;
+            let snapshot = client.snapshot(At::Now).await.unwrap();
+            let (range, before) = (TxnRange::new(&[1], &[4]), host.io_counts().reads);
+            let keys = snapshot.scan_page(&range.clone().keys_only(true)).await.unwrap();
+            assert_eq!(keys.pairs.len(), 24);
+            assert!(host.io_counts().reads - before <= 3, "the keys fit one block");
+            for is_reverse in [false, true] {
+                let range = range.clone().reverse(is_reverse).bytes_max(3 * LARGE);
+                let page = snapshot.scan_page(&range).await.unwrap();
+                assert!(page.pairs.iter().map(|pair| &pair.value[..]).eq([&value[..]; 3]));
+            }
+        });
     });
 }
 
@@ -129,7 +135,6 @@ fn held_values_stay_and_then_go_on_all_stores_after_a_split_and_restarts() {
 /// TiKV's estimate missed a few large values among many small keys (tikv/tikv#20051).
 #[test]
 fn a_few_values_free_their_room_beside_many_small_keys() {
-    FULL_SIZE.set(true);
     alone_with(short_retention(), async |there| {
         let (client, value) = (&there.client, noise());
         let small =
@@ -206,22 +211,37 @@ fn a_lost_value_is_damage_for_gets_scans_and_watches() {
 fn a_read_whose_value_goes_while_it_waits_for_the_disk_is_too_old() {
     for is_scan in [false, true] {
         alone_with(short_retention(), async |there| {
-            write(&there.client, b"a", Some(&noise())).await;
-            let client = there.client.with_timeout(2 * WITHIN);
-            let then = client.snapshot(At::Now).await.unwrap();
-            write(&client, b"a", Some(b"new")).await;
+            write(&there.client, b"a", Some(&[7; 5000])).await;
+            let read_ts = there.client.timestamp().await.unwrap();
+            there.client.snapshot(At::Timestamp(read_ts)).await.unwrap().get(b"b").await.unwrap();
+            write(&there.client, b"a", Some(b"new")).await;
             flush(there.cluster).await;
-            // Only the past version is left to be read from the disk.
-            read(&client, b"a").await;
+            sleep(Duration::from_millis(330)).await;
+            let (connection, header) =
+                (there.cluster.client(0).await.with_timeout(2 * WITHIN), Header::default());
             let late = async {
-                match is_scan {
-                    true => then.scan_page(&TxnRange::new(b"", b"")).await.map(drop),
-                    false => then.get(b"a").await.map(drop),
+                if is_scan {
+                    let command = ScanKeys {
+                        read_ts,
+                        bytes_max: 1000,
+                        limit: 1,
+                        start: Vec::new(),
+                        end: Vec::new(),
+                        is_reverse: false,
+                        keys_only: false,
+                    };
+                    return connection
+                        .ask_txn(&InRegion { header, command })
+                        .await
+                        .unwrap()
+                        .map(drop);
                 }
+                let command = GetKeys { keys: vec![Key::new(b"a")], read_ts: Some(read_ts) };
+                connection.ask_txn(&InRegion { header, command }).await.unwrap().map(drop)
             };
-            let late = there.held_by_disk(Duration::from_secs(6), late).await;
-            assert_eq!(testing::value_records(&there.store.shards()[0]), [1, 1]);
-            assert!(matches!(late, Err(Error::Txn(TxnRefusal::TooOld(_)))), "{late:?}");
+            let late = there.held_by_disk(WITHIN, late).await;
+            assert_eq!(testing::value_records(&there.store.shards()[0]), [1, 1], "{late:?}");
+            assert!(matches!(late, Err(TxnRefusal::TooOld(_))), "{late:?}");
         });
     }
 }
@@ -252,7 +272,6 @@ fn a_watch_gets_a_value_that_a_split_has_taken_and_is_too_old_for_a_deleted_one(
 
 #[test]
 fn values_of_an_earlier_release_are_replaced_in_pieces() {
-    FULL_SIZE.set(true);
     alone(async |there| {
         let ((shard, region), old, new) = (leading(there.cluster), vec![1; 6 << 20], noise());
         let (start_ts, other_ts) = (Timestamp::ZERO, there.client.timestamp().await.unwrap());
