@@ -53,7 +53,7 @@ pub use async_recursion::async_recursion as compiled_once;
 #[doc(hidden)]
 pub use backend::io_backend;
 pub use boxed::boxed;
-pub use copy::shared_copy;
+pub use copy::{SharedCopy, shared_copy};
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
 pub use task::{

@@ -19,6 +19,12 @@ impl Host {
         self.node.disk.counts()
     }
 
+    /// Bytes of the whole blocks that reads have asked its disk for.
+    #[doc(hidden)]
+    pub fn bytes_read(&self) -> u64 {
+        self.node.disk.bytes_read.get()
+    }
+
     /// Makes operations of its disk fail, in addition to those that are to fail already.
     pub fn fail_io(&self, failing: Failing, error: DiskError) {
         self.node.disk.plan(failing, error);

@@ -33,6 +33,7 @@ pub(super) struct Disk {
     faults: RefCell<Faults>,
     in_flight: RefCell<BTreeMap<u64, Rc<Request>>>,
     counts: Cell<IoCounts>,
+    pub(super) bytes_read: Cell<u64>,
 }
 
 /// What was on a host's disk at some moment: a copy of the directories of a stopped store.
@@ -71,6 +72,7 @@ impl Disk {
             faults: RefCell::new(Faults::new(latency)),
             in_flight: RefCell::default(),
             counts: Cell::default(),
+            bytes_read: Cell::new(0),
         }
     }
 
@@ -81,6 +83,9 @@ impl Disk {
         let sync = operation.is_sync().then_some(counts.syncs);
         *operation.counter(&mut counts) += 1;
         self.counts.set(counts);
+        if let Operation::Read { count, .. } = operation {
+            self.bytes_read.update(|bytes| bytes + (count * file::BLOCK) as u64);
+        }
 
         let faults = self.faults.borrow();
         operation.begin(self.contents.borrow().sequence, &faults);
