@@ -46,6 +46,13 @@ pub trait CompactionFilter {
         None
     }
 
+    /// Whether the first 32 bytes of a large value give the same answers as all of it. The filter
+    /// may then get only those, which spares reading the value.
+    #[doc(hidden)]
+    fn judges_by_head(&self) -> bool {
+        false
+    }
+
     /// Whether a put around this stored key may stand for a deletion, which
     /// [`garbage_from`](Self::garbage_from) knows. Then a tree without tombstones has room to free.
     fn deletes_by_put(&self, key: &[u8]) -> bool {

@@ -47,6 +47,10 @@ impl CompactionFilter for GarbageFilter {
         self.garbage_from(family, key, value)
     }
 
+    fn judges_by_head(&self) -> bool {
+        true
+    }
+
     fn deletes_by_put(&self, key: &[u8]) -> bool {
         is_of(Zone::Transactional, key)
     }
