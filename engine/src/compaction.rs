@@ -10,8 +10,9 @@
 //! - [`pick`]: what to compact next; [`reclaim`]: what to compact only for its room;
 //! - [`merge`]: the pass, for flushes too;
 //! - [`survivors`]: what is dropped on the way;
-//! - [`output`]: the tables that come out.
+//! - [`output`]: the tables that come out; [`density`]: which of them get zstd.
 
+mod density;
 mod levels;
 mod merge;
 mod output;
@@ -298,7 +299,8 @@ impl Tree {
             below,
             survivors.tombstones(),
             is_last,
-        );
+        )
+        .with_zstd(is_last || density::for_compaction(levels, &read));
         Merge::new(Merging::new(sources, &smallest, &largest), survivors, output)
     }
 
@@ -323,11 +325,12 @@ impl Tree {
         let snapshots = self.snapshot_sequences();
         let (mut tombstones, moments) = (TombstoneSet::default(), moments(&snapshots));
         let mut range: Option<(Vec<u8>, Vec<u8>)> = None;
-        let mut sources = Vec::new();
+        let (mut sources, mut bytes) = (Vec::new(), 0);
         for memtable in memtables {
             memtable.collect_tombstones(family, &[], &[u8::MAX], &moments, &mut tombstones);
             if let Some((cursor, last)) = FlushCursor::new(memtable, family).await {
                 let first = cursor.entry().key.to_vec();
+                bytes += cursor.entry_bytes();
                 sources.push(Source::Flush(Box::new(cursor)));
                 range = Some(match range {
                     None => (first, last),
@@ -346,6 +349,7 @@ impl Tree {
                 _ => older.add(tables.clone(), 0..tables.len()),
             }
         }
+        let wants_zstd = density::for_flush(levels, bytes, &self.0.env.options);
         drop(version);
         let (smallest, largest) = range.unwrap_or_default();
         // A table that overlaps nothing will move to the last level as it is.
@@ -359,7 +363,8 @@ impl Tree {
             no_tables(),
             survivors.tombstones(),
             is_last,
-        );
+        )
+        .with_zstd(is_last || wants_zstd);
         let mut merge = Merge::new(Merging::new(sources, &smallest, &largest), survivors, output);
         merge.run(u64::MAX).await?;
         let tables = merge.finish().await?;

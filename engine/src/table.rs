@@ -4,6 +4,7 @@
 //! tombstones beside them. It is written once, front to back, by a [`TableWriter`], and never
 //! changes. The file, front to back: a header, data blocks, index partitions, the top index, the
 //! filter, range tombstones, properties, a footer (docs/formats.md, "Tables").
+//! Large values may stand in frames of their own, before the block that has their keys.
 //!
 //! Invariants:
 //! - Every byte that is read from the file lies under a checksum that covers the file's salt and
@@ -21,9 +22,11 @@
 //! Space-Efficient Bloom Filters", 2007, §3).
 
 mod block;
+mod codec;
 mod filter;
 mod footer;
 mod frame;
+mod framed;
 mod hash;
 mod index;
 mod iterator;
@@ -34,7 +37,7 @@ mod value;
 mod writer;
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 
 pub use self::frame::Compression;
 pub use self::hash::hash_key;
@@ -45,7 +48,10 @@ pub use self::value::Value;
 pub use self::writer::{TableOptions, TableWriter};
 
 pub(crate) use self::block::{Block, common_len};
-pub(crate) use self::reader::{FileCheck, Missing, OpenTables, Search};
+pub(crate) use self::framed::{FRAMED_LEN_MIN, VALUE_HEAD_LEN};
+pub(crate) use self::iterator::{Demand, TableCursor};
+pub(crate) use self::reader::{FileCheck, FramedValue, Missing, OpenTables, Search};
+pub(crate) use self::writer::Encoding;
 
 /// The longest key that a table takes, in bytes: above the largest key setting, with room for what
 /// stands before it.

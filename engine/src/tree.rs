@@ -97,12 +97,14 @@ pub struct TreeEnv {
     /// return. Otherwise the owner of the trees does it, with [`Tree::purge_next`].
     pub(crate) removes_files: bool,
     pub(crate) formats: Rc<Formats>,
+    pub(crate) misses: cold::Misses,
 }
 
 impl TreeEnv {
     /// An environment without a compaction filter.
     pub fn new(options: TreeOptions, cache: Rc<BlockCache>) -> Self {
-        Self { options, cache, filter: None, removes_files: true, formats: Rc::default() }
+        let (formats, misses) = Default::default();
+        Self { options, cache, filter: None, removes_files: true, formats, misses }
     }
 
     /// The same with a compaction filter.

@@ -3,9 +3,9 @@
 use super::output::Output;
 use super::survivors::Survivors;
 use crate::Error;
-use crate::table::{EntryKind, EntryRef};
+use crate::table::{Block, Demand, EntryKind, EntryRef, FRAMED_LEN_MIN, FramedValue};
 use crate::tree::{Merging, TableHandle, Verdict};
-use pinion_runtime::{is_overdue, should_yield, yield_now};
+use pinion_runtime::{compiled_once, is_overdue, should_yield, yield_now};
 use std::rc::Rc;
 
 /// Entries between two looks at the clock.
@@ -33,6 +33,8 @@ enum Stop {
     Budget,
     /// The output wants to end a table or begin one before it takes the current entry.
     Prepare(Verdict),
+    /// The current entry has a large value, and was not judged yet.
+    Large,
     /// The output wants to write before the next entry; the current one is done.
     Drain,
     /// The current entry is done, and to step over it something must be read.
@@ -64,17 +66,16 @@ impl Merge {
             match self.run_without_waiting(end) {
                 Stop::End => return Ok(true),
                 Stop::Budget => return Ok(false),
-                Stop::Prepare(verdict) => {
-                    self.prepare_and_push(verdict).await?;
-                    self.merging.step().await?;
+                Stop::Prepare(verdict) => self.prepare_and_push(verdict).await?,
+                Stop::Large => self.pass_large().await?,
+                Stop::Drain => self.output.drain().await?,
+                Stop::Read => {}
+                Stop::Yield => {
+                    yield_now().await;
+                    continue;
                 }
-                Stop::Drain => {
-                    self.output.drain().await?;
-                    self.merging.step().await?;
-                }
-                Stop::Read => self.merging.step().await?,
-                Stop::Yield => yield_now().await,
             }
+            self.merging.step(&Demand::default()).await?;
         }
     }
 
@@ -98,6 +99,9 @@ impl Merge {
                     return Stop::Yield;
                 }
             }
+            if entry.value.len() >= FRAMED_LEN_MIN || self.merging.framed(&entry).is_some() {
+                return Stop::Large;
+            }
             self.read_bytes += (entry.key.len() + entry.value.len()) as u64;
             let verdict = self.survivors.judge(&entry);
             if verdict != Verdict::Drop {
@@ -120,6 +124,35 @@ impl Merge {
         let is_behind =
             self.output.push(survivor(entry, verdict), begins_key).expect("a table was begun");
         if is_behind { self.output.drain().await } else { Ok(()) }
+    }
+
+    /// Judges and writes an entry with a large value. If that is framed, its head usually decides,
+    /// and its pieces are read only to be copied.
+    #[compiled_once(?Send)]
+    async fn pass_large(&mut self) -> Result<(), Error> {
+        let entry = self.merging.entry().expect("there is a large entry");
+        let framed = self.merging.framed(&entry);
+        let value_len = framed.as_ref().map_or(entry.value.len(), FramedValue::len);
+        self.read_bytes += (entry.key.len() + value_len) as u64;
+        let whole = match &framed {
+            Some(framed) if self.output.needs_whole_values() || !self.output.request_frames() => {
+                Some(framed.read(&Demand::default()).await?)
+            }
+            _ => None,
+        };
+        let entry = EntryRef { value: whole.as_ref().map_or(entry.value, Block::bytes), ..entry };
+        let verdict = self.survivors.judge(&entry);
+        if verdict == Verdict::Drop {
+            return Ok(());
+        }
+        let begins_key = self.survivors.begins_key();
+        self.output.prepare(entry.key, begins_key).await?;
+        let source = framed.filter(|_| whole.is_none());
+        if verdict == Verdict::Keep && (source.is_some() || self.output.request_frames()) {
+            return self.output.add_framed(entry, source.as_ref()).await;
+        }
+        self.output.push(survivor(entry, verdict), begins_key).expect("a table was begun");
+        self.output.drain().await
     }
 
     /// Ends the output's tables and opens them.

@@ -5,9 +5,11 @@
 //! overlap. Tables that were begun and are not wanted are removed.
 
 use crate::Error;
+use crate::formats::Format;
 use crate::manifest::TableRef;
 use crate::table::{
-    EntryKind, EntryRef, RangeTombstone, Table, TableId, TableOptions, TableWriter,
+    Encoding, EntryKind, EntryRef, FramedValue, RangeTombstone, Table, TableId, TableOptions,
+    TableWriter,
 };
 use crate::tree::{TableHandle, Tables, Tree};
 use pinion_runtime::compiled_once;
@@ -24,6 +26,7 @@ pub(super) struct Output {
     family: ColumnFamily,
     level: u8,
     options: TableOptions,
+    wants_zstd: bool,
     /// Bytes at which a table ends.
     limit: u64,
     /// The level below the output's.
@@ -55,6 +58,7 @@ impl Output {
             family,
             level: u8::try_from(level).expect("levels are few"),
             options,
+            wants_zstd: false,
             limit,
             below,
             below_next: 0,
@@ -67,6 +71,12 @@ impl Output {
         }
     }
 
+    /// Says whether blocks should have zstd in place of LZ4.
+    pub(super) fn with_zstd(mut self, wants_zstd: bool) -> Self {
+        self.wants_zstd = wants_zstd;
+        self
+    }
+
     /// Adds an entry when that needs no waiting; `None` asks for [`prepare`](Self::prepare) before,
     /// `Some(true)` for [`drain`](Self::drain) afterwards. `begins_key`: no version of its key was
     /// added.
@@ -77,13 +87,40 @@ impl Output {
         }
         let writer = self.writer.as_mut()?;
         let is_behind = writer.push(entry);
+        self.note_garbage(&entry);
+        Some(is_behind)
+    }
+
+    /// Whether the compaction filter must see all bytes of a framed value.
+    pub(super) fn needs_whole_values(&self) -> bool {
+        self.tree.0.env.filter.as_ref().is_some_and(|filter| !filter.judges_by_head())
+    }
+
+    /// Whether the large value at hand may be framed.
+    pub(super) fn request_frames(&self) -> bool {
+        self.tree.0.env.formats.request(Format::ValueFrames)
+    }
+
+    /// Adds a put as a framed value, after [`prepare`](Self::prepare).
+    pub(super) async fn add_framed(
+        &mut self,
+        entry: EntryRef<'_>,
+        source: Option<&FramedValue>,
+    ) -> Result<(), Error> {
+        self.writer.as_mut().expect("a table was begun").add_framed(entry, source).await?;
+        self.note_garbage(&entry);
+        Ok(())
+    }
+
+    #[inline]
+    fn note_garbage(&mut self, entry: &EntryRef<'_>) {
         if entry.kind == EntryKind::Put
             && let Some(filter) = &self.tree.0.env.filter
             && let Some(from) = filter.garbage_from(self.family, &entry.key[1..], entry.value)
+            && let Some(writer) = &mut self.writer
         {
             writer.note_garbage(from);
         }
-        Some(is_behind)
     }
 
     /// Ends the current table when it is long enough, and begins the next one.
@@ -159,7 +196,14 @@ impl Output {
     async fn begin_table(&mut self) -> Result<(), Error> {
         let file = self.tree.0.files.allocate();
         self.files.push(file);
-        self.writer = Some(TableWriter::create(self.tree.0.files.path(file), self.options).await?);
+        let writer = TableWriter::create(self.tree.0.files.path(file), self.options).await?;
+        let env = &self.tree.0.env;
+        self.writer = Some(writer.with_encoding(&Encoding {
+            formats: env.formats.clone(),
+            wants_zstd: self.wants_zstd,
+            value_compression: env.options.compression_bottom,
+            table_bytes: env.options.table_bytes,
+        }));
         self.overlap = 0;
         Ok(())
     }

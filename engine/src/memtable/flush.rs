@@ -70,6 +70,11 @@ impl FlushCursor {
         Some((cursor, cell.borrow().arena.key(last).0.to_vec()))
     }
 
+    /// Bytes of all its entries in the memtable.
+    pub(crate) fn entry_bytes(&self) -> u64 {
+        self.memtable.family(self.family).borrow().arena.used_bytes() as u64
+    }
+
     #[inline]
     pub(crate) fn is_valid(&self) -> bool {
         !matches!(self.order, Order::Ended)

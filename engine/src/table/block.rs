@@ -31,9 +31,9 @@ mod builder;
 mod layout;
 mod varint;
 
-pub(super) use self::builder::BlockBuilder;
 pub(crate) use self::builder::common_len;
-pub(super) use self::layout::{Layout, Target, count_less};
+pub(super) use self::builder::{BlockBuilder, Shape};
+pub(super) use self::layout::{Layout, Record, Target, count_less};
 
 use std::rc::Rc;
 

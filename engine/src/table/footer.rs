@@ -20,7 +20,7 @@
 //! 36       8       the mark from which on the table is mostly garbage; 0 for never
 //! 44       4       CRC-32 of the 44 bytes before
 //! ```
-//! In version 1 the bytes at 36 are 0.
+//! In version 1 the bytes at 36 are 0. Only a table with zstd or framed values has version 3.
 //!
 //! The properties are an archive of rkyv, validated before it is read.
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
@@ -32,8 +32,10 @@ use std::path::Path;
 
 /// What a table begins and ends with.
 const MAGIC: [u8; 8] = *b"PINTABLE";
-/// The version that is written. All versions from 1 on are read.
-pub(super) const VERSION: u32 = 2;
+/// The newest version. All versions from 1 on are read.
+pub(super) const VERSION: u32 = 3;
+/// The version of a table that has neither zstd nor framed values.
+pub(super) const PLAIN_VERSION: u32 = 2;
 /// Bytes before the first block.
 pub(super) const HEADER_LEN: usize = 16;
 /// Bytes of the footer.
@@ -48,6 +50,28 @@ pub(super) struct Section {
     pub(super) offset: u64,
     /// Its length with trailer; 0 when there is none.
     pub(super) len: u32,
+}
+
+impl Section {
+    /// The bytes from `start` up to `end`.
+    pub(super) fn between(start: u64, end: u64) -> Self {
+        Self { offset: start, len: u32::try_from(end - start).unwrap_or(u32::MAX) }
+    }
+
+    /// The offset of the first byte behind it.
+    pub(super) fn end(self) -> u64 {
+        self.offset.saturating_add(self.len.into())
+    }
+
+    /// The least section that contains both.
+    pub(super) fn with(self, other: Self) -> Self {
+        Self::between(self.offset.min(other.offset), self.end().max(other.end()))
+    }
+
+    /// How many bytes lie between both.
+    pub(super) fn gap_to(self, other: Self) -> u64 {
+        self.offset.max(other.offset).saturating_sub(self.end().min(other.end()))
+    }
 }
 
 /// What is known of the file beside its entries.

@@ -7,15 +7,22 @@
 #![deny(clippy::indexing_slicing, clippy::expect_used)]
 
 mod ahead;
+mod whole;
 
-pub(super) use self::ahead::Ahead;
+pub(crate) use self::ahead::Demand;
+pub(super) use self::ahead::{WINDOW_MAX, Window, bulk_len};
+pub use self::whole::TableIterator;
+
+use self::ahead::Ahead;
 use super::block::{Layout, Target};
 use super::footer::Section;
-use super::reader::{Partition, Table};
-use super::{Block, EntryKind, EntryRef};
+use super::reader::{FramedValue, Partition, Table, ValueReader};
+use super::{Block, EntryKind, EntryRef, VALUE_HEAD_LEN};
 use crate::cache::Home;
 use crate::error::Result;
+use pinion_runtime::fs::ALIGNMENT;
 use std::ops::Range;
+use std::rc::Rc;
 
 /// How an iterator reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -29,12 +36,8 @@ pub enum ReadOptions {
     Bulk,
 }
 
-/// Walks over a table's point entries. It stands at one, or nowhere: before the first movement, and
-/// behind either end.
-///
-/// What an iterator holds (its block, what is read ahead) is at most 512 KiB and one block beside
-/// the cache's budget.
-pub struct TableIterator {
+/// A [`TableIterator`] whose entries have only the heads of [framed values](Self::framed).
+pub(crate) struct TableCursor {
     table: Table,
     options: ReadOptions,
     /// The partition that was last read through the cache.
@@ -42,8 +45,13 @@ pub struct TableIterator {
     /// The block that was last read.
     fetched: Option<(u64, Block)>,
     ahead: Ahead,
+    window: Window,
+    /// It is made at the first framed value.
+    values: Option<Rc<ValueReader>>,
     at: At,
     block: Option<Block>,
+    /// Its length in the file.
+    block_len: usize,
     layout: Layout,
     entry: usize,
     valid: bool,
@@ -81,7 +89,7 @@ enum Need {
 
 type Step = std::result::Result<(), Need>;
 
-impl TableIterator {
+impl TableCursor {
     pub(super) fn new(table: Table, options: ReadOptions) -> Self {
         Self {
             ahead: Ahead::new(options, &table),
@@ -89,8 +97,11 @@ impl TableIterator {
             options,
             partition: None,
             fetched: None,
+            window: Window::default(),
+            values: None,
             at: At::default(),
             block: None,
+            block_len: 0,
             layout: Layout::default(),
             entry: 0,
             valid: false,
@@ -102,26 +113,27 @@ impl TableIterator {
         }
     }
 
-    /// Whether the iterator stands at an entry.
     #[inline]
-    pub fn valid(&self) -> bool {
+    pub(crate) fn valid(&self) -> bool {
         self.valid
     }
 
-    /// The entry that the iterator stands at.
-    ///
-    /// # Panics
-    /// When it stands nowhere.
     #[inline]
-    pub fn entry(&self) -> EntryRef<'_> {
+    pub(crate) fn entry(&self) -> EntryRef<'_> {
         assert!(self.valid, "the iterator stands at an entry");
         EntryRef { key: &self.key, sequence: self.sequence, kind: self.kind, value: self.value() }
     }
 
-    /// The entry's key; that of an earlier one when the iterator stands nowhere.
     #[inline]
-    pub fn key(&self) -> &[u8] {
+    pub(crate) fn key(&self) -> &[u8] {
         &self.key
+    }
+
+    /// The entry's value, if the entry has only its head.
+    pub(crate) fn framed(&self) -> Option<FramedValue> {
+        let (reader, block, entry) = (self.values.as_ref()?, self.block.as_ref()?, self.entry);
+        let reference = self.table.reference(&self.layout.record(block.bytes(), entry))?;
+        Some(FramedValue { reader: reader.clone(), reference, block: block.clone(), entry })
     }
 
     fn value(&self) -> &[u8] {
@@ -129,53 +141,24 @@ impl TableIterator {
         bytes.get(self.value.clone()).unwrap_or_default()
     }
 
-    /// Goes to the first entry at or behind `key` with at most `sequence`: the newest version of
-    /// the key that is visible there, or an entry of a later key.
-    ///
-    /// # Errors
-    /// When a block cannot be read or is damaged; the iterator then stands nowhere. So with all
-    /// that follow.
-    pub async fn seek(&mut self, key: &[u8], sequence: u64) -> Result<()> {
-        self.run(Movement::Seek(Target { key, sequence })).await
+    pub(crate) async fn seek(&mut self, key: &[u8], sequence: u64) -> Result<()> {
+        self.run(Movement::Seek(Target { key, sequence }), None).await
     }
 
-    /// Goes to the last entry that does not stand behind `key` with `sequence`. `(key, u64::MAX)`
-    /// finds the last entry before all of the key's, `(key, 0)` the key's oldest version, if it has
-    /// one.
-    pub async fn seek_for_prev(&mut self, key: &[u8], sequence: u64) -> Result<()> {
-        self.run(Movement::SeekForPrev(Target { key, sequence })).await
+    pub(crate) async fn seek_for_prev(&mut self, key: &[u8], sequence: u64) -> Result<()> {
+        self.run(Movement::SeekForPrev(Target { key, sequence }), None).await
     }
 
-    /// Goes to the first entry.
-    pub async fn seek_to_first(&mut self) -> Result<()> {
-        self.run(Movement::First).await
+    pub(crate) async fn next(&mut self, demand: &Demand<'_>) -> Result<()> {
+        if self.try_next() { Ok(()) } else { self.run(Movement::Next, Some(demand)).await }
     }
 
-    /// Goes to the last entry.
-    pub async fn seek_to_last(&mut self) -> Result<()> {
-        self.run(Movement::Last).await
+    pub(crate) async fn prev(&mut self, demand: &Demand<'_>) -> Result<()> {
+        if self.try_prev() { Ok(()) } else { self.run(Movement::Prev, Some(demand)).await }
     }
 
-    /// Goes to the next entry.
-    ///
-    /// # Panics
-    /// When the iterator stands nowhere.
-    pub async fn next(&mut self) -> Result<()> {
-        if self.try_next() { Ok(()) } else { self.run(Movement::Next).await }
-    }
-
-    /// Goes to the entry before.
-    ///
-    /// # Panics
-    /// When the iterator stands nowhere.
-    pub async fn prev(&mut self) -> Result<()> {
-        if self.try_prev() { Ok(()) } else { self.run(Movement::Prev).await }
-    }
-
-    /// [`next`](Self::next) without waiting; `false` when something must be read, and nothing has
-    /// moved.
     #[inline]
-    pub fn try_next(&mut self) -> bool {
+    pub(crate) fn try_next(&mut self) -> bool {
         if self.valid && self.entry + 1 < self.layout.len() {
             self.stand_at(self.entry + 1);
             return true;
@@ -183,10 +166,8 @@ impl TableIterator {
         self.step(Movement::Next).is_ok()
     }
 
-    /// [`prev`](Self::prev) without waiting; `false` when something must be read, and nothing has
-    /// moved.
     #[inline]
-    pub fn try_prev(&mut self) -> bool {
+    pub(crate) fn try_prev(&mut self) -> bool {
         if self.valid && self.entry > 0 {
             self.stand_at(self.entry - 1);
             return true;
@@ -194,25 +175,21 @@ impl TableIterator {
         self.step(Movement::Prev).is_ok()
     }
 
-    /// [`seek`](Self::seek) without waiting; `false` when something must be read, and the iterator
-    /// then stands nowhere.
-    pub fn try_seek(&mut self, key: &[u8], sequence: u64) -> bool {
+    pub(crate) fn try_seek(&mut self, key: &[u8], sequence: u64) -> bool {
         self.valid = false;
         self.step(Movement::Seek(Target { key, sequence })).is_ok()
     }
 
-    /// [`seek_for_prev`](Self::seek_for_prev) without waiting; `false` when something must be read,
-    /// and the iterator then stands nowhere.
-    pub fn try_seek_for_prev(&mut self, key: &[u8], sequence: u64) -> bool {
+    pub(crate) fn try_seek_for_prev(&mut self, key: &[u8], sequence: u64) -> bool {
         self.valid = false;
         self.step(Movement::SeekForPrev(Target { key, sequence })).is_ok()
     }
 
-    async fn run(&mut self, movement: Movement<'_>) -> Result<()> {
+    async fn run(&mut self, movement: Movement<'_>, demand: Option<&Demand<'_>>) -> Result<()> {
         while let Err(need) = self.step(movement) {
             // Each turn brings what the movement asked for, so it asks for something else the next
             // time.
-            if let Err(error) = self.fetch(need, movement).await {
+            if let Err(error) = self.fetch(need, movement, demand).await {
                 self.valid = false;
                 return Err(error);
             }
@@ -240,7 +217,10 @@ impl TableIterator {
     fn step_seek(&mut self, target: Target<'_>) -> Step {
         match self.enter(target)? {
             None => self.stand_nowhere(),
-            Some(entry) if entry < self.layout.len() => self.stand_at(entry),
+            Some(entry) if entry < self.layout.len() => {
+                self.note_seek(self.layout.len() - entry);
+                self.stand_at(entry);
+            }
             // Between the block's last entry and its separator.
             Some(entry) => return self.step_next(entry),
         }
@@ -251,6 +231,7 @@ impl TableIterator {
         let Some(entry) = self.enter(target)? else {
             return self.enter_last(self.table.children());
         };
+        self.note_seek(entry);
         if entry < self.layout.len() {
             self.stand_at(entry);
             if self.key == target.key && self.sequence == target.sequence {
@@ -258,6 +239,11 @@ impl TableIterator {
             }
         }
         self.step_prev(entry)
+    }
+
+    /// Notes that a scan begins here, and will use so many entries of this block.
+    fn note_seek(&mut self, entries: usize) {
+        self.ahead.used = self.block_len * entries / self.layout.len();
     }
 
     fn step_next(&mut self, entry: usize) -> Step {
@@ -363,6 +349,8 @@ impl TableIterator {
         self.fetched = None;
         self.layout = layout;
         self.block = Some(block);
+        self.block_len = section.len as usize;
+        self.ahead.used += self.block_len;
         self.at = at;
         self.key_within = false;
         Ok(())
@@ -386,7 +374,7 @@ impl TableIterator {
 
     /// A block from what was read ahead; a scan's enters the cache when it is used.
     fn block_ahead(&self, at: At, section: Section) -> Result<Option<Block>> {
-        let Some(frame) = self.ahead.frame(section) else { return Ok(None) };
+        let Some(frame) = self.window.get(section) else { return Ok(None) };
         let block = self.table.unseal_block(frame, section.offset)?;
         if self.options == ReadOptions::Scan {
             let frames = self.table.frames(at.child);
@@ -413,9 +401,24 @@ impl TableIterator {
         self.key_within = true;
         self.entry = entry;
         self.valid = true;
+        if self.kind == EntryKind::Delete && self.table.reference(&record).is_some() {
+            self.stand_at_framed();
+        }
     }
 
-    async fn fetch(&mut self, need: Need, movement: Movement<'_>) -> Result<()> {
+    #[cold]
+    fn stand_at_framed(&mut self) {
+        self.kind = EntryKind::Put;
+        self.value.end = self.value.start + VALUE_HEAD_LEN;
+        self.values.get_or_insert_with(|| ValueReader::new(&self.table, self.options));
+    }
+
+    async fn fetch(
+        &mut self,
+        need: Need,
+        movement: Movement<'_>,
+        demand: Option<&Demand<'_>>,
+    ) -> Result<()> {
         let (at, section) = match need {
             Need::Partition(child) => {
                 if let Partition::Read(block, layout) = self.table.partition(child).await? {
@@ -427,10 +430,10 @@ impl TableIterator {
         };
         let backward =
             matches!(movement, Movement::Prev | Movement::SeekForPrev(_) | Movement::Last);
-        let wanted = self.ahead.window_len(matches!(movement, Movement::Next | Movement::Prev));
+        let wanted = self.ahead.window_len(section, demand);
         if wanted > section.len as usize {
-            let window = self.window(at, section, wanted, backward);
-            self.ahead.fill(&self.table, window).await?;
+            let window = self.span(at, section, wanted, backward, demand.and_then(|it| it.bound));
+            self.window.fill(&self.table, window, self.options).await?;
             if let Some(block) = self.block_ahead(at, section)? {
                 self.fetched = Some((section.offset, block));
                 return Ok(());
@@ -453,20 +456,32 @@ impl TableIterator {
     }
 
     /// The whole blocks of the partition that lie within `wanted` bytes of the block at `at`, in
-    /// the direction of the movement.
-    fn window(&mut self, at: At, section: Section, wanted: usize, backward: bool) -> Section {
-        let (mut start, mut end) = (section.offset, section.offset + u64::from(section.len));
-        let mut index = at.index;
-        while let Some(next) = if backward { index.checked_sub(1) } else { Some(index + 1) } {
-            let neighbour = self.with_partition(at.child, |partition| partition.section(next));
-            let Ok(Some(neighbour)) = neighbour else { break };
-            let neighbour_end = neighbour.offset + u64::from(neighbour.len);
-            if neighbour_end.max(end) - neighbour.offset.min(start) > wanted as u64 {
-                break;
+    /// the direction of the movement. They end at framed values, and one block behind `bound`.
+    fn span(
+        &mut self,
+        at: At,
+        section: Section,
+        wanted: usize,
+        backward: bool,
+        bound: Option<&[u8]>,
+    ) -> Section {
+        let widen = |partition: &Partition| {
+            let last = bound.and_then(|key| partition.search(Target { key, sequence: u64::MAX }));
+            let count = match backward {
+                true => (at.index + 1).saturating_sub(last.unwrap_or(0)).min(at.index),
+                false => (last.unwrap_or(partition.len()) + 1).saturating_sub(at.index),
+            };
+            let indexes =
+                (1..=count).map(|step| if backward { at.index - step } else { at.index + step });
+            let mut span = section;
+            for next in indexes.map_while(|index| partition.section(index)) {
+                if span.gap_to(next) >= ALIGNMENT as u64 || span.with(next).len as usize > wanted {
+                    break;
+                }
+                span = span.with(next);
             }
-            (start, end) = (start.min(neighbour.offset), end.max(neighbour_end));
-            index = next;
-        }
-        Section { offset: start, len: u32::try_from(end - start).unwrap_or(u32::MAX) }
+            span
+        };
+        self.with_partition(at.child, widen).unwrap_or(section)
     }
 }

@@ -8,21 +8,25 @@ mod open;
 mod resident;
 mod sample;
 mod search;
+mod values;
 mod verify;
 
 pub(crate) use self::balance::OpenTables;
 pub(crate) use self::missing::Missing;
 pub(crate) use self::search::Search;
+pub(crate) use self::values::FramedValue;
+pub(super) use self::values::ValueReader;
 pub(crate) use self::verify::FileCheck;
 pub use self::verify::Verified;
 
 use self::balance::Sizes;
 use self::resident::Resident;
-use super::block::{Layout, Target};
-use super::footer::{HEADER_LEN, Properties, Section};
+use super::block::{Layout, Record, Target};
+use super::footer::{HEADER_LEN, Properties, Section, VERSION};
 use super::frame::{Salt, unseal};
+use super::framed::Reference;
 use super::index::{self, Node, Packed};
-use super::iterator::{ReadOptions, TableIterator};
+use super::iterator::{Demand, ReadOptions, TableCursor, TableIterator};
 use super::{Block, EntryKind, Found, Lookup, RangeTombstone, TableId, TableMeta, Value};
 use crate::cache::{BlockCache, BlockKey, Frames, Home, Reservation};
 use crate::error::{Error, Result};
@@ -120,6 +124,10 @@ impl Partition {
             Self::Packed(all, child) => all.get(*child)?.section(index),
             Self::Read(block, layout) => index::pointer(block.bytes(), layout, index),
         }
+    }
+
+    fn last_section(&self) -> Option<Section> {
+        self.section(self.len().checked_sub(1)?)
     }
 
     /// The frame of a block.
@@ -221,14 +229,14 @@ impl Table {
             let found = all.get(child).and_then(|packed| packed.find(target));
             let Some((index, section)) = found else { return Ok(None) };
             let block = self.0.cache.get(self.block_key(section.offset), None);
-            return Ok(find(block.ok_or(Missing { child, index: Some(index), section })?, target));
+            return self.find(block.ok_or(Missing { child, index: Some(index), section })?, target);
         }
         let Some(index) = partition.search(target) else { return Ok(None) };
         let block = match partition.home(index).and_then(|home| self.0.cache.get_at(home)) {
             Some(block) => block,
             None => self.look_up(&partition, child, index)?,
         };
-        Ok(find(block, target))
+        self.find(block, target)
     }
 
     /// A block that is not in a frame.
@@ -255,7 +263,64 @@ impl Table {
         let key = self.block_key(section.offset);
         let read = || self.read_around(&partition, index, section);
         let block = self.0.cache.get_or_read(key, partition.home(index), read).await?;
-        Ok(find(block, target))
+        match self.find(block.clone(), target) {
+            Ok(found) => Ok(found),
+            Err(_) => self.read_framed(block, target.key, at).await,
+        }
+    }
+
+    /// Reads the value that [`Self::find`] lacks.
+    #[compiled_once(?Send)]
+    async fn read_framed(&self, block: Block, key: &[u8], at: u64) -> Result<Option<Found>> {
+        let layout = Layout::read(block.bytes()).unwrap_or_default();
+        let (entry, _) = layout.search(block.bytes(), Target { key, sequence: at });
+        let record = layout.record(block.bytes(), entry);
+        let what = "a lookup lacks a value that is not framed";
+        let reference = self.reference(&record).ok_or(Error::Internal { what })?;
+        let (sequence, reader) =
+            (layout.sequence(&record), ValueReader::new(self, ReadOptions::Scan));
+        let value =
+            FramedValue { reader, reference, block, entry }.read(&Demand::default()).await?;
+        Ok(Some(Found { sequence, kind: EntryKind::Put, value: Value::whole(value) }))
+    }
+
+    /// The newest version of the target's key in the block that may hold it.
+    #[inline]
+    fn find(&self, block: Block, target: Target<'_>) -> Cached<Option<Found>> {
+        block.touch();
+        let bytes = block.bytes();
+        let Some(layout) = Layout::read(bytes) else { return Ok(None) };
+        let (index, same_key) = layout.search(bytes, target);
+        if !same_key {
+            return Ok(None);
+        }
+        let record = layout.record(bytes, index);
+        let (sequence, kind) = (layout.sequence(&record), record.kind());
+        if kind == EntryKind::Delete {
+            return self.tombstone_or_framed(sequence, self.reference(&record)).map(Some);
+        }
+        let range = layout.value_range(bytes, index, &record);
+        Ok(Some(Found { sequence, kind, value: Value::in_block(block, range.start, range.end) }))
+    }
+
+    #[inline(never)]
+    fn tombstone_or_framed(&self, sequence: u64, reference: Option<Reference>) -> Cached<Found> {
+        let Some(Reference { section, .. }) = reference else {
+            return Ok(Found { sequence, kind: EntryKind::Delete, value: Value::default() });
+        };
+        let value = self.0.cache.get(self.block_key(section.offset), None).ok_or(Missing::VALUE)?;
+        Ok(Found { sequence, kind: EntryKind::Put, value: Value::whole(value) })
+    }
+
+    /// Where a record's value is, if it is framed.
+    #[inline]
+    pub(super) fn reference(&self, record: &Record<'_>) -> Option<Reference> {
+        Reference::of(record, self.0.version)
+    }
+
+    /// Whether the table has neither zstd nor framed values.
+    pub(crate) fn is_plain(&self) -> bool {
+        self.0.version < VERSION
     }
 
     /// An iterator over the point entries, not positioned yet.
@@ -264,7 +329,12 @@ impl Table {
         reason = "its movements may wait, and go both ways"
     )]
     pub fn iter(&self, options: ReadOptions) -> TableIterator {
-        TableIterator::new(self.clone(), options)
+        TableIterator::new(self.cursor(options))
+    }
+
+    /// The same for a reader that asks for framed values when it needs them.
+    pub(crate) fn cursor(&self, options: ReadOptions) -> TableCursor {
+        TableCursor::new(self.clone(), options)
     }
 
     /// About how many bytes of the file lie between two keys: the difference of where the index
@@ -284,11 +354,21 @@ impl Table {
         if let Some(partition) = self.cached_partition(child) {
             return partition
                 .search(target)
-                .and_then(|index| partition.section(index))
-                .map_or(data_end, |at| at.offset);
+                .and_then(|index| self.block_start(&partition, child, index))
+                .unwrap_or(data_end);
         }
         // What is known of a partition that is not in memory is its part of all.
         data_end / top.len() as u64 * child as u64
+    }
+
+    /// Where a block begins with its framed values: at the end of the block before it.
+    fn block_start(&self, partition: &Partition, child: usize, index: usize) -> Option<u64> {
+        let before = match (index.checked_sub(1), child.checked_sub(1)) {
+            (Some(index), _) => partition.section(index),
+            (None, Some(child)) => self.cached_partition(child).and_then(|it| it.last_section()),
+            (None, None) => return Some(HEADER_LEN as u64),
+        };
+        before.map(Section::end).or_else(|| Some(partition.section(index)?.offset))
     }
 
     /// The partition that may hold `target`. A lost table has one, which cannot be read.
@@ -408,24 +488,4 @@ impl Table {
             self.0.cache.note_damage();
         }
     }
-}
-
-/// The newest version of the target's key in the block that may hold it.
-#[inline]
-fn find(block: Block, target: Target<'_>) -> Option<Found> {
-    block.touch();
-    let bytes = block.bytes();
-    let layout = Layout::read(bytes)?;
-    let (index, same_key) = layout.search(bytes, target);
-    if !same_key {
-        return None;
-    }
-    let record = layout.record(bytes, index);
-    let (sequence, kind) = (layout.sequence(&record), record.kind());
-    let range = layout.value_range(bytes, index, &record);
-    let value = match kind {
-        EntryKind::Put => Value::in_block(block, range.start, range.end),
-        EntryKind::Delete => Value::default(),
-    };
-    Some(Found { sequence, kind, value })
 }

@@ -1,14 +1,16 @@
 //! Tables against a model in memory.
 
 mod damage;
+mod framed;
 mod model;
 
 use super::{
-    Compression, EntryKind, EntryRef, Lookup, RangeTombstone, ReadOptions, Table, TableId,
-    TableMeta, TableOptions, TableWriter, hash_key,
+    Compression, Encoding, EntryKind, EntryRef, FRAMED_LEN_MIN, Lookup, RangeTombstone,
+    ReadOptions, Table, TableId, TableMeta, TableOptions, TableWriter, hash_key,
 };
 use crate::cache::BlockCache;
 use crate::error::Result;
+use crate::formats::{Format, Formats};
 use pinion_runtime::fs::{ALIGNMENT, Buffer, OpenOptions};
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
@@ -53,6 +55,34 @@ async fn write(
         writer.add_range_tombstone(range.clone());
     }
     writer.finish().await.unwrap()
+}
+
+/// The same with zstd and framed values.
+async fn write_new(path: &Path, options: TableOptions, entries: &[Entry]) -> TableMeta {
+    let (formats, value_compression) = (Rc::new(Formats::default()), options.compression);
+    formats.allow(Format::Zstd);
+    let encoding = Encoding { formats, wants_zstd: true, value_compression, table_bytes: 4 << 20 };
+    let mut writer = TableWriter::create(path, options).await.unwrap().with_encoding(&encoding);
+    for entry in entries {
+        match entry.value.len() >= FRAMED_LEN_MIN {
+            true => writer.add_framed(entry.borrowed(), None).await.unwrap(),
+            false => writer.add(entry.borrowed()).await.unwrap(),
+        }
+    }
+    writer.finish().await.unwrap()
+}
+
+/// Bytes that do not compress. A fixture depends on them.
+pub(crate) fn noise(seed: u64, len: usize) -> Vec<u8> {
+    let (mut bytes, mut state) = (Vec::new(), (seed + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15));
+    while bytes.len() < len {
+        state ^= state << 13;
+        state ^= state >> 7;
+        state ^= state << 17;
+        bytes.extend_from_slice(&state.to_le_bytes());
+    }
+    bytes.truncate(len);
+    bytes
 }
 
 async fn open(path: &Path, cache: &Rc<BlockCache>) -> Result<Table> {

@@ -30,6 +30,12 @@ impl Value {
         }
     }
 
+    /// All bytes of a block.
+    pub(super) fn whole(block: Block) -> Self {
+        let len = block.bytes().len();
+        Self::in_block(block, 0, len)
+    }
+
     /// Bytes `start..end` of shared memory, which the value keeps.
     pub fn shared(memory: Rc<[u8]>, start: u32, end: u32) -> Self {
         Self(Repr::Shared { memory, start, end })

@@ -6,23 +6,28 @@
 
 mod garbage;
 mod output;
+mod values;
 
 use self::garbage::Garbage;
 use self::output::Output;
-use super::block::BlockBuilder;
+use self::values::Values;
+use super::block::{BlockBuilder, Shape};
+use super::codec::{Compressor, Stored};
 use super::filter::Filter;
-use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, VERSION, header};
-use super::frame::{Compression, Salt, Skipping, TRAILER_LEN, seal};
+use super::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section};
+use super::frame::{Compression, Salt, TRAILER_LEN};
 use super::index::{encode_pointer, separate};
 use super::{
     EntryKind, EntryRef, KEY_LEN_MAX, RangeTombstone, SEQUENCE_MAX, TableMeta, VALUE_LEN_MAX,
     hash_key, tombstones,
 };
 use crate::error::Result;
+use crate::formats::Formats;
 use pinion_runtime::fs::ALIGNMENT;
 use pinion_runtime::{should_yield, yield_now};
 use std::cmp::Ordering;
 use std::path::Path;
+use std::rc::Rc;
 
 /// An index partition ends at so many bytes.
 const PARTITION_LEN: usize = 8 << 10;
@@ -58,16 +63,28 @@ impl Default for TableOptions {
     }
 }
 
+/// How a tree's table uses the formats of version 3.
+#[derive(Clone)]
+pub(crate) struct Encoding {
+    pub(crate) formats: Rc<Formats>,
+    /// Whether blocks should have zstd in place of LZ4.
+    pub(crate) wants_zstd: bool,
+    /// The compression of the last level. Framed values get it at once, and keep it from then on.
+    pub(crate) value_compression: Compression,
+    /// The usual length of the tree's tables.
+    pub(crate) table_bytes: u64,
+}
+
 /// Writes one table.
 pub struct TableWriter {
     options: TableOptions,
-    salt: Salt,
     output: Output,
     block: BlockBuilder,
     /// The length that the block is filled to.
     limit: usize,
     frame: Vec<u8>,
-    skipping: Skipping,
+    compressor: Compressor,
+    values: Values,
     index: IndexBuilder,
     hashes: Vec<u64>,
     tombstones: Vec<RangeTombstone>,
@@ -83,16 +100,15 @@ impl TableWriter {
     pub async fn create(path: impl AsRef<Path>, options: TableOptions) -> Result<Self> {
         let [a, b, c, d, ..] = pinion_runtime::random_u64().to_le_bytes();
         let salt = Salt(u32::from_le_bytes([a, b, c, d]));
-        let mut output = Output::create(path.as_ref()).await?;
-        output.append(&header(VERSION, salt));
+        let output = Output::create(path.as_ref(), salt).await?;
         let mut writer = Self {
             options,
-            salt,
             output,
             block: BlockBuilder::default(),
             limit: 0,
             frame: Vec::new(),
-            skipping: Skipping::default(),
+            compressor: Compressor::new(options.compression, None),
+            values: Values::default(),
             index: IndexBuilder::default(),
             hashes: Vec::new(),
             tombstones: Vec::new(),
@@ -101,6 +117,13 @@ impl TableWriter {
         };
         writer.begin_block();
         Ok(writer)
+    }
+
+    /// Lets a new table use the formats of version 3, as far as they are allowed.
+    pub(crate) fn with_encoding(self, encoding: &Encoding) -> Self {
+        let formats = encoding.wants_zstd.then(|| encoding.formats.clone());
+        let compressor = Compressor::new(self.options.compression, formats);
+        Self { compressor, values: Values::new(encoding), ..self }
     }
 
     /// Adds the next entry. Waits only when chunks are full and the device is behind.
@@ -117,34 +140,37 @@ impl TableWriter {
     /// # Panics
     /// As [`add`](Self::add).
     pub fn push(&mut self, entry: EntryRef<'_>) -> bool {
+        let shape = self.make_room(&entry, entry.value.len());
+        self.block.push(&entry, shape);
+        self.count(&entry, entry.value.len());
+        self.output.is_behind()
+    }
+
+    /// Checks the next entry, and begins a block if it needs one. Returns that block's next shape.
+    #[expect(clippy::inline_always, reason = "a call for each small entry would copy the shape")]
+    #[inline(always)]
+    fn make_room(&mut self, entry: &EntryRef<'_>, value_len: usize) -> Shape {
         assert!(
             entry.key.len() <= KEY_LEN_MAX,
             "a key of {} bytes is too long for a table",
             entry.key.len()
         );
-        assert!(
-            entry.value.len() <= VALUE_LEN_MAX,
-            "a value of {} bytes is too long for a table",
-            entry.value.len()
-        );
+        assert!(value_len <= VALUE_LEN_MAX, "a value of {value_len} bytes is too long for a table");
         assert!(
             entry.sequence <= SEQUENCE_MAX,
             "sequence {} is too high for a table",
             entry.sequence
         );
-        let same_key = !self.block.is_empty() && self.check_order(&entry);
-        let mut shape = self.block.shape_with(&entry);
+        let same_key = !self.block.is_empty() && self.check_order(entry);
+        let mut shape = self.block.shape_with(entry);
         if !self.block.is_empty() && shape.is_none_or(|shape| self.is_too_long(shape.byte_len())) {
-            self.close_block(Some(&entry));
-            shape = self.block.shape_with(&entry);
+            self.close_block(Some(entry));
+            shape = self.block.shape_with(entry);
         }
-        self.block.push(&entry, shape.expect("an empty block takes any entry"));
         if !same_key {
             self.hashes.push(hash_key(entry.key));
         }
-        self.count(&entry);
-        self.garbage.count(entry.key.len() + entry.value.len());
-        self.output.is_behind()
+        shape.expect("an empty block takes any entry")
     }
 
     /// Notes that the entry that was added last becomes garbage, and from which mark on.
@@ -205,15 +231,15 @@ impl TableWriter {
         self.cover_tombstones();
         let mut ranges = std::mem::take(&mut self.tombstones);
         let part = tombstones::encode(&mut ranges);
-        let tombstones = self.write_part(part);
+        let tombstones = self.write_part(&part);
         let meta = std::mem::take(&mut self.meta);
         let properties = Properties { meta, data_end, partitions, top, filter, tombstones };
-        let section = self.write_part(properties.encode()?);
+        let section = self.write_part(&properties.encode()?);
         let file_len = self.output.position() + FOOTER_LEN as u64;
         let garbage_from = self.garbage.due_from();
         let footer = Footer {
-            version: VERSION,
-            salt: self.salt,
+            version: self.output.version,
+            salt: self.output.salt,
             file_len,
             properties: section,
             garbage_from,
@@ -232,7 +258,9 @@ impl TableWriter {
         order == Ordering::Equal
     }
 
-    fn count(&mut self, entry: &EntryRef<'_>) {
+    #[inline]
+    fn count(&mut self, entry: &EntryRef<'_>, value_len: usize) {
+        self.garbage.count(entry.key.len() + value_len);
         let meta = &mut self.meta;
         if meta.entries == 0 {
             meta.smallest = entry.key.to_vec();
@@ -242,12 +270,12 @@ impl TableWriter {
         meta.smallest_sequence = meta.smallest_sequence.min(entry.sequence);
         meta.largest_sequence = meta.largest_sequence.max(entry.sequence);
         meta.raw_key_bytes += entry.key.len() as u64;
-        meta.raw_value_bytes += entry.value.len() as u64;
+        meta.raw_value_bytes += value_len as u64;
     }
 
     /// Whether uncompressed blocks end at the file's pages, where that wastes little.
     fn keeps_to_pages(&self) -> bool {
-        (self.options.compression == Compression::None || self.skipping.has_given_up())
+        (self.options.compression == Compression::None || self.compressor.has_given_up())
             && self.options.block_size_bytes.is_multiple_of(ALIGNMENT)
     }
 
@@ -255,6 +283,7 @@ impl TableWriter {
     fn begin_block(&mut self) {
         let size = self.options.block_size_bytes;
         self.limit = size;
+        self.values.begin_block();
         if self.keeps_to_pages() {
             let start = to_usize(self.output.position() % ALIGNMENT as u64);
             let to_page = (start + size / 4 * 3).next_multiple_of(ALIGNMENT) - start;
@@ -292,9 +321,7 @@ impl TableWriter {
         };
         self.frame.clear();
         self.block.finish(&mut self.frame);
-        let offset = self.output.position();
-        self.skipping.seal(&mut self.frame, self.options.compression, self.salt, offset);
-        let section = self.write_frame();
+        let section = self.output.append_frame(self.compressor.compress(&self.frame));
         self.index.add(separator, section);
         if self.keeps_to_pages() {
             let padding = to_usize(
@@ -307,24 +334,12 @@ impl TableWriter {
         self.begin_block();
     }
 
-    /// Appends `frame`, which is sealed for this position.
-    fn write_frame(&mut self) -> Section {
-        let offset = self.output.position();
-        self.output.append(&self.frame);
-        Section {
-            offset,
-            len: u32::try_from(self.frame.len()).expect("a frame's length is bounded"),
-        }
-    }
-
     /// Writes a part; one without bytes gets no frame.
-    fn write_part(&mut self, part: Vec<u8>) -> Section {
+    fn write_part(&mut self, part: &[u8]) -> Section {
         if part.is_empty() {
             return Section::default();
         }
-        self.frame = part;
-        seal(&mut self.frame, Compression::None, self.salt, self.output.position());
-        self.write_frame()
+        self.output.append_frame(Stored::plain(part))
     }
 
     async fn write_index(&mut self) -> Result<(Section, Section)> {
@@ -334,7 +349,7 @@ impl TableWriter {
         for Partition { last_key, last_sequence, block } in
             std::mem::take(&mut self.index.partitions)
         {
-            let section = self.write_part(block);
+            let section = self.write_part(&block);
             top.separator = last_key;
             top.add_to_node(last_sequence, section);
             self.drain().await?;
@@ -345,7 +360,7 @@ impl TableWriter {
         if !top.node.is_empty() {
             top.node.finish(&mut part);
         }
-        Ok((Section { offset, len }, self.write_part(part)))
+        Ok((Section { offset, len }, self.write_part(&part)))
     }
 
     async fn write_filter(&mut self) -> Result<Section> {
@@ -363,9 +378,10 @@ impl TableWriter {
                 yield_now().await;
             }
         }
-        let mut part = Vec::with_capacity(filter.byte_len() + TRAILER_LEN);
+        let mut part = Vec::with_capacity(filter.byte_len());
         filter.encode(&mut part);
-        let section = self.write_part(part);
+        let section = self.write_part(&part);
+        drop(part);
         self.drain().await?;
         Ok(section)
     }

@@ -3,6 +3,10 @@
 //! Such a read holds one table and one buffer, but no memtable. It is an attempt: where it gives no
 //! answer, the caller asks [`Tree::get`].
 
+mod misses;
+
+pub(super) use self::misses::Misses;
+
 use super::{InMemtables, Tree, visible};
 use crate::table::{Block, Missing, Table, Value};
 use futures_util::future::join_all;
@@ -53,6 +57,12 @@ impl Tree {
     #[doc(hidden)]
     pub fn probe(&self, family: ColumnFamily, key: &[u8]) -> Probe {
         let (view, key) = (self.0.view.borrow(), self.tree_key(family, key));
+        let misses = &self.0.env.misses;
+        if !misses.is_empty()
+            && let Some(read) = misses.take(&view, &key)
+        {
+            return Probe::Small(Box::new(read));
+        }
         let at = view.active.last_sequence();
         match view.get_in_memtables(family, &key, at) {
             InMemtables::Known(found) => return Probe::Known(found),
@@ -103,7 +113,7 @@ impl SmallRead {
         }
         let Self { table, missing, .. } = self;
         let block = missing.read_uncached(table).await?;
-        let found = missing.find(block.clone(), &self.tree_key);
+        let found = missing.find(table, block.clone(), &self.tree_key);
         if !self.is_single || found.is_none() || table.cache().admits(missing.key(table), &block) {
             missing.cache(table, &block);
         }

@@ -10,7 +10,11 @@
 //!
 //! Cost: a step is one step of the merge; nothing is allocated for it. Many hidden versions of one
 //! key, many entries in a deleted range, and [gaps](super::gaps) are passed by a search.
+//! A framed value is read only if its key is given.
 
+mod page;
+
+use self::page::{Large, Page};
 use super::View;
 use super::gaps::{Finder, Gap};
 use super::merging::Merging;
@@ -59,6 +63,10 @@ pub struct TreeIterator {
     key: Vec<u8>,
     /// Backward: the value that is given.
     value: Vec<u8>,
+    /// Set if the entry that is given has only the head of its value.
+    large: Option<Box<Large>>,
+    defers_large: bool,
+    page: Page,
     /// Whether `key` is what is said of it.
     key_is_known: bool,
     /// Backward: the newest visible version of `key` so far.
@@ -97,6 +105,8 @@ enum Todo {
     PassDeleted(u64),
     /// All entries of the gap at hand are done with.
     PassGap,
+    /// The key is found, and its framed value must be read.
+    ReadValue,
     /// Backward: of the remaining versions of `key`, only the newest visible one counts.
     TakeNewest,
 }
@@ -198,6 +208,9 @@ impl TreeIterator {
             state: State::Nowhere,
             key: Vec::new(),
             value: Vec::new(),
+            large: None,
+            defers_large: false,
+            page: Page::default(),
             key_is_known: false,
             newest: None,
             hidden: 0,
@@ -235,6 +248,11 @@ impl TreeIterator {
     /// When the iterator stands nowhere.
     #[inline]
     pub fn value(&self) -> &[u8] {
+        if let Some(Large { whole: Some(whole), .. }) = self.large.as_deref()
+            && self.is_valid()
+        {
+            return whole.bytes();
+        }
         match self.state {
             State::At(Direction::Forward) => {
                 self.merging.entry().expect("the merge stands at the key").value
@@ -388,14 +406,22 @@ impl TreeIterator {
             }
             let done = match self.todo {
                 Todo::Nothing => unreachable!("a search stops only where something is to be done"),
-                Todo::Step => self.merging.step().await,
+                Todo::Step => {
+                    let demand =
+                        self.page.demand(self.merging.direction(), &self.lower, &self.upper);
+                    self.merging.step(&demand).await
+                }
+                Todo::ReadValue => self.read_value().await,
                 Todo::PassVersions(sequence) => self.merging.seek(&self.key, sequence).await,
                 Todo::PassDeleted(sequence) => self.pass_deleted(sequence).await,
                 Todo::PassGap => self.pass_gap().await,
                 Todo::TakeNewest => self.take_newest().await,
             };
             done.inspect_err(|_| self.state = State::Nowhere)?;
-            self.todo = Todo::Nothing;
+            if std::mem::replace(&mut self.todo, Todo::Nothing) == Todo::ReadValue {
+                self.state = State::At(self.merging.direction());
+                return Ok(true);
+            }
         }
     }
 
@@ -422,6 +448,7 @@ impl TreeIterator {
         if let Some(entry) = self.merging.entry().filter(|entry| entry.key == self.key) {
             self.newest = Some((entry.kind, entry.sequence));
             entry.value.clone_into(&mut self.value);
+            self.large = self.merging.framed(&entry).map(Large::new);
         }
         self.merging.seek_before(&self.key).await
     }
@@ -432,6 +459,17 @@ impl TreeIterator {
             Direction::Forward => self.try_forward(),
             Direction::Backward => self.try_backward(),
         }
+    }
+
+    /// Stands at the key that was found, unless its value must be read first.
+    #[inline]
+    fn arrive(&mut self, direction: Direction) -> Option<bool> {
+        if self.large.is_some() && !self.defers_large {
+            self.todo = Todo::ReadValue;
+            return None;
+        }
+        self.state = State::At(direction);
+        Some(true)
     }
 
     /// Does what is to be done, as far as nothing must be read.
@@ -474,7 +512,11 @@ impl TreeIterator {
             let (is_newer, is_deleted) = (entry.sequence > self.at, entry.sequence < deleted);
             let has_value = !is_newer && entry.kind == EntryKind::Put && entry.sequence > deleted;
             let gap = match (has_value, is_newer) {
-                (true, _) => self.finder.meet_value(entry.key, entry.value, Direction::Forward),
+                (true, _) => {
+                    self.large = self.merging.framed(&entry).map(Large::new);
+                    let is_head = self.large.is_some();
+                    self.finder.meet_value(entry.key, entry.value, is_head, Direction::Forward)
+                }
                 (false, false) => self.finder.meet_deleted(entry.key, Direction::Forward),
                 (false, true) => None,
             };
@@ -483,8 +525,7 @@ impl TreeIterator {
                 return None;
             }
             if has_value {
-                self.state = State::At(Direction::Forward);
-                return Some(true);
+                return self.arrive(Direction::Forward);
             }
             self.key.clear();
             self.key.extend_from_slice(entry.key);
@@ -514,19 +555,17 @@ impl TreeIterator {
                 };
                 let has_value =
                     matches!(newest, Some((EntryKind::Put, newest)) if newest > deleted);
+                let (key, is_head) = (&self.key, self.large.is_some());
                 let gap = match has_value {
-                    true => self.finder.meet_value(&self.key, &self.value, Direction::Backward),
-                    false => self.finder.meet_deleted(&self.key, Direction::Backward),
+                    true => self.finder.meet_value(key, &self.value, is_head, Direction::Backward),
+                    false => self.finder.meet_deleted(key, Direction::Backward),
                 };
                 if gap.is_some() {
                     (self.gap, self.todo) = (gap, Todo::PassGap);
                     return None;
                 }
                 match newest {
-                    _ if has_value => {
-                        self.state = State::At(Direction::Backward);
-                        return Some(true);
-                    }
+                    _ if has_value => return self.arrive(Direction::Backward),
                     Some((_, sequence)) if sequence < deleted => {
                         if let todo @ Todo::PassDeleted(_) =
                             hide(&mut self.hidden, Todo::PassDeleted(deleted))
@@ -558,6 +597,7 @@ impl TreeIterator {
                 self.newest = Some((entry.kind, entry.sequence));
                 self.value.clear();
                 self.value.extend_from_slice(entry.value);
+                self.large = self.merging.framed(&entry).map(Large::new);
             }
             self.todo = hide(&mut self.versions, Todo::TakeNewest);
         }

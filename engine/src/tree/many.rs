@@ -4,7 +4,7 @@
 //! through each stage together, so that their waits overlap: first the row cache, then the
 //! memtables, the filters, and the first table whose filter lets the key pass.
 
-use super::{Tree, View, visible};
+use super::{TableHandle, Tree, View, visible};
 use crate::batch::BatchView;
 use crate::cache::{BlockCache, RowKey, Rows};
 use crate::memtable::{GROUP, Memtable, Newest};
@@ -12,6 +12,7 @@ use crate::table::{Search, Value, hash_key};
 use pinion_runtime::prefetch_all;
 use pinion_types::ColumnFamily;
 use std::cell::Ref;
+use std::rc::Rc;
 
 /// A key to look up with [`get_many_cached`].
 #[derive(Clone, Copy)]
@@ -188,7 +189,7 @@ fn search<'a>(gets: &[Get<'_>], views: &'a Views<'_>) -> Vec<Outcome<'a>> {
             }
         });
     }
-    search_tables(lookups, &mut outcomes);
+    search_tables(gets, lookups, &mut outcomes);
     outcomes
 }
 
@@ -200,10 +201,14 @@ struct TableLookup<'a> {
     family: ColumnFamily,
     key: &'a [u8],
     hash: u64,
-    search: Option<Search<'a>>,
+    search: Option<(Search<'a>, &'a Rc<TableHandle>)>,
 }
 
-fn search_tables(mut lookups: Vec<TableLookup<'_>>, outcomes: &mut [Outcome<'_>]) {
+fn search_tables(
+    gets: &[Get<'_>],
+    mut lookups: Vec<TableLookup<'_>>,
+    outcomes: &mut [Outcome<'_>],
+) {
     for lookup in &lookups {
         lookup.view.version.family(lookup.family).touch_newest_filters(lookup.hash);
     }
@@ -226,17 +231,23 @@ fn search_tables(mut lookups: Vec<TableLookup<'_>>, outcomes: &mut [Outcome<'_>]
             && (table.table.may_contain(lookup.hash) || is_covered())
         {
             *outcome = Outcome::Unknown;
-            lookup.search = (!is_covered()).then(|| Search::new(&table.table, lookup.key));
+            lookup.search = (!is_covered()).then(|| (Search::new(&table.table, lookup.key), table));
         }
     }
     lookups.retain(|lookup| matches!(outcomes[lookup.place], Outcome::Unknown));
     for _ in 0..Search::STEPS {
-        lookups.iter_mut().filter_map(|lookup| lookup.search.as_mut()).for_each(Search::step);
+        for (search, _) in lookups.iter_mut().filter_map(|lookup| lookup.search.as_mut()) {
+            search.step();
+        }
     }
     for TableLookup { place, view, family, key, search, .. } in lookups {
-        let found = match search.map(Search::finish) {
+        let found = match search.map(|(search, table)| search.finish().map_err(|it| (table, it))) {
             Some(Ok(Some(found))) => Some(visible(found, 0)),
-            Some(Err(_)) => None,
+            Some(Err((table, missing))) => {
+                let tree = &gets[place].tree.0;
+                tree.env.misses.note(&tree.view.borrow(), key, table, missing);
+                None
+            }
             // The plain lookup handles range tombstones and errors of a filter.
             Some(Ok(None)) | None => view.get_in_cached_blocks(family, key, u64::MAX).ok(),
         };

@@ -10,7 +10,7 @@
 use super::source::{Direction, Source};
 use crate::Error;
 use crate::memtable::prefix_at;
-use crate::table::EntryRef;
+use crate::table::{Demand, EntryRef, FramedValue, VALUE_HEAD_LEN};
 use std::cmp::Ordering;
 
 /// Sources in one order: key ascending, then sequence descending; backward the reverse of that.
@@ -48,6 +48,12 @@ impl Merging {
         source.is_valid().then(|| source.entry())
     }
 
+    /// The value of `entry`, which is the current one, if the entry has only its head.
+    #[inline]
+    pub(crate) fn framed(&self, entry: &EntryRef<'_>) -> Option<FramedValue> {
+        (entry.value.len() == VALUE_HEAD_LEN).then(|| self.sources[self.losers[0]].framed())?
+    }
+
     pub(crate) fn direction(&self) -> Direction {
         self.direction
     }
@@ -65,9 +71,9 @@ impl Merging {
     }
 
     /// Steps over the current entry.
-    pub(crate) async fn step(&mut self) -> Result<(), Error> {
+    pub(crate) async fn step(&mut self, demand: &Demand<'_>) -> Result<(), Error> {
         let winner = self.losers[0];
-        self.sources[winner].step(self.direction).await?;
+        self.sources[winner].step(self.direction, demand).await?;
         self.replay(winner);
         Ok(())
     }

@@ -6,7 +6,7 @@
 use super::version::Tables;
 use crate::Error;
 use crate::memtable::{FlushCursor, Memtable, MemtableIterator};
-use crate::table::{EntryRef, ReadOptions, TableIterator};
+use crate::table::{Demand, EntryRef, FramedValue, ReadOptions, TableCursor};
 use pinion_types::ColumnFamily;
 use std::ops::Range;
 use std::rc::Rc;
@@ -48,6 +48,12 @@ impl Source {
         }
     }
 
+    /// The current entry's value, if the entry has only its head.
+    pub(crate) fn framed(&self) -> Option<FramedValue> {
+        let Self::Tables(source) = self else { return None };
+        source.iterator.as_ref()?.framed()
+    }
+
     /// The highest sequence that the source may hold.
     pub(crate) fn largest_sequence(&self) -> u64 {
         match self {
@@ -74,7 +80,11 @@ impl Source {
     }
 
     /// Goes on by one entry, or ends the step that [`try_step`](Self::try_step) could not.
-    pub(crate) async fn step(&mut self, direction: Direction) -> Result<(), Error> {
+    pub(crate) async fn step(
+        &mut self,
+        direction: Direction,
+        demand: &Demand<'_>,
+    ) -> Result<(), Error> {
         match self {
             Self::Memtable(source) => {
                 source.step(direction);
@@ -84,7 +94,7 @@ impl Source {
                 cursor.step();
                 Ok(())
             }
-            Self::Tables(source) => source.step(direction).await,
+            Self::Tables(source) => source.step(direction, demand).await,
         }
     }
 
@@ -159,7 +169,7 @@ pub(crate) struct TablesSource {
     range: Range<usize>,
     options: ReadOptions,
     current: usize,
-    iterator: Option<TableIterator>,
+    iterator: Option<TableCursor>,
     /// The current table is to be entered at this end.
     entering: Option<Direction>,
     valid: bool,
@@ -203,12 +213,12 @@ impl TablesSource {
         self.try_settle(direction)
     }
 
-    async fn step(&mut self, direction: Direction) -> Result<(), Error> {
+    async fn step(&mut self, direction: Direction, demand: &Demand<'_>) -> Result<(), Error> {
         if self.entering.is_none() {
             let iterator = self.iterator.as_mut().expect("a valid source has an iterator");
             let moved = match direction {
-                Direction::Forward => iterator.next().await,
-                Direction::Backward => iterator.prev().await,
+                Direction::Forward => iterator.next(demand).await,
+                Direction::Backward => iterator.prev(demand).await,
             };
             moved.inspect_err(|_| self.valid = false)?;
         }
@@ -225,7 +235,7 @@ impl TablesSource {
         if within.is_some() {
             let table = &self.tables[self.current];
             self.entering = None;
-            let iterator = self.iterator.get_or_insert_with(|| table.table.iter(self.options));
+            let iterator = self.iterator.get_or_insert_with(|| table.table.cursor(self.options));
             iterator.seek(key, sequence).await.inspect_err(|_| self.valid = false)?;
         }
         self.settle(Direction::Forward).await
@@ -244,7 +254,7 @@ impl TablesSource {
         let table = &self.tables[index];
         if key <= table.end.as_slice() {
             self.entering = None;
-            let iterator = self.iterator.get_or_insert_with(|| table.table.iter(self.options));
+            let iterator = self.iterator.get_or_insert_with(|| table.table.cursor(self.options));
             iterator.seek_for_prev(key, u64::MAX).await.inspect_err(|_| self.valid = false)?;
         }
         self.settle(Direction::Backward).await
@@ -270,7 +280,8 @@ impl TablesSource {
             }
             if self.entering.is_some() {
                 let table = &self.tables[self.current];
-                let iterator = self.iterator.get_or_insert_with(|| table.table.iter(self.options));
+                let iterator =
+                    self.iterator.get_or_insert_with(|| table.table.cursor(self.options));
                 let entered = match direction {
                     Direction::Forward => iterator.try_seek(&table.first, u64::MAX),
                     Direction::Backward => iterator.try_seek_for_prev(&table.end, u64::MAX),

@@ -126,6 +126,7 @@ impl Tree {
         let mut first: Option<Vec<u8>> = None;
         for family in ColumnFamily::ALL {
             let mut iterator = self.iter(family, start, end, IterOptions::default());
+            iterator.defer_large_values();
             if iterator.seek_to_first().await?
                 && first.as_deref().is_none_or(|first| iterator.key() < first)
             {
@@ -143,6 +144,7 @@ impl Tree {
         let mut last: Option<Vec<u8>> = None;
         for family in ColumnFamily::ALL {
             let mut iterator = self.iter(family, start, end, IterOptions::default());
+            iterator.defer_large_values();
             if iterator.seek_to_last().await?
                 && last.as_deref().is_none_or(|last| iterator.key() > last)
             {

@@ -1,10 +1,13 @@
 //! Trees against a model in memory, and what a tree promises one by one.
 
 mod cold;
+mod density;
 mod faults;
 mod gaps;
+mod large;
 mod many;
 mod model;
+mod pages;
 mod promises;
 mod tails;
 mod tiers;

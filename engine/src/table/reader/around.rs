@@ -13,6 +13,9 @@ use std::ops::Range;
 /// get takes longer.
 const BLOCKS: usize = 8;
 const BYTES_MAX: u32 = 64 << 10;
+/// With zstd, eight blocks take longer to decompress than to read. So many of them are read alone
+/// before the rest of the group follows.
+const ALONE_WITH_ZSTD: usize = 2;
 
 impl Table {
     /// Reads block `index` of a partition, which is at `section`, and may cache its neighbours.
@@ -35,6 +38,13 @@ impl Table {
     async fn read_group(&self, partition: &Partition, wanted: usize) -> Option<Block> {
         let first = wanted - wanted % BLOCKS;
         let group = first..partition.len().min(first + BLOCKS);
+        let is_cached = |index: &usize| {
+            let key = partition.section(*index).map(|section| self.block_key(section.offset));
+            key.is_some_and(|key| self.cache().peek(key).is_some())
+        };
+        if !self.is_plain() && group.clone().filter(is_cached).count() < ALONE_WITH_ZSTD {
+            return None;
+        }
         let span = span(partition, &group).filter(|span| span.len <= BYTES_MAX)?;
         let bytes = self.read(span).await.ok()?;
         let block = |index| {
@@ -43,7 +53,9 @@ impl Table {
             let block = self.unseal_block(bytes.get(start..)?.get(..len as usize)?, offset).ok()?;
             Some((self.block_key(offset), block))
         };
-        for index in group.filter(|index| *index != wanted) {
+        for index in
+            group.filter(|index| *index != wanted && (self.is_plain() || !is_cached(index)))
+        {
             if let Some((key, block)) = block(index) {
                 self.cache().insert(key, &block, partition.home(index));
             }

@@ -3,7 +3,7 @@
 //! Its size is known before it begins, and no other reader waits for it. So its owner may stop
 //! polling it for any time, and needs no task for it.
 
-use super::{Table, find};
+use super::Table;
 use crate::cache::{BlockKey, Home};
 use crate::table::block::Target;
 use crate::table::footer::Section;
@@ -23,6 +23,10 @@ pub(crate) struct Missing {
 }
 
 impl Missing {
+    /// Stands for any framed value. It is never small, so only [`Table::get`] reads it.
+    pub(super) const VALUE: Self =
+        Self { child: 0, index: None, section: Section { offset: 0, len: u32::MAX } };
+
     /// Whether the block is small on disk.
     pub(crate) fn is_small(self) -> bool {
         self.section.len as usize <= SMALL_BYTES_MAX
@@ -62,8 +66,8 @@ impl Missing {
         table.cache().insert(self.key(table), block, home);
     }
 
-    /// The newest entry of a key in the block that was read.
-    pub(crate) fn find(self, block: Block, key: &[u8]) -> Option<Found> {
-        self.index.and_then(|_| find(block, Target { key, sequence: u64::MAX }))
+    /// The newest entry of a key in the block that was read, unless its value needs another read.
+    pub(crate) fn find(self, table: &Table, block: Block, key: &[u8]) -> Option<Found> {
+        self.index.and_then(|_| table.find(block, Target { key, sequence: u64::MAX }).ok()?)
     }
 }

@@ -1,7 +1,7 @@
 //! A lookup in steps. Each step prefetches what the next one reads, so lookups that take their
 //! steps in turn wait for the memory together.
 
-use super::{Cached, Table, find};
+use super::{Cached, Table};
 use crate::table::block::{Layout, Target};
 use crate::table::index::Node;
 use crate::table::{Block, Found};
@@ -60,7 +60,7 @@ impl<'a> Search<'a> {
     pub(crate) fn finish(self) -> Cached<Option<Found>> {
         let target = self.target();
         match self.next {
-            Some(Step::Record(block)) => Ok(find(block, target)),
+            Some(Step::Record(block)) => self.table.find(block, target),
             _ => self.table.search_cached(target.key, target.sequence),
         }
     }

@@ -10,9 +10,12 @@ use crate::error::{Error, Result};
 use crate::table::block::Layout;
 use crate::table::footer::{FOOTER_LEN, Footer, HEADER_LEN, Properties, Section, header};
 use crate::table::frame::{FRAME_LEN_MAX, unseal};
+use crate::table::framed::{Pieces, READ_LEN_MAX, Reference};
+use crate::table::iterator::Window;
 use crate::table::{KEY_LEN_MAX, RangeTombstone, TableMeta, index, tombstones};
 use pinion_runtime::fs::{File, ReadBuffer};
 use pinion_runtime::{compiled_once, should_yield, yield_now};
+use std::collections::VecDeque;
 use std::ops::Range;
 use std::path::Path;
 use std::time::Duration;
@@ -86,7 +89,9 @@ pub(crate) struct FileCheck<'a> {
     /// The partitions of the index that are left, and the blocks of the present one.
     partitions: std::vec::IntoIter<Section>,
     blocks: Vec<Section>,
-    /// The data before this offset is checked.
+    /// The framed values of the last block that are left.
+    values: VecDeque<Pieces>,
+    /// The other data before this offset is checked.
     position: u64,
     order: Order,
     verified: Verified,
@@ -123,10 +128,20 @@ impl<'a> FileCheck<'a> {
                 return Err(corrupt(what));
             }
         }
-        let within = properties.partitions.offset..end_of(properties.partitions);
+        let within = properties.partitions.offset..properties.partitions.end();
         let partitions = source.pointers(&footer, properties.top, &within).await?.into_iter();
-        let (position, (blocks, order, verified)) = (HEADER_LEN as u64, Default::default());
-        Ok(Self { source, footer, properties, partitions, blocks, position, order, verified })
+        let (position, (blocks, values, order, verified)) = (HEADER_LEN as u64, Default::default());
+        Ok(Self {
+            source,
+            footer,
+            properties,
+            partitions,
+            blocks,
+            values,
+            position,
+            order,
+            verified,
+        })
     }
 
     /// Bytes that were read so far.
@@ -134,9 +149,15 @@ impl<'a> FileCheck<'a> {
         self.source.read_bytes
     }
 
-    /// Checks the next data blocks. Returns false when the whole file is checked.
+    /// Checks the next data blocks or framed values. Returns false when the whole file is checked.
     #[compiled_once(?Send)]
     pub(crate) async fn next_piece(&mut self) -> Result<bool> {
+        if let Some(next) = self.values.front().and_then(|it| it.lacks(&Window::default())) {
+            let end = self.position.min(next.offset + READ_LEN_MAX);
+            let window = self.source.window(Section::between(next.offset, end)).await?;
+            self.check_value_piece(&window)?;
+            return self.check_values(&window).await.map(|()| true);
+        }
         let start = self.position;
         while self.blocks.is_empty() {
             let Some(partition) = self.partitions.next() else {
@@ -145,23 +166,43 @@ impl<'a> FileCheck<'a> {
             let within = start..self.properties.data_end;
             self.blocks = self.source.pointers(&self.footer, partition, &within).await?;
         }
-        let count = self.blocks.partition_point(|block| end_of(*block) - start <= PIECE_LEN);
+        let count = self.blocks.partition_point(|block| block.end() - start <= PIECE_LEN);
         let blocks: Vec<_> = self.blocks.drain(..count.max(1)).collect();
-        let end = blocks.last().copied().map_or(start, end_of);
-        let piece = self.source.read(start, end - start).await?;
-        let bytes = |from: u64, to: u64| {
-            let [from, to] = [from, to].map(|at| usize::try_from(at - start).unwrap_or(usize::MAX));
-            piece.get(from..to).unwrap_or_default()
-        };
+        let last = blocks.last().copied().unwrap_or_default();
+        // A block with many bytes of framed values is read before them.
+        let is_far = last.offset - start > PIECE_LEN;
+        let piece = if is_far { last } else { Section::between(start, last.end()) };
+        let window = self.source.window(piece).await?;
         for block in blocks {
-            self.check_padding(bytes(self.position, block.offset))?;
-            self.position = end_of(block);
-            self.check_block(bytes(block.offset, self.position), block.offset)?;
+            let first = self.check_block(window.get(block).unwrap_or_default(), block.offset)?;
+            self.check_padding(&window, first).await?;
+            self.position = block.end();
+            self.check_values(&window).await?;
+        }
+        Ok(true)
+    }
+
+    /// Checks the framed values as far as the window has them.
+    async fn check_values(&mut self, window: &Window) -> Result<()> {
+        loop {
             if should_yield() {
                 yield_now().await;
             }
+            if self.values.front().is_none_or(|pieces| pieces.lacks(window).is_some()) {
+                return Ok(());
+            }
+            self.check_value_piece(window)?;
         }
-        Ok(true)
+    }
+
+    fn check_value_piece(&mut self, window: &Window) -> Result<()> {
+        let Some(pieces) = self.values.front_mut() else { return Ok(()) };
+        let piece = pieces.take(window, self.footer.salt, self.source.path)?;
+        piece.stored.open().map_err(|what| Error::corrupt(self.source.path, piece.offset, what))?;
+        if pieces.is_empty() {
+            self.values.pop_front();
+        }
+        Ok(())
     }
 
     async fn finish(&mut self) -> Result<()> {
@@ -169,25 +210,31 @@ impl<'a> FileCheck<'a> {
             let what = "the file does not hold as many entries as it says";
             return Err(Error::corrupt(self.source.path, 0, what));
         }
-        if let len @ 1.. = self.properties.partitions.offset.saturating_sub(self.position) {
-            let padding = self.source.read(self.position, len).await?;
-            self.check_padding(&padding)?;
-        }
-        Ok(())
+        self.check_padding(&Window::default(), self.properties.partitions.offset).await
     }
 
-    fn check_padding(&self, padding: &[u8]) -> Result<()> {
-        match padding.iter().all(|byte| *byte == 0) {
+    /// Checks the bytes up to `end`, and reads them if the window lacks them.
+    async fn check_padding(&mut self, window: &Window, end: u64) -> Result<()> {
+        let section = Section::between(self.position, end.max(self.position));
+        let are_zeros = |padding: &[u8]| padding.iter().all(|byte| *byte == 0);
+        let is_sound = match window.get(section) {
+            Some(padding) => are_zeros(padding),
+            None if section.len == 0 => true,
+            None => are_zeros(&self.source.read(section.offset, section.len.into()).await?),
+        };
+        match is_sound {
             true => Ok(()),
             false => Err(Error::corrupt(self.source.path, self.position, "padding is not zero")),
         }
     }
 
-    fn check_block(&mut self, frame: &[u8], offset: u64) -> Result<()> {
-        let Self { source, footer, properties, order, verified, .. } = self;
+    /// Checks a block and notes its framed values. Returns where they begin, or else the block.
+    fn check_block(&mut self, frame: &[u8], offset: u64) -> Result<u64> {
+        let Self { source, footer, properties, values, position, order, verified, .. } = self;
         let corrupt = |what| Error::corrupt(source.path, offset, what);
         let bytes = &*unseal(frame, footer.salt, offset, source.path)?;
         let layout = Layout::of(bytes).map_err(corrupt)?;
+        let (mut framed, apart) = (None, "values and their block do not follow each other");
         for index in 0..layout.len() {
             let record = layout.record(bytes, index);
             let sequence = layout.sequence(&record);
@@ -204,9 +251,19 @@ impl<'a> FileCheck<'a> {
             std::mem::swap(&mut order.last, &mut order.key);
             order.last_sequence = sequence;
             verified.entries += 1;
+            if let Some(reference @ Reference { section, .. }) =
+                Reference::of(&record, footer.version)
+            {
+                values.push_back(Pieces::new(reference, &(*position..offset)).map_err(corrupt)?);
+                let framed = framed.get_or_insert(section.offset..section.offset);
+                if std::mem::replace(&mut framed.end, section.end()) != section.offset {
+                    return Err(corrupt(apart));
+                }
+            }
         }
         verified.blocks += 1;
-        Ok(())
+        let framed = framed.unwrap_or(offset..offset);
+        if framed.end == offset { Ok(framed.start) } else { Err(corrupt(apart)) }
     }
 }
 
@@ -225,6 +282,10 @@ impl Source<'_> {
         let len = len.ok_or_else(|| Error::corrupt(self.path, offset, what))?;
         self.read_bytes += u64::from(len);
         read(self.file, self.path, Section { offset, len }).await
+    }
+
+    async fn window(&mut self, section: Section) -> Result<Window> {
+        Ok(Window::new(section.offset, self.read(section.offset, section.len.into()).await?))
     }
 
     /// The content of a frame.
@@ -248,8 +309,4 @@ impl Source<'_> {
             .map_err(|what| Error::corrupt(self.path, node.offset, what))?;
         Ok((0..layout.len()).filter_map(|at| index::pointer(&part, &layout, at)).collect())
     }
-}
-
-fn end_of(section: Section) -> u64 {
-    section.offset.saturating_add(section.len.into())
 }

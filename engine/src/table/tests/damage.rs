@@ -120,7 +120,7 @@ fn another_version_is_named() {
         bytes[version] = 9;
         fs::write_atomically(&path, &bytes).await.unwrap();
         let error = open(&path, &BlockCache::new(1 << 20)).await.err().unwrap();
-        assert!(matches!(error, Error::UnknownVersion { got: 9, known: 2, .. }), "{error}");
+        assert!(matches!(error, Error::UnknownVersion { got: 9, known: 3, .. }), "{error}");
     });
 }
 

@@ -1,7 +1,10 @@
 //! Random tables give what a sorted list gives.
 
-use super::{Entry, collect, collect_backward, hash_key, on_core, open, owned, write};
+use super::{
+    Entry, collect, collect_backward, hash_key, noise, on_core, open, owned, write, write_new,
+};
 use crate::cache::BlockCache;
+use crate::table::framed::{FRAMED_LEN_MIN, PIECE_LEN};
 use crate::table::{Compression, EntryKind, ReadOptions, Table, TableOptions};
 use proptest::prelude::*;
 use std::cmp::Reverse;
@@ -51,6 +54,17 @@ fn entries(model: &Model) -> Vec<Entry> {
         .into_iter()
         .map(|((key, Reverse(sequence)), (kind, value))| Entry { key, sequence, kind, value })
         .collect()
+}
+
+/// Gives some entries large values, with lengths around the borders of the format.
+fn enlarge(entries: &mut [Entry], seeds: &[u16]) {
+    let lens = [FRAMED_LEN_MIN, 40_000, PIECE_LEN, 2 * PIECE_LEN, 7 * PIECE_LEN];
+    for seed in seeds.iter().copied().map(usize::from) {
+        let (entry, len) = (&mut entries[seed % entries.len()], lens[seed % 5] + seed % 3 - 1);
+        let random = len * (seed % 4) / 3;
+        entry.kind = EntryKind::Put;
+        entry.value = [noise(seed as u64, random), vec![0; len - random]].concat();
+    }
 }
 
 fn options() -> impl Strategy<Value = TableOptions> {
@@ -107,7 +121,7 @@ async fn check_seeks(table: &Table, entries: &[Entry], probes: &[(Vec<u8>, u64)]
 
 proptest! {
     #![proptest_config(ProptestConfig {
-        cases: 48,
+        cases: 96,
         failure_persistence: None,
         ..ProptestConfig::default()
     })]
@@ -118,11 +132,18 @@ proptest! {
         options in options(),
         probes in prop::collection::vec((key(), 0..100_000_u64), 0..40),
         budget in prop_oneof![Just(0_usize), Just(8 << 20)],
+        large in prop::option::of(prop::collection::vec(any::<u16>(), 0..12)),
     ) {
         on_core(|directory| async move {
-            let entries = entries(&model);
+            let mut entries = entries(&model);
             let path = directory.join("1.sst");
-            let meta = write(&path, options, &entries, &[]).await;
+            let meta = match large {
+                None => write(&path, options, &entries, &[]).await,
+                Some(seeds) => {
+                    enlarge(&mut entries, &seeds);
+                    write_new(&path, options, &entries).await
+                }
+            };
             let cache = BlockCache::new(budget);
             let table = open(&path, &cache).await.unwrap();
             assert_eq!(*table.meta(), meta);

@@ -82,18 +82,21 @@ impl Finder {
     }
 
     /// Notes that the next key has a value. Returns the gap to pass instead of giving that value.
+    /// `is_head`: these are only the first bytes of a framed value.
     #[inline]
     pub(in crate::tree) fn meet_value(
         &mut self,
         key: &[u8],
         value: &[u8],
+        is_head: bool,
         direction: Direction,
     ) -> Option<Rc<Gap>> {
         if self.run.steps == 0 && self.unasked > 0 {
             self.unasked -= 1;
             return None;
         }
-        if self.is_absent(key, value) {
+        let may_ask = !is_head || self.filter.as_ref().is_some_and(|it| it.judges_by_head());
+        if may_ask && self.is_absent(key, value) {
             return self.meet_deleted(key, direction);
         }
         self.end_run();

@@ -6,7 +6,7 @@ use crate::batch::WriteBatch;
 use crate::cache::BlockCache;
 use crate::manifest::TreeState;
 use crate::table::{Compression, hash_key};
-use crate::tree::{Probe, TreeEnv, TreeOptions};
+use crate::tree::{Get, Probe, TreeEnv, TreeOptions, get_many_cached};
 use pinion_runtime::sim::{self, Host};
 use pinion_runtime::{fs, now, sleep};
 use pinion_types::ColumnFamily::Default as Values;
@@ -19,7 +19,7 @@ const GETS: usize = 2000;
 /// 60 million keys at `--memory 256M` have so much cache for a key.
 const TIGHT: usize = KEYS * 179 / 100;
 
-fn on_host<F: Future<Output = ()> + 'static>(test: impl FnOnce(Host) -> F + Send) {
+pub(super) fn on_host<F: Future<Output = ()> + 'static>(test: impl FnOnce(Host) -> F + Send) {
     sim::run(sim::Config::new(48), |simulation| {
         let host = simulation.add_host("store");
         let test = test(host.clone());
@@ -178,6 +178,40 @@ fn a_full_cache_takes_the_block_of_a_single_get_at_its_second_miss() {
             assert!(!is_missed(number).await);
         }
         assert!(twice > 1000, "{twice}");
+    });
+}
+
+#[test]
+fn a_probe_takes_the_block_that_a_lookup_has_missed_unless_the_tree_has_changed() {
+    on_host(async |_| {
+        let mut fixture = open(1 << 20, TreeState::default()).await;
+        let (tree, env) = (fixture.tree.clone(), fixture.env.clone());
+        let _others = env.cache.reserve(crate::cache::Purpose::Index, 800 << 10);
+        add_run(&mut fixture, 0..2000).await;
+        let miss = |number| {
+            get_many_cached([Get::new(&tree, Values, &key(number))], |_, it| assert!(it.is_none()));
+        };
+        miss(1);
+        miss(4);
+        let Probe::Small(read) = tree.probe(Values, &key(1)) else { panic!("it is not cached") };
+        // A probe that searches would have dropped the newest note.
+        let other = [&[Values.as_byte()], &key(4)[..]].concat();
+        assert!(env.misses.take(&tree.view(), &other).is_some() && env.misses.is_empty());
+        miss(1);
+        assert!(matches!(read.get().await, Some(Some(_))));
+        assert!(matches!(tree.probe(Values, &key(1)), Probe::Known(Some(_))));
+        for flushes in [false, true] {
+            let number = 2 + usize::from(flushes);
+            miss(number);
+            fixture.put(&key(number), b"later");
+            if flushes {
+                fixture.flush().await;
+                fixture.get(&key(number)).await;
+            }
+            let probe = tree.probe(Values, &key(number));
+            assert!(matches!(probe, Probe::Known(Some(value)) if *value == *b"later"));
+            assert!(env.misses.is_empty());
+        }
     });
 }
 

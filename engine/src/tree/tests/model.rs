@@ -2,9 +2,14 @@
 
 use super::*;
 use crate::compaction::CompactionStep;
+use crate::formats::Format;
+use crate::table::{Compression, FRAMED_LEN_MIN};
 use crate::tree::TreeSnapshot;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+
+/// Runs from this seed on have large values, and are allowed the new formats on their way.
+const LARGE_SEEDS: u64 = 100;
 
 type Model = BTreeMap<(ColumnFamily, Vec<u8>), Vec<u8>>;
 
@@ -153,6 +158,8 @@ impl Run {
                 }
                 _ => {
                     let len = usize::try_from(self.numbers.below(60)).unwrap();
+                    let is_large = self.seed >= LARGE_SEEDS && len < 10;
+                    let len = if is_large { FRAMED_LEN_MIN + len.pow(5) - 9 } else { len };
                     let value = [&self.fixture.index.to_le_bytes()[..], &vec![7; len]].concat();
                     batch.put(family, &key, &value);
                     self.model.insert((family, key), value);
@@ -379,7 +386,10 @@ impl Run {
 }
 
 async fn run(directory: PathBuf, seed: u64, steps: u64, has_bursts: bool) -> Seen {
-    let options = if seed.is_multiple_of(2) { tiny() } else { deep() };
+    let mut options = if seed.is_multiple_of(2) { tiny() } else { deep() };
+    if seed >= LARGE_SEEDS {
+        (options.compression, options.compression_bottom) = (Compression::Lz4, Compression::Lz4);
+    }
     let fixture = Fixture::new(directory, options).await;
     let mut run = Run {
         numbers: Numbers::new(seed),
@@ -393,7 +403,12 @@ async fn run(directory: PathBuf, seed: u64, steps: u64, has_bursts: bool) -> See
         has_bursts,
         seen: Seen::default(),
     };
-    for _ in 0..steps {
+    for step in 0..steps {
+        for (format, from) in [(Format::ValueFrames, steps / 8), (Format::Zstd, steps / 2)] {
+            if seed >= LARGE_SEEDS && step == from {
+                run.fixture.env.formats.allow(format);
+            }
+        }
         run = run.step().await;
     }
     run.check_all().await;
@@ -430,6 +445,13 @@ fn a_tree_is_what_a_map_is() {
         "everything happened"
     );
     assert!(seen.steps_with_gaps > 100, "{} steps had gaps", seen.steps_with_gaps);
+}
+
+#[test]
+fn a_tree_is_what_a_map_is_with_framed_values_and_zstd() {
+    let compactions =
+        |seed| simulated(seed, |directory| run(directory, seed, 600, false)).compactions;
+    assert!((LARGE_SEEDS..LARGE_SEEDS + 6).map(compactions).sum::<u64>() > 10);
 }
 
 #[test]

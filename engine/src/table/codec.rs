@@ -1,0 +1,253 @@
+//! Compression of data blocks and of the pieces of values (decision 0071).
+//!
+//! A compressed part is its plain length (4 bytes), and then an LZ4 block or a zstd frame.
+#![deny(clippy::indexing_slicing, clippy::expect_used)]
+
+use super::Compression;
+use super::frame::FRAME_LEN_MAX;
+use crate::formats::{Format, Formats};
+use std::borrow::Cow;
+use std::cell::RefCell;
+use std::rc::Rc;
+use zstd::zstd_safe::{CCtx, DCtx, compress_bound};
+
+const LEN_BYTES: usize = 4;
+/// LZ4 makes nothing shorter than this part of it.
+const LZ4_RATIO_MAX: usize = 256;
+/// zstd takes about a millisecond for a part of this length. Longer parts get LZ4.
+const ZSTD_LEN_MAX: usize = 256 << 10;
+/// In blocks of 4 KiB, level 3 saves another 3 % and takes a third longer.
+const ZSTD_LEVEL: i32 = 1;
+/// A part stays as it is when compression saves less than one byte in so many.
+const SAVING_LEAST: usize = 8;
+/// Parts that are skipped in a row at most. Too small: time is spent in vain. Too large: more parts
+/// stay large where the data begins to compress again.
+const SKIPPED_MAX: u8 = 15;
+
+thread_local! {
+    /// It takes about 100 KB from a core's first zstd frame on, whatever the frames say.
+    static DECOMPRESSOR: RefCell<DCtx<'static>> = RefCell::new(DCtx::create());
+}
+
+/// How a part is compressed. The numbers stand in frames.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) enum Codec {
+    #[default]
+    None = 0,
+    Lz4 = 1,
+    Zstd = 2,
+}
+
+/// A part in the form in which it is stored.
+#[derive(Clone, Copy)]
+pub(super) struct Stored<'a> {
+    pub(super) codec: Codec,
+    pub(super) bytes: &'a [u8],
+}
+
+impl<'a> Stored<'a> {
+    pub(super) fn plain(bytes: &'a [u8]) -> Self {
+        Self { codec: Codec::None, bytes }
+    }
+
+    /// The plain length that the part claims.
+    pub(super) fn claimed_len(self) -> usize {
+        match self.bytes.first_chunk() {
+            Some(len) if self.codec != Codec::None => u32::from_le_bytes(*len) as usize,
+            _ => self.bytes.len(),
+        }
+    }
+
+    /// The plain part, which has the claimed length.
+    #[inline]
+    pub(super) fn open(self) -> Result<Cow<'a, [u8]>, &'static str> {
+        match self.codec {
+            Codec::None => Ok(Cow::Borrowed(self.bytes)),
+            Codec::Lz4 | Codec::Zstd => self.decompress().map(Cow::Owned),
+        }
+    }
+
+    fn decompress(self) -> Result<Vec<u8>, &'static str> {
+        let body = self.bytes.get(LEN_BYTES..).ok_or("a compressed block has no length")?;
+        let len = self.claimed_len();
+        let mut part;
+        let written = match self.codec {
+            Codec::Lz4 if len <= FRAME_LEN_MAX && len / LZ4_RATIO_MAX <= body.len() => {
+                part = vec![0; len];
+                lz4_flex::block::decompress_into(body, &mut part).ok()
+            }
+            Codec::Zstd if len <= ZSTD_LEN_MAX => {
+                part = Vec::with_capacity(len);
+                DECOMPRESSOR.with_borrow_mut(|context| context.decompress(&mut part, body).ok())
+            }
+            _ => return Err("a compressed block claims a length that cannot be"),
+        };
+        match written {
+            Some(written) if written == len => Ok(part),
+            Some(_) => Err("a compressed block has another length than it says"),
+            None => Err("a compressed block cannot be decompressed"),
+        }
+    }
+}
+
+/// Compresses one part after the other.
+///
+/// Values that are random, encrypted or compressed already would cost the time and save nothing. So
+/// it pauses after a part that shrank too little, and uses zstd only after LZ4 has succeeded.
+#[derive(Default)]
+pub(super) struct Compressor {
+    compression: Compression,
+    /// Decides about zstd. `None` if the parts should have LZ4 anyway.
+    formats: Option<Rc<Formats>>,
+    context: Option<CCtx<'static>>,
+    buffer: Vec<u8>,
+    /// How the last part was stored.
+    last: Codec,
+    /// Parts that are still skipped, and how many will be after the next failure.
+    left: u8,
+    backoff: u8,
+}
+
+impl Compressor {
+    pub(super) fn new(compression: Compression, formats: Option<Rc<Formats>>) -> Self {
+        Self { compression, formats, ..Self::default() }
+    }
+
+    /// Whether the data has not shrunk for many parts.
+    pub(super) fn has_given_up(&self) -> bool {
+        self.backoff == SKIPPED_MAX
+    }
+
+    /// Whether a part is already compressed as this compressor would do it.
+    pub(super) fn keeps(&self, part: Stored<'_>) -> bool {
+        part.codec != Codec::None && part.codec == self.request_codec()
+    }
+
+    /// The codec for a part that is known to shrink.
+    fn request_codec(&self) -> Codec {
+        match (self.compression, &self.formats) {
+            (Compression::None, _) => Codec::None,
+            (Compression::Lz4, Some(formats)) if formats.request(Format::Zstd) => Codec::Zstd,
+            (Compression::Lz4, _) => Codec::Lz4,
+        }
+    }
+
+    /// The form in which the next part is stored.
+    pub(super) fn compress<'a>(&'a mut self, part: &'a [u8]) -> Stored<'a> {
+        if self.compression == Compression::None || self.left > 0 {
+            self.left = self.left.saturating_sub(1);
+            return Stored::plain(part);
+        }
+        let Some((codec, len)) = self.shrink(part) else {
+            (self.last, self.left) = (Codec::None, self.backoff);
+            self.backoff = (self.backoff * 2 + 1).min(SKIPPED_MAX);
+            return Stored::plain(part);
+        };
+        (self.last, self.backoff) = (codec, 0);
+        Stored { codec, bytes: self.buffer.split_at(len).0 }
+    }
+
+    fn shrink(&mut self, part: &[u8]) -> Option<(Codec, usize)> {
+        let is_long = part.len() > ZSTD_LEN_MAX;
+        if is_long || self.last != Codec::Zstd {
+            let len = self.encode(Codec::Lz4, part)?;
+            if is_long || self.request_codec() != Codec::Zstd {
+                return Some((Codec::Lz4, len));
+            }
+        }
+        Some((Codec::Zstd, self.encode(Codec::Zstd, part)?))
+    }
+
+    /// Compresses into the buffer. Returns the length, if that saves enough.
+    fn encode(&mut self, codec: Codec, part: &[u8]) -> Option<usize> {
+        let bound = match codec {
+            Codec::Zstd => compress_bound(part.len()),
+            _ => lz4_flex::block::get_maximum_output_size(part.len()),
+        };
+        if self.buffer.len() < LEN_BYTES + bound {
+            self.buffer = vec![0; LEN_BYTES + bound];
+        }
+        let (len, body) = self.buffer.split_first_chunk_mut()?;
+        *len = u32::try_from(part.len()).ok()?.to_le_bytes();
+        let written = match codec {
+            Codec::Zstd => {
+                self.context.get_or_insert_with(CCtx::create).compress(body, part, ZSTD_LEVEL).ok()
+            }
+            _ => lz4_flex::block::compress_into(part, body).ok(),
+        };
+        Some(LEN_BYTES + written?).filter(|len| *len < part.len() - part.len() / SAVING_LEAST)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn text() -> Vec<u8> {
+        b"the same words, ".repeat(100)
+    }
+
+    fn codec_of(compressor: &mut Compressor, part: &[u8]) -> Codec {
+        let stored = compressor.compress(part);
+        assert_eq!(stored.open().unwrap(), part);
+        stored.codec
+    }
+
+    #[test]
+    fn compression_pauses_after_blocks_that_do_not_shrink() {
+        let mut compressor = Compressor::new(Compression::Lz4, None);
+        let mut shrinks = |part: &[u8]| codec_of(&mut compressor, part) == Codec::Lz4;
+        // The last of these blocks is tried, so the whole pause follows.
+        for (failures, pause) in [(1, 0), (2, 1), (4, 3), (16, 15), (32, 15), (1, 0)] {
+            assert!((0..failures).all(|_| !shrinks(b"incompressible")));
+            assert_eq!((0..100).position(|_| shrinks(&text())), Some(pause), "after {failures}");
+        }
+    }
+
+    #[test]
+    fn zstd_is_requested_only_for_data_that_shrinks_and_used_only_if_allowed() {
+        let formats = Rc::new(Formats::default());
+        let [mut off, mut on] = [Compression::None, Compression::Lz4]
+            .map(|compression| Compressor::new(compression, Some(formats.clone())));
+        assert_eq!(codec_of(&mut on, b"incompressible"), Codec::None);
+        assert_eq!(codec_of(&mut off, &text()), Codec::None);
+        assert!(!formats.is_wanted(Format::Zstd));
+        assert_eq!(codec_of(&mut on, &text()), Codec::Lz4);
+        assert!(formats.is_wanted(Format::Zstd));
+        formats.allow(Format::Zstd);
+        assert_eq!(codec_of(&mut on, b"incompressible"), Codec::None);
+        assert!(on.context.is_none());
+        assert_eq!(codec_of(&mut off, &text()), Codec::None);
+        assert_eq!(codec_of(&mut on, &vec![0; ZSTD_LEN_MAX]), Codec::Zstd);
+        assert_eq!(codec_of(&mut on, &vec![0; ZSTD_LEN_MAX + 1]), Codec::Lz4);
+    }
+
+    #[test]
+    fn a_length_that_cannot_be_allocates_nothing() {
+        for (codec, len) in [(Codec::Lz4, u32::MAX), (Codec::Lz4, 10_000), (Codec::Zstd, 300_000)] {
+            let bytes = &[&len.to_le_bytes()[..], &[0; 8]].concat();
+            let opened = Stored { codec, bytes }.open();
+            assert_eq!(opened, Err("a compressed block claims a length that cannot be"));
+        }
+    }
+
+    /// No checksum protects the decoder here.
+    #[test]
+    fn a_wrong_zstd_frame_takes_no_memory_and_does_not_spoil_the_next() {
+        let (mut compressor, text) = (Compressor::default(), text());
+        let len = compressor.encode(Codec::Zstd, &text).unwrap();
+        let whole = Stored { codec: Codec::Zstd, bytes: &compressor.buffer[..len] };
+        let memory = DECOMPRESSOR.with_borrow(DCtx::sizeof);
+        for at in 0..len {
+            assert!(Stored { bytes: &whole.bytes[..at], ..whole }.open().is_err());
+            for byte in 0..=u8::MAX {
+                let mut bytes = whole.bytes.to_vec();
+                bytes[at] = byte;
+                let opened = Stored { bytes: &bytes, ..whole }.open();
+                assert!(opened.ok().is_none_or(|part| part.len() == text.len()));
+            }
+            assert_eq!(whole.open().unwrap(), text);
+        }
+        assert_eq!(DECOMPRESSOR.with_borrow(DCtx::sizeof), memory);
+    }
+}

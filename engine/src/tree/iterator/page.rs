@@ -1,0 +1,88 @@
+//! How a scan tells its iterator what it needs, so that no more than that is read.
+
+use super::{Direction, TreeIterator};
+use crate::Error;
+use crate::table::{Block, Demand, FramedValue};
+
+/// The limits of a scan's page, and how much it has. Limits of 0 are unknown.
+#[derive(Default)]
+pub(super) struct Page {
+    pairs_max: usize,
+    bytes_max: usize,
+    pairs: usize,
+    bytes: usize,
+}
+
+impl Page {
+    /// What is still wanted on the way to one of the bounds.
+    pub(super) fn demand<'a>(
+        &self,
+        direction: Direction,
+        lower: &'a [u8],
+        upper: &'a [u8],
+    ) -> Demand<'a> {
+        let share = |count: usize, max: usize| {
+            Demand::FULL.saturating_mul(count as u64).checked_div(max as u64).unwrap_or(0)
+        };
+        Demand {
+            filled: share(self.pairs, self.pairs_max).max(share(self.bytes, self.bytes_max)),
+            bound: Some(if direction == Direction::Forward { upper } else { lower }),
+        }
+    }
+}
+
+/// The framed value of the key at hand, with its bytes once they are read.
+pub(super) struct Large {
+    framed: FramedValue,
+    pub(super) whole: Option<Block>,
+}
+
+impl Large {
+    #[cold]
+    pub(super) fn new(framed: FramedValue) -> Box<Self> {
+        Box::new(Self { framed, whole: None })
+    }
+}
+
+impl TreeIterator {
+    /// A hint that the scan ends when it has [counted](Self::count_pair) so many pairs or bytes.
+    #[doc(hidden)]
+    pub fn expect_page(&mut self, pairs_max: usize, bytes_max: usize) {
+        self.page = Page { pairs_max, bytes_max, pairs: 0, bytes: 0 };
+    }
+
+    /// Notes that the page has got a pair of so many bytes.
+    #[doc(hidden)]
+    #[inline]
+    pub fn count_pair(&mut self, bytes: usize) {
+        self.page.pairs += 1;
+        self.page.bytes += bytes;
+    }
+
+    /// From now on, [`Self::value`] may have only the first 32 bytes of a large value, until
+    /// [`Self::read_value`] is called.
+    #[doc(hidden)]
+    pub fn defer_large_values(&mut self) {
+        self.defers_large = true;
+    }
+
+    /// How many bytes [`Self::value`] lacks.
+    #[doc(hidden)]
+    #[inline]
+    pub fn deferred_len(&self) -> usize {
+        self.large.as_ref().map_or(0, |large| large.framed.len().saturating_sub(self.value().len()))
+    }
+
+    /// Completes the value of the key at hand.
+    ///
+    /// # Errors
+    /// When it cannot be read or is damaged.
+    #[doc(hidden)]
+    pub async fn read_value(&mut self) -> Result<(), Error> {
+        if let Some(Large { framed, whole: whole @ None }) = self.large.as_deref_mut() {
+            let demand = self.page.demand(self.merging.direction(), &self.lower, &self.upper);
+            *whole = Some(framed.read(&demand).await?);
+        }
+        Ok(())
+    }
+}
