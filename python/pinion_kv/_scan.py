@@ -9,7 +9,9 @@ from ._answers import Struct
 from ._errors import InvalidArgumentError
 from ._operations import Data, to_bytes
 
-_PAGE_PAIRS_MAX = 1024
+# Pages double, so a caller who stops early fetches little in vain. The store bounds their bytes.
+_FIRST_PAGE_PAIRS = 1024
+_PAGE_PAIRS_MAX = 8192
 
 
 async def scan_pages(
@@ -23,8 +25,9 @@ async def scan_pages(
     left = sys.maxsize if limit is None else limit
     if left < 0:
         raise InvalidArgumentError(f"limit must not be negative, and is {limit}")
+    page_pairs = _FIRST_PAGE_PAIRS
     while bounds and left > 0:
-        options = {"limit": min(left, _PAGE_PAIRS_MAX), "reverse": reverse, "keysOnly": keys_only}
+        options = {"limit": min(left, page_pairs), "reverse": reverse, "keysOnly": keys_only}
         page = (await read_page({**bounds, **options}))["page"]
         for pair in page.get("pairs", []):
             left -= 1
@@ -32,6 +35,7 @@ async def scan_pages(
         if not page.get("resumeKey"):
             return
         bounds["end" if reverse else "start"] = page["resumeKey"]
+        page_pairs = min(2 * page_pairs, _PAGE_PAIRS_MAX)
 
 
 def to_bounds(start: Data, end: Data, prefix: Data) -> Struct | None:

@@ -127,6 +127,9 @@ async fn scan(
     let mut scanned = Scanned::default();
     let options = IterOptions { entries_max: limits.entries, ..IterOptions::default() };
     let mut iterator = tree.iter(family, start, end, options);
+    iterator.defer_large_values();
+    // One more pair shows whether the scan goes on.
+    iterator.expect_page(limits.pairs.saturating_add(1), limits.bytes);
     match limits.reverse {
         true => iterator.seek_to_last().await?,
         false => iterator.seek_to_first().await?,
@@ -136,11 +139,12 @@ async fn scan(
         if should_yield() {
             yield_now().await;
         }
-        let opened = value::open(iterator.value()).ok_or(ShardError::MalformedValue)?;
+        let (stored, deferred) = (iterator.value(), iterator.deferred_len());
+        let opened = value::open(stored).ok_or(ShardError::MalformedValue)?;
         if !opened.is_expired(stamp_ms) {
-            let value =
-                if limits.keys_only { &[] } else { &iterator.value()[opened.value_offset..] };
-            let bytes = iterator.key().len() + value.len();
+            let value_len =
+                if limits.keys_only { 0 } else { stored.len() + deferred - opened.value_offset };
+            let bytes = iterator.key().len() + value_len;
             // One pair always fits.
             if let Some((last, _)) = scanned.pairs.last()
                 && (scanned.pairs.len() >= limits.pairs || scanned.bytes + bytes > limits.bytes)
@@ -151,8 +155,17 @@ async fn scan(
                 });
                 return Ok(scanned);
             }
+            let value = match (limits.keys_only, deferred) {
+                (true, _) => Vec::new(),
+                (false, 0) => stored[opened.value_offset..].to_vec(),
+                (false, _) => {
+                    iterator.read_value().await?;
+                    iterator.value()[opened.value_offset..].to_vec()
+                }
+            };
+            iterator.count_pair(bytes);
             scanned.bytes += bytes;
-            scanned.pairs.push((iterator.key().to_vec(), value.to_vec()));
+            scanned.pairs.push((iterator.key().to_vec(), value));
         }
         match limits.reverse {
             true => iterator.prev().await?,
