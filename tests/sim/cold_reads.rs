@@ -3,7 +3,7 @@
 use crate::client::connect;
 use crate::store::Life;
 use futures_util::future::{Either, select};
-use pinion_client::{Cluster, ColumnFamily, OperationResult, TxnOptions};
+use pinion_client::{Cluster, ColumnFamily, OperationResult, Scan, TxnOptions, TxnRange};
 use pinion_runtime::sim::{Config, Host, run};
 use pinion_runtime::sleep;
 use std::pin::pin;
@@ -101,5 +101,40 @@ fn transactional_keys_are_read_together_and_once() {
         assert_one_read_each(host, async |key| transaction.get(key).await.unwrap().is_some()).await;
         let of_write = in_flight(host, write(cluster, 20)).await;
         assert!(of_get >= 16 && of_write >= 16, "{of_get} and {of_write} reads in flight");
+    });
+}
+
+#[test]
+fn scans_read_large_values_only_to_return_them() {
+    const LEN: usize = 60_000;
+    const PAIRS: usize = 12;
+    let pair = |batch: usize| (keys(batch).remove(0), batch.to_le_bytes().repeat(LEN / 8));
+    let fill = async |cluster: &Cluster, batch| {
+        let (key, value) = pair(batch);
+        cluster.put(FAMILY, &key, &value, Some(Duration::from_hours(1))).await.unwrap();
+        let expired = [&key, &b"-expired"[..]].concat();
+        cluster.put(FAMILY, &expired, &value, Some(Duration::from_secs(1))).await.unwrap();
+        let transaction = cluster.begin(TxnOptions::default()).await.unwrap();
+        transaction.put(&key, &value).unwrap();
+        transaction.commit().await.unwrap();
+    };
+    with_store(fill, async |host, cluster| {
+        for (reverse, keys_only) in [(false, true), (true, true), (false, false), (true, false)] {
+            let batches = (0..PAIRS).map(|at| if reverse { BATCHES - 1 - at } else { at });
+            let expected: Vec<_> = batches.map(pair).collect();
+            let len = if keys_only { 0 } else { LEN };
+            let before = host.bytes_read();
+            let scan = Scan { limit: PAIRS, reverse, keys_only, ..Scan::default() };
+            let page = cluster.scan(scan).await.unwrap();
+            let expected = || expected.iter().map(|(key, value)| (&key[..], &value[..len]));
+            assert!(page.pairs.iter().eq(expected()));
+            let transaction = cluster.begin(TxnOptions::default()).await.unwrap();
+            let range = TxnRange::new(b"", b"").limit(PAIRS).reverse(reverse).keys_only(keys_only);
+            let page = transaction.scan_page(&range).await.unwrap();
+            assert!(page.pairs.iter().map(|it| (&it.key[..], &it.value[..])).eq(expected()));
+            // Tables are so small here that each key has a block of its own.
+            let percent = (host.bytes_read() - before) * 100 / (2 * PAIRS * LEN) as u64;
+            assert!(percent <= if keys_only { 20 } else { 130 }, "{percent} % were read");
+        }
     });
 }

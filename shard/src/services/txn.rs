@@ -22,6 +22,7 @@ mod each;
 mod facts;
 mod forward;
 mod grace;
+mod page_reader;
 mod pessimistic;
 mod pieces;
 mod read;

@@ -15,6 +15,7 @@ use self::replica::Follower;
 use super::ahead::Ahead;
 use super::facts::{BoundedReader, check_read_bytes, get_bytes_max};
 use super::latest_named;
+use super::page_reader::PageReader;
 use super::reader::{MemoryReader, PeerReader};
 use super::room::{lock_bytes, value_bytes};
 use super::run::{patience_ends, wait_for_lock};
@@ -457,7 +458,7 @@ async fn read_page(
             false => ControlFlow::Continue(()),
         }
     };
-    let reader = PeerReader(peer);
+    let reader = PageReader { region: PeerReader(peer), scan };
     let scanned = scan::scan(&reader, range, scan.read_ts, &header.known, take).await;
     let scanned = scanned.map_err(|error| error.refusal())?;
     page.resume = match scanned {

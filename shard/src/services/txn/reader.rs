@@ -144,7 +144,7 @@ async fn give_way() {
 
 /// A walk over a tree's entries.
 pub(super) struct TreeCursor {
-    iterator: TreeIterator,
+    pub(super) iterator: TreeIterator,
     is_reverse: bool,
     has_begun: bool,
 }
