@@ -22,6 +22,8 @@ const MAGIC: &[u8; 8] = b"PINIONKV";
 pub(super) const VERSION: u32 = 1;
 pub(super) const SECURE_VERSION: u32 = 2;
 pub(super) const FORMAT_FILE: &str = "PINION";
+const WAY_ON: &str = "If a store has used the directory, copy the file from another store of its \
+                      cluster, or from a directory that `pinion init` has made";
 const LOCK_FILE: &str = "LOCK";
 const RESERVE_FILE: &str = "RESERVE";
 /// Bytes of the reserve. Too small: fewer starts on a disk that another program has filled.
@@ -163,7 +165,8 @@ async fn is_of_this_format(path: &Path) -> Result<bool> {
     let entries = fs::read_dir(path).await.with_context(|| format!("cannot list {shown}"))?;
     if let Some(other) = entries.iter().find(|entry| is_foreign(entry)) {
         bail!(
-            "{shown} holds {:?} but no file {FORMAT_FILE}: it is not a data directory of Pinion",
+            "{shown} holds {:?} but no file {FORMAT_FILE}: it is not a data directory of Pinion. \
+             {WAY_ON}",
             other.name
         );
     }
@@ -196,18 +199,19 @@ fn check(bytes: &[u8]) -> Result<()> {
         (bytes.get(..8), word(bytes, 8), word(bytes, 12))
     else {
         bail!(
-            "the file is {} bytes, not 16: the directory is not Pinion's, or it is damaged",
+            "the file is {} bytes, not 16: the directory is not Pinion's, or it is damaged. \
+             {WAY_ON}",
             bytes.len()
         );
     };
     if magic != MAGIC {
         bail!(
-            "the file does not begin with {}: the directory is not Pinion's",
+            "the file does not begin with {}: the directory is not Pinion's. {WAY_ON}",
             MAGIC.escape_ascii()
         );
     }
     if checksum != crc32fast::hash(&bytes[..12]) {
-        bail!("the checksum does not match: the file is damaged");
+        bail!("the checksum does not match: the file is damaged. {WAY_ON}");
     }
     if ![VERSION, SECURE_VERSION].contains(&version) {
         bail!(
