@@ -1,6 +1,6 @@
 //! One core's storage: the log, the trees of the core's regions, and what keeps them in shape.
 //!
-//! - [`open`]: what the log and the manifests say after a start;
+//! - [`open`]: what the log and the manifests say after a start; [`check`]: what damage costs it;
 //! - [`edits`]: manifest edits as records of the log, and manifest files as their checkpoints;
 //! - [`maintenance`]: which tree to flush next; [`compactions`]: which to compact;
 //!   [`needs`]: the figures for that; [`throttle`]: slows writers while these are behind;
@@ -23,6 +23,7 @@
 //! point, one group of the log. What a start finds without a record is removed; what it finds with
 //! a record is kept.
 
+mod check;
 mod compactions;
 mod edits;
 mod examine;

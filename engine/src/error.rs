@@ -8,6 +8,11 @@ use std::path::{Path, PathBuf};
 /// EBADMSG and EUCLEAN.
 const FAILURES_OF_MEDIUM: [i32; 6] = [5, 6, 19, 30, 74, 117];
 
+/// What an operator can do about a store that refuses to start.
+const WAY_ON: &str = "If other stores have its regions, start this one with an empty directory and \
+                      --join. Otherwise found a new cluster and restore a backup. Keep this \
+                      directory until all regions serve";
+
 /// What can go wrong in a core's storage.
 #[derive(Debug, thiserror::Error)]
 #[non_exhaustive]
@@ -111,7 +116,7 @@ pub enum Error {
     #[error(
         "{} is damaged from byte {offset} on: group {group} is missing, and group \
          {durable_through} was durable; nothing was cut \
-         away: restore the disk, or take the store out of its cluster",
+         away. {WAY_ON}",
         .file.display()
     )]
     LogDamaged {
@@ -126,7 +131,8 @@ pub enum Error {
     },
     /// A segment of the log is missing.
     #[error(
-        "the log in {} has no segment {number}, which it still needs; restore the file",
+        "{}/{number:016x}.log is missing or damaged: the log has no segment {number}, which it \
+         still needs. Restore the file if you have it. {WAY_ON}",
         .directory.display()
     )]
     SegmentMissing {
@@ -134,6 +140,20 @@ pub enum Error {
         directory: PathBuf,
         /// The segment.
         number: u64,
+    },
+    /// The store does not know which tables or which state a region has, and must not start.
+    #[error(
+        "{} is damaged or missing, and region {region} cannot be opened: {cause}. {WAY_ON}",
+        .file.display()
+    )]
+    #[non_exhaustive]
+    RegionDamaged {
+        /// The manifest, or the file of the log.
+        file: PathBuf,
+        /// The region.
+        region: RegionId,
+        /// What is wrong.
+        cause: String,
     },
     /// The region is not on this core.
     #[error("region {region} is not on this core")]
@@ -311,6 +331,7 @@ impl Error {
             Self::ChecksumMismatch { file, offset, .. }
             | Self::Corrupt { file, offset, .. }
             | Self::LogDamaged { file, offset, .. } => Some((file, *offset)),
+            Self::RegionDamaged { file, .. } => Some((file, 0)),
             _ => None,
         }
     }

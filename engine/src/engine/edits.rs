@@ -10,6 +10,7 @@
 //!
 //! The manifest file says which of them it has: those are passed over when the log is replayed.
 
+use super::Engine;
 use super::manifest_file::ManifestFile;
 use crate::Error;
 use crate::log::{Durability, Log, Record};
@@ -17,8 +18,9 @@ use crate::manifest::{ManifestEdit, TreeState};
 use crate::tree::{EditSink, Turn};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
-use pinion_types::RegionId;
+use pinion_types::{ColumnFamily, RegionId};
 use std::cell::{Cell, RefCell};
+use std::cmp::Reverse;
 use std::path::PathBuf;
 use std::rc::Rc;
 
@@ -135,6 +137,38 @@ impl ManifestLog {
     /// Whether it is time to write the manifest file anew.
     pub(crate) fn wants_checkpoint(&self) -> bool {
         self.since_checkpoint.get() >= self.edits_max
+    }
+}
+
+impl Engine {
+    /// Gives up a region's damaged tables of a family, and all older ones, whose deleted keys would
+    /// otherwise come back. Returns whether there were any.
+    #[doc(hidden)]
+    pub async fn give_up_tables(&self, id: RegionId, family: ColumnFamily) -> Result<bool, Error> {
+        let region = self.region(id).ok_or(Error::NoSuchRegion { region: id })?;
+        let _held = self.hold(&region).await?;
+        self.flush_now(&region).await?;
+        let version = region.tree.view().version.clone();
+        let damaged = version.tables().filter(|it| it.table.is_damaged()).map(|it| &it.reference);
+        let damaged = damaged.filter(|table| table.family() == Some(family));
+        let Some(newest) = damaged.map(|it| (it.level, Reverse(it.meta.largest_sequence))).min()
+        else {
+            return Ok(false);
+        };
+        let mut state = region.tree.state();
+        state.edit += 1;
+        state.tables.retain(|it| {
+            it.family() != Some(family) || (it.level, Reverse(it.meta.largest_sequence)) < newest
+        });
+        let record = payload(KIND_STATE, &state.to_bytes());
+        let log = &self.0.log;
+        let append = log.append(&[Record::Edit { stream: id, payload: &record }], Durability::Sync);
+        let sequence = log.last_sequence(id);
+        append.await?;
+        region.tree.install(state).await?;
+        region.manifest.installed(sequence);
+        region.tree.look_for_damage();
+        Ok(true)
     }
 }
 

@@ -1,10 +1,9 @@
 //! A stopped store as a start would find it: nothing is changed, and nothing is opened for writing.
 
-use super::manifest_file::ManifestFile;
-use super::open::replay_edits;
+use super::check::{Checked, check_region, check_unowned};
 use super::options::{core_directory, cores_directory, regions_directory};
 use crate::Error;
-use crate::log::{self, Examined};
+use crate::log::{AtGap, Examined, ReadOnly};
 use crate::manifest::TreeState;
 use bytes::Bytes;
 use pinion_runtime::fs;
@@ -52,10 +51,15 @@ pub async fn examine(data_dir: &Path) -> Result<ExaminedStore, Error> {
     if !fs::exists(&directory).await.map_err(failed)? {
         return Ok(store);
     }
+    let mut indexes = BTreeMap::new();
     for entry in fs::read_dir(&directory).await.map_err(failed)? {
         let Ok(number) = entry.name.parse() else { continue };
         let core = CoreId(number);
-        let log = log::examine(&core_directory(data_dir, core).join("log"), core).await;
+        let directory = core_directory(data_dir, core).join("log");
+        let log = ReadOnly::examine(&directory, core, AtGap::Skip).await.map(|(log, index)| {
+            indexes.insert(core, index);
+            log
+        });
         store.cores.insert(core, log);
     }
     let mut owners: BTreeMap<RegionId, (u64, CoreId)> = BTreeMap::new();
@@ -67,9 +71,19 @@ pub async fn examine(data_dir: &Path) -> Result<ExaminedStore, Error> {
             }
         }
     }
+    if indexes.len() == store.cores.len() {
+        let gap = indexes.values().find_map(|index| index.checker().new_gap());
+        match check_unowned(data_dir, gap, &|region| owners.contains_key(&region)).await {
+            Err(error @ Error::RegionDamaged { region, .. }) => {
+                store.regions.insert(region, Err(error));
+            }
+            checked => checked?,
+        }
+    }
     for (region, (generation, core)) in owners {
-        let Some(Ok(log)) = store.cores.get(&core) else { continue };
-        let examined = examine_region(data_dir, region, generation, core, log).await;
+        let Some(Ok(log)) = store.cores.get_mut(&core) else { continue };
+        let examined =
+            examine_region(data_dir, region, generation, core, log, &indexes[&core]).await;
         store.regions.insert(region, examined);
     }
     Ok(store)
@@ -80,12 +94,14 @@ async fn examine_region(
     region: RegionId,
     generation: u64,
     core: CoreId,
-    log: &Examined,
+    log: &mut Examined,
+    index: &ReadOnly,
 ) -> Result<ExaminedRegion, Error> {
     let directory = regions_directory(data_dir).join(region.to_string());
     let stream = &log.recovered.streams[&region];
-    let file = ManifestFile::read(&directory).await?.unwrap_or_default();
-    let (state, meta) = replay_edits(file, stream)?;
+    let Checked { state, meta, findings, .. } =
+        check_region(&directory, region, stream, &index.checker()).await?;
+    log.damage.extend(findings);
     let log = (stream.compacted.0.next(), stream.last_index);
     Ok(ExaminedRegion {
         core,

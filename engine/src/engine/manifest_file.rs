@@ -59,19 +59,19 @@ impl ManifestFile {
         Self::decode(&path, &bytes).map(Some)
     }
 
-    /// The same for a start: if one byte alone is damaged, the checksum says what it was.
-    pub(crate) async fn read_mended(directory: &Path) -> Result<Option<Self>, Error> {
+    /// The same, but if one byte alone is damaged, the checksum says what it was. Returns that
+    /// damage too.
+    pub(crate) async fn read_mended(
+        directory: &Path,
+    ) -> Result<(Option<Self>, Option<Error>), Error> {
         let error = match Self::read(directory).await {
             Err(error) if error.damage().is_some() => error,
-            read => return read,
+            read => return Ok((read?, None)),
         };
         let path = directory.join(FILE_NAME);
         let bytes = fs::read(&path).await.map_err(|source| Error::io(&path, source))?;
         let Some(file) = Self::mend(&path, bytes) else { return Err(error) };
-        log::error!("{error}; the checksum says what the damaged byte was");
-        // If this fails, the next start corrects the byte again.
-        drop(file.write(directory).await);
-        Ok(Some(file))
+        Ok((Some(file), Some(error)))
     }
 
     fn mend(path: &Path, mut bytes: Vec<u8>) -> Option<Self> {

@@ -4,6 +4,7 @@
 //! [`Opening::open`] recovers the core's log and tells what it holds; when all cores have told each
 //! other, [`Opening::finish`] opens the trees of the regions that are this core's.
 
+use super::check::{Checked, check_region};
 use super::edits::{KIND_EDIT, KIND_META, KIND_STATE};
 use super::maintenance::Maintenance;
 use super::manifest_file::ManifestFile;
@@ -11,7 +12,7 @@ use super::statistics::{Counters, count};
 use super::{Engine, EngineOptions, Inner};
 use crate::Error;
 use crate::cache::BlockCache;
-use crate::log::{Durability, Log, Record, Recovered, RecoveredStream};
+use crate::log::{AtGap, Durability, Log, Record, Recovered, RecoveredStream};
 use crate::manifest::{ManifestEdit, TreeState};
 use crate::patience::Patience;
 use crate::tree::{CompactionFilter, Tree, TreeEnv};
@@ -58,7 +59,8 @@ impl Opening {
             directory.strip_prefix(&options.data_dir).expect("a log is within the data directory");
         let made = fs::create_dir_durably(&options.data_dir, within).await;
         made.map_err(|source| Error::io(&directory, source))?;
-        let (log, recovered) = Log::open(&directory, options.log.clone()).await?;
+        let (log, recovered) =
+            crate::log::open(&directory, options.log.clone(), AtGap::Skip).await?;
         log.set_bounds(options.replay_bytes_max, options.log_index_bytes_max() as u64);
         log.pause_reclaiming(true);
         Ok(Self { options, filter: None, log, recovered })
@@ -86,9 +88,10 @@ impl Opening {
         self.recovered.streams.iter().map(|(id, stream)| (*id, stream.generation)).collect()
     }
 
-    /// The last durable group that was found in the log.
+    /// The last durable group that was found in the log. It is 0 if the log has lost groups since
+    /// the last start, so that the store counts as one that may have forgotten its promises.
     pub fn log_position(&self) -> u64 {
-        self.log.durable_through()
+        if self.log.checker().new_gap().is_some() { 0 } else { self.log.durable_through() }
     }
 
     /// The structure records that the log holds, oldest first.
@@ -138,6 +141,7 @@ impl Opening {
         let found: Vec<_> = opening.buffered(OPENING_MAX).collect().await;
         let found = found.into_iter().collect::<Result<_, _>>()?;
         engine.0.cache.set_starting(false);
+        engine.0.log.settle_gaps().await?;
         engine.remove_outdated_incoming().await?;
         engine.0.log.pause_reclaiming(false);
         engine.start_maintenance();
@@ -153,15 +157,22 @@ impl Engine {
         stream: RecoveredStream,
     ) -> Result<RecoveredRegion, Error> {
         let directory = self.region_directory(id);
-        let file = ManifestFile::read_mended(&directory).await?.unwrap_or_default();
+        let Checked { file, is_mended, state, meta, damaged, findings } =
+            check_region(&directory, id, &stream, &self.0.log.checker()).await?;
+        for (path, what) in findings {
+            log::error!("{}: {what}", path.display());
+        }
+        if is_mended {
+            // If this fails, the next start corrects the byte again.
+            drop(file.write(&directory).await);
+        }
         if file.generation == stream.generation {
             // The records that had them may be gone from the log, and others with lower sequences
             // be there: what comes now must not look like what the file has.
             self.0.log.skip_sequences(id, file.edits_through);
         }
-        let (state, meta) = replay_edits(file, &stream)?;
         let failed = |source| Error::io(&directory, source);
-        if !fs::exists(&directory).await.map_err(failed)? && state.applied() >= stream.compacted {
+        if !fs::exists(&directory).await.map_err(failed)? {
             // The log has the whole manifest. The tables that it names count as lost.
             log::error!("region {id}: its directory {} is missing", directory.display());
             let within = directory.strip_prefix(&self.0.options.data_dir);
@@ -170,9 +181,12 @@ impl Engine {
         }
         let mut recovered =
             self.open_region(id, stream.generation, state, meta, stream.compacted).await?;
-        recovered.damaged = stream.damaged;
+        recovered.damaged = damaged;
         let region = self.region(id).expect("the region was just opened");
-        self.check_archived(&recovered)?;
+        let (checker, (flushed, term)) = (self.0.log.checker(), recovered.tree.flushed());
+        if checker.may_have_holes() && checker.lacks(id, self.0.log.first_index(id)) {
+            self.compact_log(id, flushed, term, recovered.meta.clone());
+        }
         // A start is the moment to shorten the next one: edits that pile up are checkpointed.
         if stream.edits.len() > self.0.options.edits_max {
             match region.manifest.checkpoint(|| region.tree.state()).await {
@@ -183,23 +197,6 @@ impl Engine {
         }
         self.release(&region);
         Ok(recovered)
-    }
-
-    /// Handles entries that were lost with a file of the archive. If the tree has them, the log
-    /// begins behind them.
-    fn check_archived(&self, region: &RecoveredRegion) -> Result<(), Error> {
-        let (log, id, commit) = (&self.0.log, region.id, region.hard_state.2);
-        let (flushed, term) = region.tree.flushed();
-        let first = if log.last_index(id) < commit { commit.next() } else { log.first_stored(id) };
-        if first <= flushed.next().min(log.first_index(id)) || !log.has_had_archive() {
-            return Ok(());
-        }
-        if first > flushed.next() {
-            let what = "a file of the archive is missing or damaged, and no table has its entries";
-            return Err(Error::corrupt(&self.0.options.log_directory(), 0, what));
-        }
-        self.compact_log(id, flushed, term, region.meta.clone());
-        Ok(())
     }
 }
 

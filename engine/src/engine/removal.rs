@@ -160,6 +160,7 @@ pub async fn remove_strays(
     data_dir: &Path,
     is_owned: impl Fn(RegionId) -> bool,
 ) -> Result<(), Error> {
+    super::check::check_unowned(data_dir, None, &is_owned).await?;
     let directory = regions_directory(data_dir);
     for name in names(&directory).await? {
         let path = directory.join(&name);

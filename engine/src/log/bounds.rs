@@ -219,7 +219,8 @@ fn unreleased_slots(stream: &Stream) -> u64 {
 /// The oldest file, and the bytes, of a stream's archived entries that are not released.
 fn unreleased_runs(stream: &Stream) -> Option<(u64, u64)> {
     let from = stream.entries_released.next();
-    Some((stream.runs.first_from(from)?.file.number, stream.runs.bytes(from, stream.slots.first())))
+    let file = stream.runs.first_from(from)?.file.as_ref().map_or(u64::MAX, |file| file.number);
+    Some((file, stream.runs.bytes(from, stream.slots.first())))
 }
 
 /// The first streams whose sizes reach `bytes` together.

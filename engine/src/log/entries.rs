@@ -122,14 +122,29 @@ impl Log {
         bytes_max: usize,
         reads_at_once: usize,
     ) -> Result<Vec<LogEntry>, Error> {
+        let given_up = self.with(stream, |it| Some(*it.substitutes.range(low..).next()?.0));
+        let end = given_up.flatten().map_or(high, |index| index.min(high));
+        if end == low && low < high {
+            return Ok(self
+                .with(stream, |it| it.substitute_of(low))
+                .flatten()
+                .into_iter()
+                .collect());
+        }
         let is_archived = || self.with(stream, |it| it.runs.get(low).is_some()) == Some(true);
+        let note = |error: &Error| {
+            if error.damage().is_some() {
+                self.0.state.borrow_mut().damage.note_unreadable(stream, end.previous());
+            }
+        };
         if !is_archived() {
-            match self.read_slots(stream, low, high, bytes_max, reads_at_once).await {
+            match self.read_slots(stream, low, end, bytes_max, reads_at_once).await {
                 Err(_) if is_archived() => {}
-                read => return read,
+                read => return read.inspect_err(note),
             }
         }
-        self.archived_entries(stream, low, high, bytes_max, reads_at_once).await
+        let read = self.archived_entries(stream, low, end, bytes_max, reads_at_once).await;
+        read.inspect_err(note)
     }
 
     async fn read_slots(

@@ -7,7 +7,7 @@
 //! 2. Entries have checksums of their own. If damaged payloads explain the group's checksum,
 //!    everything else of the group counts, and the owner of each damaged entry learns of it.
 //!
-//! Otherwise the group cannot be used, and the log is not opened. A damaged byte in the header of a
+//! Otherwise the group is a [gap](super::gaps) in the log. A damaged byte in the header of a
 //! segment is found in the same way.
 
 use super::format::{

@@ -27,8 +27,10 @@
 mod archive;
 mod bounds;
 mod cache;
+mod damage;
 mod entries;
 mod format;
+mod gaps;
 mod inspect;
 mod mend;
 mod reading;
@@ -46,10 +48,13 @@ mod writer;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use damage::Checker;
 pub use format::{ReadBody, ReadRecord, Record};
+pub(crate) use gaps::{AtGap, is_new_gap};
 pub use inspect::{GroupSummary, SegmentSummary, inspect};
 pub(crate) use mend::damaged_bytes;
 pub use recover::{Examined, Recovered, RecoveredStream, examine};
+pub(crate) use recover::{ReadOnly, open};
 pub use writer::Ticket;
 
 use crate::Error;
@@ -200,6 +205,7 @@ struct State {
     noted: HashSet<RegionId>,
     /// Up to where each stream's entries were applied: what is not applied stays cached.
     applied: HashMap<RegionId, LogIndex>,
+    damage: damage::Damage,
 }
 
 impl Log {
@@ -214,7 +220,7 @@ impl Log {
     /// Damage below what was acknowledged, naming file and offset; another format; input and
     /// output.
     pub async fn open(directory: &Path, config: LogConfig) -> Result<(Self, Recovered), Error> {
-        recover::open(directory, config).await
+        open(directory, config, AtGap::Refuse).await
     }
 
     /// Appends records, all in one group. The ticket is done when they are as durable as asked for;
@@ -304,11 +310,6 @@ impl Log {
         self.with(stream, Stream::first_index).unwrap_or(LogIndex(1))
     }
 
-    /// The position from which on a stream has all entries, compacted or not.
-    pub(crate) fn first_stored(&self, stream: RegionId) -> LogIndex {
-        self.with(stream, Stream::first_stored).unwrap_or(LogIndex(1))
-    }
-
     /// The position of a stream's last entry; the one before the first when there is none.
     pub fn last_index(&self, stream: RegionId) -> LogIndex {
         self.with(stream, Stream::last_index).unwrap_or_default()
@@ -372,28 +373,6 @@ impl Log {
         state.streams.get(&id).zip(state.applied.get(&id)).is_some_and(|(stream, applied)| {
             state.cache.evicted_past(&stream.payloads, *applied) > self.0.config.cache_bytes as u64
         })
-    }
-
-    /// Reads a damaged entry as an empty one from now on. Returns the kind that it had. The next
-    /// start finds it damaged as before.
-    pub fn give_up_entry(&self, stream: RegionId, index: LogIndex) -> Option<u8> {
-        let mut state = self.0.state.borrow_mut();
-        let stream = state.streams.get_mut(&stream)?;
-        let kind = stream.slots.get(index).filter(|slot| !slot.is_whole)?.kind;
-        stream.slots.update(index, |slot| (slot.place.len, slot.kind) = (0, 0));
-        // It is so small that the cache need not count it, and may keep it.
-        stream.payloads.insert(index, Bytes::new());
-        stream.give_up(index);
-        Some(kind)
-    }
-
-    /// Accepts the loss of all entries of a stream that [`give_up_entry`](Self::give_up_entry) made
-    /// empty. From now on the log may write them again elsewhere, and the next start then finds
-    /// them whole.
-    pub fn accept_loss(&self, stream: RegionId) {
-        if let Some(stream) = self.0.state.borrow_mut().streams.get_mut(&stream) {
-            stream.slots.set_all_whole();
-        }
     }
 
     /// Notes what of a stream is not needed any more; its space is used again when all before it is
@@ -586,6 +565,9 @@ impl State {
                     u32::try_from(body.len() - GROUP_HEADER - payload.len()).expect("a group fits");
                 let place = Place { group, offset, len };
                 stream.slots.put(index, Slot { term, kind, sequence, place, is_whole: true });
+                if !stream.substitutes.is_empty() {
+                    stream.substitutes.split_off(&index);
+                }
                 stream.payloads.push(index, payload.clone());
                 self.cache.note(id, index, payload.len());
             }

@@ -2,8 +2,9 @@
 
 use super::format::{
     BLOCK, BadHeader, GroupHeader, ReadRecord, SegmentHeader, VERSION, decode_records, group_bytes,
-    segment_number,
+    segment_name, segment_number,
 };
+use super::gaps::{AtGap, Gap, is_note};
 use super::mend::{Mended, mend, mend_header};
 use super::replay::Replay;
 use super::segments::PROVISIONAL;
@@ -20,7 +21,18 @@ pub(super) struct Found {
     pub(super) header: SegmentHeader,
     /// The header is damaged, and known all the same.
     is_mended: bool,
+    /// The length of the file.
+    pub(super) len: u64,
 }
+
+impl Found {
+    pub(super) fn is_cut(&self) -> bool {
+        self.len < self.header.size
+    }
+}
+
+/// Is shown each group with its bytes.
+pub(super) type Visitor<'a> = dyn FnMut(&FoundGroup, &[u8]) + 'a;
 
 /// A group as it was read.
 pub(super) struct FoundGroup {
@@ -35,27 +47,22 @@ pub(super) struct FoundGroup {
 /// that was durable, it begins again, and uses what it can of that group.
 pub(super) async fn read_all(
     live: &[Found],
-    mut look: impl FnMut(&FoundGroup, &[u8]),
+    at_gap: AtGap,
+    look: &mut Visitor<'_>,
 ) -> Result<Reading, Error> {
     let first = live.first().map_or(1, |first| first.header.first_group);
     let mut known_durable = 0;
     loop {
-        let mut reading = Reading::new(first, known_durable);
+        let mut reading = Reading::new(first, known_durable, at_gap);
         for segment in live.iter().filter(|segment| segment.is_mended) {
             let what = "the header is damaged, and follows from what is behind it";
             reading.mended.push((segment.path.clone(), what.to_owned()));
         }
-        match reading.read_segments(live, &mut look).await {
+        match reading.read_segments(live, look).await {
             Err(Error::LogDamaged { durable_through, .. }) if durable_through > known_durable => {
                 known_durable = durable_through;
             }
-            read => {
-                read?;
-                for (path, what) in &reading.mended {
-                    log::warn!("{}: {what}", path.display());
-                }
-                return Ok(reading);
-            }
+            read => return read.map(|()| reading),
         }
     }
 }
@@ -68,6 +75,12 @@ pub(super) struct Scanned {
     pub(super) ready: bool,
     /// Files that are of no use.
     pub(super) useless: Vec<PathBuf>,
+    /// The notes of gaps.
+    pub(super) notes: Vec<PathBuf>,
+    /// The newest segment that is lost before the live ones. Older files count as useless.
+    pub(super) missing: Option<u64>,
+    /// A segment that is lost after the live ones.
+    pub(super) lost_newest: Option<PathBuf>,
 }
 
 /// Reads the directory. A file that was made ready is used if it has `segment_bytes`, or if nothing
@@ -80,33 +93,47 @@ pub(super) async fn scan(
 ) -> Result<Scanned, Error> {
     let failed = |source| Error::io(directory, source);
     let mut found: Vec<Found> = Vec::new();
-    let (mut free, mut useless) = (Vec::new(), Vec::new());
+    let (mut free, mut useless, mut notes) = (Vec::new(), Vec::new(), Vec::new());
     for entry in fs::read_dir(directory).await.map_err(failed)? {
         let path = directory.join(&entry.name);
         if entry.name == PROVISIONAL || entry.name == super::archive::PROVISIONAL {
             useless.push(path);
             continue;
         }
+        notes.extend(is_note(&path).then(|| path.clone()));
         let Some(number) = segment_number(&entry.name) else { continue };
         match read_header(&path, number, core).await? {
-            Some((header, is_mended)) => found.push(Found { path, header, is_mended }),
+            Some((header, is_mended)) => {
+                found.push(Found { path, header, is_mended, len: entry.len })
+            }
             None => free.push((number, path, entry.len)),
         }
     }
     found.sort_by_key(|segment| segment.header.number);
     let breaks = |pair: &[Found]| pair[0].header.number + 1 != pair[1].header.number;
     // Files are used again oldest first, so that a hole among the numbers is a file that was lost.
-    if let Some(position) = found.windows(2).position(breaks) {
-        let number = found[position].header.number + 1;
-        return Err(Error::SegmentMissing { directory: directory.to_owned(), number });
+    let mut missing = None;
+    if let Some(position) = found.windows(2).rposition(breaks) {
+        missing = Some(found[position + 1].header.number - 1);
+        useless.extend(found.drain(..=position).map(|segment| segment.path));
     }
     let next = found.last().map_or(1, |last| last.header.number + 1);
+    // A file is made ready only when the log has come to the one before it.
+    let (newest, mut lost_newest) = (directory.join(segment_name(next)), None);
+    if free.iter().any(|(number, ..)| *number > next) {
+        if !free.iter().any(|(number, _, len)| *number == next && *len >= BLOCK as u64) {
+            lost_newest = Some(newest);
+        } else if has_durable_group(&newest, next).await? {
+            return Err(Error::SegmentMissing { directory: directory.to_owned(), number: next });
+        }
+    }
     let mut ready = false;
-    for (number, path, len) in free {
+    // The highest number is removed first, so that a crash leaves no such hole.
+    for (number, path, len) in free.into_iter().rev() {
         // A file keeps its header until it gets a higher number: one without a header among the
         // older numbers is damaged.
         if number < next {
-            return Err(Error::SegmentMissing { directory: directory.to_owned(), number });
+            missing = missing.max(Some(number));
         }
         // The file that was made ready and not come to is the next again; any other is of no use.
         if number == next && segment_bytes.is_none_or(|bytes| bytes == len) {
@@ -115,7 +142,22 @@ pub(super) async fn scan(
             useless.push(path);
         }
     }
-    Ok(Scanned { live: found, ready, useless })
+    Ok(Scanned { live: found, ready, useless, notes, missing, lost_newest })
+}
+
+/// Whether a file without a header has a group of segment `number` that is known to be durable.
+async fn has_durable_group(path: &Path, number: u64) -> Result<bool, Error> {
+    let (mut window, mut offset, mut first) = (Window::open(path).await?, BLOCK, u64::MAX);
+    while let bytes @ [_, ..] = window.group(offset, number).await? {
+        if let Some((group, _)) = GroupHeader::decode(bytes).filter(|it| it.0.segment == number) {
+            first = first.min(group.number);
+            if group.durable_through >= first {
+                return Ok(true);
+            }
+        }
+        offset += BLOCK;
+    }
+    Ok(false)
 }
 
 /// The header of a segment, and whether it is damaged and known all the same. `None` of a file that
@@ -191,6 +233,10 @@ pub(super) struct Reading {
     pub(super) replay: Replay,
     /// The oldest segment that the last group says is in use.
     pub(super) oldest: u64,
+    /// The same of the last empty group. All that has superseded older segments is before that one.
+    pub(super) oldest_when_idle: u64,
+    at_gap: AtGap,
+    pub(super) gaps: Vec<Gap>,
     /// Groups behind the hole.
     pub(super) cut: u64,
     /// Up to here a group says that groups are durable.
@@ -205,13 +251,16 @@ pub(super) struct Reading {
 }
 
 impl Reading {
-    fn new(first: u64, known_durable: u64) -> Self {
+    fn new(first: u64, known_durable: u64, at_gap: AtGap) -> Self {
         Self {
             first,
             next: first,
             groups: Vec::new(),
             replay: Replay::default(),
             oldest: 0,
+            oldest_when_idle: 0,
+            at_gap,
+            gaps: Vec::new(),
             cut: 0,
             durable: 0,
             known_durable,
@@ -220,11 +269,7 @@ impl Reading {
         }
     }
 
-    async fn read_segments(
-        &mut self,
-        live: &[Found],
-        look: &mut impl FnMut(&FoundGroup, &[u8]),
-    ) -> Result<(), Error> {
+    async fn read_segments(&mut self, live: &[Found], look: &mut Visitor<'_>) -> Result<(), Error> {
         for position in 0..live.len() {
             self.read_segment(live, position, look).await?;
             let void_from = live[position + 1..].iter().map(|later| later.header.first_group).min();
@@ -245,7 +290,7 @@ impl Reading {
         &mut self,
         live: &[Found],
         position: usize,
-        look: &mut impl FnMut(&FoundGroup, &[u8]),
+        look: &mut Visitor<'_>,
     ) -> Result<(), Error> {
         let segment = &live[position];
         let mut window = Window::open(&segment.path).await?;
@@ -273,7 +318,11 @@ impl Reading {
                 true => window.rest(offset).await?,
                 false => window.group(offset, segment.header.number).await?,
             };
-            let Some(group) = self.group_at(live, position, offset, bytes)? else { break };
+            let Some(group) = self.group_at(live, position, offset, bytes)? else {
+                let Some(bytes) = self.skip_gap(live, position, offset, bytes) else { break };
+                offset += bytes;
+                continue;
+            };
             look(&group, bytes);
             offset = usize::try_from(group.end).unwrap_or(usize::MAX);
             self.next += 1;
@@ -287,6 +336,44 @@ impl Reading {
             return Ok(());
         }
         self.check_behind(segment, offset, &mut window).await
+    }
+
+    /// Passes over the durable groups that should begin at `offset`, from where `rest` has the
+    /// bytes. Returns how many bytes later the next group begins, if it is in this segment.
+    fn skip_gap(
+        &mut self,
+        live: &[Found],
+        position: usize,
+        offset: usize,
+        rest: &[u8],
+    ) -> Option<usize> {
+        let (segment, offset, next) = (&live[position], offset as u64, self.next);
+        let SegmentHeader { epoch, number, .. } = segment.header;
+        let gap = |groups| Gap { file: segment.path.clone(), offset, groups };
+        if self.at_gap == AtGap::Refuse {
+            return None;
+        }
+        let later = live[position + 1..].iter().map(|later| later.header.first_group);
+        let limit = later.fold(self.known_durable + 1, u64::min);
+        if limit <= next {
+            let may_go_on =
+                rest.len() < BLOCK || GroupHeader::decode_start(rest) == Some((next, number));
+            if may_go_on && segment.is_cut() && position + 1 == live.len() {
+                self.gaps.push(gap(0..0));
+            }
+            return None;
+        }
+        let behind = (BLOCK..rest.len()).step_by(BLOCK).find_map(|at| {
+            let (group, _) = GroupHeader::decode(&rest[at..])?;
+            let is_ours = (group.epoch, group.segment) == (epoch, number);
+            (is_ours && (next + 1..=limit).contains(&group.number)).then_some((at, group.number))
+        });
+        self.next = behind.map_or(limit, |(_, number)| number);
+        self.gaps.push(gap(next..self.next));
+        let end = offset + BLOCK as u64;
+        let empty = |number| (position, FoundGroup { number, offset, end, records: Vec::new() });
+        self.groups.extend((next..self.next).map(empty));
+        behind.map(|(at, _)| at)
     }
 
     /// The group that is due, if it begins at `offset`, from where `rest` has the bytes.
@@ -335,6 +422,9 @@ impl Reading {
             return Ok(None);
         };
         self.oldest = header.oldest;
+        if records.is_empty() {
+            self.oldest_when_idle = header.oldest;
+        }
         self.durable = self.durable.max(header.durable_through);
         let end = (offset + group_bytes(header.body_len as usize)) as u64;
         Ok(Some(FoundGroup { number: header.number, offset: offset as u64, end, records }))

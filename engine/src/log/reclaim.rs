@@ -171,11 +171,12 @@ impl Log {
         Some(rewrites)
     }
 
-    /// Leaves a damaged entry where it is. Its segment stays until the log reaches its bound, which
-    /// flushes the stream's tree and compacts the entry away.
+    /// Leaves a damaged entry where it is. Its segment stays until the owner has flushed the
+    /// stream's tree and compacted the entry away.
     pub(super) fn note_damaged(&self, stream: RegionId, index: LogIndex, error: &Error) {
         log::error!("region {stream}: entry {index} of the log is damaged: {error}");
         let mut state = self.0.state.borrow_mut();
+        state.damage.note_unreadable(stream, index);
         if let Some(stream) = state.streams.get_mut(&stream) {
             stream.slots.update(index, |slot| slot.is_whole = false);
             stream.give_up(index);

@@ -6,14 +6,16 @@
 //!    group it begins; what older segments hold from there on is void.
 //! 3. At the first group that is missing the log ends. If some group behind the hole says that the
 //!    missing one was durable, that is damage. All is read again, and what can be used of that
-//!    group is: see [`mend`](super::mend).
+//!    group is: see [`mend`](super::mend) and [`gaps`].
 //! 4. Records are taken in by stream and sequence, and then the runs of the archive.
 //! 5. A new segment with a higher epoch is begun before anything is appended; the last one, if no
 //!    group that counts is in it.
 
 use super::archive::{self, MARKER};
+use super::damage::Checker;
 use super::format::{BLOCK, GROUP_HEADER, ReadBody, SegmentHeader};
-use super::reading::{Reading, Scanned, read_all, scan};
+use super::gaps::{self, AtGap};
+use super::reading::{FoundGroup, Reading, Scanned};
 use super::segments::{Segment, Segments, Spare};
 use super::writer::Writer;
 use super::{Inner, Log, LogConfig, LogEntry, State};
@@ -74,52 +76,72 @@ pub struct RecoveredStream {
 /// changed.
 ///
 /// # Errors
-/// Whatever a start would refuse: damage below what was acknowledged, a missing segment, another
-/// format.
+/// Whatever [`Log::open`] would refuse: damage below what was acknowledged, a missing segment,
+/// another format.
 pub async fn examine(directory: &Path, core: CoreId) -> Result<Examined, Error> {
-    let Scanned { live, .. } = scan(directory, core, None).await?;
-    let mut entries: BTreeMap<RegionId, BTreeMap<LogIndex, LogEntry>> = BTreeMap::new();
-    let reading = read_all(&live, |group, bytes| {
-        for record in &group.records {
-            if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } = record.body
-            {
-                let payload = Bytes::copy_from_slice(&bytes[GROUP_HEADER + offset..][..len]);
-                let entry = LogEntry { index, term, kind, payload };
-                entries.entry(record.stream).or_default().insert(index, entry);
+    Ok(ReadOnly::examine(directory, core, AtGap::Refuse).await?.0)
+}
+
+/// The index of a log that was read and not opened.
+pub(crate) struct ReadOnly {
+    directory: PathBuf,
+    state: RefCell<State>,
+}
+
+impl ReadOnly {
+    pub(crate) fn checker(&self) -> Checker<'_> {
+        Checker { directory: &self.directory, state: &self.state }
+    }
+
+    pub(crate) async fn examine(
+        directory: &Path,
+        core: CoreId,
+        at_gap: AtGap,
+    ) -> Result<(Examined, Self), Error> {
+        let mut entries: BTreeMap<RegionId, BTreeMap<LogIndex, LogEntry>> = BTreeMap::new();
+        let mut look = |group: &FoundGroup, bytes: &[u8]| {
+            for record in &group.records {
+                if let ReadBody::Entry { index, term, kind, offset, len, is_whole: true } =
+                    record.body
+                {
+                    let payload = Bytes::copy_from_slice(&bytes[GROUP_HEADER + offset..][..len]);
+                    let entry = LogEntry { index, term, kind, payload };
+                    entries.entry(record.stream).or_default().insert(index, entry);
+                }
+            }
+        };
+        let (Scanned { live, .. }, reading, gaps) =
+            gaps::read(directory, core, None, at_gap, &mut look).await?;
+        let (segments, groups) = (live.len(), reading.groups.len());
+        let (cut, mut damage) = (reading.cut, reading.mended);
+        let mut state = reading.replay.finish(gaps);
+        damage.extend(archive::load(directory, &mut state).await?.1);
+        for (id, stream) in &state.streams {
+            if let Some(entries) = entries.get_mut(id) {
+                entries.retain(|index, entry| stream.term(*index) == Some(entry.term));
             }
         }
-    })
-    .await?;
-    reading.check_oldest(directory, &live)?;
-    let (segments, groups) = (live.len(), reading.groups.len());
-    let (cut, mut damage) = (reading.cut, reading.mended);
-    let mut state = reading.replay.finish();
-    damage.extend(archive::load(directory, &mut state).await?.1);
-    for (id, stream) in &state.streams {
-        if let Some(entries) = entries.get_mut(id) {
-            entries.retain(|index, entry| stream.term(*index) == Some(entry.term));
-        }
+        entries.retain(|id, _| state.streams.contains_key(id));
+        let mut examined =
+            Examined { recovered: state.recovered(cut), segments, groups, damage, entries };
+        archive::examine(directory, &state, &mut examined).await?;
+        Ok((examined, Self { directory: directory.to_owned(), state: state.into() }))
     }
-    entries.retain(|id, _| state.streams.contains_key(id));
-    let mut examined =
-        Examined { recovered: state.recovered(cut), segments, groups, damage, entries };
-    archive::examine(directory, &state, &mut examined).await?;
-    Ok(examined)
 }
 
 /// Opens the log in `directory`.
 #[compiled_once(?Send)]
-pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Recovered), Error> {
-    let failed = |source| Error::io(directory, source);
-    let Scanned { live, ready, useless } =
-        scan(directory, config.core, Some(config.segment_bytes)).await?;
-    for path in &useless {
-        fs::remove_file(path).await.map_err(failed)?;
-    }
-    fs::sync_dir(directory).await.map_err(failed)?;
+pub(crate) async fn open(
+    directory: &Path,
+    config: LogConfig,
+    at_gap: AtGap,
+) -> Result<(Log, Recovered), Error> {
+    let (core, bytes) = (config.core, Some(config.segment_bytes));
+    let (Scanned { live, ready, useless, .. }, reading, gaps) =
+        gaps::read(directory, core, bytes, at_gap, &mut |_, _| {}).await?;
+    gaps.write_notes().await?;
+    remove_in_order(directory, &useless).await.map_err(|source| Error::io(directory, source))?;
     let epoch = live.iter().map(|segment| segment.header.epoch).max().unwrap_or(0) + 1;
-    let reading = read_all(&live, |_, _| {}).await?;
-    reading.check_oldest(directory, &live)?;
     let mut segments = Segments::new(directory, &config, reading.first);
     for (position, segment) in live.iter().enumerate() {
         let file = reopen(&segment.path, config.data_sync).await?;
@@ -142,7 +164,7 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         segments.live.push_back(Segment {
             number,
             file,
-            size,
+            size: size.min(segment.len.next_multiple_of(BLOCK as u64)),
             first_group: first_group.min(reading.next),
             end,
         });
@@ -155,7 +177,7 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         segments.spare = Some(Spare { number, file, size: config.segment_bytes });
     }
     let next_group = reading.next;
-    let mut state = reading.replay.finish();
+    let mut state = reading.replay.finish(gaps);
     let (archive, _) = archive::load(directory, &mut state).await?;
     let recovered = state.recovered(reading.cut);
     let log = Log(Rc::new(Inner {
@@ -170,7 +192,6 @@ pub(super) async fn open(directory: &Path, config: LogConfig) -> Result<(Log, Re
         is_reclaim_due: Cell::new(false),
         is_paused: Cell::new(false),
         formats: Rc::default(),
-
         waiting_for_place: RefCell::default(),
         waiting_for_failure: RefCell::default(),
         write_times: Cell::default(),
@@ -206,6 +227,15 @@ impl Log {
         self.prepare_spare();
         Ok(())
     }
+}
+
+async fn remove_in_order(directory: &Path, files: &[PathBuf]) -> std::io::Result<()> {
+    fs::sync_dir(directory).await?;
+    for path in files {
+        fs::remove_file(path).await?;
+        fs::sync_dir(directory).await?;
+    }
+    Ok(())
 }
 
 /// Writes the blocks of a segment in which a damaged byte was corrected.

@@ -5,11 +5,15 @@
 
 use super::State;
 use super::format::{ReadBody, ReadRecord};
+use super::gaps::Gaps;
 use super::slots::{Place, Slot, Slots};
 use super::stream::{Latest, Stream};
 use pinion_types::{LogIndex, RegionId};
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
+
+/// The longest hole that gets slots. The entries before a longer one count as missing too.
+const HOLE_ENTRIES_MAX: u64 = 1 << 20;
 
 /// The records that were read so far.
 #[derive(Default)]
@@ -42,7 +46,7 @@ impl Replay {
         }
     }
 
-    pub(super) fn finish(self) -> State {
+    pub(super) fn finish(self, gaps: Gaps) -> State {
         let mut state = State::default();
         for (id, Records { mut entries, hard_state, mut others }) in self.0 {
             // A record that was written again counts where it stands last: the place that is kept
@@ -65,18 +69,20 @@ impl Replay {
             if let Some((_, last)) = entries.last() {
                 let stream = state.streams.entry(id).or_default();
                 stream.sequence = stream.sequence.max(last.sequence);
-                stream.slots = slots_of(entries);
+                stream.slots = slots_of(entries, &gaps);
                 let first = stream.slots.first();
                 stream.before_slots = compactions.into_iter().rfind(|it| it.0.next() == first);
             }
         }
+        state.damage.gaps = gaps;
         state
     }
 }
 
 /// The entries that lead up to the last one without a hole. Those before a hole were released, and
-/// a later entry takes the place of all from its position on.
-fn slots_of(mut entries: Vec<(LogIndex, Slot)>) -> Slots {
+/// a later entry takes the place of all from its position on. In a log with gaps, a hole may be
+/// lost entries instead, and gets damaged slots.
+fn slots_of(mut entries: Vec<(LogIndex, Slot)>, gaps: &Gaps) -> Slots {
     let mut lowest = LogIndex(u64::MAX);
     entries.reverse();
     entries.retain(|(index, _)| {
@@ -84,9 +90,12 @@ fn slots_of(mut entries: Vec<(LogIndex, Slot)>) -> Slots {
         lowest = lowest.min(*index);
         counts
     });
-    let unbroken = entries.chunk_by(|later, earlier| earlier.0.next() == later.0).next();
+    let distance_max = if gaps.found.is_empty() { 1 } else { HOLE_ENTRIES_MAX };
+    let unbroken =
+        entries.chunk_by(|later, earlier| later.0.0 - earlier.0.0 <= distance_max).next();
     let mut slots = Slots::default();
     for (index, slot) in unbroken.unwrap_or_default().iter().rev() {
+        slots.fill_to(*index);
         slots.put(*index, *slot);
     }
     slots

@@ -52,7 +52,7 @@ struct Base {
 }
 
 /// The slots of consecutive positions.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Slots {
     first: LogIndex,
     packed: VecDeque<Packed>,
@@ -164,6 +164,18 @@ impl Slots {
             is_whole,
         });
         self.bytes += u64::from(len);
+    }
+
+    /// Adds damaged slots up to `end` for entries whose records are lost, if there is a slot before
+    /// them. They take its term and its group.
+    pub(super) fn fill_to(&mut self, end: LogIndex) {
+        while self.end() < end
+            && !self.is_empty()
+            && let Some(last) = self.get(self.end().previous())
+        {
+            let (sequence, place) = (last.sequence + 1, Place { len: 0, ..last.place });
+            self.put(self.end(), Slot { kind: 0, sequence, place, is_whole: false, ..last });
+        }
     }
 
     /// Changes a slot that is there. Its term and its sequence stay.

@@ -1,13 +1,13 @@
 //! What the log holds of each stream, in memory: an index from positions to places, and what is
 //! still needed.
 
-use super::Record;
 use super::archive::Runs;
 use super::cache::Payloads;
 use super::slots::Slots;
+use super::{LogEntry, Record};
 use bytes::Bytes;
 use pinion_types::{LogIndex, RegionId, Term};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 /// [`Stream::needed_from`] until the owner has said what others need.
 pub(super) const UNTOLD: LogIndex = LogIndex(0);
@@ -43,6 +43,8 @@ pub(super) struct Stream {
     /// Released entries up to here do not stay in any case.
     pub(super) given_up: LogIndex,
     pub(super) payloads: Payloads,
+    /// The damaged entries that were given up, each with another member's copy if one has come.
+    pub(super) substitutes: BTreeMap<LogIndex, Option<Box<LogEntry>>>,
     /// Edits that are not released: sequence, group, payload.
     pub(super) edits: VecDeque<(u64, u64, Bytes)>,
     /// The tree has the entries up to here.
@@ -139,6 +141,9 @@ impl Stream {
         self.flushed = entries_through;
         let through = entries_through.min(self.compacted.value.0);
         self.entries_released = self.entries_released.max(through);
+        if !self.substitutes.is_empty() {
+            self.substitutes = self.substitutes.split_off(&through.next());
+        }
         self.trim();
         while self.edits.front().is_some_and(|(sequence, ..)| *sequence <= edits_through) {
             self.edits.pop_front();

@@ -142,22 +142,71 @@ fn a_log_that_may_not_archive_keeps_its_bound() {
     });
 }
 
+/// Archives 400 entries, harms a file, and starts again. Returns the number of lost entries.
+async fn lost_by(is_salted: bool, is_flushed: bool, file: usize, harm: fn(&mut Vec<u8>)) -> usize {
+    let engine = start_retaining(1).await.unwrap();
+    if is_salted {
+        engine.formats().allow(crate::formats::Format::ArchiveChecksums);
+    }
+    commit(&engine, FIRST, 0..350).await;
+    // The segments of the last file are not written over.
+    engine.log().pause_reclaiming(true);
+    commit(&engine, FIRST, 350..400).await;
+    pinion_runtime::sleep(Duration::from_secs(1)).await;
+    engine.log().pause_reclaiming(false);
+    pinion_runtime::sleep(Duration::from_secs(1)).await;
+    if is_flushed {
+        engine.flush_region(FIRST).await.unwrap();
+    }
+    let files = archive_files().await;
+    let path = &files[file.min(files.len() - 1)];
+    let mut bytes = fs::read(path).await.unwrap();
+    harm(&mut bytes);
+    fs::remove_file(path).await.unwrap();
+    if !bytes.is_empty() {
+        fs::write_atomically(path, &bytes).await.unwrap();
+    }
+    assert_eq!(engine.log().scrub_archive(std::num::NonZeroU64::MAX).await.1, 1);
+    let is_found = !engine.log().unreadable().is_empty();
+    engine.close().await.unwrap();
+    let opening = Opening::open(engine.options().clone()).await.unwrap();
+    let (engine, found) = opening.finish(|_| true).await.unwrap();
+    let RecoveredRegion { tree, damaged, .. } = &found[0];
+    for index in (tree.flushed().0.next().0..NEEDED.0 + 400).map(LogIndex) {
+        let read = engine.log().entries(FIRST, index, index.next(), 0).await;
+        assert_eq!(read.is_err(), damaged.contains(&index), "entry {index}");
+    }
+    assert!(is_found || damaged.is_empty());
+    if is_flushed && bytes.is_empty() {
+        assert!(engine.log().first_retained(FIRST) > NEEDED);
+    }
+    damaged.len()
+}
+
 #[test]
-fn a_lost_file_stops_a_start_only_if_no_table_has_its_entries() {
-    for is_flushed in [false, true] {
+fn a_lost_file_costs_only_the_entries_that_no_table_has() {
+    for (is_flushed, file) in [(false, 0), (false, 1), (true, 1)] {
         simulated(1, async || {
-            let engine = start_retaining(1).await.unwrap();
-            commit(&engine, FIRST, 0..400).await;
-            if is_flushed {
-                engine.flush_region(FIRST).await.unwrap();
-            }
-            fs::remove_file(&archive_files().await[1]).await.unwrap();
-            match restart(engine).await {
-                Ok(engine) => assert!(is_flushed && engine.log().first_retained(FIRST) > NEEDED),
-                Err(error) => assert!(!is_flushed && error.damage().is_some(), "{error}"),
-            }
+            let lost = lost_by(false, is_flushed, file, Vec::clear).await;
+            assert!((lost == 0) == is_flushed && lost < 100, "{lost}");
         });
     }
+}
+
+#[test]
+fn a_bad_block_over_the_directory_costs_only_the_entries_in_it() {
+    simulated(1, async || {
+        let lost = lost_by(true, false, 1, |file| file[..4096].fill(0)).await;
+        assert!((1..=4096 / VALUE.len()).contains(&lost), "{lost}");
+    });
+    simulated(1, async || assert_eq!(lost_by(true, false, 1, |it| it[..40].fill(0)).await, 0));
+}
+
+#[test]
+fn damaged_runs_are_read_from_the_segments_that_still_have_them() {
+    simulated(1, async || {
+        assert_eq!(lost_by(true, false, usize::MAX, |file| file[200..900].fill(0)).await, 0);
+    });
 }
 
 #[test]

@@ -5,14 +5,16 @@
 //! - Only entries are archived whose commit is durable in this log, so no run is ever superseded.
 //! - A file is durable under its name before its entries' segments may go.
 //! - A file is removed when no stream has a run in it, and the records that say so are durable.
-//! - A start reads only the directories of the files. What it finds twice counts in the archive.
+//! - A start reads the directories of the files, and the runs that are in no table. What it finds
+//!   twice counts in the archive, unless it is damaged there.
 
 mod format;
 mod read;
 mod runs;
+mod scrub;
 mod write;
 
-pub(super) use read::{examine, load};
+pub(super) use read::{examine, find_damaged, load};
 pub(super) use runs::Runs;
 pub(super) use write::Job;
 
@@ -31,6 +33,7 @@ pub(super) const PROVISIONAL: &str = "archive.tmp";
 pub(super) struct ArchiveFile {
     pub(super) number: u64,
     bytes: u64,
+    layout: format::Layout,
 }
 
 /// The files, and the work on them.

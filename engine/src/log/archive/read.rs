@@ -1,20 +1,24 @@
 //! Reading the archive: the directories at a start, and runs when their entries are asked for.
 
-use super::format::{Decoder, HEADER_BYTES, Row, VERSION, file_name, file_number, runs_offset};
+use super::format::{
+    Decoder, HEADER_BYTES, Layout, Row, VERSION, directory_bytes, file_name, file_number,
+};
 use super::runs::Run;
 use super::{Archive, ArchiveFile, Runs};
 use crate::Error;
+use crate::log::damage::DamagedEntries;
 use crate::log::{Examined, Log, LogEntry, State};
 use futures_util::stream::{self, StreamExt};
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, OpenOptions, ReadBuffer};
-use pinion_types::{LogIndex, RegionId};
+use pinion_types::{LogIndex, RegionId, Term};
+use std::cell::RefCell;
 use std::path::{Path, PathBuf};
 use std::rc::Rc;
 
-/// Directories that a start reads at the same time.
+/// Directories or runs that a start reads at the same time.
 const READS_AT_START: usize = 8;
-const MENDED: &str = "a byte is damaged; the checksum says what it was";
+const MENDED: &str = "bytes are damaged, and no entry is lost";
 
 /// Gives the streams their runs. Returns the archive, and the damage that was found. A file without
 /// a readable directory has no runs: the engine finds out whether a tree lacks its entries.
@@ -24,28 +28,36 @@ pub(in crate::log) async fn load(
     state: &mut State,
 ) -> Result<(Archive, Vec<(PathBuf, String)>), Error> {
     let names = fs::read_dir(directory).await.map_err(|source| Error::io(directory, source))?;
-    let files = names
-        .into_iter()
-        .filter_map(|it| Some(ArchiveFile { number: file_number(&it.name)?, bytes: it.len }));
-    let reads = files.map(async |file| {
-        let (path, mut decoder) = (directory.join(file_name(file.number)), Decoder::default());
-        let rows = read_directory(&path, file.bytes, &mut decoder).await;
-        (Rc::new(file), path, rows, decoder.has_mended)
+    let files = names.into_iter().filter_map(|it| Some((file_number(&it.name)?, it.len)));
+    let reads = files.map(async |(number, bytes)| {
+        let (path, mut decoder) = (directory.join(file_name(number)), Decoder::default());
+        let (layout, rows) = read_directory(&path, bytes, &mut decoder).await?.unzip();
+        let file = ArchiveFile { number, bytes, layout: layout.unwrap_or_default() };
+        Ok::<_, Error>((Rc::new(file), path, rows, decoder.has_met_damage))
     });
     let (mut archive, mut damage) = (Archive::default(), Vec::new());
     let mut reads = stream::iter(reads).buffered(READS_AT_START);
-    while let Some((file, path, rows, has_mended)) = reads.next().await {
-        match rows? {
+    while let Some(read) = reads.next().await {
+        let (file, path, rows, has_mended) = read?;
+        match rows {
             Some(rows) => {
                 state.add_runs(&rows, &file);
-                damage.extend(has_mended.then(|| (path, MENDED.to_owned())));
+                let what = "a directory of the file is damaged, and its content is still known";
+                damage.extend(has_mended.then(|| (path, what.to_owned())));
             }
             None => damage.push((path, "the directory of the file is damaged".to_owned())),
         }
         archive.last_number = file.number;
         archive.files.push(file);
     }
-    state.join_runs();
+    for (id, stream) in &mut state.streams {
+        let Some(end) = stream.runs.end() else { continue };
+        if stream.slots.first() < end && end <= stream.slots.end() {
+            state.damage.twins.insert(*id, stream.slots.clone());
+        }
+        stream.forget_slots_before(end);
+        stream.runs.end_at(stream.slots.first(), Term(0));
+    }
     for (path, what) in &damage {
         log::warn!("{}: {what}", path.display());
     }
@@ -61,29 +73,67 @@ pub(in crate::log) async fn examine(
 ) -> Result<(), Error> {
     for (id, stream) in &state.streams {
         let flushed = crate::engine::flushed_by_edits(stream.edits.iter().map(|edit| &edit.2));
-        for run in stream.runs.iter() {
+        for run in stream.runs.iter().filter(|run| run.file.is_some()) {
             let (path, mut decoder) = (run.path(directory), Decoder::default());
-            match run.read(&path, *id, &mut decoder).await {
-                Ok(entries) => {
-                    let unflushed = entries.into_iter().filter(|entry| entry.index > flushed);
-                    let there = examined.entries.entry(*id).or_default();
-                    there.extend(unflushed.map(|entry| (entry.index, entry)));
-                    examined.damage.extend(decoder.has_mended.then(|| (path, MENDED.to_owned())));
-                }
-                Err(error) if error.damage().is_some() => {
-                    let what = format!("entries are damaged from byte {} on", run.offset);
-                    examined.damage.push((path, what));
-                }
-                Err(error) => return Err(error),
+            let entries = run.read(&path, *id, &mut decoder).await?;
+            if decoder.has_met_damage {
+                let what =
+                    format!("entries of region {id} are damaged from byte {} on", run.offset);
+                examined.damage.push((path, what));
             }
+            let unflushed = entries.into_iter().filter(|entry| entry.index > flushed);
+            let there = examined.entries.entry(*id).or_default();
+            there.extend(unflushed.map(|entry| (entry.index, entry)));
         }
     }
     Ok(())
 }
 
+/// Reads a stream's runs after `flushed`, and returns their damaged entries. If the segments still
+/// have a damaged run, the stream goes back to its slots from there on.
+#[compiled_once(?Send)]
+pub(in crate::log) async fn find_damaged(
+    directory: &Path,
+    state: &RefCell<State>,
+    id: RegionId,
+    flushed: (LogIndex, Term),
+) -> Result<DamagedEntries, Error> {
+    let mut twin = state.borrow_mut().damage.twins.remove(&id);
+    let is_unflushed = |run: &&Run| run.end() > flushed.0.next();
+    let runs: Vec<_> =
+        state.borrow().streams[&id].runs.iter().filter(is_unflushed).cloned().collect();
+    let reads = runs.into_iter().map(async |run| {
+        let whole = run.read(&run.path(directory), id, &mut Decoder::default()).await?;
+        let is_lost = |index: &LogIndex| whole.binary_search_by_key(index, |it| it.index).is_err();
+        let indexes = (run.first.max(flushed.0.next()).0..run.end().0).map(LogIndex);
+        Ok::<_, Error>((indexes.filter(is_lost).collect::<Vec<_>>(), run))
+    });
+    let mut reads = stream::iter(reads).buffered(READS_AT_START);
+    let mut damaged = DamagedEntries::default();
+    while let Some(read) = reads.next().await {
+        let (lost, run) = read?;
+        let Some(last) = lost.last() else { continue };
+        // Only a hole can be divided.
+        let latest = if run.file.is_some() { run.first } else { *last };
+        let Some(mut slots) = twin.take_if(|slots| slots.first() <= latest) else {
+            damaged.add(&run.path(directory), lost);
+            continue;
+        };
+        slots.forget_before(run.first);
+        damaged.add(directory, lost.into_iter().filter(|index| *index < slots.first()));
+        if let Some(stream) = state.borrow_mut().streams.get_mut(&id) {
+            stream.slots = slots;
+            stream.cover(flushed);
+        }
+        break;
+    }
+    Ok(damaged)
+}
+
 impl Log {
     /// The entries in `[low, high)` that are archived, as many from the front as are within
-    /// `bytes_max`, but at least one. It ends before a later run that does not fit as a whole.
+    /// `bytes_max`, but at least one. It ends before a later run that does not fit as a whole, and
+    /// before a damaged entry.
     #[compiled_once(?Send)]
     pub(in crate::log) async fn archived_entries(
         &self,
@@ -104,16 +154,22 @@ impl Log {
         self.0.archive.borrow_mut().runs_read += runs.len() as u64;
         let reads = runs.into_iter().map(|run| async move {
             let (path, mut decoder) = (run.path(&self.0.directory), Decoder::default());
-            let read = run.read(&path, id, &mut decoder).await;
-            if read.is_ok() && decoder.has_mended {
+            let read = run.read(&path, id, &mut decoder).await?;
+            if decoder.has_met_damage && read.len() as u64 == run.end().0 - run.first.0 {
                 log::warn!("{}: {MENDED}", path.display());
             }
-            read
+            Ok::<_, Error>((read, run, path))
         });
         let mut reads = stream::iter(reads).buffered(reads_at_once);
         let (mut entries, mut bytes) = (Vec::new(), 0);
         while let Some(read) = reads.next().await {
-            for entry in read?.into_iter().filter(|entry| (low..high).contains(&entry.index)) {
+            let (read, run, path) = read?;
+            let mut read = read.into_iter().skip_while(|entry| entry.index < low);
+            for index in run.first.max(low).0..run.end().min(high).0 {
+                let Some(entry) = read.next().filter(|entry| entry.index.0 == index) else {
+                    let error = Error::corrupt(&path, run.offset, "archived entries are damaged");
+                    return if entries.is_empty() { Err(error) } else { Ok(entries) };
+                };
                 bytes += entry.payload.len();
                 if bytes > bytes_max && !entries.is_empty() {
                     return Ok(entries);
@@ -126,9 +182,9 @@ impl Log {
 }
 
 impl State {
-    /// Gives the streams the runs of a file. [`join_runs`](Self::join_runs) must follow.
+    /// Gives the streams the runs of a file. Their slots must then be joined to the runs.
     pub(super) fn add_runs(&mut self, rows: &[Row], file: &Rc<ArchiveFile>) {
-        let mut offset = runs_offset(rows.len()) as u64;
+        let mut offset = file.layout.runs_offset(rows.len()) as u64;
         for row in rows {
             // The segments may come from an older copy than the file.
             if let Some(stream) = self.streams.get_mut(&row.stream)
@@ -153,46 +209,69 @@ impl State {
 }
 
 impl Run {
+    /// The run's file; the log's directory for a hole.
     fn path(&self, directory: &Path) -> PathBuf {
-        directory.join(file_name(self.file.number))
+        self.file.as_ref().map_or(directory.to_owned(), |it| directory.join(file_name(it.number)))
     }
 
-    async fn read(
+    /// The run's entries, without the damaged ones.
+    pub(super) async fn read(
         &self,
         path: &Path,
         id: RegionId,
         decoder: &mut Decoder,
     ) -> Result<Vec<LogEntry>, Error> {
-        let len = u64::from(self.len).min(self.file.bytes);
+        let Some(file) = &self.file else { return Ok(Vec::new()) };
+        let len = u64::from(self.len).min(file.bytes);
         let part = read_part(path, self.offset, usize::try_from(len).unwrap_or(0)).await?;
-        let entries = decoder.run(&part, id, self.first.0..self.end().0, self.term);
-        entries.ok_or_else(|| Error::corrupt(path, self.offset, "archived entries are damaged"))
+        let part = part.as_deref().unwrap_or_default();
+        Ok(decoder.run(part, file.layout, id, self.first.0..self.end().0, self.term))
     }
 }
 
-/// `None` if the directory is damaged.
-async fn read_directory(
+/// Reads the directory at the front of a file, and its copy. `None` if both are damaged.
+pub(super) async fn read_directory(
     path: &Path,
     file_bytes: u64,
     decoder: &mut Decoder,
-) -> Result<Option<Vec<Row>>, Error> {
-    match decoder.header(&read_part(path, 0, HEADER_BYTES).await?) {
-        Some((VERSION, rows)) if runs_offset(rows) as u64 <= file_bytes => {
-            let len = runs_offset(rows) - HEADER_BYTES;
-            Ok(decoder.directory(&read_part(path, HEADER_BYTES as u64, len).await?))
+) -> Result<Option<(Layout, Vec<Row>)>, Error> {
+    let front = read_directory_at(path, file_bytes, false, decoder).await?;
+    if front.as_ref().is_some_and(|(layout, _)| layout.salt.is_none()) {
+        return Ok(front);
+    }
+    let copy = read_directory_at(path, file_bytes, true, decoder).await?;
+    decoder.has_met_damage |= front.is_none() || copy.is_none();
+    Ok(front.or(copy))
+}
+
+async fn read_directory_at(
+    path: &Path,
+    file_bytes: u64,
+    is_copy: bool,
+    decoder: &mut Decoder,
+) -> Result<Option<(Layout, Vec<Row>)>, Error> {
+    // The copy has the same parts, counted from the end.
+    let read = async |offset: usize, len| match file_bytes.checked_sub((offset + len) as u64) {
+        Some(rest) => read_part(path, if is_copy { rest } else { offset as u64 }, len).await,
+        None => Ok(None),
+    };
+    match read(0, HEADER_BYTES).await?.and_then(|header| decoder.header(&header)) {
+        Some((version @ 1..=VERSION, rows)) => {
+            let part = read(HEADER_BYTES, directory_bytes(version, rows)).await?;
+            Ok(part.and_then(|part| decoder.directory(&part, version)))
         }
-        Some((VERSION, _)) | None => Ok(None),
-        Some((got, _)) => {
+        Some((got, _)) if !decoder.has_met_damage && !is_copy => {
             Err(Error::UnknownVersion { file: path.to_owned(), offset: 8, got, known: VERSION })
         }
+        _ => Ok(None),
     }
 }
 
-/// No file stays open: there may be a thousand.
-async fn read_part(path: &Path, offset: u64, len: usize) -> Result<ReadBuffer, Error> {
+/// `None` if the file is missing. No file stays open: there may be a thousand.
+async fn read_part(path: &Path, offset: u64, len: usize) -> Result<Option<ReadBuffer>, Error> {
     let read = async { OpenOptions::read().open(path).await?.read_at(offset, len).await };
-    read.await.map_err(|source| match source.kind() {
-        std::io::ErrorKind::NotFound => Error::corrupt(path, 0, "the file is missing"),
-        _ => Error::io(path, source),
-    })
+    match read.await {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => Ok(None),
+        read => read.map(Some).map_err(|source| Error::io(path, source)),
+    }
 }

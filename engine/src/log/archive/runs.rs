@@ -1,7 +1,7 @@
 //! The index of one stream's entries in the archive: one item for each run, and none for an entry.
 
 use super::ArchiveFile;
-use super::format::{ENTRY_HEADER_BYTES, RUN_HEADER_BYTES, Row};
+use super::format::{RUN_HEADER_BYTES, Row};
 use pinion_types::{LogIndex, Term};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -13,7 +13,8 @@ const GROWTH_PART: usize = 8;
 #[derive(Clone, Debug)]
 pub(in crate::log) struct Run {
     pub(super) term: Term,
-    pub(in crate::log) file: Rc<ArchiveFile>,
+    /// `None` for a hole: entries that no file has.
+    pub(in crate::log) file: Option<Rc<ArchiveFile>>,
     pub(super) first: LogIndex,
     pub(super) offset: u64,
     pub(super) len: u32,
@@ -23,16 +24,23 @@ pub(in crate::log) struct Run {
 }
 
 impl Run {
+    fn hole(first: LogIndex, end: LogIndex, term: Term, bytes_before: u64) -> Option<Self> {
+        let count = u32::try_from(end.0.checked_sub(first.0)?).ok().filter(|count| *count > 0)?;
+        Some(Self { term, file: None, first, offset: 0, len: 0, count, bytes_before })
+    }
+
     pub(super) fn end(&self) -> LogIndex {
         LogIndex(self.first.0 + u64::from(self.count))
     }
 
     fn payload_bytes(&self) -> u64 {
-        (self.len as usize - RUN_HEADER_BYTES - self.count as usize * ENTRY_HEADER_BYTES) as u64
+        let Some(file) = &self.file else { return 0 };
+        let headers = RUN_HEADER_BYTES + self.count as usize * file.layout.entry_header_bytes();
+        (self.len as usize - headers) as u64
     }
 }
 
-/// Runs without a hole between them.
+/// The runs of consecutive entries.
 #[derive(Debug, Default)]
 pub(in crate::log) struct Runs {
     list: VecDeque<Run>,
@@ -78,20 +86,55 @@ impl Runs {
         self.list.capacity() * size_of::<Run>()
     }
 
-    /// Adds a run in the place of those from its position on. Runs that do not lead up to it were
-    /// released, and go.
+    /// Adds a run in the place of those from its position on.
     pub(super) fn push(&mut self, row: &Row, file: Rc<ArchiveFile>, offset: u64) {
         let &Row { first, term, count, len, .. } = row;
-        self.list.truncate(self.count_before(first));
-        if self.end() != Some(first) {
-            self.list.clear();
+        self.end_at(first, row.term_before);
+        if self.list.is_empty() {
             self.term_before = row.term_before;
         }
         if self.list.len() == self.list.capacity() {
             self.list.reserve_exact(1 + self.list.len() / GROWTH_PART);
         }
-        let bytes_before = self.list.back().map_or(0, |run| run.bytes_before + run.payload_bytes());
+        let (file, bytes_before) = (Some(file), self.total_bytes());
         self.list.push_back(Run { term, file, first, offset, len, count, bytes_before });
+    }
+
+    /// Drops the runs that reach past `end`, and adds a hole if the others end sooner. `term` is
+    /// that of the entry before `end`, or 0.
+    pub(in crate::log) fn end_at(&mut self, end: LogIndex, term: Term) {
+        self.list.truncate(self.count_before(end));
+        let Some(first) = self.end().filter(|first| *first < end) else { return };
+        match Run::hole(first, end, term, self.total_bytes()) {
+            Some(hole) => self.list.push_back(hole),
+            None => self.list.clear(),
+        }
+    }
+
+    /// Makes the runs cover the entries after `flushed` and before `end`. A hole among the flushed
+    /// entries goes with all before it. Other holes get the term of a neighbour.
+    pub(in crate::log) fn cover(&mut self, (flushed, mut term): (LogIndex, Term), end: LogIndex) {
+        self.end_at(end, Term(0));
+        let is_flushed_hole = |run: &&Run| run.file.is_none() && run.first <= flushed;
+        if let Some(after) = self.list.iter().rfind(is_flushed_hole).map(Run::end) {
+            self.forget_before(after);
+        }
+        let (end, bytes_before) =
+            self.list.front().map_or((end, 0), |it| (it.first, it.bytes_before));
+        if let Some(hole) = Run::hole(flushed.next(), end, self.term_before, bytes_before) {
+            self.list.push_front(hole);
+            self.term_before = term;
+        }
+        for run in &mut self.list {
+            term = term.max(run.term);
+            if run.file.is_none() {
+                run.term = term;
+            }
+        }
+    }
+
+    fn total_bytes(&self) -> u64 {
+        self.list.back().map_or(0, |run| run.bytes_before + run.payload_bytes())
     }
 
     /// Forgets the runs that have only entries before a position.

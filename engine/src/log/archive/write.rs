@@ -3,10 +3,11 @@
 //! The index says where each entry will stand in the file. So the segments are read once, in their
 //! own order, and each entry is copied straight to its place.
 
-use super::format::{self, ENTRY_HEADER_BYTES, RUN_HEADER_BYTES, Row};
+use super::format::{self, Layout, RUN_HEADER_BYTES, Row};
 use super::{ArchiveFile, MARKER, PROVISIONAL};
 use crate::Error;
-use crate::log::format::{BLOCK, ENTRY_HEADER, GROUP_HEADER, entry_crc};
+use crate::formats::Format;
+use crate::log::format::{ENTRY_HEADER, GROUP_HEADER};
 use crate::log::slots::Place;
 use crate::log::stream::Stream;
 use crate::log::{Durability, Log, Record, State};
@@ -33,6 +34,7 @@ pub(in crate::log) struct Job {
 /// The content of one file.
 #[derive(Default)]
 struct Plan {
+    layout: Layout,
     rows: Vec<Row>,
     moves: Vec<Move>,
     runs_bytes: usize,
@@ -55,12 +57,12 @@ impl State {
     }
 
     /// Plans a file with the oldest entries of a job, of about `bytes` with the plan itself.
-    fn plan(&self, job: &Job, bytes: u64) -> Plan {
+    fn plan(&self, job: &Job, bytes: u64, layout: Layout) -> Plan {
         let streams = || job.streams.iter().filter_map(|id| Some((*id, self.streams.get(id)?)));
         let bytes_below = |group| -> u64 {
             let of_stream = |(id, stream): (RegionId, &Stream)| {
                 let (first, end) = (stream.slots.first(), self.archivable(id, stream, group));
-                let overhead = (ENTRY_HEADER_BYTES + size_of::<Move>()) as u64;
+                let overhead = (layout.entry_header_bytes() + size_of::<Move>()) as u64;
                 stream.slots.bytes(first, end) + end.0.saturating_sub(first.0) * overhead
             };
             streams().map(of_stream).sum()
@@ -73,7 +75,7 @@ impl State {
                 false => high = middle,
             }
         }
-        let mut plan = Plan::default();
+        let mut plan = Plan { layout, ..Plan::default() };
         for (id, stream) in streams() {
             plan.add(id, stream, self.archivable(id, stream, high));
         }
@@ -97,7 +99,7 @@ impl Plan {
                 len: 0,
             });
             let header = if row.count == 0 { RUN_HEADER_BYTES } else { 0 };
-            let bytes = header + ENTRY_HEADER_BYTES + slot.place.len as usize;
+            let bytes = header + self.layout.entry_header_bytes() + slot.place.len as usize;
             self.moves.push(Move {
                 from: slot.place,
                 index,
@@ -118,10 +120,14 @@ impl Log {
     /// is freed meanwhile, and no entry changes its place.
     pub(in crate::log) fn continue_job(&self) {
         let Some(job) = self.0.archive.borrow_mut().job.take() else { return };
-        let plan = self.0.state.borrow().plan(&job, self.0.config.cache_bytes as u64 / FILE_PART);
+        let is_salted = self.formats().is_allowed(Format::ArchiveChecksums);
+        let salt = is_salted.then(|| (pinion_runtime::random_u64() >> 32) as u32);
+        let bytes = self.0.config.cache_bytes as u64 / FILE_PART;
+        let plan = self.0.state.borrow().plan(&job, bytes, Layout { salt });
         if plan.rows.is_empty() || !self.may_archive() {
             return;
         }
+        self.formats().request(Format::ArchiveChecksums);
         self.0.archive.borrow_mut().job = Some(job);
         self.0.reclaiming.set(true);
         let log = self.clone();
@@ -149,12 +155,12 @@ impl Log {
             drop(self.append(&[Record::Structure { payload: MARKER }], Durability::Buffered));
         }
         self.sync().await?;
-        let Plan { rows, moves, runs_bytes } = plan;
-        let offset = format::runs_offset(rows.len());
-        let mut content = vec![0; (offset + runs_bytes).next_multiple_of(BLOCK)];
+        let Plan { layout, rows, moves, runs_bytes } = plan;
+        let offset = layout.runs_offset(rows.len());
+        let mut content = vec![0; layout.file_bytes(rows.len(), runs_bytes)];
         self.0.archive.borrow_mut().buffer_bytes = content.len() + size_of_val(&moves[..]);
-        self.copy_entries(&rows, moves, &mut content[offset..]).await?;
-        format::finish(&mut content, &rows);
+        self.copy_entries(layout, &rows, moves, &mut content[offset..]).await?;
+        layout.finish(&mut content, &rows);
         let (directory, number) = (&self.0.directory, self.0.archive.borrow().last_number + 1);
         let path = directory.join(format::file_name(number));
         if let Err(source) = write_durably(directory, &path, &content).await {
@@ -162,7 +168,7 @@ impl Log {
             let _ = fs::remove_file(directory.join(PROVISIONAL)).await;
             return Err(Error::io(&path, source));
         }
-        let file = Rc::new(ArchiveFile { number, bytes: content.len() as u64 });
+        let file = Rc::new(ArchiveFile { number, bytes: content.len() as u64, layout });
         let (mut state, mut archive) = (self.0.state.borrow_mut(), self.0.archive.borrow_mut());
         state.add_runs(&rows, &file);
         state.join_runs();
@@ -177,15 +183,14 @@ impl Log {
 
     async fn copy_entries(
         &self,
+        layout: Layout,
         rows: &[Row],
         mut moves: Vec<Move>,
         runs: &mut [u8],
     ) -> Result<(), Error> {
         let mut copy = |entry: &Move, payload: &[u8]| {
-            let Row { stream, term, .. } = rows[entry.row as usize];
-            let crc = entry_crc(stream, entry.index, term, entry.kind, payload);
-            format::encode_entry(&mut runs[entry.to..], crc, entry.kind, payload);
-            crc
+            let row = &rows[entry.row as usize];
+            layout.encode_entry(&mut runs[entry.to..], row, entry.index, entry.kind, payload)
         };
         moves.retain(|entry| {
             let cached = self.with(rows[entry.row as usize].stream, |stream| {

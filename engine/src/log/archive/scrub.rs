@@ -1,0 +1,69 @@
+//! The scrub's check of the archive, one file at a time.
+
+use super::format::{Decoder, file_name};
+use super::read::read_directory;
+use super::runs::Run;
+use super::{ArchiveFile, is_unused};
+use crate::Error;
+use crate::log::Log;
+use pinion_runtime::compiled_once;
+use std::num::NonZeroU64;
+use std::rc::Rc;
+use std::time::Duration;
+
+impl Log {
+    /// Checks the runs that are in use, at no more than `rate` bytes a second. Returns the bytes
+    /// read and the number of damaged files. See [`unreadable`](Self::unreadable) for the repair.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn scrub_archive(&self, rate: NonZeroU64) -> (u64, u64) {
+        let files: Vec<_> = self.0.archive.borrow().files.iter().map(|it| it.number).collect();
+        let (mut bytes, mut damaged) = (0, 0);
+        for number in files {
+            let is_due = |file: &&Rc<ArchiveFile>| file.number == number && !is_unused(file);
+            let file = self.0.archive.borrow().files.iter().find(is_due).cloned();
+            let Some(file) = file.filter(|_| self.may_reclaim()) else { continue };
+            match self.scrub_file(&file, rate, &mut bytes).await {
+                Ok(is_damaged) => damaged += u64::from(is_damaged),
+                Err(error) => log::warn!("this pass of the scrub leaves a file out: {error}"),
+            }
+        }
+        (bytes, damaged)
+    }
+
+    /// Returns whether the file is damaged.
+    async fn scrub_file(
+        &self,
+        file: &Rc<ArchiveFile>,
+        rate: NonZeroU64,
+        bytes: &mut u64,
+    ) -> Result<bool, Error> {
+        let (path, mut decoder) =
+            (self.0.directory.join(file_name(file.number)), Decoder::default());
+        let is_here = |run: &&Run| run.file.as_ref().is_some_and(|it| Rc::ptr_eq(it, file));
+        let rows = read_directory(&path, file.bytes, &mut decoder).await?.map(|(_, rows)| rows);
+        if rows.is_none() {
+            // The next start would find none of its runs.
+            let state = &mut *self.0.state.borrow_mut();
+            for (id, stream) in &state.streams {
+                for run in stream.runs.iter().filter(is_here) {
+                    state.damage.note_unreadable(*id, run.end().previous());
+                }
+            }
+        }
+        for row in rows.into_iter().flatten() {
+            let run = self.with(row.stream, |it| it.runs.get(row.first).filter(is_here).cloned());
+            let Some(run) = run.flatten() else { continue };
+            if run.read(&path, row.stream, &mut decoder).await?.len() < row.count as usize {
+                self.0.state.borrow_mut().damage.note_unreadable(row.stream, run.end().previous());
+            }
+            let len = u64::from(run.len);
+            *bytes += len;
+            pinion_runtime::sleep(Duration::from_nanos(len * 1_000_000_000 / rate)).await;
+        }
+        if decoder.has_met_damage {
+            log::error!("the scrub has found {} damaged or missing", path.display());
+        }
+        Ok(decoder.has_met_damage)
+    }
+}

@@ -1,0 +1,147 @@
+//! Gaps: groups that were durable, and of which nothing can be read (decision 0069).
+//!
+//! A gap may have held any record. The start that first meets one checks the regions more strictly,
+//! and the store tells the others that it has lost part of its log. An empty file `FIRST-END.gap`
+//! says that this is due. The start renames it to `FIRST-END.skipped` when it is done.
+
+use super::Log;
+use super::reading::{Reading, Scanned, Visitor, read_all, scan};
+use crate::Error;
+use pinion_runtime::fs;
+use pinion_types::CoreId;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+const NEW: &str = "gap";
+const SKIPPED: &str = "skipped";
+
+/// What the reading of a log does at a gap.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum AtGap {
+    Refuse,
+    /// Only for a caller that checks the streams against their manifests.
+    Skip,
+}
+
+/// Lost groups, and where they began.
+pub(super) struct Gap {
+    pub(super) file: PathBuf,
+    pub(super) offset: u64,
+    /// `0..0` if the end of the log is lost.
+    pub(super) groups: Range<u64>,
+}
+
+/// The gaps of a log.
+#[derive(Default)]
+pub(super) struct Gaps {
+    pub(super) found: Vec<Gap>,
+    /// The note of each new gap, and the file to name for it.
+    new: Vec<(PathBuf, PathBuf)>,
+}
+
+impl Gaps {
+    pub(super) fn is_empty(&self) -> bool {
+        self.found.is_empty() && self.new.is_empty()
+    }
+
+    pub(super) fn new_file(&self) -> Option<&Path> {
+        self.new.first().map(|(_, file)| &**file)
+    }
+
+    /// Writes the notes of the new gaps. This must come before any other change of the log.
+    pub(super) async fn write_notes(&self) -> Result<(), Error> {
+        for (note, _) in &self.new {
+            fs::write_atomically(note, &[]).await.map_err(|source| Error::io(note, source))?;
+        }
+        Ok(())
+    }
+
+    /// Compares the gaps with the notes of earlier starts. Outdated notes become useless files.
+    fn new(found: Vec<Gap>, scanned: &mut Scanned) -> Self {
+        let (mut notes, mut new) = (std::mem::take(&mut scanned.notes), Vec::new());
+        for Gap { file, groups, .. } in &found {
+            let note = file.with_file_name(format!("{}-{}.{NEW}", groups.start, groups.end));
+            let skipped = note.with_extension(SKIPPED);
+            if groups.is_empty() || !notes.contains(&skipped) {
+                new.push((note.clone(), file.clone()));
+            }
+            notes.retain(|other| *other != note && *other != skipped);
+        }
+        new.extend(notes.extract_if(.., |it| is_new_gap(it)).map(|it| (it.clone(), it)));
+        scanned.useless.extend(notes);
+        Self { found, new }
+    }
+}
+
+/// Whether a file is the note of a gap that no start has got past yet.
+pub(crate) fn is_new_gap(path: &Path) -> bool {
+    path.extension().is_some_and(|end| end == NEW)
+}
+
+pub(super) fn is_note(path: &Path) -> bool {
+    is_new_gap(path) || path.extension().is_some_and(|end| end == SKIPPED)
+}
+
+/// Reads a log, and changes nothing. Damaged segments that were no longer in use are left out.
+pub(super) async fn read(
+    directory: &Path,
+    core: CoreId,
+    segment_bytes: Option<u64>,
+    at_gap: AtGap,
+    look: &mut Visitor<'_>,
+) -> Result<(Scanned, Reading, Gaps), Error> {
+    let mut scanned = scan(directory, core, segment_bytes).await?;
+    let mut reading = read_all(&scanned.live, at_gap, look).await?;
+    let needed_from = reading.oldest.min(reading.oldest_when_idle);
+    if let Some(number) = scanned.missing.filter(|number| *number >= needed_from) {
+        return Err(Error::SegmentMissing { directory: directory.to_owned(), number });
+    }
+    let last_unused = scanned.live.iter().rposition(|segment| {
+        segment.header.number < needed_from && reading.gaps.iter().any(|it| it.file == segment.path)
+    });
+    if let Some(last) = last_unused {
+        let damage = (scanned.live[last].path.clone(), "it is damaged, and not needed".to_owned());
+        scanned.useless.extend(scanned.live.drain(..=last).map(|segment| segment.path));
+        reading = read_all(&scanned.live, at_gap, look).await?;
+        reading.mended.push(damage);
+    }
+    reading.check_oldest(directory, &scanned.live)?;
+    let mut found = std::mem::take(&mut reading.gaps);
+    if at_gap == AtGap::Skip && found.last().is_none_or(|gap| !gap.groups.is_empty()) {
+        found.extend(scanned.lost_newest.take().map(|file| Gap { file, offset: 0, groups: 0..0 }));
+    }
+    for Gap { file, offset, groups } in &found {
+        let lost = if groups.is_empty() {
+            "the end of the log is".to_owned()
+        } else if scanned.live.iter().any(|it| it.path == *file && it.is_cut()) {
+            let (file, offset, durable_through) = (file.clone(), *offset, groups.end - 1);
+            return Err(Error::LogDamaged { file, offset, group: groups.start, durable_through });
+        } else {
+            format!("groups {} to {} are", groups.start, groups.end - 1)
+        };
+        let what = format!(
+            "it is damaged or missing from byte {offset} on: {lost} lost, and with that perhaps \
+             the last entries of any region of this core"
+        );
+        reading.mended.push((file.clone(), what));
+    }
+    for (path, what) in &reading.mended {
+        log::warn!("{}: {what}", path.display());
+    }
+    let gaps = Gaps::new(found, &mut scanned);
+    Ok((scanned, reading, gaps))
+}
+
+impl Log {
+    /// Notes that this start has dealt with the new gaps.
+    pub(crate) async fn settle_gaps(&self) -> Result<(), Error> {
+        let new = std::mem::take(&mut self.0.state.borrow_mut().damage.gaps.new);
+        for (note, _) in new {
+            self.sync().await?;
+            let failed = |source| Error::io(&note, source);
+            fs::rename(&note, note.with_extension(SKIPPED)).await.map_err(failed)?;
+            fs::sync_dir(&self.0.directory).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+}
