@@ -49,7 +49,7 @@ impl Shard {
             peers_pending: peer.pending(),
             is_leader: peer.is_leader(),
             waits_for_voters: peer.is_doubted(),
-            is_damaged: peer.tree().is_damaged(),
+            is_damaged: peer.tree().is_damaged() || peer.is_broken(),
         }
     }
 }

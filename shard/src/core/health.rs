@@ -163,7 +163,7 @@ impl CoreHealth {
         counts.missing_voters += usize::from(up != all);
         counts.few_voters += usize::from(has_few && !has_own_count(&region, &probed.rules));
         counts.waiting += usize::from(peer.is_doubted());
-        counts.damaged += usize::from(peer.tree().is_damaged());
+        counts.damaged += usize::from(peer.tree().is_damaged() || peer.is_broken());
         self.dependent += usize::from(!others_suffice);
         let usable = usable_voters(shard, &probed.judgement, peer);
         let all = region.peers.iter().filter(|member| member.role != PeerRole::Learner).count();

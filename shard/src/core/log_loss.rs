@@ -24,6 +24,19 @@ pub(crate) struct LogLoss {
     /// Whether `positions` has changed since it was written to disk.
     is_changed: Cell<bool>,
     is_saving: Cell<bool>,
+    pub(crate) copies: Copies,
+}
+
+/// The questions of damaged peers for sound copies, which `driver::copies` asks and answers.
+#[derive(Default)]
+pub(crate) struct Copies {
+    /// For each region with damaged tables here: the voter that has last answered with sound ones,
+    /// if any, and the rounds since that answer or the last other one.
+    pub(crate) answers: RefCell<BTreeMap<RegionId, (Option<PeerId>, u32)>>,
+    /// The regions whose tables this core checks for another store.
+    pub(crate) checking: RefCell<BTreeSet<RegionId>>,
+    /// How many reads of entries it does for other stores.
+    pub(crate) reads: Cell<usize>,
 }
 
 impl LogLoss {

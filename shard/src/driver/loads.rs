@@ -61,13 +61,16 @@ impl Shard {
             log.give_up_retained(peer.id(), log.first_index(peer.id()).previous());
             return peer.entries_loaded();
         }
-        if !error.is_damage() || !peer.is_only_voter() || low > applied.0 {
+        if !error.is_damage() || low > applied.0 {
             return self.fail_peer(peer, error);
         }
-        // Nobody could replace this peer, and its tree has what the entries wrote.
-        log::error!("region {}: its learners get a snapshot instead: {error}", peer.id());
-        self.compact_log_through(peer, Some(applied));
+        // The tree has what the entries wrote. `repair::damage` takes them out of the log.
+        log::error!("region {}: a member gets a snapshot instead: {error}", peer.id());
         pinion_runtime::sleep(COMPACTION_WAIT).await;
+        if !peer.is_gone() {
+            peer.entries_loaded();
+            self.enqueue(peer);
+        }
     }
 }
 

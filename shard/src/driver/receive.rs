@@ -67,7 +67,10 @@ impl Shard {
         }
         let Some(peer) = self.peer(message.region) else { return self.receive_for_nobody(message) };
         if is_inquiry(&message) {
-            return self.answer_inquiry(&peer, &message);
+            return match message.message.kind {
+                MessageKind::PreVote => self.answer_inquiry(&peer, &message),
+                _ => super::copies::receive(self, &peer, message),
+            };
         }
         if peer.is_silent() {
             return self.0.regions.departures.keep(message);

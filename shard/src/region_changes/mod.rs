@@ -5,7 +5,7 @@ pub(crate) mod core_moves;
 pub(crate) mod load_splits;
 pub(crate) mod merge;
 mod peers;
-mod recover;
+pub(crate) mod recover;
 pub mod relocate;
 mod slow_entries;
 mod snapshot_pace;

@@ -4,9 +4,14 @@ use crate::core::Shard;
 use crate::error::ShardError;
 use crate::replica::locks::read_locks;
 use crate::replica::{Past, Peer};
+use bytes::Bytes;
 use pinion_engine::RecoveredRegion;
 use pinion_runtime::compiled_once;
+use pinion_types::{LogIndex, RegionId};
 use std::rc::Rc;
+
+/// No entry of the system region gives out more ids.
+const IDS_PER_ENTRY_MAX: u64 = 1 << 20;
 
 /// The damaged entries of a region's log that its tables lack.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -37,6 +42,11 @@ impl Shard {
             Lost::Writes => !peer.is_alone(),
             Lost::ChangeOfMembers => true,
         };
+        // The regions of a core that no longer exists move at once, with the empty entries.
+        if is_broken() && usize::from(self.0.core.0) < self.0.mailbox.cores() {
+            peer.set_lacking();
+            return Ok(peer);
+        }
         if !is_broken() {
             match self.catch_up(&peer).await {
                 Err(error) if error.is_damage() => {
@@ -52,8 +62,8 @@ impl Shard {
         if is_broken() {
             peer.set_broken();
             self.doubt_damaged(&peer);
-        } else if lost != Lost::Nothing {
-            log.accept_loss(peer.id());
+        } else if peer.is_alone() && !peer.is_broken() {
+            accept_loss(self, &peer).await?;
         }
         Ok(peer)
     }
@@ -64,20 +74,17 @@ impl Shard {
     fn give_up_damaged_entries(&self, found: &RecoveredRegion) -> Lost {
         let (log, region) = (self.0.engine.log(), found.id);
         let (applied, mut lost) = (found.tree.applied().0, Lost::Nothing);
-        for index in &found.damaged {
-            let kind = log.give_up_entry(region, *index);
-            if *index > applied {
-                lost = lost.max(match kind {
-                    Some(0) => Lost::Writes,
-                    _ => Lost::ChangeOfMembers,
-                });
-                log::error!(
-                    "region {region}: entry {index} of the log is damaged. If no other store has \
-                     the region, what it wrote is lost"
-                );
-            }
+        for index in found.damaged.iter().filter(|index| **index > applied) {
+            lost = lost.max(match log.give_up_entry(region, *index) {
+                // An entry of unknown kind was applied before, so the metadata have its effect.
+                Some(0) => Lost::Writes,
+                _ => Lost::ChangeOfMembers,
+            });
         }
         let in_tables = found.damaged.iter().filter(|index| **index <= applied).max();
+        if let Some(index) = in_tables {
+            log.give_up_retained(region, *index);
+        }
         if let Some((index, term)) =
             in_tables.and_then(|index| Some((*index, log.term(region, *index)?)))
         {
@@ -108,5 +115,49 @@ impl Shard {
             }
         }
         Ok(())
+    }
+}
+
+/// Lets the only peer of a region go on without the entries that it has given up, if there are any.
+async fn accept_loss(shard: &Shard, peer: &Peer) -> Result<(), ShardError> {
+    let (log, id) = (shard.engine().log(), peer.id());
+    let Some(first) = log.first_lost(id, LogIndex(0)) else { return Ok(()) };
+    log::error!("region {id} goes on without its damaged entries, of which {first} is the first");
+    log.accept_loss(id);
+    if peer.region().start.is_empty() {
+        // The lost entries may have given out ids. The first new one makes the floor durable.
+        let floor = log.last_index(id).0.saturating_mul(IDS_PER_ENTRY_MAX);
+        shard.0.ids.renew(shard.cluster(), floor);
+        let shard = shard.clone();
+        pinion_runtime::spawn(async move { drop(shard.allocate_ids(1).await) });
+    }
+    compact_past_damage(shard, id, peer.encoded_meta()).await?;
+    flush_past_damage(shard, id).await
+}
+
+/// Lets a region's log begin behind its damaged entries, as far as they are committed. No member
+/// and no watch reads them then.
+pub(crate) async fn compact_past_damage(
+    shard: &Shard,
+    id: RegionId,
+    meta: Bytes,
+) -> Result<(), ShardError> {
+    let log = shard.engine().log();
+    let through = log.last_damaged(id).unwrap_or_default().min(log.hard_state(id).2);
+    if through >= log.first_index(id)
+        && let Some(entry) = log.entries(id, through, through.next(), 0).await?.pop()
+    {
+        shard.engine().compact_log(id, through, entry.term, meta);
+    }
+    Ok(())
+}
+
+/// Flushes a region, so that the next start does not need its damaged entries. In a shortage that
+/// is left to a later flush.
+pub(crate) async fn flush_past_damage(shard: &Shard, id: RegionId) -> Result<(), ShardError> {
+    match shard.engine().flush_region(id).await {
+        Err(pinion_engine::Error::NoSuchRegion { .. }) => Ok(()),
+        Err(error) if error.may_pass() => Ok(()),
+        flushed => Ok(flushed?),
     }
 }

@@ -1,20 +1,26 @@
-//! Damage in a region's tables ends that region's replica alone.
+//! The repair of damaged tables and entries (decision 0069).
 //!
-//! A core looks at the tables of its regions for damage that a read, a compaction or the start has
-//! found. If the other voters of the region are a quorum without this store's peer, the peer is
-//! doubted: it is silent, and the leader replaces it by a new one, which gets all data. Otherwise
-//! the peer goes on, because it may have the only copy of what is undamaged. Reads of damaged keys
-//! then fail, and say which file is concerned.
+//! - **Tables.** If the other voters are a quorum, and one of them has checked its own tables, the
+//!   peer is doubted: it is silent, and the leader replaces it by a new one. Otherwise it goes on,
+//!   because it may have the only copy of some keys. Reads of damaged keys fail, and name the file.
+//! - **Entries that the tree has** are flushed and taken out of the log.
+//! - **Entries that it lacks** are fetched from the other members, if they cannot replace the peer.
 
 use crate::core::Shard;
-use crate::replica::Peer;
+use crate::driver::copies;
+use crate::error::ShardError;
+use crate::region_changes::recover::{compact_past_damage, flush_past_damage};
+use crate::replica::{Past, Peer};
 use pinion_types::map::HashSet;
-use pinion_types::{PeerId, RegionId};
+use pinion_types::{LogIndex, PeerId, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
 /// How often to look for damage.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// For how many rounds a voter's check counts. Voters that do not answer in as many are of an
+/// earlier release, and count as sound.
+const ANSWER_ROUNDS_MAX: u32 = 30;
 
 impl Shard {
     /// Lets replicas be replaced whose tables are damaged, or leave no room for a snapshot. Runs
@@ -24,32 +30,27 @@ impl Shard {
         loop {
             pinion_runtime::pause(LOOK_EVERY).await;
             super::no_room::replace_outdated(&self).await;
+            drop_unreadable_entries(&self).await;
             let damaged = self.0.engine.damaged_regions().into_iter();
-            for peer in damaged.filter_map(|region| self.peer(region)) {
-                if peer.is_doubted() || peer.is_silent() || peer.is_uninitialized() {
-                    continue;
-                }
-                if self.is_replaceable(&peer).await {
+            let mut damaged: Vec<_> = damaged.filter_map(|region| self.peer(region)).collect();
+            let takes_part = |peer: &Rc<Peer>| {
+                !peer.is_doubted() && !peer.is_silent() && !peer.is_uninitialized()
+            };
+            damaged.retain(takes_part);
+            let ids: HashSet<_> = damaged.iter().map(|peer| peer.id()).collect();
+            self.0.log_loss.copies.answers.borrow_mut().retain(|id, _| ids.contains(id));
+            for peer in damaged.into_iter().filter(takes_part) {
+                if told.insert((peer.id(), peer.peer().id)) {
                     log::error!(
-                        "region {}: tables of this store are damaged; its replica is filled again \
-                         from the other stores",
-                        peer.id()
-                    );
-                    self.give_up_leading(peer.id()).await;
-                    // Another damaged peer may have been doubted meanwhile.
-                    if self.is_replaceable(&peer).await {
-                        self.doubt_damaged(&peer);
-                    }
-                } else if told.insert((peer.id(), peer.peer().id)) {
-                    log::error!(
-                        "region {}: tables of this store are damaged, and too few other stores \
-                         have the region: keys in these tables cannot be read. Restore the files \
-                         that were named, and restart",
+                        "region {}: tables of this store are damaged, and their keys cannot be \
+                         read here. If no other store has a sound copy, restore the files that \
+                         were named, and restart",
                         peer.id()
                     );
                     // Another voter may be whole.
                     self.give_up_leading(peer.id()).await;
                 }
+                replace_if_possible(&self, &peer).await;
             }
         }
     }
@@ -64,4 +65,77 @@ impl Shard {
         let trusted: Vec<_> = trusted.map(|there| there.peer).collect();
         peer.region().has_quorum(|member| member.id != own && trusted.contains(&member.id))
     }
+}
+
+/// Hands a region with damaged tables to a sound voter, and has this replica filled again.
+async fn replace_if_possible(shard: &Shard, peer: &Rc<Peer>) {
+    let is_replaceable = shard.is_replaceable(peer).await;
+    let (id, answers) = (peer.id(), &shard.0.log_loss.copies.answers);
+    let (sound, rounds) = answers.borrow().get(&id).copied().unwrap_or_default();
+    let is_old = rounds >= ANSWER_ROUNDS_MAX;
+    let next = if is_old || !is_replaceable { (None, 0) } else { (sound, rounds + 1) };
+    answers.borrow_mut().insert(id, next);
+    if peer.is_silent() || !(is_replaceable || peer.is_leader()) {
+        return;
+    }
+    match sound {
+        None if !is_old => copies::ask_for_checks(shard, peer),
+        // A leader with damaged tables cannot send snapshots.
+        Some(sound) if peer.is_leader() => {
+            peer.transfer_to(sound);
+            shard.enqueue(peer);
+        }
+        _ if is_replaceable => {
+            log::error!(
+                "region {id}: tables of this store are damaged; its replica is filled again from \
+                 the other stores"
+            );
+            shard.doubt_damaged(peer);
+        }
+        _ => {}
+    }
+}
+
+/// Takes damaged entries out of the log once they are applied. A member that lacks them gets a
+/// snapshot, and a watch learns that its position is gone.
+async fn drop_unreadable_entries(shard: &Shard) {
+    let log = shard.engine().log();
+    for (id, through) in log.unreadable() {
+        let Some(peer) = shard.peer(id).filter(|peer| peer.may_compact(through)) else { continue };
+        if let Some(term) = log.term(id, through) {
+            shard.compact_here(&peer, through, term);
+        }
+        log.give_up_retained(id, through);
+        if let Err(error) = flush_past_damage(shard, id).await {
+            log::warn!("region {id}: {error}");
+        }
+    }
+}
+
+/// Asks for the entries that a peer lacks, and opens it again when it has them all.
+pub(super) async fn restore_entries(shard: &Shard, peer: &Rc<Peer>) {
+    if peer.is_silent() {
+        return;
+    }
+    if let Some(first) = shard.engine().log().first_lost(peer.id(), LogIndex(0)) {
+        copies::ask_for_entries(shard, peer, first);
+    } else if let Err(error) = reopen(shard, peer).await {
+        shard.fail(&error);
+    }
+}
+
+async fn reopen(shard: &Shard, peer: &Rc<Peer>) -> Result<(), ShardError> {
+    let id = peer.id();
+    peer.silence();
+    // The log only guesses the terms of missing entries, and Raft must not see these.
+    compact_past_damage(shard, id, peer.encoded_meta()).await?;
+    let whole = shard.recover_peer(peer.as_recovered(shard.engine().log()), Past::Unknown).await?;
+    if peer.is_gone() {
+        return Ok(());
+    }
+    log::warn!("region {id}: other stores had its damaged entries, and nothing is lost");
+    peer.set_moved();
+    shard.0.regions.remove(id);
+    shard.begin_peer(&whole);
+    flush_past_damage(shard, id).await
 }

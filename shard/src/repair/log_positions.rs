@@ -235,7 +235,8 @@ impl Shard {
         let peers = if own.is_empty() { self.0.regions.awake() } else { self.peers() };
         for peer in peers {
             let (region, id) = (peer.id(), peer.peer().id);
-            if peer.is_doubted() {
+            // The next start finds out again whether entries are damaged.
+            if peer.is_doubted() && (!peer.is_lacking() || self.0.log_loss.is_listed(region, id)) {
                 state.doubted.push((region, id));
             }
             if peer.is_mute() {

@@ -7,6 +7,8 @@
 //!    its log counts. The other peers are told that they were removed.
 //! 3. Where no copy is left, there is an empty region.
 //!
+//! The same steps help a region whose voters are there, but too damaged to go on.
+//!
 //! After that the scheduler gives the regions new replicas.
 
 use crate::core::Shard;
@@ -14,11 +16,12 @@ use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::records::identity::Identity;
 use crate::records::meta::Meta;
+use crate::replica::locks::read_locks;
 use crate::replica::{Past, Peer};
 use pinion_capnp::admin::{Recover, RecoverStep};
 use pinion_engine::{NewTree, RecoveredRegion};
 use pinion_types::region::INITIAL_POSITION;
-use pinion_types::{CoreId, Epoch, PeerId, Refusal, Region, RegionId};
+use pinion_types::{ColumnFamily, CoreId, Epoch, PeerId, Refusal, Region, RegionId};
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -88,7 +91,7 @@ impl Shard {
     ) -> Result<(), Refusal> {
         let peer = self.peer(region).filter(|peer| peer.peer().id == own && !peer.is_leaving());
         let mut peer = peer.ok_or(Refusal::RegionNotFound(region))?;
-        if !peer.is_alone() {
+        if !peer.is_alone() || peer.is_broken() {
             // Whoever hears from a leader has a majority, though not all of it may have been asked.
             let is_led = peer.leader().is_some_and(|leader| peer.is_reached(leader.id));
             if peer.is_leader() || is_led || peer.is_uninitialized() {
@@ -111,7 +114,9 @@ impl Shard {
             peer.set_moved();
             peer.abandon(true);
             self.0.regions.remove(region);
-            self.forget_doubt(region, own);
+            if !alone.is_broken() {
+                self.forget_doubt(region, own);
+            }
             self.begin_peer(&alone);
             peer = alone;
         }
@@ -142,15 +147,18 @@ impl Shard {
         let open = async |peer: &Peer, meta: Meta| {
             let (term, vote, _) = log.hard_state(peer.id());
             let found = RecoveredRegion {
-                id: peer.id(),
-                generation: peer.generation(),
-                tree: peer.tree(),
                 meta: meta.encode_with(peer.merge_state()),
                 hard_state: (term, vote, log.last_index(peer.id())),
-                damaged: Vec::new(),
+                ..peer.as_recovered(log)
             };
             self.recover_peer(found, Past::Unknown).await
         };
+        let (id, range) = (peer.id(), peer.region().clone());
+        while read_locks(&peer.tree(), &range).await.is_err_and(|error| error.is_damage())
+            && self.0.engine.give_up_tables(id, ColumnFamily::Lock).await?
+        {
+            log::error!("region {id} goes on without the locks in its damaged tables");
+        }
         let as_it_was = peer.meta_of(&peer.region());
         let whole = open(peer, as_it_was).await?;
         let mut region = whole.region().clone();

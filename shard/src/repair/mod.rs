@@ -1,7 +1,7 @@
 //! Finding and mending the loss of data.
 //!
 //! - `log_positions`, `recovery`: a store has lost part of its log;
-//! - `damage`: tables of a region are damaged; `scrub` looks for such tables;
+//! - `damage`: tables or entries of a region are damaged; `scrub` looks for that;
 //! - `no_room`: a snapshot does not fit beside the outdated replica;
 //! - `lost_majority`: most voters of regions are lost for good.
 

@@ -91,6 +91,9 @@ impl Shard {
                 let (since, followed, inquired) =
                     waited.entry(peer.id()).or_insert_with(|| (pinion_runtime::now(), 0, 0));
                 match course(standings, &answers.stores) {
+                    Course::Waits | Course::ContinuesFrom(_) if peer.is_lacking() => {
+                        super::damage::restore_entries(&self, &peer).await;
+                    }
                     Course::ContinuesFrom(newest)
                         if has_only_voter(&newest.region)
                             && !answers.is_complete

@@ -1,9 +1,9 @@
-//! The scrub: checks all tables of the store in the background (decision 0050).
+//! The scrub: checks all tables and archives of the store in the background (decision 0050).
 //!
 //! Core 0 walks over the store's regions in the order of their keys, and lets each region's core
 //! check one table at a time. Its position is a key, which keeps its meaning through splits, merges
 //! and moves. A damaged table is marked as if a read had found it, and `damage` does the rest. The
-//! scrub never wakes a peer.
+//! scrub never wakes a peer. A pass ends with the archive of each core's log.
 
 use crate::core::Shard;
 use crate::core::router::Route;
@@ -156,11 +156,27 @@ impl Scrub {
                 self.save().await;
             }
         }
+        self.check_archives(&mut pass, rate).await;
         let Pass { read_bytes, damaged_tables, .. } = pass;
         log::info!("the scrub has read {read_bytes} bytes; damaged tables: {damaged_tables}");
         self.progress().passes.update(|passes| passes + 1);
         let mut record = self.progress().record.borrow_mut();
         (record.ended_ms, record.damaged_tables, record.pass) = (wall_ms(), damaged_tables, None);
+    }
+
+    /// A damaged file of an archive counts like a table.
+    async fn check_archives(&self, pass: &mut Pass, rate: NonZeroU64) {
+        for core in self.shard.all_cores() {
+            let check = async move |shard: Shard| {
+                let log = shard.engine().log().clone();
+                spawn_in(Lane::Throughput, async move { log.scrub_archive(rate).await }).await
+            };
+            let (read_bytes, damaged) = self.shard.call(core, check).await.unwrap_or_default();
+            pass.read_bytes = pass.read_bytes.saturating_add(read_bytes);
+            pass.damaged_tables = pass.damaged_tables.saturating_add(damaged);
+            self.progress().read_bytes.update(|bytes| bytes + read_bytes);
+            self.progress().damaged_tables.update(|files| files + damaged);
+        }
     }
 
     /// Adds a step to the pass. The error says why the step must be repeated. `was_counted` says

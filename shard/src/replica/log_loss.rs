@@ -2,7 +2,7 @@
 //! the peer may have forgotten a vote, or an entry that it acknowledged.
 
 use super::Peer;
-use pinion_types::{PeerId, Term};
+use pinion_types::{LogIndex, PeerId, Term};
 
 /// Whether the peer's votes and acknowledgements count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,8 +23,11 @@ pub(super) enum Trust {
         last_term: Term,
     },
     /// Damaged data keeps the peer from applying its log. It is silent until the leader of its
-    /// region replaces it, and never goes on.
+    /// region replaces it, or an administrator lets it go on alone.
     Broken,
+    /// The peer remembers its promises, but entries that it must apply are damaged. It is silent
+    /// like a broken one, and is opened again if other members send it these entries.
+    Lacking,
 }
 
 impl Peer {
@@ -46,6 +49,27 @@ impl Peer {
         self.stop_applying();
     }
 
+    /// The peer cannot apply its log until it has copies of its damaged entries.
+    pub(crate) fn set_lacking(&self) {
+        self.set_broken();
+        self.trust.set(Trust::Lacking);
+    }
+
+    pub(crate) fn is_lacking(&self) -> bool {
+        self.trust.get() == Trust::Lacking
+    }
+
+    /// Whether damage keeps the peer from applying its log.
+    pub(crate) fn is_broken(&self) -> bool {
+        matches!(self.trust.get(), Trust::Broken | Trust::Lacking)
+    }
+
+    /// Whether the peer's own log may be compacted through `index` now.
+    pub(crate) fn may_compact(&self, index: LogIndex) -> bool {
+        let is_idle = self.takes_turns() && !self.is_silent() && !self.is_applying();
+        is_idle && index <= self.node.borrow().applied().min(self.applied.get().0)
+    }
+
     /// Trusts a peer that was doubted only because the store did not know which ids were new.
     pub(crate) fn trust_again(&self) {
         self.trust.set(Trust::Whole);
@@ -58,7 +82,7 @@ impl Peer {
 
     /// Whether the peer sends nothing to the others.
     pub(crate) fn is_mute(&self) -> bool {
-        matches!(self.trust.get(), Trust::Doubted | Trust::Broken)
+        matches!(self.trust.get(), Trust::Doubted | Trust::Broken | Trust::Lacking)
     }
 
     /// Whether the peer supports the voter with the newest log.
@@ -70,7 +94,7 @@ impl Peer {
     pub(crate) fn is_passive(&self) -> bool {
         match self.trust.get() {
             Trust::Whole => false,
-            Trust::Doubted | Trust::Broken => true,
+            Trust::Doubted | Trust::Broken | Trust::Lacking => true,
             Trust::Follows { newest, .. } => newest != self.replica.id,
         }
     }
@@ -79,14 +103,14 @@ impl Peer {
     pub(crate) fn hears(&self, from: PeerId) -> bool {
         match self.trust.get() {
             Trust::Whole => true,
-            Trust::Doubted | Trust::Broken => false,
+            Trust::Doubted | Trust::Broken | Trust::Lacking => false,
             Trust::Follows { newest, .. } => newest == from || newest == self.replica.id,
         }
     }
 
     /// Supports the voter that has the newest log. If that is this peer, it starts an election.
     pub(crate) fn follow_newest(&self, newest: PeerId, last_term: Term) {
-        if !self.is_doubted() || self.trust.get() == Trust::Broken {
+        if !self.is_doubted() || self.is_broken() {
             return;
         }
         let last_term = match self.trust.get() {

@@ -130,6 +130,18 @@ impl Peer {
         }))
     }
 
+    /// What the engine has of this peer, to open it again.
+    pub(crate) fn as_recovered(&self, log: &Log) -> RecoveredRegion {
+        RecoveredRegion {
+            id: self.id,
+            generation: self.generation,
+            tree: self.tree(),
+            meta: self.encoded_meta(),
+            hard_state: log.hard_state(self.id),
+            damaged: Vec::new(),
+        }
+    }
+
     /// Raises the region's stamp to that of the last applied entry, since a stamp never goes back.
     pub(crate) async fn recover_stamp(&self, log: &Log) -> Result<(), ShardError> {
         let last_applied = self.applied.get().0;
@@ -137,7 +149,12 @@ impl Peer {
             return Ok(());
         }
         let entries = log.entries(self.id, last_applied, last_applied.next(), REPLAY_BYTES_MAX);
-        for entry in entries.await? {
+        let entries = match entries.await {
+            // The tables have what it wrote, and the metadata have an earlier stamp.
+            Err(error) if error.damage().is_some() => return Ok(()),
+            entries => entries?,
+        };
+        for entry in entries {
             if let Ok((header, _)) = command::decode(&entry.payload) {
                 self.stamp.raise(header.stamp_ms);
                 if !is_transactional(&self.region()) {

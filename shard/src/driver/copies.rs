@@ -1,0 +1,155 @@
+//! How a damaged peer asks the other members for sound copies (decision 0069).
+//!
+//! This needs no leader and no quorum. The messages are addressed to peer 0, so Raft never sees
+//! them. An earlier release takes them for a member's inquiry, and does not answer.
+//!
+//! | kind | meaning |
+//! | --- | --- |
+//! | `AppendResponse` | Send your entries from `index` on. |
+//! | `Append` | Here they are, and I have committed through `commit`. |
+//! | `Heartbeat` | Check your tables, if your log reaches `index`. |
+//! | `HeartbeatResponse` | They are sound. With `reject`: they are not, or ask again. |
+
+use crate::core::Shard;
+use crate::replica::Peer;
+use crate::replica::storage::{kind_byte, raft_entry};
+use pinion_capnp::link::RegionMessage;
+use pinion_engine::log::LogEntry;
+use pinion_engine::{Scrubbed, TableScrub};
+use pinion_raft::{Entry, Message, MessageKind};
+use pinion_runtime::{Lane, spawn_in};
+use pinion_types::{LogIndex, PeerId, PeerRole, StoreId};
+use std::num::NonZeroU64;
+use std::rc::Rc;
+
+/// The bounds of one answer, and the answers that a core reads at the same time.
+const ANSWER_BYTES_MAX: usize = 256 << 10;
+const ANSWER_ENTRIES_MAX: u64 = 2048;
+const READS_MAX: usize = 16;
+/// Regions whose tables a core checks at the same time.
+const CHECKS_MAX: usize = 4;
+/// Bytes a second of a check. Too small: repairs wait. Too large: callers wait for the disk.
+const CHECK_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).expect("it is not 0");
+
+/// Asks the other members for the entries from `index` on.
+pub(crate) fn ask_for_entries(shard: &Shard, peer: &Peer, index: LogIndex) {
+    for member in others(peer) {
+        send(shard, peer, member.store, message(MessageKind::AppendResponse, index));
+    }
+}
+
+/// Asks the other voters whether they have all that this peer has applied, in sound tables.
+pub(crate) fn ask_for_checks(shard: &Shard, peer: &Peer) {
+    for voter in others(peer).into_iter().filter(|member| member.role != PeerRole::Learner) {
+        send(shard, peer, voter.store, message(MessageKind::Heartbeat, peer.applied().0));
+    }
+}
+
+pub(super) fn receive(shard: &Shard, peer: &Rc<Peer>, received: RegionMessage) {
+    let (from, index, copies) = (received.from, received.message.index, &shard.0.log_loss.copies);
+    if peer.is_silent() || !others(peer).iter().any(|it| (it.id, it.store) == (from.id, from.store))
+    {
+        return;
+    }
+    let (shard, peer) = (shard.clone(), peer.clone());
+    match received.message.kind {
+        MessageKind::AppendResponse if copies.reads.get() < READS_MAX && index > LogIndex(0) => {
+            copies.reads.update(|reads| reads + 1);
+            pinion_runtime::spawn(async move {
+                if let Some(answer) = read_entries(&shard, &peer, index).await {
+                    send(&shard, &peer, from.store, answer);
+                }
+                shard.0.log_loss.copies.reads.update(|reads| reads - 1);
+            });
+        }
+        MessageKind::Append if peer.is_lacking() => {
+            if let Some(next) = restore_entries(&shard, &peer, received.message) {
+                send(&shard, &peer, from.store, message(MessageKind::AppendResponse, next));
+            }
+        }
+        MessageKind::Heartbeat => {
+            let answer =
+                move |reject| Message { reject, ..message(MessageKind::HeartbeatResponse, index) };
+            let is_unsound = peer.is_doubted() || peer.tree().is_damaged();
+            let is_early =
+                peer.last_entry().1 < index || copies.checking.borrow().len() >= CHECKS_MAX;
+            if is_unsound || is_early || !copies.checking.borrow_mut().insert(peer.id()) {
+                return send(&shard, &peer, from.store, answer(true));
+            }
+            spawn_in(Lane::Throughput, async move {
+                let is_sound = has_sound_tables(&shard, &peer).await;
+                shard.0.log_loss.copies.checking.borrow_mut().remove(&peer.id());
+                send(&shard, &peer, from.store, answer(!is_sound));
+            });
+        }
+        MessageKind::HeartbeatResponse => {
+            if let Some(answer @ (None, _)) = copies.answers.borrow_mut().get_mut(&peer.id()) {
+                *answer = ((!received.message.reject).then_some(from.id), 0);
+            }
+        }
+        _ => {}
+    }
+}
+
+/// The first sound entries from `low` on, if the log still has them.
+async fn read_entries(shard: &Shard, peer: &Peer, low: LogIndex) -> Option<Message> {
+    let (log, id) = (shard.engine().log(), peer.id());
+    let end = (low.0 + ANSWER_ENTRIES_MAX).min(log.last_index(id).next().0);
+    let low = (low.0..end).map(LogIndex).find(|it| log.first_lost(id, *it) != Some(*it))?;
+    // Later entries may be replaced and committed during the read.
+    let commit = log.hard_state(id).2;
+    // A read ends before the next entry that was given up.
+    let read = log.entries(id, low, LogIndex(end), ANSWER_BYTES_MAX).await.ok()?;
+    let entries: Vec<_> = read.into_iter().map_while(|it| raft_entry(id, it).ok()).collect();
+    let term = entries.last()?.term;
+    Some(Message { term, commit, entries, ..message(MessageKind::Append, low.previous()) })
+}
+
+/// Takes the entries that the log lacks. If there were any, returns the next one to ask for.
+fn restore_entries(shard: &Shard, peer: &Peer, answer: Message) -> Option<LogIndex> {
+    let (log, mut last) = (shard.engine().log(), None);
+    for Entry { index, term, kind, data } in answer.entries {
+        let entry = LogEntry { index, term, kind: kind_byte(kind), payload: data };
+        if log.restore_entry(peer.id(), entry, answer.commit) {
+            last = Some(index);
+        }
+    }
+    log.first_lost(peer.id(), last?)
+}
+
+async fn has_sound_tables(shard: &Shard, peer: &Peer) -> bool {
+    let Some(mut files) = TableScrub::files(shard.engine(), peer.id()) else { return false };
+    while let Some(mut table) = TableScrub::first(shard.engine(), peer.id(), &files) {
+        match table.run(CHECK_RATE).await {
+            // A compaction has read the table that it takes away.
+            Scrubbed::Whole | Scrubbed::Interrupted => files.start = table.file + 1,
+            Scrubbed::Damaged(error) | Scrubbed::Failed(error) => {
+                log::error!("region {}: {error}", peer.id());
+                return false;
+            }
+            Scrubbed::KnownDamaged => return false,
+        }
+    }
+    !peer.is_gone() && !shard.0.shutdown.is_ending()
+}
+
+fn others(peer: &Peer) -> Vec<pinion_types::Peer> {
+    peer.region().peers.iter().filter(|member| member.id != peer.peer().id).copied().collect()
+}
+
+fn message(kind: MessageKind, index: LogIndex) -> Message {
+    Message { kind, index, ..Message::default() }
+}
+
+fn send(shard: &Shard, peer: &Peer, store: StoreId, message: Message) {
+    shard.send_message(RegionMessage {
+        region: peer.id(),
+        epoch: peer.region().epoch,
+        from: peer.peer(),
+        to: pinion_types::Peer { id: PeerId(0), store, ..Default::default() },
+        start: peer.region().start.clone(),
+        from_core: shard.core(),
+        message: Message { from: peer.peer().id, ..message },
+        ..RegionMessage::default()
+    });
+}
