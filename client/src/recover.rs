@@ -98,7 +98,8 @@ impl Remains {
             && self.regions.iter().all(|there| there.region.peer_on(store).is_none())
     }
 
-    fn of(standings: Vec<Standing>) -> Self {
+    /// `broken` are the peers that damage keeps from going on.
+    fn of(standings: Vec<Standing>, broken: &[PeerId]) -> Self {
         let mut remains = Self::default();
         let mut by_region: BTreeMap<RegionId, Vec<Standing>> = BTreeMap::new();
         for standing in standings {
@@ -108,7 +109,8 @@ impl Remains {
             remains.version_max = remains.version_max.max(standing.region.epoch.version);
             by_region.entry(standing.region.id).or_default().push(standing);
         }
-        let mut found: Vec<_> = by_region.values().filter_map(|there| region_of(there)).collect();
+        let mut found: Vec<_> =
+            by_region.values().filter_map(|there| region_of(there, broken)).collect();
         found.sort_by(|a, b| a.region.start.cmp(&b.region.start));
         let ranges: Vec<Region> = found.iter().map(|there| there.region.clone()).collect();
         found.retain_mut(|there| {
@@ -164,8 +166,9 @@ fn uncovered<'a>(
 }
 
 /// What peers of one region come to.
-fn region_of(standings: &[Standing]) -> Option<RegionRemains> {
-    let log = |there: &&Standing| (there.last_term, there.last_index);
+fn region_of(standings: &[Standing], broken: &[PeerId]) -> Option<RegionRemains> {
+    let log =
+        |there: &&Standing| (there.last_term, there.last_index, !broken.contains(&there.peer));
     let latest = standings.iter().max_by_key(|there| (there.region.epoch.conf_ver, log(there)))?;
     let region = latest.region.clone();
     let has = |there: &&Standing, may_vote: bool| {
@@ -184,7 +187,11 @@ fn region_of(standings: &[Standing]) -> Option<RegionRemains> {
     // Voters that have lost part of their logs go on by themselves when all voters are there.
     let has_vote =
         |member: &&Peer| member.role.is_voter_incoming() || member.role.is_voter_outgoing();
-    let are_all_there = region.peers.iter().filter(has_vote).all(|voter| is_there(voter.id, true));
+    let are_all_there = region
+        .peers
+        .iter()
+        .filter(has_vote)
+        .all(|voter| is_there(voter.id, true) && !broken.contains(&voter.id));
     Some(RegionRemains {
         has_majority: are_all_there || region.has_quorum(|member| is_there(member.id, false)),
         newest: (newest.store, newest.peer),
@@ -228,10 +235,13 @@ impl Cluster {
         let listed = records.iter().filter(|record| !record.is_removed);
         let asked = listed.map(async |record| (record.id, self.standings(record.id).await));
         let (mut reached, mut missing) = (Vec::new(), Vec::new());
-        let (mut standings, mut elsewhere) = (Vec::new(), Vec::new());
+        let (mut standings, mut elsewhere, mut broken) = (Vec::new(), Vec::new(), Vec::new());
         for (store, answer) in join_all(asked).await {
             match answer {
-                Ok(there) => {
+                Ok((there, damaged)) => {
+                    let is_broken =
+                        |it: &&Standing| it.is_doubted && damaged.contains(&it.region.id);
+                    broken.extend(there.iter().filter(is_broken).map(|it| it.peer));
                     reached.push(store);
                     standings.extend(there);
                 }
@@ -245,7 +255,7 @@ impl Cluster {
         }
         let left = records.iter().filter(|record| record.addresses.is_empty());
         let left = left.map(|record| record.id).collect();
-        Ok(Remains { reached, missing, elsewhere, left, ..Remains::of(standings) })
+        Ok(Remains { reached, missing, elsewhere, left, ..Remains::of(standings, &broken) })
     }
 
     /// Notes who listens at the addresses that this client was given. The list of stores has no
@@ -263,9 +273,12 @@ impl Cluster {
         join_all(asked).await;
     }
 
-    /// How the peers of a store stand.
+    /// How the peers of a store stand, and which of its regions are damaged.
     #[compiled_once(?Send)]
-    async fn standings(&self, store: StoreId) -> Result<Vec<Standing>, ClientError> {
+    async fn standings(
+        &self,
+        store: StoreId,
+    ) -> Result<(Vec<Standing>, Vec<RegionId>), ClientError> {
         // Whoever is there says quickly who it is.
         self.store(store).await.map_err(|error| match error {
             Error::Failed(error) => error,
@@ -275,8 +288,11 @@ impl Cluster {
         let asked = async {
             let connection = self.store_connection(store).await?.with_timeout(LIST_MAX);
             let regions = regions_of(&connection).await?;
+            let damaged =
+                regions.iter().filter(|it| it.is_damaged).map(|it| it.region.id).collect();
             let regions = regions.into_iter().map(|info| info.region.id).collect();
-            connection.ask(&AskStandings { cluster: self.id(), to: store, regions }).await
+            let call = AskStandings { cluster: self.id(), to: store, regions };
+            Ok((connection.ask(&call).await?, damaged))
         };
         let answer = self.known.watch.until(now() + LIST_MAX, asked).await;
         answer.unwrap_or(Err(ClientError::TimedOut(LIST_MAX)))
@@ -284,7 +300,8 @@ impl Cluster {
 
     /// Lets the cluster go on without stores that are lost for good. Acknowledged writes may be
     /// missing afterwards in the regions that had no majority. The stores that are left get a new
-    /// cluster id, so that the lost ones can't disturb them if they come back.
+    /// cluster id, so that the lost ones can't disturb them if they come back. Without lost stores
+    /// the id stays, and the regions go on that damage has stopped.
     ///
     /// # Errors
     /// If every region can serve, if a store answers that is said to be lost, or if one does not
@@ -527,7 +544,7 @@ mod tests {
     }
 
     fn newest(standings: Vec<Standing>) -> (bool, u64) {
-        let remains = Remains::of(standings);
+        let remains = Remains::of(standings, &[]);
         let [there] = &remains.regions[..] else { panic!("{remains:?}") };
         (there.has_majority, there.newest.0.0)
     }
@@ -549,7 +566,7 @@ mod tests {
         let remains = Remains {
             missing: [2, 3, 4].map(StoreId).to_vec(),
             left: [3, 4].map(StoreId).to_vec(),
-            ..Remains::of(vec![standing(1, &[1, 2, 3], 1, 9)])
+            ..Remains::of(vec![standing(1, &[1, 2, 3], 1, 9)], &[])
         };
         assert!(check(&remains, &[2, 3].map(StoreId)).is_ok());
         assert!(check(&remains, &[2, 3, 4].map(StoreId)).is_ok());
@@ -588,12 +605,12 @@ mod tests {
         // Region 1 was split at m while store 1 was down, and again. The left part is lost.
         let old = || of(1, ("", "z"), 5, &[1, 8, 9]);
         let remains =
-            Remains::of(vec![old(), of(2, ("m", "z"), 6, &[2]), of(3, ("z", ""), 1, &[2])]);
+            Remains::of(vec![old(), of(2, ("m", "z"), 6, &[2]), of(3, ("z", ""), 1, &[2])], &[]);
         let keys: Vec<_> = remains.stopped().map(|there| there.keys.clone()).collect();
         assert_eq!(keys, [(Vec::new(), b"m".to_vec())]);
         assert_eq!(remains.lost_ranges, []);
         // Nothing of it is needed.
-        let all = Remains::of(vec![old(), of(2, ("", ""), 6, &[2])]);
+        let all = Remains::of(vec![old(), of(2, ("", ""), 6, &[2])], &[]);
         assert!(all.is_whole(), "{all:?}");
     }
 

@@ -181,11 +181,15 @@ pub(crate) enum ClusterCommand {
     /// only says what is left, and what would be lost. `--connect` names a store that is left.
     Recover {
         /// The lost stores: all that do not answer, and no other.
-        #[arg(long, value_delimiter = ',', value_name = "STORE", requires = "yes")]
+        #[arg(long, value_delimiter = ',', value_name = "STORE", requires = "yes", group = "loss")]
         lost: Vec<u64>,
+        /// No store is lost: let the regions go on that damaged files have stopped. The cluster
+        /// keeps its id.
+        #[arg(long, requires = "yes", group = "loss")]
+        damaged: bool,
         /// Do it. The cluster gets a new id, so that the lost stores can't disturb it if they come
         /// back.
-        #[arg(long, requires = "lost")]
+        #[arg(long, requires = "loss")]
         yes: bool,
     },
     /// Prints what the scheduler does with regions: each change of who keeps or leads one, and why.

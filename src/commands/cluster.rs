@@ -201,7 +201,7 @@ impl Call {
             }
             ClusterCommand::Explain { region } => self.explain(RegionId(region)).await?,
             ClusterCommand::Config { ref change } => return self.config(change.as_ref()).await,
-            ClusterCommand::Recover { ref lost, yes } => return self.recover(lost, yes).await,
+            ClusterCommand::Recover { ref lost, yes, .. } => return self.recover(lost, yes).await,
             ClusterCommand::Rules { ref change } => self.rules(change.as_ref()).await?,
             ClusterCommand::Balance { ref change } => self.balance(change.as_ref()).await?,
             ClusterCommand::Labels { store, ref labels } => {

@@ -82,6 +82,13 @@ impl Call {
         for (start, end) in ranges() {
             say(&format_args!("no copy is left of the keys from {start} to {end}"))?;
         }
+        if missing.is_empty() {
+            return say(
+                &"\nNothing was changed. All stores answer, and their logs name the damaged files. \
+                  They fetch from each other what they can, so look again in a minute. To go on \
+                  without the rest:\n  pinion cluster recover --damaged --yes",
+            );
+        }
         let lost: Vec<String> = missing.iter().map(u64::to_string).collect();
         say(&format_args!(
             "\nNothing was changed. Start the missing stores again if you can: then nothing is \
