@@ -41,7 +41,7 @@ async fn look(arguments: InspectArguments) -> anyhow::Result<ExitCode> {
         Some(InspectCommand::Key { key, family, hex }) => {
             return key::show(&store, &key, family, hex, output).await;
         }
-        Some(InspectCommand::Verify) => verify::all(&store, &mut printer).await,
+        Some(InspectCommand::Verify) => verify::all(&directory, &store, &mut printer).await,
     }
     printer.printed?;
     Ok(if printer.damaged { ExitCode::from(exit::ERROR) } else { ExitCode::SUCCESS })

@@ -1,9 +1,9 @@
 //! Damage in the log: a single byte is corrected, of more only the writes are lost that it hit, and
 //! in a cluster nothing is.
 
-use super::cluster::{three, wait_until};
+use super::cluster::{cluster, three, wait_until};
 use super::copies::demand_equal_replicas;
-use super::process::{Server, scratch, text};
+use super::process::{Server, assert_refused, run, scratch, server, text};
 use super::shortages::{put_large, small_segments};
 use pinion_client::{Client, Options};
 use std::os::unix::fs::FileExt as _;
@@ -106,4 +106,71 @@ fn damage_that_is_found_when_a_segment_is_freed_stops_nothing() {
     drop(server);
     let server = Server::start(&directory, &["--config", &settings]);
     assert_eq!(text(&server.txn(&["get", "quiet"]).stdout).trim(), value(3));
+}
+
+/// What `inspect verify` says of a damaged store.
+fn verify(directory: &Path) -> String {
+    let verified = run(&["inspect", directory.to_str().unwrap(), "verify"]);
+    assert_eq!(verified.status.code(), Some(3), "{}", text(&verified.stdout));
+    text(&verified.stdout)
+}
+
+#[test]
+fn verify_names_the_entry_that_a_bad_block_costs_a_start() {
+    let home = scratch();
+    let directory = home.path().join("store");
+    fill(&Server::start(&directory, &[]));
+    let lost = value(7).into_bytes();
+    for entry in std::fs::read_dir(directory.join("cores/0/log")).unwrap() {
+        let path = entry.unwrap().path();
+        let mut bytes = std::fs::read(&path).unwrap();
+        let has_it = |block: &&mut [u8]| block.windows(lost.len()).any(|there| there == lost);
+        bytes.chunks_mut(4096).take(200).filter(has_it).for_each(|block| block.fill(0));
+        std::fs::write(path, bytes).unwrap();
+    }
+    let said = verify(&directory);
+    assert!(said.contains("of the log is damaged") && said.contains("starts=true"), "{said}");
+    for _ in 0..2 {
+        let server = Server::start(&directory, &[]);
+        for (key, status) in [("key006", 0), ("key007", 1), ("key008", 0)] {
+            assert_eq!(server.raw(&["get", key]).status.code(), Some(status), "{key}");
+        }
+    }
+}
+
+#[test]
+fn verify_foretells_a_refusal_which_names_the_file_and_the_way_on() {
+    for file in ["regions/3/MANIFEST", "cores/0/log/0000000000000001.log"] {
+        let home = scratch();
+        let directory = home.path().join("store");
+        assert!(Server::start(&directory, &[]).raw(&["put", "key", "value"]).status.success());
+        std::fs::write(directory.join(file), []).unwrap();
+        let said = verify(&directory);
+        assert!(said.contains(file) && said.contains("starts=false"), "{said}");
+        let refused = server(&directory, "127.0.0.1:0", &[]).output().unwrap();
+        assert_refused(&refused, 3, &[file, "--join", "backup"]);
+    }
+}
+
+#[test]
+fn a_region_whose_replicas_all_lack_an_entry_goes_on_by_a_command() {
+    let home = scratch();
+    let stores = three(home.path());
+    fill(&stores[0]);
+    let addresses: Vec<_> = stores.iter().map(|store| store.address.clone()).collect();
+    let all: Vec<_> = addresses.iter().map(|address| address.parse().unwrap()).collect();
+    let client = Client::connect_blocking(&all, Options::default()).unwrap();
+    demand_equal_replicas(&client, &all, KEYS - 1);
+    drop(stores);
+    let stores = [1, 2, 3].map(|number| {
+        let directory = home.path().join(number.to_string());
+        damage(&directory, 5, &[2, 7, 9]);
+        Server::start_at(&directory, &addresses[number - 1], &[])
+    });
+    let told = text(&cluster(&stores[0], "recover").stdout);
+    assert!(told.contains("recover --damaged --yes"), "{told}");
+    let done = cluster(&stores[0], "recover --damaged --yes --timeout 60s");
+    assert!(done.status.success(), "{}", text(&done.stderr));
+    assert_eq!(stores[0].raw(&["get", "key005"]).status.code(), Some(1));
+    assert_eq!(text(&stores[0].raw(&["get", "key006"]).stdout).trim(), value(6));
 }

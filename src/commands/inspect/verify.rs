@@ -1,15 +1,19 @@
-//! `pinion inspect DIR verify`: every checksum of logs, manifests and tables.
+//! `pinion inspect DIR verify`: every checksum of logs, manifests and tables, and whether the
+//! store would start.
 
 use super::Printer;
 use pinion_engine::ExaminedStore;
 use pinion_engine::cache::BlockCache;
 use pinion_engine::table::{Table, TableId};
+use pinion_shard::records::structures::Structures;
+use pinion_types::CoreId;
+use std::path::Path;
 
 /// Bytes of blocks that are kept meanwhile: each is read once.
 const CACHE_BYTES: usize = 1 << 20;
 
 /// Reads everything and says what is wrong, each with its file and offset.
-pub(super) async fn all(store: &ExaminedStore, printer: &mut Printer) {
+pub(super) async fn all(directory: &Path, store: &ExaminedStore, printer: &mut Printer) {
     for (core, log) in &store.cores {
         match log {
             Ok(log) => {
@@ -20,7 +24,8 @@ pub(super) async fn all(store: &ExaminedStore, printer: &mut Printer) {
                 ];
                 printer.line("log", &fields);
                 for (file, what) in &log.damage {
-                    printer.damage(&format!("log file {}", file.display()), what);
+                    let kind = if file.ends_with("MANIFEST") { "manifest" } else { "log file" };
+                    printer.damage(&format!("{kind} {}", file.display()), what);
                 }
             }
             Err(error) => printer.damage(&format!("log of core {core}"), error),
@@ -56,6 +61,24 @@ pub(super) async fn all(store: &ExaminedStore, printer: &mut Printer) {
             }
         }
     }
+    let starts = would_start(directory, store, printer).await;
     let outcome = if printer.damaged { "damage was found" } else { "every checksum matches" };
-    printer.line("verified", &[("outcome", outcome.into())]);
+    printer.line("verified", &[("outcome", outcome.into()), ("starts", starts.into())]);
+}
+
+/// Whether a start would accept the files. Prints the reasons that the engine does not know.
+async fn would_start(directory: &Path, store: &ExaminedStore, printer: &mut Printer) -> bool {
+    if store.cores.values().any(Result::is_err) || store.regions.values().any(Result::is_err) {
+        return false;
+    }
+    let log = store.cores.get(&CoreId(0)).and_then(|log| log.as_ref().ok());
+    let regions = pinion_runtime::fs::read_dir(pinion_engine::regions_directory(directory)).await;
+    match Structures::decode(log.map_or(&[], |log| &log.recovered.structures)) {
+        Err(error) => printer.damage("identity", &error),
+        Ok(found) if found.identity.is_none() && regions.is_ok_and(|all| !all.is_empty()) => {
+            printer.damage("identity", &"cores/0/log does not say whose data this is");
+        }
+        Ok(_) => return true,
+    }
+    false
 }

@@ -33,6 +33,7 @@
 //! - `load`: the load of regions, and the splits and moves that follow from it;
 //! - `room`: the room of deleted keys, and room for a snapshot;
 //! - `retention`: stores that catch up from what the others have kept for them;
+//! - `damage`: files that are damaged, cut or removed;
 //! - `security`: who may do what;
 //! - `lies`: messages that cannot be true;
 //! - `observer`: what must hold at every moment; `convergence`: what must hold soon after all
@@ -52,6 +53,7 @@ mod copies;
 mod core_moves;
 mod course;
 mod coverage;
+mod damage;
 mod dead_locks;
 mod disks;
 mod follower_reads;
