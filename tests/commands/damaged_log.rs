@@ -145,6 +145,9 @@ fn verify_foretells_a_refusal_which_names_the_file_and_the_way_on() {
         let directory = home.path().join("store");
         assert!(Server::start(&directory, &[]).raw(&["put", "key", "value"]).status.success());
         std::fs::write(directory.join(file), []).unwrap();
+        for other in std::fs::read_dir(directory.join(file).parent().unwrap()).unwrap() {
+            std::fs::write(other.unwrap().path(), []).unwrap();
+        }
         let said = verify(&directory);
         assert!(said.contains(file) && said.contains("starts=false"), "{said}");
         let refused = server(&directory, "127.0.0.1:0", &[]).output().unwrap();
