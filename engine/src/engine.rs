@@ -63,7 +63,6 @@ use crate::Error;
 use crate::cache::BlockCache;
 use crate::formats::Formats;
 use crate::log::Log;
-
 use crate::patience::Patience;
 use crate::tree::{Files, Tree, TreeEnv};
 use bytes::Bytes;
@@ -111,7 +110,6 @@ impl Engine {
     }
 
     /// The core's settings.
-
     pub fn options(&self) -> &EngineOptions {
         &self.0.options
     }

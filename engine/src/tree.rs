@@ -62,11 +62,10 @@ pub(crate) use self::watch::{Changed, Watch};
 use pinion_runtime::compiled_once;
 
 use crate::Error;
-use crate::formats::Formats;
-
 use crate::batch::BatchView;
 use crate::cache::BlockCache;
 use crate::compaction::Compactor;
+use crate::formats::Formats;
 use crate::manifest::{ManifestEdit, TableRef, TreeState};
 use crate::memtable::{MEMTABLE_BYTES_MAX, Memtable};
 use crate::table::{EntryKind, Found, Missing, Value, hash_key};

@@ -59,7 +59,6 @@ pub use writer::Ticket;
 
 use crate::Error;
 use crate::formats::Formats;
-
 use archive::Archive;
 use bounds::Bounds;
 use bytes::Bytes;
@@ -169,7 +168,6 @@ struct Inner {
     bounds: RefCell<Bounds>,
     archive: RefCell<Archive>,
     formats: Rc<Formats>,
-
     /// Whether released entries are kept for others.
     retains: Cell<bool>,
     /// Retained entries have gone since the last attempt to free something.
