@@ -483,7 +483,7 @@ async fn read_page(
     let scanned = scan::scan_stored(&reader, range, scan.read_ts, &header.known, take).await;
     let scanned = scanned.map_err(|error| error.refusal())?;
     if !unread.is_empty() {
-        let filled = Box::pin(values::fill(peer, &mut page.pairs, unread)).await;
+        let filled = Box::pin(values::fill(peer, &mut page.pairs, &unread)).await;
         filled.map_err(|error| error.refusal())?;
     }
     page.resume = match scanned {

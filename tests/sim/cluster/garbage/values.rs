@@ -103,6 +103,28 @@ fn a_value_is_logged_once_and_not_read_for_its_key() {
 }
 
 #[test]
+fn a_cold_scan_reads_each_group_of_blocks_once() {
+    run(Config::new(1), |simulation| {
+        FULL_SIZE.set(true);
+        let cluster = Cluster::start_with(simulation, &[1], limits());
+        simulation.block_on(async {
+            let (client, host) = (connect(&cluster).await, &cluster.stores[0].host);
+            let puts = (0..61_u8).fold(Changes::default(), |all, it| all.put(&[it], &[it; 5000]));
+            client.atomic_write(puts).await.unwrap();
+            flush(&cluster).await;
+            let snapshot = client.snapshot(At::Now).await.unwrap();
+            let range = TxnRange::new(&[0], &[61]).bytes_max(8 * LARGE);
+            let before = host.io_counts().reads;
+            let page = snapshot.scan_page(&range).await.unwrap();
+            let reads = host.io_counts().reads - before;
+            assert_eq!(page.pairs.len(), 61);
+            assert!(page.pairs.iter().all(|pair| pair.value[..] == [pair.key[0]; 5000]));
+            assert!(reads <= 16, "{reads} reads for eight groups");
+        });
+    });
+}
+
+#[test]
 fn held_values_stay_and_then_go_on_all_stores_after_a_split_and_restarts() {
     with_client_of(short_retention(), async |cluster, client| {
         let (old, new) = (noise(), noise());

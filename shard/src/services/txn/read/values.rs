@@ -14,6 +14,10 @@ use pinion_types::{ColumnFamily, Refusal, Timestamp, TxnRefusal};
 /// Value records that one page of a scan reads at the same time. Too few: a cold scan waits for
 /// each. Too many: other reads wait behind them.
 const READS_MAX: usize = 16;
+/// The rounds in which a page reads its values: the first value of each, and the step to the next.
+/// A cold get may read and cache a group of eight blocks. Neighbours that were read at the same
+/// time would each read the whole group.
+const ROUNDS: [(usize, usize); 4] = [(0, 8), (4, 8), (2, 4), (1, 2)];
 
 /// A value, if its record is in memory.
 pub(super) fn cached(peer: &Peer, key: &Key, reference: ValueRef) -> Option<Bytes> {
@@ -38,14 +42,17 @@ pub(in crate::services) async fn read_value(
 pub(super) async fn fill(
     peer: &Peer,
     pairs: &mut [TxnPair],
-    unread: Vec<(usize, Key, ValueRef)>,
+    unread: &[(usize, Key, ValueRef)],
 ) -> Result<(), ShardError> {
-    let reads = unread.into_iter().map(|(index, key, reference)| async move {
-        (index, read_value(peer, &key, reference).await)
-    });
-    let mut reads = stream::iter(reads).buffer_unordered(READS_MAX);
-    while let Some((index, value)) = reads.next().await {
-        pairs[index].value = value?;
+    for (first, step) in ROUNDS {
+        let round = unread.iter().skip(first).step_by(step);
+        let reads = round.map(|(index, key, reference)| async move {
+            (*index, read_value(peer, key, *reference).await)
+        });
+        let mut reads = stream::iter(reads).buffer_unordered(READS_MAX);
+        while let Some((index, value)) = reads.next().await {
+            pairs[index].value = value?;
+        }
     }
     Ok(())
 }
