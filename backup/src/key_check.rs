@@ -10,18 +10,26 @@ use crate::{BackupId, Destination, Error, Event};
 
 /// Refuses to change a destination with a forgotten or a wrong key.
 ///
-/// Without keys, no backup may be encrypted. With keys, the newest backup and the last changes must
-/// open; the keys of older files may have been put away.
+/// Without keys, no backup may be encrypted. With keys, the newest backup must open, and so must
+/// the last changes unless an encrypted backup is later. Older keys may have been put away.
 pub(crate) async fn before_change(destination: &Destination) -> Result<(), Error> {
     let has_keys = !destination.keys().is_empty();
-    for id in destination.backups().await?.into_iter().rev() {
+    let backups = destination.backups().await?;
+    let last = History::of(destination).await?.last();
+    for id in backups.into_iter().rev() {
         let is_open = opens(destination, &id.path(START)).await?
             || opens(destination, &id.path(MANIFEST)).await?;
         if is_open && has_keys {
+            // The last files of a follower that has ended are never pruned.
+            if last.is_none_or(|last| BackupId::at(last.through) < id)
+                && matches!(destination.key_of(&id.path(START)).await, Ok(Some(_)))
+            {
+                return Ok(());
+            }
             break;
         }
     }
-    if let Some(last) = History::of(destination).await?.last()
+    if let Some(last) = last
         && (opens(destination, &last.path()).await? || has_keys)
     {
         return Ok(());

@@ -172,6 +172,19 @@ fn a_new_key_begins_with_a_full_backup_and_leaves_no_gap() {
 }
 
 #[test]
+fn the_last_files_of_a_follower_keep_no_old_key_in_use() {
+    let scratch = scratch();
+    let (home, server) = (scratch.path(), planted(scratch.path()));
+    create(home, &server, "b --key-file old");
+    follow_a_commit(home, &server, "b --key-file old");
+    create(home, &server, "b --key-file new --key-file old");
+    done(home, &server, "backup prune b --keep 1 --key-file new --key-file old");
+    create(home, &server, "b --key-file new");
+    done(home, &server, "backup prune b --keep 1 --key-file new");
+    assert_refused(&attempt(home, &server, "backup create b --key-file old"), 3, &["wrong key"]);
+}
+
+#[test]
 fn a_damaged_or_cut_file_is_damage() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), planted(scratch.path()));
