@@ -104,7 +104,7 @@ pub(super) async fn scan(
         let Some(number) = segment_number(&entry.name) else { continue };
         match read_header(&path, number, core).await? {
             Some((header, is_mended)) => {
-                found.push(Found { path, header, is_mended, len: entry.len })
+                found.push(Found { path, header, is_mended, len: entry.len });
             }
             None => free.push((number, path, entry.len)),
         }

@@ -195,11 +195,11 @@ fn a_damaged_or_cut_file_is_damage() {
     for file in files.iter().chain([&changes]) {
         let (sound, name) = (fs::read(file).unwrap(), file.file_name().unwrap().to_str().unwrap());
         for at in [0, 40, sound.len() - 1] {
-            let mut changed = sound.clone();
-            changed[at] ^= 1;
+            let mut flipped = sound.clone();
+            flipped[at] ^= 1;
             // `list` finds a cut too, and so does a restore before its first write.
             let finds_cut = if *file == changes { "verify" } else { "list" };
-            for (bad, line) in [(&changed[..], "verify"), (&sound[..at], finds_cut)] {
+            for (bad, line) in [(&flipped[..], "verify"), (&sound[..at], finds_cut)] {
                 fs::write(file, bad).unwrap();
                 let output = attempt(home, &server, &format!("backup {line} b --key-file old"));
                 assert_refused(&output, 3, &[name]);

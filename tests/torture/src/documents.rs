@@ -45,9 +45,9 @@ pub(crate) async fn write(
 ) -> Result<()> {
     while !session.stopped() {
         let transaction = cluster.begin(TxnOptions::default()).await?;
-        let writes = writer.draw(session.model.borrow().key_count(), &mut random);
-        let batch = session.model.borrow_mut().begin_write(&writes);
-        for ((index, version), (_, kind)) in batch.iter().zip(writes) {
+        let drawn = writer.draw(session.model.borrow().key_count(), &mut random);
+        let batch = session.model.borrow_mut().begin_write(&drawn);
+        for ((index, version), (_, kind)) in batch.iter().zip(drawn) {
             let key = session.model.borrow().key(*index).to_vec();
             let len = match writer {
                 Writer::Large(_) => [256, 2048, 16_000][random.index(3)],

@@ -112,9 +112,9 @@ pub(in crate::log) async fn find_damaged(
     let mut damaged = DamagedEntries::default();
     while let Some(read) = reads.next().await {
         let (lost, run) = read?;
-        let Some(last) = lost.last() else { continue };
+        let Some(newest) = lost.last() else { continue };
         // Only a hole can be divided.
-        let latest = if run.file.is_some() { run.first } else { *last };
+        let latest = if run.file.is_some() { run.first } else { *newest };
         let Some(mut slots) = twin.take_if(|slots| slots.first() <= latest) else {
             damaged.add(&run.path(directory), lost);
             continue;

@@ -39,6 +39,7 @@ pub(super) struct Large {
 
 impl Large {
     #[cold]
+    #[expect(clippy::unnecessary_box_returns, reason = "the allocation stays off the hot path")]
     pub(super) fn new(framed: FramedValue) -> Box<Self> {
         Box::new(Self { framed, whole: None })
     }

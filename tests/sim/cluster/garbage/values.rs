@@ -215,14 +215,14 @@ fn a_lost_value_is_damage_for_gets_scans_and_watches() {
         testing::write(&shard, region, batch).await.unwrap();
         let snapshot = client.snapshot(At::Now).await.unwrap();
         assert!(is_sent_to_leader(&on_follower(cluster, snapshot.read_ts()).await));
-        let watched = async {
+        let polled = async {
             for _ in 0..100 {
                 assert_eq!(watcher.poll(WITHIN).await?.events, []);
             }
             Ok(())
         };
         let scanned = snapshot.scan_page(&TxnRange::new(b"", b"")).await.map(drop);
-        for result in [snapshot.get(b"a").await.map(drop), scanned, watched.await] {
+        for result in [snapshot.get(b"a").await.map(drop), scanned, polled.await] {
             let error = result.unwrap_err().to_string();
             assert!(error.contains("damaged: its value is missing"), "{error}");
         }
