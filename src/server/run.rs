@@ -10,7 +10,7 @@ use super::{data_dir, labels, plan};
 use crate::config::{Config, Reads};
 use crate::exit;
 use anyhow::{Context, Result, anyhow};
-use futures_util::future::{Either, select};
+use futures_util::future::{Either, select, try_join};
 use pinion_gateway::Gateway;
 use pinion_runtime::fs::DirLock;
 use pinion_runtime::mailbox::{self, Receiver, Sender};
@@ -319,12 +319,17 @@ async fn start_store(
     for core in others(sender) {
         let _ = sender.try_send(core, Control::Addresses(addresses.clone()));
     }
-    let shard = start_core(config, CoreId(0), port, &addresses).await?;
-    for _ in others(sender) {
-        if let Control::Started(core, Err(error)) = receiver.recv().await {
-            return Err(anyhow!("core {core}: {error}"));
+    let others_start = async {
+        for _ in others(sender) {
+            if let Control::Started(core, Err(error)) = receiver.recv().await {
+                return Err(anyhow!("core {core}: {error}"));
+            }
         }
-    }
+        Ok(())
+    };
+    // This core would wait for ever for one that cannot open its log.
+    let (shard, ()) =
+        try_join(start_core(config, CoreId(0), port, &addresses), others_start).await?;
     shard.check_is_the_only_one(&advertised(config, &addresses)).await?;
     for core in others(sender) {
         let _ = sender.try_send(core, Control::Serve);
