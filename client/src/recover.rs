@@ -167,8 +167,10 @@ fn uncovered<'a>(
 
 /// What peers of one region come to.
 fn region_of(standings: &[Standing], broken: &[PeerId]) -> Option<RegionRemains> {
-    let log =
-        |there: &&Standing| (there.last_term, there.last_index, !broken.contains(&there.peer));
+    // Of equal logs, doubted peers elect the one with the highest id. No other may go on alone.
+    let log = |there: &&Standing| {
+        (there.last_term, there.last_index, !broken.contains(&there.peer), there.peer)
+    };
     let latest = standings.iter().max_by_key(|there| (there.region.epoch.conf_ver, log(there)))?;
     let region = latest.region.clone();
     let has = |there: &&Standing, may_vote: bool| {

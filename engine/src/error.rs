@@ -10,8 +10,9 @@ const FAILURES_OF_MEDIUM: [i32; 6] = [5, 6, 19, 30, 74, 117];
 
 /// What an operator can do about a store that refuses to start.
 const WAY_ON: &str = "If other stores have its regions, start this one with an empty directory and \
-                      --join. Otherwise found a new cluster and restore a backup. Keep this \
-                      directory until all regions serve";
+                      --join; if they are no majority, see `pinion cluster recover` first. \
+                      Otherwise found a new cluster and restore a backup. Keep this directory \
+                      until all regions serve";
 
 /// What can go wrong in a core's storage.
 #[derive(Debug, thiserror::Error)]
@@ -141,6 +142,13 @@ pub enum Error {
         /// The segment.
         number: u64,
     },
+    /// All segments of a core's log are missing.
+    #[error(
+        "{} is missing or has no segment, so the regions of that core are unknown. Restore it if \
+         you have it. {WAY_ON}",
+        .0.display()
+    )]
+    LogMissing(PathBuf),
     /// The store does not know which tables or which state a region has, and must not start.
     #[error(
         "{} is damaged or missing, and region {region} cannot be opened: {cause}. {WAY_ON}",

@@ -47,5 +47,7 @@ pub use lifecycle::join::Join;
 pub use options::{AcceptLimits, AdmissionLimits, RaftTiming, ShardLimits};
 pub use places::Places;
 #[doc(hidden)]
+pub use repair::log_positions::check_logs_exist;
+#[doc(hidden)]
 pub use repair::scrub::ScrubOptions;
 pub use services::admin::StoreAdmin;

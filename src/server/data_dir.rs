@@ -110,7 +110,7 @@ async fn resize_reserve(path: &Path) -> io::Result<()> {
 pub(crate) async fn open_to_look(path: &Path) -> Result<DirLock> {
     let (shown, file) = (path.display(), path.join(FORMAT_FILE));
     if !fs::exists(&file).await.with_context(|| format!("cannot look at {shown}"))? {
-        bail!("{shown} has no file {FORMAT_FILE}: it is not a data directory of Pinion");
+        bail!("{shown} has no file {FORMAT_FILE}: it is not a data directory of Pinion. {WAY_ON}");
     }
     check_file(&file).await?;
     match fs::lock(path.join(LOCK_FILE)).await {

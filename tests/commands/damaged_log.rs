@@ -5,7 +5,10 @@ use super::cluster::{cluster, three, wait_until};
 use super::copies::demand_equal_replicas;
 use super::process::{Server, assert_refused, run, scratch, server, text};
 use super::shortages::{put_large, small_segments};
+use pinion_capnp::Client as Connection;
+use pinion_capnp::admin::{Recover, RecoverStep};
 use pinion_client::{Client, Options};
+use pinion_types::StoreId;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
@@ -176,4 +179,104 @@ fn a_region_whose_replicas_all_lack_an_entry_goes_on_by_a_command() {
     assert!(done.status.success(), "{}", text(&done.stderr));
     assert_eq!(stores[0].raw(&["get", "key005"]).status.code(), Some(1));
     assert_eq!(text(&stores[0].raw(&["get", "key006"]).stdout).trim(), value(6));
+}
+
+#[test]
+fn no_replica_heals_once_a_recovery_has_begun() {
+    let home = scratch();
+    let stores = three(home.path());
+    fill(&stores[0]);
+    let all: Vec<_> = stores.iter().map(|store| store.address.parse().unwrap()).collect();
+    let client = Client::connect_blocking(&all, Options::default()).unwrap();
+    demand_equal_replicas(&client, &all, KEYS - 1);
+    drop(stores);
+    let directory = |place: usize| home.path().join((place + 1).to_string());
+    let start = |place: usize| Server::start_at(&directory(place), &all[place].to_string(), &[]);
+    let _lacking = [0, 1].map(|place| {
+        damage(&directory(place), 5, &[2, 7, 9]);
+        start(place)
+    });
+    for (to, address) in [(StoreId(1), all[0]), (StoreId(2), all[1])] {
+        let begin = async move {
+            let id =
+                pinion_client::Cluster::connect(&[address], Options::default()).await.unwrap().id();
+            let step = RecoverStep::NewCluster { id, ids_from: 1 };
+            let connection = Connection::connect(address).await.unwrap();
+            connection.ask(&Recover { cluster: id, to, step }).await.unwrap();
+        };
+        pinion_runtime::machine::block_on(begin).unwrap();
+    }
+    let sound = start(2);
+    assert!(!sound.raw(&["get", "key005", "--timeout", "5s"]).status.success());
+    let done = cluster(&sound, "recover --damaged --yes --timeout 60s");
+    assert!(done.status.success(), "{}", text(&done.stderr));
+    assert_eq!(text(&sound.raw(&["get", "key005"]).stdout).trim(), value(5));
+}
+
+#[test]
+fn a_store_without_the_log_of_a_core_keeps_its_tables_and_does_not_start() {
+    let home = scratch();
+    let (directory, away) = (home.path().join("store"), home.path().join("away"));
+    let store = Server::start(&directory, &["--cores", "2"]);
+    assert!(store.raw(&["put", "key", "value"]).status.success());
+    assert!(cluster(&store, "move-core 3 1 1").status.success());
+    drop(store);
+    for lost in ["cores/1", "cores/1/log"] {
+        std::fs::rename(directory.join(lost), &away).unwrap();
+        for cores in ["2", "1", "3"] {
+            let said = verify(&directory);
+            assert!(said.contains("cores/1/log") && said.contains("starts=false"), "{said}");
+            let refused = server(&directory, "127.0.0.1:0", &["--cores", cores]).output().unwrap();
+            assert_refused(&refused, 3, &["cores/1/log", "--join", "backup"]);
+        }
+        std::fs::rename(&away, directory.join(lost)).unwrap();
+    }
+    for cores in ["1", "2"] {
+        let store = Server::start(&directory, &["--cores", cores]);
+        assert_eq!(text(&store.raw(&["get", "key"]).stdout).trim(), "value");
+    }
+}
+
+#[test]
+fn small_files_are_made_again_or_can_be_copied() {
+    let home = scratch();
+    let (directory, other) = (home.path().join("store"), home.path().join("other"));
+    assert!(Server::start(&directory, &[]).raw(&["put", "key", "value"]).status.success());
+    super::process::found(&other);
+    for content in [Some(&[0xa5; 16][..]), Some(&[]), None] {
+        for path in ["scrub", "LOCK", "PINION"].map(|name| directory.join(name)) {
+            content
+                .map_or_else(|| std::fs::remove_file(&path), |it| std::fs::write(&path, it))
+                .unwrap();
+        }
+        let refused = server(&directory, "127.0.0.1:0", &[]).output().unwrap();
+        for output in [refused, run(&["inspect", directory.to_str().unwrap(), "verify"])] {
+            assert_refused(&output, 3, &["PINION", "pinion init"]);
+        }
+        std::fs::copy(other.join("PINION"), directory.join("PINION")).unwrap();
+        let verified = run(&["inspect", directory.to_str().unwrap(), "verify"]);
+        assert!(text(&verified.stdout).contains("starts=true"), "{}", text(&verified.stderr));
+        let store = Server::start(&directory, &[]);
+        assert_eq!(text(&store.raw(&["get", "key"]).stdout).trim(), "value");
+    }
+}
+
+#[test]
+fn a_watch_does_not_pass_over_a_lost_entry() {
+    let home = scratch();
+    let (directory, file) = (home.path().join("store"), home.path().join("position"));
+    let watch = |store: &Server, limit| {
+        let from = ["--position-file", file.to_str().unwrap(), "--limit", limit];
+        run(&[&["watch", "--connect", &store.address, "--prefix", "key"], &from[..]].concat())
+    };
+    let store = Server::start(&directory, &[]);
+    assert!(watch(&store, "0").status.success());
+    fill(&store);
+    drop(store);
+    damage(&directory, 5, &[2, 7, 9]);
+    for _ in 0..2 {
+        let watched = watch(&Server::start(&directory, &[]), "10");
+        assert!(!watched.status.success() && !text(&watched.stdout).contains("key006"));
+        assert!(text(&watched.stderr).contains("a new watch"), "{}", text(&watched.stderr));
+    }
 }

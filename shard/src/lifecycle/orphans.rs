@@ -13,6 +13,7 @@ use crate::core::regions::Regions;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
 use crate::records::structures::Structures;
+use crate::repair::log_positions::check_logs_exist;
 use crate::replica::Past;
 use pinion_engine::log::{Durability, Record};
 use pinion_engine::{EngineOptions, Opening, core_directory, cores_directory};
@@ -30,11 +31,21 @@ pub(crate) struct Orphan {
     pub(crate) opening: Opening,
 }
 
-/// Opens the logs of all cores from number `cores` on.
-pub(crate) async fn open_orphans(
-    options: &EngineOptions,
+/// Opens the log of one of so many cores. Core 0 also opens those of the cores that are gone.
+pub(crate) async fn open_logs(
+    options: EngineOptions,
+    core: CoreId,
     cores: usize,
-) -> Result<Vec<Orphan>, ShardError> {
+) -> Result<(Opening, Vec<Orphan>), ShardError> {
+    let is_first = core == CoreId(0);
+    let opens = |log: CoreId| log == core || (is_first && usize::from(log.0) >= cores);
+    check_logs_exist(&options.data_dir, &opens).await?;
+    let orphans = if is_first { open_orphans(&options, cores).await? } else { Vec::new() };
+    Ok((Opening::open(options).await?, orphans))
+}
+
+/// Opens the logs of all cores from number `cores` on.
+async fn open_orphans(options: &EngineOptions, cores: usize) -> Result<Vec<Orphan>, ShardError> {
     let directory = cores_directory(&options.data_dir);
     let mut orphans = Vec::new();
     for name in names(&directory).await? {

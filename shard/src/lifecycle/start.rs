@@ -64,11 +64,7 @@ impl Shard {
         let CorePort { sender, receiver, gate, retention, waits, has_quorum_reads } = port;
         let core = receiver.core();
         let data_dir = options.data_dir.clone();
-        let orphans = match core {
-            CoreId(0) => orphans::open_orphans(&options, sender.cores()).await?,
-            _ => Vec::new(),
-        };
-        let opening = Opening::open(options).await?;
+        let (opening, orphans) = orphans::open_logs(options, core, sender.cores()).await?;
         if retention.is_some_and(|limits| limits.bytes_max > 0) {
             opening.begin_retaining();
         }

@@ -52,6 +52,27 @@ fn file(data_dir: &Path) -> PathBuf {
     data_dir.join("positions")
 }
 
+/// Fails if a core that `is_checked` has lost the whole log that it had at the last start. A new
+/// log in its place would make strays of its regions. Core 0 is checked by the store's identity.
+pub async fn check_logs_exist(
+    data_dir: &Path,
+    is_checked: &dyn Fn(CoreId) -> bool,
+) -> Result<(), pinion_engine::Error> {
+    let kept = fs::read(file(data_dir)).await.ok().and_then(|it| LogPositions::decode(&it));
+    let cores = kept.and_then(|it| it.lives.present()).map_or(0, |it| it.life.positions.len());
+    for core in (0..=u16::MAX).take(cores).skip(1).map(CoreId).filter(|core| is_checked(*core)) {
+        let log = pinion_engine::core_directory(data_dir, core).join("log");
+        let files = match fs::read_dir(&log).await {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),
+            files => files.map_err(|source| pinion_engine::Error::io(&log, source))?,
+        };
+        if !files.iter().any(|it| Path::new(&it.name).extension().is_some_and(|end| end == "log")) {
+            return Err(pinion_engine::Error::LogMissing(log));
+        }
+    }
+    Ok(())
+}
+
 /// Begins a life of a store that has so many cores. `found` are the positions of its logs, as the
 /// start has found them. What is returned is durable.
 pub(crate) async fn begin_life(
@@ -72,10 +93,12 @@ pub(crate) async fn begin_life(
     };
     let mut kept = before.clone();
     kept.lives.begin(pinion_runtime::random_u64(), found, cores);
+    // A log that goes without a record would count as lost.
+    let keeps_logs = before.lives.list.last().is_some_and(|life| life.positions.len() <= cores);
     match write(data_dir, &kept).await {
         Ok(()) => Ok(kept),
         // The positions of the life before only grow, so what was reported of it stays true.
-        Err(error) if error.is_disk_full() && !before.lives.list.is_empty() => {
+        Err(error) if error.is_disk_full() && keeps_logs => {
             log::warn!("this start is not recorded: {error}");
             Ok(before)
         }
@@ -201,7 +224,7 @@ impl Shard {
 
     /// Updates the positions of this store's logs and the lists of doubted peers. Returns whether
     /// the lists have changed.
-    async fn look_at_own_logs(&self) -> bool {
+    pub(super) async fn look_at_own_logs(&self) -> bool {
         let (mut positions, mut doubted, mut to_replace) = (Vec::new(), Vec::new(), Vec::new());
         for core in self.all_cores() {
             let state = self.call(core, async |shard| shard.log_state()).await;
@@ -274,7 +297,7 @@ impl Shard {
 
     /// Writes the file `positions` if something has changed. When this returns, the file has
     /// everything that was known when it was called.
-    async fn keep_positions(&self) {
+    pub(super) async fn keep_positions(&self) {
         while self.0.log_loss.is_saving() {
             pinion_runtime::sleep(WRITTEN_WAIT).await;
         }

@@ -78,6 +78,15 @@ impl Shard {
             };
             self.call(core, take).await.map_err(NoAnswer::for_write)?;
         }
+        // Without ids, the caller only asks whether the store knows the call.
+        if ids_from > 0 {
+            for core in self.all_cores() {
+                self.call(core, end_fetching).await.map_err(NoAnswer::for_write)??;
+            }
+            if self.look_at_own_logs().await {
+                self.keep_positions().await;
+            }
+        }
         Ok(())
     }
 
@@ -191,6 +200,24 @@ impl Shard {
         self.begin_peer(&peer);
         Ok(())
     }
+}
+
+/// Keeps the peers of a core that lack entries from healing. They could otherwise elect a leader
+/// beside the peer that goes on alone. Waits for those that are being opened again.
+async fn end_fetching(shard: Shard) -> Result<(), Refusal> {
+    let begun = pinion_runtime::now();
+    while begun.elapsed() < SERVES_WITHIN {
+        let peers = shard.0.regions.awake();
+        for peer in peers.iter().filter(|peer| peer.is_lacking() && !peer.is_silent()) {
+            peer.set_broken();
+            shard.doubt_damaged(peer);
+        }
+        if !peers.iter().any(|peer| peer.is_lacking()) {
+            return Ok(());
+        }
+        pinion_runtime::sleep(LOOK_EVERY).await;
+    }
+    Err(Refusal::ServerBusy { retry_after: LOOK_EVERY })
 }
 
 /// Takes the keys from a region that are not in `[start, end)`. If none were left, it keeps all.

@@ -68,6 +68,10 @@ pub(super) async fn all(directory: &Path, store: &ExaminedStore, printer: &mut P
 
 /// Whether a start would accept the files. Prints the reasons that the engine does not know.
 async fn would_start(directory: &Path, store: &ExaminedStore, printer: &mut Printer) -> bool {
+    if let Err(error) = pinion_shard::check_logs_exist(directory, &|_| true).await {
+        printer.damage("log", &error);
+        return false;
+    }
     if store.cores.values().any(Result::is_err) || store.regions.values().any(Result::is_err) {
         return false;
     }

@@ -236,3 +236,21 @@ fn a_power_cut_while_entries_are_archived_loses_none() {
         assert_eq!(content(&started.regions[0].tree).await, pairs(0..90, VALUE));
     });
 }
+
+#[test]
+fn the_scrub_takes_a_file_that_the_disk_cannot_read_for_damaged() {
+    use pinion_runtime::sim::{self, DiskError, Failing};
+    sim::run(sim::Config::new(1), |simulation| {
+        let host = simulation.add_host("store");
+        let disk = host.clone();
+        let scrub = host.spawn_core(pinion_types::CoreId(0), async move {
+            let engine = start_retaining(1).await.unwrap();
+            commit(&engine, FIRST, 0..400).await;
+            pinion_runtime::sleep(Duration::from_secs(1)).await;
+            disk.fail_io(Failing::Once(disk.io_count() + 1), DiskError::Io);
+            assert_eq!(engine.log().scrub_archive(std::num::NonZeroU64::MAX).await.1, 1);
+            assert_eq!(engine.log().unreadable()[0].0, FIRST);
+        });
+        simulation.block_on(scrub).unwrap();
+    });
+}

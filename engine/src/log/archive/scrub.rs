@@ -25,10 +25,24 @@ impl Log {
             let Some(file) = file.filter(|_| self.may_reclaim()) else { continue };
             match self.scrub_file(&file, rate, &mut bytes).await {
                 Ok(is_damaged) => damaged += u64::from(is_damaged),
+                Err(error) if !error.may_pass() => {
+                    log::error!("the scrub cannot read a file: {error}");
+                    self.note_unreadable_file(&file);
+                    damaged += 1;
+                }
                 Err(error) => log::warn!("this pass of the scrub leaves a file out: {error}"),
             }
         }
         (bytes, damaged)
+    }
+
+    fn note_unreadable_file(&self, file: &Rc<ArchiveFile>) {
+        let state = &mut *self.0.state.borrow_mut();
+        for (id, stream) in &state.streams {
+            for run in stream.runs.iter().filter(|run| is_in(run, file)) {
+                state.damage.note_unreadable(*id, run.end().previous());
+            }
+        }
     }
 
     /// Returns whether the file is damaged.
@@ -40,16 +54,11 @@ impl Log {
     ) -> Result<bool, Error> {
         let (path, mut decoder) =
             (self.0.directory.join(file_name(file.number)), Decoder::default());
-        let is_here = |run: &&Run| run.file.as_ref().is_some_and(|it| Rc::ptr_eq(it, file));
+        let is_here = |run: &&Run| is_in(run, file);
         let rows = read_directory(&path, file.bytes, &mut decoder).await?.map(|(_, rows)| rows);
         if rows.is_none() {
             // The next start would find none of its runs.
-            let state = &mut *self.0.state.borrow_mut();
-            for (id, stream) in &state.streams {
-                for run in stream.runs.iter().filter(is_here) {
-                    state.damage.note_unreadable(*id, run.end().previous());
-                }
-            }
+            self.note_unreadable_file(file);
         }
         for row in rows.into_iter().flatten() {
             let run = self.with(row.stream, |it| it.runs.get(row.first).filter(is_here).cloned());
@@ -66,4 +75,8 @@ impl Log {
         }
         Ok(decoder.has_met_damage)
     }
+}
+
+fn is_in(run: &Run, file: &Rc<ArchiveFile>) -> bool {
+    run.file.as_ref().is_some_and(|it| Rc::ptr_eq(it, file))
 }
