@@ -30,7 +30,8 @@ fn fill(server: &Server) {
 /// the beginning of the value.
 fn damage(directory: &Path, number: usize, changed: &[usize]) {
     let value = value(number).into_bytes();
-    let log = std::fs::read_dir(directory.join("cores/0/log")).unwrap();
+    let cores = std::fs::read_dir(directory.join("cores")).unwrap();
+    let log = cores.flat_map(|core| std::fs::read_dir(core.unwrap().path().join("log")).unwrap());
     let mut found = 0;
     for path in log.map(|entry| entry.unwrap().path()) {
         // A store that runs renames its files.
@@ -235,6 +236,31 @@ fn a_store_without_the_log_of_a_core_keeps_its_tables_and_does_not_start() {
         let store = Server::start(&directory, &["--cores", cores]);
         assert_eq!(text(&store.raw(&["get", "key"]).stdout).trim(), "value");
     }
+}
+
+#[test]
+fn a_replica_with_damaged_entries_is_not_moved_by_a_start_with_fewer_cores() {
+    let home = scratch();
+    let mut stores = three(home.path());
+    let all: Vec<_> = stores.iter().map(|store| store.address.parse().unwrap()).collect();
+    let client = Client::connect_blocking(&all, Options::default()).unwrap();
+    stores.pop();
+    let directory = home.path().join("3");
+    let start = || {
+        let store = Server::start(&directory, &["--cores", "2", "--join", &stores[0].address]);
+        assert!(cluster(&stores[0], "status --wait --timeout 60s").status.success());
+        ([all[0], all[1], store.address.parse().unwrap()], store)
+    };
+    let (addresses, store) = start();
+    assert!(cluster(&stores[0], "move-core 3 3 1").status.success());
+    fill(&stores[0]);
+    demand_equal_replicas(&client, &addresses, KEYS - 1);
+    drop(store);
+    damage(&directory, 5, &[2, 7, 9]);
+    let refused = server(&directory, "127.0.0.1:0", &["--cores", "1"]).output().unwrap();
+    assert_refused(&refused, 3, &["cores/1/log", "as many cores as before"]);
+    let (addresses, _store) = start();
+    demand_equal_replicas(&client, &addresses, KEYS - 1);
 }
 
 #[test]

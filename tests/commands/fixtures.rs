@@ -1,6 +1,7 @@
 //! Data directories that earlier versions wrote, and this one: every one is opened, and everything
 //! in it is found. `cargo xtask fixture` made them.
 
+mod large;
 mod leases;
 mod secure;
 mod state;

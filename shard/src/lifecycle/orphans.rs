@@ -12,11 +12,12 @@ use crate::core::log_loss::LogLoss;
 use crate::core::regions::Regions;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
+use crate::records::meta::Meta;
 use crate::records::structures::Structures;
 use crate::repair::log_positions::check_logs_exist;
 use crate::replica::Past;
 use pinion_engine::log::{Durability, Record};
-use pinion_engine::{EngineOptions, Opening, core_directory, cores_directory};
+use pinion_engine::{EngineOptions, Opening, RecoveredRegion, core_directory, cores_directory};
 use pinion_runtime::fs;
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, RegionId};
@@ -71,6 +72,20 @@ async fn open_orphans(options: &EngineOptions, cores: usize) -> Result<Vec<Orpha
     Ok(orphans)
 }
 
+/// A move would make damaged entries empty ones, which the other replicas could then be sent.
+fn refuse_damaged(core: CoreId, regions: &[RecoveredRegion]) -> Result<(), ShardError> {
+    let needs_repair = |region: &&RecoveredRegion| {
+        !region.damaged.is_empty()
+            && Meta::decode(region.meta.clone()).is_ok_and(|meta| meta.region.peers.len() > 1)
+    };
+    let Some(region) = regions.iter().find(needs_repair) else { return Ok(()) };
+    Err(ShardError::Identity(format!(
+        "cores/{core}/log has damaged entries of region {}, which cannot move to another core: \
+         start the store with as many cores as before until it is repaired",
+        region.id
+    )))
+}
+
 async fn names(directory: &Path) -> Result<Vec<String>, ShardError> {
     let failed = |error| pinion_engine::Error::io(directory, error);
     if !fs::exists(directory).await.map_err(failed)? {
@@ -101,6 +116,7 @@ impl Shard {
             }
             let (engine, recovered) =
                 opening.finish(|region| owners.get(&region) == Some(&core)).await?;
+            refuse_damaged(core, &recovered)?;
             log::info!("core {core} is gone; its {} regions move to the others", recovered.len());
             let orphan = Self::new(Parts {
                 core,
