@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::load::{Client, Interface};
 use crate::server::{PATIENCE, Server, memory_kib};
 use crate::usage::{device_reads, disk_bytes, process_io, processor_time};
-use crate::{data_folder, metrics, shell, stores};
+use crate::{data_folder, metrics, stores};
 use anyhow::{Result, ensure};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -133,7 +133,9 @@ impl<'a> Bed<'a> {
     pub(super) fn pinion(&self, line: &str) -> Result<String> {
         let mut command = Command::new(std::path::absolute(&self.run.pinion)?);
         command.args(line.split(' ')).current_dir(self.folder.path());
-        shell::output(command.env("PINION_CONNECT", &self.cluster.addresses[0]))
+        let output = command.env("PINION_CONNECT", &self.cluster.addresses[0]).output()?;
+        ensure!(output.status.success(), "{line}: {}", String::from_utf8_lossy(&output.stderr));
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     /// Does `work`, and says what the stores have used until they are idle again.

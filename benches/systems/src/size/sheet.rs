@@ -80,7 +80,8 @@ fn distinct<T: PartialEq>(items: impl Iterator<Item = T>) -> Vec<T> {
 }
 
 fn show(value: f64) -> String {
-    let decimals = if value >= 100.0 || value.fract() == 0.0 { 0 } else { 2 };
+    let fraction = if value < 0.01 { 4 } else { 2 };
+    let decimals = if value >= 100.0 || value.fract() == 0.0 { 0 } else { fraction };
     if value.is_nan() { String::new() } else { format!("{value:.decimals$}") }
 }
 

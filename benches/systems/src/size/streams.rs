@@ -5,10 +5,13 @@ use super::table::FULL_SPEED;
 use super::{PAIR_BYTES, Run};
 use crate::bounds::Bound;
 use anyhow::{Context, Result};
+use pinion_harness::figures::median;
 use std::time::Instant;
 
 const KEYS: u32 = 4_000_000;
-const PAGES: u32 = 200;
+/// Pages are read in stretches, whose median counts: now and then a store reads by itself.
+const STRETCHES: usize = 5;
+const PAGES: u32 = 40;
 const PAGE_PAIRS: u32 = 1024;
 const READ_BY_PAGES: Bound = Bound::new(1.3, 1.1).exact();
 const WRITTEN_BY_RESTORE: Bound = Bound::new(2.2, 2.0).exact();
@@ -40,16 +43,22 @@ pub(super) fn measure(run: &Run) -> Result<()> {
 /// Reads page after page from the middle of the keys. `flag` takes the last key of the page before.
 fn scan_pages(bed: &Bed, phase: &str, flag: &str) -> Result<()> {
     let (pages, mut key) = (bed.run.scaled(PAGES), "user8".to_owned());
-    let ((), used) = bed.using(|| {
+    let mut read_stretch = || {
         for _ in 0..pages {
             let page = bed.pinion(&format!("raw scan --limit {PAGE_PAIRS} {flag} {key}"))?;
             let last = page.lines().last().and_then(|line| line.split_once('\t'));
             last.context("a page is empty")?.0.clone_into(&mut key);
         }
         Ok(())
-    })?;
-    let read = used.read_bytes / f64::from(pages * PAGE_PAIRS * PAIR_BYTES);
-    bed.judge(&format!("{phase}: bytes read for a byte"), read, READ_BY_PAGES);
-    bed.note(&format!("{phase}: disk reads a page"), used.reads / f64::from(pages));
+    };
+    let (mut bytes, mut reads) = (Vec::new(), Vec::new());
+    for _ in 0..STRETCHES {
+        let ((), used) = bed.using(&mut read_stretch)?;
+        bytes.push(used.read_bytes / f64::from(pages * PAGE_PAIRS * PAIR_BYTES));
+        reads.push(used.reads / f64::from(pages));
+    }
+    let [bytes, reads] = [bytes, reads].map(|all| median(&all).unwrap_or(f64::NAN));
+    bed.judge(&format!("{phase}: bytes read for a byte"), bytes, READ_BY_PAGES);
+    bed.note(&format!("{phase}: disk reads a page"), reads);
     Ok(())
 }
