@@ -9,13 +9,15 @@ use crate::formats::{Format, Formats};
 use std::borrow::Cow;
 use std::cell::RefCell;
 use std::rc::Rc;
-use zstd::zstd_safe::{CCtx, DCtx, compress_bound};
+use zstd::zstd_safe::{CCtx, CParameter, DCtx, compress_bound};
 
 const LEN_BYTES: usize = 4;
 /// LZ4 makes nothing shorter than this part of it.
 const LZ4_RATIO_MAX: usize = 256;
 /// zstd takes about a millisecond for a part of this length. Longer parts get LZ4.
 const ZSTD_LEN_MAX: usize = 256 << 10;
+/// Up to this length, zstd's fixed work for a part matters.
+const ZSTD_SMALL_LEN: usize = 16 << 10;
 /// In blocks of 4 KiB, level 3 saves another 3 % and takes a third longer.
 const ZSTD_LEVEL: i32 = 1;
 /// A part stays as it is when compression saves less than one byte in so many.
@@ -118,6 +120,15 @@ impl Compressor {
         self.backoff == SKIPPED_MAX
     }
 
+    /// How long the next block should be, for this setting. zstd spends half of a small block's
+    /// time on its code tables. Half as long again, the block takes as much disk as with LZ4.
+    pub(super) fn block_len(&self, wanted: usize) -> usize {
+        match self.last {
+            Codec::Zstd => (wanted + wanted / 2).min(ZSTD_SMALL_LEN).max(wanted),
+            _ => wanted,
+        }
+    }
+
     /// Whether a part is already compressed as this compressor would do it.
     pub(super) fn keeps(&self, part: Stored<'_>) -> bool {
         part.codec != Codec::None && part.codec == self.request_codec()
@@ -171,7 +182,12 @@ impl Compressor {
         *len = u32::try_from(part.len()).ok()?.to_le_bytes();
         let written = match codec {
             Codec::Zstd => {
-                self.context.get_or_insert_with(CCtx::create).compress(body, part, ZSTD_LEVEL).ok()
+                let context = self.context.get_or_insert_with(CCtx::create);
+                // The level's own hash table is several times as large as a block.
+                let hash_bits = (part.len() / 2).clamp(64, ZSTD_SMALL_LEN).ilog2();
+                context.set_parameter(CParameter::CompressionLevel(ZSTD_LEVEL)).ok()?;
+                context.set_parameter(CParameter::HashLog(hash_bits)).ok()?;
+                context.compress2(body, part).ok()
             }
             _ => lz4_flex::block::compress_into(part, body).ok(),
         };
@@ -219,7 +235,9 @@ mod tests {
         assert!(on.context.is_none());
         assert_eq!(codec_of(&mut off, &text()), Codec::None);
         assert_eq!(codec_of(&mut on, &vec![0; ZSTD_LEN_MAX]), Codec::Zstd);
+        assert_eq!([4096, 1 << 20].map(|wanted| on.block_len(wanted)), [6144, 1 << 20]);
         assert_eq!(codec_of(&mut on, &vec![0; ZSTD_LEN_MAX + 1]), Codec::Lz4);
+        assert_eq!(on.block_len(4096), 4096);
     }
 
     #[test]

@@ -282,7 +282,7 @@ impl TableWriter {
     /// Decides how long the next block gets: up to a page's end, if one is near its usual end.
     fn begin_block(&mut self) {
         let size = self.options.block_size_bytes;
-        self.limit = size;
+        self.limit = self.compressor.block_len(size);
         self.values.begin_block();
         if self.keeps_to_pages() {
             let start = to_usize(self.output.position() % ALIGNMENT as u64);
