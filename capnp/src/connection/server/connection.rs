@@ -310,12 +310,17 @@ where
         }
     }
 
+    /// The bound of one page, if a scan is in flight.
+    fn first_scan_bytes(&self) -> usize {
+        self.calls.reserved_bytes().min(self.limits.request.scan_bytes_max)
+    }
+
     /// The memory that the connection holds, in bytes.
     fn held_bytes(&self) -> usize {
         // No allowance holds back a connection's first scan, and most pages are far smaller than
         // their bound. While the peer reads, that page is counted when it is in the send buffer.
         let uncounted = match self.watch.unsent_since.is_none() || self.calls.are_all_waiting() {
-            true => self.calls.reserved_bytes().min(self.limits.request.scan_bytes_max),
+            true => self.first_scan_bytes(),
             false => 0,
         };
         self.receive.capacity()
@@ -502,7 +507,9 @@ where
     fn collect_answers(&mut self, context: &mut Context<'_>, slice: TimeSlice) -> bool {
         let mut any = false;
         loop {
-            let has_room = self.send.len() < self.answer_bytes_max;
+            // A scan that is postponed counts with its bound, which is more than its page takes.
+            let room = self.answer_bytes_max + self.first_scan_bytes();
+            let has_room = self.send.len() < room.min(self.limits.answer_bytes_max);
             let Poll::Ready((_, message)) = self.calls.poll_next(context, has_room) else { break };
             self.send.push(&message);
             self.cork.answers += 1;
