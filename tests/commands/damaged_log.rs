@@ -264,6 +264,31 @@ fn a_replica_with_damaged_entries_is_not_moved_by_a_start_with_fewer_cores() {
 }
 
 #[test]
+fn a_write_that_waits_for_lost_stores_does_not_hold_up_a_recovery() {
+    let home = scratch();
+    let mut stores = three(home.path());
+    let address = stores[0].address.parse().unwrap();
+    let recover = async move {
+        let client = pinion_client::Cluster::connect(&[address], Options::default()).await.unwrap();
+        let connection = Connection::connect(address).await.unwrap();
+        let (to, region) = (StoreId(1), client.regions().await.unwrap().remove(1).region);
+        let (peer, keys) = (region.peer_on(to).unwrap().id, (region.start, region.end));
+        let step = RecoverStep::ContinueAlone { region: region.id, peer, keys, version: 9 };
+        let call = Recover { cluster: client.id(), to, step };
+        stores.truncate(1);
+        let write = connection.put(pinion_types::ColumnFamily::Default, b"key", b"value", None);
+        let go_on = async {
+            while let Err(error) = connection.ask(&call).await {
+                assert!(error.to_string().contains("has a leader"), "{error}");
+                pinion_runtime::sleep(std::time::Duration::from_millis(20)).await;
+            }
+        };
+        let _ = futures_util::join!(write, go_on);
+    };
+    pinion_runtime::machine::block_on(recover).unwrap();
+}
+
+#[test]
 fn small_files_are_made_again_or_can_be_copied() {
     let home = scratch();
     let (directory, other) = (home.path().join("store"), home.path().join("other"));

@@ -107,6 +107,8 @@ impl Shard {
                 let text = format!("region {region} has a leader, or peer {own} has nothing");
                 return Err(Refusal::invalid(text));
             }
+            // Callers that wait for a lost majority would keep the peer from coming to rest.
+            peer.abandon(true);
             if let Err(error) = self.silence(&peer).await {
                 peer.resume();
                 return Err(error.refusal());
