@@ -100,8 +100,8 @@ def use_locks(session, store):
     session.plain("txn get a --at {now}")
     session.json("txn safe-point --hold backup --for 1h")
     session.json("txn safe-point --release backup")
-    leave_locks = [sys.executable, ROOT / "xtask/src/fixture/locks.py", SCHEMAS, "k", store.address]
-    subprocess.run(leave_locks, check=True)
+    leave_locks = [sys.executable, ROOT / "xtask/src/fixture/locks.py", SCHEMAS, "k", "0"]
+    subprocess.run([*leave_locks, store.address], check=True)
     session.names |= {lock["key"]: lock["start_ts"] for lock in session.json("txn locks")}
     session.json("txn outcome {k-half-2} k-half-1")
     session.json("txn outcome {k-abandoned-1} k-abandoned-1")
