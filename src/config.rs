@@ -174,7 +174,7 @@ pub(crate) struct TreeSection {
     /// Bytes of a table block before compression. Default 4K. Small blocks make reads from disk
     /// cheap, large ones compress better. Counterpart: RocksDB's `block_size`.
     pub(crate) block_size: Size,
-    /// Whether blocks are compressed with LZ4. Default true. Costs processor time on writes, saves
+    /// Whether blocks are compressed. Default true. Costs processor time on writes, saves
     /// disk.
     #[serde(deserialize_with = "spelling::quoted")]
     pub(crate) compress: bool,

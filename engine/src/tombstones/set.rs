@@ -45,7 +45,7 @@ impl TombstoneSet {
         Self { mean_bytes: bytes.div_ceil(all.len() as u64), ..set }
     }
 
-    /// What the snapshots, which ascend, and a new reader see of the layers.
+    /// Collects the tombstones that a snapshot or a new reader sees. `snapshots` must ascend.
     pub(crate) async fn collect(layers: &[Layer], snapshots: &[u64]) -> Self {
         let moments = std::iter::once(&u64::MAX).chain(snapshots.iter().rev());
         let mut covers: Vec<_> = moments.filter_map(|at| Cover::new(layers, *at)).collect();

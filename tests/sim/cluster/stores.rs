@@ -33,7 +33,7 @@ pub(super) const RETAINED: [(&str, Counter); 3] = [
     ("log: retained entries sent", testing::retained_entries_sent),
 ];
 
-/// What a core counts of large transactional values.
+/// A core's counters of large transactional values.
 pub(super) const VALUE_RECORDS: [(&str, Counter); 2] = [
     ("value records written", |shard| testing::value_records(shard)[0]),
     ("value records collected", |shard| testing::value_records(shard)[1]),
