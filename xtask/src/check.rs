@@ -1,7 +1,10 @@
 //! `cargo xtask check`: what must hold of the tree before anybody reads it.
 
-use crate::{hygiene, planted, shell, workspace};
+use crate::{hygiene, planted, setup, shell, workspace};
 use anyhow::Result;
+use std::process::Command;
+
+const CARGO_DENY_VERSION: &str = "0.19.0";
 
 pub(crate) fn run() -> Result<()> {
     // The main workspace and those beside it. A lock file that does not fit its workspace fails
@@ -22,6 +25,7 @@ pub(crate) fn run() -> Result<()> {
         faults.len()
     );
     planted::check()?;
+    dependencies()?;
     shell::run(&mut shell::cargo([
         "clippy",
         "--workspace",
@@ -33,21 +37,21 @@ pub(crate) fn run() -> Result<()> {
     // With the whole workspace, all other crates keep their features and are not checked again.
     let bare = ["clippy", "--workspace", "--all-targets", "--no-default-features"];
     shell::run(shell::cargo(bare).args(["--", "--deny", "warnings"]))?;
-    shell::run(
-        shell::cargo(["doc", "--workspace", "--no-deps", "--document-private-items"])
-            .env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links"),
-    )?;
-    dependencies()
+    documentation()
+}
+
+/// The examples bring the features of the dev-dependencies, so rustdoc reuses the work of clippy.
+fn documentation() -> Result<()> {
+    let mut doc = shell::cargo(["doc", "--workspace", "--no-deps", "--document-private-items"]);
+    doc.args(["--lib", "--examples"]);
+    // The other programs have the names of their libraries.
+    doc.args(["--bin=xtask", "--bin=pinion-bench-systems", "--bin=pinion-torture"]);
+    shell::run(doc.env("RUSTDOCFLAGS", "--deny warnings --allow rustdoc::private_intra_doc_links"))
 }
 
 /// Licences, sources and duplicates of the dependencies, as deny.toml wants them.
 fn dependencies() -> Result<()> {
-    if !shell::succeeds(&mut shell::cargo(["deny", "--version"])) {
-        eprintln!(
-            "cargo-deny is not installed: licences and sources of dependencies go unchecked \
-             (cargo install cargo-deny)"
-        );
-        return Ok(());
-    }
-    shell::run(&mut shell::cargo(["deny", "--workspace", "check", "bans", "licenses", "sources"]))
+    let mut deny = Command::new(setup::cargo_tool("cargo-deny", CARGO_DENY_VERSION)?);
+    deny.args(["--workspace", "check", "bans", "licenses", "sources"]);
+    shell::run(deny.current_dir(workspace::root()))
 }

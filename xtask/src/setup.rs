@@ -68,6 +68,21 @@ pub fn conda(package: &str) -> Option<PathBuf> {
         .ok()
 }
 
+/// A program of crates.io: the one on the path, or that of conda-forge, or else `version` is built.
+#[doc(hidden)]
+pub fn cargo_tool(name: &str, version: &str) -> Result<PathBuf> {
+    if installed(name) {
+        return Ok(name.into());
+    }
+    if let Some(prefix) = conda(name) {
+        return Ok(prefix.join("bin").join(name));
+    }
+    let root = std::path::absolute(workspace::target().join("tools"))?;
+    let mut install = shell::cargo(["install", "--locked", "--debug", name, "--version", version]);
+    shell::run(install.arg("--root").arg(&root))?;
+    Ok(root.join("bin").join(name))
+}
+
 /// The version number that a program prints for `--version`.
 pub fn version(program: &Path) -> Result<String> {
     let printed = shell::output(Command::new(program).arg("--version"))?;
