@@ -28,4 +28,3 @@ mod replay;
 mod replica_reads;
 mod seeds;
 mod store;
-mod txn_course;

@@ -1,4 +1,4 @@
-//! The course's records, as writes to a region. Timestamps are counted from `base` on.
+//! The course's records, as writes to a region.
 
 use super::support::TTL_MS;
 use bytes::Bytes;
@@ -12,18 +12,18 @@ use pinion_types::{ColumnFamily, Timestamp};
 pub(crate) type Loaded<'a> = (&'a [u8], u64, u64, Option<&'a [u8]>);
 
 /// Versions of keys.
-pub(crate) fn versions(base: u64, versions: &[Loaded<'_>]) -> Writes {
+pub(crate) fn versions(versions: &[Loaded<'_>]) -> Writes {
     let mut versions = versions.to_vec();
     versions.sort_by_key(|(key, _, commit_ts, _)| (*key, *commit_ts));
     let mut writes = Writes::default();
     for (index, (caller_key, start_ts, commit_ts, value)) in versions.iter().enumerate() {
         let key = Key::new(caller_key);
         let next = versions.get(index + 1).filter(|next| next.0 == *caller_key);
-        let other_ts = Timestamp(base + next.map_or(*commit_ts, |next| next.2));
-        let start_ts = Timestamp(base + start_ts);
+        let other_ts = Timestamp(next.map_or(*commit_ts, |next| next.2));
+        let start_ts = Timestamp(*start_ts);
         let head = NewVersion { start_ts, other_ts, value: *value }.head();
         let record = [&head[..], value.unwrap_or_default()];
-        let stored = key.at(Timestamp(base + commit_ts));
+        let stored = key.at(Timestamp(*commit_ts));
         match next {
             None => writes.put(ColumnFamily::Write, key.stored(), record),
             Some(_) => writes.put(ColumnFamily::Default, &stored, record),
@@ -33,8 +33,7 @@ pub(crate) fn versions(base: u64, versions: &[Loaded<'_>]) -> Writes {
 }
 
 /// A lock, with a value or for a delete. Its key is its primary key.
-pub(crate) fn lock(base: u64, key: &[u8], start_ts: Timestamp, value: Option<&[u8]>) -> Writes {
-    let start_ts = Timestamp(base + start_ts.0);
+pub(crate) fn lock(key: &[u8], start_ts: Timestamp, value: Option<&[u8]>) -> Writes {
     let summary = LockSummary {
         kind: if value.is_some() { LockKind::Put } else { LockKind::Delete },
         start_ts,
@@ -51,10 +50,10 @@ pub(crate) fn lock(base: u64, key: &[u8], start_ts: Timestamp, value: Option<&[u
 }
 
 /// A rollback record.
-pub(crate) fn rollback(base: u64, key: &[u8], start_ts: u64) -> Writes {
+pub(crate) fn rollback(key: &[u8], start_ts: u64) -> Writes {
     let mut writes = Writes::default();
     let record = OutcomeRecord::RolledBack.encode();
-    let stored = Key::new(key).at(Timestamp(base + start_ts));
+    let stored = Key::new(key).at(Timestamp(start_ts));
     writes.put(ColumnFamily::Lock, &stored, [&record, &[]]);
     writes
 }

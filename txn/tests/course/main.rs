@@ -1,8 +1,6 @@
 //! The rows of projects 4A, 4B and 4C of the course that this project grew from, each a test of the
 //! row's name.
 //!
-//! The rows of 4B and 4C run a second time in the simulator, over the wire: tests/sim/txn_course.
-//!
 //! They check facts and not a layout: where the course looks for a value in the family `default` at
 //! the start timestamp, a test here asks for the value of the lock. Three rows differ on purpose,
 //! and say why.

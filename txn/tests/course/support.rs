@@ -31,19 +31,19 @@ impl Course {
     /// A region with these versions.
     pub(crate) fn with(versions: &[Loaded<'_>]) -> Self {
         let mut course = Self::new();
-        course.region.apply(&loader::versions(0, versions));
+        course.region.apply(&loader::versions(versions));
         course
     }
 
     /// Adds a lock, with a value or for a delete. Its key is its primary key.
     pub(crate) fn locked(mut self, key: &[u8], start_ts: Timestamp, value: Option<&[u8]>) -> Self {
-        self.region.apply(&loader::lock(0, key, start_ts, value));
+        self.region.apply(&loader::lock(key, start_ts, value));
         self
     }
 
     /// Adds a rollback record.
     pub(crate) fn rolled_back(mut self, key: &[u8], start_ts: u64) -> Self {
-        self.region.apply(&loader::rollback(0, key, start_ts));
+        self.region.apply(&loader::rollback(key, start_ts));
         self
     }
 
