@@ -14,17 +14,6 @@ use std::time::Duration;
 /// Regions from which on nothing is split any more.
 const REGIONS_MAX: usize = 24;
 
-/// What an administrator may wish for.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct Wishes {
-    /// Leaders elsewhere.
-    pub transfers: bool,
-    /// Regions split.
-    pub splits: bool,
-    /// Voters removed, and demoted.
-    pub changes: bool,
-}
-
 /// An administrator.
 pub(crate) struct Administrator {
     pub(crate) session: Rc<Session>,
@@ -33,7 +22,6 @@ pub(crate) struct Administrator {
     pub(crate) random: Random,
     /// How long it rests at most between two wishes.
     pub(crate) rests_max: Duration,
-    pub(crate) wishes: Wishes,
 }
 
 impl Administrator {
@@ -48,22 +36,22 @@ impl Administrator {
                 continue;
             }
             let region = regions[self.random.index(regions.len())].clone();
-            let (works, wishes) = (&shared.works, self.wishes);
+            let works = &shared.works;
             // What is refused is refused: the cluster is in trouble. It is not done, or done later.
             match self.draw() {
-                0..4 if wishes.transfers => {
+                0..4 => {
                     count(&works.transfers, self.transfer(&region).await.as_ref());
                 }
-                4..6 if wishes.splits && regions.len() < REGIONS_MAX => {
+                4..6 if regions.len() < REGIONS_MAX => {
                     count(&works.splits, self.split().await.as_ref());
                 }
-                6..8 if wishes.changes => {
+                6..8 => {
                     count(
                         &works.demotions,
                         self.change(&region, PeerChangeKind::AddLearner).await.as_ref(),
                     );
                 }
-                8.. if wishes.changes => {
+                8.. => {
                     count(
                         &works.removals,
                         self.change(&region, PeerChangeKind::Remove).await.as_ref(),
@@ -80,8 +68,8 @@ impl Administrator {
         let works = &self.session.shared.works;
         let changes = works.demotions.load(Relaxed) + works.removals.load(Relaxed);
         match self.random.below(2) {
-            0 if self.wishes.splits && works.splits.load(Relaxed) == 0 => 4,
-            0 if self.wishes.changes && changes == 0 => 6 + self.random.below(4),
+            0 if works.splits.load(Relaxed) == 0 => 4,
+            0 if changes == 0 => 6 + self.random.below(4),
             _ => self.random.below(10),
         }
     }

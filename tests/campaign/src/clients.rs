@@ -1,7 +1,7 @@
 //! The clients' thread: a runtime of its own with all clients, the administrator, and whoever turns
 //! the rounds.
 
-use crate::administrator::{Administrator, Wishes};
+use crate::administrator::Administrator;
 use crate::caller::Caller;
 use crate::judge::Finished;
 use crate::network;
@@ -32,10 +32,6 @@ pub struct Load {
     pub rate: u64,
     /// How long the administrator rests at most between two wishes.
     pub rests_max: Duration,
-    /// What the administrator wishes for.
-    pub wishes: Wishes,
-    /// Whether there are clients with transactions besides.
-    pub transactions: bool,
 }
 
 /// Options of every client of the cluster.
@@ -91,7 +87,6 @@ async fn run(
         routes: routes.clone(),
         random: random.fork(),
         rests_max: load.rests_max,
-        wishes: load.wishes,
     };
     let mut tasks = vec![fresh, pinion_runtime::spawn(administrator.run())];
     for number in 1..=load.clients {
@@ -106,10 +101,8 @@ async fn run(
         };
         tasks.push(pinion_runtime::spawn(caller.run()));
     }
-    if load.transactions {
-        let transactions = transactions::run(addresses, shared, judge.clone(), random.fork());
-        tasks.push(pinion_runtime::spawn(transactions));
-    }
+    let transactions = transactions::run(addresses, shared, judge.clone(), random.fork());
+    tasks.push(pinion_runtime::spawn(transactions));
     tasks.push(pinion_runtime::spawn(session.turn_rounds(cluster, judge)));
     futures_util::future::join_all(tasks).await;
     Ok(())

@@ -25,10 +25,8 @@ pub type Stop = Pin<Box<dyn Future<Output = &'static str> + Send>>;
 
 /// What a cluster is made of.
 pub struct Plan {
-    /// How many stores there are.
+    /// How many stores there are. Each is a voter of every region.
     pub stores: u8,
-    /// Voters that the stores give every region by themselves.
-    pub voters: usize,
     /// Settings of every store, as in its file.
     pub settings: String,
     /// Where regions are split before anything else.
@@ -74,11 +72,9 @@ impl Cluster {
         }
         let addresses: Vec<_> = (1..=plan.stores).map(network::listener).collect();
         let client = Client::connect_blocking(&addresses, clients::options())?;
-        if !plan.borders.is_empty() {
-            client.blocking().split(&plan.borders)?;
-        }
+        client.blocking().split(&plan.borders)?;
         give_voters(&client, plan)?;
-        convergence::wait_until_whole(&client, plan.voters, FORMS_WITHIN)?;
+        convergence::wait_until_whole(&client, plan.stores.into(), FORMS_WITHIN)?;
         Ok((cluster, client))
     }
 
@@ -159,12 +155,8 @@ impl Cluster {
 /// Gives every region its voters at once, which takes the stores a second for each of them.
 fn give_voters(client: &Client, plan: &Plan) -> Result<()> {
     let begun = Instant::now();
-    // The scheduler may have chosen other stores already.
-    let change = |store: u8| {
-        let is_voter = usize::from(store) <= plan.voters;
-        let kind = if is_voter { PeerChangeKind::AddVoter } else { PeerChangeKind::Remove };
-        PeerChange { store: StoreId(u64::from(store)), kind }
-    };
+    let change =
+        |store: u8| PeerChange { store: StoreId(store.into()), kind: PeerChangeKind::AddVoter };
     let changes: Vec<_> = (1..=plan.stores).map(change).collect();
     for info in client.blocking().regions()? {
         // Whoever leads it hears of new stores a moment later, and may be about to change something

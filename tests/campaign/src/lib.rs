@@ -2,16 +2,14 @@
 //! checked.
 //!
 //! Clients read and write at a pace (`caller`), round after round (`session`); meanwhile stores are
-//! troubled and mended ([`trouble`]), leaders and voters moved, regions split ([`administrator`]).
+//! troubled and mended ([`trouble`]), leaders and voters moved, regions split (`administrator`).
 //! Others run transactions (`transactions`). Of each round it is judged whether it could have
 //! happened in one order (`judge`). At the end all replicas must hold the same, and nothing that
 //! was acknowledged may be lost ([`convergence`]).
 //!
-//! [`play`](mod@play) puts it together. The program `pinion-campaign` is a play of any length with
-//! every kind of trouble; the rows of the course in real time are short ones with some of it, and
-//! stories of their own on the same [`cluster`].
+//! [`play`](mod@play) puts it together, for the program `pinion-campaign`.
 
-pub mod administrator;
+mod administrator;
 mod caller;
 pub mod clients;
 pub mod cluster;
@@ -20,7 +18,7 @@ mod judge;
 pub mod keys;
 pub mod network;
 pub mod play;
-pub mod routes;
+mod routes;
 mod session;
 pub mod shared;
 pub mod store;

@@ -3,13 +3,12 @@
 
 use anyhow::{Context, Result, ensure};
 use clap::Parser;
-use pinion_campaign::administrator::Wishes;
 use pinion_campaign::clients::Load;
 use pinion_campaign::cluster::{Plan, Stop};
 use pinion_campaign::keys::{GROUPS, border};
 use pinion_campaign::play::{Played, Setting, play};
 use pinion_campaign::shared::Shared;
-use pinion_campaign::trouble::{Trouble, Troubles};
+use pinion_campaign::trouble::Trouble;
 use pinion_workload::Random;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
@@ -117,19 +116,11 @@ fn run(
     let setting = Setting {
         plan: Plan {
             stores: STORES,
-            voters: usize::from(STORES),
             settings: SETTINGS.to_owned(),
             borders: (0..GROUPS).step_by(2).skip(1).map(border).collect(),
         },
-        load: Load {
-            clients: arguments.clients,
-            rate: arguments.rate,
-            rests_max: lasts_max,
-            wishes: Wishes { transfers: true, splits: true, changes: true },
-            transactions: true,
-        },
-        troubles: Troubles::all(lasts_max),
-        loss_percent: 0,
+        load: Load { clients: arguments.clients, rate: arguments.rate, rests_max: lasts_max },
+        lasts_max,
         calm: CALM,
     };
     let (mut begun, mut told) = (None, Instant::now());
@@ -212,6 +203,7 @@ fn demand(arguments: &Arguments, trouble: &Trouble) -> Result<()> {
     ensure!(undecided == 0, "{undecided} rounds of transactions are undecided");
     if arguments.seconds >= TROUBLES_WITHIN {
         ensure!(trouble.had_all(), "some kind of trouble never came");
+        ensure!(trouble.packets_lost > 0, "no packet was lost");
     }
     if arguments.seconds >= WISHES_WITHIN {
         let never = administered(shared).into_iter().find(|(_, count)| *count == 0);

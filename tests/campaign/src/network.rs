@@ -10,8 +10,6 @@ use std::fs::File;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::process::{Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering::Relaxed};
-use std::sync::{Mutex, PoisonError};
 
 /// What the names of namespaces begin with. Then come their maker's process id and the time of its
 /// start, by which those of a dead run are known.
@@ -20,11 +18,6 @@ const NAME: &str = "pinion-stores";
 const PORT: u16 = 20160;
 /// The clients' host; stores are 1, 2, and so on.
 pub const CLIENTS: u8 = 0;
-/// Networks that this process has made.
-static MADE: AtomicU32 = AtomicU32::new(0);
-/// Held while a network is made or looked for: ip(8) does not bear two at the same time that make
-/// the folder of namespaces.
-static MAKING: Mutex<()> = Mutex::new(());
 
 /// The namespaces; they are removed when it is dropped, with every process in them.
 pub struct Network {
@@ -40,11 +33,10 @@ impl Network {
     /// # Errors
     /// When this process may not make namespaces.
     pub fn new(stores: u8) -> Result<Self> {
-        let making = MAKING.lock().unwrap_or_else(PoisonError::into_inner);
         remove_leftovers()?;
-        let (pid, number) = (std::process::id(), MADE.fetch_add(1, Relaxed));
+        let pid = std::process::id();
         let began = began(pid).context("this process has an entry in /proc")?;
-        let network = Self { stores, name: format!("{NAME}-{pid}-{began}-{number}") };
+        let network = Self { stores, name: format!("{NAME}-{pid}-{began}") };
         let make = |host| {
             run(Command::new("ip").args(["netns", "add", &network.space(host)]), "").context(
                 "stores are parted in network namespaces, and this process may not make them: run \
@@ -53,7 +45,6 @@ impl Network {
             )
         };
         (CLIENTS..=stores).try_for_each(make)?;
-        drop(making);
         network.ip(CLIENTS, "link add bridge type bridge")?;
         network.ip(CLIENTS, &format!("address add {}/24 dev bridge", address(CLIENTS)))?;
         network.ip(CLIENTS, "link set bridge up")?;
@@ -246,7 +237,7 @@ mod tests {
     #[test]
     fn a_namespace_is_known_by_the_process_that_made_it() {
         let pid = std::process::id();
-        let name = format!("{NAME}-{pid}-{}-7", began(pid).unwrap());
+        let name = format!("{NAME}-{pid}-{}", began(pid).unwrap());
         let network = std::mem::ManuallyDrop::new(Network { stores: 3, name });
         assert_eq!(maker(&network.space(2)), Some((pid, began(pid).unwrap())));
         assert_eq!(maker("pinion-campaign-1-2"), None);

@@ -1,4 +1,4 @@
-//! A play, which a campaign is one of: a cluster is made, clients are let loose on it and trouble
+//! A campaign from start to end: a cluster is made, clients are let loose on it and trouble
 //! too; then all is mended, the cluster must come to rest, and what the clients saw must have been
 //! possible.
 
@@ -7,7 +7,7 @@ use crate::cluster::{Cluster, Plan, Stop};
 use crate::convergence;
 use crate::judge::{self, Ledger};
 use crate::shared::Shared;
-use crate::trouble::{Trouble, Troubles};
+use crate::trouble::Trouble;
 use anyhow::{Result, anyhow};
 use pinion_client::Client;
 use pinion_workload::Random;
@@ -25,11 +25,8 @@ pub struct Setting {
     pub plan: Plan,
     /// Clients and administrator.
     pub load: Load,
-    /// What befalls the stores.
-    pub troubles: Troubles,
-    /// Packets of a hundred that get lost all the while; see
-    /// [`Network::lose`](crate::network::Network::lose).
-    pub loss_percent: u8,
+    /// How long each trouble lasts at most, and a quarter of that at least.
+    pub lasts_max: Duration,
     /// How long clients go on when all is mended.
     pub calm: Duration,
 }
@@ -40,11 +37,8 @@ pub struct Played {
     pub trouble: Trouble,
     /// How long clients were at work.
     pub time: Duration,
-    /// Packets that were lost.
-    pub packets_lost: u64,
     client: Client,
     ledger: Ledger,
-    voters: usize,
     troubled: Result<()>,
 }
 
@@ -74,35 +68,16 @@ pub fn play(
     let (rounds, judge) = judge::start(shared.clone(), work.to_owned());
     let clients =
         clients::start(setting.load, setting.plan.stores, shared.clone(), rounds, random.fork());
-    let mut trouble = Trouble::new(cluster, client.clone(), random, setting.troubles)?;
+    let mut trouble = Trouble::new(cluster, client.clone(), random, setting.lasts_max)?;
     let begun = Instant::now();
-    let lost = make_trouble(&mut trouble, setting, goes_on);
-    // It may not have come to that.
+    let troubled = trouble.run(goes_on);
     shared.is_calm.store(true, Relaxed);
+    let troubled = troubled.and_then(|()| trouble.cluster.wait(setting.calm));
     shared.ends.store(true, Relaxed);
     let time = begun.elapsed();
     clients.join().map_err(|_| anyhow!("the clients' thread panicked"))??;
     let ledger = judge.join().map_err(|_| anyhow!("the checker's thread panicked"))?;
-    let packets_lost = *lost.as_ref().unwrap_or(&0);
-    let voters = setting.plan.voters;
-    Ok(Played { trouble, time, packets_lost, client, ledger, voters, troubled: lost.map(drop) })
-}
-
-/// Gives how many packets were lost.
-fn make_trouble(
-    trouble: &mut Trouble,
-    setting: &Setting,
-    goes_on: impl FnMut(&Trouble) -> bool,
-) -> Result<u64> {
-    let loses = setting.loss_percent > 0;
-    if loses {
-        trouble.cluster.network.lose(setting.loss_percent)?;
-    }
-    trouble.run(goes_on)?;
-    trouble.cluster.shared.is_calm.store(true, Relaxed);
-    let lost = if loses { trouble.cluster.network.stop_losing()? } else { 0 };
-    trouble.cluster.wait(setting.calm)?;
-    Ok(lost)
+    Ok(Played { trouble, time, client, ledger, troubled })
 }
 
 impl Played {
@@ -115,7 +90,8 @@ impl Played {
         std::mem::replace(&mut self.troubled, Ok(()))?;
         let cluster = &mut self.trouble.cluster;
         cluster.check()?;
-        let regions = convergence::wait_until_whole(&self.client, self.voters, CONVERGES_WITHIN)?;
+        let regions =
+            convergence::wait_until_whole(&self.client, cluster.stores.len(), CONVERGES_WITHIN)?;
         let count = regions.len();
         let keys = convergence::compare(regions, &self.ledger)?;
         cluster.check()?;

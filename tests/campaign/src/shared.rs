@@ -118,14 +118,6 @@ impl Shared {
         self.fates.iter().flatten().map(|count| count.load(Relaxed)).sum()
     }
 
-    /// Operations of the clients that were done.
-    pub fn done(&self) -> u64 {
-        let of_clients = Kind::ALL.iter().filter(|(kind, _)| *kind != Kind::ReadBack);
-        of_clients
-            .map(|(kind, _)| self.fates[*kind as usize][Fate::Done as usize].load(Relaxed))
-            .sum()
-    }
-
     /// A table of operations by kind and fate.
     pub fn table(&self) -> String {
         let mut table =
@@ -162,7 +154,7 @@ mod tests {
         }
         shared.count(Kind::Get, Fate::Done);
         shared.count(Kind::ReadBack, Fate::Done);
-        assert_eq!((shared.operations(), shared.done()), (14, 1));
+        assert_eq!(shared.operations(), 14);
         assert!(
             shared.table().contains("all                                2         0        12")
         );

@@ -19,6 +19,10 @@ const SHORT_PAUSE_MS: std::ops::Range<u64> = 200..1500;
 
 /// How long stores are parted in the same way: about as long as an election takes.
 const SIDES_MS: std::ops::Range<u64> = 600..1200;
+/// Packets of a hundred that a lossy network loses.
+const LOSS_PERCENT: u8 = 10;
+/// During one of so many faults of the network, a store is killed and starts again.
+const KILL_ONE_IN: u64 = 4;
 
 /// A kind of trouble.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -41,12 +45,14 @@ pub enum Kind {
     Link,
     /// A store's answers do not reach the clients.
     Answers,
+    /// Every store loses some of the packets that arrive.
+    Loss,
 }
 
-use Kind::{Answers, Kill, KillAll, KillAtStart, Link, OneWay, Pause, Sides, TwoWay};
+use Kind::{Answers, Kill, KillAll, KillAtStart, Link, Loss, OneWay, Pause, Sides, TwoWay};
 
 impl Kind {
-    pub(crate) const ALL: [(Self, &str); 9] = [
+    pub(crate) const ALL: [(Self, &str); 10] = [
         (Kill, "kill -9 of one"),
         (KillAtStart, "kill -9 at the start"),
         (KillAll, "kill -9 of all"),
@@ -56,39 +62,22 @@ impl Kind {
         (OneWay, "one-way partition"),
         (Link, "cut of one link"),
         (Answers, "answers lost"),
+        (Loss, "lossy network"),
     ];
 }
 
 /// Every kind, some of them twice.
 const DECK: [Kind; 12] =
-    [Kill, Kill, KillAtStart, KillAll, Pause, Pause, TwoWay, Sides, OneWay, OneWay, Link, Answers];
-
-/// What trouble there is.
-#[derive(Clone, Copy, Debug)]
-pub struct Troubles {
-    /// What is dealt, in any order, before anything comes again; nothing is no trouble at all.
-    pub deck: &'static [Kind],
-    /// How long each lasts at most, and a quarter of that at least.
-    pub lasts_max: Duration,
-    /// One of so many cuts has a store killed amid it, which starts again while it lasts; 0 for
-    /// none.
-    pub kills_amid_cuts: u64,
-}
-
-impl Troubles {
-    /// All kinds.
-    pub fn all(lasts_max: Duration) -> Self {
-        Self { deck: &DECK, lasts_max, kills_amid_cuts: 4 }
-    }
-}
+    [Kill, KillAtStart, KillAll, Pause, Pause, TwoWay, Sides, OneWay, OneWay, Link, Answers, Loss];
 
 /// A source of trouble.
 pub struct Trouble {
     /// What is troubled.
     pub cluster: Cluster,
+    /// Packets that [`Kind::Loss`] has dropped.
+    pub packets_lost: u64,
     client: Client,
     random: Random,
-    troubles: Troubles,
     deck: Vec<Kind>,
     /// How long a trouble lasts.
     lasts_ms: std::ops::Range<u64>,
@@ -102,14 +91,14 @@ impl Trouble {
         cluster: Cluster,
         client: Client,
         random: Random,
-        troubles: Troubles,
+        lasts_max: Duration,
     ) -> Result<Self> {
-        let most = u64::try_from(troubles.lasts_max.as_millis())?.max(2);
+        let most = u64::try_from(lasts_max.as_millis())?.max(2);
         Ok(Self {
             cluster,
+            packets_lost: 0,
             client,
             random,
-            troubles,
             deck: Vec::new(),
             lasts_ms: most / 4..most,
             counts: [0; Kind::ALL.len()],
@@ -120,11 +109,10 @@ impl Trouble {
     /// Makes trouble as long as it is told to go on; then all is mended.
     pub(crate) fn run(&mut self, mut goes_on: impl FnMut(&Self) -> bool) -> Result<()> {
         while goes_on(self) {
-            if let Some(kind) = self.deal() {
-                let mending = self.trouble(kind).with_context(|| format!("{kind:?}"))?;
-                self.recover(mending).with_context(|| format!("after {kind:?}"))?;
-                self.cluster.check_logs()?;
-            }
+            let kind = self.deal();
+            let mending = self.trouble(kind).with_context(|| format!("{kind:?}"))?;
+            self.recover(mending).with_context(|| format!("after {kind:?}"))?;
+            self.cluster.check_logs()?;
             let rests = self.any_ms(&(100..self.lasts_ms.start.max(101)));
             self.cluster.wait(rests)?;
         }
@@ -146,9 +134,9 @@ impl Trouble {
         ]
     }
 
-    /// Whether every kind that there is to be has come.
+    /// Whether every kind has come.
     pub fn had_all(&self) -> bool {
-        self.troubles.deck.iter().all(|kind| self.counts[*kind as usize] > 0)
+        DECK.iter().all(|kind| self.counts[*kind as usize] > 0)
     }
 
     /// How long recovering took, for people.
@@ -163,17 +151,17 @@ impl Trouble {
         )
     }
 
-    fn deal(&mut self) -> Option<Kind> {
+    fn deal(&mut self) -> Kind {
         if self.deck.is_empty() {
-            self.deck = self.troubles.deck.to_vec();
+            self.deck = DECK.to_vec();
             for place in (1..self.deck.len()).rev() {
                 let other = self.random.index(place + 1);
                 self.deck.swap(place, other);
             }
         }
-        let kind = self.deck.pop()?;
+        let kind = self.deck.pop().expect("an empty deck was refilled");
         self.counts[kind as usize] += 1;
-        Some(kind)
+        kind
     }
 
     fn any_ms(&mut self, range: &std::ops::Range<u64>) -> Duration {
@@ -232,14 +220,15 @@ impl Trouble {
                 self.cluster.stores[place].resume()?;
                 return Ok(mending);
             }
-            TwoWay | Sides | OneWay | Link | Answers => {
-                if kind != Sides {
+            TwoWay | Sides | OneWay | Link | Answers | Loss => {
+                if kind == Loss {
+                    self.cluster.network.lose(LOSS_PERCENT)?;
+                } else if kind != Sides {
                     let cuts = self.cuts(kind, u8::try_from(place)? + 1);
                     self.cluster.network.cut(&cuts)?;
                 }
                 self.stay_cut(kind, lasts / 2)?;
-                let kills = self.troubles.kills_amid_cuts;
-                if kills > 0 && self.random.below(kills) == 0 {
+                if self.random.below(KILL_ONE_IN) == 0 {
                     let other = self.random.index(self.cluster.stores.len());
                     self.counts[Kill as usize] += 1;
                     self.cluster.stores[other].kill()?;
@@ -247,7 +236,11 @@ impl Trouble {
                 }
                 self.stay_cut(kind, lasts / 2)?;
                 let mending = Instant::now();
-                self.cluster.network.heal()?;
+                if kind == Loss {
+                    self.packets_lost += self.cluster.network.stop_losing()?;
+                } else {
+                    self.cluster.network.heal()?;
+                }
                 return Ok(mending);
             }
         }

@@ -10,11 +10,10 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 11] = [
+const NEEDS: [Need; 10] = [
     ("io_uring", io_uring),
     ("root", root),
     ("mounts", mounts),
-    ("namespaces", namespaces),
     ("goldens", goldens),
     // The profile `dev` has too much for the bound on an idle store's memory.
     ("small code", || Ok(())),
@@ -76,13 +75,6 @@ fn mounts() -> Result<()> {
     setup::debian(&["e2fsprogs", "mount"])?;
     let script = r#"test -w "$(losetup --find)""#;
     shell::quietly(&mut shell::command("unshare", ["--mount", "sh", "-c", script]))
-}
-
-fn namespaces() -> Result<()> {
-    root()?;
-    setup::debian(&["iproute2", "nftables"])?;
-    let script = "ip link add name near type veth peer name far && nft add table inet probe";
-    shell::quietly(&mut shell::command("unshare", ["--net", "--mount", "sh", "-c", script]))
 }
 
 pub(super) fn goldens() -> Result<()> {
