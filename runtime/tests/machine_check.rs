@@ -3,7 +3,6 @@
 
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-#[path = "machine_check/stops.rs"]
 mod stops;
 
 use pinion_runtime::machine::{self, Choice, Io, MachineConfig, MachineError};
@@ -16,7 +15,7 @@ const REFUSAL: &str = "PINION_TEST_REFUSAL";
 /// Runs the test `name` again in a process of its own; what it printed between the marks.
 fn in_child(name: &str) -> String {
     let output = Command::new(std::env::current_exe().unwrap())
-        .args(["--exact", name, "--include-ignored", "--nocapture"])
+        .args(["--exact", &format!("machine_check::{name}"), "--include-ignored", "--nocapture"])
         .env(REFUSAL, "1")
         .output()
         .unwrap();

@@ -1,6 +1,6 @@
 //! Project 1: the raw API of one store.
 
-use crate::harness::with_store;
+use super::harness::with_store;
 use pinion_engine::tree::IterOptions;
 use pinion_types::ColumnFamily::{Default, Write};
 use pinion_types::key::Zone;

@@ -1,6 +1,6 @@
 //! A store that comes back: after a power cut, and with other numbers of cores.
 
-use crate::harness::{Store, limits, options, with_store};
+use super::harness::{Store, limits, options, with_store};
 use futures_util::future::{Either, select};
 use pinion_capnp::admin::{AdminService, Regions, Split};
 use pinion_capnp::{Atomicity, Operations, RawCall, RawReply, Refusal};

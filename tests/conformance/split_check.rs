@@ -1,7 +1,7 @@
 //! Regions that grow too large are split by whoever leads them, and what they hold stays what it
 //! was.
 
-use crate::harness::{Store, limits, with_store_of};
+use super::harness::{Store, limits, with_store_of};
 use pinion_shard::ShardLimits;
 use pinion_shard::testing::regions_split;
 use pinion_types::ColumnFamily;

@@ -1,6 +1,6 @@
 //! Rows of the store: bootstrap, checks of regions, the log of a peer.
 
-use crate::harness::{Store, limits, options, with_store, with_store_of};
+use super::harness::{Store, limits, options, with_store, with_store_of};
 use bytes::Bytes;
 use pinion_capnp::admin::Regions;
 use pinion_capnp::server::{AnswerRoom, Pool, Services, serve};

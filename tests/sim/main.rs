@@ -5,6 +5,7 @@
 //! - [`io_failures`]: every operation of the disk failed once, and from then on;
 //! - [`cluster`]: clusters in all kinds of trouble, whose clients must have seen what one store
 //!   could have shown them;
+//! - [`conformance`]: single stores, with the course's rows about them;
 //! - [`counts`]: the work of stores for one operation;
 //! - [`expiry`]: values that expire, with clocks that were wrong;
 //! - [`replay`]: the same seed gives the same run in another process.
@@ -18,6 +19,8 @@
 mod client;
 mod cluster;
 mod cold_reads;
+#[path = "../conformance/mod.rs"]
+mod conformance;
 mod counts;
 mod coverage;
 mod crowds;

@@ -123,19 +123,18 @@ pub(crate) fn explore(arguments: &ExploreArguments) -> Result<()> {
     }
 }
 
+/// Runs one module of the test program of the crate in `folder`, and shows what it prints.
+fn module_tests(folder: &str, module: &str, options: &[&str]) -> Command {
+    let mut cargo =
+        shell::cargo(["test", "--package", &format!("pinion-{folder}"), "--test", folder]);
+    cargo.args(options).args(["--", &format!("{module}::"), "--nocapture"]);
+    cargo
+}
+
 /// Every order of the steps of a few transactions.
 fn explore_txn(arguments: &ExploreArguments) -> Result<()> {
-    let mut cargo = shell::cargo([
-        "test",
-        "--release",
-        "--package",
-        "pinion-txn",
-        "--test",
-        "explorer",
-        "--",
-        "--nocapture",
-        "--test-threads=1",
-    ]);
+    let mut cargo = module_tests("txn", "explorer", &["--release"]);
+    cargo.arg("--test-threads=1");
     let seconds = arguments.seconds.map_or("all".to_owned(), |seconds| seconds.to_string());
     cargo.env("PINION_TXN_SECONDS", seconds);
     if let Some(config) = &arguments.config {
@@ -150,16 +149,7 @@ fn explore_raft(arguments: &ExploreArguments) -> Result<()> {
         "to play one seed again: cargo xtask explore --seeds 1 --from SEED; with \
          PINION_RAFT_LOG=1 it says what happens"
     );
-    let mut cargo = shell::cargo([
-        "test",
-        "--release",
-        "--package",
-        "pinion-raft",
-        "--test",
-        "explorer",
-        "--",
-        "--nocapture",
-    ]);
+    let mut cargo = module_tests("raft", "explorer", &["--release"]);
     cargo.env("PINION_RAFT_FROM", arguments.from.to_string());
     if let Some(seeds) = arguments.seeds {
         cargo.env("PINION_RAFT_SEEDS", seeds.to_string());
@@ -181,15 +171,7 @@ pub(crate) fn upgrade(commit: &str) -> Result<()> {
 /// `cargo xtask raft-goldens`: the tree's own scripts, and those named here or in the environment,
 /// which are not part of the tree.
 pub(crate) fn raft_goldens(paths: &[PathBuf]) -> Result<()> {
-    let mut cargo = shell::cargo([
-        "test",
-        "--package",
-        "pinion-raft",
-        "--test",
-        "goldens",
-        "--",
-        "--nocapture",
-    ]);
+    let mut cargo = module_tests("raft", "goldens", &[]);
     if !paths.is_empty() || needs::goldens().is_ok() {
         cargo.arg("--include-ignored");
     }

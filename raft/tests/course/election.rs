@@ -3,7 +3,7 @@
 use pinion_raft::{Config, HardState, Message, MessageKind, NO_PEER, RawNode, Role, testing};
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::support::*;
+use super::support::*;
 
 #[test]
 fn test_leader_election_2aa() {

@@ -7,7 +7,7 @@ use pinion_raft::{
 };
 use pinion_types::PeerId;
 
-use crate::support::*;
+use super::support::*;
 
 fn add(id: u64) -> ConfChange {
     ConfChange::simple(ConfChangeKind::AddVoter, PeerId(id))

@@ -6,7 +6,7 @@ use pinion_raft::{
 };
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::support::{entry, node};
+use super::support::{entry, node};
 
 #[test]
 fn test_raw_node_start_2ac() {

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use pinion_raft::{HardState, Message, MessageKind, Role, testing};
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::support::*;
+use super::support::*;
 
 const DATA: &str = "somedata";
 

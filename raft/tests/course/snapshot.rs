@@ -4,7 +4,7 @@ use bytes::Bytes;
 use pinion_raft::{Message, MessageKind, Snapshot, SnapshotMetadata, testing};
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::support::*;
+use super::support::*;
 
 fn snapshot_message(from: u64, to: u64, term: u64, index: u64, voters: &[u64]) -> Message {
     let metadata = SnapshotMetadata {

@@ -3,7 +3,7 @@
 use pinion_raft::{ConfChange, ConfChangeKind, MessageKind, Role, testing};
 use pinion_types::PeerId;
 
-use crate::support::*;
+use super::support::*;
 
 fn elected() -> Network {
     let mut network = Network::of(&[true; 3]);

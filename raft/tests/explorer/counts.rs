@@ -3,7 +3,7 @@
 
 use std::fmt;
 
-use crate::plan::Action;
+use super::plan::Action;
 
 /// Declares what may come of the actions.
 macro_rules! outcomes {

@@ -6,7 +6,7 @@ use std::rc::Rc;
 use pinion_raft::{ConfState, Entry, HardState, Snapshot, SnapshotMetadata, Storage, StorageError};
 use pinion_types::{LogIndex, Term};
 
-use crate::dice::Dice;
+use super::dice::Dice;
 
 /// The state machine as of an index: here, only which configuration is in force.
 #[derive(Clone, Debug, Default)]

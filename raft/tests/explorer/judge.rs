@@ -19,9 +19,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use pinion_raft::{ConfState, Entry, RawNode, Storage, testing};
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::counts::{Outcome, Outcomes};
-use crate::disk::{Checkpoint, Disk};
-use crate::quorum::{is_quorum, may_miss};
+use super::counts::{Outcome, Outcomes};
+use super::disk::{Checkpoint, Disk};
+use super::quorum::{is_quorum, may_miss};
 
 /// What was violated.
 pub(crate) type Verdict = Result<(), String>;

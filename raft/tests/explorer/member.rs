@@ -18,11 +18,11 @@ use pinion_raft::{
 };
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::counts::Outcome;
-use crate::dice::Dice;
-use crate::disk::{Checkpoint, Disk, Shared};
-use crate::judge::{Judge, Verdict};
-use crate::plan::{PROMISE, Plan};
+use super::counts::Outcome;
+use super::dice::Dice;
+use super::disk::{Checkpoint, Disk, Shared};
+use super::judge::{Judge, Verdict};
+use super::plan::{PROMISE, Plan};
 
 /// What was seen of a node after its last step.
 #[derive(Clone, Copy, Default)]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use pinion_raft::{Config, ReadOnlyOption};
 use pinion_types::PeerId;
 
-use crate::dice::Dice;
+use super::dice::Dice;
 
 /// Ticks of an election timeout.
 const ELECTION_TICK: usize = 10;

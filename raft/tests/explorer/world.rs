@@ -11,13 +11,13 @@ use pinion_raft::{
 };
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::counts::{Counts, Outcome};
-use crate::dice::Dice;
-use crate::disk::{Checkpoint, Disk, Shared};
-use crate::judge::{Judge, Verdict};
-use crate::member::{Member, has_company};
-use crate::plan::{Action, PROMISE, Plan};
-use crate::quorum::may_miss;
+use super::counts::{Counts, Outcome};
+use super::dice::Dice;
+use super::disk::{Checkpoint, Disk, Shared};
+use super::judge::{Judge, Verdict};
+use super::member::{Member, has_company};
+use super::plan::{Action, PROMISE, Plan};
+use super::quorum::may_miss;
 
 /// Messages on their way; more of them are lost.
 const NETWORK_MAX: usize = 256;

@@ -5,7 +5,7 @@ use pinion_raft::tracker::Tracker;
 use pinion_raft::{ConfChangeKind, ConfChangeSingle};
 use pinion_types::{LogIndex, PeerId};
 
-use crate::script::Block;
+use super::script::Block;
 
 pub(crate) struct State {
     tracker: Tracker,

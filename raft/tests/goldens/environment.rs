@@ -12,8 +12,8 @@ use pinion_raft::{
 };
 use pinion_types::PeerId;
 
-use crate::logger::{Output, SharedOutput};
-use crate::storage::NodeStorage;
+use super::logger::{Output, SharedOutput};
+use super::storage::NodeStorage;
 
 struct Member {
     node: RawNode<NodeStorage>,

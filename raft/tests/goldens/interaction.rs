@@ -7,9 +7,9 @@ use pinion_raft::{
 };
 use pinion_types::{LogIndex, PeerId, Term};
 
-use crate::confchange::parse_changes;
-use crate::environment::{Environment, Recipient, say_error};
-use crate::script::{Argument, Block, Command};
+use super::confchange::parse_changes;
+use super::environment::{Environment, Recipient, say_error};
+use super::script::{Argument, Block, Command};
 
 #[derive(Default)]
 pub(crate) struct State {

@@ -3,7 +3,7 @@
 use pinion_raft::quorum::{EVERYTHING, JointConfig, MajorityConfig, VoteResult};
 use pinion_types::{LogIndex, PeerId};
 
-use crate::script::Command;
+use super::script::Command;
 
 fn ids(values: &[String]) -> Vec<PeerId> {
     values

@@ -1,6 +1,6 @@
 //! Files.
 
-use crate::scratch;
+use super::scratch;
 use futures_util::future::join_all;
 use pinion_runtime::fs::{self, ALIGNMENT, Buffer, OpenOptions};
 use pinion_runtime::machine::Io;

@@ -1,6 +1,6 @@
 //! Tasks, timers, and wakes from other threads.
 
-use crate::sockets::connection;
+use super::sockets::connection;
 use futures_util::{AsyncReadExt, AsyncWriteExt};
 use pinion_runtime::machine::{self, Io, MachineConfig};
 use pinion_runtime::mailbox::oneshot;

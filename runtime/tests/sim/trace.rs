@@ -102,7 +102,7 @@ fn the_same_seed_gives_the_same_trace_in_two_processes() {
     let output = Command::new(std::env::current_exe().unwrap())
         .args([
             "--exact",
-            "trace::the_same_seed_gives_the_same_trace_in_two_processes",
+            "sim::trace::the_same_seed_gives_the_same_trace_in_two_processes",
             "--nocapture",
         ])
         .env(SEEDS, "1")

@@ -1,10 +1,10 @@
 //! What clients do: read, prewrite, commit, and draw their conclusions from answers.
 
-use crate::commands::{Decision, Sent};
-use crate::config::{Demand, Kind, Reading, bits};
-use crate::queues::Event;
-use crate::state::{Call, Flight, Model, Phase, Seen, State, Told};
-use crate::steps::Steps;
+use super::commands::{Decision, Sent};
+use super::config::{Demand, Kind, Reading, bits};
+use super::queues::Event;
+use super::state::{Call, Flight, Model, Phase, Seen, State, Told};
+use super::steps::Steps;
 use bytes::Bytes;
 use pinion_txn::command::{CheckTxnStatus, Commit, Prewritten, TxnStatus, Undecided};
 use pinion_txn::read::{self, Found};

@@ -1,8 +1,8 @@
 //! The commands that calls carry, and how a leader decides them with the crate's latches.
 
-use crate::client::{FIRST_VALUE, TTL_MS};
-use crate::config::{Demand, Kind, bits};
-use crate::state::{Call, Model, Region, State};
+use super::client::{FIRST_VALUE, TTL_MS};
+use super::config::{Demand, Kind, bits};
+use super::state::{Call, Model, Region, State};
 use bytes::Bytes;
 use pinion_txn::command::{
     AtomicWrite, Command, CommitPath, ComputedPrewrite, Decided, Ended, Prewrite, Prewritten,

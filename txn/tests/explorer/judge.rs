@@ -1,8 +1,8 @@
 //! What must hold in every state.
 
-use crate::client::{FIRST_VALUE, TTL_MS, number};
-use crate::config::{Demand, KEYS, Kind, bits};
-use crate::state::{Model, Phase, State, Told, Txn};
+use super::client::{FIRST_VALUE, TTL_MS, number};
+use super::config::{Demand, KEYS, Kind, bits};
+use super::state::{Model, Phase, State, Told, Txn};
 use pinion_txn::command::{BlockedReader, CheckTxnStatus, TxnStatus};
 use pinion_txn::lock_queue::PESSIMISTIC_TTL_MS;
 use pinion_txn::read::{self, Fate};

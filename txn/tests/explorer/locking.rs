@@ -4,12 +4,12 @@
 //! versions. The locks may be lost in between. A client has no deadline here, so a deadlock that
 //! the detector misses is a state without an end.
 
-use crate::client::number;
-use crate::commands::decide;
-use crate::config::{KEYS, Kind, bits};
-use crate::queues::Event;
-use crate::state::{Call, Model, Phase, Seen, State, Told};
-use crate::steps::Steps;
+use super::client::number;
+use super::commands::decide;
+use super::config::{KEYS, Kind, bits};
+use super::queues::Event;
+use super::state::{Call, Model, Phase, Seen, State, Told};
+use super::steps::Steps;
 use pinion_txn::command::{LockKeys, Newest, Undecided};
 use pinion_txn::deadlock::{Detector, Wait};
 use pinion_txn::lock_queue::Acquired;

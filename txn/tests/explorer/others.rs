@@ -1,10 +1,10 @@
 //! What others do about a transaction whose locks they meet.
 
-use crate::client::TTL_MS;
-use crate::commands::decide;
-use crate::config::{Kind, bits};
-use crate::state::{Call, Flight, Model, Phase, State, Told};
-use crate::steps::Steps;
+use super::client::TTL_MS;
+use super::commands::decide;
+use super::config::{Kind, bits};
+use super::state::{Call, Flight, Model, Phase, State, Told};
+use super::steps::Steps;
 use pinion_txn::Clock;
 use pinion_txn::command::{
     BatchRollback, BlockedReader, CheckSecondaryLocks, CheckTxnStatus, Command, Prewritten,

@@ -3,7 +3,7 @@
 //! [`LockQueues`] can be neither copied nor compared. So a state has the calls that were made, and
 //! plays them again. Two histories count as one if the queues then show the same.
 
-use crate::config::{KEY_NAMES, KEYS, bits};
+use super::config::{KEY_NAMES, KEYS, bits};
 use pinion_txn::Key;
 use pinion_txn::lock_queue::{Acquired, LOCK_MS, LockQueues, PLACE_MS, Turn};
 use pinion_types::{LockInfo, Timestamp};

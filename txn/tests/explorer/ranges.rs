@@ -1,9 +1,9 @@
 //! What clients do that read their keys as a range.
 
-use crate::client::number;
-use crate::config::{KEYS, Reading, bits};
-use crate::state::{Model, Seen, State, Told};
-use crate::steps::Steps;
+use super::client::number;
+use super::config::{KEYS, Reading, bits};
+use super::state::{Model, Seen, State, Told};
+use super::steps::Steps;
 use pinion_txn::Key;
 use pinion_txn::scan::{self, ScanEnd, ScanRange};
 use pinion_txn::testing::now;

@@ -1,9 +1,9 @@
 //! Whether what a client has read is the same later: for a snapshot that moves to the versions of
 //! pessimistic locks, and for the validation of a serializable transaction.
 
-use crate::config::{Reading, bits};
-use crate::state::{Model, Phase, State, Told};
-use crate::steps::Steps;
+use super::config::{Reading, bits};
+use super::state::{Model, Phase, State, Told};
+use super::steps::Steps;
 use pinion_txn::read::{self, Refreshed};
 use pinion_txn::scan;
 use pinion_txn::testing::now;

@@ -1,7 +1,7 @@
 //! Goes through all states that can be reached, the nearest first.
 
-use crate::state::{Model, State};
-use crate::steps::{Label, Steps};
+use super::state::{Model, State};
+use super::steps::{Label, Steps};
 use foldhash::quality::FixedState;
 use pinion_types::map::HashMap;
 use std::collections::{BTreeSet, VecDeque};

@@ -1,9 +1,9 @@
 //! What the world of an exploration consists of.
 
-use crate::commands::Decision;
-use crate::config::{Config, KEY_NAMES, KEYS, Kind, Program, bits};
-use crate::locking::Locking;
-use crate::queues::Queues;
+use super::commands::Decision;
+use super::config::{Config, KEY_NAMES, KEYS, Kind, Program, bits};
+use super::locking::Locking;
+use super::queues::Queues;
 use bytes::Bytes;
 use pinion_txn::command::{Decided, Ended, Prewritten};
 use pinion_txn::read::{Fate, KnownTransactions};

@@ -1,6 +1,6 @@
 //! The states that can come next, each with what happened.
 
-use crate::state::State;
+use super::state::State;
 
 /// What happened, to which transaction or region, and with which key.
 pub(crate) type Label = (&'static str, usize, usize);

@@ -1,9 +1,9 @@
 //! What regions and the oracle do: apply what is decided, change leaders, split, remove garbage.
 
-use crate::config::{KEYS, Kind, bits};
-use crate::queues::{Event, Queues};
-use crate::state::{Call, Model, OracleAnswer, Phase, Region, State, Told};
-use crate::steps::Steps;
+use super::config::{KEYS, Kind, bits};
+use super::queues::{Event, Queues};
+use super::state::{Call, Model, OracleAnswer, Phase, Region, State, Told};
+use super::steps::Steps;
 use pinion_txn::Clock;
 use pinion_txn::command::Prewritten;
 use pinion_txn::garbage::{Verdict, judge};

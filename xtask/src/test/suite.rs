@@ -56,7 +56,7 @@ impl Suite {
         let log = File::create(&path).with_context(|| path.display().to_string())?;
         eprintln!("the simulator's tests run in the background, and write to {}", path.display());
         let mut simulator = shell::command("nice", ["-n", "19", "cargo"]);
-        let targets = ["--test", "sim", "--test", "conformance", "--color", "never"];
+        let targets = ["--test", "sim", "--color", "never"];
         simulator.args(cargo_test(&targets).get_args());
         simulator.current_dir(workspace::root()).stdin(Stdio::null());
         let simulator = simulator.stdout(log.try_clone()?).stderr(log).spawn();

@@ -5,8 +5,6 @@
 //! it does not ask of one that grows. A whole store runs behind each: engine, log, Raft, shard, in
 //! the simulator.
 
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-
 mod harness;
 mod project1;
 mod restart;

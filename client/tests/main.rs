@@ -1,0 +1,4 @@
+//! The client, tested through the crate's public interface.
+
+mod outcomes;
+mod refusals;

@@ -1,0 +1,6 @@
+//! The real machines and the simulator, tested through the crate's public interface.
+
+mod machine_check;
+mod real;
+mod ring;
+mod sim;

@@ -1,0 +1,7 @@
+//! The transaction protocol, tested through the crate's public interface.
+
+mod course;
+mod explorer;
+mod model;
+mod rules;
+mod values;
