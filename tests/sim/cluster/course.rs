@@ -10,6 +10,7 @@ use super::campaign::{Setting, play_as};
 use super::coverage::{Coverage, SNAPSHOTS};
 use super::trouble::Fault;
 use crate::seeds;
+use pinion_workload::course::Row;
 use std::time::Duration;
 
 /// Seeds of each row: as a plain test, and in a long campaign at most.
@@ -32,26 +33,6 @@ const RESTARTS: &[Fault] = &[Fault::PowerCut, Fault::PowerCutOfAll, Fault::Kill]
 /// a snapshot.
 const LOG_ENTRIES: u64 = 100;
 const SHORT_LOG_ENTRIES: u64 = 2;
-
-/// What a row is about.
-#[expect(clippy::struct_excessive_bools, reason = "each is a kind of trouble of its own")]
-#[derive(Default)]
-struct Row {
-    /// How many clients there are, each with one call at a time.
-    clients: u32,
-    /// The network delays and cuts connections.
-    lossy: bool,
-    /// Stores are killed and start again.
-    restarts: bool,
-    /// The network is parted.
-    parted: bool,
-    /// Regions get other members and leaders.
-    changes: bool,
-    /// Regions are split.
-    splits: bool,
-    /// Logs are so short that a store that was away for a moment needs a snapshot.
-    snapshots: bool,
-}
 
 fn play(name: &str, row: &Row) -> Coverage {
     let setting = Setting {
@@ -102,47 +83,13 @@ fn demand(name: &str, row: &Row) {
     }
 }
 
-/// Makes a test of each row: its name, its number of clients, and the fields that are true.
-macro_rules! rows {
-    ($($name:ident: $clients:literal $(, $field:ident)*;)*) => {$(
+macro_rules! row {
+    ($name:ident: $row:expr) => {
         #[test]
         fn $name() {
-            let row = Row { clients: $clients, ..Row::default() };
-            $(let row = Row { $field: true, ..row };)*
-            demand(stringify!($name), &row);
+            demand(stringify!($name), &$row);
         }
-    )*};
+    };
 }
 
-rows! {
-    test_basic_2b: 1;
-    test_concurrent_2b: 5;
-    test_unreliable_2b: 5, lossy;
-    test_many_partitions_one_client_2b: 1, parted;
-    test_many_partitions_many_clients_2b: 5, parted;
-    test_persist_one_client_2b: 1, restarts;
-    test_persist_concurrent_2b: 5, restarts;
-    test_persist_concurrent_unreliable_2b: 5, restarts, lossy;
-    test_persist_partition_2b: 5, restarts, parted;
-    test_persist_partition_unreliable_2b: 5, restarts, parted, lossy;
-    test_snapshot_recover_2c: 1, restarts, snapshots;
-    test_snapshot_recover_many_clients_2c: 20, restarts, snapshots;
-    test_snapshot_unreliable_2c: 5, lossy, snapshots;
-    test_snapshot_unreliable_recover_2c: 5, lossy, restarts, snapshots;
-    test_snapshot_unreliable_recover_concurrent_partition_2c: 5, lossy, restarts, parted, snapshots;
-    test_conf_change_recover_3b: 1, changes, restarts;
-    test_conf_change_recover_many_clients_3b: 20, changes, restarts;
-    test_conf_change_unreliable_3b: 5, changes, lossy;
-    test_conf_change_unreliable_recover_3b: 5, changes, lossy, restarts;
-    test_conf_change_snapshot_unreliable_recover_3b: 5, changes, lossy, restarts, snapshots;
-    test_conf_change_snapshot_unreliable_recover_concurrent_partition_3b:
-        5, changes, lossy, restarts, parted, snapshots;
-    test_split_recover_3b: 1, splits, restarts;
-    test_split_recover_many_clients_3b: 20, splits, restarts;
-    test_split_unreliable_3b: 5, splits, lossy;
-    test_split_unreliable_recover_3b: 5, splits, lossy, restarts;
-    test_split_conf_change_snapshot_unreliable_recover_3b:
-        5, splits, changes, lossy, restarts, snapshots;
-    test_split_conf_change_snapshot_unreliable_recover_concurrent_partition_3b:
-        5, splits, changes, lossy, restarts, parted, snapshots;
-}
+pinion_workload::course_rows! { row }
