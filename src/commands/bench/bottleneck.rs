@@ -3,7 +3,8 @@
 use super::outcome::Tally;
 use super::real;
 use crate::reports::{FAILED, SATURATED};
-use pinion_runtime::{Instant, now, processor_time, sleep, spawn};
+use pinion_runtime::usage::{Usage, UsageMeter};
+use pinion_runtime::{Instant, now, sleep, spawn};
 use serde_json::{Value, json};
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -36,47 +37,37 @@ impl ClientUsage {
 }
 
 /// Reads this thread's clocks at the start of each step.
-pub(super) struct Sampler(Rc<RefCell<Vec<Sample>>>);
-
-struct Sample {
-    time: Instant,
-    running: Duration,
-    waiting: Duration,
-}
+#[derive(Clone)]
+pub(super) struct Sampler(Rc<RefCell<(UsageMeter, Vec<Usage>)>>);
 
 impl Sampler {
     pub(super) fn start(starts: Vec<Instant>) -> Self {
-        let samples = Rc::<RefCell<Vec<Sample>>>::default();
-        let taken = samples.clone();
+        let sampler = Self(Rc::new(RefCell::new((UsageMeter::begin(), Vec::new()))));
+        let shared = sampler.clone();
         drop(spawn(async move {
             for start in starts {
                 sleep(start.since(now())).await;
-                taken.borrow_mut().push(Sample::take());
+                shared.read();
             }
         }));
-        Self(samples)
+        sampler
     }
 
     /// The usage of each step that has begun.
     pub(super) fn finish(self) -> Vec<ClientUsage> {
-        let mut samples = self.0.take();
-        samples.push(Sample::take());
-        let usage = |(from, to): (&Sample, &Sample)| {
-            let share = |time: Duration| time.div_duration_f64(to.time.since(from.time)).min(1.0);
-            let processor = to.running.saturating_sub(from.running);
-            let waiting = share(to.waiting.saturating_sub(from.waiting));
+        self.read();
+        let usage = |&Usage { elapsed, busy, processor, .. }: &Usage| {
+            let share = |time: Duration| time.div_duration_f64(elapsed).min(1.0);
+            let waiting = share(busy.saturating_sub(processor));
             ClientUsage { processor, busy: share(processor), waiting }
         };
-        samples.iter().zip(&samples[1..]).map(usage).collect()
+        // The first reading covers the time before the first step.
+        self.0.borrow().1.iter().skip(1).map(usage).collect()
     }
-}
 
-impl Sample {
-    #[expect(clippy::disallowed_methods, reason = "the kernel answers from memory")]
-    fn take() -> Self {
-        let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap_or_default();
-        let waiting = text.split(' ').nth(1).and_then(|nanos| nanos.parse().ok()).unwrap_or(0);
-        Self { time: now(), running: processor_time(), waiting: Duration::from_nanos(waiting) }
+    fn read(&self) {
+        let (meter, readings) = &mut *self.0.borrow_mut();
+        readings.push(meter.read(0));
     }
 }
 

@@ -9,6 +9,7 @@ use super::reading::{Figure, Stage};
 use super::spans::Span;
 use super::track::{Outage, Slice, Track, Window};
 use super::{Observed, lowest, subject, time};
+use crate::reports::SATURATED;
 use std::collections::BTreeSet;
 
 /// The part of a span's delay that a cause has to explain.
@@ -16,9 +17,7 @@ const EXPLAINED_MIN: f64 = 0.25;
 /// A further cause is named if it has cost this part of the first one.
 const FURTHER_MIN: f64 = 0.5;
 const CAUSES_MAX: usize = 3;
-/// A thread that runs or wants to for this share of the time has none to spare.
-const SATURATED: f64 = 0.9;
-/// One that runs for this share never waits for an answer.
+/// A thread that runs for this share never waits for an answer.
 const OVERLOADED: f64 = 0.95;
 /// Waiting for a greater share of the time is trouble, even if it lasts for the whole run.
 const USUAL_SHARE_MAX: f64 = 0.25;
