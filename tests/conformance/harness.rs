@@ -7,7 +7,7 @@ use pinion_engine::EngineOptions;
 use pinion_engine::log::LogConfig;
 use pinion_engine::tree::TreeOptions;
 use pinion_runtime::sim;
-use pinion_shard::{AdmissionLimits, Join, RaftTiming, Shard, ShardLimits, ports, testing};
+use pinion_shard::{Join, Shard, ShardLimits, ports, testing};
 use pinion_types::{ColumnFamily, CoreId};
 use std::time::Duration;
 
@@ -31,20 +31,7 @@ pub(crate) fn options(core: CoreId) -> EngineOptions {
 
 /// What the store accepts.
 pub(crate) fn limits() -> ShardLimits {
-    ShardLimits {
-        admission: AdmissionLimits { calls_max: 1000, bytes_max: 16 << 20 },
-        locks_bytes_max: 32 << 20,
-        log_entries_max: 50,
-        log_bytes_max: 64 << 10,
-        scan_bytes_max: 1 << 20,
-        scan_entries_max: ShardLimits::SCAN_ENTRIES_MAX,
-        snapshot_bytes_per_second: 0,
-        region_split_bytes: 0,
-        region_split_keys: 0,
-        retention: Duration::from_mins(10),
-        replicas: 3,
-        raft: RaftTiming::default(),
-    }
+    ShardLimits { log_entries_max: 50, log_bytes_max: 64 << 10, ..crate::store::limits() }
 }
 
 /// A store and what a test does with it.

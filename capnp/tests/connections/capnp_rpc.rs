@@ -11,6 +11,7 @@ use pinion_capnp::{Limits, NoLinks, NoTxns};
 use pinion_runtime::machine::block_on;
 use pinion_runtime::net::{TcpListener, TcpStream};
 use pinion_runtime::{sleep, spawn};
+use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -29,6 +30,11 @@ pub(crate) async fn connect() -> (pinion::Client, Memory) {
         let stream = listener.accept().await.unwrap();
         serve(stream, services, Rc::new(Limits::default()), &Pool::new(usize::MAX)).await
     });
+    (foreign(address).await, memory)
+}
+
+/// A connection of capnp-rpc to the store at `address`.
+pub(crate) async fn foreign(address: SocketAddr) -> pinion::Client {
     let (reader, writer) = TcpStream::connect(address).await.unwrap().split();
     let network = twoparty::VatNetwork::new(
         reader,
@@ -39,7 +45,7 @@ pub(crate) async fn connect() -> (pinion::Client, Memory) {
     let mut system = RpcSystem::new(Box::new(network), None);
     let client = system.bootstrap(Side::Server);
     spawn(system);
-    (client, memory)
+    client
 }
 
 async fn put(raw: &raw::Client, key: &[u8], value: &[u8]) {

@@ -1,12 +1,10 @@
 //! The calls between two stores over real sockets: who is let in, and what the calls do.
 
+use crate::capnp_rpc::foreign;
 use crate::memory::Memory;
 use crate::receiver::{CLUSTER, RECEIVER, Receiver};
-use capnp_rpc::{RpcSystem, rpc_twoparty_capnp::Side, twoparty};
-use futures_util::AsyncReadExt;
 use pinion_capnp::admin;
 use pinion_capnp::generated::link_capnp::{ids_answer, link_answer};
-use pinion_capnp::generated::pinion_capnp::pinion;
 use pinion_capnp::link;
 use pinion_capnp::server::{Pool, serve};
 use pinion_capnp::{
@@ -15,7 +13,7 @@ use pinion_capnp::{
 };
 use pinion_raft::{Entry, Message, MessageKind, Snapshot, SnapshotMetadata};
 use pinion_runtime::machine::block_on;
-use pinion_runtime::net::{TcpListener, TcpStream};
+use pinion_runtime::net::TcpListener;
 use pinion_runtime::spawn;
 use pinion_types::{CoreId, LogIndex, PeerId, RegionId, StoreId, Term};
 use std::net::SocketAddr;
@@ -161,21 +159,6 @@ fn a_store_that_runs_alone_takes_no_link_and_serves_clients() {
         );
     })
     .unwrap();
-}
-
-/// A connection of capnp-rpc.
-async fn foreign(address: SocketAddr) -> pinion::Client {
-    let (reader, writer) = TcpStream::connect(address).await.unwrap().split();
-    let network = twoparty::VatNetwork::new(
-        reader,
-        writer,
-        Side::Client,
-        capnp::message::ReaderOptions::new(),
-    );
-    let mut system = RpcSystem::new(Box::new(network), None);
-    let client = system.bootstrap(Side::Server);
-    spawn(system);
-    client
 }
 
 #[test]

@@ -22,31 +22,25 @@ pub struct AdoptFormats(pub u64);
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ClusterFormats(pub u64);
 
-impl Call for RecordFormats {
-    type Params = format_set::Owned;
-    type Answer = ClusterFormats;
+macro_rules! format_set_call {
+    ($call:ty) => {
+        impl Call for $call {
+            type Params = format_set::Owned;
+            type Answer = ClusterFormats;
 
-    fn write(&self, mut params: format_set::Builder<'_>) {
-        params.set_formats(self.0);
-    }
+            fn write(&self, mut set: format_set::Builder<'_>) {
+                set.set_formats(self.0);
+            }
 
-    fn read(params: format_set::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
-        Ok(Self(params.get_formats()))
-    }
+            fn read(set: format_set::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+                Ok(Self(set.get_formats()))
+            }
+        }
+    };
 }
 
-impl Call for AdoptFormats {
-    type Params = format_set::Owned;
-    type Answer = ClusterFormats;
-
-    fn write(&self, mut params: format_set::Builder<'_>) {
-        params.set_formats(self.0);
-    }
-
-    fn read(params: format_set::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
-        Ok(Self(params.get_formats()))
-    }
-}
+format_set_call!(RecordFormats);
+format_set_call!(AdoptFormats);
 
 impl Answer for ClusterFormats {
     type Results = formats_answer::Owned;
