@@ -17,7 +17,6 @@ mod package;
 mod planted;
 mod python;
 mod s3;
-mod shortages;
 mod test;
 mod torture;
 
@@ -82,7 +81,12 @@ enum Task {
     /// Run a store on other kernels, disks, processors and C libraries, and under systemd, in QEMU
     Machines(machines::MachinesArguments),
     /// Play shortages and abuse, and measure what other callers notice of them
-    Shortages(shortages::ShortagesArguments),
+    #[command(disable_help_flag = true)]
+    Shortages {
+        /// Passed on to benches/systems; --help lists them
+        #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
+        arguments: Vec<OsString>,
+    },
     /// Bring a cluster from the program of a commit to this one, store by store, under load
     Upgrade {
         /// The commit
@@ -164,7 +168,7 @@ fn run(task: Task) -> Result<()> {
         Task::Torture(arguments) => torture::run(&arguments),
         Task::Campaign(arguments) => campaign::run(&arguments),
         Task::Machines(arguments) => machines::run(&arguments),
-        Task::Shortages(arguments) => shortages::run(&arguments),
+        Task::Shortages { arguments } => bench(Some("shortages"), &arguments),
         Task::Upgrade { commit } => test::upgrade(&commit),
         Task::RaftGoldens { paths } => test::raft_goldens(&paths),
         Task::Interop { tested, conda_capnp } => test::interop(tested, conda_capnp),

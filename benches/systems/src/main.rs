@@ -25,7 +25,6 @@ mod redis;
 mod regions;
 mod reports;
 mod resp;
-mod restart;
 mod rounds;
 mod runtime;
 mod size;
@@ -110,7 +109,9 @@ enum Bench {
     /// Stores of many cores: the busiest core, sockets, packets, and rates by the number of cores
     Cores(cores::CoresArguments),
     /// How soon a store serves again that was killed under load
-    Restart(restart::RestartArguments),
+    Restart(size::restart::RestartArguments),
+    /// Shortages and abuse, and what other callers notice of them
+    Shortages(size::shortages::ShortagesArguments),
     /// How fast a new peer gets a region's data, and what callers notice of it
     Snapshot(snapshot::SnapshotArguments),
     /// A backup beside a scan, a restore beside a bulk load, and their memory
@@ -207,7 +208,8 @@ fn measure(bench: &Bench) -> Result<()> {
         Bench::Overwrite(arguments) => overwrite::run(arguments),
         Bench::Size(arguments) => size::run(arguments),
         Bench::Cores(arguments) => cores::run(arguments),
-        Bench::Restart(arguments) => restart::run(arguments),
+        Bench::Restart(arguments) => size::restart::run(arguments),
+        Bench::Shortages(arguments) => size::shortages::run(arguments),
         Bench::Snapshot(arguments) => snapshot::run(arguments),
         Bench::Backup(arguments) => backup::run(arguments),
         Bench::Join(arguments) => join::run(arguments),

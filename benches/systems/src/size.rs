@@ -3,7 +3,9 @@
 mod bed;
 mod documents;
 mod peers;
+pub(crate) mod restart;
 mod sheet;
+pub(crate) mod shortages;
 mod streams;
 mod table;
 mod trials;
@@ -12,11 +14,12 @@ mod values;
 use crate::load::Interface::{Raw, Txn};
 use crate::rounds::named_or_release;
 use anyhow::{Result, ensure};
-use clap::{Args, ValueEnum};
+use clap::{Args, Parser, ValueEnum};
 use sheet::Sheet;
 use std::num::{NonZeroU64, NonZeroUsize};
 use std::path::PathBuf;
 use std::time::Duration;
+use tempfile::TempDir;
 
 /// A key of `pinion bench` and its value.
 const PAIR_BYTES: u32 = 120;
@@ -28,9 +31,9 @@ const LARGE_KEYS: u32 = 60_000_000;
 const MEMORY_MIB: u32 = 256;
 
 /// What is run, and where.
-#[derive(Args)]
+#[derive(Parser)]
 pub(crate) struct SizeArguments {
-    /// The rows, with commas between them. By default all but `huge` and `rolling`
+    /// The rows, with commas between them. By default all but `huge`, `rolling` and `restart`
     #[arg(long, value_enum, value_delimiter = ',')]
     rows: Vec<Row>,
     /// Multiplies all numbers of keys. The bounds are meant for 1
@@ -39,9 +42,6 @@ pub(crate) struct SizeArguments {
     /// The memory of every store in MiB, instead of the row's own
     #[arg(long, value_name = "MIB")]
     memory: Option<u32>,
-    /// Measure this `pinion` program, as server and as client. By default a release build is made
-    #[arg(long, value_name = "PATH")]
-    program: Option<PathBuf>,
     /// Run RocksDB in this `pinion-bench-peers` program. By default it is built
     #[arg(long, value_name = "PATH")]
     peers_program: Option<PathBuf>,
@@ -54,6 +54,16 @@ pub(crate) struct SizeArguments {
     /// Seconds of each measurement of gets
     #[arg(long, default_value = "3")]
     seconds: NonZeroU64,
+    #[command(flatten)]
+    paths: Paths,
+}
+
+/// The program and its folder.
+#[derive(Args, Clone)]
+struct Paths {
+    /// Measure this `pinion` program, as server and as client. By default a release build is made
+    #[arg(long, value_name = "PATH")]
+    program: Option<PathBuf>,
     /// Folder on a real disk for the data. Nothing else should read from that disk meanwhile
     #[arg(long)]
     directory: Option<PathBuf>,
@@ -96,6 +106,8 @@ enum Row {
     /// Three stores restart in turn under load; every key is checked. Shares the load of
     /// `txn-three`
     Rolling,
+    /// One of two stores is killed under puts. `bench restart` runs this row with its own flags
+    Restart,
 }
 
 /// What all rows share.
@@ -108,7 +120,7 @@ struct Run<'a> {
 impl Run<'_> {
     fn has(&self, row: Row) -> bool {
         match self.arguments.rows.as_slice() {
-            [] => !matches!(row, Row::Huge | Row::Rolling),
+            [] => !matches!(row, Row::Huge | Row::Rolling | Row::Restart),
             rows => rows.contains(&row),
         }
     }
@@ -116,6 +128,10 @@ impl Run<'_> {
     #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it saturates")]
     fn scaled(&self, count: u32) -> u32 {
         (f64::from(count) * self.arguments.scale).ceil() as u32
+    }
+
+    fn folder(&self) -> Result<TempDir> {
+        crate::data_folder(self.arguments.paths.directory.as_deref())
     }
 
     fn duration(&self) -> Duration {
@@ -149,14 +165,27 @@ impl Run<'_> {
             Row::Import => documents::import_txn(self),
             Row::Rocksdb => peers::rocksdb(self),
             Row::Huge => trials::huge(self),
+            Row::Restart => restart::measure(self, &defaults()),
         }
     }
+}
+
+/// Measures a row that has a command of its own.
+fn run_alone(paths: &Paths, measure: impl FnOnce(&Run) -> Result<()>) -> Result<()> {
+    let arguments = &SizeArguments { paths: paths.clone(), ..defaults() };
+    let pinion = named_or_release(paths.program.as_deref())?;
+    let run = Run { arguments, pinion, sheet: Sheet::default() };
+    measure(&run).and(run.sheet.finish())
+}
+
+fn defaults<Arguments: Parser>() -> Arguments {
+    Arguments::parse_from(["bench"])
 }
 
 /// Measures the chosen rows, and goes on after one that fails. Fails if a floor is missed.
 pub(crate) fn run(arguments: &SizeArguments) -> Result<()> {
     ensure!(arguments.scale > 0.0 && arguments.scale <= 20.0, "--scale is above 0 and at most 20");
-    let pinion = named_or_release(arguments.program.as_deref())?;
+    let pinion = named_or_release(arguments.paths.program.as_deref())?;
     let run = Run { arguments, pinion, sheet: Sheet::default() };
     let mut broken = Vec::new();
     for &row in Row::value_variants().iter().filter(|&&row| run.has(row)) {

@@ -7,7 +7,7 @@ use crate::cluster::Cluster;
 use crate::load::{Client, Interface};
 use crate::server::{PATIENCE, Server, memory_kib};
 use crate::usage::{device_reads, disk_bytes, process_io, processor_time};
-use crate::{data_folder, metrics, stores};
+use crate::{metrics, stores};
 use anyhow::{Result, ensure};
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -61,7 +61,10 @@ impl Shape {
 
     pub(super) fn column(self, table: &str) -> Column {
         let (millions, gb) = (f64::from(self.keys) / 1e6, self.bytes() / 1e9);
-        let table = format!("{table}, {} MiB", self.memory_mib);
+        let table = match self.memory_mib {
+            0 => format!("{table}, default memory"),
+            mib => format!("{table}, {mib} MiB"),
+        };
         Column { table, name: format!("{millions:.2} million keys, {gb:.1} GB") }
     }
 }
@@ -89,7 +92,17 @@ pub(super) struct Bed<'a> {
 
 impl<'a> Bed<'a> {
     pub(super) fn start(run: &'a Run<'a>, table: &str, shape: Shape) -> Result<Self> {
-        let (shape, folder) = (shape.scaled(run), data_folder(run.arguments.directory.as_deref())?);
+        Self::start_in(run, table, shape, run.folder()?)
+    }
+
+    /// The same in `folder`, where each store's subfolder may be a mount point.
+    pub(super) fn start_in(
+        run: &'a Run<'a>,
+        table: &str,
+        shape: Shape,
+        folder: TempDir,
+    ) -> Result<Self> {
+        let shape = shape.scaled(run);
         let (mut started, mut status_addresses) = (Vec::<stores::Store>::new(), Vec::new());
         let settings = folder.path().join(SETTINGS_FILE).display().to_string();
         std::fs::write(&settings, shape.settings)?;
@@ -97,7 +110,7 @@ impl<'a> Bed<'a> {
             let status = metrics::free_address()?;
             let memory = format!("{}M", shape.memory_mib);
             let flags = ["--memory", &memory, "--status", &status, "--config", &settings];
-            let directory = folder.path().join(store.to_string());
+            let directory = folder.path().join(format!("{store}/data"));
             let first = started.first().map(|(_, address)| address.as_str());
             started.push(stores::start_one(&run.pinion, &directory, first, &flags)?);
             status_addresses.push(status);
@@ -240,8 +253,8 @@ impl<'a> Bed<'a> {
         metrics::read(&self.status_addresses[store], name)
     }
 
-    fn directory(&self, store: usize) -> PathBuf {
-        self.folder.path().join(store.to_string())
+    pub(super) fn directory(&self, store: usize) -> PathBuf {
+        self.folder.path().join(format!("{store}/data"))
     }
 }
 

@@ -5,7 +5,7 @@ use super::{LARGE_KEYS, PAIR_BYTES, Run, SMALL_KEYS, table};
 use crate::bounds::Bound;
 use crate::load::Interface;
 use crate::workspace::Tree;
-use crate::{build_engines, data_folder, rounds, setup, shell};
+use crate::{build_engines, rounds, setup, shell};
 use anyhow::{Context, Result};
 use serde_json::Value;
 use std::process::Command;
@@ -32,7 +32,7 @@ pub(super) struct Fio(TempDir);
 impl Fio {
     pub(super) fn new(run: &Run) -> Result<Self> {
         setup::debian(&["fio"])?;
-        data_folder(run.arguments.directory.as_deref()).map(Self)
+        run.folder().map(Self)
     }
 
     /// The processor time of a direct random read of 4 KiB through io_uring, with 32 in flight.
@@ -61,7 +61,7 @@ pub(super) fn rocksdb(run: &Run) -> Result<()> {
     };
     for keys in [SMALL_KEYS, LARGE_KEYS] {
         let shape = Shape::of(keys).scaled(run);
-        let folder = data_folder(run.arguments.directory.as_deref())?;
+        let folder = run.folder()?;
         let flags = format!(
             "--beyond-memory --filters-in-cache --engines rocksdb --workloads get-hit-32,get-miss \
              --rounds 1 --directory data --json lines --keys {} --value-bytes {} --seconds {} \

@@ -1,9 +1,10 @@
 //! The rows of the table.
 
 use super::files::{self, Disk};
-use super::{RECORDS, Row, Stage, abuse};
+use super::{Row, Stage, abuse};
+use crate::load::Client;
 use crate::{setup, shell};
-use anyhow::{Context, Result};
+use anyhow::Result;
 use std::any::Any;
 use std::path::Path;
 
@@ -64,7 +65,7 @@ pub(super) const ROWS: &[Row] = &[
         refuses_puts: false,
         settings: "",
         begin: |stage| {
-            let address = &stage.cluster[0].1;
+            let address = &stage.bed.cluster.addresses[0];
             abuse::half_open(address, HALF_OPEN)?;
             Ok(Box::new(abuse::idle(address, IDLE)?))
         },
@@ -76,8 +77,8 @@ pub(super) const ROWS: &[Row] = &[
         refuses_puts: false,
         settings: "",
         begin: |stage| {
-            let many = ["--no-load", "--connections", "50", "--depth", "100", "--batch", "1000"];
-            Ok(Box::new(abuse::stop_reading(&stage.bench("get", RECORDS, &many))?))
+            let many = "get --no-load --connections 50 --depth 100 --batch 1000";
+            Ok(Box::new(abuse::stop_reading(&stage.bench(many)?)?))
         },
     },
     Row {
@@ -121,7 +122,7 @@ pub(super) fn disks_of(row: &str, home: &Path) -> Result<Vec<Disk>> {
 }
 
 fn no_descriptors(stage: &mut Stage) -> Result<Box<dyn Any>> {
-    let (server, address) = &stage.cluster[0];
+    let (server, address) = (&stage.bed.cluster.servers[0], &stage.bed.cluster.addresses[0]);
     let open = std::fs::read_dir(format!("/proc/{}/fd", server.id()))?.count();
     let limit = format!("--nofile={}", open + SPARE_FILES);
     let process = server.id().to_string();
@@ -130,29 +131,27 @@ fn no_descriptors(stage: &mut Stage) -> Result<Box<dyn Any>> {
 }
 
 fn memory_limit(stage: &mut Stage) -> Result<Box<dyn Any>> {
-    const VALUE_BYTES: u64 = 1000;
-    let budget = stage.memory << 20;
-    let limit = abuse::MemoryLimit::set(stage.cluster[0].0.id(), budget / 10 * 12)?;
-    let (records, bytes) = ((3 * budget / VALUE_BYTES).to_string(), VALUE_BYTES.to_string());
-    let load = stage.bench("load", &records, &["--value-size", &bytes, "--connections", "10"]);
+    const VALUE_BYTES: u16 = 1000;
+    let (cluster, budget) = (&stage.bed.cluster, u64::from(stage.bed.shape.memory_mib) << 20);
+    let limit = abuse::MemoryLimit::set(cluster.servers[0].id(), budget / 10 * 12)?;
+    let client = cluster.client(&stage.bed.run.pinion, 3 * budget / u64::from(VALUE_BYTES));
+    let client = Client { value_bytes: VALUE_BYTES.into(), ..client };
+    let load = client.command("raw --workload load --connections 10")?;
     Ok(Box::new((abuse::keep_running(&load)?, limit)))
 }
 
 fn overload(stage: &mut Stage) -> Result<Box<dyn Any>> {
-    let many = ["--no-load", "--connections", "50", "--depth", "16"];
-    let mut closed = stage.bench("a", RECORDS, &many);
-    let most = abuse::rate(closed.args(["--duration", "3s"]))?;
-    let mut open = stage.bench("a", RECORDS, &many);
-    open.args(["--duration", "1h", "--rate", &format!("{:.0}", OVERLOAD * most)]);
+    let many = "a --no-load --connections 50 --depth 16";
+    let rate = OVERLOAD * abuse::rate(&stage.bench(&format!("{many} --duration 3s"))?)?;
+    let open = stage.bench(&format!("{many} --duration 1h --rate {rate:.0}"))?;
     Ok(Box::new(abuse::keep_running(&open)?))
 }
 
 /// The last store stops, its files are damaged, and it starts again.
 fn damaged(stage: &mut Stage, end: &str, one_in: usize) -> Result<Box<dyn Any>> {
-    let number = stage.cluster.len() - 1;
-    drop(stage.cluster.pop().context("there are stores")?);
-    files::flip_bits(&stage.data_of(number), end, one_in)?;
-    let again = stage.start_one(number)?;
-    stage.cluster.push(again);
+    let last = stage.bed.cluster.servers.len() - 1;
+    stage.bed.cluster.servers[last].kill()?;
+    files::flip_bits(&stage.bed.directory(last), end, one_in)?;
+    stage.bed.start_again(last)?;
     Ok(Box::new(()))
 }

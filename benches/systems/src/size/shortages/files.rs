@@ -12,7 +12,7 @@ const SLOW_BITS: &str = "8M";
 
 /// An ext4 that one store has to itself.
 pub(super) struct Disk {
-    pub(super) store: usize,
+    store: usize,
     home: PathBuf,
     /// nbdkit and nbdfuse, if the disk can be made slow.
     device: Option<(Child, Child)>,
@@ -31,11 +31,12 @@ impl Disk {
 
     fn made(home: &Path, store: usize, is_slowable: bool) -> Result<Self> {
         let home = home.join(format!("disk-{store}"));
-        std::fs::create_dir_all(home.join("mounted"))?;
+        std::fs::create_dir_all(&home)?;
         let mut image = home.join("image");
         std::fs::File::create(&image)?.set_len(DISK_BYTES)?;
         shell::output(shell::command("mkfs.ext4", ["-q", "-m", "0"]).arg(&image))?;
         let mut disk = Self { store, home, device: None };
+        std::fs::create_dir_all(disk.mounted())?;
         if is_slowable {
             image = disk.begin_device(&image)?;
         }
@@ -62,8 +63,9 @@ impl Disk {
         Ok(file)
     }
 
-    pub(super) fn mounted(&self) -> PathBuf {
-        self.home.join("mounted")
+    /// The folder in which the test bed keeps the store's data.
+    fn mounted(&self) -> PathBuf {
+        self.home.with_file_name(self.store.to_string())
     }
 
     fn rate(&self) -> PathBuf {

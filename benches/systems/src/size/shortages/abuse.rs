@@ -31,6 +31,7 @@ pub(super) fn nice(command: &Command) -> Command {
         exec setpriv --pdeathsig KILL chrt --idle 0 "$@""#;
     let mut nice = shell::command("setsid", ["sh", "-c", lowered, "sh"]);
     nice.arg(command.get_program()).args(command.get_args());
+    nice.envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
     nice
 }
 
