@@ -4,8 +4,11 @@
 //!   lines.
 //! - Code and comments have at most [`COLUMNS_MAX`] columns; only a row of a table may be longer.
 //! - No test is ignored, except for a need that `cargo xtask test` knows, and then meets.
+//! - Cargo runs every test: see [`targets`].
 //! - No trailing blanks, no tabs in Rust, every file ends with one newline.
 //! - Links in Markdown lead to a file, and to a heading if they name one.
+
+mod targets;
 
 use crate::test::needs;
 use crate::{docs, workspace};
@@ -35,8 +38,9 @@ impl fmt::Display for Fault {
 
 /// Every fault in the files that git knows under `root`.
 pub(crate) fn check(root: &Path) -> Result<Vec<Fault>> {
-    let mut faults = Vec::new();
-    for path in &workspace::files(root)? {
+    let files = workspace::files(root)?;
+    let mut faults = targets::check(root, &files)?;
+    for path in &files {
         let Some(extension) = path.extension().and_then(|extension| extension.to_str()) else {
             continue;
         };
