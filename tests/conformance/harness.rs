@@ -9,7 +9,6 @@ use pinion_engine::tree::TreeOptions;
 use pinion_runtime::sim;
 use pinion_shard::{Join, Shard, ShardLimits, ports, testing};
 use pinion_types::{ColumnFamily, CoreId};
-use std::time::Duration;
 
 /// Settings so small that a test sees what takes a store days.
 pub(crate) fn options(core: CoreId) -> EngineOptions {
