@@ -43,6 +43,24 @@ fn a_killed_store_shows_its_keys_and_a_flipped_byte_is_named() {
     assert!(said.contains(file.to_str().unwrap()) && said.contains("byte 4196"), "{said}");
 }
 
+#[test]
+fn a_log_keeps_no_more_than_twice_the_entries_of_its_setting() {
+    let home = scratch();
+    let (directory, config) = (home.path().join("store"), home.path().join("config.toml"));
+    std::fs::write(&config, "[raft]\nlog_entries_max = 16\n").unwrap();
+    let server = Server::start(&directory, &["--config", config.to_str().unwrap()]);
+    let load = "bench raw --workload load --records 100 --connections 1 --reports none --connect";
+    let loaded = run(&load.split(' ').chain([server.address.as_str()]).collect::<Vec<_>>());
+    assert!(loaded.status.success(), "{}", text(&loaded.stderr));
+    assert!(server.stop().success());
+    let shown = text(&run(&["inspect", directory.to_str().unwrap(), "--output", "json"]).stdout);
+    let lines = shown.lines().map(|line| serde_json::from_str::<serde_json::Value>(line).unwrap());
+    let regions = lines.filter(|line| line["kind"] == "region");
+    let logs = regions.map(|region| ["last", "first"].map(|end| region[end].as_u64().unwrap()));
+    let [last, first] = logs.max().unwrap();
+    assert!(last > 100 && last + 1 - first <= 32, "{shown}");
+}
+
 /// The fields `name=value` of the lines that begin with this word.
 fn fields(shown: &str, word: &str) -> Vec<String> {
     shown
