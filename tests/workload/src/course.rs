@@ -1,5 +1,5 @@
 //! Rows of the course (its projects 2B, 2C and 3B) that are clients and trouble at random: what
-//! each is about. The simulator plays them over many seeds, and real stores once each.
+//! each is about. The simulator plays them over many seeds.
 
 /// What a row is about.
 #[expect(clippy::struct_excessive_bools, reason = "each is a kind of trouble of its own")]
