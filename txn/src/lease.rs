@@ -1,8 +1,11 @@
 //! Leases: what callers ask about them, and what they are told.
 //!
+//! - `fence`: the record of a lock's fencing number;
 //! - [`record`]: the transactional keys in which leases are stored;
 //! - [`table`]: the time that each lease has left, in the memory of the lease keeper.
 
+#[doc(hidden)]
+pub mod fence;
 pub mod record;
 pub mod table;
 

@@ -202,6 +202,14 @@ fn txn_keys(keys: &Prefixes, access: Access, list: &[Key]) -> Permit {
     list.iter().try_for_each(|it| txn_key(keys, access, it))
 }
 
+/// A user who may read a lock's key may read its fencing number.
+fn key_or_fence(keys: &Prefixes, it: &Key) -> Permit {
+    txn_key(keys, Read, it).or_else(|denied| {
+        let lock = pinion_txn::lease::fence::lock_of(&it.caller_key_inline()).map(Key::new);
+        txn_key(keys, Read, &lock.ok_or(denied)?)
+    })
+}
+
 fn mutation(keys: &Prefixes, mutation: &Mutation) -> Permit {
     let access = if mutation.change == Change::Check { Read } else { Write };
     txn_key(keys, access, &mutation.key)
@@ -220,7 +228,7 @@ fn leased_edits(keys: &Prefixes, list: &[LeasedEdit]) -> Permit {
 
 pub(super) fn single(keys: &Prefixes, call: &Single) -> Permit {
     match call {
-        Single::Get(list, ..) => txn_keys(keys, Read, list),
+        Single::Get(list, ..) => list.iter().try_for_each(|it| key_or_fence(keys, it)),
         Single::Scan(scan, _) => check_range(keys, Read, &scan.start, &scan.end),
         Single::AtomicWrite(list) => list.iter().try_for_each(|it| mutation(keys, it)),
         Single::AtomicEdit(list) => edits(keys, list),
