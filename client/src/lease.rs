@@ -2,18 +2,22 @@
 //!
 //! - `members`: the keys of a lease, and their deletion;
 //! - `held`: a lease that the client keeps alive;
+//! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
 //! - `lock`: locks and elections.
 
 mod held;
+mod holder;
+mod leader;
 mod lock;
 pub(crate) mod members;
 
 pub use held::Lease;
 pub(crate) use held::Renewals;
+pub use leader::Leader;
 pub use lock::{Lock, LockOptions};
 
 use crate::handle::handles;
-use crate::{ClientError, Cluster, Error};
+use crate::{ClientError, Cluster, Error, Refusal};
 use pinion_capnp::txn::Leases;
 use pinion_capnp::txn::hosted::{Reply, Single};
 use pinion_runtime::compiled_once;
@@ -21,6 +25,9 @@ use pinion_txn::lease::{
     AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState, check_ttl,
 };
 use std::time::Duration;
+
+/// Keys in the answer to a revocation at most. A store reserves no memory for that answer.
+const REVOKED_KEYS_MAX: usize = 16;
 
 handles! {
     /// Grants a lease that the caller keeps alive; see [`Cluster::grant_lease`].
@@ -31,6 +38,8 @@ handles! {
     revoke_lease(id: LeaseId => id, id) -> ();
     /// A lease with its keys.
     describe_lease(id: LeaseId => id, id) -> LeaseInfo;
+    /// The lease of a key; see [`Cluster::lease_of`].
+    lease_of(key: &[u8] => key.to_vec(), &key) -> Option<LeaseInfo>;
     /// The leases that the client may use, without their keys.
     leases() -> Vec<LeaseInfo>;
 }
@@ -58,13 +67,22 @@ impl Cluster {
     /// Ends a lease and deletes its keys.
     ///
     /// # Errors
-    /// [`Error::Lease`] if it has ended before, or is another user's. After a timeout it may have
-    /// ended, and the call may be repeated.
+    /// [`Error::Lease`] if it has ended before and its keys are gone, or if it is another user's.
+    /// After [`Error::Undetermined`] it may have ended with keys left, and the call may be repeated.
     pub async fn revoke_lease(&self, id: LeaseId) -> Result<(), Error> {
-        self.one_lease(LeaseAction::Revoke(id)).await.map(drop).map_err(|error| match error {
-            Error::TimedOut { last, .. } => Error::Undetermined(last),
-            error => error,
-        })
+        self.end_lease(id).await.map(drop)
+    }
+
+    /// The lease to which a key belongs, among those that the client may use. It searches them all.
+    pub async fn lease_of(&self, key: &[u8]) -> Result<Option<LeaseInfo>, Error> {
+        for id in members::candidates(self, key).await? {
+            match self.describe_lease(id).await {
+                Ok(lease) if lease.keys.iter().any(|it| it == key) => return Ok(Some(lease)),
+                Ok(_) | Err(Error::Lease(_)) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(None)
     }
 
     /// A lease with its keys.
@@ -112,15 +130,26 @@ impl Cluster {
         let mut state = self.ask_keeper(&look).await?.remove(0);
         match &mut state {
             Ok(info) if call == look => info.keys = members::keys(self, *id).await?,
-            Ok(_) => {
-                self.ask_keeper(&call).await?;
-                // The lease has ended, and the keeper deletes the keys that are left.
-                let late = |_| Error::timed_out(self.options.call_timeout);
-                self.delete_lease_keys(*id).await.map_err(late)?;
+            Ok(info) => {
+                self.ask_keeper(&call).await.map_err(in_doubt)?;
+                let keys = members::delete(self, *id).await.map_err(|it| keys_left(*id, &it))?;
+                if let Some(keys) = keys.filter(|keys| keys.len() <= REVOKED_KEYS_MAX) {
+                    (info.left, info.keys) = (Duration::ZERO, keys);
+                }
+            }
+            // The caller may repeat a revocation that has not deleted the keys in time.
+            Err(LeaseError::Ended(_)) if call != look => {
+                members::wait_until_deleted(self, *id).await.map_err(|it| keys_left(*id, &it))?;
             }
             Err(_) => {}
         }
         Ok(vec![state])
+    }
+
+    async fn end_lease(&self, id: LeaseId) -> Result<LeaseInfo, Error> {
+        let ended = self.one_lease(LeaseAction::Revoke(id)).await;
+        // A store does not say at which step its time ran out.
+        if self.is_confined() { ended.map_err(in_doubt) } else { ended }
     }
 
     async fn one_lease(&self, action: LeaseAction) -> Result<LeaseInfo, Error> {
@@ -152,4 +181,14 @@ impl Cluster {
         }
         Ok(states)
     }
+}
+
+fn in_doubt(error: Error) -> Error {
+    if let Error::TimedOut { last, .. } = error { Error::Undetermined(last) } else { error }
+}
+
+/// The keeper goes on deleting the keys.
+fn keys_left(id: LeaseId, cause: &Error) -> Error {
+    let text = format!("lease {id} has ended, but its keys may not be deleted yet: {cause}");
+    Error::Undetermined(Refusal::invalid(text).into())
 }

@@ -60,7 +60,7 @@ pub use handle::{
 };
 #[doc(hidden)]
 pub use health::Verdict;
-pub use lease::{Lease, Lock, LockOptions};
+pub use lease::{Leader, Lease, Lock, LockOptions};
 pub use options::Options;
 /// The earlier name of [`Refusal`].
 pub use pinion_capnp::WireError;
@@ -92,7 +92,9 @@ pub use pinion_txn::compute::{ComputeError, Operation};
 pub use pinion_txn::deadlock::Deadlock;
 pub use pinion_txn::lease::{LeaseError, LeaseId, LeaseInfo};
 #[doc(hidden)]
-pub use pinion_txn::lease::{check_ttl as check_lease_ttl, record as lease_record};
+pub use pinion_txn::lease::{
+    check_ttl as check_lease_ttl, fence as lease_fence, record as lease_record,
+};
 pub use pinion_types::key::Zone;
 pub use pinion_types::{ColumnFamily, LockInfo, RegionId, StoreId, Timestamp, TxnRefusal};
 pub use raw::RawCursor;

@@ -1,23 +1,26 @@
 //! A lease that its client keeps alive. Each has a task, and those that are due share a call.
 
+use super::holder::KeyReads;
 use crate::handle::block_on;
 use crate::{Client, Cluster, Error};
 use futures_channel::oneshot;
-use futures_util::FutureExt as _;
-use futures_util::future::{Either, Shared, select};
+use futures_util::future::Shared;
+use futures_util::{FutureExt as _, select_biased};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep, spawn};
-use pinion_txn::lease::LeaseId;
+use pinion_txn::lease::{LeaseId, LeaseInfo};
 use std::cell::RefCell;
-use std::pin::pin;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// How long a keep-alive waits for others: a tenth of the shortest time to live.
 const GATHER_FOR: Duration = Duration::from_millis(100);
+/// How long the thread of held leases sleeps at most.
+const SLEEP_MAX: Duration = Duration::from_millis(500);
 
-type Revoked = oneshot::Sender<Result<(), Error>>;
+type Revoked = oneshot::Sender<Result<LeaseInfo, Error>>;
 
 /// A lease that is kept alive until it is lost, revoked or dropped. Any thread may use it.
 ///
@@ -31,6 +34,8 @@ pub struct Lease {
     expiry: Arc<Expiry>,
     lost: Shared<oneshot::Receiver<()>>,
     revoke: oneshot::Sender<Revoked>,
+    /// The lease is lost when this is dropped.
+    lose: Option<oneshot::Sender<()>>,
 }
 
 /// Until when a lease is certain to live, in nanoseconds of [`now`]; 0 once it is lost. The caller
@@ -38,10 +43,15 @@ pub struct Lease {
 #[derive(Debug)]
 struct Expiry(AtomicU64);
 
-/// The keep-alives that have not left yet. Each is told when its call was sent if the lease lives,
-/// and nothing if the call has failed.
+/// What the held leases of a client share.
 #[derive(Default)]
-pub(crate) struct Renewals(RefCell<Vec<(LeaseId, oneshot::Sender<Option<Instant>>)>>);
+pub(crate) struct Renewals {
+    /// The keep-alives that have not left yet. Each is told when its call was sent if the lease
+    /// lives, and nothing if the call has failed.
+    due: RefCell<Vec<(LeaseId, oneshot::Sender<Option<Instant>>)>>,
+    awake: RefCell<Weak<()>>,
+    pub(super) key_reads: KeyReads,
+}
 
 impl Cluster {
     /// Grants a lease of a second to 30 days, and prolongs it after each third of that time.
@@ -77,7 +87,8 @@ impl Lease {
     }
 
     /// Whether it has ended, or may have because no keep-alive was answered in its time to live.
-    /// It is not prolonged after that.
+    /// A lock's lease is also lost soon after the key was deleted or overwritten. It is not
+    /// prolonged after that.
     pub fn is_lost(&self) -> bool {
         self.time_left().is_zero()
     }
@@ -98,6 +109,17 @@ impl Lease {
     /// Ends it and deletes its keys; see [`Cluster::revoke_lease`]. Dropping it does so in the
     /// background, and [`Cluster::finish_cleanups`] waits for that.
     pub async fn revoke(self) -> Result<(), Error> {
+        self.end().await.map(drop)
+    }
+
+    /// Returns a future of its loss, and a value whose drop makes it lost.
+    pub(super) fn share_loss(
+        &mut self,
+    ) -> (Shared<oneshot::Receiver<()>>, Option<oneshot::Sender<()>>) {
+        (self.lost.clone(), self.lose.take())
+    }
+
+    pub(super) async fn end(self) -> Result<LeaseInfo, Error> {
         let (caller, done) = oneshot::channel();
         drop(self.revoke.send(caller));
         done.await.map_err(|_| Error::Ended)?
@@ -145,23 +167,25 @@ async fn tend(
 ) {
     let ((is_held, lost), (revoke, mut revoked)) = (oneshot::channel(), oneshot::channel());
     let expiry = Arc::new(Expiry(AtomicU64::new((since + ttl).as_nanos())));
-    drop(caller.send(Ok(Lease { id, expiry: expiry.clone(), lost: lost.shared(), revoke })));
+    let ((lose, mut taken_away), lost) = (oneshot::channel(), lost.shared());
+    drop(caller.send(Ok(Lease { id, expiry: expiry.clone(), lost, revoke, lose: Some(lose) })));
     cluster.known.cleanups.update(|count| count - 1);
-    let kept = pin!(keep(cluster, id, ttl, since, &expiry));
-    let caller = if let Either::Left((caller, _)) = select(&mut revoked, kept).await {
-        Some(caller)
-    } else {
-        None
+    // A receiver whose sender is gone counts as terminated, and would not be polled.
+    let caller = select_biased! {
+        caller = (&mut revoked).fuse() => Some(caller),
+        _ = (&mut taken_away).fuse() => None,
+        () = keep(cluster, id, ttl, since, &expiry).fuse() => None,
     };
     drop(is_held);
     let caller = if let Some(caller) = caller { caller } else { revoked.await };
     cluster.known.cleanups.update(|count| count + 1);
-    let done = cluster.revoke_lease(id).await;
+    let done = cluster.end_lease(id).await;
     drop(caller.map(|caller| caller.send(done)));
 }
 
 /// Prolongs a lease until it is lost. It lives for `ttl` from `since` on.
 async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant, expiry: &Expiry) {
+    let _awake = stay_awake(&cluster.known.renewals);
     loop {
         sleep((since + ttl / 3).since(now())).await;
         match timeout((since + ttl).since(now()), renew(cluster, id)).await {
@@ -172,9 +196,26 @@ async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant,
     }
 }
 
+/// Wakes the thread regularly until the result is dropped. The system's timers may stand still
+/// during a suspension, so a long sleep would end long after the lease.
+fn stay_awake(renewals: &Renewals) -> Rc<()> {
+    let running = renewals.awake.borrow().upgrade();
+    running.unwrap_or_else(|| {
+        let awake = Rc::new(());
+        let wanted = Rc::downgrade(&awake);
+        renewals.awake.replace(wanted.clone());
+        drop(spawn(async move {
+            while wanted.strong_count() > 0 {
+                sleep(SLEEP_MAX).await;
+            }
+        }));
+        awake
+    })
+}
+
 fn renew(cluster: &Cluster, id: LeaseId) -> oneshot::Receiver<Option<Instant>> {
     let (sender, renewed) = oneshot::channel();
-    let mut due = cluster.known.renewals.0.borrow_mut();
+    let mut due = cluster.known.renewals.due.borrow_mut();
     due.push((id, sender));
     let (is_first, cluster) = (due.len() == 1, cluster.clone());
     drop(due);
@@ -182,7 +223,7 @@ fn renew(cluster: &Cluster, id: LeaseId) -> oneshot::Receiver<Option<Instant>> {
         drop(spawn(async move {
             sleep(GATHER_FOR).await;
             let (ids, senders): (Vec<_>, Vec<_>) =
-                cluster.known.renewals.0.take().into_iter().unzip();
+                cluster.known.renewals.due.take().into_iter().unzip();
             let (sent, states) = (now(), cluster.keep_alive(&ids).await.unwrap_or_default());
             for (sender, state) in senders.into_iter().zip(states) {
                 // The lease may have been dropped.

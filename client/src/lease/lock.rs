@@ -1,11 +1,15 @@
 //! Locks and elections. The holder has put the key of that name with a lease of its own.
 
 use super::Lease;
+use super::holder::{self, Proclamation};
+use super::leader::Claim;
+use crate::handle::block_on;
 use crate::txn::Patience;
 use crate::{
-    Client, Cluster, Error, LeaseId, Timestamp, Transaction, TxnOptions, WatchFrom, WatchRange,
-    Watcher,
+    Client, Cluster, Error, LeaseError, LeaseId, Timestamp, Transaction, TxnOptions, WatchFrom,
+    WatchRange, Watcher,
 };
+use futures_channel::{mpsc, oneshot};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{compiled_once, now, sleep};
 use std::time::Duration;
@@ -30,6 +34,8 @@ pub struct LockOptions {
 pub struct Lock {
     lease: Lease,
     fence: Timestamp,
+    name: Vec<u8>,
+    proclamations: mpsc::UnboundedSender<Proclamation>,
 }
 
 impl Default for LockOptions {
@@ -88,7 +94,7 @@ impl Lock {
             };
             let (tried, left) = (tried.await, options.wait.saturating_sub(begun.elapsed()));
             match tried {
-                Ok((Some(fence), lease)) => return Ok(Self { lease, fence }),
+                Ok((Some(fence), lease)) => return Ok(Self::new(cluster, name, lease, fence)),
                 Ok((None, lease)) if left.is_zero() => {
                     drop(lease.revoke().await);
                     return Err(Error::LockHeld(name.to_vec()));
@@ -119,14 +125,42 @@ impl Lock {
         &self.lease
     }
 
+    /// Changes the value of the lock's key, and keeps the fencing number.
+    ///
+    /// # Errors
+    /// [`Error::Lease`] if the lock is lost. After any other error the call may be repeated.
+    pub async fn proclaim(&self, value: &[u8]) -> Result<(), Error> {
+        let ((caller, done), lost) = (oneshot::channel(), LeaseError::Ended(self.lease.id()));
+        if self.lease.is_lost() {
+            return Err(lost.into());
+        }
+        self.proclamations.unbounded_send((value.to_vec(), caller)).map_err(|_| lost)?;
+        done.await.map_err(|_| lost)?
+    }
+
+    /// The same for a lock of a [`Client`], blocking the thread.
+    pub fn proclaim_blocking(&self, value: &[u8]) -> Result<(), Error> {
+        block_on(self.proclaim(value))
+    }
+
     /// Revokes its lease. [`Error::Lease`] says that the lock was lost before.
     pub async fn release(self) -> Result<(), Error> {
-        self.lease.revoke().await
+        let ended = self.lease.end().await?;
+        // An answer with no time left lists the keys that the lease had at its end.
+        let was_lost = ended.left.is_zero() && !ended.keys.contains(&self.name);
+        if was_lost { Err(LeaseError::Ended(ended.id).into()) } else { Ok(()) }
     }
 
     /// The same for a lock of a [`Client`], blocking the thread.
     pub fn release_blocking(self) -> Result<(), Error> {
-        self.lease.revoke_blocking()
+        block_on(self.release())
+    }
+
+    /// The lock whose key was put with `lease` by the commit at `fence`.
+    pub(super) fn new(cluster: &Cluster, name: &[u8], mut lease: Lease, fence: Timestamp) -> Self {
+        let claim = Claim { name: name.to_vec(), lease: lease.id(), version: fence };
+        let proclamations = holder::start(cluster, claim, &mut lease);
+        Self { lease, fence, name: name.to_vec(), proclamations }
     }
 }
 

@@ -1,18 +1,30 @@
 //! The keys of a lease. A member is stale if its key was changed after it.
 
-use crate::{Cluster, Error, Transaction, TxnOptions, TxnPair, TxnRange};
+use super::leader::version;
+use crate::retry::{Failure, Pause};
+use crate::{
+    At, Cluster, Error, Refusal, Timestamp, Transaction, TxnOptions, TxnPage, TxnPair, TxnRange,
+};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::compute::Operation;
-use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::{self, Record};
+use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseId, fence};
 
 /// Keys that are looked up at the same time.
 const LOOKUPS_MAX: usize = 16;
+/// Fence records that one transaction deletes at most, so that a small core has room for its locks.
+/// A lock's lease has one. Those that stay are stale.
+const FENCES_MAX: usize = 64;
 
-/// The key of a member's record, and the caller's key unless the member is stale.
-type Member = (Vec<u8>, Option<Vec<u8>>);
+struct Member {
+    record: Vec<u8>,
+    /// The caller's key, unless the member is stale.
+    key: Option<Vec<u8>>,
+    /// The version of the caller's key if that has a value and has left the lease.
+    later: Option<Timestamp>,
+}
 
 /// What becomes of the members of a lease.
 #[derive(Clone, Copy)]
@@ -34,7 +46,58 @@ impl Cluster {
 
 /// The keys that belong to a lease.
 pub(super) async fn keys(cluster: &Cluster, id: LeaseId) -> Result<Vec<Vec<u8>>, Error> {
-    Ok(visit(cluster, id, Fate::Kept).await?.into_iter().filter_map(|(_, key)| key).collect())
+    Ok(keys_of(visit(cluster, id, Fate::Kept).await?.0))
+}
+
+/// Deletes the keys of a lease that has just ended, and returns them. `None` if it had no members,
+/// or they can no longer be read.
+pub(super) async fn delete(cluster: &Cluster, id: LeaseId) -> Result<Option<Vec<Vec<u8>>>, Error> {
+    let (mut members, counted) = visit(cluster, id, Fate::Deleted).await?;
+    // The keeper was faster.
+    if members.is_empty() && counted > Timestamp::ZERO {
+        let before = At::Timestamp(Timestamp(counted.0 - 1));
+        let Ok(past) = cluster.with_lease_records().snapshot(before).await else { return Ok(None) };
+        let page = async |range: &TxnRange| past.scan_page(range).await;
+        members = Box::pin(read(&page, id)).await.unwrap_or_default();
+    }
+    Ok((!members.is_empty()).then(|| keys_of(members)))
+}
+
+/// Waits until the keeper has deleted the keys of a lease that it does not know. The caller must
+/// not delete them: they may belong to a lease that is being restored.
+pub(super) async fn wait_until_deleted(cluster: &Cluster, id: LeaseId) -> Result<(), Error> {
+    let mut retry = cluster.retry();
+    let keys = [Record::Epoch, Record::Grant(id), Record::Count(id)].map(Record::key);
+    while let [Some(_), None, Some(_)] =
+        cluster.snapshot(At::Now).await?.batch_get(&keys).await?[..]
+    {
+        let why = Refusal::invalid("a key may be locked, or its region unavailable");
+        retry.after(Failure::Again(why.into(), Pause::Growing)).await?;
+    }
+    Ok(())
+}
+
+/// The leases to which a key may belong, the newest first.
+#[compiled_once(?Send)]
+pub(super) async fn candidates(cluster: &Cluster, key: &[u8]) -> Result<Vec<LeaseId>, Error> {
+    if version(cluster, key, At::Now).await?.value.is_none() || key.len() > KEY_BYTES_MAX {
+        return Ok(Vec::new());
+    }
+    let all: Vec<LeaseId> = cluster.leases().await?.iter().rev().map(|lease| lease.id).collect();
+    if cluster.is_confined() {
+        return Ok(all);
+    }
+    let (snapshot, mut named) = (cluster.snapshot(At::Now).await?, Vec::new());
+    for ids in all.chunks(KEYS_MAX) {
+        let members: Vec<_> = ids.iter().map(|id| Record::Member(*id, key).key()).collect();
+        let found = snapshot.batch_get(&members).await?;
+        named.extend(ids.iter().zip(found).filter_map(|(id, member)| member.map(|_| *id)));
+    }
+    Ok(named)
+}
+
+fn keys_of(members: Vec<Member>) -> Vec<Vec<u8>> {
+    members.into_iter().filter_map(|member| member.key).collect()
 }
 
 /// Makes room for more keys. The members that the caller is about to write stay.
@@ -44,58 +107,82 @@ pub(crate) async fn prune(cluster: &Cluster, id: LeaseId, kept: &[Key]) -> Resul
     visit(cluster, id, Fate::Pruned(kept)).await.map(drop).map_err(late)
 }
 
+/// Returns the members, and the version of their count if it has deleted them.
 #[compiled_once(?Send)]
 async fn visit<'a>(
     cluster: &'a Cluster,
     id: LeaseId,
     fate: Fate<'a>,
-) -> Result<Vec<Member>, Error> {
+) -> Result<(Vec<Member>, Timestamp), Error> {
     let work = async |transaction: &Transaction| {
-        let (members, count) = (read(transaction, id).await?, Record::Count(id).key());
+        let page = async |range: &TxnRange| transaction.scan_page(range).await;
+        let (mut members, count) = (read(&page, id).await?, Record::Count(id).key());
         match fate {
-            Fate::Kept => {}
+            Fate::Kept => return Ok((members, Timestamp::ZERO)),
             Fate::Pruned(kept) => {
-                for (record, key) in &members {
-                    if key.is_none() && !kept.contains(&Key::new(record)) {
-                        transaction.delete(record)?;
-                        transaction.compute(&count, Operation::add(-1))?;
-                    }
-                }
+                members.retain(|it| it.key.is_none() && !kept.contains(&Key::new(&it.record)));
+                members.iter().try_for_each(|_| transaction.compute(&count, Operation::add(-1)))?;
             }
-            Fate::Deleted => {
-                let counted = transaction.get(&count).await?.map(|_| &count);
-                let all = members.iter().flat_map(|(record, key)| key.iter().chain([record]));
-                all.chain(counted).try_for_each(|key| transaction.delete(key))?;
-            }
+            Fate::Deleted => {}
         }
-        Ok(members)
+        let count = matches!(fate, Fate::Deleted).then_some(count);
+        let counted = remove(transaction, &members, count).await?;
+        Ok((members, counted))
     };
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
     cluster.with_lease_records().transact(options, work).await
 }
 
-async fn read(transaction: &Transaction, id: LeaseId) -> Result<Vec<Member>, Error> {
+/// Deletes members with their keys and fence records, and the count if it is given. Returns the
+/// version that the count had.
+async fn remove(
+    transaction: &Transaction,
+    members: &[Member],
+    count: Option<Vec<u8>>,
+) -> Result<Timestamp, Error> {
+    let fence_of = |member: &Member| match Record::parse(&member.record) {
+        Some(Record::Member(_, key)) => Some((fence::key(key), member.later)),
+        _ => None,
+    };
+    let count = count.map(|count| (count, None));
+    let records: Vec<_> = count.into_iter().chain(members.iter().filter_map(fence_of)).collect();
+    let found = transaction.versions(records.iter().map(|it| Key::new(&it.0)).collect()).await?;
+    // A fence record that is as new as a later version of its key is another holder's.
+    let unused = records.iter().zip(&found).filter(|((_, later), found)| {
+        found.value.is_some() && later.is_none_or(|later| found.commit_ts < later)
+    });
+    let all = members.iter().flat_map(|member| member.key.iter().chain([&member.record]));
+    all.chain(unused.take(FENCES_MAX).map(|((key, _), _)| key))
+        .try_for_each(|key| transaction.delete(key))?;
+    Ok(found.first().map(|count| count.commit_ts).unwrap_or_default())
+}
+
+async fn read(
+    page: &impl AsyncFn(&TxnRange) -> Result<TxnPage, Error>,
+    id: LeaseId,
+) -> Result<Vec<Member>, Error> {
     let (start, end) = record::members(id);
-    let lookups = versions(transaction, &start, &end).await?.into_iter().map(async |member| {
+    let lookups = versions(page, &start, &end).await?.into_iter().map(async |member| {
         let Some(Record::Member(_, key)) = Record::parse(&member.key) else {
-            return Ok((member.key, None));
+            return Ok(Member { record: member.key, key: None, later: None });
         };
-        let newest = versions(transaction, key, &[key, &[0]].concat()).await?.pop();
-        let key = newest.filter(|newest| newest.commit_ts <= member.commit_ts).map(|it| it.key);
-        Ok((member.key, key))
+        let newest = versions(page, key, &[key, &[0]].concat()).await?.pop();
+        let later = newest.as_ref().map(|it| it.commit_ts).filter(|ts| *ts > member.commit_ts);
+        let key = newest.filter(|_| later.is_none()).map(|it| it.key);
+        Ok(Member { record: member.key, key, later })
     });
     stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await
 }
 
 /// The keys of a range with their timestamps. Unlike a get, this leaves large values at the store.
 async fn versions(
-    transaction: &Transaction,
+    page: &impl AsyncFn(&TxnRange) -> Result<TxnPage, Error>,
     start: &[u8],
     end: &[u8],
 ) -> Result<Vec<TxnPair>, Error> {
     let (mut pairs, mut rest) = (Vec::new(), Some(TxnRange::new(start, end).keys_only(true)));
     while let Some(range) = rest {
-        let page = transaction.scan_page(&range).await?;
+        let page = page(&range).await?;
         rest = range.after(&page);
         pairs.extend(page.pairs);
     }

@@ -1,6 +1,7 @@
 //! Leases and the outcomes of commits, step by step. `campaign` plays them amid all faults.
 
 mod campaign;
+mod holders;
 
 use super::contention::{move_leader, put, with_two_regions};
 use super::transactions::{Client, begin, read, with_client_of};
