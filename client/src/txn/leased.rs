@@ -13,7 +13,7 @@ use pinion_capnp::txn::LeasedEdit;
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::{ComputeError, Edit, Operation};
 use pinion_txn::lease::record::{Grant, Record};
-use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseError, LeaseId};
+use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseError, LeaseId, fence};
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::RefCell;
@@ -101,6 +101,7 @@ impl Transaction {
     /// Returns the leases whose stale members it has removed.
     async fn write_records(&self) -> Result<Vec<LeaseId>, Error> {
         let Named { demanded, attached, user } = self.leasing.take();
+        let is_alone = self.writes.borrow().len() == 1;
         // A lease may be younger than the transaction.
         let present = self.snapshot.cluster().snapshot(At::Now).await?;
         let grants: Vec<Vec<u8>> = demanded.iter().map(|id| Record::Grant(*id).key()).collect();
@@ -121,6 +122,9 @@ impl Transaction {
                 KEY_BYTES_MAX,
                 key.caller_key_inline().len(),
             )?;
+            if is_alone {
+                self.keep_fence(&key, id).await?;
+            }
             by_lease
                 .entry(id)
                 .or_default()
@@ -128,6 +132,22 @@ impl Transaction {
         }
         let attachments = by_lease.into_iter().map(|(id, members)| self.attach(id, members));
         stream::iter(attachments).buffer_unordered(CALLS_MAX).try_concat().await
+    }
+
+    /// Writes the key's fence record if the transaction's only put is a proclamation: the key
+    /// belongs to the lease already, and the put's condition names its present version.
+    async fn keep_fence(&self, key: &Key, id: LeaseId) -> Result<(), Error> {
+        let condition = self.conditions.borrow().get(key).cloned();
+        let Some(Condition::UnchangedSince(version)) = condition else { return Ok(()) };
+        let name = key.caller_key();
+        let keys = [key.clone(), Key::new(&Record::Member(id, &name).key())];
+        let found = self.snapshot.versions(&keys).await?;
+        let are_present = found.iter().all(|found| found.value.is_some());
+        if !are_present || found[0].commit_ts != version || found[1].commit_ts < version {
+            return Ok(());
+        }
+        let value = fence::encode(self.snapshot.fence(&name, version).await?);
+        self.mutate(Mutation::new(Key::new(&fence::key(&name)), Change::Put(value.into())))
     }
 
     async fn attach(&self, id: LeaseId, members: Vec<Key>) -> Result<Vec<LeaseId>, Error> {
