@@ -16,6 +16,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::lease_record::{END, PREFIX, Record};
 use pinion_client::{
     Cluster, Error as ClientError, LeaseId, Operation, Timestamp, Transaction, TxnOptions, Zone,
+    lease_fence,
 };
 use std::collections::BTreeMap;
 
@@ -31,6 +32,8 @@ pub(super) struct Leases {
     grants: BTreeMap<LeaseId, Vec<u8>>,
     /// The keys of the range that belong to a lease, and since when.
     members: BTreeMap<Vec<u8>, (LeaseId, Timestamp)>,
+    /// The fence records by their locks' keys, and when they were written.
+    fences: BTreeMap<Vec<u8>, (Vec<u8>, Timestamp)>,
 }
 
 /// Says that leases are not restored, and why.
@@ -73,6 +76,10 @@ impl Leases {
         match (Record::parse(key), value) {
             (Some(Record::Grant(id)), Some(grant)) => drop(self.grants.insert(id, grant.to_vec())),
             (Some(Record::Grant(id)), None) => drop(self.grants.remove(&id)),
+            (Some(Record::Member(lease_fence::LEASE, key)), Some(fence)) => {
+                self.fences.insert(key.to_vec(), (fence.to_vec(), commit_ts));
+            }
+            (Some(Record::Member(lease_fence::LEASE, key)), None) => drop(self.fences.remove(key)),
             (Some(Record::Member(id, key)), Some(_)) if self.range.contains(key) => {
                 self.members.insert(key.to_vec(), (id, commit_ts));
             }
@@ -147,6 +154,13 @@ impl Leases {
             let found = transaction.batch_get(&members).await?;
             // A member that is there may be earlier than its restored key.
             members.iter().try_for_each(|member| transaction.put(member, b""))?;
+            for key in keys {
+                if let Some((fence, written)) = self.fences.get(*key)
+                    && self.members.get(*key).is_some_and(|(_, since)| since <= written)
+                {
+                    transaction.put(&lease_fence::key(key), fence)?;
+                }
+            }
             if let new @ 1.. = found.iter().map(|it| i64::from(it.is_none())).sum::<i64>() {
                 transaction.compute(&Record::Count(id).key(), Operation::add(new))?;
             }
