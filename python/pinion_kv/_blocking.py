@@ -163,6 +163,7 @@ class Lock:
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
         _finish(self._inner.__aexit__(kind))
 
+    proclaim = _blocking(AsyncLock.proclaim)
     release = _blocking(AsyncLock.release)
 
 
@@ -176,6 +177,7 @@ class Election:
         """Waits until this candidate leads. The arguments are those of the client's `lock`."""
         return Lock(_finish(self._inner.campaign(value, ttl=ttl, wait=wait)))
 
+    proclaim = _blocking(AsyncElection.proclaim)
     resign = _blocking(AsyncElection.resign)
     leader = _blocking(AsyncElection.leader)
     observe = _iterating(AsyncElection.observe)
@@ -229,6 +231,7 @@ class Client:
     keep_alive = _blocking(AsyncClient.keep_alive)
     revoke_lease = _blocking(AsyncClient.revoke_lease)
     describe_lease = _blocking(AsyncClient.describe_lease)
+    lease_of = _blocking(AsyncClient.lease_of)
     leases = _blocking(AsyncClient.leases)
 
     def hold_lease(self, ttl: float, *, timeout: float | None = None) -> Lease:

@@ -258,7 +258,14 @@ class AsyncClient:
         """
         request, deleted = {"start": to_bytes(start), "end": to_bytes(end)}, 0
         while True:
-            page = (await self._call("txn", "deleteRange", request, Effect.COMMIT, timeout))["page"]
+            try:
+                answer = await self._call("txn", "deleteRange", request, Effect.COMMIT, timeout)
+            except PinionError as error:
+                if deleted:
+                    error.retryable = False
+                    error.args = (f"the range is removed in part ({deleted} keys): {error}",)
+                raise
+            page = answer["page"]
             deleted += int(page["deleted"])
             if not page.get("resumeKey"):
                 return deleted
@@ -408,6 +415,11 @@ class AsyncClient:
         """Returns a lease with its keys, or raises a `LeaseError`."""
         number, deadline = to_lease_id(lease), self._deadline(timeout)
         return await self._run(lease_calls.describe(self._stores, number, deadline), deadline)
+
+    async def lease_of(self, key: Data, *, timeout: float | None = None) -> LeaseInfo | None:
+        """Returns the lease to which a key belongs. It may take a call for each of `leases`."""
+        name, deadline = to_bytes(key), self._deadline(timeout)
+        return await self._run(lease_calls.find(self._stores, name, deadline), deadline)
 
     async def leases(self, *, timeout: float | None = None) -> list[LeaseInfo]:
         """Returns the user's leases without their keys. An administrator gets all leases."""

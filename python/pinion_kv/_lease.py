@@ -6,10 +6,11 @@ import functools
 import time
 from typing import TYPE_CHECKING
 
+from ._answers import Effect
 from ._deadline import Deadline, end_of_wait
 from ._errors import ClosedError, PinionError
-from ._lease_calls import only
-from ._renewals import DUE_SHARE, Held, Renewals
+from ._lease_calls import LeaseInfo, only, revoke
+from ._renewals import DUE_SHARE, SLEEP_SECONDS_MAX, Held, Renewals, clock
 from ._thread import call_soon, spawn
 
 if TYPE_CHECKING:
@@ -53,24 +54,32 @@ class AsyncLease:
         return self._held.id
 
     def is_lost(self) -> bool:
-        """Returns whether it has ended, or may have because no keep-alive was answered in time."""
+        """Returns whether it has ended, or may have because no keep-alive was answered in time.
+
+        A lock's lease is also lost soon after the key was deleted or overwritten.
+        """
         return not self._is_ours() or self._held.is_lost()
 
     async def wait_lost(self, timeout: float | None = None) -> bool:
         """Waits until it is lost, for `timeout` at most. Returns whether it is lost."""
         end = end_of_wait("timeout", timeout)
         while not self.is_lost() and (left := end - time.monotonic()) > 0:
-            if (seconds := min(left, self._held.seconds_left())) > 0:
+            if (seconds := min(left, self._held.seconds_left(), 2 * SLEEP_SECONDS_MAX)) > 0:
                 await self._client._run(self._held.wait(seconds), Deadline(seconds))
         return self.is_lost()
 
     async def revoke(self, *, timeout: float | None = None) -> None:
         """Ends it and deletes its keys. `LeaseEndedError` says that it had ended before."""
+        await self._end(timeout)
+
+    async def _end(self, timeout: float | None) -> LeaseInfo | None:
+        deadline = self._client._deadline(timeout)
         if self._renewals.is_inherited():
             raise ClosedError("the lease was held before a fork, and belongs to the parent")
         call_soon(functools.partial(self._renewals.remove, self._held))
         self._is_given_up = True
-        await self._client.revoke_lease(self.id, timeout=timeout)
+        call = revoke(self._client._stores, self.id, deadline)
+        return await self._client._run(call, deadline, Effect.RAW_WRITE)
 
     def _abandon(self) -> None:
         """Revokes it in the background."""
@@ -86,9 +95,9 @@ class AsyncLease:
 async def hold(
     client: AsyncClient, renewals: Renewals, ttl: float, timeout: float | None
 ) -> AsyncLease:
-    since, lease = time.monotonic(), await client.grant_lease(ttl, timeout=timeout)
+    since, lease = clock(), await client.grant_lease(ttl, timeout=timeout)
     # The grant may have waited for an election.
-    if time.monotonic() - since > ttl * DUE_SHARE:
-        since = time.monotonic()
+    if clock() - since > ttl * DUE_SHARE:
+        since = clock()
         only(await client.keep_alive([lease], timeout=timeout))
     return AsyncLease(client, renewals, Held(lease, ttl, since))

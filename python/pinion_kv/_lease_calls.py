@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 from dataclasses import dataclass
 
 from ._answers import Struct
@@ -14,6 +15,7 @@ from ._errors import (
     PermissionDeniedError,
     PinionError,
     StoreError,
+    TimedOutError,
     UndeterminedError,
 )
 from ._operations import to_ttl_ms
@@ -23,6 +25,8 @@ from ._stores import Stores
 # The store's limits.
 AT_ONCE_MAX = 4096
 _TTL_SECONDS_MAX = 30 * 24 * 3600
+# The records of leases begin with this; see docs/formats.md.
+RECORDS = b"\xff\xff\xffpinion/lease/"
 
 
 @dataclass(frozen=True)
@@ -56,21 +60,32 @@ async def keep_alive(
     return states
 
 
-async def revoke(stores: Stores, lease: int, deadline: Deadline) -> None:
+async def revoke(stores: Stores, lease: int, deadline: Deadline) -> LeaseInfo | None:
+    """Returns the store's answer, or None if a try without an answer may have ended the lease."""
     question = Question(stores, "lease", {"revoke": lease})
     try:
-        only(_states(await question.ask(deadline)))
-    except LeaseEndedError:
-        # Otherwise an earlier try may have ended it.
-        if question.tries == 1:
-            raise
-    except LeaseForeignError:
+        states = _states(await question.ask(deadline))
+        if question.tries > 1 and isinstance(states[0], LeaseEndedError):
+            await _wait_until_deleted(stores, lease, deadline)
+            return None
+        return only(states)
+    except LeaseError:
         raise
     except PinionError as error:
         refused = int(isinstance(error, PermissionDeniedError | InvalidArgumentError | StoreError))
         if question.tries <= refused:
             raise
-        raise UndeterminedError(f"lease {lease} may or may not be revoked: {error}") from None
+        doubt = f"lease {lease} may or may not be revoked, and its keys may still be there"
+        raise UndeterminedError(f"{doubt}: {error}") from None
+
+
+async def _wait_until_deleted(stores: Stores, lease: int, deadline: Deadline) -> None:
+    """A store of release 0.2.0 says `ended` while keys are left. Only administrators can tell."""
+    count = Question(stores, "get", {"keys": [RECORDS + b"n" + lease.to_bytes(8, "big")]})
+    with contextlib.suppress(PermissionDeniedError):
+        while "value" in (await count.ask(deadline))["results"][0]:
+            if not await deadline.back_off():
+                raise TimedOutError("a key may be locked, or its region unavailable")
 
 
 async def describe(stores: Stores, lease: int, deadline: Deadline) -> LeaseInfo:
@@ -84,6 +99,14 @@ async def list_all(stores: Stores, deadline: Deadline) -> list[LeaseInfo]:
         leases += [state for state in page if isinstance(state, LeaseInfo)]
         if len(page) < AT_ONCE_MAX:
             return leases
+
+
+async def find(stores: Stores, key: bytes, deadline: Deadline) -> LeaseInfo | None:
+    for listed in reversed(await list_all(stores, deadline)):
+        with contextlib.suppress(LeaseError):
+            if key in (lease := await describe(stores, listed.id, deadline)).keys:
+                return lease
+    return None
 
 
 def only(states: list[LeaseInfo | LeaseError]) -> LeaseInfo:

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import functools
 import time
 from typing import TYPE_CHECKING
 
+from ._claim import Claim
 from ._deadline import Deadline, end_of_wait
 from ._errors import (
+    ConditionFailedError,
     ConflictError,
     LeaseEndedError,
     LockHeldError,
@@ -18,6 +21,8 @@ from ._errors import (
     UndeterminedError,
 )
 from ._lease import AsyncLease
+from ._operations import Data, UnchangedSince
+from ._thread import call_soon
 from ._transaction import AsyncTransaction
 from ._watch import AsyncWatch
 
@@ -42,18 +47,74 @@ class AsyncLock:
     fence: int
     """The fencing number, which is larger than that of every earlier holder."""
 
-    def __init__(self, lease: AsyncLease, fence: int) -> None:
+    def __init__(self, lease: AsyncLease, fence: int, name: bytes) -> None:
         self.lease, self.fence = lease, fence
+        self._claim = Claim(name, lease.id, fence)
+        # Whether a release of the held lock has begun, and has got no answer.
+        self._is_releasing = False
+        call_soon(functools.partial(lease._renewals.add_lock, lease._held, self._claim))
 
     async def __aenter__(self) -> Self:
         return self
 
     async def __aexit__(self, kind: type[BaseException] | None, *_: object) -> None:
-        await self.lease.__aexit__(kind)
+        try:
+            if self.lease._is_ours():
+                await self.release()
+        except PinionError:
+            # The block's own exception matters more.
+            if kind is None:
+                raise
+
+    async def proclaim(self, value: Data, *, timeout: float | None = None) -> None:
+        """Changes the value of the lock's key, and keeps the fencing number.
+
+        `LeaseEndedError` says that the lock is lost. After other errors the call may be repeated.
+        """
+        lease, claim, client = self.lease, self._claim, self.lease._client
+        deadline = client._deadline(timeout)
+
+        async def put(transaction: AsyncTransaction) -> int:
+            transaction.put(claim.name, value, UnchangedSince(claim.version), lease=lease.id)
+            return await transaction.commit()
+
+        while not lease.is_lost():
+            if (seconds := deadline.seconds_left()) <= 0:
+                raise TimedOutError(f"the value of the lock {claim.name!r} was not changed in time")
+            try:
+                claim.version = await client.transact(put, timeout=seconds)
+                return
+            except ConditionFailedError:
+                await client._run(lease._renewals.check(lease._held, claim, deadline), deadline)
+            except LeaseEndedError:
+                lease._held.mark_lost()
+                call_soon(functools.partial(lease._renewals.remove, lease._held))
+        raise self._lost()
 
     async def release(self, *, timeout: float | None = None) -> None:
-        """Revokes its lease. `LeaseEndedError` says that the lock was lost before."""
-        await self.lease.revoke(timeout=timeout)
+        """Revokes its lease. `LeaseEndedError` says that the lock was lost before.
+
+        After other errors the key may still be there, and the call may be repeated.
+        """
+        is_repeated = self._is_releasing
+        self._is_releasing = was_held = is_repeated or not self.lease.is_lost()
+        try:
+            if ended := await self.lease._end(timeout):
+                # An answer with no time left lists the keys that the lease had at its end.
+                was_held = ended.left > 0 or self._claim.name in ended.keys
+        except LeaseEndedError:
+            was_held = is_repeated
+        self._is_releasing = False
+        if not was_held:
+            raise self._lost()
+
+    def _lost(self) -> LeaseEndedError:
+        error = LeaseEndedError(
+            f"the lock {self._claim.name!r} is lost: lease {self.lease.id} has ended or was not "
+            "prolonged in time, or the key was deleted or overwritten"
+        )
+        error.lease, error.key = self.lease.id, self._claim.name
+        return error
 
 
 class Waiter:
@@ -71,7 +132,7 @@ class Waiter:
                 if lease.is_lost():
                     lease = await self._client.hold_lease(self._ttl)
                 if fence := await self._take(value, lease.id):
-                    return AsyncLock(lease, fence)
+                    return AsyncLock(lease, fence, self._name)
                 if self._seconds_left() <= 0:
                     break
                 await self._wait_for_change()
