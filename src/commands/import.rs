@@ -203,6 +203,12 @@ impl Import {
             None => error.to_string(),
         }];
         let outcome = match self.family {
+            // A larger batch with these lines may have been sent before.
+            Some(_)
+                if matches!(error, Error::Denied(_)) && lines.last() == Some(&self.sent_line) =>
+            {
+                "are not written"
+            }
             Some(_) => "may be written in part",
             None if error.is_undetermined() => "may be written, all or none",
             None => "are not written",
