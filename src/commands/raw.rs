@@ -10,7 +10,7 @@ use crate::cli::raw::{BatchPutArguments, RangeArguments, RawArguments, RawComman
 use crate::failure::warn;
 use anyhow::{Context as _, ensure};
 use load::Load;
-use pinion_client::{Cluster, Error, Refusal, Scan};
+use pinion_client::{Cluster, Scan};
 use pinion_types::ColumnFamily;
 use std::ffi::OsStr;
 use std::io::Read as _;
@@ -148,9 +148,10 @@ impl Call {
                 self.printer.done()
             }
             Request::DeleteRange(start, end) => {
-                match client.delete_range(family, &start, &end).await {
+                let mut regions = 0;
+                match client.delete_range_counting(family, &start, &end, &mut regions).await {
                     Ok(()) => self.printer.done(),
-                    Err(error @ Error::Refused(Refusal::InvalidArgument(_))) => Err(error.into()),
+                    Err(error) if regions == 0 && !error.is_undetermined() => Err(error.into()),
                     Err(error) => Err(error).context("the range may be removed in part"),
                 }
             }

@@ -17,8 +17,8 @@ use crate::cli::txn::{AtArguments, TxnArguments, TxnCommand};
 use crate::failure::{Failure, warn};
 use anyhow::{Context as _, ensure};
 use pinion_client::{
-    Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, Refusal, SafePointsReport,
-    Timestamp, Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
+    Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, SafePointsReport, Timestamp,
+    Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
 };
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
@@ -310,15 +310,22 @@ impl Call {
     }
 
     async fn delete_range(&self, start: &[u8], end: &[u8]) -> anyhow::Result<ExitCode> {
-        let deleted = match self.client.delete_txn_range(start, end).await {
-            Err(error @ Error::Refused(Refusal::InvalidArgument(_))) => return Err(error.into()),
-            // Other errors' advice says that nothing was changed.
-            Err(error) if error.is_retryable() => {
-                let text = format!("the range may be removed in part: {error}");
-                return Err(Failure::new(exit::AGAIN, text).into());
-            }
-            deleted => deleted.context("the range may be removed in part")?,
-        };
+        let (mut deleted, mut next) = (0, Some(start.to_vec()));
+        while let Some(start) = next {
+            let (count, resume) =
+                match self.client.delete_txn_page(&start, end, self.options.timeout).await {
+                    Err(error) if deleted == 0 && !error.is_undetermined() => {
+                        return Err(error.into());
+                    }
+                    // Other errors' advice says that nothing was changed.
+                    Err(error) if error.is_retryable() => {
+                        let text = format!("the range may be removed in part: {error}");
+                        return Err(Failure::new(exit::AGAIN, text).into());
+                    }
+                    page => page.context("the range may be removed in part")?,
+                };
+            (deleted, next) = (deleted + count, resume);
+        }
         match self.printer.output {
             Output::Json => json_line(&json!({ "deleted": deleted }))?,
             Output::Plain => line(deleted.to_string().as_bytes())?,

@@ -121,6 +121,18 @@ impl Cluster {
         start: &[u8],
         end: &[u8],
     ) -> Result<(), Error> {
+        self.delete_range_counting(family, start, end, &mut 0).await
+    }
+
+    /// The same, and counts the regions that are done before the last one.
+    #[doc(hidden)]
+    pub async fn delete_range_counting(
+        &self,
+        family: ColumnFamily,
+        start: &[u8],
+        end: &[u8],
+        regions: &mut usize,
+    ) -> Result<(), Error> {
         check_range(start, end)?;
         self.check_permitted(Access::Write, start, end).await?;
         let mut range =
@@ -129,7 +141,7 @@ impl Cluster {
         loop {
             match self.delete_in_region(&range, &retry).await {
                 Ok(None) => return Ok(()),
-                Ok(Some(next)) => range.start = next,
+                Ok(Some(next)) => (range.start, *regions) = (next, *regions + 1),
                 Err(failure) => retry.after(failure).await?,
             }
         }

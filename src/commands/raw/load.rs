@@ -85,7 +85,9 @@ impl Load {
         if self.arguments.per_region {
             let lines = &self.batches.lines;
             let (first, last) = (lines[0], lines[lines.len() - 1]);
-            parts.push(format!("lines {first} to {last} may be written in part"));
+            let is_denied = matches!(error, Error::Denied(_));
+            let outcome = if is_denied { "are not written" } else { "may be written in part" };
+            parts.push(format!("lines {first} to {last} {outcome}"));
             parts.extend((self.batches.written > 0).then(|| self.so_far()));
             if may_be_too_long {
                 parts.push("--batch-size must be below the stores' limits.message_max".to_owned());
