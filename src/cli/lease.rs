@@ -3,6 +3,7 @@
 use super::raw::ConnectArguments;
 use clap::{Args, Subcommand};
 use pinion_client::{LeaseId, check_lease_ttl};
+use std::ffi::OsString;
 use std::time::Duration;
 
 /// Options of `pinion lease`.
@@ -11,7 +12,7 @@ pub(crate) struct LeaseArguments {
     /// How to reach the store.
     #[command(flatten)]
     pub(crate) connection: ConnectArguments,
-    /// Keys are printed in hexadecimal.
+    /// Keys and values are given and printed in hexadecimal.
     #[arg(long, global = true, env = "PINION_HEX")]
     pub(crate) hex: bool,
     /// The operation on leases.
@@ -45,7 +46,26 @@ pub(crate) enum LeaseCommand {
     /// Prints a lease as `list` does, and then its keys.
     Show {
         /// The lease.
+        #[arg(required_unless_present = "key")]
+        id: Option<LeaseId>,
+        /// Shows the lease to which this transactional key belongs, such as a lock's.
+        #[arg(long, conflicts_with = "id")]
+        key: Option<OsString>,
+    },
+    /// Changes the value of a lock, and keeps its fencing number. Fails if the lock is lost.
+    Proclaim {
+        /// The lock's lease, which `pinion lock` passes to its command.
         id: LeaseId,
+        /// The lock's key.
+        key: OsString,
+        /// The new value.
+        #[arg(allow_negative_numbers = true)]
+        value: OsString,
+    },
+    /// Prints the fencing number and the value of a lock's holder.
+    Leader {
+        /// The lock's key.
+        key: OsString,
     },
     /// Prints the leases that you may use: id, time to live, time left, owner.
     List,

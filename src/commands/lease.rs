@@ -2,12 +2,13 @@
 
 use super::connection::block_on;
 use super::printer::{Printer, json_line, line};
-use super::text::{Notation, name};
+use super::text::{Notation, excerpt, name};
 use super::txn::{Call, explain};
+use crate::cli::exit;
 use crate::cli::lease::{LeaseArguments, LeaseCommand};
 use crate::cli::raw::Output;
-use crate::failure::warn;
-use pinion_client::{Error, LeaseId, LeaseInfo};
+use crate::failure::{Failure, warn};
+use pinion_client::{Error, Leader, LeaseId, LeaseInfo};
 use pinion_runtime::{now, sleep};
 use serde_json::{Value, json};
 use std::process::ExitCode;
@@ -20,6 +21,7 @@ const AFTER_FAILURE: Duration = Duration::from_millis(200);
 pub(crate) fn run(arguments: LeaseArguments) -> anyhow::Result<ExitCode> {
     let LeaseArguments { connection, hex, command } = arguments;
     let notation = Notation::new(hex);
+    check(&command, notation).map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
     block_on(async move {
         let call = Call::open(&connection, notation).await?;
         let ended = answer(&call, command).await;
@@ -28,9 +30,23 @@ pub(crate) fn run(arguments: LeaseArguments) -> anyhow::Result<ExitCode> {
     })
 }
 
+/// Refuses a command whose key or value is not in the notation.
+pub(super) fn check(command: &LeaseCommand, notation: Notation) -> anyhow::Result<()> {
+    let key = match command {
+        LeaseCommand::Show { key: Some(key), .. } | LeaseCommand::Leader { key } => key,
+        LeaseCommand::Proclaim { key, value, .. } => notation.argument(value).map(|_| key)?,
+        _ => return Ok(()),
+    };
+    anyhow::ensure!(!notation.argument(key)?.is_empty(), "the key is empty");
+    Ok(())
+}
+
 /// Does a command, and prints its answer.
 pub(super) async fn answer(call: &Call, command: LeaseCommand) -> anyhow::Result<()> {
     let Call { client, printer, .. } = call;
+    let missing = |key: &[u8], what: &str| {
+        Failure::new(exit::NOT_FOUND, format!("the key {} {what}", excerpt(key)))
+    };
     match command {
         LeaseCommand::Grant { ttl } => {
             let id = client.grant_lease(ttl).await?;
@@ -44,7 +60,27 @@ pub(super) async fn answer(call: &Call, command: LeaseCommand) -> anyhow::Result
             client.revoke_lease(id).await?;
             printer.done().map(drop)
         }
-        LeaseCommand::Show { id } => print(printer, &client.describe_lease(id).await?, true),
+        LeaseCommand::Show { id: Some(id), .. } => {
+            print(printer, &client.describe_lease(id).await?, true)
+        }
+        LeaseCommand::Show { id: None, key } => {
+            let key = printer.notation.argument(&key.unwrap_or_default())?;
+            let none = || missing(&key, "belongs to no living lease that you may use");
+            print(printer, &client.lease_of(&key).await?.ok_or_else(none)?, true)
+        }
+        LeaseCommand::Proclaim { id, key, value } => {
+            let key = printer.notation.argument(&key)?;
+            if !client.proclaim(&key, id, &printer.notation.argument(&value)?).await? {
+                return Err(missing(&key, &format!("does not belong to lease {id}")).into());
+            }
+            printer.done().map(drop)
+        }
+        LeaseCommand::Leader { key } => {
+            let key = printer.notation.argument(&key)?;
+            let leader =
+                client.leader(&key).await?.ok_or_else(|| missing(&key, "has no holder"))?;
+            print_leader(printer, &leader)
+        }
         LeaseCommand::List => {
             client.leases().await?.iter().try_for_each(|lease| print(printer, lease, false))
         }
@@ -55,11 +91,12 @@ pub(super) async fn answer(call: &Call, command: LeaseCommand) -> anyhow::Result
 /// a pipe that nobody reads must not stop it.
 async fn keep_alive(call: &Call, ids: &[LeaseId], once: bool) -> anyhow::Result<()> {
     let (mut sent, mut every) = (now(), Duration::MAX);
-    for state in call.client.keep_alive(ids).await? {
-        let lease = state.map_err(Error::Lease)?;
+    let states = call.client.keep_alive(ids).await?;
+    for lease in states.iter().flatten() {
         every = every.min(lease.ttl / 3);
-        print(&call.printer, &lease, false)?;
+        print(&call.printer, lease, false)?;
     }
+    states.into_iter().try_for_each(|state| state.map(drop)).map_err(Error::Lease)?;
     if once {
         return Ok(());
     }
@@ -101,6 +138,16 @@ fn print(printer: &Printer, lease: &LeaseInfo, with_keys: bool) -> anyhow::Resul
     let (ttl, left, owner) = (ttl.as_millis(), left.as_millis(), name(owner.unwrap_or("-")));
     line(format!("{id}\t{ttl}ms\t{left}ms\t{owner}").as_bytes())?;
     keys.iter().try_for_each(|key| line(printer.show(key).as_bytes()))
+}
+
+fn print_leader(printer: &Printer, Leader { value, fence, .. }: &Leader) -> anyhow::Result<()> {
+    let value = printer.show(value);
+    match printer.output {
+        Output::Json => {
+            json_line(&json!({"fence": fence, "fence_string": fence.to_string(), "value": value}))
+        }
+        Output::Plain => line(format!("{fence}\t{value}").as_bytes()),
+    }
 }
 
 fn grant_json(id: LeaseId, ttl: Duration) -> Value {

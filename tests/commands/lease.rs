@@ -3,6 +3,7 @@
 use super::backup::{attempt, command, done, json, wait_for};
 use super::lock::Running;
 use super::process::{Server, assert_refused, scratch, text};
+use pinion_client::{Client, Error, LockOptions, Options};
 use std::fs;
 use std::path::Path;
 
@@ -72,4 +73,31 @@ fn a_script_uses_leases_and_takes_free_keys() {
     let late = script("lease revoke ID; begin; demand-lease ID; put a 1; commit");
     assert_refused(&late, 1, &["has ended"]);
     assert_eq!(done(home, server, "txn scan"), "");
+}
+
+#[test]
+fn a_proclaimed_lock_keeps_its_fencing_number_also_in_a_backup() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let [old, new] = &["old", "new"].map(|name| Server::start(&home.join(name), &[]));
+    let client = Client::connect_blocking(&[old.address.parse().unwrap()], Options::default());
+    let options = LockOptions::default().ttl(std::time::Duration::from_hours(1));
+    let lock = client.unwrap().blocking().lock(b"a", options).unwrap();
+    let (id, fence, other) = (lock.lease().id(), lock.fence(), grant(home, old, &["b"]));
+    fs::write(home.join("script"), format!("lease proclaim {id} a 1\nlease leader a")).unwrap();
+    assert_eq!(done(home, old, "shell script"), format!("{fence}\t1\n"));
+    lock.proclaim_blocking(b"2").unwrap();
+    let foreign = attempt(home, old, &format!("lease proclaim {other} a 3"));
+    assert_refused(&foreign, 1, &["does not belong"]);
+    assert_refused(&attempt(home, old, "lease show --hex --key z"), 2, &[]);
+    done(home, old, "backup create b");
+    done(home, new, "restore b");
+    for server in [old, new] {
+        assert_eq!(done(home, server, "lease leader a"), format!("{fence}\t2\n"));
+        assert_eq!(json(home, server, "lease show --key a")[0]["id_string"], id.to_string());
+        done(home, server, "txn put a 2");
+        assert_refused(&attempt(home, server, "lease show --key a"), 1, &["no living lease"]);
+        assert!(json(home, server, "lease leader a")[0]["fence"].as_u64() > Some(fence));
+    }
+    assert!(matches!(lock.release_blocking(), Err(Error::Lease(_))));
 }

@@ -36,7 +36,9 @@ impl Statement {
     pub(super) fn may_write(&self) -> bool {
         match self {
             Self::Commit | Self::Txn(txn::Request::Run(_) | txn::Request::DeleteRange(..)) => true,
-            Self::Lease(command) => matches!(command, LeaseCommand::Revoke { .. }),
+            Self::Lease(command) => {
+                matches!(command, LeaseCommand::Revoke { .. } | LeaseCommand::Proclaim { .. })
+            }
             Self::Raw(_, request) => request.is_write(),
             _ => false,
         }
@@ -76,6 +78,9 @@ impl Statement {
             }
             (Self::Lease(LeaseCommand::Revoke { .. }), true) => {
                 bail!("a revocation cannot be part of a transaction; commit or rollback first")
+            }
+            (Self::Lease(LeaseCommand::Proclaim { .. }), true) => {
+                bail!("proclaim cannot be part of a transaction; commit or rollback first")
             }
             _ => Ok(()),
         }
@@ -130,7 +135,10 @@ impl Parser {
             ShellCommand::Lease { command: LeaseCommand::KeepAlive { ids, .. } } => {
                 Statement::Lease(LeaseCommand::KeepAlive { ids, once: true })
             }
-            ShellCommand::Lease { command } => Statement::Lease(command),
+            ShellCommand::Lease { command } => {
+                crate::commands::lease::check(&command, notation)?;
+                Statement::Lease(command)
+            }
             ShellCommand::Commit => Statement::Commit,
             ShellCommand::Rollback => Statement::Rollback,
             ShellCommand::Exit => Statement::Exit,

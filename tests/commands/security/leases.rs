@@ -1,7 +1,7 @@
 //! Leases and locks of a user with a prefix.
 
 use super::Home;
-use crate::process::PINION;
+use crate::process::{PINION, text};
 
 #[test]
 fn a_user_with_a_prefix_has_locks_and_leases_that_a_backup_keeps() {
@@ -17,6 +17,16 @@ fn a_user_with_a_prefix_has_locks_and_leases_that_a_backup_keeps() {
     home.refused(&format!("lease revoke {foreign} --certs app"), &["another user's"]);
     home.refused("lock other --certs app -- true", &["may not"]);
     home.done(&format!("txn put app/a 1 --lease {own} --certs app"));
+    let leader = home.done("lease leader app/a --certs app");
+    home.done(&format!("lease proclaim {own} app/a 2 --certs app"));
+    assert_eq!(home.done("lease leader app/a --certs app"), leader.replace("\t1", "\t2"));
+    assert!(home.done("lease show --key app/a --certs app").starts_with(&own));
+    std::fs::write(home.path().join("a.tsv"), "a\t1\n").unwrap();
+    home.refused("raw batch-put a.tsv --per-region --certs app", &["are not written"]);
+    for keys in ["raw", "txn"] {
+        let said = text(&home.attempt(&format!("{keys} delete-range a z --certs app")).stderr);
+        assert!(said.contains("may not") && !said.contains("in part"), "{said}");
+    }
     home.done("backup create b --certs admin");
     home.done(&format!("lease revoke {own} --certs app"));
     home.done("restore b --certs admin");
