@@ -72,13 +72,13 @@ class AsyncLease:
         """Ends it and deletes its keys. `LeaseEndedError` says that it had ended before."""
         await self._end(timeout)
 
-    async def _end(self, timeout: float | None) -> LeaseInfo | None:
+    async def _end(self, timeout: float | None, is_repeated: bool = False) -> LeaseInfo | None:
         deadline = self._client._deadline(timeout)
         if self._renewals.is_inherited():
             raise ClosedError("the lease was held before a fork, and belongs to the parent")
         call_soon(functools.partial(self._renewals.remove, self._held))
         self._is_given_up = True
-        call = revoke(self._client._stores, self.id, deadline)
+        call = revoke(self._client._stores, self.id, deadline, is_repeated)
         return await self._client._run(call, deadline, Effect.RAW_WRITE)
 
     def _abandon(self) -> None:

@@ -60,12 +60,14 @@ async def keep_alive(
     return states
 
 
-async def revoke(stores: Stores, lease: int, deadline: Deadline) -> LeaseInfo | None:
+async def revoke(
+    stores: Stores, lease: int, deadline: Deadline, is_repeated: bool = False
+) -> LeaseInfo | None:
     """Returns the store's answer, or None if a try without an answer may have ended the lease."""
     question = Question(stores, "lease", {"revoke": lease})
     try:
         states = _states(await question.ask(deadline))
-        if question.tries > 1 and isinstance(states[0], LeaseEndedError):
+        if (is_repeated or question.tries > 1) and isinstance(states[0], LeaseEndedError):
             await _wait_until_deleted(stores, lease, deadline)
             return None
         return only(states)

@@ -99,11 +99,11 @@ class AsyncLock:
         is_repeated = self._is_releasing
         self._is_releasing = was_held = is_repeated or not self.lease.is_lost()
         try:
-            if ended := await self.lease._end(timeout):
+            if ended := await self.lease._end(timeout, is_repeated):
                 # An answer with no time left lists the keys that the lease had at its end.
                 was_held = ended.left > 0 or self._claim.name in ended.keys
         except LeaseEndedError:
-            was_held = is_repeated
+            was_held = False
         self._is_releasing = False
         if not was_held:
             raise self._lost()
