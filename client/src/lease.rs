@@ -68,7 +68,7 @@ impl Cluster {
     ///
     /// # Errors
     /// [`Error::Lease`] if it has ended before and its keys are gone, or if it is another user's.
-    /// After [`Error::Undetermined`] it may have ended with keys left, and the call may be repeated.
+    /// After [`Error::Undetermined`] it may have ended with keys left. The call may be repeated.
     pub async fn revoke_lease(&self, id: LeaseId) -> Result<(), Error> {
         self.end_lease(id).await.map(drop)
     }
