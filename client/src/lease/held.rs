@@ -1,21 +1,26 @@
 //! A lease that its client keeps alive. Each has a task, and those that are due share a call.
 
+use super::holder::KeyReads;
 use crate::handle::block_on;
 use crate::{Client, Cluster, Error};
 use futures_channel::oneshot;
-use futures_util::FutureExt as _;
-use futures_util::future::{Either, Shared, select};
+use futures_util::future::Shared;
+use futures_util::{FutureExt as _, select_biased};
 use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now, sleep, spawn};
-use pinion_txn::lease::LeaseId;
+use pinion_txn::lease::{LeaseId, LeaseInfo};
 use std::cell::RefCell;
-use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// How long a keep-alive waits for others: a tenth of the shortest time to live.
 const GATHER_FOR: Duration = Duration::from_millis(100);
+/// How long the thread of held leases sleeps at most.
+const SLEEP_MAX: Duration = Duration::from_millis(500);
 
-type Revoked = oneshot::Sender<Result<(), Error>>;
+type Revoked = oneshot::Sender<Result<LeaseInfo, Error>>;
 
 /// A lease that is kept alive until it is lost, revoked or dropped. Any thread may use it.
 ///
@@ -26,14 +31,27 @@ type Revoked = oneshot::Sender<Result<(), Error>>;
 #[non_exhaustive]
 pub struct Lease {
     id: LeaseId,
+    expiry: Arc<Expiry>,
     lost: Shared<oneshot::Receiver<()>>,
     revoke: oneshot::Sender<Revoked>,
+    /// The lease is lost when this is dropped.
+    lose: Option<oneshot::Sender<()>>,
 }
 
-/// The keep-alives that have not left yet. Each is told when its call was sent if the lease lives,
-/// and nothing if the call has failed.
+/// Until when a lease is certain to live, in nanoseconds of [`now`]; 0 once it is lost. The caller
+/// reads the clock itself, because it may run before the lease's task after a suspension.
+#[derive(Debug)]
+struct Expiry(AtomicU64);
+
+/// What the held leases of a client share.
 #[derive(Default)]
-pub(crate) struct Renewals(RefCell<Vec<(LeaseId, oneshot::Sender<Option<Instant>>)>>);
+pub(crate) struct Renewals {
+    /// The keep-alives that have not left yet. Each is told when its call was sent if the lease
+    /// lives, and nothing if the call has failed.
+    due: RefCell<Vec<(LeaseId, oneshot::Sender<Option<Instant>>)>>,
+    awake: RefCell<Weak<()>>,
+    pub(super) key_reads: KeyReads,
+}
 
 impl Cluster {
     /// Grants a lease of a second to 30 days, and prolongs it after each third of that time.
@@ -69,9 +87,17 @@ impl Lease {
     }
 
     /// Whether it has ended, or may have because no keep-alive was answered in its time to live.
-    /// It is not prolonged after that.
+    /// A lock's lease is also lost soon after the key was deleted or overwritten. It is not
+    /// prolonged after that.
     pub fn is_lost(&self) -> bool {
-        self.lost.clone().now_or_never().is_some()
+        self.time_left().is_zero()
+    }
+
+    /// For how long it is still certain to live unless it is revoked; zero if it is lost. The clock
+    /// counts suspensions of the machine.
+    #[doc(hidden)]
+    pub fn time_left(&self) -> Duration {
+        self.lost.clone().now_or_never().map_or_else(|| self.expiry.time_left(), |_| Duration::ZERO)
     }
 
     /// Waits until it [is lost](Self::is_lost).
@@ -83,6 +109,17 @@ impl Lease {
     /// Ends it and deletes its keys; see [`Cluster::revoke_lease`]. Dropping it does so in the
     /// background, and [`Cluster::finish_cleanups`] waits for that.
     pub async fn revoke(self) -> Result<(), Error> {
+        self.end().await.map(drop)
+    }
+
+    /// Returns a future of its loss, and a value whose drop makes it lost.
+    pub(super) fn share_loss(
+        &mut self,
+    ) -> (Shared<oneshot::Receiver<()>>, Option<oneshot::Sender<()>>) {
+        (self.lost.clone(), self.lose.take())
+    }
+
+    pub(super) async fn end(self) -> Result<LeaseInfo, Error> {
         let (caller, done) = oneshot::channel();
         drop(self.revoke.send(caller));
         done.await.map_err(|_| Error::Ended)?
@@ -91,6 +128,22 @@ impl Lease {
     /// The same for a lease of a [`Client`], blocking the thread.
     pub fn revoke_blocking(self) -> Result<(), Error> {
         block_on(self.revoke())
+    }
+}
+
+impl Expiry {
+    /// Once this is zero, a late keep-alive does not change it.
+    fn time_left(&self) -> Duration {
+        let now = now();
+        let expire = |end| (end <= now.as_nanos()).then_some(0);
+        let (Ok(end) | Err(end)) = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, expire);
+        Instant::from_nanos(end).since(now)
+    }
+
+    /// Returns false if the lease is lost.
+    fn prolong(&self, until: Instant) -> bool {
+        let prolong = |end| (end > 0).then_some(until.as_nanos());
+        self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, prolong).is_ok()
     }
 }
 
@@ -113,36 +166,56 @@ async fn tend(
     caller: oneshot::Sender<Result<Lease, Error>>,
 ) {
     let ((is_held, lost), (revoke, mut revoked)) = (oneshot::channel(), oneshot::channel());
-    drop(caller.send(Ok(Lease { id, lost: lost.shared(), revoke })));
+    let expiry = Arc::new(Expiry(AtomicU64::new((since + ttl).as_nanos())));
+    let ((lose, mut taken_away), lost) = (oneshot::channel(), lost.shared());
+    drop(caller.send(Ok(Lease { id, expiry: expiry.clone(), lost, revoke, lose: Some(lose) })));
     cluster.known.cleanups.update(|count| count - 1);
-    let kept = pin!(keep(cluster, id, ttl, since));
-    let caller = if let Either::Left((caller, _)) = select(&mut revoked, kept).await {
-        Some(caller)
-    } else {
-        None
+    // A receiver whose sender is gone counts as terminated, and would not be polled.
+    let caller = select_biased! {
+        caller = (&mut revoked).fuse() => Some(caller),
+        _ = (&mut taken_away).fuse() => None,
+        () = keep(cluster, id, ttl, since, &expiry).fuse() => None,
     };
     drop(is_held);
     let caller = if let Some(caller) = caller { caller } else { revoked.await };
     cluster.known.cleanups.update(|count| count + 1);
-    let done = cluster.revoke_lease(id).await;
+    let done = cluster.end_lease(id).await;
     drop(caller.map(|caller| caller.send(done)));
 }
 
 /// Prolongs a lease until it is lost. It lives for `ttl` from `since` on.
-async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant) {
+async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant, expiry: &Expiry) {
+    let _awake = stay_awake(&cluster.known.renewals);
     loop {
         sleep((since + ttl / 3).since(now())).await;
         match timeout((since + ttl).since(now()), renew(cluster, id)).await {
-            Some(Ok(Some(sent))) => since = sent,
+            Some(Ok(Some(sent))) if expiry.prolong(sent + ttl) => since = sent,
             Some(Err(_)) if since.elapsed() < ttl => {}
             _ => return,
         }
     }
 }
 
+/// Wakes the thread regularly until the result is dropped. The system's timers may stand still
+/// during a suspension, so a long sleep would end long after the lease.
+fn stay_awake(renewals: &Renewals) -> Rc<()> {
+    let running = renewals.awake.borrow().upgrade();
+    running.unwrap_or_else(|| {
+        let awake = Rc::new(());
+        let wanted = Rc::downgrade(&awake);
+        renewals.awake.replace(wanted.clone());
+        drop(spawn(async move {
+            while wanted.strong_count() > 0 {
+                sleep(SLEEP_MAX).await;
+            }
+        }));
+        awake
+    })
+}
+
 fn renew(cluster: &Cluster, id: LeaseId) -> oneshot::Receiver<Option<Instant>> {
     let (sender, renewed) = oneshot::channel();
-    let mut due = cluster.known.renewals.0.borrow_mut();
+    let mut due = cluster.known.renewals.due.borrow_mut();
     due.push((id, sender));
     let (is_first, cluster) = (due.len() == 1, cluster.clone());
     drop(due);
@@ -150,7 +223,7 @@ fn renew(cluster: &Cluster, id: LeaseId) -> oneshot::Receiver<Option<Instant>> {
         drop(spawn(async move {
             sleep(GATHER_FOR).await;
             let (ids, senders): (Vec<_>, Vec<_>) =
-                cluster.known.renewals.0.take().into_iter().unzip();
+                cluster.known.renewals.due.take().into_iter().unzip();
             let (sent, states) = (now(), cluster.keep_alive(&ids).await.unwrap_or_default());
             for (sender, state) in senders.into_iter().zip(states) {
                 // The lease may have been dropped.
