@@ -70,6 +70,18 @@ pub enum Error {
     WhichRestore(Vec<String>),
     #[error("the cluster refuses {:?} of the {keys}: {why}", Escaped(.key))]
     TooLarge { keys: &'static str, key: Vec<u8>, why: String },
+    #[error(
+        "the backup's key {:?} has the form of a lease's record: only a cluster that has never had \
+         a lease takes it",
+        Escaped(.key)
+    )]
+    LeaseRecord { key: Vec<u8> },
+    #[error(
+        "the leases cannot be restored, because the cluster's key {:?} has the form of a lease's \
+         record: rename it, and continue the restore",
+        Escaped(.key)
+    )]
+    FirstLease { key: Vec<u8> },
     #[error("cannot restore {what}: {error}")]
     Configuration { what: String, error: Box<pinion_client::Error> },
     #[error(transparent)]

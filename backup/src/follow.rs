@@ -15,8 +15,9 @@ use crate::retry::{is_outage, is_passing, patiently};
 use crate::{Destination, Error, Event};
 use backlog::Backlog;
 use futures_util::future::{Either, FutureExt as _, select};
+use pinion_client::lease_record::Since;
 use pinion_client::{
-    Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, WatchFrom, WatchRange,
+    Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, WatchBatch, WatchFrom, WatchRange,
 };
 use pinion_runtime::{now, random_u64, sleep};
 use std::pin::pin;
@@ -105,14 +106,11 @@ async fn follow_until(
         };
         match polled {
             Ok(batch) => {
-                backlog.push(&batch);
+                backlog.push(&batch, leases_since(&cluster, &batch, observer).await?);
                 follower.take(&mut backlog).await?;
                 follower.complete = watcher.mark();
             }
-            Err(error) if is_passing(&error) => {
-                observer(Event::Notice(format!("still following, but delayed: {error}")));
-                sleep(AFTER_FAILURE).await;
-            }
+            Err(error) if is_passing(&error) => delay(&error, observer).await,
             Err(error) => return Err(crate::lineage::explain(error, destination, watcher.mark())),
         }
         if follower.complete > progress.0 {
@@ -131,6 +129,25 @@ async fn follow_until(
         }
     }
     follower.write().await.map(|()| follower.written)
+}
+
+/// Tells the records of leases in a batch. Like the watch, it outlasts an outage of the cluster.
+async fn leases_since(
+    cluster: &Cluster,
+    batch: &WatchBatch,
+    observer: Observer<'_>,
+) -> Result<Since, ClientError> {
+    loop {
+        match crate::leases::since(cluster, batch.events.iter().map(|it| &it.key[..])).await {
+            Err(error) if is_passing(&error) => delay(&error, observer).await,
+            answer => return answer,
+        }
+    }
+}
+
+async fn delay(error: &ClientError, observer: Observer<'_>) {
+    observer(Event::Notice(format!("still following, but delayed: {error}")));
+    sleep(AFTER_FAILURE).await;
 }
 
 struct Follower<'a> {

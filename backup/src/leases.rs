@@ -5,20 +5,38 @@
 
 use crate::retry::patiently;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::lease_record::{Record, is_reserved};
-use pinion_client::{Error, Snapshot, TxnPair, TxnRange};
+use pinion_client::lease_record::{Record, Since, has_form};
+use pinion_client::{Cluster, Error, Snapshot, Timestamp, TxnPair, TxnRange};
 
 /// Keys of members that are looked up at the same time.
 const LOOKUPS_MAX: usize = 16;
 
-/// Whether a transactional key is of a kind that backups and change files have.
+/// In a change file, the `start_ts` of a change of a user's key that has the form of a record.
+pub(crate) const ORDINARY: Timestamp = Timestamp::MAX;
+
+/// Tells the records among keys that were just read. It asks the cluster only if there may be one.
+pub(crate) async fn since(
+    cluster: &Cluster,
+    mut keys: impl Iterator<Item = &[u8]>,
+) -> Result<Since, Error> {
+    match keys.any(has_form) {
+        true => patiently(async || cluster.leases_since().await).await,
+        false => Ok(Since::NEVER),
+    }
+}
+
+/// Whether backups and change files have this key of a cluster with leases.
 pub(crate) fn is_saved(key: &[u8]) -> bool {
-    !is_reserved(key) || matches!(Record::parse(key), Some(Record::Grant(_) | Record::Member(..)))
+    !matches!(Record::parse(key), Some(Record::Epoch | Record::Count(_)))
 }
 
 /// Those pairs of a snapshot that belong in its backup.
-pub(crate) async fn saved(snapshot: &Snapshot, pairs: Vec<TxnPair>) -> Result<Vec<TxnPair>, Error> {
-    if !pairs.iter().any(|pair| is_reserved(&pair.key)) {
+pub(crate) async fn saved(
+    snapshot: &Snapshot,
+    since: Since,
+    pairs: Vec<TxnPair>,
+) -> Result<Vec<TxnPair>, Error> {
+    if snapshot.read_ts() < since.0 {
         return Ok(pairs);
     }
     let judged = stream::iter(pairs).map(async |pair| {

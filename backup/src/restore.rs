@@ -14,6 +14,7 @@ mod choice;
 mod existing;
 mod layout;
 mod leases;
+mod lookalikes;
 mod omissions;
 mod pairs;
 mod replay;
@@ -34,7 +35,7 @@ use crate::{BackupId, Destination, Error, Event, Summary, catalog};
 use existing::Existing;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use leases::Leases;
-use pinion_client::lease_record::is_reserved;
+use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Timestamp, Zone};
 use replay::{Changed, Replay};
 use std::cell::Cell;
@@ -179,7 +180,7 @@ pub async fn restore(
     let has_met_leases = Cell::new(false);
     let restore = Restore { cluster, reader, target, options, observer, changed, has_met_leases };
     let segments = restore.plan(&range).await?;
-    let mut leases = Leases::read(reader, options, &range).await?;
+    let mut leases = Box::pin(Leases::plan(&restore, &range)).await?;
     let mut left_out = omissions::find(cluster, reader, options).await?;
     let has_settings = options.settings && options.prefix.is_none() && options.zone.is_none();
     restore.configure(has_settings).await?;
@@ -195,6 +196,9 @@ pub async fn restore(
         made.push((zone, borders));
     }
     Box::pin(pairs::write(&restore, &segments)).await?;
+    if restore.has_met_leases.get() {
+        leases.read(reader).await?;
+    }
     let (mut timestamp, mut replayed) = (Timestamp(manifest.start.timestamp), 0);
     if let Some(replay) = replay {
         let pace = Pace::new(options.bytes_per_second);
@@ -207,10 +211,7 @@ pub async fn restore(
     for (zone, borders) in &made {
         layout::release(cluster, *zone, borders, observer).await?;
     }
-    left_out.extend(Box::pin(leases.restore(cluster, observer)).await?);
-    if restore.has_met_leases.get() && manifest.lease_records() == 0 {
-        left_out.push(leases::omission("an earlier release has made this backup"));
-    }
+    left_out.extend(Box::pin(leases.restore(&restore)).await?);
     record.end(cluster).await?;
     let ((keys, expired), backup) = (restore.target.counts(), Summary::of(&manifest));
     let until = options.until;
@@ -225,7 +226,7 @@ struct Restore<'a> {
     observer: Observer<'a>,
     /// The transactional keys that a continued restore leaves to the changes.
     changed: Changed,
-    /// Whether there were records of leases among the pairs.
+    /// Whether a pair had the form of a lease's record.
     has_met_leases: Cell<bool>,
 }
 
@@ -252,7 +253,7 @@ impl<'a> Restore<'a> {
         if keyspace != Keyspace::Transactional {
             return false;
         }
-        let is_record = is_reserved(key);
+        let is_record = has_form(key);
         self.has_met_leases.update(|has_met| has_met || is_record);
         is_record || self.changed.has_key(key)
     }
@@ -263,6 +264,8 @@ impl<'a> Restore<'a> {
         loop {
             match existing.next().await? {
                 Some((key, value)) if has_changes && self.changed.has_pair(&key, &value) => {}
+                // The step that writes these keys compares them.
+                Some((key, _)) if has_changes && self.options.continues && has_form(&key) => {}
                 other => return Ok(other),
             }
         }

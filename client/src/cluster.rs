@@ -4,6 +4,7 @@ use crate::attempt;
 use crate::cache::{Cache, Entry};
 use crate::gathering::Gathering;
 use crate::lease::Renewals;
+use crate::lease::records::Shown;
 use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
@@ -17,6 +18,7 @@ use pinion_capnp::dial::connect_any;
 use pinion_capnp::{Client as Connection, ClientError, Refusal, RegionInfo};
 use pinion_runtime::{Instant, Watch, compiled_once, now, spawn};
 use pinion_security::Credentials;
+use pinion_txn::lease::record::Since;
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -43,8 +45,7 @@ pub struct Cluster {
     pub(crate) shared_gets: Rc<SharedGets>,
     pub(crate) held_cleanups: Rc<HeldCleanups>,
     pub(crate) options: Rc<Options>,
-    /// Whether scans and watches show the records of leases.
-    pub(crate) shows_leases: bool,
+    pub(crate) shown: Shown,
 }
 
 /// What is known of the cluster.
@@ -70,6 +71,7 @@ pub(crate) struct Known {
     pub(crate) replicas: Replicas,
     pub(crate) lines: Lines,
     pub(crate) renewals: Renewals,
+    pub(crate) leases_since: Cell<Since>,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,
 }
@@ -180,6 +182,7 @@ impl Cluster {
                 replicas: Replicas::default(),
                 lines: Lines::default(),
                 renewals: Renewals::default(),
+                leases_since: Cell::new(Since::NEVER),
                 watch_pool: Rc::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);
@@ -192,7 +195,7 @@ impl Cluster {
                 shared_gets: Rc::default(),
                 held_cleanups: Rc::default(),
                 options,
-                shows_leases: false,
+                shown: Shown::Ordinary,
             };
             cluster.learn_stores().await;
             return Ok(cluster);

@@ -268,6 +268,7 @@ impl Cluster {
             computed: RefCell::default(),
             is_serializable: Cell::new(false),
             is_bulk: Cell::new(false),
+            has_lease_records: Cell::new(false),
             locking: pessimistic::Locking::default(),
             footprint: RefCell::default(),
         })
@@ -291,6 +292,10 @@ impl Cluster {
         let Some(first) = mutations.first() else {
             return Err(Refusal::invalid("there is nothing to change").into());
         };
+        if leased::of_record_form(mutations.iter().map(|it| &it.key)).next().is_some() {
+            let written = Box::pin(self.write_all(&mutations, timeout, timeout)).await;
+            return written.map_err(|error| without_transaction(error, timeout));
+        }
         let stored = first.key.stored().to_vec();
         let mut retry = self.retry();
         loop {
@@ -371,6 +376,8 @@ pub struct Transaction {
     is_serializable: Cell<bool>,
     /// Whether a one-phase commit may have any size.
     is_bulk: Cell<bool>,
+    /// Whether its commit has checked the caller's keys, and added the records of its leases.
+    has_lease_records: Cell<bool>,
     locking: pessimistic::Locking,
     /// What earlier tries have used, and a commit that has failed.
     footprint: RefCell<Footprint>,

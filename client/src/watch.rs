@@ -19,7 +19,6 @@ use crate::retry::{Failure, Pause};
 use crate::{Cluster, Error};
 use pinion_capnp::watch::{Keys, Piece, Position, WAIT_MAX, WatchBatch, WatchFrom, WatchRange};
 use pinion_runtime::compiled_once;
-use pinion_txn::lease::record::is_reserved;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use round::{FENCED, Round};
 use std::time::Duration;
@@ -186,11 +185,15 @@ impl Watcher {
             let mut round = Round::new(&self.cluster, &self.position, &retry);
             round.read(|_| true).await?;
             let failure = round.failure.take();
-            let mut events;
-            (self.position, events) = round.finish();
-            if self.position.keys == Keys::Transactional && !self.cluster.shows_leases {
-                events.retain(|event| !is_reserved(&event.key));
+            let (position, mut events) = round.finish();
+            let cluster = &self.cluster;
+            if position.keys == Keys::Transactional
+                && events.iter().any(|it| cluster.may_hide(&it.key))
+            {
+                let from = cluster.hides_from(&retry).await?;
+                events.retain(|it| it.commit_ts < from || !cluster.may_hide(&it.key));
             }
+            self.position = position;
             match failure.filter(|_| events.is_empty()) {
                 Some(failure) => retry.after(failure).await?,
                 None => return Ok(WatchBatch::new(events, self.mark(), self.position())),

@@ -82,7 +82,9 @@ impl Command for AtomicWrite {
         deadlines: Deadlines,
     ) -> Option<Outcome<'a, Self::Answer>> {
         let [timeout, lock_wait] = [deadlines.call, deadlines.locks].map(|it| it.since(now()));
-        Some(Box::pin(cluster.write_all(&self.mutations, timeout, lock_wait)))
+        // `TxnKv` takes the records of leases, in one region or in several.
+        let cluster = cluster.with_lease_records();
+        Some(Box::pin(async move { cluster.write_all(&self.mutations, timeout, lock_wait).await }))
     }
 }
 

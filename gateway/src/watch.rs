@@ -1,6 +1,7 @@
 //! The call `next` of a watch: the gateway's client goes on from the caller's position, once.
 
 use crate::client::{CALL_TIMEOUT_MAX, TIMEOUT};
+use crate::hosted::for_caller;
 use crate::{Gateway, refusal};
 use pinion_capnp::interface::AnswerOf;
 use pinion_capnp::server::AnswerRoom;
@@ -24,6 +25,7 @@ pub(crate) async fn next(
     let timeout = next.timeout.unwrap_or(TIMEOUT).min(CALL_TIMEOUT_MAX);
     let deadline = now() + timeout + next.wait;
     let cluster = gateway.client.get(&shard, Some(deadline)).await?.with_timeout(timeout);
+    let cluster = for_caller(cluster, !next.hides_bounds);
     drop(forwarding::admit(&shard, 0)?);
     let read = pin!(async {
         let goes_on = matches!(next.from, WatchFrom::Position(_));

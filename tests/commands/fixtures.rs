@@ -3,6 +3,7 @@
 
 mod large;
 mod leases;
+mod lookalikes;
 mod secure;
 mod state;
 mod unpack;

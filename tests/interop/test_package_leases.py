@@ -146,6 +146,18 @@ def test_a_user_of_all_keys_cannot_reach_the_records_of_leases(user):
         assert client.describe_lease(lock.lease).keys == [b"hidden"]
 
 
+def test_only_the_exact_form_of_a_record_is_reserved(client, keys):
+    with client.lock(keys[0], ttl=LONG):
+        client.atomic_write([kv.Put(RECORDS + b"mine", "v")])
+        with client.begin() as transaction:
+            assert len(list(transaction.scan(RECORDS, RECORDS + b"z"))) == 1
+        assert client.txn_delete_range(RECORDS, RECORDS + b"z") == 1
+        with pytest.raises(kv.InvalidArgumentError, match="reserved"):
+            client.atomic_write([kv.Put(RECORDS + b"e", "v")])
+        with pytest.raises(kv.InvalidArgumentError, match="reserved"):
+            client.transact(lambda each: each.delete(RECORDS + b"e"))
+
+
 def test_a_lock_has_one_holder(client, keys):
     first = client.lock(keys[0], ttl=LONG)
     for wait in 0, 0.1:

@@ -10,11 +10,12 @@
 //!
 //! A program that has TLS also writes the fixture of [`secure`], and one that retains entries that
 //! of [`archive`]. One that has leases writes that of [`leases`], and one that has zstd that of
-//! [`large`].
+//! [`large`]. One that has backups and no leases writes that of [`lookalikes`].
 
 mod archive;
 mod large;
 mod leases;
+mod lookalikes;
 mod pack;
 mod secure;
 mod state;
@@ -104,6 +105,12 @@ pub(crate) fn make(arguments: &FixtureArguments) -> Result<()> {
     if shell::succeeds(Command::new(&program).args(["lease", "--help"])) {
         let lease = leases::work(&Maker::new(&program, &home, config()))?;
         save(&home, &leased, &lease)?;
+        crate::server::fresh(&home)?;
+    } else if shell::succeeds(Command::new(&program).args(["backup", "--help"])) {
+        let keys = lookalikes::work(&Maker::new(&program, &home, config()))?;
+        let packed = fixtures.join(format!("lookalikes/{}.fixture", arguments.name));
+        fs::write(packed.with_extension("txt"), keys)?;
+        save_folder(&home, &packed)?;
         crate::server::fresh(&home)?;
     }
     if shell::output(Command::new(&program).args(["config", "print"]))?.contains("zstd") {

@@ -49,7 +49,12 @@ impl Source<'_> {
             let page = patiently(async || self.snapshot.scan_page(&range).await).await?;
             rest = range.after(&page);
             let mut bytes = 0;
-            for found in &leases::saved(&self.snapshot, page.pairs).await? {
+            let since =
+                leases::since(self.cluster, page.pairs.iter().map(|it| &it.key[..])).await?;
+            for found in &leases::saved(&self.snapshot, since, page.pairs).await? {
+                if since.has_record(&found.key, self.snapshot.read_ts()) {
+                    writer.count_lease_record();
+                }
                 let pair = Pair { key: &found.key, value: &found.value, expiry_ms: None };
                 bytes += pair.size_bytes();
                 writer.push(Keyspace::Transactional, pair).await?;

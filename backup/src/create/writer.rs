@@ -11,7 +11,6 @@ use crate::format::manifest::{IndexEntry, Part, Record as _};
 use crate::format::names::{DataFile, IndexName, PART_SUFFIX};
 use crate::format::{Keyspace, Kind, length};
 use crate::{BackupId, Destination, Error};
-use pinion_client::lease_record::is_reserved;
 use pinion_runtime::random_u64;
 
 /// A data file has this size at most, unless its only chunk is larger. It is written from memory.
@@ -74,8 +73,12 @@ impl<'a> PartWriter<'a> {
         }
         pair.append_to(&mut self.plain);
         self.keys += 1;
-        self.part.lease_records += u64::from(self.part.transactional && is_reserved(pair.key));
         Ok(())
+    }
+
+    /// Notes that one of its pairs is a record of a lease.
+    pub(super) fn count_lease_record(&mut self) {
+        self.part.lease_records += 1;
     }
 
     /// Writes the remaining files, and then the record of the part. `None` if it has no keys.

@@ -7,10 +7,11 @@
 
 use crate::encryption::Keys;
 use crate::format::changes::{Change, ChangeFile, Span};
-use crate::leases::is_saved;
+use crate::leases::{ORDINARY, is_saved};
 use crate::progress::Observer;
 use crate::spool::{Spool, Spooled};
 use crate::{Error, Event};
+use pinion_client::lease_record::{Since, has_form};
 use pinion_client::{EventKind, Timestamp, WatchBatch};
 use std::collections::BTreeMap;
 
@@ -53,12 +54,17 @@ impl<'a> Backlog<'a> {
     }
 
     /// Takes the next batch of the watch.
-    pub(super) fn push(&mut self, batch: &WatchBatch) {
+    pub(super) fn push(&mut self, batch: &WatchBatch, since: Since) {
         let mark = self.mark;
-        for event in batch.events.iter().filter(|it| it.commit_ts > mark && is_saved(&it.key)) {
+        for event in batch.events.iter().filter(|it| it.commit_ts > mark) {
             let value =
                 if let EventKind::Put(value) = &event.kind { Some(&value[..]) } else { None };
-            let (commit_ts, start_ts) = (event.commit_ts, event.start_ts);
+            let commit_ts = event.commit_ts;
+            let start_ts = match since.has_record(&event.key, commit_ts) {
+                true if !is_saved(&event.key) => continue,
+                false if has_form(&event.key) => ORDINARY,
+                _ => event.start_ts,
+            };
             self.hold(Change { commit_ts, start_ts, key: &event.key, value });
         }
         self.mark = mark.max(batch.mark);
@@ -171,7 +177,7 @@ mod tests {
                 let events = (0..random.usize(..10)).map(|_| event(&mut random, mark)).collect();
                 mark += if random.u8(..6) == 0 { random.u64(..50) } else { 0 };
                 let batch = WatchBatch::new(events, Timestamp(mark), Vec::new());
-                backlog.push(&batch);
+                backlog.push(&batch, Since::NEVER);
                 let (mut plain, mut expected) = (Vec::new(), Vec::new());
                 while runtime.block_on(backlog.pop(&mut plain)).unwrap().is_some() {}
                 for event in commits.push(batch).into_iter().flat_map(|commit| commit.events) {

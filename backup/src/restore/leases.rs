@@ -4,16 +4,16 @@
 //! all keys. So each member is later than its key, however the replay has merged transactions. A
 //! lease is one transaction that may be repeated: a keeper never finds a part of one.
 
-use super::{Omission, RestoreOptions, within};
+use super::lookalikes::{Lookalikes, has_leases};
+use super::{Omission, Restore, within};
 use crate::format::Keyspace;
 use crate::format::changes::Change;
-use crate::progress::Observer;
 use crate::range::KeyRange;
 use crate::reader::{Reader, windows};
 use crate::retry::patiently;
 use crate::{Error, Event};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::lease_record::{END, PREFIX, Record};
+use pinion_client::lease_record::{END, PREFIX, Record, has_form};
 use pinion_client::{
     Cluster, Error as ClientError, LeaseId, Operation, Timestamp, Transaction, TxnOptions, Zone,
 };
@@ -31,42 +31,81 @@ pub(super) struct Leases {
     grants: BTreeMap<LeaseId, Vec<u8>>,
     /// The keys of the range that belong to a lease, and since when.
     members: BTreeMap<Vec<u8>, (LeaseId, Timestamp)>,
+    found: Found,
+    lookalikes: Lookalikes,
+}
+
+/// What the backup's keys in the form of a record are.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Found {
+    #[default]
+    Unread,
+    Lookalikes,
+    Records,
+    /// Records in a backup by a program that knew no leases, and so kept stale members.
+    UnusableRecords,
 }
 
 /// Says that leases are not restored, and why.
-pub(super) fn omission(why: &str) -> Omission {
+fn omission(why: &str) -> Omission {
     let text = format!("the leases are not restored, so their keys do not expire: {why}");
     Omission { kind: "leases", text }
 }
 
 impl Leases {
-    /// Reads the leases of a backup.
-    pub(super) async fn read(
-        reader: Reader<'_>,
-        options: &RestoreOptions,
-        range: &KeyRange,
-    ) -> Result<Self, Error> {
-        let (manifest, records) = (reader.manifest, KeyRange::new(PREFIX, END));
-        let mut leases =
-            Self { old_cluster: manifest.start.cluster, range: range.clone(), ..Self::default() };
-        if manifest.lease_records() == 0 || options.zone == Some(Zone::Raw) {
+    /// Reads the leases of a backup. Fails if the cluster's leases are in the way of its keys.
+    pub(super) async fn plan(restore: &Restore<'_>, range: &KeyRange) -> Result<Self, Error> {
+        let Restore { cluster, reader, options, .. } = *restore;
+        let old_cluster = reader.manifest.start.cluster;
+        let mut leases = Self { old_cluster, range: range.clone(), ..Self::default() };
+        if options.zone == Some(Zone::Raw) {
             return Ok(leases);
         }
+        // Later changes may delete the keys that are in the way.
+        let is_final =
+            options.until.is_none() && range.intersection(&KeyRange::new(PREFIX, END)).is_some();
+        if reader.manifest.lease_records() > 0 || (is_final && has_leases(cluster).await?) {
+            leases.read(reader).await?;
+            leases.lookalikes.check(cluster, range).await?;
+        }
+        Ok(leases)
+    }
+
+    /// Reads the backup's keys in the form of a record, unless it has done so.
+    pub(super) async fn read(&mut self, reader: Reader<'_>) -> Result<(), Error> {
+        if self.found != Found::Unread {
+            return Ok(());
+        }
+        let (manifest, records) = (reader.manifest, KeyRange::new(PREFIX, END));
+        self.found = if manifest.lease_records() > 0 { Found::Records } else { Found::Lookalikes };
         for segment in manifest.segments(Keyspace::Transactional) {
             let Some(range) = segment.range.intersection(&records) else { continue };
             let chunks = reader.index(segment.index).await?;
             for chunks in windows(within(&chunks, &range)) {
                 for pair in reader.window(chunks).await?.pairs()? {
-                    leases.set(pair.key, Some(pair.value), Timestamp::ZERO);
+                    if self.found == Found::Records {
+                        self.set(pair.key, Some(pair.value), Timestamp::ZERO);
+                    } else if has_form(pair.key) {
+                        self.lookalikes.insert(pair.key, pair.value);
+                    }
                 }
             }
         }
-        Ok(leases)
+        // Every program that knows leases saves the users too.
+        if manifest.configuration.access.is_none()
+            && self.lookalikes.has_epoch(Timestamp(manifest.start.timestamp))
+        {
+            (self.found, self.lookalikes) = (Found::UnusableRecords, Lookalikes::default());
+        }
+        Ok(())
     }
 
     /// Takes the next change after the backup into account.
     pub(super) fn note(&mut self, change: &Change<'_>) {
-        self.set(change.key, change.value, change.commit_ts);
+        let has_records = matches!(self.found, Found::Records | Found::UnusableRecords);
+        if has_records || !self.lookalikes.take(change) {
+            self.set(change.key, change.value, change.commit_ts);
+        }
     }
 
     fn set(&mut self, key: &[u8], value: Option<&[u8]>, commit_ts: Timestamp) {
@@ -84,12 +123,26 @@ impl Leases {
         }
     }
 
-    /// Writes the leases, and tells the keeper of them. A prefix takes only the leases of its keys.
+    /// Writes all keys in the form of a record.
     pub(super) async fn restore(
-        &self,
-        cluster: &Cluster,
-        observer: Observer<'_>,
+        mut self,
+        restore: &Restore<'_>,
     ) -> Result<Option<Omission>, Error> {
+        let lookalikes = std::mem::take(&mut self.lookalikes);
+        lookalikes.write(restore.cluster, &restore.target, &self.range).await?;
+        let left_out = match self.write_all(restore).await {
+            Err(Error::Cluster(error)) if matches!(*error, ClientError::Denied(_)) => {
+                Some(omission("an administrator can add them with --continue"))
+            }
+            written => written?,
+        };
+        let is_unusable = self.found == Found::UnusableRecords;
+        Ok(left_out.or(is_unusable.then(|| omission("an earlier release has made this backup"))))
+    }
+
+    /// Writes the leases, and tells the keeper of them. A prefix takes only the leases of its keys.
+    async fn write_all(&self, restore: &Restore<'_>) -> Result<Option<Omission>, Error> {
+        let Restore { cluster, observer, .. } = *restore;
         let mut all = BTreeMap::<LeaseId, Vec<&[u8]>>::new();
         if self.has_all_keys() {
             all.extend(self.grants.keys().map(|id| (*id, Vec::new())));
@@ -100,13 +153,16 @@ impl Leases {
         if all.is_empty() {
             return Ok(None);
         }
-        let writes = stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys));
-        let ids: Vec<_> = match writes.buffer_unordered(WRITES_MAX).try_collect().await {
-            Err(ClientError::Denied(_)) => {
-                return Ok(Some(omission("an administrator can add them with --continue")));
+        if !has_leases(cluster).await? {
+            if let Some(key) = Lookalikes::of(cluster).await?.first() {
+                return Err(Error::FirstLease { key: key.to_vec() });
             }
-            ids => ids?,
-        };
+            // From here on, nobody takes the records for keys of a user.
+            patiently(async || cluster.reload_leases().await).await?;
+        }
+        let cluster = &cluster.with_lease_records();
+        let writes = stream::iter(&all).map(|(id, keys)| self.write(cluster, *id, keys));
+        let ids: Vec<_> = writes.buffer_unordered(WRITES_MAX).try_collect().await?;
         if let count @ 1.. = ids.iter().filter(|id| !all.contains_key(id)).count() {
             observer(Event::Notice(format!(
                 "some leases ({count}) have ended in this cluster; their keys have new ones, and \

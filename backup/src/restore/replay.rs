@@ -19,7 +19,7 @@ use crate::spool::{Spool, Spooled};
 use crate::{Destination, Error};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use pinion_client::lease_record::is_reserved;
+use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Error as ClientError, Refusal, Timestamp, Transaction, TxnOptions};
 use pinion_types::map::HashSet;
 use std::collections::BTreeMap;
@@ -142,7 +142,7 @@ impl<'a> Replay<'a> {
             let mut changes = file.changes().expect("the file was checked when it was read");
             changes.retain(|it| *after < it.commit_ts && it.commit_ts <= self.until);
             changes.iter().for_each(&mut see);
-            changes.retain(|it| self.range.contains(it.key) && !is_reserved(it.key));
+            changes.retain(|it| self.range.contains(it.key) && !has_form(it.key));
             let mut last = BTreeMap::new();
             last.extend(changes.iter().map(|change| (change.key, change.value)));
             take(last.into_iter().collect()).await?;

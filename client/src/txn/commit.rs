@@ -109,7 +109,7 @@ impl Transaction {
         if let Some(host) = &self.snapshot.hosted {
             return self.commit_at_host(host).await;
         }
-        if self.leasing.is_in_use() {
+        if self.concerns_leases() {
             return self.commit_with_leases().await;
         }
         let locked = match self.reads_slowly() {

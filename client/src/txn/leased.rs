@@ -5,6 +5,7 @@ use super::commit::CALLS_MAX;
 use super::{At, Transaction, check_size};
 use crate::Error;
 use crate::lease::members;
+use crate::lease::records::Shown;
 use crate::retry::Retry;
 use bytes::Bytes;
 use futures_util::future::try_join;
@@ -12,9 +13,10 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_capnp::txn::LeasedEdit;
 use pinion_runtime::compiled_once;
 use pinion_txn::compute::{ComputeError, Edit, Operation};
-use pinion_txn::lease::record::{Grant, Record};
+use pinion_txn::lease::record::{self, Grant, Record, Since};
 use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseError, LeaseId};
 use pinion_txn::{Change, Condition, Key, Mutation};
+use pinion_types::key::Escaped;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -89,18 +91,57 @@ impl Transaction {
         Ok(())
     }
 
+    /// Whether the commit has to begin with [`Self::commit_with_leases`].
+    pub(super) fn concerns_leases(&self) -> bool {
+        self.leasing.is_in_use()
+            || (!self.has_lease_records.get() && self.changed_record().is_some())
+    }
+
+    /// A key in the form of a record that the caller changes.
+    fn changed_record(&self) -> Option<Key> {
+        let writes = self.writes.borrow();
+        let is_changed =
+            |key: &&Key| writes[*key] != Change::Check || self.computed.borrow().contains_key(*key);
+        let key = of_record_form(writes.keys()).find(is_changed)?;
+        (self.snapshot.cluster().shown() != Shown::All).then(|| key.clone())
+    }
+
+    /// Keeps the caller from changing records, and from using its keys as those of a lease.
+    async fn check_records(&self, demanded: Option<LeaseId>) -> Result<(), Error> {
+        let has_leases = self.snapshot.cluster().leases_since().await? != Since::NEVER;
+        match (has_leases, self.changed_record(), demanded) {
+            (true, None, _) => Ok(()),
+            (true, Some(key), _) => Err(Refusal::invalid(format!(
+                "the key {:?} is reserved: it has the form of a lease's record, and the cluster \
+                 has had leases",
+                Escaped(&key.caller_key())
+            ))
+            .into()),
+            (false, _, Some(id)) => Err(LeaseError::Ended(id).into()),
+            // The first lease changes the epoch before it looks for such keys.
+            (false, _, None) => self.check(&Record::Epoch.key()),
+        }
+    }
+
     /// Turns what the transaction asks of leases into changes of their records, and commits.
     #[compiled_once(?Send)]
     pub(super) async fn commit_with_leases(&self) -> Result<Timestamp, Error> {
         let Retry { deadline, timeout, .. } = self.snapshot.retry();
+        let names_leases = self.leasing.is_in_use();
         let prepared = self.snapshot.cluster().known.watch.until(deadline, self.write_records());
         let pruned = prepared.await.unwrap_or(Err(Error::timed_out(timeout)))?;
-        self.try_commit().await.map_err(|error| about_leases(error, &pruned))
+        let committed = self.try_commit().await;
+        committed.map_err(|error| if names_leases { about_leases(error, &pruned) } else { error })
     }
 
     /// Returns the leases whose stale members it has removed.
     async fn write_records(&self) -> Result<Vec<LeaseId>, Error> {
         let Named { demanded, attached, user } = self.leasing.take();
+        self.check_records(demanded.first().copied()).await?;
+        self.has_lease_records.set(true);
+        if demanded.is_empty() {
+            return Ok(Vec::new());
+        }
         // A lease may be younger than the transaction.
         let present = self.snapshot.cluster().snapshot(At::Now).await?;
         let grants: Vec<Vec<u8>> = demanded.iter().map(|id| Record::Grant(*id).key()).collect();
@@ -150,6 +191,14 @@ impl Transaction {
         }
         Ok(Vec::from_iter(is_full.then_some(id)))
     }
+}
+
+/// Those of the ascending keys that have the form of a record. Mostly it looks only at the last.
+pub(super) fn of_record_form<'a>(
+    keys: impl DoubleEndedIterator<Item = &'a Key>,
+) -> impl Iterator<Item = &'a Key> {
+    let near = keys.rev().take_while(|key| record::is_near(key));
+    near.filter(|key| record::has_form(&key.caller_key_inline()))
 }
 
 /// Says what an error about a lease's record means for the lease.

@@ -3,6 +3,7 @@
 use super::computed::within;
 use super::{Snapshot, Transaction, TxnScan};
 use crate::Error;
+use crate::lease::records::Shown;
 use crate::retry::Retry;
 use bytes::Bytes;
 use pinion_capnp::txn::{ScanKeys, TxnCommand as _, TxnPage, TxnPair};
@@ -75,17 +76,25 @@ impl TxnRange {
         self.0.limit == 0 || (!self.0.end.is_empty() && self.0.start >= self.0.end)
     }
 
-    /// A page without the records of leases. The range goes on behind the last of them.
-    fn without_leases(&self, mut page: TxnPage) -> TxnPage {
+    /// Whether the scan begins under the prefix of the leases' records.
+    fn begins_in_lease_prefix(&self) -> bool {
+        record::is_reserved(if self.0.is_reverse { &self.0.end } else { &self.0.start })
+    }
+
+    /// Where the scan leaves that prefix, if its range goes on.
+    fn past_lease_prefix(&self) -> Option<Vec<u8>> {
+        let ScanKeys { start, end, is_reverse, .. } = &self.0;
+        match is_reverse {
+            true => (start.as_slice() < record::PREFIX).then(|| record::PREFIX.to_vec()),
+            false => (end.is_empty() || record::END < end.as_slice()).then(|| record::END.to_vec()),
+        }
+    }
+
+    /// A page without the keys under that prefix. The range goes on behind the last of them.
+    fn without_lease_prefix(&self, mut page: TxnPage) -> TxnPage {
         page.pairs.retain(|pair| !record::is_reserved(&pair.key));
         if page.resume.as_deref().is_some_and(record::is_reserved) {
-            let ScanKeys { start, end, is_reverse, .. } = &self.0;
-            page.resume = match is_reverse {
-                true => (start.as_slice() < record::PREFIX).then(|| record::PREFIX.to_vec()),
-                false => {
-                    (end.is_empty() || record::END < end.as_slice()).then(|| record::END.to_vec())
-                }
-            };
+            page.resume = self.past_lease_prefix();
         }
         page
     }
@@ -177,13 +186,26 @@ impl Snapshot {
         let (mut page, mut bytes, begun) = (TxnPage::default(), 0, now());
         let first = range.clone().limit(range.0.limit.min(PAGE_PAIRS_MAX));
         let mut rest = Some(first).filter(|first| !first.is_empty());
+        let mut has_hidden = false;
         while let Some(part) = rest {
             let part = part.bytes_max(range.0.bytes_max - bytes);
-            let found = match self.page_of_region(&part, retry).await {
+            let found = match has_hidden && part.begins_in_lease_prefix() {
+                true => self.page_among_records(&part, retry).await,
+                false => match self.page_of_region(&part, retry).await {
+                    Ok(it) if self.cluster().shown() == Shown::Nothing => {
+                        Ok(part.without_lease_prefix(it))
+                    }
+                    Ok(it) if it.pairs.iter().any(|pair| self.cluster().may_hide(&pair.key)) => {
+                        has_hidden = true;
+                        self.without_records(it, retry).await
+                    }
+                    other => other,
+                },
+            };
+            let found = match found {
                 // The caller gets the pairs that were read, and can go on behind them.
                 Err(Error::TimedOut { .. }) if !page.pairs.is_empty() => break,
-                found if self.cluster().shows_leases => found?,
-                found => part.without_leases(found?),
+                found => found?,
             };
             bytes += found.pairs.iter().map(pair_bytes).sum::<usize>();
             let goes_on = bytes < range.0.bytes_max && begun.elapsed() < PAGE_TIME;
@@ -192,6 +214,27 @@ impl Snapshot {
             page.resume = found.resume;
         }
         Ok(page)
+    }
+
+    #[compiled_once(?Send)]
+    async fn without_records(&self, mut page: TxnPage, retry: &Retry) -> Result<TxnPage, Error> {
+        let since = self.cluster().leases_since_within(retry).await?;
+        page.pairs.retain(|pair| !since.has_record(&pair.key, self.read_ts()));
+        Ok(page)
+    }
+
+    /// Reads a full page of the leases' prefix. With a small limit, each record would take a call.
+    #[compiled_once(?Send)]
+    async fn page_among_records(
+        &self,
+        range: &TxnRange,
+        retry: &mut Retry,
+    ) -> Result<TxnPage, Error> {
+        let whole = TxnPage { pairs: Vec::new(), resume: range.past_lease_prefix() };
+        let wide = range.seen_by(&whole).limit(PAGE_PAIRS_MAX).bytes_max(PAGE_BYTES);
+        let mut page = self.page_of_region(&wide, retry).await?;
+        page.resume = page.resume.or(whole.resume);
+        Ok(range.merge(self.without_records(page, retry).await?, &BTreeMap::new()))
     }
 
     async fn page_of_region(&self, range: &TxnRange, retry: &mut Retry) -> Result<TxnPage, Error> {
@@ -246,10 +289,19 @@ impl Transaction {
         if hidden > 0 {
             page = range.merge(page, &self.writes.borrow());
         }
+        let shown = self.snapshot.cluster().shown();
+        if shown == Shown::Ordinary {
+            // A refresh of the range may pass these keys together with the records around them.
+            let among = page.pairs.iter().filter(|pair| record::is_reserved(&pair.key));
+            self.seen.borrow_mut().keys.extend(among.map(|pair| Key::new(&pair.key)));
+        }
         let TxnRange(seen) = range.seen_by(&page);
         let (ScanKeys { mut start, end, .. }, ranges) = (seen, &mut self.seen.borrow_mut().ranges);
-        // It has not read the records of leases.
-        if start.as_slice() <= record::PREFIX && (end.is_empty() || record::END <= end.as_slice()) {
+        // A user with prefixes has read nothing under the prefix of the leases.
+        if shown == Shown::Nothing
+            && start.as_slice() <= record::PREFIX
+            && (end.is_empty() || record::END <= end.as_slice())
+        {
             ranges.push((
                 std::mem::replace(&mut start, record::END.to_vec()),
                 record::PREFIX.to_vec(),

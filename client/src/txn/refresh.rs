@@ -10,6 +10,7 @@ use futures_util::{StreamExt as _, stream};
 use pinion_capnp::txn::RefreshKeys;
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
+use pinion_txn::lease::record::Record;
 use pinion_txn::read::{Fate, KnownTransactions};
 use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Timestamp, TxnRefusal, memcomparable};
@@ -40,7 +41,9 @@ pub(super) struct Refresh<'a> {
 }
 
 /// One call refreshes keys of one region, or a range that begins in one.
-type Piece = (Rc<Entry>, Vec<Key>, Option<(Vec<u8>, Vec<u8>)>);
+type Piece = (Rc<Entry>, Vec<Key>, Option<Bounds>);
+/// The start and the end of a range.
+type Bounds = (Vec<u8>, Vec<u8>);
 
 impl<'a> Refresh<'a> {
     /// A refresh from the start of `span` to its end, which is included.
@@ -79,6 +82,12 @@ impl<'a> Refresh<'a> {
             let answers: Vec<_> = stream::iter(calls).buffer_unordered(CALLS_MAX).collect().await;
             let mut failed = None;
             for ((entry, keys, range), answer) in answers {
+                if let (Some(range), Ok(Err(refusal))) = (&range, &answer)
+                    && let Some(parts) = self.around_records(range, refusal, retry).await?
+                {
+                    left.ranges.extend(parts);
+                    continue;
+                }
                 match answer {
                     Ok(Ok(())) => {
                         left.ranges.extend(range.and_then(|(_, end)| rest_after(&entry, end)));
@@ -122,6 +131,31 @@ impl<'a> Refresh<'a> {
             }
         }
         Ok(pieces)
+    }
+
+    /// If a lease's record is in the way, which no scan has shown: the rest of the range. It lacks
+    /// the record's neighbours too, since leases may come faster than a refresh could pass them.
+    async fn around_records(
+        &self,
+        (start, end): &Bounds,
+        refusal: &TxnRefusal,
+        retry: &Retry,
+    ) -> Result<Option<Vec<Bounds>>, Error> {
+        let key = match refusal {
+            TxnRefusal::RefreshFailed(key) => key,
+            TxnRefusal::Locked(lock) => &lock.key,
+            _ => return Ok(None),
+        };
+        let cluster = self.transaction.snapshot.cluster();
+        let Some(record) = Record::parse(key).filter(|_| cluster.may_hide(key)) else {
+            return Ok(None);
+        };
+        if cluster.hides_from(retry).await? > self.span.end {
+            return Ok(None);
+        }
+        let (first, after) = record.neighbours();
+        let parts = [(start.clone(), first), (after, end.clone())].into_iter();
+        Ok(Some(parts.filter(|(start, end)| end.is_empty() || start < end).collect()))
     }
 
     /// Returns whether the refresh goes on after a lock.

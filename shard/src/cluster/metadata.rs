@@ -9,7 +9,7 @@
 //! | `\0d`, store id (8, big-endian) | what an administrator has set of it: `system.capnp` |
 //! | `\0c` | settings of the scheduler: `system.capnp` |
 //! | `\0f` | 1, if the cluster has known splits by load from its first start on; 2, zstd too: 1 |
-//! | `\0l` | 1, if the cluster has ever had a lease: 1 |
+//! | `\0l` | 1, if the cluster has ever had a lease: 1; since which timestamp: 8 |
 //! | `\0m`, region id (8, big-endian) | a store has split it off by size (1) or by load (2): 1 |
 //! | `\0p` | the scheduler's rules for ranges of keys: `system.capnp` |
 //! | `\0r` | the records of unfinished restores: lines of text |

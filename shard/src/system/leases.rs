@@ -9,21 +9,20 @@
 //!
 //! Nobody is told that a lease has ended before that is durable.
 
+mod first;
 mod keeper;
 mod writer;
 
 pub(crate) use keeper::keep;
 
 use super::oracle::monotonic;
-use crate::cluster::{features, metadata};
+use crate::cluster::metadata;
+use crate::core::Shard;
 use crate::core::leases::Keeper;
-use crate::core::{Shard, health};
 use crate::replica::Peer;
-use bytes::Bytes;
-use pinion_capnp::link::Features;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{now, sleep};
-use pinion_txn::lease::record::Grant;
+use pinion_txn::lease::record::{Grant, Since};
 use pinion_txn::lease::{LEASES_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseState};
 use pinion_types::{Refusal, Term};
 use std::rc::Rc;
@@ -51,9 +50,13 @@ impl LeaseService<'_> {
         self,
         LeaseCall { action, user }: LeaseCall,
     ) -> Result<Vec<LeaseState>, Refusal> {
+        if action == Since::QUESTION {
+            let Since(timestamp) = first::since(self).await?;
+            return Ok(vec![Err(LeaseError::Ended(timestamp.0.into()))]);
+        }
         let keeper = self.shard.0.placement.leases.present.borrow().upgrade();
         let Some(keeper) = keeper.filter(|_| action != LeaseAction::Reload) else {
-            return self.without_keeper(&action).await;
+            return self.without_keeper(&action, user).await;
         };
         let prolong = |id: &LeaseId| keeper.table.borrow_mut().keep_alive(*id, &user, monotonic());
         match action {
@@ -82,19 +85,18 @@ impl LeaseService<'_> {
     }
 
     /// A cluster has no keeper until its first lease, so that it costs others nothing.
-    async fn without_keeper(self, action: &LeaseAction) -> Result<Vec<LeaseState>, Refusal> {
-        let (shard, leases) = (self.shard, &self.shard.0.placement.leases);
+    async fn without_keeper(
+        self,
+        action: &LeaseAction,
+        user: String,
+    ) -> Result<Vec<LeaseState>, Refusal> {
+        let leases = &self.shard.0.placement.leases;
         let is_first = !self.has_had_leases().await?;
         if is_first {
             if !matches!(action, LeaseAction::Grant(_) | LeaseAction::Reload) {
                 return Ok(action.ids().iter().map(|id| Err(LeaseError::Ended(*id))).collect());
             }
-            features::require(shard, Features::LEASES).await.map_err(|store| {
-                let store = health::with_version(shard, store);
-                let why = "is of an earlier release, or does not answer";
-                Refusal::invalid(format!("the first lease needs all stores, and {store} {why}"))
-            })?;
-            shard.swap(self.system, metadata::leases_key(), None, Bytes::from_static(&[1])).await?;
+            first::begin(self, LeaseCall { action: action.clone(), user }).await?;
         }
         leases.wanted.ring();
         if *action != LeaseAction::Reload {

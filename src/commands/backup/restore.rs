@@ -115,6 +115,7 @@ fn advice(error: &Error, has_begun: bool) -> &'static str {
              --no-settings"
         }
         Error::Differs { .. } => "",
+        Error::LeaseRecord { .. } => "restore into a new cluster, or the other keys by --prefix",
         Error::OtherRights { .. } => "remove it from the cluster, or restore without --users",
         Error::WhichRestore(_) => "give its --prefix and --only again",
         Error::TooLarge { .. } => {

@@ -8,6 +8,8 @@ use pinion_client::lease_record::Record;
 use pinion_client::{At, Client, Options};
 use std::path::Path;
 
+const PREFIX_HEX: &str = "ffffff70696e696f6e2f6c656173652f";
+
 /// Checks the keys of a lease, and the stored count of its members.
 #[track_caller]
 fn assert_keys(home: &Path, server: &Server, id: &str, keys: &[&str]) {
@@ -72,6 +74,39 @@ fn leases_are_restored_to_a_point_in_time() {
         done(home, new, &format!("lease revoke {id}"));
     }
     assert_eq!(done(home, new, "lease list") + &done(home, new, "txn scan"), "b\t2\nd\t2\n");
+}
+
+#[test]
+fn changes_tell_a_users_keys_from_the_records_of_later_leases() {
+    let scratch = scratch();
+    let home = scratch.path();
+    let [old, early, late] =
+        &["old", "early", "late"].map(|name| Server::start(&home.join(name), &[]));
+    let now = || done(home, old, "txn timestamp").trim().parse::<u64>().unwrap();
+    let [epoch, mine] = ["65", "6d"].map(|rest| format!("{PREFIX_HEX}{rest}"));
+    // Its id and its value could be those of a real grant.
+    let like_grant = format!("{PREFIX_HEX}67{:016x}", now());
+    done(home, old, &format!("txn --hex put {epoch} 31"));
+    create(home, old, "b");
+    done(home, old, &format!("txn --hex put {like_grant} 01e8030000"));
+    let first = (now(), done(home, old, "txn scan"));
+    for key in [epoch, like_grant] {
+        done(home, old, &format!("txn --hex delete {key}"));
+    }
+    let id = grant(home, old, &["a"]);
+    done(home, old, &format!("txn --hex put {mine} 32"));
+    let second = (now(), done(home, old, "txn scan"));
+    let _follower = Running::start(&mut command(home, old, "backup follow b --every 100ms"));
+    for (new, (until, keys)) in [(early, first), (late, second)] {
+        for more in ["", " --continue"] {
+            let restore = format!("restore b --until {until}{more}");
+            wait_for(|| attempt(home, new, &restore).status.success());
+            assert_eq!((&done(home, new, "txn scan"), keys.lines().count()), (&keys, 2));
+        }
+    }
+    assert_keys(home, late, &id, &["a"]);
+    create(home, old, "leased");
+    assert_refused(&attempt(home, early, "restore leased --prefix a"), 3, &["lease/e", "rename"]);
 }
 
 #[test]

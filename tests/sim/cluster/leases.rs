@@ -1,6 +1,7 @@
 //! Leases and the outcomes of commits, step by step. `campaign` plays them amid all faults.
 
 mod campaign;
+mod lookalikes;
 
 use super::contention::{move_leader, put, with_two_regions};
 use super::transactions::{Client, begin, read, with_client_of};
@@ -232,7 +233,7 @@ fn a_waiter_whose_lease_has_ended_takes_a_new_one() {
 fn a_keeper_whose_epoch_is_replaced_ends_no_lease() {
     with_two_regions(async |_, client| {
         let id = client.grant_lease(SECOND).await.unwrap();
-        put(client, &lease_record::Record::Epoch.key(), b"successor").await;
+        put(&client.with_lease_records(), &lease_record::Record::Epoch.key(), b"successor").await;
         sleep(3 * SECOND).await;
         assert!(client.describe_lease(id).await.is_ok());
         sleep(5 * SECOND).await;

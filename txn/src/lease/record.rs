@@ -10,11 +10,16 @@
 //! A lease lives while it has a grant. A count without a grant says that keys are left to delete.
 //! A key belongs to the lease only while its newest version is not later than its member's. So
 //! writers need not know of leases.
+//!
+//! Any other key under the prefix is a user's. So is a key of these forms until the cluster's first
+//! lease; see [`Since`].
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::expect_used))]
 
-use super::{LeaseError, LeaseId};
+use super::{LeaseAction, LeaseError, LeaseId};
+use crate::Key;
 use crate::record::RecordError;
+use pinion_types::Timestamp;
 use std::time::Duration;
 
 /// The beginning of all records' keys.
@@ -24,6 +29,9 @@ pub const END: &[u8] = b"\xff\xff\xffpinion/lease0";
 
 const FORMAT: u8 = 1;
 const GRANT: &str = "grant of a lease";
+/// A number counts as a timestamp if it differs from the present one by this fraction at most: over
+/// three years.
+const PLAUSIBLE_FRACTION: u64 = 16;
 
 /// Which record a key is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,7 +55,52 @@ pub struct Grant {
     pub owner: String,
 }
 
-/// Whether a caller's key is kept for the records.
+/// From which timestamp on a cluster's keys in the form of a record are records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[doc(hidden)]
+pub struct Since(pub Timestamp);
+
+impl Since {
+    /// The cluster has had no lease.
+    pub const NEVER: Self = Self(Timestamp::MAX);
+    /// Release 0.2.0 has granted the first lease, and has not noted when.
+    pub const ALWAYS: Self = Self(Timestamp::ZERO);
+    /// `TxnKv.lease` answers this with one ended lease, whose id is the timestamp. Release 0.2.0
+    /// answers with none.
+    pub const QUESTION: LeaseAction = LeaseAction::ListAfter(LeaseId(u64::MAX));
+
+    /// Whether a version of a key is a record.
+    pub fn has_record(self, key: &[u8], commit_ts: Timestamp) -> bool {
+        self.0 <= commit_ts && has_form(key)
+    }
+
+    /// Decodes the entry of the cluster metadata.
+    pub fn decode(value: &[u8]) -> Self {
+        let timestamp = value.get(1..).and_then(<[u8]>::first_chunk);
+        timestamp.map_or(Self::ALWAYS, |bytes| Self(Timestamp(u64::from_le_bytes(*bytes))))
+    }
+
+    /// The entry of the cluster metadata.
+    pub fn encode(self) -> Vec<u8> {
+        [&[FORMAT][..], &self.0.0.to_le_bytes()].concat()
+    }
+}
+
+/// Whether a caller's key has the exact form of a record.
+#[doc(hidden)]
+pub fn has_form(key: &[u8]) -> bool {
+    Record::parse(key).is_some()
+}
+
+/// Whether a key may sort among or after the records. It costs one comparison.
+#[doc(hidden)]
+#[inline]
+pub fn is_near(key: &Key) -> bool {
+    matches!(key.stored(), [_, 0xff, 0xff, 0xff, ..])
+}
+
+/// Whether a caller's key is under the prefix of the records, where users with prefixes have no
+/// rights.
 pub fn is_reserved(key: &[u8]) -> bool {
     key.starts_with(PREFIX)
 }
@@ -75,6 +128,41 @@ impl<'a> Record<'a> {
             (b'n', Some((id, []))) => Some(Self::Count(id)),
             _ => None,
         }
+    }
+
+    /// Whether the record can have this value.
+    #[doc(hidden)]
+    pub fn may_have(self, value: &[u8]) -> bool {
+        match self {
+            Self::Epoch => value.len() == size_of::<u64>(),
+            Self::Grant(_) => Grant::decode(value).is_ok(),
+            Self::Member(..) => value.is_empty(),
+            Self::Count(_) => str::from_utf8(value).is_ok_and(|it| it.parse::<i64>().is_ok()),
+        }
+    }
+
+    /// Whether a put or a deletion at about this time looks like the work of leases, whose ids and
+    /// epochs are timestamps. It decides only where an earlier release has left no [`Since`].
+    #[doc(hidden)]
+    pub fn is_plausible(self, value: Option<&[u8]>, at: Timestamp) -> bool {
+        let number = match self {
+            Self::Epoch => value.and_then(<[u8]>::first_chunk).copied().map(u64::from_le_bytes),
+            Self::Grant(id) | Self::Member(id, _) | Self::Count(id) => Some(id.0),
+        };
+        number.is_some_and(|number| number.abs_diff(at.0) < at.0 / PLAUSIBLE_FRACTION)
+            && value.is_none_or(|value| self.may_have(value))
+    }
+
+    /// The range of the records of its kind whose ids begin with the same byte.
+    #[doc(hidden)]
+    pub fn neighbours(self) -> (Vec<u8>, Vec<u8>) {
+        let mut start = self.key();
+        start.truncate(PREFIX.len() + 2);
+        let end = match (self, start.as_slice()) {
+            (Self::Epoch, _) | (_, []) => [&start[..], &[0]].concat(),
+            (_, [before @ .., byte, 0xff] | [before @ .., byte]) => [before, &[byte + 1]].concat(),
+        };
+        (start, end)
     }
 
     /// Its caller's key.
@@ -128,6 +216,32 @@ mod tests {
         let grant = Grant { ttl: Duration::from_secs(1), owner: "ann".into() };
         assert_eq!(grant.encode(), b"\x01\xe8\x03\0\0ann");
         assert_eq!(Grant::decode(&grant.encode()), Ok(grant));
+    }
+
+    #[test]
+    fn the_time_of_the_first_lease_is_read_in_both_forms() {
+        let (stored, since) = (b"\x01\x02\x01\0\0\0\0\0\0", Since(Timestamp(258)));
+        assert_eq!((Since::decode(stored), since.encode()), (since, stored.to_vec()));
+        assert_eq!(Since::decode(&[1]), Since::ALWAYS);
+    }
+
+    #[test]
+    fn only_a_timestamp_is_a_plausible_epoch() {
+        let at = Timestamp(1_800_000_000_000 << 18);
+        assert!(Record::Epoch.is_plausible(Some(&(at.0 - 5).to_le_bytes()), at));
+        for value in [*b"12345678", 6_u64.to_be_bytes(), 7_u64.to_be_bytes(), 6_u64.to_le_bytes()] {
+            assert!(!Record::Epoch.is_plausible(Some(&value), at));
+        }
+    }
+
+    #[test]
+    fn a_record_is_among_its_neighbours() {
+        for record in
+            [Record::Epoch, Record::Grant(LeaseId(0)), Record::Member(LeaseId(u64::MAX), b"a")]
+        {
+            let (start, end) = record.neighbours();
+            assert!((start..end).contains(&record.key()) && is_near(&Key::new(&record.key())));
+        }
     }
 
     proptest! {

@@ -5,9 +5,10 @@ use super::super::transactions::{begin, read};
 use super::{SECOND, add_user, assert_denied, connect, of, with_secure};
 use futures_util::future::join_all;
 use futures_util::join;
-use pinion_client::lease_record::Record;
+use pinion_client::lease_record::{PREFIX, Record};
 use pinion_client::{
-    Changes, LeaseError, LockOptions, Operation, Transaction, TxnOptions, TxnRange,
+    At, Changes, LeaseError, LockOptions, Operation, Transaction, TxnOptions, TxnRange, WatchFrom,
+    WatchRange,
 };
 use pinion_runtime::sleep;
 use pinion_security::Kind;
@@ -39,6 +40,31 @@ fn a_lease_is_its_users_and_the_administrators() {
         let late = begin(&app).await;
         late.demand_lease(id);
         assert_eq!(late.commit().await, Err(LeaseError::Ended(id).into()));
+    });
+}
+
+#[test]
+fn a_user_of_all_keys_has_no_right_under_the_prefix_of_leases() {
+    with_secure(1, async |cluster, admin| {
+        add_user(admin, "all", &[], &[""]).await;
+        let user = connect(cluster, of(Kind::Client, "all")).await.unwrap();
+        let mut watcher = user.watch(&WatchRange::txn(b"", b""), WatchFrom::Now).await.unwrap();
+        let keys = [&b"mine"[..], b"keeps-a-secret"].map(|rest| [PREFIX, rest].concat());
+        let both = Changes::default().put(&keys[0], b"").put(&keys[1], b"");
+        let commit_ts = admin.atomic_write(both).await.unwrap();
+        while watcher.mark() < commit_ts {
+            assert!(watcher.next().await.unwrap().events.is_empty());
+        }
+        assert_denied(user.atomic_write(Changes::default().delete(&keys[0])).await, "of leases");
+        let range = TxnRange::new(b"\xff", b"").limit(9);
+        assert_eq!(begin(&user).await.lock_free(&range).await, Ok(vec![]));
+        assert_eq!(user.delete_txn_range(b"\xff", b"").await, Ok(0));
+        let refusal = user.grant_lease(SECOND).await.unwrap_err().to_string();
+        assert!(refusal.contains("first lease") && !refusal.contains("secret"), "{refusal}");
+        for (client, count) in [(&user, 0), (admin, 2)] {
+            let page = client.snapshot(At::Now).await.unwrap().scan_page(&range).await;
+            assert_eq!(page.unwrap().pairs.len(), count);
+        }
     });
 }
 

@@ -1,0 +1,98 @@
+//! Tells the records of leases from users' keys of the same form.
+//!
+//! A version of such a key is a record if it was committed when the cluster had begun to keep
+//! leases. A client asks for that time only when it meets such a key. It never remembers the answer
+//! "not yet", which holds only for what it has read before it asked.
+
+use crate::retry::Retry;
+use crate::{At, ClientError, Cluster, Error};
+use pinion_capnp::txn::Leases;
+use pinion_runtime::{compiled_once, now};
+use pinion_txn::Key;
+use pinion_txn::lease::record::{self, Record, Since};
+use pinion_txn::lease::{LeaseAction, LeaseCall, LeaseId};
+use pinion_types::Timestamp;
+
+/// Which keys under the prefix of the records a client's scans and watches show.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Shown {
+    /// The view of a user with prefixes.
+    Nothing,
+    /// The view of an administrator.
+    Ordinary,
+    /// The records too, which the client may also write.
+    All,
+}
+
+impl Cluster {
+    /// The same client, whose scans and watches pass all keys under the prefix of the records. A
+    /// store uses it for users with prefixes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn without_lease_prefix(self) -> Self {
+        Self { shown: Shown::Nothing, ..self }
+    }
+
+    /// Since when the cluster keeps leases. A client with prefixes sees no records, and always gets
+    /// [`Since::NEVER`].
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn leases_since(&self) -> Result<Since, Error> {
+        let known = &self.known.leases_since;
+        if known.get() != Since::NEVER || self.is_confined() {
+            return Ok(known.get());
+        }
+        let since = match self.first_listed(Since::QUESTION).await? {
+            Some(id) => Since(Timestamp(id.into())),
+            None if self.older_stores_have_leases().await? => Since::ALWAYS,
+            None => Since::NEVER,
+        };
+        known.update(|known| known.min(since));
+        Ok(since)
+    }
+
+    /// The same, as a step of a call.
+    pub(crate) async fn leases_since_within(&self, retry: &Retry) -> Result<Since, Error> {
+        self.with_timeout(retry.deadline.since(now())).leases_since().await
+    }
+
+    pub(crate) fn shown(&self) -> Shown {
+        if self.is_confined() { Shown::Nothing } else { self.shown }
+    }
+
+    /// Whether the key may be one that this client does not show.
+    pub(crate) fn may_hide(&self, key: &[u8]) -> bool {
+        record::is_reserved(key)
+            && match self.shown() {
+                Shown::Nothing => true,
+                Shown::Ordinary => record::has_form(key),
+                Shown::All => false,
+            }
+    }
+
+    /// From which timestamp on it hides the versions of those keys.
+    #[compiled_once(?Send)]
+    pub(crate) async fn hides_from(&self, retry: &Retry) -> Result<Timestamp, Error> {
+        match self.shown() {
+            Shown::Nothing => Ok(Timestamp::ZERO),
+            _ => Ok(self.leases_since_within(retry).await?.0),
+        }
+    }
+
+    /// Stores of earlier releases do not say it. A keeper's epoch or a living lease shows it.
+    async fn older_stores_have_leases(&self) -> Result<bool, Error> {
+        let snapshot = self.snapshot(At::Now).await?;
+        let epoch = snapshot.versions(&[Key::new(&Record::Epoch.key())]).await?.remove(0);
+        Ok(Record::Epoch.is_plausible(epoch.value.as_deref(), epoch.commit_ts)
+            || self.first_listed(LeaseAction::ListAfter(LeaseId::default())).await?.is_some())
+    }
+
+    async fn first_listed(&self, action: LeaseAction) -> Result<Option<LeaseId>, Error> {
+        let call = LeaseCall { action, user: String::new() };
+        let Leases(states) = match self.ask_scheduler(&call).await {
+            Err(Error::Failed(ClientError::Unimplemented(_))) => return Ok(None),
+            answer => answer?.map_err(Error::from_txn)?,
+        };
+        Ok(states.first().map(|state| state.as_ref().map_or_else(|it| it.id(), |it| it.id)))
+    }
+}
