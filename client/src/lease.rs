@@ -1,5 +1,6 @@
 //! Leases. The lease keeper, on the store that leads the system region, grants and ends them.
 //!
+//! - `records`: which keys are the records of leases;
 //! - `members`: the keys of a lease, and their deletion;
 //! - `held`: a lease that the client keeps alive;
 //! - `lock`: locks and elections.
@@ -7,6 +8,7 @@
 mod held;
 mod lock;
 pub(crate) mod members;
+pub(crate) mod records;
 
 pub use held::Lease;
 pub(crate) use held::Renewals;
@@ -17,6 +19,7 @@ use crate::{ClientError, Cluster, Error};
 use pinion_capnp::txn::Leases;
 use pinion_capnp::txn::hosted::{Reply, Single};
 use pinion_runtime::compiled_once;
+use pinion_txn::lease::record::Since;
 use pinion_txn::lease::{
     AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState, check_ttl,
 };
@@ -91,11 +94,11 @@ impl Cluster {
         self.own_leases(LeaseAction::Reload).await.map(drop)
     }
 
-    /// The same client, whose scans and watches show the records of leases.
+    /// The same client, which sees the records of leases and may write them.
     #[doc(hidden)]
     #[must_use]
     pub fn with_lease_records(&self) -> Self {
-        Self { shows_leases: true, ..self.clone() }
+        Self { shown: records::Shown::All, ..self.clone() }
     }
 
     /// Does a call about leases for its user.
@@ -134,6 +137,10 @@ impl Cluster {
     /// Returns a state for each lease that the call names or grants.
     #[compiled_once(?Send)]
     async fn ask_keeper(&self, call: &LeaseCall) -> Result<Vec<LeaseState>, Error> {
+        if call.action == Since::QUESTION {
+            // No lease comes after the last id.
+            return Ok(Vec::new());
+        }
         let Leases(states) = match self.is_confined() {
             false => self.ask_scheduler(call).await?.map_err(Error::from_txn)?,
             true => match self.single(Single::Lease(call.clone()), &mut self.retry()).await? {

@@ -81,20 +81,26 @@ impl Host for Session {
     }
 
     fn call(&self, call: Single, timeout: Option<Duration>) -> Promise {
+        self.call_for(call, timeout, &Rights::Anonymous)
+    }
+
+    fn call_for(&self, call: Single, timeout: Option<Duration>, rights: &Rights) -> Promise {
+        let has_all_keys = rights.has_all_keys();
         let timeout = timeout.map(|timeout| timeout.min(CALL_TIMEOUT_MAX));
         let (session, deadline) = (self.0.clone(), deadline_after(timeout));
         let (responder, promise) = Responder::new();
         match call {
             Single::Get(keys, at, source) => drop(spawn(async move {
                 let get = async {
-                    let snapshot = session.snapshot(at, source, deadline).await?;
+                    let snapshot = session.snapshot(at, source, has_all_keys, deadline).await?;
                     Ok(Reply::Found(snapshot.versions(&keys).await?, snapshot.read_ts()))
                 };
                 session.read(responder, (holding::of_keys(&keys), false), deadline, get).await;
             })),
             Single::Scan(scan, source) => drop(spawn(async move {
                 let page = async {
-                    let snapshot = session.snapshot(scan.read_ts, source, deadline).await?;
+                    let snapshot =
+                        session.snapshot(scan.read_ts, source, has_all_keys, deadline).await?;
                     Ok(Reply::Page(snapshot.scan_page(&range_of(&scan)).await?, snapshot.read_ts()))
                 };
                 session.read(responder, (holding::of_range(&scan), false), deadline, page).await;
@@ -107,7 +113,7 @@ impl Host for Session {
             }
             Single::AtomicLeased(edits, user) => session.write(edits, user, responder, deadline),
             Single::DeleteRange(start, end) => drop(spawn(async move {
-                responder.send(session.delete_page(&start, &end, deadline).await);
+                responder.send(session.delete_page(&start, &end, has_all_keys, deadline).await);
             })),
             Single::Lease(LeaseCall {
                 action: LeaseAction::Describe(_) | LeaseAction::ListAfter(_),
@@ -149,9 +155,10 @@ impl Shared {
         &self,
         ts: Timestamp,
         source: Source,
+        has_all_keys: bool,
         deadline: Instant,
     ) -> Result<Snapshot, Error> {
-        let cluster = self.cluster(deadline).await?;
+        let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
         // A clock that has stopped understates the age of a shared timestamp.
         let needs_newest = source.age_max.is_zero() || forwarding::has_quorum_reads(&self.shard);
         let snapshot = match ts {
@@ -200,9 +207,15 @@ impl Shared {
         }
     }
 
-    async fn delete_page(&self, start: &[u8], end: &[u8], deadline: Instant) -> Answer {
+    async fn delete_page(
+        &self,
+        start: &[u8],
+        end: &[u8],
+        has_all_keys: bool,
+        deadline: Instant,
+    ) -> Answer {
         let _permit = forwarding::admit(&self.shard, PAGE_BYTES_EXPECTED)?;
-        let cluster = self.cluster(deadline).await?;
+        let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
         let page = cluster.delete_txn_page(start, end, deadline.since(now())).await;
         let (deleted, resume) = page.map_err(refusal::of_hosted).map_err(refusal::of_commit)?;
         Ok(Reply::Deleted(deleted, resume))
@@ -262,6 +275,11 @@ impl Responder {
         // The connection may have ended.
         drop(self.0.send((answer, None)));
     }
+}
+
+/// The client that reads ranges for a caller.
+pub(crate) fn for_caller(cluster: Cluster, has_all_keys: bool) -> Cluster {
+    if has_all_keys { cluster } else { cluster.without_lease_prefix() }
 }
 
 fn deadline_after(timeout: Option<Duration>) -> Instant {

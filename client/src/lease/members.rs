@@ -6,7 +6,7 @@ use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::compute::Operation;
 use pinion_txn::lease::LeaseId;
-use pinion_txn::lease::record::{self, Record};
+use pinion_txn::lease::record::{self, Record, Since};
 
 /// Keys that are looked up at the same time.
 const LOOKUPS_MAX: usize = 16;
@@ -50,6 +50,9 @@ async fn visit<'a>(
     id: LeaseId,
     fate: Fate<'a>,
 ) -> Result<Vec<Member>, Error> {
+    if cluster.leases_since().await? == Since::NEVER {
+        return Ok(Vec::new());
+    }
     let work = async |transaction: &Transaction| {
         let (members, count) = (read(transaction, id).await?, Record::Count(id).key());
         match fate {
@@ -78,13 +81,14 @@ async fn read(transaction: &Transaction, id: LeaseId) -> Result<Vec<Member>, Err
     let (start, end) = record::members(id);
     let lookups = versions(transaction, &start, &end).await?.into_iter().map(async |member| {
         let Some(Record::Member(_, key)) = Record::parse(&member.key) else {
-            return Ok((member.key, None));
+            return Ok(None);
         };
         let newest = versions(transaction, key, &[key, &[0]].concat()).await?.pop();
         let key = newest.filter(|newest| newest.commit_ts <= member.commit_ts).map(|it| it.key);
-        Ok((member.key, key))
+        Ok::<_, Error>(Some((member.key, key)))
     });
-    stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await
+    let members: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await?;
+    Ok(members.into_iter().flatten().collect())
 }
 
 /// The keys of a range with their timestamps. Unlike a get, this leaves large values at the store.

@@ -10,7 +10,7 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Cluster, Error};
 use pinion_runtime::now;
 use pinion_txn::Key;
-use pinion_txn::lease::record::is_reserved;
+use pinion_txn::lease::record::has_form;
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::collections::BTreeSet;
 
@@ -94,7 +94,7 @@ impl Transaction {
         self.footprint.borrow_mut().range_key_bytes = bytes;
         let mut keys: Vec<Key> = self.footprint.borrow().keys.iter().cloned().collect();
         // The lock of a lease's record would keep the lease from ending while the try runs.
-        keys.retain(|key| !is_reserved(&key.caller_key_inline()));
+        keys.retain(|key| !has_form(&key.caller_key_inline()));
         unasked(self.lock_and_move(self.writable(keys)).await)
     }
 }

@@ -186,7 +186,10 @@ impl<'a> Open<'a> {
             let opening = pin!(async {
                 let _permit = forwarding::admit(&session.shard, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
-                let new = session.cluster(deadline).await?.begin(strict).await?;
+                let new =
+                    super::for_caller(session.cluster(deadline).await?, rights.has_all_keys())
+                        .begin(strict)
+                        .await?;
                 let new = transaction.insert(new.with_deadline(deadline));
                 let reserved = options.start_ts.filter(|_| is_first);
                 new.serve(

@@ -22,6 +22,17 @@ pub(crate) struct LeaseKeeping {
     pub(crate) generation: Cell<u64>,
     /// A caller waits for a keeper.
     pub(crate) wanted: Event,
+    pub(crate) first: Cell<FirstLease>,
+}
+
+/// How far the core is with a call for the cluster's first lease.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum FirstLease {
+    #[default]
+    Idle,
+    Looking,
+    /// Nobody may be told that the cluster has no leases.
+    Deciding,
 }
 
 /// The lease keeper of one term and generation.

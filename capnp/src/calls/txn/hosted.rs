@@ -153,6 +153,12 @@ pub trait Host {
 
     /// Does a call within `timeout`, or within the store's default.
     fn call(&self, call: Single, timeout: Option<Duration>) -> Promise;
+
+    /// The same for a caller with these rights, which decide what a range shows.
+    #[doc(hidden)]
+    fn call_for(&self, call: Single, timeout: Option<Duration>, _rights: &Rights) -> Promise {
+        self.call(call, timeout)
+    }
 }
 
 /// A hosted transaction. Dropping it rolls it back, unless it was told to commit.

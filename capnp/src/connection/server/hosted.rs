@@ -57,7 +57,7 @@ pub(super) fn single(
         *user = guard.user();
     }
     let bytes = if let Single::Scan(scan, _) = &call { scan.bytes_max } else { 0 };
-    Ok((task(question, results, host.call(call, timeout)), bytes))
+    Ok((task(question, results, host.call_for(call, timeout, &guard.rights())), bytes))
 }
 
 pub(super) fn step(

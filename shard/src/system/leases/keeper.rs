@@ -62,7 +62,8 @@ pub(crate) async fn keep(shard: Shard) {
 
 async fn run(service: LeaseService<'_>) -> Result<(), Error> {
     let office = service.office();
-    let cluster = own_client::connect(service.shard).await?.with_timeout(WRITE_MAX);
+    let cluster =
+        own_client::connect(service.shard).await?.with_timeout(WRITE_MAX).with_lease_records();
     let fence = writer::take_office(&cluster).await?;
     service.confirm(office).await?;
     let (table, ended) = load(&cluster).await?;
