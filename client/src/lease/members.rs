@@ -9,7 +9,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::compute::Operation;
-use pinion_txn::lease::record::{self, Record};
+use pinion_txn::lease::record::{self, Record, Since};
 use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseId, fence};
 
 /// Keys that are looked up at the same time.
@@ -114,6 +114,9 @@ async fn visit<'a>(
     id: LeaseId,
     fate: Fate<'a>,
 ) -> Result<(Vec<Member>, Timestamp), Error> {
+    if cluster.leases_since().await? == Since::NEVER {
+        return Ok((Vec::new(), Timestamp::ZERO));
+    }
     let work = async |transaction: &Transaction| {
         let page = async |range: &TxnRange| transaction.scan_page(range).await;
         let (mut members, count) = (read(&page, id).await?, Record::Count(id).key());
@@ -164,14 +167,15 @@ async fn read(
     let (start, end) = record::members(id);
     let lookups = versions(page, &start, &end).await?.into_iter().map(async |member| {
         let Some(Record::Member(_, key)) = Record::parse(&member.key) else {
-            return Ok(Member { record: member.key, key: None, later: None });
+            return Ok(None);
         };
         let newest = versions(page, key, &[key, &[0]].concat()).await?.pop();
         let later = newest.as_ref().map(|it| it.commit_ts).filter(|ts| *ts > member.commit_ts);
         let key = newest.filter(|_| later.is_none()).map(|it| it.key);
-        Ok(Member { record: member.key, key, later })
+        Ok::<_, Error>(Some(Member { record: member.key, key, later }))
     });
-    stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await
+    let members: Vec<_> = stream::iter(lookups).buffered(LOOKUPS_MAX).try_collect().await?;
+    Ok(members.into_iter().flatten().collect())
 }
 
 /// The keys of a range with their timestamps. Unlike a get, this leaves large values at the store.
