@@ -1,6 +1,6 @@
 //! An iterator's part in the gaps: it passes the known ones, and reports new ones when it ends.
 
-use super::{Gap, List};
+use super::{Gap, Lists};
 use crate::memtable::{Memtable, WritePosition};
 use crate::tree::source::Direction;
 use crate::tree::{CompactionFilter, Inner, Tree};
@@ -25,18 +25,19 @@ pub(in crate::tree) struct Finder {
     tree: Weak<Inner>,
     family: ColumnFamily,
     filter: Option<Rc<dyn CompactionFilter>>,
-    /// The gaps, the mark, the last sequence and the active memtable when the iterator began.
-    known: Option<Rc<List>>,
-    mark: u64,
+    /// The gaps, the last sequence and the active memtable when the iterator began.
+    known: Option<Rc<Lists>>,
     sequence: u64,
     memtable: Option<(Rc<Memtable>, WritePosition)>,
+    /// The tree's mark when the iterator began, or the reader's own if that is later.
+    mark: u64,
     run: Run,
     /// Values that pass before the filter is asked again.
     unasked: u32,
     /// Whether the filter was asked before.
     has_asked: bool,
     awaited_mark: Option<u64>,
-    found: Vec<(Vec<u8>, Vec<u8>)>,
+    found: Vec<Rc<Gap>>,
     found_steps: u64,
 }
 
@@ -46,6 +47,8 @@ struct Run {
     steps: u64,
     start: Vec<u8>,
     end: Vec<u8>,
+    /// The mark from which on all of its values are absent.
+    from: u64,
 }
 
 impl Finder {
@@ -56,7 +59,7 @@ impl Finder {
         let mut finder = Self::disabled(family);
         finder.tree = Rc::downgrade(&tree.0);
         finder.filter.clone_from(&tree.0.env.filter);
-        finder.known = Some(tree.0.gaps.list.borrow().clone());
+        finder.known = Some(tree.0.gaps.lists.borrow().clone());
         (finder.mark, finder.sequence) = (tree.mark(), active.last_sequence());
         finder.memtable = Some((active, position));
         finder
@@ -69,9 +72,9 @@ impl Finder {
             family,
             filter: None,
             known: None,
-            mark: 0,
             sequence: 0,
             memtable: None,
+            mark: 0,
             run: Run::default(),
             unasked: 0,
             has_asked: false,
@@ -79,6 +82,11 @@ impl Finder {
             found: Vec::new(),
             found_steps: 0,
         }
+    }
+
+    /// Notes that the reader ignores the values that are absent at `mark`.
+    pub(in crate::tree) fn raise_mark(&mut self, mark: u64) {
+        self.mark = self.mark.max(mark);
     }
 
     /// Notes that the next key has a value. Returns the gap to pass instead of giving that value.
@@ -96,7 +104,8 @@ impl Finder {
             return None;
         }
         let may_ask = !is_head || self.filter.as_ref().is_some_and(|it| it.judges_by_head());
-        if may_ask && self.is_absent(key, value) {
+        if may_ask && let Some(from) = self.absent_from(key, value) {
+            self.run.from = self.run.from.max(from);
             return self.meet_deleted(key, direction);
         }
         self.end_run();
@@ -104,42 +113,48 @@ impl Finder {
         None
     }
 
-    /// Notes that the next key has no value. Returns the gap to pass, if the key lies in one.
+    /// Notes that the next key has no value. Returns the last gap to pass, if the key lies in one.
     pub(in crate::tree) fn meet_deleted(
         &mut self,
         key: &[u8],
         direction: Direction,
     ) -> Option<Rc<Gap>> {
         let known = self.known.as_ref()?;
-        let gap = known.find(key[0], &key[1..]).map(|index| known.gaps[index].clone());
-        match &gap {
-            Some(gap) => {
-                gap.is_used.set(true);
-                self.run.extend(&gap.start, [&gap.end, &[]], direction, GAP_STEPS);
-            }
-            None => self.run.extend(key, [key, &[0]], direction, 1),
-        }
-        gap
+        let own = self.own_list(known);
+        let pass = |list: usize| known[list].pass(key, self.mark, direction);
+        let Some(gaps) = pass(own).or_else(|| pass(1 - own)) else {
+            self.run.extend(key, [key, &[0]], direction, 1);
+            return None;
+        };
+        let (first, last) = (gaps.first()?, gaps.last()?);
+        self.run.from = gaps.iter().map(|gap| gap.from).fold(self.run.from, u64::max);
+        self.run.extend(&first.start, [&last.end, &[]], direction, GAP_STEPS);
+        Some(Rc::clone(if direction == Direction::Forward { last } else { first }))
+    }
+
+    /// The index of the list that gets this reader's gaps.
+    fn own_list(&self, lists: &Lists) -> usize {
+        usize::from(lists[0].is_ahead_of(self.mark))
     }
 
     /// Notes that the next key does not follow the last one, or has a value.
     pub(in crate::tree) fn end_run(&mut self) {
         let steps = std::mem::take(&mut self.run.steps);
+        let from = std::mem::take(&mut self.run.from);
         if steps >= RUN_STEPS_MIN && self.found.len() < FOUND_MAX {
-            self.found.push((self.run.start.clone(), self.run.end.clone()));
+            self.found.extend(Gap::new(&self.run.start, &self.run.end, from));
             self.found_steps += steps;
         }
     }
 
-    /// Whether scans ignore this value of a tree key.
-    fn is_absent(&mut self, key: &[u8], value: &[u8]) -> bool {
+    /// The mark from which on this value of a tree key is absent, if the reader has reached it.
+    fn absent_from(&mut self, key: &[u8], value: &[u8]) -> Option<u64> {
         let is_long = std::mem::replace(&mut self.has_asked, true);
-        let Some(filter) = &self.filter else { return false };
-        let Some(from) = filter.absent_from(self.family, &key[1..], value) else { return false };
+        let from = self.filter.as_ref()?.absent_from(self.family, &key[1..], value)?;
         if is_long && from > self.mark {
             self.awaited_mark = Some(from.min(self.awaited_mark.unwrap_or(u64::MAX)));
         }
-        from <= self.mark
+        (from <= self.mark).then_some(from)
     }
 
     /// Gives the tree the gaps that were found, less the keys that were put since.
@@ -155,10 +170,11 @@ impl Finder {
         {
             return;
         }
-        // The list is copied if anybody else still has it.
+        // The lists are copied if anybody else still has them.
         self.known = None;
-        for (start, end) in self.found.drain(..) {
-            gaps.add(start, end);
+        let list = self.own_list(&gaps.lists.borrow());
+        for gap in self.found.drain(..) {
+            gaps.add(list, &gap, tree.mark.get());
         }
         memtable.puts_since(self.family, *position, |key| gaps.cut(key[0], &key[1..]));
     }

@@ -52,6 +52,13 @@ impl TreeIterator {
         self.page = Page { pairs_max, bytes_max, pairs: 0, bytes: 0 };
     }
 
+    /// From now on, the iterator may also leave out the values that are
+    /// [absent](crate::tree::CompactionFilter::absent_from) at `mark`.
+    #[doc(hidden)]
+    pub fn skip_absent_at(&mut self, mark: u64) {
+        self.finder.raise_mark(mark);
+    }
+
     /// Notes that the page has got a pair of so many bytes.
     #[doc(hidden)]
     #[inline]

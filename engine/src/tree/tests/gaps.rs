@@ -1,5 +1,7 @@
 //! Queues stay fast, and a gap never hides a value.
 
+mod recent;
+
 use super::*;
 use crate::tree::{CompactionFilter, Marks, Verdict};
 use pinion_runtime::random_u64;
