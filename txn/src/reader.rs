@@ -3,8 +3,8 @@
 
 use crate::LockTable;
 use crate::record::RecordError;
-use pinion_types::ColumnFamily;
 use pinion_types::key::Escaped;
+use pinion_types::{ColumnFamily, Timestamp};
 use std::future::Future;
 use std::ops::{Deref, Range};
 
@@ -66,6 +66,12 @@ pub trait Cursor {
 
     /// The present entry's value.
     fn value(&self) -> &[u8];
+
+    /// Allows a walk over newest versions to leave out the deletes committed at or before `ts`.
+    #[doc(hidden)]
+    fn skip_deletes_through(&mut self, ts: Timestamp) {
+        let _ = ts;
+    }
 }
 
 /// Where a command's writes go. They are applied together or not at all.

@@ -1,7 +1,8 @@
 //! Reads over a range of keys.
 //!
 //! A scan walks over the newest versions, one entry a key. It looks for a past version only where
-//! the newest one is too new, so that old versions cost it nothing.
+//! the newest one is too new, so that old versions cost it nothing. The cursor may leave out keys
+//! that were deleted before the snapshot; locks on such keys are found in the lock table.
 
 use crate::read::{self, KnownTransactions, Refreshed, Standing};
 use crate::record::Version;
@@ -125,6 +126,7 @@ pub async fn scan_stored<R: Reader>(
         None => (range.start.to_vec(), range.end.to_vec()),
     };
     let mut cursor = region.scan(ColumnFamily::Write, &start..&end, range.is_reverse);
+    cursor.skip_deletes_through(at);
     let mut committed = locks.committed.into_iter().peekable();
     let mut looked_at = 0;
     loop {
@@ -216,6 +218,7 @@ pub async fn refresh_range<R: Reader>(
         return Ok(Ok(Refreshed::Changed(key)));
     }
     let mut cursor = region.scan(ColumnFamily::Write, range, false);
+    cursor.skip_deletes_through(from);
     while cursor.advance().await? {
         let newest =
             Version::newest(cursor.value()).map_err(|error| read::damaged(cursor.key(), error))?;

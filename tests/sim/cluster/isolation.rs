@@ -1,6 +1,8 @@
 //! Whether transactions are isolated from each other while everything goes wrong. Code that is not
 //! ours judges that, from what clients saw; but for phantoms, of which there is a test of ours.
 
+mod queues;
+
 use super::coverage::{Coverage, VALUES_READ};
 use super::reshaper::reshape;
 use super::stores::{Cluster, Store};

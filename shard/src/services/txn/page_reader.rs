@@ -6,7 +6,7 @@ use pinion_capnp::txn::ScanKeys;
 use pinion_engine::table::Value;
 use pinion_txn::reader::Entry;
 use pinion_txn::{Cursor, LockTable, Reader};
-use pinion_types::ColumnFamily;
+use pinion_types::{ColumnFamily, Timestamp};
 use std::ops::Range;
 
 /// Bytes of a version before its value. A deletion is shorter. Only read-ahead depends on it.
@@ -77,5 +77,9 @@ impl Cursor for PageCursor {
 
     fn value(&self) -> &[u8] {
         self.versions.value()
+    }
+
+    fn skip_deletes_through(&mut self, ts: Timestamp) {
+        self.versions.skip_deletes_through(ts);
     }
 }

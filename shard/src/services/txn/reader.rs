@@ -10,7 +10,7 @@ use pinion_engine::table::Value;
 use pinion_engine::tree::{IterOptions, TreeIterator};
 use pinion_txn::reader::Entry;
 use pinion_txn::{Cursor, DamagedRecord, Key, LockTable, Reader, WriteSink};
-use pinion_types::ColumnFamily;
+use pinion_types::{ColumnFamily, Timestamp};
 use std::cell::Cell;
 use std::ops::Range;
 
@@ -171,6 +171,10 @@ impl Cursor for TreeCursor {
 
     fn value(&self) -> &[u8] {
         self.iterator.value()
+    }
+
+    fn skip_deletes_through(&mut self, ts: Timestamp) {
+        self.iterator.skip_absent_at(ts.0);
     }
 }
 

@@ -70,6 +70,7 @@ async fn walk(
 ) -> Result<Option<CatchUp>, ShardError> {
     let reader = PeerReader(peer);
     let mut keys = reader.scan(ColumnFamily::Write, &rest.key[..]..&piece.end[..], false);
+    keys.skip_deletes_through(piece.mark);
     while keys.advance().await? {
         let Some((key, None)) = Key::parse(keys.key()) else { continue };
         if keys.key() != rest.key {
