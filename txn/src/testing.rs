@@ -4,7 +4,7 @@ use crate::command::{Command, Decided, Undecided};
 use crate::read::KnownTransactions;
 use crate::reader::DamagedRecord;
 use crate::scan::{ScanEnd, ScanRange};
-use crate::{Clock, Cursor, Key, LockTable, Reader, WriteSink, garbage, read, scan};
+use crate::{Clock, Cursor, Key, LockTable, Reader, WriteSink, read, scan};
 use bytes::Bytes;
 use pinion_types::{ColumnFamily, LockInfo, Timestamp};
 use std::collections::BTreeMap;
@@ -281,11 +281,5 @@ impl Cursor for MapCursor {
 
     fn value(&self) -> &[u8] {
         &self.present.1
-    }
-
-    fn skip_deletes_through(&mut self, ts: Timestamp) {
-        self.entries.retain(|(key, value)| {
-            garbage::judge(ColumnFamily::Write, key, value, ts) != garbage::Verdict::Delete
-        });
     }
 }
