@@ -10,6 +10,8 @@ use pinion_runtime::{Instant, now, sleep, spawn};
 use pinion_txn::lease::LeaseId;
 use std::cell::RefCell;
 use std::pin::pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// How long a keep-alive waits for others: a tenth of the shortest time to live.
@@ -26,9 +28,15 @@ type Revoked = oneshot::Sender<Result<(), Error>>;
 #[non_exhaustive]
 pub struct Lease {
     id: LeaseId,
+    expiry: Arc<Expiry>,
     lost: Shared<oneshot::Receiver<()>>,
     revoke: oneshot::Sender<Revoked>,
 }
+
+/// Until when a lease is certain to live, in nanoseconds of [`now`]; 0 once it is lost. The caller
+/// reads the clock itself, because it may run before the lease's task after a suspension.
+#[derive(Debug)]
+struct Expiry(AtomicU64);
 
 /// The keep-alives that have not left yet. Each is told when its call was sent if the lease lives,
 /// and nothing if the call has failed.
@@ -71,7 +79,14 @@ impl Lease {
     /// Whether it has ended, or may have because no keep-alive was answered in its time to live.
     /// It is not prolonged after that.
     pub fn is_lost(&self) -> bool {
-        self.lost.clone().now_or_never().is_some()
+        self.time_left().is_zero()
+    }
+
+    /// For how long it is still certain to live unless it is revoked; zero if it is lost. The clock
+    /// counts suspensions of the machine.
+    #[doc(hidden)]
+    pub fn time_left(&self) -> Duration {
+        self.lost.clone().now_or_never().map_or_else(|| self.expiry.time_left(), |_| Duration::ZERO)
     }
 
     /// Waits until it [is lost](Self::is_lost).
@@ -94,6 +109,22 @@ impl Lease {
     }
 }
 
+impl Expiry {
+    /// Once this is zero, a late keep-alive does not change it.
+    fn time_left(&self) -> Duration {
+        let now = now();
+        let expire = |end| (end <= now.as_nanos()).then_some(0);
+        let (Ok(end) | Err(end)) = self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, expire);
+        Instant::from_nanos(end).since(now)
+    }
+
+    /// Returns false if the lease is lost.
+    fn prolong(&self, until: Instant) -> bool {
+        let prolong = |end| (end > 0).then_some(until.as_nanos());
+        self.0.fetch_update(Ordering::SeqCst, Ordering::SeqCst, prolong).is_ok()
+    }
+}
+
 /// Grants a lease, and says from when on it has its time to live.
 async fn grant(cluster: &Cluster, ttl: Duration) -> Result<(LeaseId, Instant), Error> {
     let (mut asked, id) = (now(), cluster.grant_lease(ttl).await?);
@@ -113,9 +144,10 @@ async fn tend(
     caller: oneshot::Sender<Result<Lease, Error>>,
 ) {
     let ((is_held, lost), (revoke, mut revoked)) = (oneshot::channel(), oneshot::channel());
-    drop(caller.send(Ok(Lease { id, lost: lost.shared(), revoke })));
+    let expiry = Arc::new(Expiry(AtomicU64::new((since + ttl).as_nanos())));
+    drop(caller.send(Ok(Lease { id, expiry: expiry.clone(), lost: lost.shared(), revoke })));
     cluster.known.cleanups.update(|count| count - 1);
-    let kept = pin!(keep(cluster, id, ttl, since));
+    let kept = pin!(keep(cluster, id, ttl, since, &expiry));
     let caller = if let Either::Left((caller, _)) = select(&mut revoked, kept).await {
         Some(caller)
     } else {
@@ -129,11 +161,11 @@ async fn tend(
 }
 
 /// Prolongs a lease until it is lost. It lives for `ttl` from `since` on.
-async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant) {
+async fn keep(cluster: &Cluster, id: LeaseId, ttl: Duration, mut since: Instant, expiry: &Expiry) {
     loop {
         sleep((since + ttl / 3).since(now())).await;
         match timeout((since + ttl).since(now()), renew(cluster, id)).await {
-            Some(Ok(Some(sent))) => since = sent,
+            Some(Ok(Some(sent))) if expiry.prolong(sent + ttl) => since = sent,
             Some(Err(_)) if since.elapsed() < ttl => {}
             _ => return,
         }
