@@ -10,6 +10,11 @@ use std::process::ExitCode;
 // SAFETY: this is the global allocator.
 static ALLOCATOR: CoreCached<Allocator> = unsafe { CoreCached::new(Allocator) };
 
+/// The C library calls this before Rust's runtime starts.
+#[used]
+#[unsafe(link_section = ".init_array")]
+static RECORD_INHERITED: extern "C" fn() = pinion::record_inherited;
+
 fn main() -> ExitCode {
     // The allocator asks for huge pages, and each core would hold several that are almost empty. If
     // the kernel does not know this call, the process takes more memory, and that is all.

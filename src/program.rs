@@ -7,7 +7,7 @@ use std::process::ExitCode;
 
 /// Does what the process's arguments say. Only the binary calls this.
 pub fn run_program() -> ExitCode {
-    if let Some(ended) = commands::lock::guard::run_if_asked() {
+    if let Some(ended) = commands::lock::helper::run_if_asked() {
         return ended.unwrap_or_else(|error| failure::report(&error));
     }
     let matches = cli::spelling::lenient(Cli::command()).get_matches();

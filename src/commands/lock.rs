@@ -1,29 +1,40 @@
 //! `pinion lock`: runs a command while it holds a lock.
 //!
-//! This process holds the lock. Its child is the [`guard`], whose child is the command. All stay in
-//! the caller's process group, so the terminal and the shell's job control work as without a lock.
+//! Each of these processes is the parent of the next. The work is the command with its descendants.
+//!
+//! | Process | In the caller's process group | Task |
+//! | --- | --- | --- |
+//! | holder (this one) | yes | keeps the lock, and decides which signals to forward ([`job`]) |
+//! | witness | yes | shows which signals went to the group ([`copies`]) |
+//! | [`guard`] | no | signals the work, and ends it before the lease can end |
+//! | command | yes, so the terminal and job control work as without a lock | |
+//!
+//! If one or two of the first three die, a survivor kills the work.
 
-mod arrivals;
+mod channel;
+mod copies;
 mod descendants;
-pub(crate) mod guard;
+mod guard;
+pub(crate) mod helper;
+pub(crate) mod inherited;
+mod job;
+mod signals;
 
 use super::connection::block_on;
-use super::signals::die_of;
 use super::text::{Notation, excerpt};
 use super::txn::explain;
 use crate::cli::exit;
 use crate::cli::lock::LockArguments;
+use crate::cli::raw::ConnectArguments;
 use crate::failure::{Failure, warn};
 use anyhow::{Context as _, ensure};
-use arrivals::Arrival;
-use flume::Receiver;
+use channel::{Deadline, uptime};
 use futures_util::{FutureExt as _, select_biased};
+use job::{End, Job};
 use pinion_client::{Cluster, Error, LeaseId, Lock, LockOptions, WatchFrom, WatchRange};
 use pinion_runtime::sleep;
 use pinion_runtime::time::timeout;
-use rustix::process::{Pid, Signal, kill_process};
-use std::ffi::OsString;
-use std::pin::pin;
+use std::cell::OnceCell;
 use std::process::ExitCode;
 use std::time::Duration;
 
@@ -31,44 +42,54 @@ use std::time::Duration;
 const AFTER_FAILURE: Duration = Duration::from_secs(1);
 /// How long it waits to revoke a lease after a loss or an interruption. The cluster may be away.
 const GIVE_UP_MAX: Duration = Duration::from_secs(3);
-
-/// How the command has ended.
-enum End {
-    Status(u8),
-    /// It has died of Ctrl-C. The caller's shell must see the same of this process.
-    Interrupted,
-    Lost,
-}
+/// How long before the lease can end the work gets SIGKILL, at most.
+const KILL_AHEAD_MAX: Duration = Duration::from_millis(200);
+/// How long the guard may not know of a keep-alive.
+const PROLONG_EVERY_MAX: Duration = Duration::from_secs(1);
 
 /// Runs the mode.
 pub(crate) fn run(arguments: LockArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
     let (name, options) = plan(&arguments, notation)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
-    let LockArguments { connection, command, .. } = arguments;
-    block_on(async move {
-        let client = connection.open().await?;
-        let arrivals = arrivals::listen(&[])?;
+    let LockArguments { connection, command, ttl, .. } = arguments;
+    let job = Job::prepare(command).context("cannot start a process for the command")?;
+    let end = block_on(async move {
+        let connected = OnceCell::new();
         let waited = select_biased! {
-            signal = arrivals::interruption(&arrivals).fuse() => Err(signal),
-            lock = client.lock(&name, options).fuse() => Ok(lock),
+            end = job.end().fuse() => Err(end),
+            taken = take(&connection, &connected, &name, options, notation).fuse() => Ok(taken),
         };
-        let ended = match waited {
-            Ok(Ok(lock)) => Ok(Box::pin(hold(&client, &name, lock, &command, &arrivals)).await),
-            Ok(Err(error)) => Ok(Err(explain(error.into(), &connection, notation))),
-            Err(signal) => Err(signal),
+        let end = match waited {
+            Ok(Ok((client, lock))) => Box::pin(hold(client, &name, lock, ttl, &job)).await,
+            Ok(Err(error)) => Err(error),
+            Err(end) => Ok(end),
         };
-        // A lease that was dropped is revoked in the background, or else expires.
-        drop(timeout(GIVE_UP_MAX, client.finish_cleanups()).await);
-        match ended {
-            Ok(end) => Ok(match end? {
-                End::Status(status) => ExitCode::from(status),
-                End::Interrupted => die_of(Signal::INT.as_raw()),
-                End::Lost => ExitCode::from(exit::ERROR),
-            }),
-            Err(signal) => Ok(die_of(signal.as_raw())),
+        if let Some(client) = connected.get() {
+            // A lease that was dropped is revoked in the background, or else expires.
+            drop(timeout(GIVE_UP_MAX, client.finish_cleanups()).await);
         }
-    })
+        end
+    })?;
+    Ok(ExitCode::from(match end {
+        End::Status(status) => status,
+        End::Signal(signal) => signals::die_of(signal),
+        End::Lost => exit::ERROR,
+    }))
+}
+
+/// Connects, and waits for the lock. The client stays in `connected` even if the wait is cancelled.
+async fn take<'a>(
+    connection: &ConnectArguments,
+    connected: &'a OnceCell<Cluster>,
+    name: &[u8],
+    options: LockOptions,
+    notation: Notation,
+) -> anyhow::Result<(&'a Cluster, Lock)> {
+    let client = connection.open().await?;
+    let client = connected.get_or_init(|| client);
+    let lock = client.lock(name, options).await;
+    Ok((client, lock.map_err(|error| explain(error.into(), connection, notation))?))
 }
 
 fn plan(arguments: &LockArguments, notation: Notation) -> anyhow::Result<(Vec<u8>, LockOptions)> {
@@ -90,22 +111,30 @@ async fn hold(
     client: &Cluster,
     name: &[u8],
     lock: Lock,
-    command: &[OsString],
-    arrivals: &Receiver<Arrival>,
+    ttl: Duration,
+    job: &Job,
 ) -> anyhow::Result<End> {
     let shown = excerpt(name);
     ensure!(!lock.lease().is_lost(), "the lock {shown} was lost before the command began");
-    let lost = async {
-        let why = select_biased! {
-            () = lock.lease().lost().fuse() => "its lease has ended, or could not be prolonged",
-            why = taken_away(client, name, lock.lease().id()).fuse() => why,
-        };
-        format!("the lock {shown} is lost: {why}; stopping the command")
+    let too_late = "its lease could not be prolonged in time";
+    let ended = select_biased! {
+        () = job.expiring().fuse() => Err(too_late),
+        () = lock.lease().lost().fuse() => Err("its lease has ended, or could not be prolonged"),
+        why = taken_away(client, name, lock.lease().id()).fuse() => Err(why),
+        end = work(&lock, ttl, job).fuse() => match end {
+            End::Lost => Err(too_late),
+            end => Ok(end),
+        },
     };
-    let end = supervise(&lock, command, lost, arrivals).await?;
-    if matches!(end, End::Lost) {
-        return Ok(end);
-    }
+    let end = match ended {
+        Ok(end) => end,
+        Err(why) => {
+            job.stop();
+            warn(format_args!("the lock {shown} is lost: {why}; stopping the command"));
+            job.end().await;
+            return Ok(End::Lost);
+        }
+    };
     match lock.release().await {
         Ok(()) => {}
         Err(Error::Lease(_)) => {
@@ -117,38 +146,22 @@ async fn hold(
     Ok(end)
 }
 
-/// Starts the command, and passes signals on. Stops it when `lost` gives its message.
-async fn supervise(
-    lock: &Lock,
-    command: &[OsString],
-    lost: impl Future<Output = String>,
-    arrivals: &Receiver<Arrival>,
-) -> anyhow::Result<End> {
-    let mut guard = guard::command(command);
-    guard.env("PINION_FENCE", lock.fence().to_string());
-    guard.env("PINION_LEASE", lock.lease().id().to_string());
-    let mut guard = guard.spawn().context("cannot start a process for the command")?;
-    let (pid, mut lost) = (Pid::from_child(&guard), pin!(lost.fuse()));
-    let (mut is_lost, mut was_typed) = (false, false);
+/// Starts the job, and moves its deadline with the lease until the job ends.
+async fn work(lock: &Lock, ttl: Duration, job: &Job) -> End {
+    // A keep-alive leaves after a third of the time to live, so it has almost half for its answer.
+    let grace = guard::GRACE_MAX.min(ttl / 5);
     loop {
-        select_biased! {
-            message = lost => {
-                is_lost = true;
-                kill_process(pid, guard::STOP)?;
-                warn(message);
-            }
-            arrival = arrivals.recv_async() => match arrival? {
-                Arrival::Sent(signal) => kill_process(pid, signal)?,
-                Arrival::Typed(_) => was_typed = true,
-                Arrival::Child => {}
-            },
-        }
-        if let Some(status) = guard.try_wait()? {
-            return Ok(match guard::exit_status(status) {
-                _ if is_lost => End::Lost,
-                guard::INTERRUPTED if was_typed => End::Interrupted,
-                status => End::Status(status),
+        // In this order, a pause between the two makes the deadline earlier.
+        let (now, left) = (uptime(), lock.lease().time_left());
+        if left > grace {
+            job.prolong(Deadline {
+                terminate_at: now + left.saturating_sub(grace),
+                kill_at: now + left.saturating_sub(KILL_AHEAD_MAX.min(grace / 2)),
             });
+            job.start(lock.fence(), lock.lease().id().to_string());
+        }
+        if let Some(end) = timeout(PROLONG_EVERY_MAX.min(ttl / 100), job.end()).await {
+            return end;
         }
     }
 }

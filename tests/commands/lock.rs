@@ -1,10 +1,13 @@
 //! `pinion lock`.
 
+mod endings;
+mod transparency;
+
 use super::backup::{attempt, command, done, json, wait_for};
 use super::process::{Server, assert_refused, scratch, text};
 use rustix::process::{Pid, Signal, kill_process};
 use std::io::{Read as _, Write as _};
-use std::os::unix::process::ExitStatusExt as _;
+use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::path::Path;
 use std::process::{Child, Command, Output, Stdio};
 
@@ -37,6 +40,14 @@ impl Running {
         kill_process(Pid::from_child(self.child()), signal).unwrap();
     }
 
+    fn signal_group(&mut self, signal: i32) {
+        send(-self.id(), signal);
+    }
+
+    fn id(&mut self) -> i32 {
+        self.child().id().cast_signed()
+    }
+
     pub(super) fn end(mut self) -> Output {
         self.0.take().unwrap().wait_with_output().unwrap()
     }
@@ -53,6 +64,29 @@ impl Drop for Running {
 /// Runs a script under a lock that does not expire during a test.
 fn locked(home: &Path, server: &Server, script: &str) -> Running {
     Running::start(command(home, server, "lock job --ttl 1h -- sh -c").arg(script))
+}
+
+/// Runs a script in a process group of its own. Returns the ids of holder, witness and guard too.
+fn as_job(home: &Path, server: &Server, lock: &str, script: &str) -> (Running, [i32; 3]) {
+    let mut command = command(home, server, &format!("lock {lock} -- sh -c"));
+    command.arg(format!("echo $PPID; {script}")).process_group(0);
+    let mut holder = Running::start(with_default_signals(&mut command));
+    let guard = holder.line().parse().unwrap();
+    wait_for(|| status(guard, "NSsid") == status(guard, "NSpid"));
+    let ids = [holder.id(), status(guard, "PPid").parse().unwrap(), guard];
+    (holder, ids)
+}
+
+/// The first word of a field of a process's status. It is empty if the process is gone.
+fn status(process: i32, field: &str) -> String {
+    let all = std::fs::read_to_string(format!("/proc/{process}/status")).unwrap_or_default();
+    let value = all.lines().find_map(|line| line.strip_prefix(field)?.split_whitespace().nth(1));
+    value.unwrap_or_default().to_owned()
+}
+
+fn send(process: i32, signal: i32) {
+    // SAFETY: the call takes no pointer.
+    unsafe { libc::kill(process, signal) };
 }
 
 fn wait_for_end_of(process: &str) {
@@ -106,8 +140,9 @@ pub(super) fn with_default_signals(command: &mut Command) -> &mut Command {
     // SAFETY: `signal` is async-signal-safe.
     unsafe {
         std::os::unix::process::CommandExt::pre_exec(command, || {
-            libc::signal(libc::SIGHUP, libc::SIG_DFL);
-            libc::signal(libc::SIGINT, libc::SIG_DFL);
+            for signal in 1..32 {
+                libc::signal(signal, libc::SIG_DFL);
+            }
             Ok(())
         })
     }

@@ -1,122 +1,210 @@
-//! The process between the holder of a lock and its command.
+//! The command's parent. It adopts the command's orphans, so it can signal and end all of the work.
 //!
-//! The kernel can kill a child when its parent dies, but not the child's children, and most
-//! commands are scripts. The guard outlives a holder that is killed, and adopts the command's
-//! orphans. So it can stop them all.
+//! It ends the work at a deadline that the holder keeps moving. So a holder that is cut off,
+//! stopped or stuck has nothing to do in time.
 
-use super::arrivals::{self, Arrival};
-use super::descendants;
+use super::channel::{Deadline, Order, Report, uptime};
+use super::copies::{Reached, Recipient};
+use super::descendants::{self, Process};
+use super::helper::Helper;
+use super::inherited;
+use super::signals::{self, ENDING, Pending, STOPPING};
+use crate::commands::signals::is_ignored;
 use crate::commands::text::printable;
-use crate::exit;
-use crate::failure::Failure;
-use anyhow::Context as _;
-use rustix::io::Errno;
-use rustix::process::{
-    Pid, Signal, WaitOptions, getpid, getppid, set_child_subreaper,
-    set_parent_process_death_signal, wait,
-};
-use std::ffi::OsString;
+use crate::failure::warn;
+use libc::{SIGCONT, SIGHUP, SIGKILL, SIGTERM};
+use rustix::event::PollFlags;
+use rustix::io::{FdFlags, fcntl_setfd};
+use rustix::process::{WaitOptions, getpid, set_child_subreaper, setsid};
 use std::io::{self, ErrorKind};
-use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
-use std::process::{Command, ExitCode, ExitStatus};
-use std::time::{Duration, Instant};
+use std::os::fd::{IntoRawFd as _, OwnedFd};
+use std::os::unix::process::CommandExt as _;
+use std::process::Command;
+use std::time::Duration;
 
-/// Tells the guard that the lock is lost, or that its holder has died.
-pub(super) const STOP: Signal = Signal::USR1;
-/// The statuses that shells give: for a death by SIGINT, and for commands that do not start.
-pub(super) const INTERRUPTED: u8 = 130;
+/// The longest time between SIGTERM and SIGKILL.
+pub(super) const GRACE_MAX: Duration = Duration::from_secs(2);
+/// The longest wait before a look at the clock. Timeouts do not count the machine's suspensions.
+const WAIT_MAX: Duration = Duration::from_millis(250);
+/// The statuses that shells give for commands that do not start.
 const CANNOT_RUN: u8 = 126;
 const NOT_FOUND: u8 = 127;
+/// The command of `fcntl` that replaces SIGIO by another signal.
+const F_SETSIG: i32 = 10;
 
-/// The name under which the program is a guard. Its arguments are the holder's id and the command.
-const NAME: &str = "pinion-lock-guard";
-/// The time between SIGTERM and SIGKILL. The next holder may be at work already.
-const KILL_AFTER: Duration = Duration::from_secs(2);
-const LOOK_EVERY: Duration = Duration::from_millis(10);
-
-/// The guard of a command.
-pub(super) fn command(command: &[OsString]) -> Command {
-    // The program's file may have been replaced during the wait for the lock.
-    let mut guard = Command::new("/proc/self/exe");
-    guard.arg0(NAME).arg(std::process::id().to_string()).args(command);
-    signal_at_death(&mut guard, STOP);
-    guard
+struct Guard<'a> {
+    helper: &'a Helper,
+    /// The caller's process group.
+    group: u32,
+    /// The command, while it runs.
+    command: Option<u32>,
+    deadline: Option<Deadline>,
+    /// When the work gets SIGKILL, once the guard has begun to end it.
+    kill_at: Option<Duration>,
+    /// Whether a signal has ended the command, or has asked it to end.
+    is_signalled: bool,
+    /// The processes that the last SIGTERM has reached. Many skip their cleanup at a second one.
+    terminated: Vec<u32>,
 }
 
-/// Guards a command if this process was started for that.
-pub(crate) fn run_if_asked() -> Option<anyhow::Result<ExitCode>> {
-    let mut arguments = std::env::args_os();
-    arguments.next().filter(|name| name == NAME)?;
-    let holder = arguments.next()?.to_str()?.parse().ok()?;
-    Some(run(holder, Command::new(arguments.next()?).args(arguments)).map(ExitCode::from))
-}
-
-/// The status that a shell gives for the end of a process.
-pub(super) fn exit_status(status: ExitStatus) -> u8 {
-    let number = status.code().or(status.signal().map(|signal| 128 + signal));
-    number.and_then(|number| number.try_into().ok()).unwrap_or(exit::ERROR)
-}
-
-fn run(holder: i32, command: &mut Command) -> anyhow::Result<u8> {
-    let arrivals = arrivals::listen(&[STOP])?;
-    set_child_subreaper(Some(getpid())).context("cannot adopt the command's children")?;
-    let (child, mut is_signalled) = (start(command)?, false);
-    loop {
-        match arrivals.recv()? {
-            Arrival::Sent(STOP) => {
-                stop_all(holder);
-                return Ok(exit::ERROR);
-            }
-            Arrival::Sent(signal) => is_signalled |= descendants::signal(signal),
-            Arrival::Typed(_) => is_signalled = true,
-            Arrival::Child => {}
-        }
-        while let Some((pid, status)) = wait(WaitOptions::NOHANG)? {
-            if pid == child {
-                // A command that ends by itself may have started a service on purpose.
-                if is_signalled || status.signaled() {
-                    stop_all(holder);
+/// Follows the holder's orders until the work has ended or may stay.
+pub(super) fn run(helper: &Helper) -> io::Result<()> {
+    let (pending, mut guard) = (Pending::open()?, Guard::new(helper)?);
+    let mut has_started = false;
+    'running: loop {
+        while let Some(order) = helper.channel.receive().transpose() {
+            match order {
+                Ok(Order::Prolong(deadline)) => guard.deadline = Some(deadline),
+                Ok(Order::Start { fence, lease }) => {
+                    has_started = true;
+                    guard.start(fence, &lease)?;
                 }
-                return Ok(exit_status(ExitStatus::from_raw(status.as_raw())));
+                Ok(Order::Forward(signal, reached)) => guard.forward(signal, reached),
+                Ok(Order::Finish) if guard.is_signalled => guard.terminate(),
+                // A command that ends by itself may have started a service on purpose.
+                Ok(Order::Finish) => return Ok(()),
+                Ok(Order::Stop) => guard.terminate(),
+                Err(_) if has_started => break 'running,
+                Err(_) => return Ok(()),
             }
+        }
+        helper.report_signals(&pending, Recipient::Guard);
+        if has_started && !guard.reap() {
+            return Ok(());
+        }
+        guard.check_deadline();
+        let now = uptime();
+        if guard.kill_at.is_some_and(|at| at <= now) {
+            break;
+        }
+        let next = guard.deadline.map(|it| it.terminate_at).into_iter().chain(guard.kill_at).min();
+        helper.wait(&pending, PollFlags::IN, next.map(|at| at.saturating_sub(now).min(WAIT_MAX)));
+    }
+    descendants::kill_all(&[]);
+    Ok(())
+}
+
+impl<'a> Guard<'a> {
+    fn new(helper: &'a Helper) -> io::Result<Self> {
+        set_child_subreaper(Some(getpid()))?;
+        fcntl_setfd(&helper.channel.0, FdFlags::CLOEXEC)?;
+        Ok(Self {
+            helper,
+            // SAFETY: the call takes no argument.
+            group: unsafe { libc::getpgrp() }.cast_unsigned(),
+            command: None,
+            deadline: None,
+            kill_at: None,
+            is_signalled: false,
+            terminated: Vec::new(),
+        })
+    }
+
+    fn start(&mut self, fence: u64, lease: &str) -> io::Result<()> {
+        self.check_deadline();
+        if self.kill_at.is_some() {
+            return Ok(());
+        }
+        let (program, arguments) =
+            self.helper.command.split_first().ok_or(ErrorKind::InvalidInput)?;
+        let mut command = Command::new(program);
+        command.args(arguments).env("PINION_FENCE", fence.to_string()).env("PINION_LEASE", lease);
+        inherited::pass_on(&mut command);
+        let (channel, mask) = (self.helper.channel.clone(), self.helper.mask);
+        let prepare = move || {
+            channel.send(&Report::Started);
+            signals::set_mask(mask);
+            Ok(())
+        };
+        // SAFETY: the closure neither allocates nor takes a lock.
+        match unsafe { command.pre_exec(prepare) }.spawn().map(|child| child.id()) {
+            Ok(id) => {
+                kill_at_exit(id)?;
+                // The guard must survive a SIGKILL or SIGSTOP of the group. As a parent within the
+                // session, it would keep the kernel from treating that group as orphaned.
+                setsid()?;
+                self.command = Some(id);
+            }
+            Err(error) => {
+                warn(format_args!("cannot run {}: {error}", printable(program.as_encoded_bytes())));
+                let status =
+                    if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
+                self.helper.channel.send(&Report::Ended(status));
+            }
+        }
+        Ok(())
+    }
+
+    /// Signals that end, stop or continue a job are for all of the work. Any other is for the
+    /// command alone: it would kill children that do not expect it.
+    fn forward(&mut self, signal: i32, reached: Reached) {
+        let is_ending = ENDING.contains(&signal);
+        self.is_signalled |= is_ending && !(signal == SIGHUP && is_ignored(SIGHUP));
+        let command = self.command.and_then(Process::read);
+        let has_left_group = command.as_ref().is_some_and(|it| it.group != self.group);
+        let mut targets = match is_ending || STOPPING.contains(&signal) || signal == SIGCONT {
+            true => descendants::list(&[]),
+            false => command.into_iter().collect(),
+        };
+        targets.retain(|target| match reached {
+            Reached::Nobody => descendants::send(target.id, signal),
+            Reached::Group if target.group != self.group => {
+                has_left_group && descendants::send(target.id, signal)
+            }
+            Reached::Group | Reached::Everybody => true,
+        });
+        if signal == SIGTERM {
+            self.terminated = targets.iter().map(|target| target.id).collect();
         }
     }
-}
 
-fn start(command: &mut Command) -> Result<Pid, Failure> {
-    signal_at_death(command, Signal::KILL);
-    command.spawn().map(|child| Pid::from_child(&child)).map_err(|error| {
-        let status = if error.kind() == ErrorKind::NotFound { NOT_FOUND } else { CANNOT_RUN };
-        let program = printable(command.get_program().as_encoded_bytes());
-        Failure::new(status, format!("cannot run {program}: {error}"))
-    })
-}
+    /// Reports the command's end. Returns whether any of the work is left.
+    fn reap(&mut self) -> bool {
+        descendants::reap(WaitOptions::empty(), |id, status| {
+            if self.command.take_if(|command| *command == id).is_some() {
+                self.is_signalled |= status.signaled();
+                self.helper.channel.send(&Report::Ended(descendants::exit_status(status)));
+            }
+        })
+    }
 
-/// Has the kernel send a signal to the new process when this thread ends.
-fn signal_at_death(command: &mut Command, signal: Signal) {
-    let parent = getpid();
-    let prepare = move || {
-        set_parent_process_death_signal(Some(signal))?;
-        if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from(Errno::SRCH)) }
-    };
-    // SAFETY: the closure makes two system calls, and neither allocates nor takes a lock.
-    unsafe { command.pre_exec(prepare) };
-}
-
-/// Ends all descendants. They get time to clean up only while the holder lives.
-#[expect(clippy::disallowed_methods, reason = "the guard's process has no core")]
-fn stop_all(holder: i32) {
-    let begun = Instant::now();
-    descendants::signal(Signal::TERM);
-    // It fails when no child is left.
-    while let Ok(ended) = wait(WaitOptions::NOHANG) {
-        if ended.is_some() {
-            continue;
+    fn check_deadline(&mut self) {
+        let Some(deadline) = self.deadline.take_if(|it| it.terminate_at <= uptime()) else {
+            return;
+        };
+        if self.kill_at.is_none() {
+            self.terminate();
+            self.helper.channel.send(&Report::Expiring);
         }
-        let is_due = begun.elapsed() >= KILL_AFTER || Pid::as_raw(getppid()) != holder;
-        if is_due && !descendants::signal(Signal::KILL) {
+        self.kill_at = self.kill_at.min(Some(deadline.kill_at));
+    }
+
+    /// Begins to end the work.
+    fn terminate(&mut self) {
+        if self.kill_at.is_some() {
             return;
         }
-        std::thread::sleep(LOOK_EVERY);
+        (self.kill_at, self.is_signalled) = (Some(uptime() + GRACE_MAX), true);
+        for process in descendants::list(&[]) {
+            if self.command.is_some() || !self.terminated.contains(&process.id) {
+                descendants::send(process.id, SIGTERM);
+            }
+        }
     }
+}
+
+/// Has the kernel kill a process when this one ends: the end of a pipe that closes first signals
+/// the owner of the other end. A parent-death signal would be a setting of the command, and the
+/// command would lose it by changing its user.
+fn kill_at_exit(id: u32) -> io::Result<()> {
+    let (reader, writer) = io::pipe()?;
+    for end in [OwnedFd::from(reader).into_raw_fd(), OwnedFd::from(writer).into_raw_fd()] {
+        // SAFETY: the calls take no pointer, and the descriptor stays open.
+        unsafe {
+            libc::fcntl(end, libc::F_SETOWN, id);
+            libc::fcntl(end, F_SETSIG, SIGKILL);
+            libc::fcntl(end, libc::F_SETFL, libc::O_ASYNC);
+        }
+    }
+    Ok(())
 }
