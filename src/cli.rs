@@ -72,7 +72,7 @@ pub(crate) enum Mode {
     /// Waits for a lock, and runs a command while it holds the lock.
     ///
     /// The command finds the fencing number in PINION_FENCE, and the lock's lease in PINION_LEASE.
-    /// If the lock is lost, the command and its children get SIGTERM, and SIGKILL 2 s later.
+    /// If the lock is lost, the command and its children get SIGTERM, and SIGKILL within 2 s.
     ///
     /// Exit status: that of the command, or 128 plus its signal; 2 wrong usage, 3 an error from the
     /// cluster or the lock was lost, 4 somebody else holds the lock, 126 the command cannot be run,

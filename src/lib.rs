@@ -34,6 +34,9 @@ mod view;
 
 #[doc(hidden)]
 pub use allocator::Allocator;
+#[cfg(feature = "cli")]
+#[doc(hidden)]
+pub use commands::lock::inherited::record_inherited;
 pub use config::Io;
 pub use embedded::{Builder, Embedded, Error};
 pub use pinion_client as client;
