@@ -779,6 +779,13 @@ struct LockRequest {
 
   keysOnly @4 :Bool;
   # The answer has no versions.
+
+  hasLocks @5 :Bool;
+  # The transaction has locks from earlier calls. It then goes before waiters that have none.
+
+  reportAfterMs @6 :UInt16;
+  # Unless 0, the store may answer `waiting` when the call has waited so long with locks, whether of
+  # this call or of earlier ones. The caller can then report a deadlock early.
 }
 
 struct LockAnswer {

@@ -25,6 +25,12 @@ pub struct LockKeys {
     pub keys: Vec<Key>,
     /// Whether the caller needs no versions.
     pub keys_only: bool,
+    /// Whether the transaction has locks from earlier calls.
+    #[doc(hidden)]
+    pub has_locks: bool,
+    /// How long the call waits with locks until the caller wants to report that; 0 for no limit.
+    #[doc(hidden)]
+    pub report_after_ms: u16,
 }
 
 /// The newest versions of keys.
@@ -42,7 +48,7 @@ impl LockKeys {
     pub fn new(start_ts: Timestamp, read_ts: Timestamp, mut keys: Vec<Key>) -> Self {
         keys.sort_unstable();
         keys.dedup();
-        Self { start_ts, read_ts, keys, keys_only: false }
+        Self { start_ts, read_ts, keys, keys_only: false, has_locks: false, report_after_ms: 0 }
     }
 }
 

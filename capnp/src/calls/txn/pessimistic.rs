@@ -35,6 +35,8 @@ impl TxnCommand for LockKeys {
         params.set_start_ts(self.start_ts.0);
         params.set_read_ts(self.read_ts.0);
         params.set_keys_only(self.keys_only);
+        params.set_has_locks(self.has_locks);
+        params.set_report_after_ms(self.report_after_ms);
         write_keys(params.reborrow().init_keys(list_length(self.keys.len())), &self.keys);
         header.write(params.init_header());
     }
@@ -49,6 +51,8 @@ impl TxnCommand for LockKeys {
         let read_ts = Timestamp(params.get_read_ts()).max(start_ts);
         let mut lock = Self::new(start_ts, read_ts, read_keys(keys, limits)?);
         lock.keys_only = params.get_keys_only();
+        lock.has_locks = params.get_has_locks();
+        lock.report_after_ms = params.get_report_after_ms();
         InRegion::with_header(params.get_header()?, lock)
     }
 
