@@ -4,6 +4,9 @@
 //! next one is woken. A *writer* is a commit that has not asked for the lock. Between two owners,
 //! all writers that are waiting get a turn.
 //!
+//! A *holder* is a waiter that has other locks. Holders go first, because the lines of their keys
+//! stand still while they wait.
+//!
 //! The locks only prevent conflicts. Isolation rests on the check at prewrite, so a lock may be
 //! lost at any time: with the leadership, or because its client is silent.
 //!
@@ -24,6 +27,9 @@ pub const PESSIMISTIC_TTL_MS: u64 = u64::MAX;
 pub const LOCK_MS: u64 = 3000;
 /// How long it keeps its place in a queue, or a lock of which it has not heard yet.
 pub const PLACE_MS: u64 = 500;
+/// Holders that get a key in a row while others wait for it. Fewer: more deadlocks. More: the
+/// others get fewer turns.
+const PASSES_MAX: u8 = 8;
 /// Transactions whose end is remembered, for requests that arrive after it.
 const ENDED_MAX: usize = 256;
 /// What a lock or a place in a queue takes in memory besides two copies of its key, in bytes.
@@ -59,7 +65,10 @@ struct Table {
 #[derive(Default)]
 struct Queue {
     owner: Option<Timestamp>,
+    holders: VecDeque<Timestamp>,
     waiting: VecDeque<Timestamp>,
+    /// How many holders have passed the front of `waiting`.
+    passes: u8,
     writers: BTreeMap<u64, Waker>,
     admitted: BTreeSet<u64>,
 }
@@ -104,6 +113,19 @@ impl LockQueues {
     /// Gives a transaction a key, or keeps its place in the queue. `task` is woken when its turn
     /// comes. A transaction waits for one key at a time.
     pub fn acquire(&self, start_ts: Timestamp, key: &Key, now_ms: u64, task: &Waker) -> Acquired {
+        self.acquire_as(start_ts, false, key, now_ms, task)
+    }
+
+    /// The same for a transaction that may be a holder.
+    #[doc(hidden)]
+    pub fn acquire_as(
+        &self,
+        start_ts: Timestamp,
+        is_holder: bool,
+        key: &Key,
+        now_ms: u64,
+        task: &Waker,
+    ) -> Acquired {
         let mut table = self.0.borrow_mut();
         if now_ms >= table.next_sweep_ms {
             table.sweep(now_ms);
@@ -111,7 +133,7 @@ impl LockQueues {
         if !table.claimants.contains_key(&start_ts) && table.ended.contains(&start_ts) {
             return Acquired::Ended;
         }
-        table.claim(start_ts, key, now_ms, task);
+        table.claim(start_ts, is_holder, key, now_ms, task);
         table.expire_owners(key, now_ms);
         let owner = table.queues.get(key).and_then(|queue| queue.owner);
         if owner != Some(start_ts) {
@@ -120,6 +142,12 @@ impl LockQueues {
         let claimant = table.claimants.get_mut(&start_ts).expect("it has just claimed a key");
         claimant.wanted.take_if(|(wanted, ..)| wanted == key);
         Acquired::Yes
+    }
+
+    /// How many holders wait for a key.
+    #[doc(hidden)]
+    pub fn holders_waiting(&self, key: &Key) -> usize {
+        self.0.borrow().queues.get(key).map_or(0, |queue| queue.holders.len())
     }
 
     /// Prolongs the locks of a transaction.
@@ -178,7 +206,7 @@ impl LockQueues {
             table.expire_owners(key, now_ms);
             let queue = table.queues.get(key)?;
             let is_admitted = turn.is_some_and(|turn| queue.admitted.contains(&turn.number));
-            let owner = queue.owner.or_else(|| queue.waiting.front().copied())?;
+            let owner = queue.owner.or_else(|| queue.any_waiter())?;
             (owner != start_ts && !is_admitted).then(|| LockInfo {
                 key: key.caller_key(),
                 primary: key.caller_key(),
@@ -219,14 +247,36 @@ impl Drop for Turn {
         let Some(queue) = table.queues.get_mut(&self.key) else { return };
         queue.writers.remove(&self.number);
         if queue.admitted.remove(&self.number) && queue.admitted.is_empty() {
-            let are_writers_next = queue.waiting.is_empty();
+            let are_writers_next = queue.any_waiter().is_none();
             table.pass_on(&self.key, are_writers_next);
         }
     }
 }
 
+impl Queue {
+    fn any_waiter(&self) -> Option<Timestamp> {
+        self.holders.front().or(self.waiting.front()).copied()
+    }
+
+    fn take_next(&mut self) -> Option<Timestamp> {
+        if self.holders.is_empty() || self.waiting.is_empty() || self.passes == PASSES_MAX {
+            self.passes = 0;
+            return self.waiting.pop_front().or_else(|| self.holders.pop_front());
+        }
+        self.passes += 1;
+        self.holders.pop_front()
+    }
+}
+
 impl Table {
-    fn claim(&mut self, start_ts: Timestamp, key: &Key, now_ms: u64, task: &Waker) {
+    fn claim(
+        &mut self,
+        start_ts: Timestamp,
+        is_holder: bool,
+        key: &Key,
+        now_ms: u64,
+        task: &Waker,
+    ) {
         let claimant = self.claimants.entry(start_ts).or_default();
         claimant.ends_ms = now_ms + LOCK_MS;
         let is_new = claimant.keys.insert(key.clone());
@@ -244,6 +294,7 @@ impl Table {
         let queue = self.queues.entry(key.clone()).or_default();
         match queue.owner.is_none() && queue.admitted.is_empty() {
             true => queue.owner = Some(start_ts),
+            false if is_holder => queue.holders.push_back(start_ts),
             false => queue.waiting.push_back(start_ts),
         }
         if let Some((other, ..)) = before {
@@ -266,7 +317,10 @@ impl Table {
         let queue = self.queues.get_mut(key).expect("a claimed key has a queue");
         match queue.owner.take_if(|owner| *owner == start_ts) {
             Some(_) => self.pass_on(key, true),
-            None => queue.waiting.retain(|waiting| *waiting != start_ts),
+            None => {
+                queue.holders.retain(|waiting| *waiting != start_ts);
+                queue.waiting.retain(|waiting| *waiting != start_ts);
+            }
         }
     }
 
@@ -285,7 +339,7 @@ impl Table {
                 queue.admitted.insert(number);
                 task.wake();
             }
-        } else if let Some(next) = queue.waiting.pop_front() {
+        } else if let Some(next) = queue.take_next() {
             queue.owner = Some(next);
             if let Some((.., task)) = &self.claimants[&next].wanted {
                 task.wake_by_ref();

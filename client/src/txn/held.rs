@@ -4,6 +4,7 @@ use super::Transaction;
 use super::commit::CALLS_MAX;
 use crate::Cluster;
 use crate::retry::Retry;
+use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, stream};
 use pinion_capnp::interface::{Call, Method};
 use pinion_capnp::txn::{HeldLocks, InRegion, TxnKv};
@@ -45,7 +46,11 @@ impl Held {
                 let is_heard = silence() <= Some(std::mem::replace(&mut looked, now()).elapsed());
                 if is_heard && deadline.is_none_or(|deadline| now() < deadline) {
                     let keys = keys.borrow().iter().cloned().collect();
-                    Box::pin(tell::<false>(&cluster, start_ts, keys)).await;
+                    let renewal = Box::pin(tell::<false>(&cluster, start_ts, keys));
+                    // A region that does not answer must not delay the end of the locks in others.
+                    if let Either::Left(_) = select(&mut ended, renewal).await {
+                        break;
+                    }
                 }
             }
             let keys: Vec<Key> = keys.take().into_iter().collect();

@@ -32,8 +32,8 @@ use std::time::Duration;
 
 /// How long a call waits in line for a transaction that has no locks, and so is in no deadlock.
 const WAIT_ALONE: Duration = Duration::from_millis(500);
-/// How long another one waits before its first report to the deadlock detector, and between later
-/// ones at most. Shorter: more reports from busy keys. Longer: a deadlock lasts longer.
+/// How long the first call of another one waits at most, and later ones. It reports to the deadlock
+/// detector between calls. Stores that know early reports answer sooner.
 const REPORT_AFTER: Duration = Duration::from_millis(20);
 const REPORT_EVERY: Duration = Duration::from_millis(100);
 /// How long a transaction waits for the prewritten lock of an older one. That one may be of an
@@ -74,6 +74,8 @@ struct Waiting<'a> {
     keys_only: bool,
     /// How long the next call waits if the transaction may be in a deadlock.
     wait: Duration,
+    /// When it first reported its wait for the present keys.
+    first_report: Option<Instant>,
     /// The transaction whose prewritten lock is in the way, and since when.
     behind: Option<(Timestamp, Instant)>,
     /// The lock that the last answer has named.
@@ -195,7 +197,12 @@ impl Transaction {
 
     /// Like [`Self::lock`], without the values.
     pub async fn wait_for_locks(&self, keys: Vec<Key>) -> Result<(), Error> {
-        self.lock_and_move(keys.clone()).await.inspect_err(|error| self.locking.end(error))?;
+        if let Err(error) = self.lock_and_move(keys.clone()).await {
+            self.locking.end(&error);
+            // The next try would otherwise ask for these keys out of order again.
+            self.footprint.borrow_mut().awaited = keys;
+            return Err(error);
+        }
         self.locking.promise(keys);
         Ok(())
     }
@@ -298,6 +305,7 @@ impl<'a> Waiting<'a> {
             read_ts,
             keys_only,
             wait: REPORT_AFTER,
+            first_report: None,
             behind: None,
             in_the_way: None,
             reported: ReportedWait::default(),
@@ -337,10 +345,12 @@ impl<'a> Waiting<'a> {
                 self.transaction.patience.shorten(wait).min(self.retry.deadline.since(now()) / 2);
             let mut request = LockKeys::new(*start_ts, self.read_ts, part.to_vec());
             request.keys_only = self.keys_only;
+            (request.has_locks, request.report_after_ms) = (has_locks, self.report_after_ms());
+            let early = wait.min(Duration::from_millis(request.report_after_ms.into()));
             let (header, sent) = (cluster.txn_header(&entry, &self.retry, wait), now());
             match cluster.try_txn(&entry, &self.retry, header, request).await {
                 Ok(Ok(LockOutcome::Locked(newest))) => {
-                    self.in_the_way = None;
+                    (self.in_the_way, self.first_report) = (None, None);
                     self.reported.forget();
                     if let Some((place, _)) = self.place.take().zip(turn.take()) {
                         place.arrive();
@@ -354,6 +364,7 @@ impl<'a> Waiting<'a> {
                         self.report(&key, owner).await?;
                     }
                     // A busy store lets nobody wait.
+                    let wait = if has_locks || key != *first { early } else { wait };
                     self.go_on(marker(&key, owner), sent.elapsed() < wait / 2).await?;
                 }
                 Ok(Err(TxnRefusal::Locked(lock))) => {
@@ -389,12 +400,20 @@ impl<'a> Waiting<'a> {
         }
     }
 
+    /// The time until the next report. As a quarter of the wait so far, it lets a deadlock add
+    /// little to any wait, and a long wait needs few reports.
+    fn report_after_ms(&self) -> u16 {
+        let waited = self.first_report.map_or(Duration::ZERO, Instant::elapsed);
+        u16::try_from(waited.as_millis() / 4).unwrap_or(u16::MAX).max(1)
+    }
+
     /// Asks the deadlock detector whether the transaction must give way. Without an answer it waits
     /// on.
     async fn report(&mut self, key: &Key, owner_ts: Timestamp) -> Result<(), Error> {
         let Transaction { snapshot, start_ts, footprint, .. } = self.transaction;
         let first_ts = footprint.borrow().first_ts().unwrap_or(*start_ts);
         let wait = Wait { start_ts: *start_ts, owner_ts, first_ts };
+        self.first_report.get_or_insert_with(now);
         match self.reported.report(snapshot.cluster(), wait).await {
             Some(cycle) => Err(Error::Deadlock(Deadlock { key: key.caller_key(), cycle })),
             None => Ok(()),

@@ -28,6 +28,8 @@ pub struct Footprint {
     keys: BTreeSet<Key>,
     /// The keys that the commit of the present try has taken from its transaction.
     pub(super) of_commit: Vec<Key>,
+    /// The keys that the present try has failed to lock.
+    pub(super) awaited: Vec<Key>,
     /// The ranges that the last try has scanned, if it was serializable.
     ranges: Vec<(Vec<u8>, Vec<u8>)>,
     /// Bytes of the keys that the present try has taken from those ranges.
@@ -61,7 +63,8 @@ impl Transaction {
         let (mut footprint, seen) = (self.footprint.take(), self.seen.take());
         footprint.first_ts.get_or_insert(self.start_ts);
         let written = std::mem::take(&mut footprint.of_commit).into_iter();
-        footprint.add(written.chain(self.writes.take().into_keys()).chain(seen.keys));
+        let read = seen.keys.into_iter().chain(std::mem::take(&mut footprint.awaited));
+        footprint.add(written.chain(self.writes.take().into_keys()).chain(read));
         footprint.ranges = if self.is_serializable.get() { seen.ranges } else { Vec::new() };
         footprint
     }

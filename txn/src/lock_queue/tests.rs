@@ -103,6 +103,18 @@ fn a_lock_that_nobody_comes_for_is_passed_on_soon() {
     assert_eq!(ask(&queues, 3, PLACE_MS), Acquired::Yes);
 }
 
+#[test]
+fn holders_go_first_and_do_not_starve_the_others() {
+    let queues = LockQueues::default();
+    for transaction in 1..14 {
+        queues.acquire_as(Timestamp(transaction), transaction > 3, &key(), 0, Waker::noop());
+    }
+    for next in [1, 4, 5, 6, 7, 8, 9, 10, 11, 2, 12, 13, 3] {
+        assert_eq!(ask(&queues, next, 0), Acquired::Yes);
+        queues.end(Timestamp(next));
+    }
+}
+
 proptest! {
     #![proptest_config(ProptestConfig { rng_seed: RngSeed::Fixed(1), ..ProptestConfig::default() })]
 
@@ -117,7 +129,7 @@ proptest! {
             let (start_ts, key) = (Timestamp(transaction), Key::new(&[key]));
             now_ms += pause_ms;
             match step {
-                0..=2 => drop(queues.acquire(start_ts, &key, now_ms, Waker::noop())),
+                0..=2 => drop(queues.acquire_as(start_ts, step == 0, &key, now_ms, Waker::noop())),
                 3 => queues.release(start_ts, [key].iter()),
                 4 => turns.push_back(queues.enter(key)),
                 5 => drop(turns.pop_front()),

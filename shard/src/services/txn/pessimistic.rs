@@ -11,6 +11,7 @@ use crate::core::waits::Stage;
 use crate::replica::{Leadership, Peer};
 use crate::services::checks;
 use pinion_capnp::txn::{Claim, Cycle, Header, HeldLocks, LockOutcome};
+use pinion_runtime::time::timeout;
 use pinion_runtime::{Instant, now};
 use pinion_txn::command::{Command, LockKeys, Writer};
 use pinion_txn::deadlock::Wait;
@@ -22,6 +23,9 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 const LOOK_EVERY: Duration = Duration::from_millis(100);
+/// The holders that wait for one key make about one early report in this time, however many they
+/// are.
+const REPORT_SPACING: Duration = Duration::from_millis(1);
 
 /// The part of a core's room for locks that one transaction may take.
 pub(super) fn share_of(room: usize) -> usize {
@@ -42,6 +46,7 @@ pub(super) async fn lock_keys(
 ) -> Result<Started<LockOutcome>, TxnRefusal> {
     shard.check_header(header, lock.latest_ts()).await?;
     let patience_ends = patience_ends(header);
+    let mut wait_ends = patience_ends;
     let (leadership, acquired) = loop {
         let peer = shard.txn_peer(header)?;
         for key in &lock.keys {
@@ -49,8 +54,8 @@ pub(super) async fn lock_keys(
         }
         let leadership = peer.leadership();
         check_room(shard, lock)?;
-        match acquire(shard, &leadership.lock_queues, lock, patience_ends).await {
-            Some((key, Acquired::Queued(owner))) if now() >= patience_ends => {
+        match acquire(shard, &leadership.lock_queues, lock, &mut wait_ends).await {
+            Some((key, Acquired::Queued(owner))) if now() >= wait_ends => {
                 return Ok(Started::Done(LockOutcome::Waiting(key.clone(), owner)));
             }
             Some((_, Acquired::Queued(_))) => {}
@@ -114,28 +119,40 @@ pub(super) async fn claim(
 }
 
 /// Takes keys in their order until it is time to look again. Returns the first that it has not got.
+/// A wait with locks brings `wait_ends` forward to when the caller wants to report it.
 async fn acquire<'a>(
     shard: &Shard,
     queues: &LockQueues,
     lock: &'a LockKeys,
-    patience_ends: Instant,
+    wait_ends: &mut Instant,
 ) -> Option<(&'a Key, Acquired)> {
-    let (mut keys, mut stopped) = (lock.keys.iter().peekable(), None);
-    let all = poll_fn(|context| {
-        stopped = None;
-        while let Some(key) = keys.peek().copied() {
-            let acquired = queues.acquire(lock.start_ts, key, now_ms(), context.waker());
-            if acquired != Acquired::Yes {
-                stopped = Some((key, acquired));
-                return if acquired == Acquired::Ended { Poll::Ready(()) } else { Poll::Pending };
-            }
-            keys.next();
+    let look = now() + LOOK_EVERY;
+    for (index, key) in lock.keys.iter().enumerate() {
+        let is_holder = lock.has_locks || index > 0;
+        let ask = |task: &Waker| queues.acquire_as(lock.start_ts, is_holder, key, now_ms(), task);
+        let mut acquired = ask(Waker::noop());
+        if let Acquired::Queued(_) = acquired {
+            let turn = poll_fn(|context| {
+                acquired = ask(context.waker());
+                if let Acquired::Queued(_) = acquired { Poll::Pending } else { Poll::Ready(()) }
+            });
+            let waiting = async {
+                if !is_holder || lock.report_after_ms == 0 {
+                    return shard.0.watch.until(look.min(*wait_ends), turn).await;
+                }
+                let holders = u32::try_from(queues.holders_waiting(key)).unwrap_or(u32::MAX);
+                let wanted = Duration::from_millis(lock.report_after_ms.into());
+                *wait_ends = (now() + wanted.max(REPORT_SPACING * holders)).min(*wait_ends);
+                // The ticks of the watch are too coarse for this wait.
+                timeout(look.min(*wait_ends).since(now()), turn).await
+            };
+            shard.0.metrics.wait(Stage::Lock, waiting).await;
         }
-        Poll::Ready(())
-    });
-    let waiting = shard.0.watch.until(patience_ends.min(now() + LOOK_EVERY), all);
-    shard.0.metrics.wait(Stage::Lock, waiting).await;
-    stopped
+        if acquired != Acquired::Yes {
+            return Some((key, acquired));
+        }
+    }
+    None
 }
 
 /// Pessimistic locks get half as much memory as prewritten ones.
