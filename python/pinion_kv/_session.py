@@ -141,7 +141,7 @@ class Session:
             # The store may be too old for this, or the wait for the keys may fail.
             with contextlib.suppress(PinionError):
                 await self._admit_retry(session, after)
-                await self._connection.call(self._target, "restart", {}, Effect.READ, self.deadline)
+                await self._restart(self._connection)
                 # Both sessions can close it: a cancelled caller never gets the new one.
                 session._connection, session._target = self._connection, self._target
                 return session
@@ -151,6 +151,17 @@ class Session:
                 await self._admit_retry(session, after)
                 return session
         return None
+
+    async def _restart(self, connection: Connection) -> None:
+        """Restarts again after giving way in line: the store still has the keys and the age."""
+        while True:
+            try:
+                await connection.call(self._target, "restart", {}, Effect.READ, self.deadline)
+            except ConflictError as error:
+                if error.kind != "locked" or not await self.deadline.back_off():
+                    raise
+            else:
+                return
 
     async def _admit_retry(self, following: Session, after: PinionError) -> None:
         """Takes a turn for a whole try. Retries after errors without a key share one line."""

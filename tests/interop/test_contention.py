@@ -1,5 +1,6 @@
 """The package pinion_kv on busy keys: locks, computed changes and serializable transactions."""
 
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pinion_kv as kv
@@ -43,6 +44,38 @@ def test_a_deadlock_ends_the_younger_transaction(client, keys):
         assert waiting.result() == [None, None]
     assert (deadlock.value.key, deadlock.value.retryable) == (keys[0], True)
     older.rollback()
+
+
+def test_a_restart_that_gives_way_keeps_its_keys(client, keys):
+    first, second = sorted(keys[:2])
+    older = client.begin()
+    older.lock([second])
+
+    def is_locked(key):
+        try:
+            with client.begin() as other:
+                other.get(key)
+                other.put(key, "other")
+        except kv.ConflictError:
+            return True
+        return False
+
+    tries, has_read = [], threading.Event()
+
+    def copy(transaction):
+        tries.append(is_locked(first))
+        transaction.put(second, transaction.get(first) + (transaction.get(second) or b""))
+        has_read.set()
+
+    with ThreadPoolExecutor(1) as pool:
+        copying = pool.submit(client.transact, copy)
+        assert has_read.wait(10)
+        while not (is_locked(first) or copying.done()):
+            pass
+        older.lock([first])
+        older.rollback()
+        copying.result()
+    assert tries == [False, True]
 
 
 def test_serializable_prevents_write_skew(client, keys):
