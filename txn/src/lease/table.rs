@@ -55,6 +55,27 @@ impl LeaseTable {
         self.set_end(id, None);
     }
 
+    /// Takes back the decision of an end that is certainly not written. The lease has no time left
+    /// and can be kept alive, but no tick ends it until then.
+    #[doc(hidden)]
+    pub fn postpone(&mut self, id: LeaseId) {
+        if let Some(entry) = self.leases.get_mut(&id) {
+            entry.end.get_or_insert(Duration::ZERO);
+        }
+    }
+
+    /// Whether a lease [is ending](Self::is_ending), or its end is [postponed](Self::postpone).
+    #[doc(hidden)]
+    pub fn is_due(&self, id: LeaseId) -> bool {
+        self.leases.get(&id).is_some_and(|entry| entry.end.is_none_or(|end| end.is_zero()))
+    }
+
+    /// Whether a lease has no durable end yet.
+    #[doc(hidden)]
+    pub fn contains(&self, id: LeaseId) -> bool {
+        self.leases.contains_key(&id)
+    }
+
     /// Forgets a lease whose end is durable.
     pub fn remove(&mut self, id: LeaseId) {
         self.end(id);
