@@ -13,13 +13,14 @@ pub(crate) use held::Renewals;
 pub use lock::{Lock, LockOptions};
 
 use crate::handle::handles;
-use crate::{ClientError, Cluster, Error};
+use crate::{Caller, ClientError, Cluster, Error};
 use pinion_capnp::txn::Leases;
 use pinion_capnp::txn::hosted::{Reply, Single};
 use pinion_runtime::compiled_once;
 use pinion_txn::lease::{
     AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState, check_ttl,
 };
+use std::rc::Rc;
 use std::time::Duration;
 
 handles! {
@@ -100,8 +101,18 @@ impl Cluster {
 
     /// Does a call about leases for its user.
     #[doc(hidden)]
-    #[compiled_once(?Send)]
     pub async fn lease_call(&self, call: LeaseCall) -> Result<Vec<LeaseState>, Error> {
+        self.lease_call_for(None, call).await
+    }
+
+    /// The same for a caller of a store.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn lease_call_for(
+        &self,
+        caller: Option<Rc<dyn Caller>>,
+        call: LeaseCall,
+    ) -> Result<Vec<LeaseState>, Error> {
         let (LeaseAction::Revoke(id) | LeaseAction::Describe(id), false) =
             (&call.action, self.is_confined())
         else {
@@ -116,7 +127,7 @@ impl Cluster {
                 self.ask_keeper(&call).await?;
                 // The lease has ended, and the keeper deletes the keys that are left.
                 let late = |_| Error::timed_out(self.options.call_timeout);
-                self.delete_lease_keys(*id).await.map_err(late)?;
+                members::delete_for(self, *id, caller).await.map_err(late)?;
             }
             Err(_) => {}
         }

@@ -1,15 +1,17 @@
 //! The keys of a lease. A member is stale if its key was changed after it.
 
-use crate::{Cluster, Error, Transaction, TxnOptions, TxnPair, TxnRange};
+use crate::txn::Patience;
+use crate::{Caller, Cluster, Error, Transaction, TxnOptions, TxnPair, TxnRange};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_runtime::compiled_once;
 use pinion_txn::Key;
 use pinion_txn::compute::Operation;
 use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::{self, Record};
+use std::rc::Rc;
 
 /// Keys that are looked up at the same time.
-const LOOKUPS_MAX: usize = 16;
+pub(crate) const LOOKUPS_MAX: usize = 16;
 
 /// The key of a member's record, and the caller's key unless the member is stale.
 type Member = (Vec<u8>, Option<Vec<u8>>);
@@ -20,16 +22,39 @@ enum Fate<'a> {
     Kept,
     /// The stale ones go, except for these.
     Pruned(&'a [Key]),
-    /// All go, with their keys.
-    Deleted,
 }
 
 impl Cluster {
     /// Deletes the keys and the remaining records of a lease that has ended, in one transaction.
     #[doc(hidden)]
     pub async fn delete_lease_keys(&self, id: LeaseId) -> Result<(), Error> {
-        visit(self, id, Fate::Deleted).await.map(drop)
+        delete_for(self, id, None).await
     }
+}
+
+/// Like [`Cluster::delete_lease_keys`], for a caller of a store.
+#[compiled_once(?Send)]
+pub(super) async fn delete_for(
+    cluster: &Cluster,
+    id: LeaseId,
+    caller: Option<Rc<dyn Caller>>,
+) -> Result<(), Error> {
+    let work = async |it: &Transaction| delete(it, id, records(it, id).await?).await;
+    let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
+    let patience = caller.map(Patience::of).unwrap_or_default();
+    cluster.with_lease_records().run_until_committed(options, patience, work).await.map(drop)
+}
+
+/// Deletes the records of a lease's members, their keys and their count.
+pub(crate) async fn delete(
+    transaction: &Transaction,
+    id: LeaseId,
+    records: Vec<TxnPair>,
+) -> Result<(), Error> {
+    let (members, count) = (look_up(transaction, records).await?, Record::Count(id).key());
+    let counted = transaction.get(&count).await?.map(|_| &count);
+    let all = members.iter().flat_map(|(record, key)| key.iter().chain([record]));
+    all.chain(counted).try_for_each(|key| transaction.delete(key))
 }
 
 /// The keys that belong to a lease.
@@ -62,11 +87,6 @@ async fn visit<'a>(
                     }
                 }
             }
-            Fate::Deleted => {
-                let counted = transaction.get(&count).await?.map(|_| &count);
-                let all = members.iter().flat_map(|(record, key)| key.iter().chain([record]));
-                all.chain(counted).try_for_each(|key| transaction.delete(key))?;
-            }
         }
         Ok(members)
     };
@@ -75,8 +95,17 @@ async fn visit<'a>(
 }
 
 async fn read(transaction: &Transaction, id: LeaseId) -> Result<Vec<Member>, Error> {
+    look_up(transaction, records(transaction, id).await?).await
+}
+
+/// The records of a lease's members.
+pub(crate) async fn records(transaction: &Transaction, id: LeaseId) -> Result<Vec<TxnPair>, Error> {
     let (start, end) = record::members(id);
-    let lookups = versions(transaction, &start, &end).await?.into_iter().map(async |member| {
+    versions(transaction, &start, &end).await
+}
+
+async fn look_up(transaction: &Transaction, records: Vec<TxnPair>) -> Result<Vec<Member>, Error> {
+    let lookups = records.into_iter().map(async |member| {
         let Some(Record::Member(_, key)) = Record::parse(&member.key) else {
             return Ok((member.key, None));
         };
