@@ -186,12 +186,18 @@ impl Shared {
     }
 
     /// Does a call that its caller may send again.
-    async fn ask(&self, call: Single, deadline: Instant) -> Result<Reply, Error> {
-        let _permit = forwarding::admit(&self.shard, QUESTION_BYTES)?;
+    async fn ask(self: &Rc<Self>, call: Single, deadline: Instant) -> Result<Reply, Error> {
+        // Like the step of a lock's owner, a keep-alive must get past waiters that fill the core.
+        let is_urgent =
+            matches!(call, Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. }));
+        let _permit = forwarding::admit_step(&self.shard, QUESTION_BYTES, is_urgent)?;
         let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
         match call {
             Single::Reserve => self.reserved.issue(&cluster).await.map(Reply::Reserved),
-            Single::Lease(call) => cluster.lease_call(call).await.map(Leases).map(Reply::Leases),
+            Single::Lease(call) => {
+                let caller = Remote::new(self.clone(), false);
+                cluster.lease_call_for(Some(caller), call).await.map(Leases).map(Reply::Leases)
+            }
             Single::Outcome(start_ts, key) => {
                 let outcome = cluster.commit_outcome(start_ts, &key.caller_key()).await?;
                 outcome.map(Reply::Committed).ok_or(Error::Txn(TxnRefusal::RolledBack))
@@ -200,10 +206,12 @@ impl Shared {
         }
     }
 
-    async fn delete_page(&self, start: &[u8], end: &[u8], deadline: Instant) -> Answer {
+    async fn delete_page(self: Rc<Self>, start: &[u8], end: &[u8], deadline: Instant) -> Answer {
         let _permit = forwarding::admit(&self.shard, PAGE_BYTES_EXPECTED)?;
         let cluster = self.cluster(deadline).await?;
-        let page = cluster.delete_txn_page(start, end, deadline.since(now())).await;
+        let caller = Remote::new(self, false);
+        let page =
+            cluster.delete_txn_page_for(Some(caller), start, end, deadline.since(now())).await;
         let (deleted, resume) = page.map_err(refusal::of_hosted).map_err(refusal::of_commit)?;
         Ok(Reply::Deleted(deleted, resume))
     }

@@ -1,9 +1,10 @@
 //! Deleting a range of transactional keys. The deletes are ordinary ones, so snapshots hold.
 
 use super::commit::KEYS_AT_ONCE_MAX;
-use super::{Transaction, TxnOptions, TxnRange};
+use super::{Caller, Patience, Transaction, TxnOptions, TxnRange};
 use crate::{Cluster, Error};
 use pinion_types::Refusal;
+use std::rc::Rc;
 use std::time::Duration;
 
 impl Cluster {
@@ -33,6 +34,18 @@ impl Cluster {
         end: &[u8],
         timeout: Duration,
     ) -> Result<(u64, Option<Vec<u8>>), Error> {
+        self.delete_txn_page_for(None, start, end, timeout).await
+    }
+
+    /// The same for a caller of a store.
+    #[doc(hidden)]
+    pub async fn delete_txn_page_for(
+        &self,
+        caller: Option<Rc<dyn Caller>>,
+        start: &[u8],
+        end: &[u8],
+        timeout: Duration,
+    ) -> Result<(u64, Option<Vec<u8>>), Error> {
         if !end.is_empty() && start > end {
             return Err(Refusal::invalid("the range ends before it starts").into());
         }
@@ -43,6 +56,8 @@ impl Cluster {
             let resume = page.resume.filter(|resume| end.is_empty() || resume.as_slice() < end);
             Ok((page.pairs.len() as u64, resume))
         };
-        self.transact(TxnOptions { timeout, ..TxnOptions::default() }, delete).await
+        let options = TxnOptions { timeout, ..TxnOptions::default() };
+        let patience = caller.map(Patience::of).unwrap_or_default();
+        Ok(self.run_until_committed(options, patience, delete).await?.0)
     }
 }

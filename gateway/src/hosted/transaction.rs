@@ -184,7 +184,7 @@ impl<'a> Open<'a> {
         let holding = session.holdings.begin();
         let opened = {
             let opening = pin!(async {
-                let _permit = forwarding::admit(&session.shard, TASK_BYTES)?;
+                let permit = forwarding::admit(&session.shard, TASK_BYTES)?;
                 let strict = TxnOptions { strict: options.is_strict, ..TxnOptions::default() };
                 let new = session.cluster(deadline).await?.begin(strict).await?;
                 let new = transaction.insert(new.with_deadline(deadline));
@@ -198,6 +198,8 @@ impl<'a> Open<'a> {
                 new.act_for(rights.clone());
                 new.set_from_replicas(options.from_replica);
                 let Some(footprint) = footprint else { return Ok(()) };
+                // Like any wait in line, this one counts only against its own connection.
+                drop(permit);
                 boxed(|| new.follow(footprint)).await?;
                 holding.add(new.kept_bytes()).map_err(Error::Txn)
             });
