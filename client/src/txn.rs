@@ -20,6 +20,7 @@
 //! - `lines`: the waiters of one client; `caller`: when a store stops waiting for somebody;
 //! - `free`: locking the first free keys of a range;
 //! - `leased`: keys with leases, and demands that leases live;
+//! - `obstacles`: what the lease keeper would have to wait for;
 //! - `limits`: how much a transaction may write;
 //! - `outcome`: whether a transaction is committed, by its name;
 //! - `tries`: running a transaction until it commits;
@@ -43,6 +44,7 @@ mod limits;
 mod lines;
 mod locks;
 mod mutations;
+mod obstacles;
 mod outcome;
 mod pessimistic;
 mod range;

@@ -1,8 +1,11 @@
 //! Leases: what callers ask about them, and what they are told.
 //!
+//! - `backlog`: the leases whose grants or keys the lease keeper has yet to delete;
 //! - [`record`]: the transactional keys in which leases are stored;
 //! - [`table`]: the time that each lease has left, in the memory of the lease keeper.
 
+#[doc(hidden)]
+pub mod backlog;
 pub mod record;
 pub mod table;
 

@@ -9,6 +9,7 @@
 //!
 //! Nobody is told that a lease has ended before that is durable.
 
+mod cleaner;
 mod keeper;
 mod writer;
 
@@ -70,7 +71,9 @@ impl LeaseService<'_> {
                     keeper.ending.borrow_mut().push_back(id);
                     keeper.more_to_write.ring();
                 }
-                return self.states(&keeper, &[id], &user).await.map(|_| vec![before]);
+                // The lease still lives if a lock on its grant has postponed the end.
+                let lives = self.states(&keeper, &[id], &user).await?.iter().any(Result::is_ok);
+                return if lives { Err(BUSY) } else { Ok(vec![before]) };
             }
             LeaseAction::ListAfter(id) => {
                 self.confirm(keeper.office).await?;

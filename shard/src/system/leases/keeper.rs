@@ -3,18 +3,19 @@
 //! A lease ends in two transactions. The first deletes the grants of many leases. The second
 //! deletes the keys of one, so a key that is locked or unavailable holds up no other lease.
 
-use super::writer::{self, AT_ONCE, Cleanup, Writer};
+use super::cleaner::Cleaner;
+use super::writer::{self, AT_ONCE, Writer};
 use super::{LeaseService, WRITE_MAX};
 use crate::cluster::own_client;
 use crate::core::Shard;
 use crate::core::event::Event;
 use crate::core::leases::Keeper;
 use crate::system::oracle::monotonic;
-use futures_channel::mpsc::{UnboundedSender, unbounded};
 use futures_util::future::select;
-use futures_util::{FutureExt as _, StreamExt as _, select_biased};
+use futures_util::{FutureExt as _, select_biased};
 use pinion_client::{At, Cluster, Error, TxnScan};
 use pinion_runtime::{pause, sleep};
+use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::{self, Grant, Record};
 use pinion_txn::lease::table::LeaseTable;
 use pinion_types::key::Zone;
@@ -28,12 +29,8 @@ const LOOK_EVERY: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(100);
 /// What a new keeper adds to each lease, for holders that have yet to find a living store.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(3);
-/// Failed deletions of a lease's keys after which the tries get no longer and no rarer.
-const SLOWER_MAX: u32 = 10;
 /// The keeper lets no more leases expire while so many ends are unwritten.
 const ENDING_MAX: usize = 4 * AT_ONCE;
-/// Leases whose keys are deleted at the same time.
-const CLEANUPS_MAX: usize = 64;
 
 /// Runs a keeper whenever the core leads the system region of a cluster with leases.
 pub(crate) async fn keep(shard: Shard) {
@@ -76,18 +73,17 @@ async fn run(service: LeaseService<'_>) -> Result<(), Error> {
         more_to_write: Event::default(),
     });
     service.shard.0.placement.leases.present.replace(Rc::downgrade(&keeper));
-    let (ended, (cleanups, due)) = (RefCell::new(ended), unbounded());
-    let cleaning = due.for_each_concurrent(CLEANUPS_MAX, |cleanup| clean(&keeper, cleanup, &ended));
-    let writer = Writer { keeper: &keeper, fence, ended: &ended };
-    let counting = count(service, &keeper, &ended, cleanups);
-    select(select(pin!(counting), pin!(writer.run())), pin!(cleaning)).await;
+    let writer = Writer::new(&keeper, fence, ended);
+    let cleaner = Cleaner::new(&keeper, &writer);
+    let counting = count(service, &keeper, &cleaner);
+    select(select(pin!(counting), pin!(writer.run())), pin!(cleaner.run())).await;
     keeper.is_running.set(false);
     keeper.granting.take();
     Ok(())
 }
 
 /// The leases that live, and those that have ended and still have keys.
-async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<Cleanup>), Error> {
+async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<LeaseId>), Error> {
     let snapshot = cluster.with_lease_records().snapshot(At::Now).await?;
     let scan = |(start, end)| snapshot.scan(TxnScan { start, end, limit: usize::MAX });
     let (grants, counts) =
@@ -106,18 +102,13 @@ async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<Cleanup>), Error> {
     let ended = counts.iter().filter_map(|(key, _)| {
         let Some(Record::Count(id)) = Record::parse(key) else { return None };
         let grant = Record::Grant(id).key();
-        grants.binary_search_by(|(key, _)| key.cmp(&grant)).is_err().then_some((id, 0))
+        grants.binary_search_by(|(key, _)| key.cmp(&grant)).is_err().then_some(id)
     });
     Ok((table, ended.collect()))
 }
 
 /// Decides the end of leases that are due, until the keeper is out of office.
-async fn count(
-    service: LeaseService<'_>,
-    keeper: &Keeper,
-    ended: &RefCell<Vec<Cleanup>>,
-    cleanups: UnboundedSender<Cleanup>,
-) {
+async fn count(service: LeaseService<'_>, keeper: &Keeper, cleaner: &Cleaner<'_>) {
     while service.confirm(keeper.office).await.is_ok()
         && keeper.cluster.id() == service.shard.cluster()
     {
@@ -125,22 +116,8 @@ async fn count(
         let room = ENDING_MAX.saturating_sub(keeper.ending.borrow().len());
         keeper.ending.borrow_mut().extend(keeper.table.borrow_mut().tick(monotonic(), room));
         keeper.more_to_write.ring();
-        // Who has revoked a lease has mostly deleted its keys by now.
-        for cleanup in ended.take() {
-            cleanups.unbounded_send(cleanup).expect("the receiver lives as long as this loop");
-        }
+        cleaner.tick();
         let is_idle = keeper.table.borrow().count() == 0;
         pause(if is_idle { LOOK_EVERY } else { TICK }).await;
     }
-}
-
-/// Tries to delete the keys of a lease that has ended. Each try has more time than the one before.
-async fn clean(keeper: &Keeper, (id, tries): Cleanup, ended: &RefCell<Vec<Cleanup>>) {
-    let cluster = keeper.cluster.with_timeout(WRITE_MAX * (1 + tries.min(SLOWER_MAX)));
-    let Err(error) = cluster.delete_lease_keys(id).await else { return };
-    if tries == SLOWER_MAX {
-        log::warn!("lease {id} has ended, and its keys cannot be deleted yet: {error}");
-    }
-    sleep(LOOK_EVERY * tries.min(SLOWER_MAX)).await;
-    ended.borrow_mut().push((id, tries.saturating_add(1)));
 }

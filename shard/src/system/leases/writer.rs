@@ -1,32 +1,39 @@
 //! Writes and deletes the grants of leases, many at a time, on the condition of the keeper's epoch.
+//!
+//! A commit that demands a lease locks its grant, and may be stuck. The writer postpones the end of
+//! such a lease and leaves it to the cleaner, so that other grants, ends and keep-alives go on.
 
 use super::{BUSY, WRITE_MAX};
 use crate::core::leases::Keeper;
 use crate::system::oracle::monotonic;
 use bytes::Bytes;
-use pinion_client::{Cluster, Error};
+use futures_util::future::join_all;
+use pinion_client::{Cluster, Error, TxnOutcome};
 use pinion_runtime::sleep;
+use pinion_runtime::time::timeout;
 use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::Record;
 use pinion_txn::{Change, Condition, Key, Mutation};
 use pinion_types::TxnRefusal;
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 /// Grants that one transaction changes at most. With the epoch they fit a one-phase commit.
 pub(super) const AT_ONCE: usize = 255;
 /// How long a write waits for a commit that demands one of its leases, and pauses after a failure.
 const PATIENCE: Duration = Duration::from_millis(100);
-
-/// A lease whose keys are to be deleted, and how often that has failed.
-pub(super) type Cleanup = (LeaseId, u32);
+/// How long the writer tries to resolve a lock on a grant before it leaves that to the cleaner.
+const RESOLVE_MAX: Duration = Duration::from_millis(20);
 
 pub(super) struct Writer<'a> {
-    pub(super) keeper: &'a Keeper,
+    keeper: &'a Keeper,
     /// The check of the epoch.
-    pub(super) fence: Mutation,
-    pub(super) ended: &'a RefCell<Vec<Cleanup>>,
+    fence: Mutation,
+    /// The leases for the cleaner: they have ended, or their grants are locked.
+    unfinished: RefCell<Vec<LeaseId>>,
+    /// For each lease, the writes of its end that may still take effect.
+    in_doubt: RefCell<BTreeMap<LeaseId, usize>>,
 }
 
 /// Writes a new epoch, and returns its check.
@@ -38,13 +45,21 @@ pub(super) async fn take_office(cluster: &Cluster) -> Result<Mutation, Error> {
     Ok(Mutation { key, change: Change::Check, condition: Some(Condition::Equals(epoch)) })
 }
 
-impl Writer<'_> {
+impl<'a> Writer<'a> {
+    pub(super) fn new(keeper: &'a Keeper, fence: Mutation, ended: Vec<LeaseId>) -> Self {
+        Self { keeper, fence, unfinished: RefCell::new(ended), in_doubt: RefCell::default() }
+    }
+
+    pub(super) fn take_unfinished(&self) -> Vec<LeaseId> {
+        self.unfinished.take()
+    }
+
     /// Writes until the keeper no longer knows the records: another one has written its epoch, or
     /// the outcome of a grant is unknown.
-    pub(super) async fn run(self) {
+    pub(super) async fn run(&self) {
         let is_deposed =
             |error: &Error| matches!(error, Error::Txn(TxnRefusal::ConditionFailed(_)));
-        let (keeper, mut ends) = (self.keeper, AT_ONCE);
+        let keeper = self.keeper;
         loop {
             if keeper.granting.borrow().is_empty() && keeper.ending.borrow().is_empty() {
                 keeper.more_to_write.wait().await;
@@ -53,19 +68,40 @@ impl Writer<'_> {
             {
                 return;
             }
-            let ids = take(&keeper.ending, ends);
-            match self.end(&ids).await {
-                Ok(()) => ends = AT_ONCE.min(2 * ends),
+            match self.end(self.unlocked(take(&keeper.ending, AT_ONCE)).await).await {
+                Ok(()) | Err(Error::Txn(TxnRefusal::Locked(_))) => {}
                 Err(error) if is_deposed(&error) => return,
                 Err(error) => {
-                    log::debug!("{} leases do not end yet: {error}", ids.len());
-                    // A commit that demands one of them may be stuck.
-                    ends = ids.len().div_ceil(2);
-                    keeper.ending.borrow_mut().extend(ids);
+                    log::debug!("some leases do not end yet: {error}");
                     sleep(PATIENCE).await;
                 }
             }
         }
+    }
+
+    /// Postpones the leases whose grants are locked by commits under way, and returns the others.
+    async fn unlocked(&self, ids: Vec<LeaseId>) -> Vec<LeaseId> {
+        let cluster = &self.keeper.cluster;
+        let checks = ids.into_iter().map(async |id| {
+            let lock = cluster.prewritten_lock(&Record::Grant(id).key(), WRITE_MAX).await;
+            let Ok(Some(lock)) = lock else { return Some(id) };
+            // A holder often revokes its lease before the cleanup of its last commit.
+            let outcome = timeout(RESOLVE_MAX, cluster.resolve(&lock)).await;
+            if let Some(Ok(TxnOutcome::Committed(_) | TxnOutcome::RolledBack)) = outcome {
+                return Some(id);
+            }
+            self.postpone(id);
+            None
+        });
+        join_all(checks).await.into_iter().flatten().collect()
+    }
+
+    fn postpone(&self, id: LeaseId) {
+        if self.in_doubt.borrow().get(&id).is_none_or(|writes| *writes == 0) {
+            self.in_doubt.borrow_mut().remove(&id);
+            self.keeper.table.borrow_mut().postpone(id);
+        }
+        self.unfinished.borrow_mut().push(id);
     }
 
     async fn grant(&self) -> Result<(), Error> {
@@ -86,13 +122,33 @@ impl Writer<'_> {
         written
     }
 
-    async fn end(&self, ids: &[LeaseId]) -> Result<(), Error> {
-        self.write(ids.iter().map(|id| (*id, Change::Delete)).collect()).await?;
-        for id in ids {
-            self.keeper.table.borrow_mut().remove(*id);
-            self.ended.borrow_mut().push((*id, 0));
+    /// Deletes the grants of those leases that are still due. A lock postpones them, and any other
+    /// failure puts them back in the queue.
+    pub(super) async fn end(&self, mut ids: Vec<LeaseId>) -> Result<(), Error> {
+        ids.retain(|id| self.keeper.table.borrow().is_due(*id));
+        for id in &ids {
+            self.keeper.table.borrow_mut().end(*id);
+            *self.in_doubt.borrow_mut().entry(*id).or_default() += 1;
         }
-        Ok(())
+        let written = self.write(ids.iter().map(|id| (*id, Change::Delete)).collect()).await;
+        for id in ids {
+            match written {
+                Ok(()) => {
+                    self.keeper.table.borrow_mut().remove(id);
+                    self.in_doubt.borrow_mut().remove(&id);
+                    self.unfinished.borrow_mut().push(id);
+                }
+                Err(Error::Txn(TxnRefusal::Locked(_))) => {
+                    self.in_doubt.borrow_mut().entry(id).and_modify(|writes| *writes -= 1);
+                    self.postpone(id);
+                }
+                Err(_) => {
+                    self.keeper.ending.borrow_mut().push_back(id);
+                    self.keeper.more_to_write.ring();
+                }
+            }
+        }
+        written
     }
 
     async fn write(&self, changes: Vec<(LeaseId, Change)>) -> Result<(), Error> {

@@ -1,0 +1,112 @@
+//! The lease keeper's tries, which name what is in their way instead of waiting for it.
+
+use super::{Patience, Transaction, TxnOptions, TxnOutcome};
+use crate::lease::members::{self, LOOKUPS_MAX};
+use crate::retry::Retry;
+use crate::{Cluster, Error};
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_capnp::txn::ScanLocks;
+use pinion_runtime::{compiled_once, now};
+use pinion_txn::Key;
+use pinion_txn::lease::LeaseId;
+use pinion_txn::lease::backlog::{Attempt, Lane, Obstacle};
+use pinion_txn::lease::record::Record;
+use pinion_types::{LockInfo, Timestamp, TxnRefusal};
+use std::cell::Cell;
+use std::time::Duration;
+
+/// How long a try waits for an answer, outside of the slow lane and in it.
+const ANSWER_MAX: Duration = Duration::from_millis(500);
+const SLOW_ANSWER_MAX: Duration = Duration::from_secs(5);
+
+impl Cluster {
+    /// The lock that a commit has on a key.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn prewritten_lock(
+        &self,
+        key: &[u8],
+        timeout: Duration,
+    ) -> Result<Option<LockInfo>, Error> {
+        let (start, end) = (key.to_vec(), [key, &[0]].concat());
+        let scan = ScanLocks { start, end, started_before: Timestamp::MAX, limit: 1 };
+        let page = self.txn_at(Key::new(key).stored(), &mut Retry::new(timeout), &scan).await?;
+        Ok(page.map_err(Error::from_txn)?.locks.pop())
+    }
+
+    /// Fails if a key's region does not answer, or a commit under way has the key. It spends no
+    /// time on an obstacle that `is_known`.
+    #[doc(hidden)]
+    pub async fn check_way(
+        &self,
+        key: &[u8],
+        attempt: Attempt,
+        is_known: &dyn Fn(Obstacle) -> bool,
+    ) -> Result<(), Obstacle> {
+        let unless_known = |obstacle| if is_known(obstacle) { Err(obstacle) } else { Ok(obstacle) };
+        let entry = self.answer(attempt, self.locate(Key::new(key).stored())).await;
+        let entry = entry.ok_or(Obstacle::Other(attempt.id))?;
+        let region = unless_known(Obstacle::Region(entry.region.id))?;
+        let lock = self.answer(attempt, self.prewritten_lock(key, SLOW_ANSWER_MAX)).await;
+        let Some(lock) = lock.ok_or(region)? else { return Ok(()) };
+        let owner = unless_known(Obstacle::Lock(lock.start_ts))?;
+        let outcome = unless_known(Obstacle::Outcome(lock.start_ts))?;
+        match self.answer(attempt, self.resolve(&lock)).await {
+            None => Err(outcome),
+            Some(TxnOutcome::Alive) if attempt.lane != Lane::InLine => Err(owner),
+            Some(_) => Ok(()),
+        }
+    }
+
+    /// Like [`Self::delete_lease_keys`], but only a try in [`Lane::InLine`] waits for locks.
+    #[doc(hidden)]
+    pub async fn try_delete_lease_keys(
+        &self,
+        attempt: Attempt,
+        is_known: &dyn Fn(Obstacle) -> bool,
+    ) -> Result<(), Obstacle> {
+        let (id, timeout, met) = (attempt.id, self.options.call_timeout, Cell::new(None));
+        let work = async |transaction: &Transaction| {
+            let records = self.answer(attempt, members::records(transaction, id)).await;
+            let records = records.ok_or(Error::timed_out(timeout))?;
+            let checks = records.iter().filter_map(|record| match Record::parse(&record.key) {
+                Some(Record::Member(_, key)) => Some(self.check_way(key, attempt, is_known)),
+                _ => None,
+            });
+            let checks = stream::iter(checks).buffer_unordered(LOOKUPS_MAX);
+            if let Err(obstacle) = checks.try_collect::<()>().await {
+                met.set(Some(obstacle));
+                return Err(Error::timed_out(timeout));
+            }
+            members::delete(transaction, id, records).await
+        };
+        let options = TxnOptions { timeout, ..TxnOptions::default() };
+        let (options, patience) = match attempt.lane {
+            Lane::InLine => (options, Patience::default()),
+            _ => (
+                TxnOptions { tries_max: 1, lock_wait: Duration::ZERO, ..options },
+                Patience::until(now(), None),
+            ),
+        };
+        let deleted = self.with_lease_records().run_until_committed(options, patience, work).await;
+        deleted.map(drop).map_err(|error| met.get().unwrap_or_else(|| obstacle_of(&error, id)))
+    }
+
+    async fn answer<T, E>(
+        &self,
+        attempt: Attempt,
+        call: impl Future<Output = Result<T, E>>,
+    ) -> Option<T> {
+        let wait = if attempt.lane == Lane::Slow { SLOW_ANSWER_MAX } else { ANSWER_MAX };
+        self.known.watch.until(now() + wait, call).await?.ok()
+    }
+}
+
+fn obstacle_of(error: &Error, id: LeaseId) -> Obstacle {
+    log::debug!("the keys of lease {id} are not deleted yet: {error}");
+    match error {
+        Error::Txn(TxnRefusal::Locked(lock)) => Obstacle::Lock(lock.start_ts),
+        error if error.is_retryable() => Obstacle::Conflict(id),
+        _ => Obstacle::Other(id),
+    }
+}
