@@ -4,6 +4,7 @@ mod contention;
 mod lists;
 mod owners;
 mod transactions;
+mod waits;
 
 use super::stores::{Cluster, Store};
 use super::stories::{FAMILY, WITHIN};

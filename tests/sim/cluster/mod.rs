@@ -13,6 +13,7 @@
 //!   travel in one call; `garbage`: old versions;
 //! - `owners`: what the owners of pessimistic locks see of each other, and queues;
 //! - `leases`: leases, the locks that are built on them, and the outcomes of commits;
+//! - `waits`: work that waits, and holds up no other work;
 //! - `transfers`: snapshots over a distance, and within the bounds of a store;
 //! - `backups`: backups of such clusters, restored on others;
 //! - `large_values`: transactional values of more than 64 KiB;
@@ -109,4 +110,5 @@ mod transactions;
 mod transfers;
 mod trouble;
 mod txn_steps;
+mod waits;
 mod watch;
