@@ -19,7 +19,7 @@ pub use leader::Leader;
 pub use lock::{Lock, LockOptions};
 
 use crate::handle::handles;
-use crate::{ClientError, Cluster, Error, Refusal};
+use crate::{Caller, ClientError, Cluster, Error, Refusal};
 use pinion_capnp::txn::Leases;
 use pinion_capnp::txn::hosted::{Reply, Single};
 use pinion_runtime::compiled_once;
@@ -27,6 +27,7 @@ use pinion_txn::lease::record::Since;
 use pinion_txn::lease::{
     AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState, check_ttl,
 };
+use std::rc::Rc;
 use std::time::Duration;
 
 /// Keys in the answer to a revocation at most. A store reserves no memory for that answer.
@@ -121,8 +122,18 @@ impl Cluster {
 
     /// Does a call about leases for its user.
     #[doc(hidden)]
-    #[compiled_once(?Send)]
     pub async fn lease_call(&self, call: LeaseCall) -> Result<Vec<LeaseState>, Error> {
+        self.lease_call_for(None, call).await
+    }
+
+    /// The same for a caller of a store.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn lease_call_for(
+        &self,
+        caller: Option<Rc<dyn Caller>>,
+        call: LeaseCall,
+    ) -> Result<Vec<LeaseState>, Error> {
         let (LeaseAction::Revoke(id) | LeaseAction::Describe(id), false) =
             (&call.action, self.is_confined())
         else {
@@ -135,14 +146,18 @@ impl Cluster {
             Ok(info) if call == look => info.keys = members::keys(self, *id).await?,
             Ok(info) => {
                 self.ask_keeper(&call).await.map_err(in_doubt)?;
-                let keys = members::delete(self, *id).await.map_err(|it| keys_left(*id, &it))?;
+                let keys = members::delete_for(self, *id, caller)
+                    .await
+                    .map_err(|it| keys_left(*id, &it))?;
                 if let Some(keys) = keys.filter(|keys| keys.len() <= REVOKED_KEYS_MAX) {
                     (info.left, info.keys) = (Duration::ZERO, keys);
                 }
             }
             // The caller may repeat a revocation that has not deleted the keys in time.
             Err(LeaseError::Ended(_)) if call != look => {
-                members::wait_until_deleted(self, *id).await.map_err(|it| keys_left(*id, &it))?;
+                members::wait_until_deleted(self, *id, caller)
+                    .await
+                    .map_err(|it| keys_left(*id, &it))?;
             }
             Err(_) => {}
         }

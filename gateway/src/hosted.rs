@@ -193,12 +193,18 @@ impl Shared {
     }
 
     /// Does a call that its caller may send again.
-    async fn ask(&self, call: Single, deadline: Instant) -> Result<Reply, Error> {
-        let _permit = forwarding::admit(&self.shard, QUESTION_BYTES)?;
+    async fn ask(self: &Rc<Self>, call: Single, deadline: Instant) -> Result<Reply, Error> {
+        // Like the step of a lock's owner, a keep-alive must get past waiters that fill the core.
+        let is_urgent =
+            matches!(call, Single::Lease(LeaseCall { action: LeaseAction::KeepAlive(_), .. }));
+        let _permit = forwarding::admit_step(&self.shard, QUESTION_BYTES, is_urgent)?;
         let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
         match call {
             Single::Reserve => self.reserved.issue(&cluster).await.map(Reply::Reserved),
-            Single::Lease(call) => cluster.lease_call(call).await.map(Leases).map(Reply::Leases),
+            Single::Lease(call) => {
+                let caller = Remote::new(self.clone(), false);
+                cluster.lease_call_for(Some(caller), call).await.map(Leases).map(Reply::Leases)
+            }
             Single::Outcome(start_ts, key) => {
                 let outcome = cluster.commit_outcome(start_ts, &key.caller_key()).await?;
                 outcome.map(Reply::Committed).ok_or(Error::Txn(TxnRefusal::RolledBack))
@@ -208,7 +214,7 @@ impl Shared {
     }
 
     async fn delete_page(
-        &self,
+        self: Rc<Self>,
         start: &[u8],
         end: &[u8],
         has_all_keys: bool,
@@ -216,7 +222,9 @@ impl Shared {
     ) -> Answer {
         let _permit = forwarding::admit(&self.shard, PAGE_BYTES_EXPECTED)?;
         let cluster = for_caller(self.cluster(deadline).await?, has_all_keys);
-        let page = cluster.delete_txn_page(start, end, deadline.since(now())).await;
+        let caller = Remote::new(self, false);
+        let page =
+            cluster.delete_txn_page_for(Some(caller), start, end, deadline.since(now())).await;
         let (deleted, resume) = page.map_err(refusal::of_hosted).map_err(refusal::of_commit)?;
         Ok(Reply::Deleted(deleted, resume))
     }

@@ -2,8 +2,10 @@
 
 use super::leader::version;
 use crate::retry::{Failure, Pause};
+use crate::txn::Patience;
 use crate::{
-    At, Cluster, Error, Refusal, Timestamp, Transaction, TxnOptions, TxnPage, TxnPair, TxnRange,
+    At, Caller, Cluster, Error, Refusal, Snapshot, Timestamp, Transaction, TxnOptions, TxnPair,
+    TxnRange,
 };
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_runtime::compiled_once;
@@ -11,9 +13,10 @@ use pinion_txn::Key;
 use pinion_txn::compute::Operation;
 use pinion_txn::lease::record::{self, Record, Since};
 use pinion_txn::lease::{KEY_BYTES_MAX, KEYS_MAX, LeaseId, fence};
+use std::rc::Rc;
 
 /// Keys that are looked up at the same time.
-const LOOKUPS_MAX: usize = 16;
+pub(crate) const LOOKUPS_MAX: usize = 16;
 /// Fence records that one transaction deletes at most, so that a small core has room for its locks.
 /// A lock's lease has one. Those that stay are stale.
 const FENCES_MAX: usize = 64;
@@ -36,41 +39,74 @@ enum Fate<'a> {
     Deleted,
 }
 
+/// Where the members are read.
+#[derive(Clone, Copy)]
+enum Source<'a> {
+    Transaction(&'a Transaction),
+    Past(&'a Snapshot),
+}
+
 impl Cluster {
     /// Deletes the keys and the remaining records of a lease that has ended, in one transaction.
     #[doc(hidden)]
     pub async fn delete_lease_keys(&self, id: LeaseId) -> Result<(), Error> {
-        visit(self, id, Fate::Deleted).await.map(drop)
+        visit(self, id, Fate::Deleted, None).await.map(drop)
     }
+}
+
+/// The records of a lease's members.
+pub(crate) async fn records(transaction: &Transaction, id: LeaseId) -> Result<Vec<TxnPair>, Error> {
+    let (start, end) = record::members(id);
+    versions(Source::Transaction(transaction), &start, &end).await
+}
+
+/// Deletes the records of a lease's members, their keys and their count.
+pub(crate) async fn delete(
+    transaction: &Transaction,
+    id: LeaseId,
+    records: Vec<TxnPair>,
+) -> Result<(), Error> {
+    let members = look_up(Source::Transaction(transaction), records).await?;
+    remove(transaction, &members, Some(Record::Count(id).key())).await.map(drop)
 }
 
 /// The keys that belong to a lease.
 pub(super) async fn keys(cluster: &Cluster, id: LeaseId) -> Result<Vec<Vec<u8>>, Error> {
-    Ok(keys_of(visit(cluster, id, Fate::Kept).await?.0))
+    Ok(keys_of(visit(cluster, id, Fate::Kept, None).await?.0))
 }
 
 /// Deletes the keys of a lease that has just ended, and returns them. `None` if it had no members,
 /// or they can no longer be read.
-pub(super) async fn delete(cluster: &Cluster, id: LeaseId) -> Result<Option<Vec<Vec<u8>>>, Error> {
-    let (mut members, counted) = visit(cluster, id, Fate::Deleted).await?;
+pub(super) async fn delete_for(
+    cluster: &Cluster,
+    id: LeaseId,
+    caller: Option<Rc<dyn Caller>>,
+) -> Result<Option<Vec<Vec<u8>>>, Error> {
+    let (mut members, counted) = visit(cluster, id, Fate::Deleted, caller).await?;
     // The keeper was faster.
     if members.is_empty() && counted > Timestamp::ZERO {
         let before = At::Timestamp(Timestamp(counted.0 - 1));
         let Ok(past) = cluster.with_lease_records().snapshot(before).await else { return Ok(None) };
-        let page = async |range: &TxnRange| past.scan_page(range).await;
-        members = Box::pin(read(&page, id)).await.unwrap_or_default();
+        members = Box::pin(read(Source::Past(&past), id)).await.unwrap_or_default();
     }
     Ok((!members.is_empty()).then(|| keys_of(members)))
 }
 
 /// Waits until the keeper has deleted the keys of a lease that it does not know. The caller must
 /// not delete them: they may belong to a lease that is being restored.
-pub(super) async fn wait_until_deleted(cluster: &Cluster, id: LeaseId) -> Result<(), Error> {
+pub(super) async fn wait_until_deleted(
+    cluster: &Cluster,
+    id: LeaseId,
+    caller: Option<Rc<dyn Caller>>,
+) -> Result<(), Error> {
     let mut retry = cluster.retry();
     let keys = [Record::Epoch, Record::Grant(id), Record::Count(id)].map(Record::key);
     while let [Some(_), None, Some(_)] =
         cluster.snapshot(At::Now).await?.batch_get(&keys).await?[..]
     {
+        if caller.as_ref().is_some_and(|caller| caller.is_crowded()) {
+            return Err(Error::timed_out(cluster.options.call_timeout));
+        }
         let why = Refusal::invalid("a key may be locked, or its region unavailable");
         retry.after(Failure::Again(why.into(), Pause::Growing)).await?;
     }
@@ -104,7 +140,7 @@ fn keys_of(members: Vec<Member>) -> Vec<Vec<u8>> {
 pub(crate) async fn prune(cluster: &Cluster, id: LeaseId, kept: &[Key]) -> Result<(), Error> {
     // The caller's own transaction is not in doubt.
     let late = |_| Error::timed_out(cluster.options.call_timeout);
-    visit(cluster, id, Fate::Pruned(kept)).await.map(drop).map_err(late)
+    visit(cluster, id, Fate::Pruned(kept), None).await.map(drop).map_err(late)
 }
 
 /// Returns the members, and the version of their count if it has deleted them.
@@ -113,13 +149,14 @@ async fn visit<'a>(
     cluster: &'a Cluster,
     id: LeaseId,
     fate: Fate<'a>,
+    caller: Option<Rc<dyn Caller>>,
 ) -> Result<(Vec<Member>, Timestamp), Error> {
     if cluster.leases_since().await? == Since::NEVER {
         return Ok((Vec::new(), Timestamp::ZERO));
     }
     let work = async |transaction: &Transaction| {
-        let page = async |range: &TxnRange| transaction.scan_page(range).await;
-        let (mut members, count) = (read(&page, id).await?, Record::Count(id).key());
+        let (mut members, count) =
+            (read(Source::Transaction(transaction), id).await?, Record::Count(id).key());
         match fate {
             Fate::Kept => return Ok((members, Timestamp::ZERO)),
             Fate::Pruned(kept) => {
@@ -133,7 +170,8 @@ async fn visit<'a>(
         Ok((members, counted))
     };
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
-    cluster.with_lease_records().transact(options, work).await
+    let patience = caller.map(Patience::of).unwrap_or_default();
+    Ok(cluster.with_lease_records().run_until_committed(options, patience, work).await?.0)
 }
 
 /// Deletes members with their keys and fence records, and the count if it is given. Returns the
@@ -160,16 +198,17 @@ async fn remove(
     Ok(found.first().map(|count| count.commit_ts).unwrap_or_default())
 }
 
-async fn read(
-    page: &impl AsyncFn(&TxnRange) -> Result<TxnPage, Error>,
-    id: LeaseId,
-) -> Result<Vec<Member>, Error> {
+async fn read(source: Source<'_>, id: LeaseId) -> Result<Vec<Member>, Error> {
     let (start, end) = record::members(id);
-    let lookups = versions(page, &start, &end).await?.into_iter().map(async |member| {
+    look_up(source, versions(source, &start, &end).await?).await
+}
+
+async fn look_up(source: Source<'_>, records: Vec<TxnPair>) -> Result<Vec<Member>, Error> {
+    let lookups = records.into_iter().map(async |member| {
         let Some(Record::Member(_, key)) = Record::parse(&member.key) else {
             return Ok(None);
         };
-        let newest = versions(page, key, &[key, &[0]].concat()).await?.pop();
+        let newest = versions(source, key, &[key, &[0]].concat()).await?.pop();
         let later = newest.as_ref().map(|it| it.commit_ts).filter(|ts| *ts > member.commit_ts);
         let key = newest.filter(|_| later.is_none()).map(|it| it.key);
         Ok::<_, Error>(Some(Member { record: member.key, key, later }))
@@ -179,14 +218,13 @@ async fn read(
 }
 
 /// The keys of a range with their timestamps. Unlike a get, this leaves large values at the store.
-async fn versions(
-    page: &impl AsyncFn(&TxnRange) -> Result<TxnPage, Error>,
-    start: &[u8],
-    end: &[u8],
-) -> Result<Vec<TxnPair>, Error> {
+async fn versions(source: Source<'_>, start: &[u8], end: &[u8]) -> Result<Vec<TxnPair>, Error> {
     let (mut pairs, mut rest) = (Vec::new(), Some(TxnRange::new(start, end).keys_only(true)));
     while let Some(range) = rest {
-        let page = page(&range).await?;
+        let page = match source {
+            Source::Transaction(transaction) => transaction.scan_page(&range).await?,
+            Source::Past(snapshot) => snapshot.scan_page(&range).await?,
+        };
         rest = range.after(&page);
         pairs.extend(page.pairs);
     }

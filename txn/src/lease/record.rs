@@ -16,7 +16,7 @@
 
 #![cfg_attr(not(test), deny(clippy::indexing_slicing, clippy::expect_used))]
 
-use super::{LeaseAction, LeaseError, LeaseId};
+use super::{LeaseAction, LeaseError, LeaseId, fence};
 use crate::Key;
 use crate::record::RecordError;
 use pinion_types::Timestamp;
@@ -136,6 +136,7 @@ impl<'a> Record<'a> {
         match self {
             Self::Epoch => value.len() == size_of::<u64>(),
             Self::Grant(_) => Grant::decode(value).is_ok(),
+            Self::Member(fence::LEASE, _) => fence::decode(value).is_some(),
             Self::Member(..) => value.is_empty(),
             Self::Count(_) => str::from_utf8(value).is_ok_and(|it| it.parse::<i64>().is_ok()),
         }
@@ -147,6 +148,7 @@ impl<'a> Record<'a> {
     pub fn is_plausible(self, value: Option<&[u8]>, at: Timestamp) -> bool {
         let number = match self {
             Self::Epoch => value.and_then(<[u8]>::first_chunk).copied().map(u64::from_le_bytes),
+            Self::Member(fence::LEASE, _) => value.map_or(Some(at.0), fence::decode),
             Self::Grant(id) | Self::Member(id, _) | Self::Count(id) => Some(id.0),
         };
         number.is_some_and(|number| number.abs_diff(at.0) < at.0 / PLAUSIBLE_FRACTION)
