@@ -938,6 +938,28 @@ struct LeaseRequest {
   user @7 :Text;
   # Only for `TxnKv.lease`: the user for whom the caller acts. Empty for an administrator, who may
   # use all leases.
+
+  line @8 :LineRequest;
+  # Stands in the line for a lock. Leave the union unset. The answer has the leases of `waiting`.
+  # It has none if a store is older than this field, or has too many lines: then act as the first.
+}
+
+struct LineRequest {
+  # The waiters for a lock are leases, in the order of their ids. The first one puts the key when it
+  # is absent, and then leaves the line. Lines are only in memory, so repeat the call every 750 ms.
+  # It prolongs no lease. Others pass a waiter that no call has named for 10 s.
+
+  key @0 :Data;
+  # The lock. The caller needs the right to write it.
+
+  waiting @1 :List(UInt64);
+  # The caller's earliest waiters, up to 16. A lease stands in one line at most.
+
+  leaving @2 :List(UInt64);
+  # Up to 16 leases that wait no more. A lease that ends leaves by itself.
+
+  waitMs @3 :UInt32;
+  # How long the answer may wait while all of `waiting` live and none is first: 750 ms at most.
 }
 
 struct LeaseAnswer {
@@ -967,6 +989,9 @@ struct Lease {
       # The user who has asked for it; empty for an administrator.
 
       keys @6 :List(Data);
+
+      first @7 :Bool;
+      # It is first in the `line` of the request.
     }
   }
 }

@@ -1,8 +1,10 @@
 //! Leases: what callers ask about them, and what they are told.
 //!
+//! - [`line`](mod@line): the order of the waiters for locks;
 //! - [`record`]: the transactional keys in which leases are stored;
 //! - [`table`]: the time that each lease has left, in the memory of the lease keeper.
 
+pub mod line;
 pub mod record;
 pub mod table;
 
@@ -44,6 +46,9 @@ pub struct LeaseInfo {
     pub owner: String,
     /// Its keys, if the call lists them.
     pub keys: Vec<Vec<u8>>,
+    /// Whether it is first in the line that the call names.
+    #[doc(hidden)]
+    pub is_first: bool,
 }
 
 /// Why a lease cannot be used. Nothing was changed.
@@ -85,6 +90,8 @@ pub enum LeaseAction {
     ListAfter(LeaseId),
     /// Reads the records anew.
     Reload,
+    /// Stands in the line for a lock.
+    Line(line::LineCall),
 }
 
 impl LeaseAction {
@@ -92,6 +99,7 @@ impl LeaseAction {
     pub fn ids(&self) -> &[LeaseId] {
         match self {
             Self::KeepAlive(ids) => ids,
+            Self::Line(call) => &call.waiting,
             Self::Revoke(id) | Self::Describe(id) => std::slice::from_ref(id),
             Self::Grant(_) | Self::ListAfter(_) | Self::Reload => &[],
         }

@@ -10,6 +10,7 @@
 //! Nobody is told that a lease has ended before that is durable.
 
 mod keeper;
+mod line;
 mod writer;
 
 pub(crate) use keeper::keep;
@@ -76,6 +77,7 @@ impl LeaseService<'_> {
                 self.confirm(keeper.office).await?;
                 return Ok(keeper.table.borrow().list(id, &user, monotonic()));
             }
+            LeaseAction::Line(call) => return line::answer(self, keeper, &call, &user).await,
             LeaseAction::Describe(_) | LeaseAction::Reload => {}
         }
         self.states(&keeper, action.ids(), &user).await

@@ -3,14 +3,19 @@
 //! The table counts only the time in which it gets its ticks. So a keeper that was paused or cut
 //! off does not end the leases whose keep-alives it could not answer.
 
+use super::line::{LineCall, Lines, WAIT_MAX};
 use super::record::Grant;
 use super::{AT_ONCE_MAX, LeaseError, LeaseId, LeaseInfo, LeaseState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
+use std::task::Waker;
 use std::time::Duration;
 
 /// How much of the time after a tick counts at most.
 const TICK_MAX: Duration = Duration::from_millis(500);
+/// How long the waiters of a former keeper have to ask again. Shorter: more of them are passed.
+/// Longer: free locks wait longer after each change of the keeper.
+const REJOIN_MAX: Duration = WAIT_MAX.saturating_mul(2);
 
 /// The leases that live, and those whose end is being written.
 #[derive(Default)]
@@ -20,6 +25,9 @@ pub struct LeaseTable {
     /// The time that has counted up to the last tick, and when that was.
     counted: Duration,
     ticked: Duration,
+    lines: Lines,
+    /// The youngest lease of former keepers, and until when their waiters are expected.
+    expected: Option<(LeaseId, Duration)>,
 }
 
 struct Entry {
@@ -59,6 +67,7 @@ impl LeaseTable {
     pub fn remove(&mut self, id: LeaseId) {
         self.end(id);
         self.leases.remove(&id);
+        self.lines.leave(id);
     }
 
     /// Whether a lease's end is decided and not durable. Nobody may be told of it yet.
@@ -73,7 +82,8 @@ impl LeaseTable {
         };
         grant.check_user(id, user)?;
         let left = end.saturating_sub(self.time(now) + drift(grant.ttl)).min(grant.ttl);
-        Ok(LeaseInfo { id, ttl: grant.ttl, left, owner: grant.owner.clone(), keys: Vec::new() })
+        let owner = grant.owner.clone();
+        Ok(LeaseInfo { id, ttl: grant.ttl, left, owner, ..LeaseInfo::default() })
     }
 
     /// A user's next leases after an id.
@@ -92,6 +102,47 @@ impl LeaseTable {
             self.end(*id);
         }
         due
+    }
+
+    /// Lets a user's leases leave and enter a line. Returns `false` if there are too many lines.
+    pub fn line_up(&mut self, call: &LineCall, user: &str, now: Duration) -> bool {
+        let time = self.time(now);
+        let is_own = |id: &LeaseId| {
+            self.leases.get(id).is_some_and(|entry| entry.grant.check_user(*id, user).is_ok())
+        };
+        call.leaving.iter().copied().filter(is_own).for_each(|id| self.lines.leave(id));
+        if !self.lines.has_room_for(&call.key) {
+            return false;
+        }
+        for id in call.waiting.iter().copied().filter(is_own) {
+            self.lines.enter(id, &call.key, time);
+        }
+        self.lines.pass_silent(&call.key, time);
+        true
+    }
+
+    /// The earliest waiter for a lock.
+    pub fn first_in_line(&self, key: &[u8]) -> Option<LeaseId> {
+        self.lines.first(key)
+    }
+
+    /// Wakes a call when one of these waiters is first, leaves, ends, or is named again.
+    pub fn wake_on_change(&mut self, ids: &[LeaseId], waker: &Waker) {
+        for id in ids {
+            self.lines.wake_on_change(*id, waker);
+        }
+    }
+
+    /// Notes that the present leases may have stood in the lines of a former keeper.
+    pub fn expect_waiters(&mut self, now: Duration) {
+        self.expected = self.leases.keys().next_back().map(|id| (*id, self.time(now) + REJOIN_MAX));
+    }
+
+    /// Whether an earlier waiter than this one may not have found the new keeper yet.
+    pub fn expects_waiter_before(&self, id: LeaseId, now: Duration) -> bool {
+        let Some((youngest, until)) = self.expected else { return false };
+        let oldest = self.leases.range(..id).next();
+        self.time(now) < until && oldest.is_some_and(|(oldest, _)| *oldest <= youngest)
     }
 
     fn time(&self, now: Duration) -> Duration {

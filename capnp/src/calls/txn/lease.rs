@@ -5,16 +5,17 @@ use super::computed::{edit_words, read_edit, write_edit};
 use super::error::{read_txn_error, write_txn_error};
 use super::parts::{check_value, key_within, read_condition, write_condition};
 use super::read_list;
-use crate::convert::{DecodeError, list_length, millis32, sight, text};
-use crate::generated::txn_capnp::{lease, lease_answer, lease_request, mutation};
+use crate::convert::{DecodeError, list_length, millis32, sight, text, too_large};
+use crate::generated::txn_capnp::{lease, lease_answer, lease_request, line_request, mutation};
 use crate::interface::Call;
 use crate::limits::RequestLimits;
 use bytes::Bytes;
-use capnp::struct_list;
+use capnp::{primitive_list, struct_list};
 use pinion_txn::compute::Edit;
+use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX};
 use pinion_txn::lease::{
-    AT_ONCE_MAX, KEYS_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState,
-    check_ttl,
+    AT_ONCE_MAX, KEY_BYTES_MAX, KEYS_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo,
+    LeaseState, check_ttl,
 };
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::{Refusal, TxnRefusal};
@@ -51,23 +52,26 @@ impl Call for LeaseCall {
         params.set_user(self.user.as_str());
         match self.action {
             LeaseAction::KeepAlive(ref ids) => {
-                let mut list = params.init_keep_alive(list_length(ids.len()));
-                (0..).zip(ids).for_each(|(index, id)| list.set(index, (*id).into()));
+                write_ids(params.init_keep_alive(list_length(ids.len())), ids);
             }
             LeaseAction::Grant(ttl) => params.set_grant(millis32(ttl)),
             LeaseAction::Revoke(id) => params.set_revoke(id.into()),
             LeaseAction::Describe(id) => params.set_describe(id.into()),
             LeaseAction::ListAfter(id) => params.set_list_after(id.into()),
             LeaseAction::Reload => params.set_reload(()),
+            LeaseAction::Line(ref call) => write_line(params.init_line(), call),
         }
     }
 
     fn read(params: lease_request::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
         let action = match params.which()? {
-            lease_request::KeepAlive(ids) => {
-                let (ids, read) = (ids?, |id: u64| Ok(id.into()));
-                LeaseAction::KeepAlive(read_list(COUNT, ids.len(), AT_ONCE_MAX, ids.iter(), read)?)
+            lease_request::KeepAlive(Ok(ids)) if params.has_line() && ids.is_empty() => {
+                LeaseAction::Line(read_line(params.get_line()?)?)
             }
+            _ if params.has_line() => {
+                return Err(Refusal::invalid("a call with `line` can do nothing else").into());
+            }
+            lease_request::KeepAlive(ids) => LeaseAction::KeepAlive(read_ids(ids?, AT_ONCE_MAX)?),
             lease_request::Grant(ttl_ms) => LeaseAction::Grant(check_ttl(duration(ttl_ms))?),
             lease_request::Revoke(id) => LeaseAction::Revoke(id.into()),
             lease_request::Describe(id) => LeaseAction::Describe(id.into()),
@@ -80,6 +84,37 @@ impl Call for LeaseCall {
     fn words(&self) -> usize {
         self.action.ids().len()
     }
+}
+
+fn write_ids(mut list: primitive_list::Builder<'_, u64>, ids: &[LeaseId]) {
+    (0..).zip(ids).for_each(|(index, id)| list.set(index, (*id).into()));
+}
+
+fn read_ids(
+    ids: primitive_list::Reader<'_, u64>,
+    limit: usize,
+) -> Result<Vec<LeaseId>, DecodeError> {
+    read_list(COUNT, ids.len(), limit, ids.iter(), |id| Ok(id.into()))
+}
+
+fn write_line(mut builder: line_request::Builder<'_>, call: &LineCall) {
+    builder.set_key(&call.key);
+    builder.set_wait_ms(millis32(call.wait));
+    write_ids(builder.reborrow().init_waiting(list_length(call.waiting.len())), &call.waiting);
+    write_ids(builder.init_leaving(list_length(call.leaving.len())), &call.leaving);
+}
+
+fn read_line(reader: line_request::Reader<'_>) -> Result<LineCall, DecodeError> {
+    let key = reader.get_key()?;
+    if key.len() > KEY_BYTES_MAX {
+        return Err(too_large("the bytes of a key with a lease", KEY_BYTES_MAX, key.len()).into());
+    }
+    Ok(LineCall {
+        key: key_within(key, KEY_BYTES_MAX)?.to_vec(),
+        waiting: read_ids(reader.get_waiting()?, NAMED_MAX)?,
+        leaving: read_ids(reader.get_leaving()?, NAMED_MAX)?,
+        wait: duration(reader.get_wait_ms()).min(WAIT_MAX),
+    })
 }
 
 impl Payload for Leases {
@@ -122,6 +157,7 @@ fn write_state(mut builder: lease::Builder<'_>, state: &LeaseState) {
     let mut alive = builder.init_alive();
     alive.set_ttl_ms(millis32(info.ttl));
     alive.set_left_ms(millis32(info.left));
+    alive.set_first(info.is_first);
     alive.set_owner(info.owner.as_str());
     let keys: Vec<&Vec<u8>> = info.keys.iter().filter(|key| sight::is_visible(key)).collect();
     let mut list = alive.init_keys(list_length(keys.len()));
@@ -137,6 +173,7 @@ fn read_state(reader: lease::Reader<'_>) -> Result<LeaseState, DecodeError> {
     };
     let (mut info, keys) = (LeaseInfo::default(), alive.get_keys()?);
     (info.id, info.owner) = (id, text(alive.get_owner()?));
+    info.is_first = alive.get_first();
     (info.ttl, info.left) = (duration(alive.get_ttl_ms()), duration(alive.get_left_ms()));
     let read = |key: capnp::Result<&[u8]>| Ok(key?.to_vec());
     info.keys = read_list("the number of keys", keys.len(), KEYS_MAX, keys.iter(), read)?;

@@ -1,0 +1,159 @@
+//! The lines of the waiters for locks, in the memory of the lease keeper.
+//!
+//! A waiter is a lease. Ids are timestamps, so their order is that of arrival, and a new keeper
+//! finds the same order when the waiters ask again. A line only decides who tries to put the lock's
+//! key. Exclusion comes from the key, so a line may be lost at any time.
+
+use super::LeaseId;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::task::Waker;
+use std::time::Duration;
+
+/// Waiters in one call at most. A client names only its earliest ones.
+pub const NAMED_MAX: usize = 16;
+/// How long a call waits at most, and how often a client asks. It doubts a store after a second.
+pub const WAIT_MAX: Duration = Duration::from_millis(750);
+/// Others pass a waiter that has not asked for so long, even if its lease lives.
+pub const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// Lines at most: 8 MiB of the longest keys. The waiters for further locks have no order.
+const LINES_MAX: usize = 16_384;
+/// Silent waiters that one call removes at most.
+const PASSED_MAX: usize = 1024;
+
+/// The schema's `LineRequest`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct LineCall {
+    /// The lock's key.
+    pub key: Vec<u8>,
+    /// The leases that enter its line, or stay in it.
+    pub waiting: Vec<LeaseId>,
+    /// The leases that leave it.
+    pub leaving: Vec<LeaseId>,
+    /// How long the answer may wait while all waiters live and none is first.
+    pub wait: Duration,
+}
+
+/// A lease stands in one line at most, and no line is empty.
+#[derive(Default)]
+pub(super) struct Lines {
+    by_key: BTreeMap<Arc<[u8]>, BTreeSet<LeaseId>>,
+    waiters: BTreeMap<LeaseId, Waiter>,
+}
+
+struct Waiter {
+    key: Arc<[u8]>,
+    asked: Duration,
+    call: Option<WaitingCall>,
+}
+
+/// Dropping it wakes the call. So no call outlasts its waiter, a later call, or the keeper.
+struct WaitingCall(Waker);
+
+impl Drop for WaitingCall {
+    fn drop(&mut self) {
+        self.0.wake_by_ref();
+    }
+}
+
+impl Lines {
+    pub(super) fn has_room_for(&self, key: &[u8]) -> bool {
+        self.by_key.len() < LINES_MAX || self.by_key.contains_key(key)
+    }
+
+    pub(super) fn enter(&mut self, id: LeaseId, key: &[u8], now: Duration) {
+        if self.waiters.get(&id).is_some_and(|waiter| *waiter.key != *key) {
+            self.leave(id);
+        }
+        let line = self.by_key.entry(key.into());
+        self.waiters.insert(id, Waiter { key: line.key().clone(), asked: now, call: None });
+        line.or_default().insert(id);
+    }
+
+    pub(super) fn leave(&mut self, id: LeaseId) {
+        let Some(Waiter { key, .. }) = self.waiters.remove(&id) else { return };
+        if let Some(line) = self.by_key.get_mut(&key) {
+            line.remove(&id);
+        }
+        match self.first(&key).and_then(|first| self.waiters.get_mut(&first)) {
+            Some(first) => first.call = None,
+            None => drop(self.by_key.remove(&key)),
+        }
+    }
+
+    /// Removes the silent waiters at the front. One that asks again has its old position.
+    pub(super) fn pass_silent(&mut self, key: &[u8], now: Duration) {
+        for _ in 0..PASSED_MAX {
+            let is_silent = |id: &LeaseId| self.waiters[id].asked + SILENCE_MAX < now;
+            let Some(id) = self.first(key).filter(is_silent) else { return };
+            self.leave(id);
+        }
+    }
+
+    pub(super) fn first(&self, key: &[u8]) -> Option<LeaseId> {
+        self.by_key.get(key)?.first().copied()
+    }
+
+    pub(super) fn wake_on_change(&mut self, id: LeaseId, waker: &Waker) {
+        if let Some(waiter) = self.waiters.get_mut(&id) {
+            waiter.call = Some(WaitingCall(waker.clone()));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+    use std::task::Wake;
+
+    #[derive(Default)]
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Relaxed);
+        }
+    }
+
+    #[test]
+    fn a_call_ends_with_its_turn_with_a_later_call_and_with_the_keeper() {
+        let mut lines = Lines::default();
+        let calls = [4, 3, 2, 1].map(|id| {
+            let call = Arc::new(Woken::default());
+            lines.enter(LeaseId(id), b"a", Duration::ZERO);
+            lines.wake_on_change(LeaseId(id), &call.clone().into());
+            call
+        });
+        let woken = || calls.each_ref().map(|call| call.0.load(Relaxed));
+        lines.leave(LeaseId(1));
+        assert_eq!(woken(), [false, false, true, true]);
+        lines.enter(LeaseId(4), b"a", Duration::ZERO);
+        assert_eq!(woken(), [true, false, true, true]);
+        drop(lines);
+        assert_eq!(woken(), [true; 4]);
+    }
+
+    #[test]
+    fn silent_waiters_are_passed_together_and_may_come_back() {
+        let (mut lines, late) = (Lines::default(), 2 * SILENCE_MAX);
+        for (id, asked) in [(1, Duration::ZERO), (2, Duration::ZERO), (3, SILENCE_MAX)] {
+            lines.enter(LeaseId(id), b"a", asked);
+        }
+        lines.pass_silent(b"a", late);
+        assert_eq!(lines.first(b"a"), Some(LeaseId(3)));
+        lines.enter(LeaseId(2), b"a", late);
+        assert_eq!(lines.first(b"a"), Some(LeaseId(2)));
+    }
+
+    #[test]
+    fn lines_are_bounded_and_a_lease_stands_in_one() {
+        let mut lines = Lines::default();
+        for id in 0..LINES_MAX as u64 {
+            lines.enter(LeaseId(id), &id.to_be_bytes(), Duration::ZERO);
+        }
+        assert!(lines.has_room_for(&[0; 8]) && !lines.has_room_for(b"a"));
+        lines.enter(LeaseId(1), &[0; 8], Duration::ZERO);
+        assert!(lines.has_room_for(b"a"));
+    }
+}
