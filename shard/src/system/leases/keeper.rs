@@ -103,6 +103,7 @@ async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<Cleanup>), Error> {
             pinion_runtime::yield_now().await;
         }
     }
+    table.expect_waiters(monotonic());
     let ended = counts.iter().filter_map(|(key, _)| {
         let Some(Record::Count(id)) = Record::parse(key) else { return None };
         let grant = Record::Grant(id).key();
