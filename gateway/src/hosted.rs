@@ -124,6 +124,9 @@ impl Host for Session {
                         .await;
                 }));
             }
+            Single::Lease(call @ LeaseCall { action: LeaseAction::Line(_), .. }) => {
+                drop(spawn(session.stand_in_line(call, responder, deadline)));
+            }
             // These have small answers, and must not wait for the room of slow reads.
             _ => drop(spawn(async move {
                 let answer = session
@@ -198,6 +201,25 @@ impl Shared {
             }
             _ => Err(unknown_call().into()),
         }
+    }
+
+    /// Asks for the waiters of a lock. A call that waits holds nothing that other calls need.
+    async fn stand_in_line(
+        self: Rc<Self>,
+        mut call: LeaseCall,
+        mut responder: Responder,
+        deadline: Instant,
+    ) {
+        if let LeaseAction::Line(line) = &mut call.action {
+            line.wait = line.wait.min(deadline.since(now()) * 3 / 4);
+        }
+        let ask = Box::pin(async {
+            drop(forwarding::admit(&self.shard, 0)?);
+            let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
+            cluster.lease_call(call).await.map(Leases).map(Reply::Leases)
+        });
+        let answer = self.while_wanted(&mut responder, deadline, ask).await;
+        responder.send(answer);
     }
 
     async fn delete_page(&self, start: &[u8], end: &[u8], deadline: Instant) -> Answer {
