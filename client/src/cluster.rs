@@ -3,7 +3,7 @@
 use crate::attempt;
 use crate::cache::{Cache, Entry};
 use crate::gathering::Gathering;
-use crate::lease::Renewals;
+use crate::lease::{LockLines, Renewals};
 use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
@@ -70,6 +70,7 @@ pub(crate) struct Known {
     pub(crate) replicas: Replicas,
     pub(crate) lines: Lines,
     pub(crate) renewals: Renewals,
+    pub(crate) lock_lines: LockLines,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,
 }
@@ -180,6 +181,7 @@ impl Cluster {
                 replicas: Replicas::default(),
                 lines: Lines::default(),
                 renewals: Renewals::default(),
+                lock_lines: LockLines::default(),
                 watch_pool: Rc::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);

@@ -2,15 +2,21 @@
 //!
 //! - `members`: the keys of a lease, and their deletion;
 //! - `held`: a lease that the client keeps alive;
-//! - `lock`: locks and elections.
+//! - `lock`: locks and elections;
+//! - `waiter`: how one caller takes a lock;
+//! - `line`: the order of the waiters.
 
 mod held;
+mod line;
 mod lock;
 pub(crate) mod members;
+mod waiter;
 
 pub use held::Lease;
 pub(crate) use held::Renewals;
-pub use lock::{Lock, LockOptions};
+pub(crate) use line::LockLines;
+pub use lock::Lock;
+pub use waiter::LockOptions;
 
 use crate::handle::handles;
 use crate::{ClientError, Cluster, Error};
@@ -102,6 +108,10 @@ impl Cluster {
     #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn lease_call(&self, call: LeaseCall) -> Result<Vec<LeaseState>, Error> {
+        if matches!(&call.action, LeaseAction::Line(line) if !line.wait.is_zero()) {
+            let pool = self.known.lock_lines.pool.clone();
+            return Self { pool, ..self.clone() }.ask_keeper(&call).await;
+        }
         let (LeaseAction::Revoke(id) | LeaseAction::Describe(id), false) =
             (&call.action, self.is_confined())
         else {
@@ -144,6 +154,7 @@ impl Cluster {
         let wanted = match &call.action {
             LeaseAction::Grant(_) => 1,
             LeaseAction::ListAfter(_) => states.len(),
+            LeaseAction::Line(_) if states.is_empty() => 0,
             action => action.ids().len(),
         };
         if states.len() != wanted {

@@ -24,7 +24,8 @@ from ._errors import (
 from ._functions import call_async
 from ._lease import AsyncLease, hold
 from ._lease_calls import LeaseInfo
-from ._lock import TTL_SECONDS, AsyncLock, Waiter
+from ._line import Lines
+from ._lock import TTL_SECONDS, AsyncLock
 from ._name import TransactionName
 from ._operations import (
     Change,
@@ -49,6 +50,7 @@ from ._session import Session
 from ._stores import Stores
 from ._thread import Runner, call_soon, run_async
 from ._transaction import AsyncTransaction
+from ._waiter import Waiter
 from ._watch import AsyncWatch, Polls
 
 if TYPE_CHECKING:
@@ -91,6 +93,7 @@ class AsyncClient:
         self._timeout = positive_seconds("timeout", timeout)
         self._family = to_family(family)
         self._renewals = Renewals(self._stores)
+        self._lines = Lines(self._stores, self._timeout)
         self._run: Runner = run_async
 
     def __del__(self) -> None:
@@ -426,8 +429,8 @@ class AsyncClient:
         """Waits until the transactional key `name` is absent, and puts it with a new held lease.
 
         It raises `LockHeldError` after `wait`: 0 makes one try, and None waits for ever. Waiters
-        have no order, and outlast times in which the cluster is away. Dropping the result releases
-        the lock.
+        are served in the order of their arrival, and outlast times in which the cluster is away.
+        With a `wait`, the cluster may also be away at first. Dropping the result releases the lock.
         """
         return await Waiter(self, to_bytes(name), ttl, wait).acquire(to_bytes(value))
 

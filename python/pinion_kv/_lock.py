@@ -3,23 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-import contextlib
-import time
 from typing import TYPE_CHECKING
 
-from ._deadline import Deadline, end_of_wait
-from ._errors import (
-    ConflictError,
-    LeaseEndedError,
-    LockHeldError,
-    PinionError,
-    TimedOutError,
-    UnavailableError,
-    UndeterminedError,
-)
+from ._deadline import Deadline
 from ._lease import AsyncLease
-from ._transaction import AsyncTransaction
-from ._watch import AsyncWatch
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -28,9 +15,6 @@ if TYPE_CHECKING:
 
 TTL_SECONDS = 10.0
 _PAUSE_SECONDS = 0.2
-# How long a watch's `poll` may wait.
-_POLL_SECONDS = 1.0
-_TRANSIENT = (ConflictError, LeaseEndedError, TimedOutError, UnavailableError, UndeterminedError)
 
 
 class AsyncLock:
@@ -54,67 +38,6 @@ class AsyncLock:
     async def release(self, *, timeout: float | None = None) -> None:
         """Revokes its lease. `LeaseEndedError` says that the lock was lost before."""
         await self.lease.revoke(timeout=timeout)
-
-
-class Waiter:
-    """One caller's attempts to take a lock."""
-
-    def __init__(self, client: AsyncClient, name: bytes, ttl: float, wait: float | None) -> None:
-        self._client, self._name, self._ttl = client, name, ttl
-        self._end = end_of_wait("wait", wait)
-        self._watch: AsyncWatch | None = None
-
-    async def acquire(self, value: bytes) -> AsyncLock:
-        lease = await self._client.hold_lease(self._ttl)
-        while True:
-            try:
-                if lease.is_lost():
-                    lease = await self._client.hold_lease(self._ttl)
-                if fence := await self._take(value, lease.id):
-                    return AsyncLock(lease, fence)
-                if self._seconds_left() <= 0:
-                    break
-                await self._wait_for_change()
-            except BaseException as error:
-                # This takes back a put whose outcome is unknown.
-                lease._abandon()
-                if not isinstance(error, _TRANSIENT) or self._seconds_left() <= 0:
-                    raise
-                await pause(self._client)
-        with contextlib.suppress(PinionError):
-            await lease.revoke()
-        held = LockHeldError(f"the lock {self._name!r} has another holder")
-        held.key = self._name
-        raise held
-
-    def _seconds_left(self) -> float:
-        return self._end - time.monotonic()
-
-    async def _take(self, value: bytes, lease: int) -> int | None:
-        """Puts the key if it is absent, and returns the timestamp of that commit."""
-
-        async def put(transaction: AsyncTransaction) -> int | None:
-            if await transaction.get(self._name) is not None:
-                return None
-            transaction.put(self._name, value, lease=lease)
-            return await transaction.commit()
-
-        return await self._client.transact(put)
-
-    async def _wait_for_change(self) -> None:
-        """Waits until the key may have changed. It may have before a new watch."""
-        end = min(self._end - _POLL_SECONDS, time.monotonic() + self._ttl)
-        try:
-            if end <= time.monotonic():
-                await pause(self._client, min(self._seconds_left(), _PAUSE_SECONDS))
-            elif self._watch is None:
-                self._watch = await self._client.txn_watch(self._name)
-            else:
-                while time.monotonic() < end and not (await self._watch.poll()).events:
-                    pass
-        except PinionError:
-            self._watch = None
-            await pause(self._client)
 
 
 async def pause(client: AsyncClient, seconds: float = _PAUSE_SECONDS) -> None:

@@ -1,0 +1,150 @@
+//! A client's part of the lines for locks. One task asks the keeper for all waiters of a lock.
+//!
+//! The task names only the earliest waiters, so the cost of a call does not grow with the crowd.
+
+use crate::pool::Pool;
+use crate::{Cluster, Error};
+use futures_util::future::{Either, select};
+use pinion_runtime::spawn;
+use pinion_runtime::time::timeout;
+use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX};
+use pinion_txn::lease::{LeaseAction, LeaseId, LeaseState};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::future::poll_fn;
+use std::pin::pin;
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+/// The pause after an error.
+pub(super) const PAUSE: Duration = Duration::from_millis(200);
+
+/// Whether a waiter is first, or why the last call could not tell.
+pub(super) type Turn = Result<bool, Error>;
+
+/// The locks for which a client has waiters.
+#[derive(Default)]
+pub(crate) struct LockLines {
+    by_key: RefCell<BTreeMap<Vec<u8>, Rc<Line>>>,
+    /// The connections of the calls that wait, which would use up those of other calls.
+    pub(super) pool: Rc<Pool>,
+}
+
+/// A lease's position in a line. Dropping it leaves the line.
+pub(super) struct Ticket {
+    line: Rc<Line>,
+    id: LeaseId,
+}
+
+#[derive(Default)]
+struct Line {
+    waiters: RefCell<BTreeMap<LeaseId, Entry>>,
+    task: Cell<Option<Waker>>,
+}
+
+struct Entry {
+    /// `None` until the first answer.
+    turn: Option<Turn>,
+    waker: Option<Waker>,
+}
+
+impl Ticket {
+    pub(super) fn new(cluster: &Cluster, key: &[u8], id: LeaseId) -> Self {
+        let mut lines = cluster.known.lock_lines.by_key.borrow_mut();
+        let line = lines.entry(key.to_vec()).or_insert_with(|| {
+            let line = Rc::new(Line::default());
+            drop(spawn(line.clone().run(cluster.clone(), key.to_vec())));
+            line
+        });
+        let mut waiters = line.waiters.borrow_mut();
+        let turn = waiters.range(..id).next().map(|_| Ok(false));
+        waiters.insert(id, Entry { turn, waker: None });
+        wake(line.task.take());
+        Self { line: line.clone(), id }
+    }
+
+    /// Waits for an answer that `is_wanted` accepts.
+    pub(super) async fn turn(&self, is_wanted: impl Fn(&Turn) -> bool) -> Turn {
+        poll_fn(|context| {
+            let mut waiters = self.line.waiters.borrow_mut();
+            let entry = waiters.get_mut(&self.id).expect("only the ticket removes its entry");
+            entry.waker = Some(context.waker().clone());
+            entry.turn.clone().filter(&is_wanted).map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        self.line.waiters.borrow_mut().remove(&self.id);
+        wake(self.line.task.take());
+    }
+}
+
+impl Line {
+    async fn run(self: Rc<Self>, cluster: Cluster, key: Vec<u8>) {
+        let (mut named, mut is_behind) = (Vec::new(), false);
+        while !named.is_empty() || !self.waiters.borrow().is_empty() {
+            let waiting = self.earliest();
+            // A call with news neither waits nor is given up, so constant changes starve nobody.
+            let waits = is_behind && waiting == named;
+            let mut leaving = std::mem::replace(&mut named, waiting.clone());
+            leaving.retain(|id| !waiting.contains(id));
+            let wait = if waits { WAIT_MAX } else { Duration::ZERO };
+            let call = LineCall { key: key.clone(), waiting, leaving, wait };
+            let patient = cluster.with_timeout(cluster.options.call_timeout.saturating_add(wait));
+            let ask = pin!(patient.own_leases(LeaseAction::Line(call)));
+            let answer = match select(ask, pin!(self.changed(&named))).await {
+                Either::Left((answer, _)) => answer,
+                Either::Right(_) if waits => continue,
+                Either::Right(((), ask)) => ask.await,
+            };
+            is_behind = self.tell(&named, answer.as_deref());
+            if !is_behind {
+                timeout(if answer.is_ok() { WAIT_MAX } else { PAUSE }, self.changed(&named)).await;
+            }
+        }
+        cluster.known.lock_lines.by_key.borrow_mut().remove(&key);
+    }
+
+    fn earliest(&self) -> Vec<LeaseId> {
+        self.waiters.borrow().keys().take(NAMED_MAX).copied().collect()
+    }
+
+    /// Waits until the earliest waiters are others than these.
+    async fn changed(&self, named: &[LeaseId]) {
+        poll_fn(|context| {
+            self.task.set(Some(context.waker().clone()));
+            if self.earliest() == named { Poll::Pending } else { Poll::Ready(()) }
+        })
+        .await;
+    }
+
+    /// Passes an answer on, and returns whether all these waiters stand behind others.
+    fn tell(&self, named: &[LeaseId], answer: Result<&[LeaseState], &Error>) -> bool {
+        let (mut waiters, mut is_behind) = (self.waiters.borrow_mut(), true);
+        for (index, id) in named.iter().enumerate() {
+            let turn = match answer.map(|states| states.get(index)) {
+                Ok(Some(Ok(info))) => Ok(info.is_first),
+                Ok(Some(Err(error))) => Err(Error::Lease(*error)),
+                // The stores keep no line, so the earliest waiter of each client tries.
+                Ok(None) => Ok(index == 0),
+                Err(error) => Err(error.clone()),
+            };
+            is_behind &= turn == Ok(false);
+            if let Some(entry) = waiters.get_mut(id).filter(|it| it.turn.as_ref() != Some(&turn)) {
+                entry.turn = Some(turn);
+                wake(entry.waker.take());
+            }
+        }
+        is_behind
+    }
+}
+
+fn wake(waker: Option<Waker>) {
+    if let Some(waker) = waker {
+        waker.wake();
+    }
+}

@@ -1,0 +1,204 @@
+//! Taking a lock. A waiter stands in line with its lease. The first one watches the key, and puts
+//! it when it is absent.
+
+use super::line::{PAUSE, Ticket, Turn};
+use super::{Lease, Lock};
+use crate::txn::Patience;
+use crate::{
+    Client, Cluster, Error, LeaseError, LeaseId, Refusal, Timestamp, Transaction, TxnOptions,
+    WatchFrom, WatchRange, Watcher,
+};
+use futures_util::future::select;
+use pinion_runtime::time::timeout;
+use pinion_runtime::{Instant, compiled_once, now, sleep};
+use pinion_txn::lease::TTL_MAX;
+use std::pin::pin;
+use std::time::Duration;
+
+/// How to take a lock.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+#[non_exhaustive]
+pub struct LockOptions {
+    ttl: Duration,
+    wait: Option<Duration>,
+    value: Vec<u8>,
+}
+
+impl Default for LockOptions {
+    fn default() -> Self {
+        Self { ttl: Duration::from_secs(10), wait: None, value: Vec::new() }
+    }
+}
+
+impl LockOptions {
+    /// The time to live of its lease; 10 s by default. Shorter: an election among the stores may
+    /// cost the lock. Longer: others wait longer for a holder that has died.
+    pub fn ttl(self, ttl: Duration) -> Self {
+        Self { ttl, ..self }
+    }
+
+    /// How long to wait for other holders; for ever by default. With zero there is one try.
+    /// A wait that is given also covers a cluster that does not answer at first.
+    pub fn wait(self, wait: Duration) -> Self {
+        Self { wait: Some(wait), ..self }
+    }
+
+    /// The value of the lock's key, such as a candidate's address; empty by default.
+    pub fn value(self, value: &[u8]) -> Self {
+        Self { value: value.to_vec(), ..self }
+    }
+}
+
+impl Cluster {
+    /// Waits until the transactional key `name` is absent, and puts it with a new lease. As an
+    /// election, the key's value names the leader: others get or watch it. Waiters are served in
+    /// the order of their arrival, and outlast times in which the cluster is away. Nothing else may
+    /// change the key: to break a lock, revoke its lease.
+    ///
+    /// # Errors
+    /// [`Error::LockHeld`] if the time to wait is over.
+    pub async fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
+        Lock::acquire(self, name, options, None).await
+    }
+}
+
+impl Lock {
+    #[compiled_once(?Send)]
+    pub(crate) async fn acquire(
+        cluster: &Cluster,
+        name: &[u8],
+        options: LockOptions,
+        client: Option<Client>,
+    ) -> Result<Self, Error> {
+        let waiter = Waiter { cluster, name, options, client, begun: now() };
+        let mut lease = waiter.grant(waiter.options.wait.is_some()).await?;
+        loop {
+            match waiter.stand_in_line(&lease).await {
+                Ok(Some(fence)) => return Ok(Self { lease, fence }),
+                Ok(None) => {
+                    drop(lease.revoke().await);
+                    return Err(Error::LockHeld(name.to_vec()));
+                }
+                // Dropping the lease takes back a put whose outcome is unknown.
+                Err(error) if is_passing(&error) && !waiter.left().is_zero() => drop(lease),
+                Err(error) => return Err(error),
+            }
+            sleep(PAUSE).await;
+            lease = waiter.grant(true).await?;
+        }
+    }
+}
+
+/// One caller's attempts to take a lock.
+struct Waiter<'a> {
+    cluster: &'a Cluster,
+    name: &'a [u8],
+    options: LockOptions,
+    client: Option<Client>,
+    begun: Instant,
+}
+
+impl Waiter<'_> {
+    fn left(&self) -> Duration {
+        self.options.wait.unwrap_or(Duration::MAX).saturating_sub(self.begun.elapsed())
+    }
+
+    /// The first try has its whole time. Later ones end with the wait.
+    async fn grant(&self, retries: bool) -> Result<Lease, Error> {
+        let hold = || Lease::hold(self.cluster, self.options.ttl, self.client.clone());
+        let mut granted = hold().await;
+        while retries && granted.as_ref().is_err_and(is_passing) && !self.left().is_zero() {
+            let again = async {
+                sleep(PAUSE).await;
+                hold().await
+            };
+            granted = timeout(self.left().min(TTL_MAX), again).await.unwrap_or(granted);
+        }
+        granted
+    }
+
+    /// Returns the fencing number, or `None` when the wait is over.
+    async fn stand_in_line(&self, lease: &Lease) -> Result<Option<Timestamp>, Error> {
+        let (ticket, mut watcher) = (Ticket::new(self.cluster, self.name, lease.id()), None);
+        let is_due = |turn: &Turn| turn.as_ref().map_or_else(|it| !keeps_lease(it), |it| *it);
+        loop {
+            timeout(
+                self.left().min(TTL_MAX),
+                select(pin!(ticket.turn(is_due)), pin!(lease.lost())),
+            )
+            .await;
+            let tried = match ticket.turn(|_| true).await {
+                Ok(false) if self.left().is_zero() => return Ok(None),
+                Err(error) if self.left().is_zero() => return Err(error),
+                _ if lease.is_lost() => return Err(LeaseError::Ended(lease.id()).into()),
+                Ok(false) => continue,
+                Ok(true) => take(self.cluster, self.name, &self.options.value, lease.id()).await,
+                Err(error) => Err(error),
+            };
+            match tried {
+                _ if self.left().is_zero() => return tried,
+                Ok(None) => {
+                    let changed = change(self.cluster, self.name, &mut watcher);
+                    if let Some(Err(_)) = timeout(self.left().min(self.options.ttl), changed).await
+                    {
+                        watcher = None;
+                        sleep(PAUSE).await;
+                    }
+                }
+                Err(error) if keeps_lease(&error) => sleep(PAUSE).await,
+                tried => return tried,
+            }
+        }
+    }
+}
+
+/// Puts the key if it is absent, and returns the timestamp of that commit.
+async fn take(
+    cluster: &Cluster,
+    name: &[u8],
+    value: &[u8],
+    lease: LeaseId,
+) -> Result<Option<Timestamp>, Error> {
+    let put = async |transaction: &Transaction| match transaction.get(name).await? {
+        None => transaction.put_leased(name, value, lease).map(|()| true),
+        Some(_) => Ok(false),
+    };
+    let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
+    let (is_put, commit_ts) =
+        cluster.run_until_committed(options, Patience::default(), put).await?;
+    Ok(is_put.then_some(commit_ts))
+}
+
+/// Waits until the key may have changed. It may have before a new watch.
+async fn change(
+    cluster: &Cluster,
+    name: &[u8],
+    watcher: &mut Option<Watcher>,
+) -> Result<(), Error> {
+    match watcher {
+        Some(watcher) => while watcher.next().await?.events.is_empty() {},
+        None => {
+            let range = WatchRange::txn(name, &[name, &[0]].concat());
+            *watcher = Some(cluster.watch(&range, WatchFrom::Now).await?);
+        }
+    }
+    Ok(())
+}
+
+/// Whether nothing was put, and a later try with the same lease may succeed.
+fn keeps_lease(error: &Error) -> bool {
+    error.is_retryable() || matches!(error, Error::TimedOut { .. } | Error::Unreachable { .. })
+}
+
+/// Whether a later try with a new lease may succeed.
+fn is_passing(error: &Error) -> bool {
+    match error {
+        Error::Lease(_) => true,
+        // Not all stores of a new cluster have started yet.
+        Error::Refused(refusal @ Refusal::InvalidArgument { .. }) => {
+            refusal.to_string().contains("the first lease needs all stores")
+        }
+        _ => keeps_lease(error) || error.is_undetermined(),
+    }
+}

@@ -1,0 +1,81 @@
+"""The waiters for locks of the package pinion_kv."""
+
+import asyncio
+import contextlib
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pinion_kv as kv
+import pytest
+from cluster import PATIENCE_SECONDS, wait_until
+from proxy import Proxy
+from test_package import PATIENT
+
+# No lease of this time ends by itself during a test.
+LONG = 600
+
+
+def wait_for_waiters(client, count):
+    wait_until(lambda: sum(len(it.leases) for it in list(client._lines._lines.values())) == count)
+
+
+def test_tasks_are_served_in_order_and_cancelled_ones_leave(address):
+    async def turn(client):
+        async with await client.lock("line/tasks", ttl=LONG) as lock:
+            return lock.fence, lock.lease.id
+
+    async def test():
+        async with kv.AsyncClient(address, **PATIENT) as client:
+            async with await client.lock("line/tasks", ttl=LONG):
+                tasks = [asyncio.create_task(turn(client)) for _ in range(40)]
+                await asyncio.to_thread(wait_for_waiters, client, 40)
+                for task in tasks[::2]:
+                    task.cancel()
+                await asyncio.to_thread(wait_for_waiters, client, 20)
+            turns = await asyncio.gather(turn(client), *tasks[1::2])
+            assert [lease for _, lease in sorted(turns)] == sorted(lease for _, lease in turns)
+            await asyncio.to_thread(wait_until, lambda: not client._lines._lines)
+
+    asyncio.run(asyncio.wait_for(test(), PATIENCE_SECONDS))
+
+
+def test_nobody_passes_the_waiter_of_another_client(address):
+    with (
+        ThreadPoolExecutor() as threads,
+        kv.Client(address, **PATIENT) as early,
+        kv.Client(address, **PATIENT) as late,
+        early.hold_lease(LONG) as lease,
+    ):
+        with early._inner._lines.enter(b"line/free", lease.id) as ticket:
+            assert asyncio.run(kv._thread.run_async(ticket.is_first(0)))
+            waiter = threads.submit(late.lock, "line/free", ttl=LONG)
+            for wait in 0, 0.1:
+                with pytest.raises(kv.LockHeldError):
+                    late.lock("line/free", wait=wait)
+            assert not waiter.done()
+        waiter.result(PATIENCE_SECONDS).release()
+
+
+def test_closing_a_client_ends_its_waiters(address):
+    with ThreadPoolExecutor(20) as threads, kv.Client(address, **PATIENT).lock("line/closed"):
+        with kv.Client(address, **PATIENT) as client:
+            waiters = [threads.submit(client.lock, "line/closed") for _ in range(20)]
+            wait_for_waiters(client._inner, 20)
+        assert {type(each.exception(PATIENCE_SECONDS)) for each in waiters} == {kv.ClosedError}
+
+
+def test_a_given_wait_covers_a_store_that_does_not_answer_yet(address):
+    with (
+        ThreadPoolExecutor() as threads,
+        contextlib.closing(Proxy(address)) as proxy,
+        kv.Client(proxy.address, timeout=0.5) as client,
+    ):
+        proxy.calling.clear()
+        standby = threads.submit(client.lock, "line/standby", wait=PATIENCE_SECONDS)
+        for wait in None, 0.8:
+            begun = time.monotonic()
+            with pytest.raises(kv.UnavailableError):
+                client.lock("line/standby", wait=wait)
+            assert time.monotonic() - begun >= (wait or 0)
+        proxy.calling.set()
+        standby.result().release(timeout=PATIENCE_SECONDS)
