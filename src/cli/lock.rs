@@ -13,7 +13,8 @@ pub(crate) struct LockArguments {
     /// How long the lock outlasts a holder that has died or is cut off: 1s to 30d.
     #[arg(long, default_value = "10s", value_parser = super::lease::ttl, value_name = "TIME")]
     pub(crate) ttl: Duration,
-    /// How long to wait for other holders; 0 tries once. The default is for ever.
+    /// How long to wait for other holders; 0 tries once. The default is for ever. A given time also
+    /// covers a cluster that has not started.
     #[arg(long, value_parser = super::duration, value_name = "TIME")]
     pub(crate) wait: Option<Duration>,
     /// The key's value, such as the address of an elected leader. The default is HOST:PID.

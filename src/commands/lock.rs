@@ -6,6 +6,7 @@
 mod arrivals;
 mod descendants;
 pub(crate) mod guard;
+mod standby;
 
 use super::connection::block_on;
 use super::signals::die_of;
@@ -45,9 +46,9 @@ pub(crate) fn run(arguments: LockArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
     let (name, options) = plan(&arguments, notation)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
-    let LockArguments { connection, command, .. } = arguments;
+    let LockArguments { connection, command, wait, .. } = arguments;
     block_on(async move {
-        let client = connection.open().await?;
+        let (client, options) = standby::connect(&connection, options, wait).await?;
         let arrivals = arrivals::listen(&[])?;
         let waited = select_biased! {
             signal = arrivals::interruption(&arrivals).fuse() => Err(signal),
@@ -81,8 +82,7 @@ fn plan(arguments: &LockArguments, notation: Notation) -> anyhow::Result<(Vec<u8
             format!("{}:{}", system.nodename().to_string_lossy(), std::process::id()).into_bytes()
         }
     };
-    let wait = arguments.wait.unwrap_or(Duration::MAX);
-    Ok((name, LockOptions::default().ttl(arguments.ttl).wait(wait).value(&value)))
+    Ok((name, LockOptions::default().ttl(arguments.ttl).value(&value)))
 }
 
 /// Runs the command to its end, and releases the lock.
