@@ -1,6 +1,8 @@
 //! Leases and the outcomes of commits, step by step. `campaign` plays them amid all faults.
 
 mod campaign;
+mod order;
+pub(super) mod waiters;
 
 use super::contention::{move_leader, put, with_two_regions};
 use super::transactions::{Client, begin, read, with_client_of};

@@ -1,4 +1,4 @@
-//! Holders of a lock, tenants of leases, payers and guests, while everything goes wrong.
+//! Holders of a lock, waiters, tenants of leases, payers and guests, while everything goes wrong.
 
 use super::super::coverage::Coverage;
 use super::super::isolation::{all_trouble, connect};
@@ -6,6 +6,7 @@ use super::super::reshaper::reshape;
 use super::super::stores::{Cluster, Store};
 use super::super::transactions::Client;
 use super::super::trouble::CORES_MAX;
+use super::order::Order;
 use super::{SECOND, put_leased};
 use crate::seeds;
 use crate::store::{REPLICAS, WITH_GATEWAYS, limits};
@@ -30,6 +31,9 @@ use std::time::Duration;
 
 const LASTS: Duration = Duration::from_secs(20);
 const FEW: u64 = 10;
+/// The number of callers, and the first of them that waits in line.
+const CALLERS: u16 = 14;
+const WAITERS_FROM: u16 = 10;
 const BORDERS: [&[u8]; 4] = [b"m", b"t", lease_record::PREFIX, b"\xff\xff\xffpinion/lease/g"];
 
 /// What the callers of a seed were told.
@@ -42,10 +46,11 @@ struct Told {
     fenced: RefCell<Vec<(u64, Timestamp)>>,
     ended: RefCell<Vec<LeaseId>>,
     outcomes: RefCell<BTreeMap<Timestamp, Option<Timestamp>>>,
+    order: Order,
     reached: RefCell<Coverage>,
 }
 
-fn up_to(time: Duration) -> Duration {
+pub(super) fn up_to(time: Duration) -> Duration {
     Duration::from_micros(random_u64() % u64::try_from(time.as_micros()).unwrap())
 }
 
@@ -185,6 +190,11 @@ impl Told {
         while !self.ends.get() {
             sleep(up_to(SECOND / 4)).await;
             match number % 5 {
+                _ if number >= WAITERS_FROM => {
+                    if let Ok(what) = Box::pin(self.order.wait(&client)).await {
+                        self.count(what);
+                    }
+                }
                 0 => drop(Box::pin(self.hold(&client)).await),
                 1 => drop(Box::pin(timeout(5 * SECOND, self.pay(&client))).await),
                 2 => drop(Box::pin(self.book(&client)).await),
@@ -195,6 +205,8 @@ impl Told {
 
     async fn judge(&self) {
         let client = connect(&self.stores).await.with_timeout(Duration::from_mins(1));
+        let turns = self.order.judge(&client).await;
+        self.reached.borrow_mut().add("turns in order", turns);
         for (fence, commit_ts) in self.fenced.take() {
             let successor = self.fences.borrow().range(fence + 1..).next().copied();
             assert!(
@@ -251,13 +263,13 @@ fn play(seed: u64) -> Coverage {
                 .await
                 .unwrap();
             let call = |number| clients.spawn_core(CoreId(number), told.clone().call(number));
-            let mut tasks: Vec<_> = (0..10).map(call).collect();
+            let mut tasks: Vec<_> = (0..CALLERS).map(call).collect();
             let (border, shared) =
                 (|random: &mut Random| BORDERS[random.index(4)].to_vec(), told.clone());
             let ends = move || shared.ends.get();
             let reshaper =
                 reshape(told.stores.clone(), Zone::Transactional, random.fork(), border, ends);
-            tasks.push(clients.spawn_core(CoreId(10), reshaper));
+            tasks.push(clients.spawn_core(CoreId(CALLERS), reshaper));
             let enough = async {
                 sleep(LASTS).await;
                 told.ends.set(true);
@@ -285,6 +297,9 @@ fn leases_locks_and_outcomes_hold_in_all_kinds_of_trouble() {
         "told committed",
         "told not committed",
         "seats booked",
+        "turns in order",
+        "waiters that gave up",
+        "waiters that died",
     ] {
         assert!(reached.get("seeds") < FEW || reached.get(what) > 0, "there were no {what}");
     }

@@ -1,6 +1,7 @@
 //! Leases, free keys and outcomes for users with prefixes.
 
 use super::super::leases::put_leased;
+use super::super::leases::waiters::enter;
 use super::super::transactions::{begin, read};
 use super::{SECOND, add_user, assert_denied, connect, of, with_secure};
 use futures_util::future::join_all;
@@ -39,6 +40,20 @@ fn a_lease_is_its_users_and_the_administrators() {
         let late = begin(&app).await;
         late.demand_lease(id);
         assert_eq!(late.commit().await, Err(LeaseError::Ended(id).into()));
+    });
+}
+
+#[test]
+fn a_line_takes_the_right_to_write_its_key_and_a_lease_of_ones_own() {
+    with_secure(1, async |cluster, admin| {
+        let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        let foreign = admin.grant_lease(3 * SECOND).await.unwrap();
+        let own = app.grant_lease(3 * SECOND).await.unwrap();
+        assert_denied(enter(&app, b"p/1", own).await, "write the key");
+        assert_eq!(enter(&app, b"m/1", foreign).await, Err(LeaseError::Foreign(foreign).into()));
+        assert_eq!(enter(&app, b"m/1", own).await, Ok(true));
+        let _lock = app.lock(b"m/1", LockOptions::default()).await.unwrap();
+        assert_eq!(app.describe_lease(own).await, Err(LeaseError::Ended(own).into()));
     });
 }
 
