@@ -3,8 +3,8 @@
 use crate::attempt;
 use crate::cache::{Cache, Entry};
 use crate::gathering::Gathering;
-use crate::lease::Renewals;
 use crate::lease::records::Shown;
+use crate::lease::{LockLines, Renewals};
 use crate::pool::{self, Dialer, Pool, Whom};
 use crate::retry::{Failure, Pause, Retry};
 use crate::store_list::StoreList;
@@ -72,6 +72,7 @@ pub(crate) struct Known {
     pub(crate) lines: Lines,
     pub(crate) renewals: Renewals,
     pub(crate) leases_since: Cell<Since>,
+    pub(crate) lock_lines: LockLines,
     /// The connections of watches. Their calls wait, and would use up those of other calls.
     pub(crate) watch_pool: Rc<Pool>,
 }
@@ -183,6 +184,7 @@ impl Cluster {
                 lines: Lines::default(),
                 renewals: Renewals::default(),
                 leases_since: Cell::new(Since::NEVER),
+                lock_lines: LockLines::default(),
                 watch_pool: Rc::default(),
             };
             known.stores.borrow_mut().note_itself(&info, *address);

@@ -4,19 +4,25 @@
 //! - `members`: the keys of a lease, and their deletion;
 //! - `held`: a lease that the client keeps alive;
 //! - `holder`: the task of a held lock; `leader`: its value and its fencing number;
-//! - `lock`: locks and elections.
+//! - `lock`: locks and elections;
+//! - `waiter`: how one caller takes a lock;
+//! - `line`: the order of the waiters.
 
 mod held;
 mod holder;
 mod leader;
+mod line;
 mod lock;
 pub(crate) mod members;
 pub(crate) mod records;
+mod waiter;
 
 pub use held::Lease;
 pub(crate) use held::Renewals;
 pub use leader::Leader;
-pub use lock::{Lock, LockOptions};
+pub(crate) use line::LockLines;
+pub use lock::Lock;
+pub use waiter::LockOptions;
 
 use crate::handle::handles;
 use crate::{Caller, ClientError, Cluster, Error, Refusal};
@@ -134,6 +140,10 @@ impl Cluster {
         caller: Option<Rc<dyn Caller>>,
         call: LeaseCall,
     ) -> Result<Vec<LeaseState>, Error> {
+        if matches!(&call.action, LeaseAction::Line(line) if !line.wait.is_zero()) {
+            let pool = self.known.lock_lines.pool.clone();
+            return Self { pool, ..self.clone() }.ask_keeper(&call).await;
+        }
         let (LeaseAction::Revoke(id) | LeaseAction::Describe(id), false) =
             (&call.action, self.is_confined())
         else {
@@ -195,6 +205,7 @@ impl Cluster {
         let wanted = match &call.action {
             LeaseAction::Grant(_) => 1,
             LeaseAction::ListAfter(_) => states.len(),
+            LeaseAction::Line(_) if states.is_empty() => 0,
             action => action.ids().len(),
         };
         if states.len() != wanted {

@@ -19,6 +19,7 @@ pub(crate) mod helper;
 pub(crate) mod inherited;
 mod job;
 mod signals;
+mod standby;
 
 use super::connection::block_on;
 use super::text::{Notation, excerpt};
@@ -52,13 +53,14 @@ pub(crate) fn run(arguments: LockArguments) -> anyhow::Result<ExitCode> {
     let notation = Notation::new(arguments.hex);
     let (name, options) = plan(&arguments, notation)
         .map_err(|error| Failure::new(exit::USAGE, format!("{error:#}")))?;
-    let LockArguments { connection, command, ttl, .. } = arguments;
+    let LockArguments { connection, command, ttl, wait, .. } = arguments;
     let job = Job::prepare(command).context("cannot start a process for the command")?;
     let end = block_on(async move {
         let connected = OnceCell::new();
+        let taking = take(&connection, &connected, &name, options, wait, notation);
         let waited = select_biased! {
             end = job.end().fuse() => Err(end),
-            taken = take(&connection, &connected, &name, options, notation).fuse() => Ok(taken),
+                        taken = taking.fuse() => Ok(taken),
         };
         let end = match waited {
             Ok(Ok((client, lock))) => Box::pin(hold(client, &name, lock, ttl, &job)).await,
@@ -84,9 +86,10 @@ async fn take<'a>(
     connected: &'a OnceCell<Cluster>,
     name: &[u8],
     options: LockOptions,
+    wait: Option<Duration>,
     notation: Notation,
 ) -> anyhow::Result<(&'a Cluster, Lock)> {
-    let client = connection.open().await?;
+    let (client, options) = standby::connect(connection, options, wait).await?;
     let client = connected.get_or_init(|| client);
     let lock = client.lock(name, options).await;
     Ok((client, lock.map_err(|error| explain(error.into(), connection, notation))?))
@@ -102,8 +105,7 @@ fn plan(arguments: &LockArguments, notation: Notation) -> anyhow::Result<(Vec<u8
             format!("{}:{}", system.nodename().to_string_lossy(), std::process::id()).into_bytes()
         }
     };
-    let wait = arguments.wait.unwrap_or(Duration::MAX);
-    Ok((name, LockOptions::default().ttl(arguments.ttl).wait(wait).value(&value)))
+    Ok((name, LockOptions::default().ttl(arguments.ttl).value(&value)))
 }
 
 /// Runs the command to its end, and releases the lock.

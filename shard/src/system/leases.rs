@@ -12,6 +12,7 @@
 mod cleaner;
 mod first;
 mod keeper;
+mod line;
 mod writer;
 
 pub(crate) use keeper::keep;
@@ -82,6 +83,7 @@ impl LeaseService<'_> {
                 self.confirm(keeper.office).await?;
                 return Ok(keeper.table.borrow().list(id, &user, monotonic()));
             }
+            LeaseAction::Line(call) => return line::answer(self, keeper, &call, &user).await,
             LeaseAction::Describe(_) | LeaseAction::Reload => {}
         }
         self.states(&keeper, action.ids(), &user).await

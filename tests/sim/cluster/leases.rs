@@ -3,6 +3,8 @@
 mod campaign;
 mod holders;
 mod lookalikes;
+mod order;
+pub(super) mod waiters;
 
 use super::contention::{move_leader, put, with_two_regions};
 use super::transactions::{Client, begin, read, with_client_of};

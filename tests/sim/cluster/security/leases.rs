@@ -1,6 +1,7 @@
 //! Leases, free keys and outcomes for users with prefixes.
 
 use super::super::leases::put_leased;
+use super::super::leases::waiters::enter;
 use super::super::transactions::{begin, read};
 use super::{SECOND, add_user, assert_denied, connect, of, with_secure};
 use futures_util::future::join_all;
@@ -65,6 +66,20 @@ fn a_user_of_all_keys_has_no_right_under_the_prefix_of_leases() {
             let page = client.snapshot(At::Now).await.unwrap().scan_page(&range).await;
             assert_eq!(page.unwrap().pairs.len(), count);
         }
+    });
+}
+
+#[test]
+fn a_line_takes_the_right_to_write_its_key_and_a_lease_of_ones_own() {
+    with_secure(1, async |cluster, admin| {
+        let app = connect(cluster, of(Kind::Client, "app")).await.unwrap();
+        let foreign = admin.grant_lease(3 * SECOND).await.unwrap();
+        let own = app.grant_lease(3 * SECOND).await.unwrap();
+        assert_denied(enter(&app, b"p/1", own).await, "write the key");
+        assert_eq!(enter(&app, b"m/1", foreign).await, Err(LeaseError::Foreign(foreign).into()));
+        assert_eq!(enter(&app, b"m/1", own).await, Ok(true));
+        let _lock = app.lock(b"m/1", LockOptions::default()).await.unwrap();
+        assert_eq!(app.describe_lease(own).await, Err(LeaseError::Ended(own).into()));
     });
 }
 
