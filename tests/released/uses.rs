@@ -36,9 +36,11 @@ macro_rules! variants {
 
 /// Builds each variant and matches exhaustively, so that no variant can be added either.
 macro_rules! enums {
-    ($($name:ident { $($variant:ident $(($inner:ty))? $({ $($fields:tt)* })?),* $(,)? })*) => {
+    ($($name:ident {
+        $($variant:ident $(($($inner:ty),*))? $({ $($fields:tt)* })?),* $(,)?
+    })*) => {
         $(
-            variants!($name { $($variant $(($inner))? $({ $($fields)* })?),* });
+            variants!($name { $($variant $(($($inner),*))? $({ $($fields)* })?),* });
             const _: fn($name) = |value| match value {
                 $($name::$variant { .. })|* => {}
             };
@@ -49,6 +51,9 @@ macro_rules! enums {
 /// Calls each function with arguments of the given types, and gives the result to `$check`, which
 /// is one of the functions below.
 macro_rules! functions {
+    ($check:ident, mod $module:ident { $($name:ident($($argument:ty),*) -> $result:ty;)* }) => {
+        $(const _: fn() = || $check::<$result>($module::$name($(some::<$argument>()),*));)*
+    };
     ($check:ident, $owner:ty { $($name:ident($($argument:ty),*) -> $result:ty;)* }) => {
         $(const _: fn() = || $check::<$result>(<$owner>::$name($(some::<$argument>()),*));)*
     };

@@ -29,13 +29,18 @@ pub(crate) struct ReleasedArguments {
     program: Option<PathBuf>,
 }
 
-/// `cargo xtask released`: the tests of tests/released that are not written in Rust.
+/// `cargo xtask released`: the tests of tests/released. Those in Rust check the source, so they
+/// are left out if a program is given.
 pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
     setup::debian(CPP_PACKAGES)?;
     let program = match &arguments.program {
         Some(program) => std::path::absolute(program)?,
         None => workspace::build_tested("pinion")?,
     };
+    if arguments.program.is_none() && arguments.record.is_none() {
+        let mut tests = shell::cargo(["test", "--workspace", "--test", "commands"]);
+        shell::run(tests.args(["--profile", workspace::TESTED_PROFILE, "::released::"]))?;
+    }
     match &arguments.record {
         Some(name) => {
             shell::run(released_python(&program)?.args(["tests/released/record.py", name]))

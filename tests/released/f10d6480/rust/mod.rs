@@ -3,4 +3,5 @@
 mod backup;
 mod functions;
 mod program;
+mod shard;
 mod types;
