@@ -4,6 +4,8 @@
 //!
 //! - [`records`]: what is written to disk;
 //! - `replica`: one region's Raft peer: propose, apply, read;
+//! - `transport`: connections to the other stores, and whether these are up;
+//! - `repair::state`: doubted peers, log positions, the progress of the scrub;
 //! - [`core`]: one core's state, and the regions on it;
 //! - [`cluster`]: other stores, and who keeps which region;
 //! - [`region_changes`]: splits, moves between cores, snapshots;
@@ -11,7 +13,7 @@
 //! - `system`: scheduler, timestamp oracle and safe points;
 //! - `repair`: lost logs, damage and lost majorities;
 //! - [`services`]: what can be asked;
-//! - [`probes`]: which stores answer, for monitoring;
+//! - [`probes`]: the store's checks of itself;
 //! - [`lifecycle`]: start and stop.
 //!
 //! What is public and waits returns a boxed future. An `async fn` would be compiled again in every
@@ -36,6 +38,7 @@ pub mod services;
 mod system;
 #[doc(hidden)]
 pub mod testing;
+mod transport;
 
 pub use core::Shard;
 pub use core::mailbox::{CorePort, mailbox_bytes, ports};

@@ -101,7 +101,7 @@ pub struct PeerState {
 /// How many entries the core has read for other members after it had compacted them.
 #[doc(hidden)]
 pub fn retained_entries_sent(shard: &Shard) -> u64 {
-    shard.0.links.catch_up.entries_sent.get()
+    shard.0.catch_up.entries_sent.get()
 }
 
 /// Every peer of a core, in the order of the regions' ids.
@@ -155,7 +155,7 @@ pub fn marks(shard: &Shard) -> Vec<PeerMark> {
 /// Whether the store has learned from another one that its logs went back: it then begins the list
 /// of its lives anew. To be asked of core 0.
 pub fn went_back(shard: &Shard) -> bool {
-    shard.0.log_loss.positions().lives.first > 0
+    shard.0.repair.positions().get().lives.first > 0
 }
 
 /// Whether the core's peer of a region is quiet: it gets no ticks.
@@ -170,12 +170,12 @@ pub fn operations_written(shard: &Shard, region: RegionId) -> u64 {
 
 /// The number of other stores that the core may send messages to.
 pub fn stores_reached(shard: &Shard) -> usize {
-    shard.0.links.introduced.borrow().len()
+    shard.0.transport.links().introduced_count()
 }
 
 /// How many rounds of quorum reads the core has begun.
 pub fn read_rounds(shard: &Shard) -> u64 {
-    shard.0.links.read_rounds.begun()
+    shard.0.read_rounds.begun()
 }
 
 /// How often a peer of the core has gone quiet.
@@ -185,24 +185,22 @@ pub fn times_gone_quiet(shard: &Shard) -> u64 {
 
 /// The messages that the core has sent to other stores, and the calls that carried them.
 pub fn messages_sent(shard: &Shard) -> (u64, u64) {
-    let links = shard.0.links.senders.borrow();
-    let each = links.values().map(pinion_capnp::LinkSender::statistics);
-    each.fold((0, 0), |sum, link| (sum.0 + link.messages, sum.1 + link.batches))
+    shard.0.transport.links().messages_sent()
 }
 
 /// Makes a core that has just started speak as a store of a release without frames.
 pub fn go_without_frames(shard: &Shard) {
-    shard.0.links.lacks_frames.set(true);
+    shard.0.transport.links().disable_frames();
 }
 
 /// Makes a core that accepts no format answer as one of release 0.2.0, which cannot record any.
 pub fn go_without_formats(shard: &Shard) {
-    shard.0.links.formats.are_unknown.set(true);
+    shard.0.formats.are_unknown.set(true);
 }
 
 /// Makes a store use no tunnels, as one of an earlier release.
 pub fn go_without_tunnels(shard: &Shard) {
-    shard.0.links.tunnels.are_unused.set(true);
+    shard.0.transport.disable_tunnels();
 }
 
 /// Doubts the core's peer of a region, as damage does. The peer stops without a message.

@@ -5,9 +5,11 @@
 
 use std::path::Path;
 
-const LAYERS: [&str; 10] = [
+const LAYERS: [&str; 13] = [
     "records",
     "replica",
+    "transport",
+    "repair/state",
     "core",
     "cluster",
     "region_changes",
@@ -15,8 +17,11 @@ const LAYERS: [&str; 10] = [
     "system",
     "repair",
     "services",
+    "probes",
     "lifecycle",
 ];
+/// The folders that own the state of a role (decision 0080).
+const OWNERS: [&str; 2] = ["transport", "repair/state"];
 
 /// The code in a file or folder, without comments.
 fn code(path: &Path) -> String {
@@ -40,8 +45,8 @@ fn shard_methods(code: &str) -> Vec<&str> {
 
 #[test]
 fn no_folder_imports_or_calls_a_higher_one() {
-    let codes = LAYERS.map(|layer| code(Path::new(layer)));
-    assert!(shard_methods(&codes[2]).contains(&"enqueue"));
+    let codes = LAYERS.map(|layer| code(Path::new(layer)).replace("repair::state", "repair/state"));
+    assert!(shard_methods(&code(Path::new("core"))).contains(&"enqueue"));
     let mut upward = Vec::new();
     for (low, code) in codes.iter().enumerate() {
         let all: String = code.split_whitespace().collect();
@@ -64,7 +69,26 @@ fn no_folder_imports_or_calls_a_higher_one() {
 }
 
 #[test]
-fn a_shard_has_at_most_30_fields() {
-    let fields = blocks(&code(Path::new("core/shard.rs")), "struct Inner {\n").count();
-    assert!((1..=30).contains(&fields), "{fields} fields: give new state a type of its own");
+fn owners_of_state_do_not_name_the_shard() {
+    for owner in OWNERS {
+        let code = code(Path::new(owner));
+        let mut words = code.split(|it: char| !it.is_alphanumeric());
+        assert_eq!(words.find(|word| ["Shard", "shard", "Inner"].contains(word)), None, "{owner}");
+    }
+}
+
+#[test]
+fn owners_of_state_have_private_fields() {
+    for owner in OWNERS {
+        let code = code(Path::new(owner));
+        let is_field = |rest: &&str| rest.split(' ').next().is_some_and(|it| it.ends_with(':'));
+        // In a folder's mod.rs, `pub(super)` also reaches outside of the folder.
+        let root = self::code(&Path::new(owner).join("mod.rs"));
+        for (code, visibility) in [(&code, "pub "), (&code, "pub(crate) "), (&root, "pub(super) ")]
+        {
+            let open = code.split(visibility).skip(1).find(is_field);
+            assert_eq!(open.and_then(|rest| rest.lines().next()), None, "{owner}");
+            assert!(!code.contains(&format!("({visibility}")), "{owner} has an open tuple struct");
+        }
+    }
 }

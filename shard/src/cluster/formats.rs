@@ -17,9 +17,8 @@ use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::options::FormatChoice;
 use crate::records::formats::FormatSet;
-use pinion_capnp::link::{KNOWN_FORMATS, RecordFormats};
-use pinion_capnp::{ClientError, LinkClient};
-use pinion_types::{CoreId, Refusal, StoreId};
+use pinion_capnp::link::KNOWN_FORMATS;
+use pinion_types::{CoreId, Refusal};
 
 const _: () = assert!(FormatSet::KNOWN.0 == KNOWN_FORMATS);
 
@@ -66,33 +65,8 @@ impl<'a> StoreFormats<'a> {
         self.0.call(CoreId(0), record).await.map_err(NoAnswer::for_read)?
     }
 
-    /// Makes sure that the store at the other end of a new connection has recorded the formats.
-    pub(crate) async fn share(self, store: StoreId, link: &LinkClient) -> Result<(), ClientError> {
-        let mut recorded = FormatSet(link.formats());
-        // The set may grow during a call, but only once for each format.
-        while !recorded.contains(self.state().required.get()) {
-            let required = self.state().required.get();
-            match link.ask(&RecordFormats(required.0)).await {
-                Err(ClientError::Unimplemented(_)) => {
-                    return Err(self.shut_out(store, required).into());
-                }
-                answer => answer?,
-            };
-            recorded = recorded | required;
-        }
-        self.state().of_others.borrow_mut().insert(store, recorded);
-        self.state().outdated.borrow_mut().remove(&store);
-        Ok(())
-    }
-
-    /// Refuses the link of a store that lacks a format. The scheduler then finds that store down.
-    pub(crate) fn check_sender(self, store: StoreId, known: FormatSet) -> Result<(), Refusal> {
-        let lacking = self.state().required.get() - known;
-        if lacking.is_empty() { Ok(()) } else { Err(self.shut_out(store, lacking)) }
-    }
-
     fn state(self) -> &'a FormatState {
-        &self.0.0.links.formats
+        &self.0.0.formats
     }
 
     async fn record_here(self, formats: FormatSet) -> Result<(), Refusal> {
@@ -100,25 +74,16 @@ impl<'a> StoreFormats<'a> {
         if self.adopted().contains(formats) {
             return Ok(());
         }
-        if !self.state().required.get().contains(formats) {
+        if !self.0.0.transport.required_formats().contains(formats) {
             let written = self.0.engine().write_structure(&formats.to_record()).await;
             written.map_err(|error| ShardError::from(error).refusal())?;
         }
         for core in self.0.all_cores() {
-            let require = async move |shard: Shard| StoreFormats(&shard).require(formats);
+            let require = async move |shard: Shard| shard.0.transport.require_formats(formats);
             self.0.call(core, require).await.map_err(NoAnswer::for_read)?;
         }
         self.allow_on_all_cores(formats);
         Ok(())
-    }
-
-    fn require(self, formats: FormatSet) {
-        self.state().required.update(|required| required | formats);
-        for (store, recorded) in &*self.state().of_others.borrow() {
-            if !recorded.contains(formats) {
-                self.0.0.links.reconnect(*store);
-            }
-        }
     }
 
     fn allow_on_all_cores(self, formats: FormatSet) {
@@ -128,7 +93,8 @@ impl<'a> StoreFormats<'a> {
 
     fn allow(self, formats: FormatSet) {
         let (state, adopted) = (self.state(), self.adopted() | formats);
-        state.required.update(|required| required | adopted);
+        let transport = &self.0.0.transport;
+        transport.require_formats(adopted - transport.required_formats());
         state.adopted.set(adopted);
         for format in (adopted & state.choice.get().written(adopted)).formats() {
             self.0.engine().formats().allow(format);
@@ -145,21 +111,4 @@ impl<'a> StoreFormats<'a> {
             );
         }
     }
-
-    fn shut_out(self, store: StoreId, lacking: FormatSet) -> Refusal {
-        let text = too_old(&format!("store {store}"), lacking);
-        if self.0.core() == CoreId(0) && self.state().outdated.borrow_mut().insert(store) {
-            log::warn!("{text}. It is sent nothing until then");
-        }
-        Refusal::invalid(text)
-    }
-}
-
-/// Why a store is refused.
-pub(crate) fn too_old(store: &str, lacking: FormatSet) -> String {
-    format!(
-        "{store} is of an earlier release, which does not read the formats that the cluster uses \
-         ({lacking}): upgrade it to version {}",
-        env!("CARGO_PKG_VERSION")
-    )
 }

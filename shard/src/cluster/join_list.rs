@@ -85,22 +85,18 @@ pub(crate) fn is_any(address: &str) -> bool {
 }
 
 impl Shard {
-    /// Sets the list in which this store looks for the others if it cannot reach them.
-    pub(crate) fn set_join_list(&self, names: &[String]) {
-        *self.0.links.join_list.borrow_mut() = names.to_vec();
-    }
-
     /// Looks for the other stores at the addresses given with `--join`. They may all have moved
     /// while this store was down. The stores that it finds learn its own address from its links.
     pub(crate) async fn look_for_moved_stores(&self) {
-        let names = self.0.links.join_list.borrow().clone();
+        let names = self.0.transport.stores().join_list();
         if names.is_empty() {
             return;
         }
-        let (own, credentials) = (self.own_addresses(), self.0.security.credentials());
+        let (own, credentials) =
+            (self.0.transport.stores().own_addresses(), self.0.security.credentials());
         for Listed { name, info, .. } in ask_all(&names, &own, &credentials).await.stores {
             if info.cluster == self.cluster() {
-                self.hear_store(info.store, &info.addresses);
+                self.0.transport.hear_store(info.store, &info.addresses);
             } else {
                 log::warn!(
                     "{name}, which --join names, belongs to cluster {:016x}, and this store to \

@@ -156,7 +156,7 @@ impl Shard {
 
     /// Refuses changes that name unknown stores.
     fn check_stores(&self, wishes: &[PeerChange]) -> Result<(), Refusal> {
-        let known = self.0.links.stores();
+        let known = self.0.transport.stores().others();
         let is_known = |store| store == self.0.store || known.contains(&store);
         match wishes.iter().find(|wish| !is_known(wish.store)) {
             Some(wish) => {

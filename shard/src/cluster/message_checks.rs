@@ -128,14 +128,13 @@ impl Shard {
     /// Whether a message may be acted on: it makes sense, and comes from a store of this cluster.
     pub(crate) fn is_credible(&self, message: &RegionMessage) -> bool {
         let checked = match check(message) {
-            Ok(()) if !self.0.links.is_listed(message.from.store) => {
+            Ok(()) if !self.0.transport.stores().is_listed(message.from.store) => {
                 Err("its store is not on this cluster's list")
             }
             checked => checked,
         };
         let Err(what) = checked else { return true };
-        let dropped = self.0.links.dropped.get() + 1;
-        self.0.links.dropped.set(dropped);
+        let dropped = self.0.transport.links().count_invalid();
         if dropped.is_power_of_two() {
             log::warn!(
                 "region {}: a message of peer {} on store {} is dropped, the {dropped}. so far: \

@@ -5,7 +5,6 @@ use crate::core::Shard;
 use crate::replica::{Peer, is_initial};
 use pinion_capnp::link::RegionMessage;
 use pinion_raft::{Message, MessageKind};
-use pinion_types::{PeerId, RegionId};
 
 impl Shard {
     /// Addresses a message of a peer. `None` if the receiver's store is not known.
@@ -13,7 +12,7 @@ impl Shard {
         let to = peer.member(message.to)?;
         peer.mark_quiet(to, &mut message);
         if message.kind == MessageKind::Heartbeat {
-            self.0.links.catch_up.review(self, peer);
+            self.0.catch_up.review(self, peer);
             peer.mark_needed(&mut message);
         }
         let region = peer.region();
@@ -34,10 +33,15 @@ impl Shard {
         })
     }
 
-    /// A message to this peer of a region was lost.
-    pub(crate) fn message_lost(&self, region: RegionId, to: PeerId) {
-        if let Some(peer) = self.peer(region) {
-            peer.report_unreachable(to);
+    /// Sends a message to the receiver's store. If the store is not known yet, the message is lost:
+    /// Raft sends it again with the next heartbeat.
+    pub(crate) fn send_message(&self, message: RegionMessage) {
+        match self.0.transport.link(message.to.store) {
+            Some(link) => {
+                link.make_room_for(self.0.regions.count());
+                link.send(message);
+            }
+            None => log::debug!("store {} is not known yet", message.to.store),
         }
     }
 

@@ -1,24 +1,22 @@
-//! The work with other stores: links, changes of members, and the cluster metadata.
+//! The work with other stores: messages, changes of members, and the cluster metadata.
 //!
-//! - `links`, `messages`, `message_checks`: how Raft messages leave, and which ones may arrive;
+//! - `messages`, `message_checks`: how Raft messages leave, and which ones may arrive;
 //! - [`membership`]: changes of a region's members; `stale_peer`: how a removed peer finds out;
-//! - `dial`: how connections to the other stores are opened;
+//! - `link_calls`: cluster calls that go to another store;
 //! - `quiet_leaders`: confirms them without waking their regions;
 //! - `read_rounds`: confirms leaders for quorum reads;
-//! - `features`: whether all stores know a feature; `formats`: which formats a store may hold;
+//! - `formats`: which formats a store may hold;
 //! - `metadata`, `system_region`: the list of stores and the next free id;
 //! - [`own_client`]: the store as a client of its cluster;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores;
 //! - `newcomers`: stores that are members of regions here before they are on this store's list.
 
 pub(crate) mod borders;
-pub(crate) mod dial;
-pub(crate) mod features;
 pub(crate) mod formats;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;
 pub(crate) mod leader_transfer;
-pub(crate) mod links;
+pub(crate) mod link_calls;
 pub mod membership;
 pub(crate) mod message_checks;
 mod messages;

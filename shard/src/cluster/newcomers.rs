@@ -25,7 +25,7 @@ fn admit_here(shard: &Shard, store: StoreId, addresses: &[String]) -> bool {
     let is_member = store != shard.store()
         && shard.peers().iter().any(|peer| peer.region().peer_on(store).is_some());
     if is_member {
-        shard.hear_store(store, addresses);
+        shard.0.transport.hear_store(store, addresses);
     }
     is_member
 }

@@ -1,7 +1,7 @@
 //! A store as a client of its own cluster.
 
-use crate::cluster::dial::Dialer;
 use crate::core::Shard;
+use crate::transport::Dialer;
 use futures_util::FutureExt as _;
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::Client;
@@ -18,13 +18,14 @@ pub fn connect(shard: &Shard) -> LocalBoxFuture<'_, Result<Cluster, Error>> {
         async move {
             let shard = shard?;
             if store != shard.store() {
-                return Ok(Dialer::new(&shard, store).client(shard.core()).await?.0);
+                return Ok(Dialer::new(&shard.0.transport, store).client(shard.core()).await?.0);
             }
             let server = shard.0.connections.server().ok_or(Refusal::ShuttingDown)?;
             Client::over(server.open_pipe()).await
         }
         .boxed_local()
     };
-    let (place, routes) = ((shard.store(), shard.core()), shard.0.links.tunnels.changes.clone());
+    let (place, routes) =
+        ((shard.store(), shard.core()), shard.0.transport.reachability().route_changes());
     Cluster::within(place, Rc::new(open), Some(routes), shard.0.security.credentials())
 }

@@ -5,9 +5,9 @@
 //!
 //! With quorum reads the same call also confirms leaders that are awake.
 
-use crate::cluster::store_list::ASK_TIMEOUT;
 use crate::core::Shard;
 use crate::replica::Peer;
+use crate::transport::ASK_TIMEOUT;
 use futures_util::future::join_all;
 use pinion_capnp::link::{ConfirmTerms, Confirmed};
 use pinion_runtime::time::timeout;
@@ -34,7 +34,7 @@ impl Confirmations {
             }
         }
         let asked = by_store.into_iter().map(async |(store, members)| {
-            let (link, mut confirmed) = (shard.link(store)?, Vec::new());
+            let (link, mut confirmed) = (shard.0.transport.link(store)?, Vec::new());
             for some in members.chunks(PEERS_PER_CALL) {
                 let answer = timeout(ASK_TIMEOUT, link.ask(&ConfirmTerms(some.to_vec()))).await;
                 let Some(Ok(Confirmed(answers))) = answer else { break };
@@ -83,7 +83,7 @@ fn is_in_term(shard: &Shard, (region, id, term): (RegionId, PeerId, Term)) -> bo
     let Some(peer) = shard.peer(region) else { return false };
     // A peer that has just started is awake. Until its store is introduced, it may not know that
     // it has lost its log.
-    let is_introduced = |store| shard.0.links.introduced.borrow().contains(&store);
+    let is_introduced = |store| shard.0.transport.links().is_introduced(store);
     let is_trusted = || {
         !peer.is_doubted()
             && !peer.is_silent()

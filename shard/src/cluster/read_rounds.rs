@@ -15,7 +15,7 @@ const ROUND_TRIPS_MAX: u32 = 5;
 
 /// Sends one round after the other.
 pub(crate) async fn send(shard: Shard) {
-    let queue = shard.0.links.read_rounds.open();
+    let queue = shard.0.read_rounds.open();
     loop {
         let round = queue.next().await;
         let answers = join_all(round.questions().map(|question| ask(&shard, question))).await;
@@ -27,16 +27,16 @@ pub(crate) async fn send(shard: Shard) {
 
 /// Whether the store confirms all peers of the question in time.
 async fn ask(shard: &Shard, Question { store, peers }: &Question) -> bool {
-    let round_trip = shard.0.metrics.probed.borrow().round_trips.get(store).copied();
+    let round_trip = shard.0.transport.reachability().round_trip(*store);
     let begun = now();
-    let deadline = begun + ANSWER_TIME_MAX + round_trip.unwrap_or_default() * ROUND_TRIPS_MAX;
-    let asked = async { shard.link(*store)?.ask(peers).await.ok() };
+    let deadline = begun + ANSWER_TIME_MAX + round_trip * ROUND_TRIPS_MAX;
+    let asked = async { shard.0.transport.link(*store)?.ask(peers).await.ok() };
     let answer = shard.0.watch.until(deadline, asked).await.flatten();
     let is_confirmed =
         answer.is_some_and(|Confirmed(each)| each.len() == peers.0.len() && !each.contains(&false));
     match is_confirmed {
-        true => shard.0.links.read_rounds.note_answer(*store, begun),
-        false => shard.0.links.read_rounds.avoid(*store, begun),
+        true => shard.0.read_rounds.note_answer(*store, begun),
+        false => shard.0.read_rounds.avoid(*store, begun),
     }
     is_confirmed
 }

@@ -51,7 +51,7 @@ impl Shard {
             peer.peer().id,
             peer.id()
         );
-        for store in self.0.links.stores() {
+        for store in self.0.transport.stores().others() {
             let question = RegionMessage {
                 region: peer.id(),
                 epoch: peer.region().epoch,

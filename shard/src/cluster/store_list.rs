@@ -1,24 +1,40 @@
-//! Reaching the other stores outside of links: to join them, and to find a twin of this store.
+//! The list of stores: applying its records, joining it, and finding a twin of this store.
 
-use crate::cluster::dial::Dialer;
 use crate::core::Shard;
 use crate::error::ShardError;
+use crate::transport::{ASK_TIMEOUT, Dialer};
 use futures_util::future::LocalBoxFuture;
 use pinion_capnp::dial::connect_named;
 use pinion_capnp::{Client, ClientError, JoinRequest, Joined, StoreInfo, admin, tunnel};
 use pinion_runtime::time::timeout;
 use pinion_security::Credentials;
-use pinion_types::Refusal;
+use pinion_types::{Refusal, StoreRecord};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long another store may take to answer.
-pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a start waits for each of the two answers that would show that this store already runs
 /// elsewhere. If stores start at the same time, they wait for each other in vain.
 const CHECK_MAX: Duration = Duration::from_millis(300);
 
 impl Shard {
+    /// Applies records of stores from the cluster metadata, on every core.
+    pub(crate) fn learn_stores(&self, records: &[StoreRecord]) {
+        if self.learn_stores_here(records) {
+            let records = records.to_vec();
+            self.tell_others(move |shard| _ = shard.learn_stores_here(&records));
+        }
+    }
+
+    /// The same on this core only. Returns whether any record was new.
+    pub(crate) fn learn_stores_here(&self, records: &[StoreRecord]) -> bool {
+        self.0.transport.learn_stores(records, || self.fail(&self.removed()))
+    }
+
+    /// Why this store does not serve after it was removed.
+    pub(crate) fn removed(&self) -> ShardError {
+        ShardError::Removed { store: self.0.store, cluster: self.cluster() }
+    }
+
     /// Fails if this store must not run: because it was removed from the cluster, or because
     /// another process already runs as this store. One of the two then uses a copy of the other's
     /// directory, and neither knows what the other promises. Must be called before anything is
@@ -35,9 +51,11 @@ impl Shard {
     }
 
     async fn look_for_twin(&self, own: &[String]) -> Result<(), ShardError> {
-        let ask =
-            async |store| Dialer::direct(self, store).admin().await?.ask(&admin::Stores).await;
-        let asked: Vec<_> = self.0.links.stores().into_iter().map(|it| Box::pin(ask(it))).collect();
+        let ask = async |store| {
+            Dialer::direct(&self.0.transport, store).admin().await?.ask(&admin::Stores).await
+        };
+        let asked: Vec<_> =
+            self.0.transport.stores().others().into_iter().map(|it| Box::pin(ask(it))).collect();
         if asked.is_empty() {
             return Ok(());
         }

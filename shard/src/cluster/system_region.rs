@@ -212,7 +212,7 @@ impl Shard {
     /// Asks the other stores one after the other. This store has no peer of the system region.
     async fn ask_elsewhere(&self, call: &ClusterCall) -> ClusterAnswer {
         let mut refused = Refusal::RegionNotFound(RegionId(0));
-        for store in self.0.links.stores() {
+        for store in self.0.transport.stores().others() {
             match self.ask_by_link(store, call).await {
                 Ok(reply) => return Ok(reply),
                 // The leader has refused a join token, and the other stores only name the leader.

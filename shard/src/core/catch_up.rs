@@ -75,9 +75,8 @@ impl CatchUp {
     /// with it to another core.
     pub(crate) fn depends_on(&self, shard: &Shard, peer: &Peer) -> bool {
         let is_away = |member: &pinion_types::Peer| {
-            let store = shard.0.regions.roster().store(member.store);
-            // A store that was away when this one started has given no sign of life.
-            store.map_or(member.store != shard.store(), |store| !store.is_live)
+            member.store != shard.store()
+                && !shard.0.transport.reachability().is_live(member.store)
                 && !self.is_down(shard, member.store)
         };
         let is_behind = peer.needed_from().is_some_and(|from| {
@@ -93,16 +92,14 @@ impl CatchUp {
         if *self.down.borrow() == down || self.retention().is_none() {
             return;
         }
-        let learn = move |shard: &Shard| {
-            shard.0.links.catch_up.down.replace(down.clone());
+        shard.tell_all(move |shard| {
+            shard.0.catch_up.down.replace(down.clone());
             // A quiet leader must tell its followers.
             let retains = |peer: &Rc<Peer>| {
                 peer.is_leader() && peer.needed_from().is_some_and(|from| from <= peer.applied().0)
             };
             shard.peers().into_iter().filter(retains).for_each(|peer| shard.enqueue(&peer));
-        };
-        learn(shard);
-        shard.tell_others(learn);
+        });
     }
 
     fn retention(&self) -> Option<Retention> {
@@ -110,6 +107,6 @@ impl CatchUp {
     }
 
     fn is_down(&self, shard: &Shard, store: StoreId) -> bool {
-        self.down.borrow().contains(&store) || shard.0.links.has_left(store)
+        self.down.borrow().contains(&store) || shard.0.transport.stores().has_left(store)
     }
 }

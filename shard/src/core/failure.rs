@@ -16,6 +16,15 @@ impl Shard {
         self.0.shutdown.until_failed().await
     }
 
+    /// Takes a peer out of its region, because its data is damaged.
+    pub(crate) fn doubt_damaged(&self, peer: &Peer) {
+        let (region, own) = (peer.id(), peer.peer().id);
+        self.tell_all(move |shard| shard.0.repair.doubts().list(region, own));
+        if !peer.is_doubted() {
+            peer.doubt();
+        }
+    }
+
     pub(crate) fn has_failed(&self) -> bool {
         self.0.shutdown.has_failed()
     }

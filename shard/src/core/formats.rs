@@ -3,21 +3,13 @@
 use crate::options::FormatChoice;
 use crate::records::formats::FormatSet;
 use futures_util::lock::Mutex;
-use pinion_types::StoreId;
-use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::cell::Cell;
 
 #[derive(Default)]
 pub(crate) struct FormatState {
     pub(crate) choice: Cell<FormatChoice>,
-    /// The core's links connect only to stores that have recorded these formats.
-    pub(crate) required: Cell<FormatSet>,
     /// The store may hold these formats: it has recorded them, and all its cores require them.
     pub(crate) adopted: Cell<FormatSet>,
-    /// What each other store had recorded when the core last connected to it.
-    pub(crate) of_others: RefCell<BTreeMap<StoreId, FormatSet>>,
-    /// The stores that the log has named as too old.
-    pub(crate) outdated: RefCell<BTreeSet<StoreId>>,
     /// The formats that the log has named as not accepted by a store.
     pub(crate) held_back: Cell<FormatSet>,
     /// Held while core 0 records formats.

@@ -8,51 +8,21 @@
 use crate::core::Shard;
 use crate::core::metrics::{Measured, Sample, Samples};
 use crate::replica::Peer;
+use crate::transport::Probed;
 use pinion_scheduler::Rule;
 use pinion_types::health::{Cause, Fault, Judgement, spare_voters};
 use pinion_types::key::Zone;
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region, StoreId};
-use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
+use std::collections::BTreeSet;
 
 /// A region without a leader for so many election timeouts has no quorum, even if the stores of
 /// its voters answer.
 const ELECTIONS_MAX: usize = 10;
 
-/// The result of the probes. Every core has a copy.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Probed {
-    /// The stores of the cluster that do not answer, and the reports of the others and this one.
-    pub(crate) judgement: Judgement,
-    /// The store that leads the system region, while it confirms that with a quorum.
-    pub(crate) scheduler: Option<StoreId>,
-    /// The highest setting `replicas` of the stores that answer.
-    pub(crate) replicas: usize,
-    /// The version of each other store, as it last told it.
-    pub(crate) versions: BTreeMap<StoreId, String>,
-    /// The round trips to the stores that are far away, in coarse steps.
-    pub(crate) round_trips: BTreeMap<StoreId, Duration>,
-    /// The placement rules, as the scheduler last gave them.
-    pub(crate) rules: Vec<Rule>,
-}
-
-impl Probed {
-    /// Makes this a core's copy.
-    pub(crate) fn install(self, shard: &Shard) {
-        let has_bad_disk = self.judgement.is_reported(shard.store(), shard.store(), Cause::Disk);
-        shard.0.links.is_withdrawn.set(has_bad_disk);
-        shard.0.metrics.probed.replace(self);
-    }
-
-    fn is_down(&self, store: StoreId) -> bool {
-        self.judgement.absent.contains(&store)
-    }
-}
-
 /// A store with its version, for the refusal of a call that it does not know.
 pub(crate) fn with_version(shard: &Shard, store: StoreId) -> String {
-    match shard.0.metrics.probed.borrow().versions.get(&store) {
+    match shard.0.transport.reachability().probed().version(store) {
         Some(version) => format!("store {store} of version {version}"),
         None => format!("store {store}"),
     }
@@ -60,8 +30,8 @@ pub(crate) fn with_version(shard: &Shard, store: StoreId) -> String {
 
 /// The faults that this store knows of first hand.
 pub(crate) fn report(shard: &Shard) -> Vec<Fault> {
-    let probed = shard.0.metrics.probed.borrow();
-    let mut faults = probed.judgement.reports.get(&shard.store()).cloned().unwrap_or_default();
+    let probed = shard.0.transport.reachability().probed();
+    let mut faults = probed.judgement().reports.get(&shard.store()).cloned().unwrap_or_default();
     if shard.0.shutdown.is_ending() {
         faults.push(Fault::new(shard.store(), Cause::Stopping, "it is stopping"));
     }
@@ -110,18 +80,19 @@ pub struct CoreHealth {
 impl CoreHealth {
     /// Judges the replicas of a core as they are now.
     pub fn of(shard: &Shard) -> Self {
-        let (probed, links) = (shard.0.metrics.probed.borrow(), &shard.0.links);
-        let listed = links.stores().into_iter().chain([shard.store()]);
-        let stores = listed.filter(|store| !links.has_left(*store)).count();
-        let stores_down = probed.judgement.absent.len();
-        let faults = probed.judgement.faults().filter(|fault| fault.store == shard.store());
+        let (probed, known) =
+            (shard.0.transport.reachability().probed(), shard.0.transport.stores());
+        let listed = known.others().into_iter().chain([shard.store()]);
+        let stores = listed.filter(|store| !known.has_left(*store)).count();
+        let stores_down = probed.judgement().absent.len();
+        let faults = probed.judgement().faults().filter(|fault| fault.store == shard.store());
         let mut health = Self {
             stores,
             stores_down,
             spare_stores: stores.saturating_sub(stores_down + 1) / 2,
             faults: faults.cloned().collect(),
-            reaches_scheduler: probed.scheduler.is_some() || system_leader(shard).is_some(),
-            scheduler: SchedulerCounts::of(shard, &probed),
+            reaches_scheduler: probed.reaches_scheduler() || system_leader(shard).is_some(),
+            scheduler: SchedulerCounts::of(shard),
             shortages: shard.0.engine.shortages(),
             ..Self::default()
         };
@@ -134,8 +105,8 @@ impl CoreHealth {
 
     fn count(&mut self, shard: &Shard, probed: &Probed, peer: &Peer) {
         let region = peer.region();
-        let is_member = |store| !shard.0.links.has_left(store);
-        let is_up = |store| is_member(store) && !probed.is_down(store);
+        let is_member = |store| !shard.0.transport.stores().has_left(store);
+        let is_up = |store| is_member(store) && !shard.0.transport.reachability().is_down(store);
         let others_suffice =
             region.has_quorum(|voter| voter.store != shard.store() && is_up(voter.store));
         let has_majority = match peer.is_mute() {
@@ -154,18 +125,18 @@ impl CoreHealth {
             false => (has_majority, has_majority),
         };
         let (all, up) = (voters(&region, |_| true), voters(&region, is_up));
-        let wanted = voters_wanted(probed.replicas, self.stores);
+        let wanted = voters_wanted(probed.replicas(), self.stores);
         let has_few = voters(&region, is_member).iter().any(|voters| *voters < wanted);
 
         let counts = &mut self.regions;
         counts.without_leader += usize::from(!has_leader);
         counts.without_quorum += usize::from(!has_quorum);
         counts.missing_voters += usize::from(up != all);
-        counts.few_voters += usize::from(has_few && !has_own_count(&region, &probed.rules));
+        counts.few_voters += usize::from(has_few && !has_own_count(&region, probed.rules()));
         counts.waiting += usize::from(peer.is_doubted());
         counts.damaged += usize::from(peer.tree().is_damaged() || peer.is_broken());
         self.dependent += usize::from(!others_suffice);
-        let usable = usable_voters(shard, &probed.judgement, peer);
+        let usable = usable_voters(shard, probed.judgement(), peer);
         let all = region.peers.iter().filter(|member| member.role != PeerRole::Learner).count();
         counts.unusable_voters += usize::from(usable.len() < all);
         self.spare_stores = self.spare_stores.min(spare_voters(&region, &usable));
@@ -182,11 +153,12 @@ impl CoreHealth {
 }
 
 impl SchedulerCounts {
-    fn of(shard: &Shard, probed: &Probed) -> Option<Self> {
+    fn of(shard: &Shard) -> Option<Self> {
         let term = system_leader(shard)?;
         let present = shard.0.placement.scheduler.borrow();
         let view = &present.as_ref().filter(|present| present.term == term)?.view;
-        let down = view.stores().filter(|there| probed.is_down(there.store));
+        let down =
+            view.stores().filter(|there| shard.0.transport.reachability().is_down(there.store));
         let without_leader = down.map(|there| there.leaders).sum();
         Some(Self {
             defects: view.defects().count(),
@@ -205,7 +177,7 @@ fn usable_voters(shard: &Shard, judgement: &Judgement, peer: &Peer) -> Vec<pinio
         let is_unsound = || peer.is_doubted() || peer.tree().is_damaged();
         pending.contains(&voter.id)
             || leader.is_some_and(|it| judgement.is_reported(it.store, voter.store, Cause::Behind))
-            || shard.0.links.has_left(voter.store)
+            || shard.0.transport.stores().has_left(voter.store)
             || (voter.id == peer.peer().id && is_unsound())
     })
 }

@@ -219,6 +219,12 @@ impl Shard {
         }
     }
 
+    /// Runs a function on this core at once, and then on the others.
+    pub(crate) fn tell_all(&self, what: impl Fn(&Self) + Clone + Send + 'static) {
+        what(self);
+        self.tell_others(what);
+    }
+
     /// Sends a message, now or when the other core's mailbox has room. Returns `false` if that core
     /// has stopped.
     fn send(&self, core: CoreId, message: Message) -> bool {

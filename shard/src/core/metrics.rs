@@ -10,8 +10,7 @@
 
 use crate::core::Shard;
 use crate::core::counters::Counters;
-use crate::core::health::{CoreHealth, Probed, system_leader};
-use crate::core::scrub::ScrubProgress;
+use crate::core::health::{CoreHealth, system_leader};
 use crate::core::waits::{self, Waits, Watching};
 use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
@@ -132,7 +131,6 @@ impl CallKind {
 /// The counters of a core.
 #[derive(Default)]
 pub struct Metrics {
-    pub(crate) scrub: ScrubProgress,
     calls: [Times; CallKind::ALL.len()],
     refused: RefCell<BTreeMap<&'static str, u64>>,
     /// Of all calls.
@@ -149,7 +147,6 @@ pub struct Metrics {
     pub(crate) timestamps_issued: Cell<u64>,
     /// Operators that the schedulers of earlier terms have begun on this core.
     pub(crate) earlier_operators: Cell<u64>,
-    pub(crate) probed: RefCell<Probed>,
     pub(super) counters: Counters,
 }
 
@@ -387,11 +384,21 @@ impl Shard {
         self.add_regions(&mut samples);
         self.add_cluster(&mut samples);
         if self.0.core == CoreId(0) {
-            self.0.metrics.scrub.add_samples(&mut samples);
+            self.add_scrub(&mut samples);
         }
         self.add_storage(&mut samples);
         super::memory::add_shares(self, &mut samples);
         samples.0
+    }
+
+    fn add_scrub(&self, samples: &mut Samples) {
+        let scrub = self.0.repair.scrub();
+        for (name, help, count) in scrub.counters() {
+            samples.count(name, help, count);
+        }
+        let ended = usize::try_from(scrub.record().ended_ms / 1000).unwrap_or(usize::MAX);
+        let help = "Unix time at which a pass of the scrub last ended; 0 if none has";
+        samples.level("scrub_last_pass_timestamp_seconds", help, ended);
     }
 
     fn add_calls(&self, samples: &mut Samples) {

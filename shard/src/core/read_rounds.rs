@@ -89,7 +89,7 @@ impl<'a> ReadCheck<'a> {
     }
 
     fn join(&mut self, peer: &Peer) -> bool {
-        let rounds = &self.shard.0.links.read_rounds;
+        let rounds = &self.shard.0.read_rounds;
         if !rounds.is_open.get() || !peer.is_readable_by_lease() {
             return false;
         }
@@ -119,14 +119,14 @@ impl RoundOutcome {
 impl Round {
     fn new(shard: &Shard) -> Self {
         let now = now();
-        let mut avoided = shard.0.links.read_rounds.avoided_until.borrow_mut();
+        let mut avoided = shard.0.read_rounds.avoided_until.borrow_mut();
         avoided.retain(|_, until| now < *until);
-        let mut times = shard.0.links.read_rounds.answer_times.borrow_mut();
+        let mut times = shard.0.read_rounds.answer_times.borrow_mut();
         times.retain(|_, (at, _)| now.since(*at) < REMEMBER_FOR);
         let least_ms = |store| Some(times.get(&store)?.1.iter().min()?.as_millis());
-        let is_live = |store| shard.0.regions.roster().store(store).is_some_and(|it| it.is_live);
+        let is_live = |store| shard.0.transport.reachability().is_live(store);
         let question = |store| Question { store, peers: ConfirmTerms(Vec::new()) };
-        let stores = shard.0.links.stores().into_iter();
+        let stores = shard.0.transport.stores().others().into_iter();
         let usable = stores.filter(|store| is_live(*store) && !avoided.contains_key(store));
         let mut questions: Vec<_> = usable.map(question).collect();
         // Whole milliseconds keep the order steady among the stores of one site.

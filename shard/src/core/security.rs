@@ -13,6 +13,10 @@ pub(crate) struct Security {
 }
 
 impl Security {
+    pub(crate) fn new(gate: Option<Gate>) -> Self {
+        Self { gate: gate.map(OnceCell::from).unwrap_or_default(), ..Self::default() }
+    }
+
     /// What the store connects with.
     pub(crate) fn credentials(&self) -> Credentials {
         self.gate.get().map(Gate::credentials).cloned().unwrap_or_default().routing()

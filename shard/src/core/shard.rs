@@ -2,18 +2,18 @@
 
 use crate::core::admission::Admission;
 use crate::core::backlog::Backlog;
-use crate::core::cluster_ids::ClusterIds;
+use crate::core::catch_up::CatchUp;
 use crate::core::connections::Connections;
 use crate::core::deferred::Deferred;
 use crate::core::disk_reads::ReadBudgets;
 use crate::core::expected_keys::ExpectedKeys;
+use crate::core::formats::FormatState;
 use crate::core::forwarding::Forwarding;
-use crate::core::links::Links;
-use crate::core::liveness::FailureDetector;
-use crate::core::log_loss::LogLoss;
+use crate::core::id_floor::IdFloor;
 use crate::core::mailbox::{Mailbox, Message};
 use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
+use crate::core::read_rounds::ReadRounds;
 use crate::core::regions::Regions;
 use crate::core::rounds::Rounds;
 use crate::core::router::{Route, Router};
@@ -21,15 +21,18 @@ use crate::core::security::Security;
 use crate::core::shutdown::Shutdown;
 use crate::core::timestamps::{OracleState, TimestampQueue};
 use crate::core::transfers::SnapshotTransfers;
+use crate::core::transport_events::{self, WakeQueue};
 use crate::core::turns::{Turns, Writes};
 use crate::core::under_way::UnderWay;
 use crate::options::ShardLimits;
+use crate::repair::state::Repair;
 use crate::replica::Peer;
+use crate::transport::Transport;
 use pinion_engine::Engine;
 use pinion_runtime::{Watch, mailbox};
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::cell::Ref;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 
 /// One core of a store: its regions, and its ways to the other cores and stores.
 #[derive(Clone)]
@@ -38,7 +41,7 @@ pub struct Shard(pub(crate) Rc<Inner>);
 pub(crate) struct Inner {
     pub(crate) core: CoreId,
     pub(crate) store: StoreId,
-    pub(crate) ids: ClusterIds,
+    pub(crate) ids: IdFloor,
     pub(crate) engine: Engine,
 
     pub(crate) limits: ShardLimits,
@@ -52,15 +55,18 @@ pub(crate) struct Inner {
     pub(crate) backlog: Backlog,
     pub(crate) mailbox: Mailbox,
     pub(crate) shutdown: Shutdown,
-    pub(crate) log_loss: LogLoss,
+    pub(crate) repair: Repair,
     pub(crate) connections: Connections,
     /// Calls in progress that other cores have sent here, or that this core has forwarded.
     pub(crate) calls_of_others: UnderWay,
     pub(crate) budgets: ReadBudgets,
     pub(crate) expected_keys: ExpectedKeys,
-    pub(crate) links: Links,
+    pub(crate) transport: Transport,
+    pub(crate) wake_queue: WakeQueue,
+    pub(crate) catch_up: CatchUp,
+    pub(crate) formats: FormatState,
+    pub(crate) read_rounds: ReadRounds,
     pub(crate) security: Security,
-    pub(crate) liveness: FailureDetector,
     /// The timestamp oracle, on the core that leads the system region.
     pub(crate) oracle: OracleState,
     pub(crate) timestamps: TimestampQueue,
@@ -74,10 +80,12 @@ pub(crate) struct Inner {
 
 impl Shard {
     pub(crate) fn new(parts: Parts) -> Self {
-        Self(Rc::new(Inner {
+        let roster = parts.regions.roster().clone();
+        let report_to = |core| move |event| transport_events::handle(&core, event);
+        Self(Rc::new_cyclic(|this: &Weak<Inner>| Inner {
             core: parts.core,
             store: parts.store,
-            ids: ClusterIds::new(parts.cluster),
+            ids: IdFloor::default(),
             engine: parts.engine,
 
             limits: parts.limits,
@@ -91,14 +99,23 @@ impl Shard {
             backlog: Backlog::default(),
             mailbox: Mailbox::new(parts.mailbox),
             shutdown: Shutdown::default(),
-            log_loss: parts.log_loss,
+            repair: parts.repair,
             connections: Connections::default(),
             calls_of_others: UnderWay::default(),
             budgets: ReadBudgets::default(),
             expected_keys: ExpectedKeys::default(),
-            links: Links::default(),
-            security: Security::default(),
-            liveness: FailureDetector::new(),
+            transport: Transport::new(
+                (parts.cluster, parts.store, parts.core),
+                parts.security.credentials(),
+                roster,
+                this.clone(),
+                report_to(this.clone()),
+            ),
+            wake_queue: WakeQueue::default(),
+            catch_up: CatchUp::default(),
+            formats: FormatState::default(),
+            read_rounds: ReadRounds::default(),
+            security: parts.security,
             oracle: OracleState::default(),
             timestamps: TimestampQueue::default(),
             watch: Watch::default(),
@@ -125,7 +142,7 @@ impl Shard {
 
     /// The cluster's id.
     pub fn cluster(&self) -> u64 {
-        self.0.ids.cluster()
+        self.0.transport.cluster()
     }
 
     /// The core's storage engine.
@@ -160,11 +177,11 @@ impl Shard {
     /// go: others may still need its vote.
     pub(crate) fn begin_peer(&self, peer: &Rc<Peer>) {
         if peer.is_uninitialized() {
-            self.0.log_loss.doubt_again(peer);
+            self.0.repair.doubts().doubt_again(peer);
             self.0.regions.insert(peer);
             return self.settle(peer.id());
         }
-        self.0.log_loss.doubt_again(peer);
+        self.0.repair.doubts().doubt_again(peer);
         if !peer.is_doubted() && peer.is_only_voter() {
             peer.lead();
         }
@@ -248,5 +265,6 @@ pub(crate) struct Parts {
     pub(crate) limits: ShardLimits,
     pub(crate) mailbox: mailbox::Sender<Message>,
     pub(crate) regions: Regions,
-    pub(crate) log_loss: LogLoss,
+    pub(crate) repair: Repair,
+    pub(crate) security: Security,
 }

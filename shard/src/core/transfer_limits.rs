@@ -31,7 +31,7 @@ impl Default for TransferLimits {
 impl TransferLimits {
     /// Lets a core keep these bounds from now on.
     pub fn attach(self, shard: &Shard) {
-        shard.0.links.budget.set_bytes_max(self.links_bytes_max);
+        shard.0.transport.links().budget().set_bytes_max(self.links_bytes_max);
         shard.0.snapshots.limits.replace(self);
     }
 }
@@ -53,7 +53,7 @@ impl NetworkMemory {
     pub fn of(shard: &Shard) -> Self {
         Self {
             connections: shard.0.connections.pool.get().map_or(0, |pool| pool.bytes()),
-            links: shard.0.links.budget.bytes(),
+            links: shard.0.transport.links().budget().bytes(),
             snapshots: shard.0.snapshots.in_flight_bytes.get(),
         }
     }

@@ -1,6 +1,5 @@
 //! Tells the log whether it may write its archive, and how much it may keep for other stores.
 
-use crate::cluster::features;
 use crate::cluster::formats::StoreFormats;
 use crate::core::Shard;
 use crate::options::Retention;
@@ -42,9 +41,9 @@ pub(crate) async fn keep_within_limits(shard: Shard, limits: Retention) {
 
 /// Core 0 asks for all cores, so that the others need no links for it.
 async fn all_know_archives(shard: &Shard) -> bool {
-    let links = &shard.0.links;
-    if shard.core() == CoreId(0) || links.stores().iter().all(|store| links.has_left(*store)) {
-        return features::require(shard, Features::LOG_ARCHIVE).await.is_ok();
+    let stores = shard.0.transport.stores();
+    if shard.core() == CoreId(0) || stores.others().iter().all(|store| stores.has_left(*store)) {
+        return shard.0.transport.require_feature(Features::LOG_ARCHIVE).await.is_ok();
     }
-    links.agreed_features.get() & Features::LOG_ARCHIVE != 0
+    shard.0.transport.is_agreed(Features::LOG_ARCHIVE)
 }

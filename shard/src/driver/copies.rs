@@ -22,12 +22,9 @@ use pinion_types::{LogIndex, PeerId, PeerRole, StoreId};
 use std::num::NonZeroU64;
 use std::rc::Rc;
 
-/// The bounds of one answer, and the answers that a core reads at the same time.
+/// The bounds of one answer.
 const ANSWER_BYTES_MAX: usize = 256 << 10;
 const ANSWER_ENTRIES_MAX: u64 = 2048;
-const READS_MAX: usize = 16;
-/// Regions whose tables a core checks at the same time.
-const CHECKS_MAX: usize = 4;
 /// Bytes a second of a check. Too small: repairs wait. Too large: callers wait for the disk.
 const CHECK_RATE: NonZeroU64 = NonZeroU64::new(32 << 20).expect("it is not 0");
 
@@ -46,20 +43,19 @@ pub(crate) fn ask_for_checks(shard: &Shard, peer: &Peer) {
 }
 
 pub(super) fn receive(shard: &Shard, peer: &Rc<Peer>, received: RegionMessage) {
-    let (from, index, copies) = (received.from, received.message.index, &shard.0.log_loss.copies);
+    let (from, index, copies) = (received.from, received.message.index, shard.0.repair.copies());
     if peer.is_silent() || !others(peer).iter().any(|it| (it.id, it.store) == (from.id, from.store))
     {
         return;
     }
     let (shard, peer) = (shard.clone(), peer.clone());
     match received.message.kind {
-        MessageKind::AppendResponse if copies.reads.get() < READS_MAX && index > LogIndex(0) => {
-            copies.reads.update(|reads| reads + 1);
+        MessageKind::AppendResponse if index > LogIndex(0) && copies.begin_read() => {
             pinion_runtime::spawn(async move {
                 if let Some(answer) = read_entries(&shard, &peer, index).await {
                     send(&shard, &peer, from.store, answer);
                 }
-                shard.0.log_loss.copies.reads.update(|reads| reads - 1);
+                shard.0.repair.copies().end_read();
             });
         }
         MessageKind::Append if peer.is_lacking() => {
@@ -71,21 +67,17 @@ pub(super) fn receive(shard: &Shard, peer: &Rc<Peer>, received: RegionMessage) {
             let answer =
                 move |reject| Message { reject, ..message(MessageKind::HeartbeatResponse, index) };
             let is_unsound = peer.is_doubted() || peer.tree().is_damaged();
-            let is_early =
-                peer.last_entry().1 < index || copies.checking.borrow().len() >= CHECKS_MAX;
-            if is_unsound || is_early || !copies.checking.borrow_mut().insert(peer.id()) {
+            if is_unsound || peer.last_entry().1 < index || !copies.begin_check(peer.id()) {
                 return send(&shard, &peer, from.store, answer(true));
             }
             spawn_in(Lane::Throughput, async move {
                 let is_sound = has_sound_tables(&shard, &peer).await;
-                shard.0.log_loss.copies.checking.borrow_mut().remove(&peer.id());
+                shard.0.repair.copies().end_check(peer.id());
                 send(&shard, &peer, from.store, answer(!is_sound));
             });
         }
         MessageKind::HeartbeatResponse => {
-            if let Some(answer @ (None, _)) = copies.answers.borrow_mut().get_mut(&peer.id()) {
-                *answer = ((!received.message.reject).then_some(from.id), 0);
-            }
+            copies.note_answer(peer.id(), from.id, !received.message.reject);
         }
         _ => {}
     }

@@ -89,7 +89,7 @@ async fn load_piece(
         patience.wait_for(what, is_over, load).await?;
         return Ok(());
     }
-    let place = shard.0.links.catch_up.place().await;
+    let place = shard.0.catch_up.place().await;
     if peer.members_at(low).is_empty() {
         return Ok(());
     }
@@ -105,7 +105,7 @@ async fn load_piece(
         log.give_up_retained(id, merge.index);
         return Ok(());
     }
-    shard.0.links.catch_up.entries_sent.update(|count| count + compacted.len() as u64);
+    shard.0.catch_up.entries_sent.update(|count| count + compacted.len() as u64);
     let members = peer.members_at(low);
     peer.send_entries(entries);
     let within = shard.0.limits.raft.promise();

@@ -32,7 +32,7 @@ impl Shard {
         }
         self.receive_messages_here(messages);
         for (core, mut messages) in elsewhere {
-            let passing = self.0.links.relay.admit(core, &mut messages);
+            let passing = self.0.transport.relay().admit(core, &mut messages);
             // If the core's mailbox is full the messages are lost, as they may be in a network.
             self.try_tell(core, move |shard| {
                 shard.receive_messages_here(messages);
@@ -127,7 +127,7 @@ impl Shard {
         };
         let may_commit = message.message.kind == MessageKind::AppendResponse && peer.is_leader();
         if message.message.kind == MessageKind::Heartbeat {
-            self.0.links.catch_up.hear(self, &peer, &message.message);
+            self.0.catch_up.hear(self, &peer, &message.message);
         }
         peer.step(from, message.message);
         // Raft may also have asked its storage for entries or for a snapshot.
@@ -156,7 +156,7 @@ impl Shard {
             // Its sender leads. If the store had this peer and has forgotten it, the leader must
             // replace it.
             if !self.0.regions.is_in_transition(region) {
-                self.0.log_loss.note_missing(to);
+                self.0.repair.doubts().note_missing(to);
             }
             return;
         }

@@ -1,13 +1,17 @@
 //! The clock of the core's Raft nodes.
 
 use crate::core::Shard;
-use crate::core::liveness::WOKEN_PER_TICK;
 use crate::replica::Peer;
+use pinion_capnp::link::Liveness;
+use pinion_types::{CoreId, StoreId};
 use std::rc::Rc;
 
 /// A peer without a leader asks whether it is still a member after this many times the least
 /// election timeout. By then, a group that can elect a leader has one.
 const INQUIRE_ELECTIONS: u32 = 5;
+/// Regions that a core wakes in one tick because of another store: 5,120 a second by default. Too
+/// few: the last region waits long for a leader. Too many: the elections fill the links.
+const WOKEN_PER_TICK: usize = 256;
 
 impl Shard {
     /// Ticks the peers that are awake, and sends the store's signs of life.
@@ -16,7 +20,7 @@ impl Shard {
         for ticked_max in (WOKEN_PER_TICK..).step_by(WOKEN_PER_TICK) {
             pinion_runtime::pause(self.0.limits.raft.tick).await;
             self.0.budgets.memory.tick(&self);
-            let signs = self.0.liveness.tick(&self);
+            let signs = self.tick_transport();
             let awake = self.0.regions.awake();
             for (done, peer) in awake.iter().take(ticked_max).enumerate() {
                 if let Some(next) = awake.get(done + 1) {
@@ -26,11 +30,25 @@ impl Shard {
             }
             // The turn that sends the heartbeats is queued first, so both share a frame.
             for (store, liveness) in signs {
-                if let Some(link) = self.link(store) {
+                if let Some(link) = self.0.transport.link(store) {
                     link.send_liveness(liveness);
                 }
             }
         }
+    }
+
+    /// Returns the heartbeats that this core must send to other stores.
+    fn tick_transport(&self) -> Vec<(StoreId, Liveness)> {
+        let timeout = self.0.limits.raft.election_ticks;
+        let is_due = self.0.transport.tick(timeout);
+        let woken = std::iter::from_fn(|| self.0.wake_queue.pop()).take(WOKEN_PER_TICK);
+        woken.filter_map(|region| self.peer(region)).for_each(|peer| self.enqueue(&peer));
+        match self.core() {
+            _ if !is_due || self.has_failed() => {}
+            CoreId(0) => return self.0.transport.heartbeats(self.other_cores(), timeout),
+            own => self.try_tell(CoreId(0), move |shard| shard.0.transport.note_running(own)),
+        }
+        Vec::new()
     }
 
     fn tick_peer(&self, peer: &Rc<Peer>) {
@@ -40,7 +58,7 @@ impl Shard {
             self.compact_if_due(peer);
             // Other leaders do that with their heartbeats.
             if peer.is_alone() {
-                self.0.links.catch_up.review(self, peer);
+                self.0.catch_up.review(self, peer);
             }
         }
         peer.release_buffers();

@@ -111,7 +111,7 @@ impl Shard {
     /// Sends a peer's messages to the other members. Messages without an address are reported to
     /// Raft as lost.
     fn send_to_peers(&self, peer: &Rc<Peer>, messages: &mut Vec<Message>) {
-        if messages.is_empty() || peer.is_mute() || self.0.links.is_withdrawn.get() {
+        if messages.is_empty() || peer.is_mute() || self.0.transport.reachability().is_withdrawn() {
             return messages.clear();
         }
         for message in messages.drain(..) {

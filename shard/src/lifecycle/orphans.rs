@@ -8,13 +8,14 @@
 //! A region directory that no log mentions comes from a step that a crash has interrupted. The
 //! engine deletes it.
 
-use crate::core::log_loss::LogLoss;
 use crate::core::regions::Regions;
+use crate::core::security::Security;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
 use crate::records::meta::Meta;
 use crate::records::structures::Structures;
 use crate::repair::log_positions::check_logs_exist;
+use crate::repair::state::Repair;
 use crate::replica::Past;
 use pinion_engine::log::{Durability, Record};
 use pinion_engine::{EngineOptions, Opening, RecoveredRegion, core_directory, cores_directory};
@@ -126,7 +127,8 @@ impl Shard {
                 limits: self.0.limits,
                 mailbox: self.0.mailbox.sender(),
                 regions: Regions::default(),
-                log_loss: LogLoss::default(),
+                repair: Repair::default(),
+                security: Security::default(),
             });
             for region in recovered {
                 let peer = orphan.recover_peer(region, Past::Unknown).await?;

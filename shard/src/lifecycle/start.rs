@@ -6,9 +6,9 @@
 
 use crate::cluster::formats::StoreFormats;
 use crate::cluster::known_addresses;
-use crate::core::log_loss::LogLoss;
 use crate::core::mailbox::{CorePort, Message, Opened, StartMessage};
 use crate::core::regions::Regions;
+use crate::core::security::Security;
 use crate::core::{Parts, Shard};
 use crate::error::ShardError;
 use crate::lifecycle::found;
@@ -22,6 +22,7 @@ use crate::records::identity::Identity;
 use crate::records::log_positions::{Doubts, LogPositions};
 use crate::records::structures::{Structures, Tombstone};
 use crate::repair::log_positions;
+use crate::repair::state::Repair;
 use crate::replica::{Past, Peer};
 use crate::services::admin::StoreAdmin;
 use crate::services::server::CoreServer;
@@ -102,16 +103,14 @@ impl Shard {
             limits,
             mailbox: sender,
             regions: Regions::new(owners.clone(), tombstones),
-            log_loss: LogLoss::new(early.doubts, early.positions),
+            repair: Repair::new(early.doubts, early.positions),
+            security: Security::new(gate),
         });
-        if let Some(gate) = gate {
-            shard.0.security.gate.get_or_init(|| gate);
-        }
         StoreFormats(&shard).start(formats.unwrap_or_default(), early.formats);
         if early.stores.is_empty() && core == CoreId(0) && found::is_first_start(&recovered) {
             StoreFormats(&shard).found().await?;
         }
-        shard.0.links.catch_up.limits.set(retention);
+        shard.0.catch_up.limits.set(retention);
         shard.0.regions.roster().set_quorum_reads(has_quorum_reads);
         shard.0.regions.merges.staged.replace(staged);
         for message in early.set_aside {
@@ -121,7 +120,7 @@ impl Shard {
         open_peers(&shard, recovered).await?;
         Tasks(&shard).start_regions();
         shard.learn_stores(&early.stores);
-        shard.set_join_list(&join.stores);
+        shard.0.transport.stores().set_join_list(&join.stores);
         shard.run_set_aside();
         shard.adopt(orphans, &owners).await?;
         shard.tell_recovered();
@@ -179,7 +178,7 @@ impl Shard {
         version: &'static str,
         limits: AcceptLimits,
     ) {
-        self.set_addresses(addresses);
+        self.0.transport.stores().set_own_addresses(addresses);
         let admin = StoreAdmin::new(self.clone(), version, addresses.into());
         let places = limits.places.clone();
         let server = CoreServer::install(self, admin, limits);

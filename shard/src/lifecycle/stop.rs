@@ -32,6 +32,7 @@ impl Shard {
     async fn stop_core(&self) -> Result<(), ShardError> {
         let begun = pinion_runtime::now();
         self.0.shutdown.enter(Phase::Ending);
+        self.0.transport.stop_probes();
         self.hand_over_all().await;
         forwarding::close(self).await;
         self.0.shutdown.enter(Phase::Draining);

@@ -57,7 +57,7 @@ impl Tasks<'_> {
         let shard = || self.0.clone();
         self.start("listener", Phase::Stopped, listener);
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
-        if let Some(limits) = self.0.0.links.catch_up.limits.get() {
+        if let Some(limits) = self.0.0.catch_up.limits.get() {
             self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
         }
         if self.0.0.regions.roster().has_quorum_reads() {
@@ -121,7 +121,7 @@ impl ScrubOptions {
     /// Starts the store's scrub, if this is core 0.
     pub fn start(self, shard: &Shard) {
         if shard.core() == CoreId(0) {
-            shard.0.metrics.scrub.is_on.set(self.bytes_per_second > 0);
+            shard.0.repair.scrub().set_on(self.bytes_per_second > 0);
             Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone(), self));
         }
     }

@@ -3,10 +3,10 @@
 //! Cost: once a second, a pass over the peers that are awake. The voters of a quiet leader are
 //! up to date, unless their store sends no signs of life.
 
-use super::PROBE_EVERY;
 use super::pulse::Pulse;
 use crate::core::Shard;
 use crate::replica::Peer;
+use crate::transport::PROBE_EVERY;
 use pinion_runtime::{Instant, now, pause, spawn};
 use pinion_security::Gate;
 use pinion_types::health::{Cause, Fault};
@@ -141,11 +141,9 @@ impl OwnFaults {
 
 fn look(shard: &Shard) -> Look {
     let (log, mut behind) = (shard.engine().log(), Behind::new());
-    let is_mute = |store: &StoreId| {
-        *store != shard.store()
-            && !shard.0.regions.roster().store(*store).is_some_and(|it| it.is_live)
-    };
-    let answers_only = shard.0.metrics.probed.borrow().judgement.reports.keys().any(is_mute);
+    let reachability = shard.0.transport.reachability();
+    let is_mute = |store: &StoreId| *store != shard.store() && !reachability.is_live(*store);
+    let answers_only = reachability.probed().judgement().reports.keys().any(is_mute);
     for peer in if answers_only { shard.peers() } else { shard.0.regions.awake() } {
         let (pending, region) = (peer.pending(), peer.region());
         let voters = region.peers.iter().filter(|member| member.role != PeerRole::Learner);
@@ -164,7 +162,7 @@ fn look(shard: &Shard) -> Look {
 
 /// A new leader steps down unless it hears from a quorum within an election timeout.
 fn far_voters(shard: &Shard) -> BTreeSet<StoreId> {
-    let (raft, probed) = (shard.0.limits.raft, shard.0.metrics.probed.borrow());
+    let (raft, reachability) = (shard.0.limits.raft, shard.0.transport.reachability());
     let timeout = raft.tick.saturating_mul(u32::try_from(raft.election_ticks).unwrap_or(u32::MAX));
     let votes = |peer: &Peer, store| {
         peer.region().peer_on(store).is_some_and(|member| member.role != PeerRole::Learner)
@@ -172,6 +170,5 @@ fn far_voters(shard: &Shard) -> BTreeSet<StoreId> {
     let is_fellow = |store: &StoreId| {
         shard.peers().iter().any(|peer| votes(peer, *store) && votes(peer, shard.store()))
     };
-    let far = probed.round_trips.iter().filter(|(_, time)| **time >= timeout * 2 / 3);
-    far.map(|(store, _)| *store).filter(is_fellow).collect()
+    reachability.probed().farther_than(timeout * 2 / 3).filter(is_fellow).collect()
 }

@@ -37,7 +37,7 @@ impl Pulse {
             }
             let is_idle = before.replace(written()) == Some(written());
             let mut error = None;
-            if is_idle && !shard.0.links.stores().is_empty() {
+            if is_idle && !shard.0.transport.stores().others().is_empty() {
                 self.begun.set(Some(now()));
                 error = write(&path).await.err();
                 self.begun.set(None);

@@ -17,7 +17,7 @@ impl Shard {
     /// Whether this core should lead regions: it can write, and does not stop.
     pub(crate) fn is_fit_to_lead(&self) -> bool {
         self.0.engine.accepts_writes()
-            && !self.0.links.is_withdrawn.get()
+            && !self.0.transport.reachability().is_withdrawn()
             && !self.0.shutdown.is_ending()
     }
 
@@ -74,7 +74,8 @@ async fn residents(shard: &Shard) -> Option<Vec<Resident>> {
         let residents = shard.peers().into_iter().map(|peer| {
             let bytes = peer.tree().size().bytes();
             let mut resident = Resident::new(&peer.region(), shard.core(), bytes, peer.serves());
-            let is_alike = |store| shard.0.links.cores_of(store) == Some(shard.0.mailbox.cores());
+            let is_alike =
+                |store| shard.0.transport.stores().cores_of(store) == Some(shard.0.mailbox.cores());
             let leader = peer.leader().filter(|leader| is_alike(leader.store));
             resident.preferred = leader.and_then(|leader| peer.core_of(leader.id));
             resident
@@ -90,8 +91,7 @@ async fn execute(shard: &Shard, moves: Vec<Move>) {
         let move_out = async move |shard: Shard| {
             // Neither retained entries nor cursors would come along.
             let should_stay = shard.peer(region).is_some_and(|peer| {
-                shard.0.links.catch_up.depends_on(&shard, &peer)
-                    || shard.0.budgets.cursors().reads(&peer)
+                shard.0.catch_up.depends_on(&shard, &peer) || shard.0.budgets.cursors().reads(&peer)
             });
             if should_stay {
                 hold_on_core(&shard, region, RETRY_AFTER);

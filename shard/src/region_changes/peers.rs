@@ -43,7 +43,7 @@ impl Shard {
         let peer = self.recover_peer(made, Past::None).await?;
         log::debug!("core {}: peer {own} of region {region} waits for a snapshot", self.0.core);
         // The store may have had this peer before, and have forgotten what it promised.
-        self.0.log_loss.doubt_again(&peer);
+        self.0.repair.doubts().doubt_again(&peer);
         self.0.regions.insert(&peer);
         self.settle(region);
         self.0.regions.end_transition(region);
@@ -71,7 +71,9 @@ impl Shard {
         log::info!("core {}: peer {own} of region {region} was removed", self.0.core);
         self.0.regions.begin_transition(region);
         self.0.regions.remove(region);
-        self.forget_doubts(peer);
+        let (store, id) = (self.store(), peer.id());
+        let members: Vec<_> = peer.region().peers.iter().map(|member| member.id).collect();
+        self.tell_all(move |shard| shard.0.repair.doubts().forget_region(store, id, &members));
         let tombstone = Tombstone { region, peer: last, generation: peer.generation() };
         peer.abandon(true);
         let (shard, peer) = (self.clone(), peer.clone());

@@ -127,7 +127,7 @@ async fn accept_loss(shard: &Shard, peer: &Peer) -> Result<(), ShardError> {
     if peer.region().start.is_empty() {
         // The lost entries may have given out ids. The first new one makes the floor durable.
         let floor = log.last_index(id).0.saturating_mul(IDS_PER_ENTRY_MAX);
-        shard.0.ids.renew(shard.cluster(), floor);
+        shard.0.ids.raise(floor);
         let shard = shard.clone();
         pinion_runtime::spawn(async move { drop(shard.allocate_ids(1).await) });
     }

@@ -8,7 +8,7 @@
 //! needed it for a while.
 
 use super::snapshot_stream::send_files;
-use crate::cluster::links::asked;
+use crate::cluster::link_calls::asked;
 use crate::core::Shard;
 use crate::core::transfers::SENDING_MAX;
 use crate::error::ShardError;
@@ -134,7 +134,7 @@ impl Shard {
         let files = peer.snapshots().files(index, to).ok_or(SendError::Superseded)?;
         let message = self.addressed(peer, message).ok_or(SendError::Unknown(to))?;
         let store = message.to.store;
-        let link = self.link(store).ok_or(SendError::Unknown(to))?;
+        let link = self.0.transport.link(store).ok_or(SendError::Unknown(to))?;
         let offer = SnapshotOffer {
             message,
             description: files.description().into(),

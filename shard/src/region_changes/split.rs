@@ -197,8 +197,8 @@ impl Shard {
             self.0.regions.end_transition(id);
             // If the store has forgotten what the old region's peer promised, then also what this
             // one did.
-            if self.0.log_loss.is_listed(peer.id(), peer.peer().id) {
-                self.0.log_loss.list(id, child.peer().id);
+            if self.0.repair.doubts().is_listed(peer.id(), peer.peer().id) {
+                self.0.repair.doubts().list(id, child.peer().id);
             }
             if peer.feed.is_watched() {
                 child.note_reader(child.applied().0);

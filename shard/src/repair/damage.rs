@@ -18,9 +18,6 @@ use std::time::Duration;
 
 /// How often to look for damage.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// For how many rounds a voter's check counts. Voters that do not answer in as many are of an
-/// earlier release, and count as sound.
-const ANSWER_ROUNDS_MAX: u32 = 30;
 
 impl Shard {
     /// Lets replicas be replaced whose tables are damaged, or leave no room for a snapshot. Runs
@@ -38,7 +35,7 @@ impl Shard {
             };
             damaged.retain(takes_part);
             let ids: HashSet<_> = damaged.iter().map(|peer| peer.id()).collect();
-            self.0.log_loss.copies.answers.borrow_mut().retain(|id, _| ids.contains(id));
+            self.0.repair.copies().retain_answers(|id| ids.contains(id));
             for peer in damaged.into_iter().filter(takes_part) {
                 if told.insert((peer.id(), peer.peer().id)) {
                     log::error!(
@@ -70,11 +67,8 @@ impl Shard {
 /// Hands a region with damaged tables to a sound voter, and has this replica filled again.
 async fn replace_if_possible(shard: &Shard, peer: &Rc<Peer>) {
     let is_replaceable = shard.is_replaceable(peer).await;
-    let (id, answers) = (peer.id(), &shard.0.log_loss.copies.answers);
-    let (sound, rounds) = answers.borrow().get(&id).copied().unwrap_or_default();
-    let is_old = rounds >= ANSWER_ROUNDS_MAX;
-    let next = if is_old || !is_replaceable { (None, 0) } else { (sound, rounds + 1) };
-    answers.borrow_mut().insert(id, next);
+    let id = peer.id();
+    let (sound, is_old) = shard.0.repair.copies().next_round(id, is_replaceable);
     if peer.is_silent() || !(is_replaceable || peer.is_leader()) {
         return;
     }

@@ -13,12 +13,12 @@
 //! If a region has no leader without its doubted peers, [`recovery`](crate::repair::recovery)
 //! takes over. That includes regions whose only voter is on this store.
 
-use crate::cluster::dial::Dialer;
 use crate::core::Shard;
-use crate::core::log_loss::PEERS_UNKNOWN;
 use crate::core::mailbox::NoAnswer;
 use crate::error::ShardError;
 use crate::records::log_positions::{Doubts, LogPositions};
+use crate::repair::state::PEERS_UNKNOWN;
+use crate::transport::Dialer;
 use pinion_capnp::ClientError;
 use pinion_capnp::admin::{Introduce, Introduced};
 use pinion_runtime::{Instant, fs};
@@ -41,8 +41,6 @@ const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// it answers it is sent no messages.
 const TRY_AFTER: Duration = Duration::from_millis(20);
 const TRY_AFTER_MAX: Duration = Duration::from_millis(300);
-/// How often to check whether another task has written the file.
-const WRITTEN_WAIT: Duration = Duration::from_millis(1);
 
 /// A store that has lost part of its log goes on with life numbers that are higher by this. Stores
 /// that remember a life that it has forgotten then do not mistake a later one for it.
@@ -128,7 +126,7 @@ impl Shard {
     pub(crate) async fn tell_positions(self) {
         let (mut told, mut looked, mut kept) = (Vec::new(), None, pinion_runtime::now());
         loop {
-            for store in self.0.links.stores() {
+            for store in self.0.transport.stores().others() {
                 if !told.contains(&store) {
                     told.push(store);
                     pinion_runtime::spawn(self.clone().keep_telling(store));
@@ -151,7 +149,7 @@ impl Shard {
         let (mut client, mut told, mut wait) = (None, None, TRY_AFTER);
         while !self.0.shutdown.is_stopping() {
             let present = self.introduction(store);
-            if self.0.links.forgetful.borrow_mut().remove(&store) {
+            if self.0.repair.positions().take_restart(store) {
                 told = None;
             }
             if told.as_ref() == Some(&present) {
@@ -160,7 +158,7 @@ impl Shard {
             }
             let asked = async {
                 if client.is_none() {
-                    client = Some(Dialer::new(&self, store).admin().await?);
+                    client = Some(Dialer::new(&self.0.transport, store).admin().await?);
                 }
                 client.as_ref().expect("a client was just put there").ask(&present).await
             };
@@ -168,7 +166,7 @@ impl Shard {
                 Ok(Introduced::Whole) => {
                     wait = TRY_AFTER;
                     told = Some(present);
-                    self.set_introduced(store);
+                    self.0.transport.set_introduced(store);
                     pinion_runtime::pause(TELL_EVERY).await;
                 }
                 Ok(Introduced::WentBack(remembered)) => {
@@ -179,7 +177,7 @@ impl Shard {
                 // before.
                 Err(ClientError::Unimplemented(_)) => {
                     told = Some(present);
-                    self.set_introduced(store);
+                    self.0.transport.set_introduced(store);
                 }
                 Err(_) => {
                     client = None;
@@ -191,22 +189,13 @@ impl Shard {
     }
 
     fn introduction(&self, to: StoreId) -> Introduce {
-        let positions = self.0.log_loss.positions();
+        let positions = self.0.repair.positions().get();
         Introduce {
             cluster: self.cluster(),
             to,
             store: self.0.store,
             lives: positions.lives.clone(),
-            doubted: self.0.links.own_doubted.borrow().clone(),
-        }
-    }
-
-    /// Allows messages to a store that knows of this start.
-    fn set_introduced(&self, store: StoreId) {
-        if self.0.links.introduced.borrow_mut().insert(store) {
-            self.tell_others(move |shard| {
-                shard.0.links.introduced.borrow_mut().insert(store);
-            });
+            doubted: self.0.repair.positions().peers_to_replace(),
         }
     }
 
@@ -233,13 +222,8 @@ impl Shard {
             doubted.extend(state.doubted);
             to_replace.extend(state.to_replace);
         }
-
-        // Until the store knows which ids are new, it cannot tell a new peer from a forgotten one,
-        // and reports none.
-        if self.0.log_loss.positions().doubts.forgotten_below != PEERS_UNKNOWN {
-            *self.0.links.own_doubted.borrow_mut() = to_replace;
-        }
-        self.0.log_loss.update(|kept| {
+        self.0.repair.positions().set_peers_to_replace(to_replace);
+        self.0.repair.positions().update(|kept| {
             if let Some(present) = kept.lives.list.last_mut() {
                 present.positions = positions;
             }
@@ -251,15 +235,17 @@ impl Shard {
         let mut state = LogState {
             position: self.0.engine.log().durable_through(),
             doubted: Vec::new(),
-            to_replace: self.0.log_loss.forgotten(),
+            to_replace: self.0.repair.doubts().forgotten(),
         };
-        let own = self.0.log_loss.reported_by(self.0.store);
+        let own = self.0.repair.doubts().reported_by(self.0.store);
         // A doubted peer is awake, but a peer with doubted members may be quiet.
         let peers = if own.is_empty() { self.0.regions.awake() } else { self.peers() };
         for peer in peers {
             let (region, id) = (peer.id(), peer.peer().id);
             // The next start finds out again whether entries are damaged.
-            if peer.is_doubted() && (!peer.is_lacking() || self.0.log_loss.is_listed(region, id)) {
+            if peer.is_doubted()
+                && (!peer.is_lacking() || self.0.repair.doubts().is_listed(region, id))
+            {
                 state.doubted.push((region, id));
             }
             if peer.is_mute() {
@@ -274,45 +260,38 @@ impl Shard {
 
     /// If the store may have forgotten peers, learns which ids are new.
     async fn learn_new_ids(&self) {
-        if self.0.log_loss.positions().doubts.forgotten_below != PEERS_UNKNOWN {
+        if self.0.repair.positions().get().doubts.forgotten_below != PEERS_UNKNOWN {
             return;
         }
         if let Ok(first) = self.allocate_ids(1).await {
-            self.0.log_loss.update(|kept| {
+            self.0.repair.positions().update(|kept| {
                 kept.doubts.forgotten_below = PeerId(first);
                 true
             });
-            let learn = move |shard: &Self| {
-                shard.0.log_loss.set_first_new(PeerId(first));
+            self.tell_all(move |shard| {
+                shard.0.repair.doubts().set_first_new(PeerId(first));
                 for peer in shard.peers() {
                     if peer.is_uninitialized() && peer.peer().id.0 >= first {
                         peer.trust_again();
                     }
                 }
-            };
-            learn(self);
-            self.tell_others(learn);
+            });
         }
     }
 
     /// Writes the file `positions` if something has changed. When this returns, the file has
     /// everything that was known when it was called.
     pub(super) async fn keep_positions(&self) {
-        while self.0.log_loss.is_saving() {
-            pinion_runtime::sleep(WRITTEN_WAIT).await;
-        }
-        if let Some(kept) = self.0.log_loss.begin_saving() {
-            let written = write(&self.0.engine.options().data_dir, &kept).await;
-            if let Err(error) = &written {
-                log::warn!("the positions of the other stores' logs cannot be saved: {error}");
-            }
-            self.0.log_loss.end_saving(written.is_err());
+        let data_dir = &self.0.engine.options().data_dir;
+        let saving = self.0.repair.positions().save(async |kept| write(data_dir, kept).await);
+        if let Err(error) = saving.await {
+            log::warn!("the positions of the other stores' logs cannot be saved: {error}");
         }
     }
 
     /// Another store remembers more of this store's logs than there is.
     async fn doubt_own_logs(&self, by: StoreId, remembered: &Told) {
-        if self.0.log_loss.positions().lives.hold(remembered) {
+        if self.0.repair.positions().get().lives.hold(remembered) {
             // Another store has said so before.
             return;
         }
@@ -330,10 +309,8 @@ impl Shard {
         }
         let doubts = Doubts { peers, forgotten_below: PEERS_UNKNOWN };
         let all = doubts.clone();
-        let learn = move |shard: &Self| shard.0.log_loss.set_doubts(all.clone());
-        learn(self);
-        self.tell_others(learn);
-        self.0.log_loss.update(|kept| {
+        self.tell_all(move |shard| shard.0.repair.doubts().set_doubts(all.clone()));
+        self.0.repair.positions().update(|kept| {
             kept.doubts = doubts;
             // The other stores' memory of earlier lives proves nothing any more, so the list starts
             // again behind them.
@@ -360,10 +337,11 @@ impl Shard {
             }
         }
         self.0
-            .log_loss
+            .repair
+            .doubts()
             .set_doubts(Doubts { peers: doubted.clone(), forgotten_below: PEERS_UNKNOWN });
         for peer in self.peers() {
-            self.0.log_loss.doubt_again(&peer);
+            self.0.repair.doubts().doubt_again(&peer);
         }
         doubted
     }
@@ -371,7 +349,7 @@ impl Shard {
     /// Removes doubted peers from the regions that this core leads. The replica checker then
     /// creates new peers on their stores.
     pub(crate) async fn remove_doubted_peers(&self) {
-        let doubted = self.0.log_loss.all_reported();
+        let doubted = self.0.repair.doubts().all_reported();
         if doubted.is_empty() {
             return;
         }
@@ -422,7 +400,7 @@ impl Shard {
 
     async fn hear_positions_here(&self, call: Introduce) -> Introduced {
         let Introduce { store, lives, doubted, .. } = call;
-        let remembered = self.0.log_loss.positions().of(store).cloned();
+        let remembered = self.0.repair.positions().get().of(store).cloned();
         if let Some(remembered) = &remembered
             && !lives.hold(remembered)
         {
@@ -431,24 +409,22 @@ impl Shard {
         }
         let Some(told) = lives.present() else { return Introduced::Whole };
         let is_new_life = remembered.is_none_or(|before| before.life.id != told.life.id);
-        self.0.log_loss.update(|kept| kept.remember(store, told));
+        self.0.repair.positions().update(|kept| kept.remember(store, told));
         if is_new_life {
-            self.0.links.forgetful.borrow_mut().insert(store);
+            self.0.repair.positions().note_restart(store);
         }
-        if is_new_life || self.0.log_loss.is_saving() {
+        if is_new_life || self.0.repair.positions().is_saving() {
             // This must be on disk before the other store serves, so that it is noticed if that
             // store goes back to an earlier state.
             self.keep_positions().await;
         }
-        let note = move |shard: &Self| {
-            shard.0.log_loss.set_reported(store, doubted.clone());
+        self.tell_all(move |shard| {
+            shard.0.repair.doubts().set_reported(store, doubted.clone());
             // In a rolling restart, regions soon need the restarted store for their quorum.
             if is_new_life {
-                shard.0.links.reset_backoff(store);
+                shard.0.transport.links().reset_backoff(store);
             }
-        };
-        note(self);
-        self.tell_others(note);
+        });
         Introduced::Whole
     }
 }

@@ -71,10 +71,8 @@ impl Shard {
         }
         for core in self.all_cores() {
             let take = async move |shard: Self| {
-                if shard.0.ids.renew(cluster, ids_from) {
-                    // The links say which cluster they are of.
-                    shard.0.links.senders.borrow_mut().clear();
-                }
+                shard.0.ids.raise(ids_from);
+                shard.0.transport.set_cluster(cluster);
             };
             self.call(core, take).await.map_err(NoAnswer::for_write)?;
         }
@@ -126,7 +124,7 @@ impl Shard {
             peer.abandon(true);
             self.0.regions.remove(region);
             if !alone.is_broken() {
-                self.forget_doubt(region, own);
+                self.tell_all(move |shard| shard.0.repair.doubts().unlist(region, own));
             }
             self.begin_peer(&alone);
             peer = alone;

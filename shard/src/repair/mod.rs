@@ -3,7 +3,8 @@
 //! - `log_positions`, `recovery`: a store has lost part of its log;
 //! - `damage`: tables or entries of a region are damaged; `scrub` looks for that;
 //! - `no_room`: a snapshot does not fit beside the outdated replica;
-//! - `lost_majority`: most voters of regions are lost for good.
+//! - `lost_majority`: most voters of regions are lost for good;
+//! - `state`: what a core keeps for all of these.
 
 mod damage;
 pub(crate) mod log_positions;
@@ -11,3 +12,4 @@ mod lost_majority;
 mod no_room;
 pub(crate) mod recovery;
 pub(crate) mod scrub;
+pub(crate) mod state;

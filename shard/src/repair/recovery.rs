@@ -10,9 +10,9 @@
 //! may have forgotten a change of members: the latest configuration that any store knows decides
 //! who the voters are. The term of the new leader is higher than that of every entry on the disks.
 
-use crate::cluster::dial::Dialer;
 use crate::core::Shard;
 use crate::replica::Peer;
+use crate::transport::Dialer;
 use pinion_capnp::admin::{AskStandings, Standing};
 use pinion_runtime::Instant;
 use pinion_types::map::HashMap;
@@ -80,7 +80,8 @@ impl Shard {
             let answers = self.ask_for_standings(&doubted).await;
             for peer in doubted {
                 if peer.regains_trust() {
-                    self.forget_doubt(peer.id(), peer.peer().id);
+                    let (region, own) = (peer.id(), peer.peer().id);
+                    self.tell_all(move |shard| shard.0.repair.doubts().unlist(region, own));
                     log::warn!(
                         "region {} goes on from its newest log; acknowledged writes may be missing",
                         peer.id()
@@ -124,11 +125,16 @@ impl Shard {
     /// Asks all stores how their peers of these peers' regions stand.
     async fn ask_for_standings(&self, peers: &[Rc<Peer>]) -> Answers {
         let regions: Vec<_> = peers.iter().map(|peer| peer.id()).collect();
-        let others =
-            self.0.links.stores().into_iter().filter(|store| !self.0.links.has_left(*store));
+        let others = self
+            .0
+            .transport
+            .stores()
+            .others()
+            .into_iter()
+            .filter(|store| !self.0.transport.stores().has_left(*store));
         let asked = others.map(async |to| {
             let call = AskStandings { cluster: self.cluster(), to, regions: regions.clone() };
-            let client = Dialer::new(self, to).admin().await.ok()?;
+            let client = Dialer::new(&self.0.transport, to).admin().await.ok()?;
             client.ask(&call).await.ok().map(|standings| (to, standings))
         });
         let mut answers = futures_util::future::join_all(asked).await;

@@ -7,18 +7,16 @@
 
 use crate::core::Shard;
 use crate::core::router::Route;
-use crate::core::scrub::ScrubProgress;
 use crate::records::scrub::{Pass, ScrubRecord, Visit};
+use crate::repair::state::ScrubProgress;
 use pinion_engine::{Scrubbed, TableScrub};
-use pinion_runtime::{Instant, Lane, fs, now, pause, sleep, spawn_in, wall_clock};
+use pinion_runtime::{Instant, Lane, fs, now, pause, sleep, spawn_in};
 use pinion_types::Region;
 use std::io::ErrorKind;
 use std::num::NonZeroU64;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// The first pass of a store begins so long after its start, unless the interval is shorter.
-const FIRST_PASS_AFTER: Duration = Duration::from_mins(10);
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// A restart repeats the work of this time, and one table.
 const SAVE_EVERY: Duration = Duration::from_secs(5);
@@ -71,7 +69,8 @@ impl Scrub {
         let started = now();
         loop {
             pause(LOOK_EVERY).await;
-            if let Some(pass) = scrub.due_pass(options.interval, started) {
+            let due = scrub.progress().due_pass(options.interval, started);
+            if let Some(pass) = due.filter(|_| scrub.shard.knows_all_regions()) {
                 scrub.save().await;
                 scrub.finish(pass, rate).await;
                 scrub.save().await;
@@ -82,7 +81,7 @@ impl Scrub {
     }
 
     fn progress(&self) -> &ScrubProgress {
-        &self.shard.0.metrics.scrub
+        self.shard.0.repair.scrub()
     }
 
     async fn load(&mut self) {
@@ -93,17 +92,12 @@ impl Scrub {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => log::warn!("{shown}: {error}; it is ignored"),
         }
-        // A restart forgets which tables are damaged, and they may not have been repaired.
-        let ScrubRecord { pass, damaged_tables, .. } = &self.saved;
-        if pass.as_ref().map_or(*damaged_tables, |pass| pass.damaged_tables) > 0 {
-            self.progress().is_requested.set(true);
-        }
-        self.progress().record.replace(self.saved.clone());
+        self.progress().resume(self.saved.clone());
     }
 
     /// Writes the record if it has changed. On a full disk the scrub goes on without that.
     async fn save(&mut self) {
-        let record = self.progress().record.borrow().clone();
+        let record = self.progress().record();
         self.saved_at = now();
         if record != self.saved {
             match fs::write_atomically(&self.path, &record.encode()).await {
@@ -111,20 +105,6 @@ impl Scrub {
                 Err(error) => log::debug!("{}: {error}", self.path.display()),
             }
         }
-    }
-
-    /// The pass that is under way, or a new one if it is time.
-    fn due_pass(&self, interval: Duration, started: Instant) -> Option<Pass> {
-        let mut record = self.progress().record.borrow_mut();
-        // A clock that was far ahead must not put the next pass off.
-        let is_due = match record.began_ms {
-            0 => started.elapsed() >= interval.min(FIRST_PASS_AFTER),
-            began_ms => Duration::from_millis(wall_ms().abs_diff(began_ms)) >= interval,
-        };
-        if record.pass.is_none() && (self.progress().is_requested.take() || is_due) {
-            (record.began_ms, record.pass) = (wall_ms(), Some(Pass::default()));
-        }
-        record.pass.clone().filter(|_| self.shard.knows_all_regions())
     }
 
     /// Takes a pass to its end.
@@ -151,7 +131,7 @@ impl Scrub {
                 pass.key = end;
                 sleep(REGION_PAUSE).await;
             }
-            self.progress().record.borrow_mut().pass = Some(pass.clone());
+            self.progress().set_pass(pass.clone());
             if self.saved_at.elapsed() >= SAVE_EVERY {
                 self.save().await;
             }
@@ -159,9 +139,7 @@ impl Scrub {
         self.check_archives(&mut pass, rate).await;
         let Pass { read_bytes, damaged_tables, .. } = pass;
         log::info!("the scrub has read {read_bytes} bytes; damaged tables: {damaged_tables}");
-        self.progress().passes.update(|passes| passes + 1);
-        let mut record = self.progress().record.borrow_mut();
-        (record.ended_ms, record.damaged_tables, record.pass) = (wall_ms(), damaged_tables, None);
+        self.progress().end_pass(damaged_tables);
     }
 
     /// A damaged file of an archive counts like a table.
@@ -172,10 +150,7 @@ impl Scrub {
                 spawn_in(Lane::Throughput, async move { log.scrub_archive(rate).await }).await
             };
             let (read_bytes, damaged) = self.shard.call(core, check).await.unwrap_or_default();
-            pass.read_bytes = pass.read_bytes.saturating_add(read_bytes);
-            pass.damaged_tables = pass.damaged_tables.saturating_add(damaged);
-            self.progress().read_bytes.update(|bytes| bytes + read_bytes);
-            self.progress().damaged_tables.update(|files| files + damaged);
+            self.progress().count(pass, read_bytes, damaged);
         }
     }
 
@@ -194,12 +169,8 @@ impl Scrub {
             Step::NotHere => return Err("its replica is not open".to_owned()),
         };
         pass.visit = visit;
-        pass.read_bytes = pass.read_bytes.saturating_add(read_bytes);
-        self.progress().read_bytes.update(|bytes| bytes + read_bytes);
-        if matches!(scrubbed, Scrubbed::Damaged(_) | Scrubbed::KnownDamaged) && !is_counted {
-            pass.damaged_tables = pass.damaged_tables.saturating_add(1);
-            self.progress().damaged_tables.update(|tables| tables + 1);
-        }
+        let is_damaged = matches!(scrubbed, Scrubbed::Damaged(_) | Scrubbed::KnownDamaged);
+        self.progress().count(pass, read_bytes, u64::from(is_damaged && !is_counted));
         match scrubbed {
             Scrubbed::Whole | Scrubbed::KnownDamaged => pass.visit.files.start += 1,
             // The next step looks at the table again: a split or a move would lose its mark.
@@ -242,9 +213,4 @@ async fn check_next(shard: Shard, region: Region, mut visit: Visit, rate: NonZer
     visit.files.start = table.file;
     let scrubbed = table.run(rate).await;
     Step::Table { visit, read_bytes: table.read_bytes, scrubbed }
-}
-
-/// The time for the record, in which 0 means never.
-fn wall_ms() -> u64 {
-    u64::try_from(wall_clock().as_millis()).unwrap_or(u64::MAX).max(1)
 }

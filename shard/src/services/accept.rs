@@ -188,7 +188,7 @@ impl Shard {
             };
             door.in_a_row = 0;
             door.waiting = None;
-            match self.0.links.tunnels.ticket() {
+            match self.0.transport.ticket() {
                 Some(_) => drop(pinion_runtime::spawn(entrance.clone().sort(stream, place))),
                 None => entrance.let_in(stream, place),
             }

@@ -316,8 +316,8 @@ impl Shard {
         if let Ok(ClusterReply::Stores(records)) = self.cluster_call(ClusterCall::Stores).await {
             return Ok(records);
         }
-        let mut records = self.0.links.records();
-        let addresses = self.own_addresses();
+        let mut records = self.0.transport.stores().records();
+        let addresses = self.0.transport.stores().own_addresses();
         records.push(StoreRecord { id: self.0.store, addresses, ..StoreRecord::default() });
         records.sort_by_key(|record| record.id);
         Ok(records)

@@ -14,7 +14,7 @@ use pinion_types::key::Zone;
 
 /// The core's forwarder, if a call without a context may need it.
 pub(super) fn forwarder(shard: &Shard) -> Option<&(dyn Forwarder + 'static)> {
-    let may_need = !shard.0.links.known.borrow().is_empty();
+    let may_need = !shard.0.transport.stores().is_alone();
     shard.0.forwarding.forwarder().filter(|_| may_need)
 }
 

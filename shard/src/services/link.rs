@@ -2,9 +2,8 @@
 
 use crate::cluster::formats::StoreFormats;
 use crate::cluster::system_region::ClusterCall;
-use crate::cluster::{features, newcomers, quiet_leaders};
+use crate::cluster::{newcomers, quiet_leaders};
 use crate::core::Shard;
-use crate::core::liveness::FailureDetector;
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
 use crate::system::access;
@@ -22,22 +21,22 @@ use pinion_types::{Issued, Refusal, StoreId};
 impl LinkService for Shard {
     fn hello(&self, hello: &LinkHello) -> Result<(), Refusal> {
         hello.check(self.cluster(), self.0.store)?;
-        if self.0.links.is_removed(hello.from) {
+        if self.0.transport.stores().is_removed(hello.from) {
             return Err(Refusal::invalid(format!("store {} was removed", hello.from)));
         }
-        if !self.0.links.is_listed(hello.from) && !newcomers::admit(self, hello) {
+        if !self.0.transport.stores().is_listed(hello.from) && !newcomers::admit(self, hello) {
             // One that has just joined is on the list, and this store hears of it in a moment.
             let text = format!("store {} is not known to be of this cluster yet", hello.from);
             return Err(Refusal::invalid(text));
         }
-        self.hear_store(hello.from, &hello.addresses);
-        features::remind(self, hello.from, hello.from_core);
+        self.0.transport.hear_store(hello.from, &hello.addresses);
+        self.0.transport.exchange_features(hello.from, hello.from_core);
         Ok(())
     }
 
     fn compare_formats(&self, from: StoreId, known: u64) -> Result<u64, Refusal> {
-        let formats = StoreFormats(self);
-        formats.check_sender(from, FormatSet(known)).map(|()| formats.adopted().0)
+        self.0.transport.check_formats(from, FormatSet(known))?;
+        Ok(StoreFormats(self).adopted().0)
     }
 
     async fn record_formats(&self, call: RecordFormats) -> Result<ClusterFormats, Refusal> {
@@ -56,11 +55,11 @@ impl LinkService for Shard {
     }
 
     async fn frame(&self, frame: Frame) -> Result<Taken, Refusal> {
-        if self.0.links.lacks_frames.get() {
+        if self.0.transport.links().lacks_frames() {
             return Err(Refusal::invalid("this store takes no frames"));
         }
         if let Some(liveness) = frame.liveness {
-            FailureDetector::hear(self, liveness);
+            self.0.transport.receive_heartbeat(liveness);
         }
         self.receive_messages(frame.messages);
         Ok(Taken)
@@ -117,7 +116,7 @@ impl LinkService for Shard {
     }
 
     async fn features(&self, question: AskFeatures) -> Result<Features, Refusal> {
-        Ok(features::answer(self, question))
+        Ok(self.0.transport.answer_features(question, StoreFormats(self).accepted()))
     }
 
     async fn read_index_at(&self, question: ReadIndexAt) -> Result<ReadIndex, Refusal> {

@@ -13,7 +13,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 pub(super) async fn state(shard: &Shard) -> Result<MaintenanceState, Refusal> {
     let mut state = MaintenanceState::default();
-    let scrub = shard.call(CoreId(0), async |shard| shard.0.metrics.scrub.state());
+    let scrub = shard.call(CoreId(0), async |shard| shard.0.repair.scrub().state());
     state.scrub = scrub.await.map_err(NoAnswer::for_read)?;
     let slowed = shard.all_cores().map(async |core| {
         let cause = timeout(ANSWER_MAX, shard.call(core, async |shard| shard.engine().slowed()));
@@ -26,7 +26,7 @@ pub(super) async fn state(shard: &Shard) -> Result<MaintenanceState, Refusal> {
 
 pub(super) async fn start_scrub(shard: &Shard) -> Result<(), Refusal> {
     shard
-        .call(CoreId(0), async |shard| shard.0.metrics.scrub.request())
+        .call(CoreId(0), async |shard| shard.0.repair.scrub().request())
         .await
         .map_err(NoAnswer::for_read)?
 }

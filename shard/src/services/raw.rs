@@ -63,7 +63,7 @@ impl RawService for Shard {
     }
 
     fn address_of(&self, store: pinion_types::StoreId) -> Option<String> {
-        self.0.links.advertised(store)
+        self.0.transport.stores().advertised(store)
     }
 
     fn ready_gets(&self) -> Option<&ReadyGets> {

@@ -37,7 +37,7 @@ pub(super) fn is_unsettled(peer: &Peer) -> bool {
 /// Fails if it is no use to wait for a region that has left its core. A move or a removal does not
 /// end while the disk hangs, and a caller who is told to come back would never ask another store.
 pub(super) fn check_may_settle(shard: &Shard, region: RegionId) -> Result<(), Refusal> {
-    match shard.0.links.is_withdrawn.get() {
+    match shard.0.transport.reachability().is_withdrawn() {
         true => Err(Refusal::RegionNotFound(region)),
         false => Ok(()),
     }

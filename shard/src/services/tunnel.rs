@@ -1,9 +1,9 @@
-//! Passes on the [tunnels](crate::core::tunnels) of other stores.
+//! Passes on the tunnels of other stores.
 
-use crate::cluster::dial::Dialer;
 use crate::core::Shard;
 use crate::places::Places;
 use crate::services::spread::peek_until;
+use crate::transport::Dialer;
 use futures_util::future::select;
 use futures_util::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use pinion_capnp::ClientError;
@@ -24,13 +24,7 @@ const BUFFER_BYTES: usize = 32 << 10;
 /// Returns the ticket that other stores need for tunnels through this one, and lets all cores take
 /// it.
 pub(super) async fn give_ticket(shard: &Shard) -> Option<u128> {
-    let given = shard.call(CoreId(0), async |shard: Shard| {
-        let ticket = shard.0.links.tunnels.next_ticket();
-        shard.0.links.tunnels.admit(ticket);
-        shard.tell_others(move |shard| shard.0.links.tunnels.admit(ticket));
-        ticket
-    });
-    given.await.ok()
+    shard.call(CoreId(0), async |shard| shard.0.transport.issue_ticket()).await.ok()
 }
 
 /// The preamble of a connection that is a tunnel. Nothing is taken from the socket. So many
@@ -46,7 +40,7 @@ pub(super) async fn preamble_of(socket: &TcpStream, waiting: usize) -> Option<Pr
 
 /// Serves a tunnel until one of its ends closes it. It leads only to a store of the cluster.
 pub(super) async fn serve(shard: &Shard, preamble: Preamble, near: TcpStream, places: &Places) {
-    if shard.0.links.tunnels.ticket() != Some(preamble.ticket) {
+    if shard.0.transport.ticket() != Some(preamble.ticket) {
         return;
     }
     let Some(_place) = places.take() else { return };
@@ -57,7 +51,7 @@ pub(super) async fn serve(shard: &Shard, preamble: Preamble, near: TcpStream, pl
 
 async fn pass_on(shard: &Shard, to: Preamble, mut near: TcpStream) -> Result<(), ClientError> {
     near.read_exact(&mut [0; Preamble::BYTES]).await?;
-    let dialer = Dialer::direct(shard, to.store);
+    let dialer = Dialer::direct(&shard.0.transport, to.store);
     let far = dialer.open(to.core, |address, credentials| {
         Box::pin(async move { Ok(credentials.step(1, TcpStream::connect(address)).await??) })
     });

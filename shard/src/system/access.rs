@@ -4,8 +4,8 @@
 //! After a change the leader also tells all stores to ask at once.
 
 use super::oracle::damaged;
+use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterCall, RETRY_AFTER, TRIES_MAX};
-use crate::cluster::{features, metadata};
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, health};
 use crate::replica::Peer;
@@ -58,8 +58,8 @@ impl AccessRecord<'_> {
         };
         let table = self.update(apply).await?;
         if *change != Change::None {
-            let links = self.shard.0.links.stores().into_iter();
-            let links = links.filter_map(|store| self.shard.link(store));
+            let links = self.shard.0.transport.stores().others().into_iter();
+            let links = links.filter_map(|store| self.shard.0.transport.link(store));
             let others = links.map(async |link| link.ask(&AccessRequest::Refresh).await);
             // A store that is not reached now asks by itself, or stops serving users.
             timeout(TELL_MAX, join(refresh(self.shard), join_all(others))).await;
@@ -79,7 +79,7 @@ impl AccessRecord<'_> {
         if self.shard.0.security.credentials().mode() == Mode::Tls {
             return Ok(());
         }
-        features::require(self.shard, Features::USERS).await.map_err(|store| {
+        self.shard.0.transport.require_feature(Features::USERS).await.map_err(|store| {
             let store = health::with_version(self.shard, store);
             Refusal::invalid(format!(
                 "{store} is of a release without users, or does not answer: upgrade or start it \
@@ -114,7 +114,7 @@ impl AccessRecord<'_> {
 /// Keeps the store's gate up to date. It runs on core 0.
 pub(crate) async fn keep_gate_current(shard: Shard, gate: Gate) {
     loop {
-        let records = shard.0.links.records().into_iter();
+        let records = shard.0.transport.stores().records().into_iter();
         gate.shut_out(&ShutOut::of_stores(records.filter(|it| it.is_removed).map(|it| it.id)));
         let has_asked = gate.credentials().mode() == Mode::Plain || ask(&shard).await.is_ok();
         pause(if has_asked { ASK_EVERY } else { RETRY_AFTER }).await;

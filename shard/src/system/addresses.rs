@@ -1,11 +1,11 @@
 //! A store announces its addresses to the leader of the system region, and learns those of the
 //! other stores.
 
-use crate::cluster::dial::Dialer;
 use crate::cluster::known_addresses;
-use crate::cluster::links::asked;
+use crate::cluster::link_calls::asked;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
 use crate::core::Shard;
+use crate::transport::Dialer;
 use pinion_capnp::{JoinRequest, StoreRecord, admin};
 use pinion_types::{Refusal, StoreId};
 use std::time::Duration;
@@ -18,7 +18,7 @@ impl Shard {
     pub(crate) async fn keep_place_in_cluster(self) {
         let (mut announced, mut kept) = (false, Vec::new());
         loop {
-            let addresses = self.own_addresses();
+            let addresses = self.0.transport.stores().own_addresses();
             if !announced && !addresses.is_empty() {
                 let call = ClusterCall::Announce { store: self.0.store, addresses };
                 announced = self.cluster_anywhere(call).await.is_ok();
@@ -37,7 +37,7 @@ impl Shard {
 
     /// Saves the addresses of the other stores for the next start if they have changed.
     async fn keep_stores(&self, kept: &mut Vec<StoreRecord>) {
-        let known = self.0.links.records();
+        let known = self.0.transport.stores().records();
         if known == *kept {
             return;
         }
@@ -59,7 +59,7 @@ impl Shard {
         let asked = match &refused {
             Refusal::NotLeader { leader: Some(leader), .. } => vec![leader.store],
             Refusal::NotLeader { leader: None, .. } | Refusal::RegionNotFound(_) => {
-                self.0.links.stores()
+                self.0.transport.stores().others()
             }
             _ => return Err(refused),
         };
@@ -75,7 +75,7 @@ impl Shard {
 
     async fn ask_store(&self, store: StoreId, call: &ClusterCall) -> Result<ClusterReply, Refusal> {
         let failed = |error| asked(store, error);
-        let client = Dialer::new(self, store).admin().await.map_err(failed)?;
+        let client = Dialer::new(&self.0.transport, store).admin().await.map_err(failed)?;
         match call {
             ClusterCall::AllocateIds(_)
             | ClusterCall::Timestamps(_)

@@ -2,12 +2,13 @@
 //! it. The same leader lets stores join, so either an older store is on the list and prevents the
 //! adoption, or it is refused.
 
-use crate::cluster::formats::{StoreFormats, too_old};
+use crate::cluster::formats::StoreFormats;
+use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterCall, RETRY_AFTER};
-use crate::cluster::{features, metadata};
 use crate::core::Shard;
 use crate::records::formats::FormatSet;
 use crate::replica::Peer;
+use crate::transport::too_old;
 use bytes::Bytes;
 use futures_util::lock::MutexGuard;
 use pinion_types::{CoreId, Refusal};
@@ -21,7 +22,7 @@ const ASK_EVERY: Duration = Duration::from_secs(2);
 
 /// Asks for the formats that the core's writers request. Core 0 asks for all cores.
 pub(crate) async fn pass_requests_on(shard: Shard) {
-    let (writers, choice) = (shard.engine().formats(), shard.0.links.formats.choice.get());
+    let (writers, choice) = (shard.engine().formats(), shard.0.formats.choice.get());
     // The leader's last answer, which says whether the cluster is new.
     let mut cluster = None;
     loop {
@@ -64,7 +65,7 @@ impl<'a> Adoption<'a> {
     pub(super) async fn adopt(self, wanted: FormatSet) -> Result<FormatSet, Refusal> {
         let Self { shard, system } = self;
         let busy = || Refusal::ServerBusy { retry_after: RETRY_AFTER };
-        let _alone = shard.0.links.formats.deciding.try_lock().ok_or_else(busy)?;
+        let _alone = shard.0.formats.deciding.try_lock().ok_or_else(busy)?;
         let term = system.term();
         let (record, before) = self.read().await?;
         let adopted = before | self.accepted_by_all(wanted - before).await?;
@@ -86,7 +87,7 @@ impl<'a> Adoption<'a> {
         if known.contains(FormatSet::ALL) {
             return Ok(None);
         }
-        let alone = self.shard.0.links.formats.deciding.lock().await;
+        let alone = self.shard.0.formats.deciding.lock().await;
         let lacking = self.read().await?.1 - known;
         if lacking.is_empty() {
             return Ok(Some(alone));
@@ -104,7 +105,7 @@ impl<'a> Adoption<'a> {
         let founding = shard.read_metadata(system, &metadata::founding_key()).await?;
         let is_new = founding.is_some_and(|value| value.first() >= Some(&FOUNDED_WITH_ZSTD));
         let age = if is_new { FormatSet::NEW_CLUSTER } else { FormatSet::NONE };
-        Ok((record, recorded | age | shard.0.links.formats.required.get()))
+        Ok((record, recorded | age | shard.0.transport.required_formats()))
     }
 
     async fn accepted_by_all(self, mut wanted: FormatSet) -> Result<FormatSet, Refusal> {
@@ -114,8 +115,9 @@ impl<'a> Adoption<'a> {
         }
         shard.learn_stores(&shard.stores_here(system).await?);
         let own = (shard.store(), StoreFormats(shard).accepted());
-        let logged = &shard.0.links.formats.held_back;
-        for (store, accepted) in features::accepted_formats(shard).await.into_iter().chain([own]) {
+        let logged = &shard.0.formats.held_back;
+        for (store, accepted) in shard.0.transport.accepted_formats().await.into_iter().chain([own])
+        {
             let news = wanted - accepted - logged.get();
             if !news.is_empty() {
                 logged.update(|logged| logged | news);

@@ -167,7 +167,7 @@ impl Shard {
             report.load = self.0.placement.load.take_report();
             let reply = self.ask_system_region(ClusterCall::Heartbeat(report)).await?;
             let Directions { reply, is_hurried, policy, down, .. } = reply.heartbeat()?;
-            self.0.links.catch_up.learn_down(self, down);
+            self.0.catch_up.learn_down(self, down);
             // One long write must not fill so many heartbeats that the disk counts as slow.
             self.0.placement.is_hurried.set(is_hurried && status.write_time < Some(SLOW_WRITE));
             self.0.placement.load.policy.replace(policy);

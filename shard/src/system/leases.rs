@@ -15,7 +15,7 @@ mod writer;
 pub(crate) use keeper::keep;
 
 use super::oracle::monotonic;
-use crate::cluster::{features, metadata};
+use crate::cluster::metadata;
 use crate::core::leases::Keeper;
 use crate::core::{Shard, health};
 use crate::replica::Peer;
@@ -89,7 +89,7 @@ impl LeaseService<'_> {
             if !matches!(action, LeaseAction::Grant(_) | LeaseAction::Reload) {
                 return Ok(action.ids().iter().map(|id| Err(LeaseError::Ended(*id))).collect());
             }
-            features::require(shard, Features::LEASES).await.map_err(|store| {
+            shard.0.transport.require_feature(Features::LEASES).await.map_err(|store| {
                 let store = health::with_version(shard, store);
                 let why = "is of an earlier release, or does not answer";
                 Refusal::invalid(format!("the first lease needs all stores, and {store} {why}"))

@@ -174,7 +174,7 @@ impl Shard {
         let now = monotonic();
         let mut clocks = self.0.oracle.clocks.borrow_mut();
         clocks.hear(self.0.store, wall_ms(), now);
-        let records = self.0.links.records();
+        let records = self.0.transport.stores().records();
         let others = records.iter().filter(|record| !record.addresses.is_empty()).count();
         clocks.agreed_ms(now, others + 1)
     }

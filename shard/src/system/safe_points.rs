@@ -42,7 +42,7 @@ impl Shard {
         report: CleanReport,
     ) -> Result<SafePointsReport, Refusal> {
         if let Some((store, clock_ms)) = report.clock {
-            if store == self.0.store || self.0.links.is_listed(store) {
+            if store == self.0.store || self.0.transport.stores().is_listed(store) {
                 self.0.oracle.clocks.borrow_mut().hear(store, clock_ms, monotonic());
             }
             self.note_sign_of_life(peer, store);

@@ -42,7 +42,7 @@ impl AllSettings {
 
 /// Records that the cluster has known splits by load and zstd from its first start on.
 pub(super) async fn note_founding(shard: &Shard, peer: &Rc<Peer>) -> Result<(), Refusal> {
-    let age = if shard.0.links.formats.are_unknown.get() { 1 } else { FOUNDED_WITH_ZSTD };
+    let age = if shard.0.formats.are_unknown.get() { 1 } else { FOUNDED_WITH_ZSTD };
     shard.swap(peer, metadata::founding_key(), None, Bytes::from(vec![age])).await.map(drop)
 }
 

@@ -88,13 +88,17 @@ impl Shard {
         &self,
         entries: &[(StoreId, StoreEntry)],
     ) -> impl Iterator<Item = StoreId> {
-        entries.iter().map(|(store, _)| *store).chain(self.0.links.stores()).chain([self.0.store])
+        entries
+            .iter()
+            .map(|(store, _)| *store)
+            .chain(self.0.transport.stores().others())
+            .chain([self.0.store])
     }
 
     /// Refuses a new store if the address of another one means every address of its host, such as
     /// 0.0.0.0. The new store would connect to itself.
     fn check_others_are_reached(&self, entries: &[(StoreId, StoreEntry)]) -> Result<(), Refusal> {
-        let own = (self.0.store, self.own_addresses());
+        let own = (self.0.store, self.0.transport.stores().own_addresses());
         let others = entries.iter().filter(|(store, _)| *store != self.0.store);
         let others = others.map(|(store, entry)| (*store, entry.addresses.clone()));
         let mut listed = others.chain([own]);

@@ -77,9 +77,10 @@ impl Merger {
             let (kind, stores) = match begun.elapsed() < COMMIT_WITHIN {
                 true if staged.is_ok() => (MergeStepKind::Commit, members(&merge)),
                 true => (MergeStepKind::Abort, members(&merge)),
-                false => {
-                    (MergeStepKind::Abort, [shard.0.links.stores(), vec![shard.store()]].concat())
-                }
+                false => (
+                    MergeStepKind::Abort,
+                    [shard.0.transport.stores().others(), vec![shard.store()]].concat(),
+                ),
             };
             let mut answers: FuturesUnordered<_> =
                 stores.into_iter().map(|store| self.ask(store, kind, &merge)).collect();

@@ -1,7 +1,7 @@
 //! The steps of a merge that one store asks of another.
 
 use super::{BUSY, Merger, can_merge, staged};
-use crate::cluster::links::asked;
+use crate::cluster::link_calls::asked;
 use crate::core::{Shard, health};
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
@@ -35,7 +35,7 @@ impl Merger {
             if store == self.0.store() {
                 return self.take(step).await;
             }
-            let link = self.0.link(store).ok_or(BUSY)?;
+            let link = self.0.0.transport.link(store).ok_or(BUSY)?;
             link.ask(&step).await.map_err(|error| match error {
                 ClientError::Unimplemented(_) => too_old(&self.0, store),
                 error => asked(store, error),
@@ -47,7 +47,7 @@ impl Merger {
     /// Does a step on this store.
     pub(crate) fn take(&self, step: MergeStep) -> LocalBoxFuture<'_, Result<MergeFate, Refusal>> {
         Box::pin(async move {
-            if self.0.0.links.lacks_frames.get() {
+            if self.0.0.transport.links().lacks_frames() {
                 return Err(too_old(&self.0, self.0.store()));
             }
             let MergeStep { kind, merge, .. } = step;

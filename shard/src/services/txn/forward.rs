@@ -59,7 +59,7 @@ where
 }
 
 fn may_be_led_here(shard: &Shard, place: &Place) -> bool {
-    shard.0.links.known.borrow().is_empty()
+    shard.0.transport.stores().is_alone()
         || matches!(place, Place::Of(key) if serving_peer_of(shard, key).is_some())
 }
 

@@ -6,7 +6,6 @@
 
 use super::facts::has_read_too_much;
 use super::run::Started;
-use crate::cluster::features;
 use crate::core::{Shard, health};
 use pinion_capnp::SMALL_TXN_VALUE_BYTES_MAX;
 use pinion_capnp::link::Features;
@@ -26,7 +25,7 @@ pub(super) async fn check_values(shard: &Shard, mutations: &[Mutation]) -> Resul
     let Some(got) = values.map(<[u8]>::len).find(|bytes| *bytes > SMALL_TXN_VALUE_BYTES_MAX) else {
         return Ok(());
     };
-    Box::pin(features::require(shard, Features::LARGE_TXN_VALUES)).await.map_err(|store| {
+    Box::pin(shard.0.transport.require_feature(Features::LARGE_TXN_VALUES)).await.map_err(|store| {
         let store = health::with_version(shard, store);
         let what = format!(
             "the bytes of a transactional value (while {store} is of an earlier release, or \
@@ -63,7 +62,9 @@ pub(super) async fn start_computed(
         let small = prewrite.clone().with_value_bytes_max(SMALL_TXN_VALUE_BYTES_MAX);
         let started = Box::pin(shard.start_command(header, &small)).await;
         if !matches!(started, Err(TxnRefusal::Store(Refusal::TooLarge { .. })))
-            || Box::pin(features::require(shard, Features::LARGE_TXN_VALUES)).await.is_err()
+            || Box::pin(shard.0.transport.require_feature(Features::LARGE_TXN_VALUES))
+                .await
+                .is_err()
         {
             return started;
         }

@@ -146,7 +146,7 @@ async fn catch_up(
         closed.gc_safe_point.set(Some(shard.timestamp().await.ok()?.gc_safe_point));
     }
     let leader = peer.leader().filter(|leader| leader.store != shard.0.store)?;
-    let link = shard.link(leader.store)?;
+    let link = shard.0.transport.link(leader.store)?;
     let ReadIndex(index) = link.ask(&question).await.ok()?;
     if peer.applied().0 < index {
         // Raft's read index is at least as high, and makes the leader send its commit index now.

@@ -10,8 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
-/// Bytes of entries that wait for one core, from which on further ones are dropped. It is the
-/// window of a link.
+/// Further entries are dropped while this many bytes wait for a core. It equals a link's window.
 const WAITING_BYTES_MAX: u64 = 4 << 20;
 
 /// The bytes that wait for each core.
@@ -19,11 +18,11 @@ const WAITING_BYTES_MAX: u64 = 4 << 20;
 pub(crate) struct Relay(RefCell<BTreeMap<CoreId, Arc<AtomicU64>>>);
 
 /// Bytes that count as waiting until this is dropped.
-pub(crate) struct Passing(Arc<AtomicU64>, u64);
+pub(crate) struct RelayPermit(Arc<AtomicU64>, u64);
 
 impl Relay {
     /// Removes the messages with entries if the core is behind. Their leaders send them again.
-    pub(crate) fn admit(&self, core: CoreId, messages: &mut Vec<RegionMessage>) -> Passing {
+    pub(crate) fn admit(&self, core: CoreId, messages: &mut Vec<RegionMessage>) -> RelayPermit {
         let waiting = self.0.borrow_mut().entry(core).or_default().clone();
         if waiting.load(Relaxed) >= WAITING_BYTES_MAX {
             messages.retain(|message| message.message.entries.is_empty());
@@ -31,11 +30,11 @@ impl Relay {
         let entries = messages.iter().flat_map(|message| &message.message.entries);
         let bytes = entries.map(pinion_raft::Entry::size_bytes).sum();
         waiting.fetch_add(bytes, Relaxed);
-        Passing(waiting, bytes)
+        RelayPermit(waiting, bytes)
     }
 }
 
-impl Drop for Passing {
+impl Drop for RelayPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(self.1, Relaxed);
     }
@@ -52,8 +51,8 @@ mod tests {
         append.message.entries.push(Entry { data: vec![0; 5 << 20].into(), ..Entry::default() });
         let pass = |core| {
             let mut messages = vec![append.clone(), RegionMessage::default()];
-            let passing = relay.admit(CoreId(core), &mut messages);
-            (messages.len(), passing)
+            let permit = relay.admit(CoreId(core), &mut messages);
+            (messages.len(), permit)
         };
         let waiting = pass(1);
         assert_eq!([waiting.0, pass(1).0, pass(2).0], [2, 1, 2]);

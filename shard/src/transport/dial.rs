@@ -1,11 +1,9 @@
 //! Opens connections to the other stores: to any address of their names, and through a
-//! [tunnel](crate::core::tunnels) if the probes have found no direct route. Links, the store's own
+//! [tunnel](super::tunnels) if the probes have found no direct route. Links, the store's own
 //! client and administrative calls all connect here, so none of them needs to know of a cut link.
 
-use crate::cluster::formats::StoreFormats;
-use crate::cluster::store_list::ASK_TIMEOUT;
-use crate::core::Shard;
-use crate::core::tunnels::Tunnel;
+use super::Transport;
+use super::tunnels::Tunnel;
 use pinion_capnp::dial::{Connecting, connect_any};
 use pinion_capnp::tunnel::Preamble;
 use pinion_capnp::{Client, ClientError, LinkClient, LinkHello, StoreInfo, admin};
@@ -16,30 +14,32 @@ use pinion_types::{CoreId, Refusal, StoreId};
 use std::net::SocketAddr;
 use std::time::Duration;
 
+/// How long another store may take to answer.
+pub(crate) const ASK_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long each round trip of connecting may take.
 const STEP_MAX: Duration = Duration::from_secs(1);
 
-/// A core's way to one other store.
+/// Opens connections to one other store.
 pub(crate) struct Dialer<'a> {
-    shard: &'a Shard,
+    transport: &'a Transport,
     store: StoreId,
     tunnel: Option<Tunnel>,
 }
 
 impl<'a> Dialer<'a> {
-    /// Takes the present route.
-    pub(crate) fn new(shard: &'a Shard, store: StoreId) -> Self {
-        Self { shard, store, tunnel: shard.0.links.tunnels.to(store) }
+    /// Uses the current route.
+    pub(crate) fn new(transport: &'a Transport, store: StoreId) -> Self {
+        Self { transport, store, tunnel: transport.reachability.tunnel_to(store) }
     }
 
     /// Tries a tunnel.
-    pub(crate) fn through(shard: &'a Shard, store: StoreId, tunnel: Tunnel) -> Self {
-        Self { shard, store, tunnel: Some(tunnel) }
+    pub(super) fn through(transport: &'a Transport, store: StoreId, tunnel: Tunnel) -> Self {
+        Self { transport, store, tunnel: Some(tunnel) }
     }
 
-    /// Takes no tunnel.
-    pub(crate) fn direct(shard: &'a Shard, store: StoreId) -> Self {
-        Self { shard, store, tunnel: None }
+    /// Uses no tunnel.
+    pub(crate) fn direct(transport: &'a Transport, store: StoreId) -> Self {
+        Self { transport, store, tunnel: None }
     }
 
     /// A client of the store's core 0, whose calls have a limit on their time.
@@ -50,12 +50,12 @@ impl<'a> Dialer<'a> {
     /// Connects to a core of the store, and to no other store that listens there by now.
     #[compiled_once(?Send)]
     pub(crate) async fn client(&self, core: CoreId) -> Result<(Client, StoreInfo), ClientError> {
-        let meant = (self.shard.cluster(), self.store);
+        let expected = (self.transport.cluster(), self.store);
         self.open(core, |address, credentials| {
             Box::pin(async move {
                 let client = Client::connect_with(address, &credentials).await?;
                 let info = credentials.step(1, client.ask(&admin::Info)).await??;
-                if (info.cluster, info.store) != meant {
+                if (info.cluster, info.store) != expected {
                     let StoreInfo { store, cluster, .. } = info;
                     let text = format!("store {store} of cluster {cluster:016x} listens there");
                     return Err(Refusal::invalid(text).into());
@@ -67,7 +67,7 @@ impl<'a> Dialer<'a> {
     }
 
     /// Opens a connection of a link.
-    pub(crate) async fn link(&self, hello: &LinkHello) -> Result<LinkClient, ClientError> {
+    pub(super) async fn link(&self, hello: &LinkHello) -> Result<LinkClient, ClientError> {
         let opening = self.open(hello.from_core, |address, credentials| {
             Box::pin(async move {
                 let connecting = LinkClient::connect_with(address, hello, &credentials);
@@ -76,7 +76,7 @@ impl<'a> Dialer<'a> {
             })
         });
         let link = opening.await?;
-        let shared = timeout(ASK_TIMEOUT, StoreFormats(self.shard).share(self.store, &link)).await;
+        let shared = timeout(ASK_TIMEOUT, self.transport.share_formats(self.store, &link)).await;
         shared.unwrap_or(Err(ClientError::TimedOut(ASK_TIMEOUT))).map(|()| link)
     }
 
@@ -86,22 +86,22 @@ impl<'a> Dialer<'a> {
         core: CoreId,
         connect: impl Fn(SocketAddr, Credentials) -> Connecting<'c, T>,
     ) -> Result<T, ClientError> {
-        let mut credentials = self.shard.0.security.credentials().with_step_max(STEP_MAX);
+        let mut credentials = self.transport.credentials.clone().with_step_max(STEP_MAX);
         let mut next = self.store;
         if let Some(Tunnel { through, ticket }) = self.tunnel {
             let preamble = Preamble { ticket, store: self.store, core };
             (credentials, next) = (credentials.with_preamble(&preamble.encode()), through);
         }
-        let links = &self.shard.0.links;
-        let endpoints = links.endpoints(next).filter(|it| !it.names().is_empty());
+        let stores = &self.transport.stores;
+        let endpoints = stores.endpoints(next).filter(|it| !it.names().is_empty());
         let unknown = || ClientError::Closed(format!("no address of store {next} is known"));
         let endpoints = endpoints.ok_or_else(unknown)?;
         endpoints.refresh().await?;
-        let place = usize::from(core.0) % endpoints.names().len();
-        let own = endpoints.known(place);
+        let index = usize::from(core.0) % endpoints.names().len();
+        let own = endpoints.known(index);
         let mut addresses = own.clone();
         // A firewall may let only the first port through. Every core passes calls on.
-        if place > 0 && links.is_unanswered(next) {
+        if index > 0 && stores.is_unanswered(next) {
             addresses.extend(endpoints.known(0));
         }
         let connect = |address| connect(address, credentials.clone());
@@ -112,8 +112,8 @@ impl<'a> Dialer<'a> {
         }
         let (address, connection) = connected?;
         endpoints.prefer(address);
-        if place > 0 && own.contains(&address) {
-            links.note_answered(next);
+        if index > 0 && own.contains(&address) {
+            stores.note_answered(next);
         }
         Ok(connection)
     }

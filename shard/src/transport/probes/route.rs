@@ -1,13 +1,11 @@
 //! The probes of one other store, and the choice of the route to it.
 //!
 //! The direct route is probed all the time. While it is down, connections go through a
-//! [tunnel](crate::core::tunnels), if a third store answers and reaches the target.
+//! [tunnel](crate::transport::tunnels), if a third store answers and reaches the target.
 
 use super::{PROBE_EVERY, Probes};
-use crate::cluster::dial::Dialer;
-use crate::cluster::store_list::ASK_TIMEOUT;
-use crate::core::Shard;
-use crate::core::tunnels::Tunnel;
+use crate::transport::tunnels::Tunnel;
+use crate::transport::{ASK_TIMEOUT, Dialer, Transport};
 use futures_util::future::{Either, select};
 use pinion_capnp::admin::{AskHealth, Info};
 use pinion_capnp::{Client, ClientError, StoreInfo};
@@ -25,13 +23,13 @@ const DOWN_AFTER: Duration = Duration::from_secs(2);
 /// connections, so each relapse doubles the number. A long run of good probes resets it.
 const STEADY_PROBES_MIN: u32 = 3;
 const STEADY_PROBES_MAX: u32 = 60;
-const FORGIVEN_PROBES: u32 = 300;
+const RESET_AFTER_PROBES: u32 = 300;
 /// How often a slow search for a tunnel checks whether it is still needed.
-const HELPER_CHECK_EVERY: Duration = Duration::from_millis(100);
+const PROXY_CHECK_EVERY: Duration = Duration::from_millis(100);
 /// Round trips are published in these steps, so that they rarely change.
 const ROUND_TRIP_STEP: Duration = Duration::from_millis(100);
 /// How long a probe's connection is used. A firewall or a certificate may let old connections live
-/// and refuse new ones, which the loss of a store calls for.
+/// and refuse new ones, which are needed after the loss of a store.
 const RENEW_AFTER: Duration = Duration::from_secs(15);
 
 pub(super) struct Route {
@@ -88,14 +86,15 @@ impl Route {
     }
 
     /// The fault, while the direct route is down or has not been seen to work yet.
-    pub(super) fn fault(&self, shard: &Shard) -> Option<Fault> {
+    pub(super) fn fault(&self, transport: &Transport) -> Option<Fault> {
         let Some(error) = self.error.borrow().clone() else {
-            let what = format!("store {} has not reached it yet", shard.store());
+            let what = format!("store {} has not reached it yet", transport.store);
             let is_new = self.info.borrow().is_none();
             return is_new.then(|| Fault::new(self.store, Cause::Unreachable, what));
         };
-        let (own, at) = (shard.store(), shard.0.links.advertised(self.store).unwrap_or_default());
-        let detour = match shard.0.links.tunnels.to(self.store) {
+        let (own, at) =
+            (transport.store, transport.stores.advertised(self.store).unwrap_or_default());
+        let detour = match transport.reachability.tunnel_to(self.store) {
             Some(tunnel) => format!(", and goes through store {}", tunnel.through),
             None => String::new(),
         };
@@ -104,68 +103,68 @@ impl Route {
     }
 
     /// Probes the direct route and chooses the route, as long as the store belongs to the cluster.
-    pub(super) async fn keep_probing(self: Rc<Self>, probes: Rc<Probes>) {
-        let (shard, mut heard, mut tunnel_heard) = (&probes.shard, now(), now());
+    pub(super) async fn keep_probing(&self, transport: &Transport, probes: &Probes) {
+        let (mut heard, mut tunnel_heard) = (now(), now());
         let (mut steady, mut needed) = (0_u32, STEADY_PROBES_MIN);
-        while probes.is_probed(self.store) {
-            // They are chosen first: a store that has just come back needs no tunnel.
-            let (helpers, had_fault) = (self.helpers(&probes), self.fault(shard).is_some());
-            match self.probe(&self.direct, Dialer::direct(shard, self.store)).await {
+        while transport.is_probed(self.store) {
+            // Choose the proxies first: a store that has just come back needs no tunnel.
+            let (proxies, had_fault) =
+                (self.proxies(transport, probes), self.fault(transport).is_some());
+            match self.probe(&self.direct, Dialer::direct(transport, self.store)).await {
                 Ok(()) => (heard, steady) = (now(), steady.saturating_add(1)),
                 Err(error) if heard.elapsed() >= DOWN_AFTER => {
                     steady = 0;
-                    self.set_error(shard, Some(error));
+                    self.set_error(transport, Some(error));
                 }
                 Err(_) => steady = 0,
             }
-            let has_tunnel = self.has_live_tunnel(shard);
+            let has_tunnel = self.has_live_tunnel(transport);
             if steady >= if has_tunnel { needed } else { 1 } {
-                self.set_error(shard, None);
-                self.set_tunnel(shard, None);
+                self.set_error(transport, None);
+                self.set_tunnel(transport, None);
                 needed = match steady {
-                    FORGIVEN_PROBES.. => STEADY_PROBES_MIN,
+                    RESET_AFTER_PROBES.. => STEADY_PROBES_MIN,
                     _ if has_tunnel => (2 * needed).min(STEADY_PROBES_MAX),
                     _ => needed,
                 };
             } else if self.error.borrow().is_some() {
-                // The search may wait for a helper that has died.
-                let search = pin!(self.find_tunnel(shard, helpers));
-                let direct = pin!(self.wait_until_only_direct_works(shard));
+                // The search may wait for a proxy that has died.
+                let search = pin!(self.find_tunnel(transport, proxies));
+                let direct = pin!(self.wait_until_only_direct_works(transport));
                 let Either::Left((found, _)) = select(search, direct).await else { continue };
                 match found {
                     Some(tunnel) => {
                         tunnel_heard = now();
-                        self.set_tunnel(shard, Some(tunnel));
+                        self.set_tunnel(transport, Some(tunnel));
                     }
                     None if tunnel_heard.elapsed() >= 2 * DOWN_AFTER => {
-                        self.set_tunnel(shard, None);
+                        self.set_tunnel(transport, None);
                     }
                     None => {}
                 }
             }
-            if had_fault != self.fault(shard).is_some() {
-                probes.publish();
+            if had_fault != self.fault(transport).is_some() {
+                probes.publish(transport);
             }
             pause(PROBE_EVERY).await;
         }
         // A store that stops needs its routes for the calls that are under way.
-        if !shard.0.shutdown.is_ending() {
-            self.set_tunnel(shard, None);
+        if !transport.is_stopping.get() {
+            self.set_tunnel(transport, None);
             probes.routes.borrow_mut().remove(&self.store);
         }
     }
 
-    fn has_live_tunnel(&self, shard: &Shard) -> bool {
-        shard.0.links.tunnels.to(self.store).is_some_and(|tunnel| {
-            shard.0.regions.roster().store(tunnel.through).is_some_and(|it| it.is_live)
-        })
+    fn has_live_tunnel(&self, transport: &Transport) -> bool {
+        let tunnel = transport.reachability.tunnel_to(self.store);
+        tunnel.is_some_and(|tunnel| transport.reachability.is_live(tunnel.through))
     }
 
-    async fn wait_until_only_direct_works(&self, shard: &Shard) {
+    async fn wait_until_only_direct_works(&self, transport: &Transport) {
         loop {
-            pause(HELPER_CHECK_EVERY).await;
-            if !self.has_live_tunnel(shard)
-                && self.probe(&self.direct, Dialer::direct(shard, self.store)).await.is_ok()
+            pause(PROXY_CHECK_EVERY).await;
+            if !self.has_live_tunnel(transport)
+                && self.probe(&self.direct, Dialer::direct(transport, self.store)).await.is_ok()
             {
                 return;
             }
@@ -207,23 +206,22 @@ impl Route {
         Ok(())
     }
 
-    /// The stores that have last said that they reach this one. That of the present tunnel is the
-    /// first, and other pairs of stores begin with other ones.
-    fn helpers(&self, probes: &Probes) -> Vec<Rc<Self>> {
-        let shard = &probes.shard;
-        if shard.0.links.tunnels.are_unused.get() {
+    /// The stores that report that they reach this one, beginning with the current proxy. The order
+    /// differs between pairs of stores, which spreads the load.
+    fn proxies(&self, transport: &Transport, probes: &Probes) -> Vec<Rc<Self>> {
+        if transport.tunnels.are_disabled.get() {
             return Vec::new();
         }
         let routes = probes.routes.borrow();
         let others = routes.values().filter(|other| other.store != self.store);
-        let mut helpers: Vec<_> =
+        let mut proxies: Vec<_> =
             others.filter(|other| other.leads_to(self.store)).cloned().collect();
-        let pair = usize::try_from(shard.store().0 ^ self.store.0).unwrap_or(0);
-        let first = pair.checked_rem(helpers.len()).unwrap_or(0);
-        helpers.rotate_left(first);
-        let present = shard.0.links.tunnels.to(self.store).map(|tunnel| tunnel.through);
-        helpers.sort_by_key(|helper| Some(helper.store) != present);
-        helpers
+        let pair = usize::try_from(transport.store.0 ^ self.store.0).unwrap_or(0);
+        let first = pair.checked_rem(proxies.len()).unwrap_or(0);
+        proxies.rotate_left(first);
+        let present = transport.reachability.tunnel_to(self.store).map(|tunnel| tunnel.through);
+        proxies.sort_by_key(|proxy| Some(proxy.store) != present);
+        proxies
     }
 
     /// Whether this store answers directly, and could pass on a tunnel to `target`.
@@ -238,19 +236,22 @@ impl Route {
     }
 
     /// A tunnel through which the store answers. The ticket of the present one is renewed.
-    async fn find_tunnel(&self, shard: &Shard, helpers: Vec<Rc<Self>>) -> Option<Tunnel> {
-        for helper in helpers {
-            let Some(Probe { client, .. }) = helper.direct.borrow().clone() else { continue };
+    async fn find_tunnel(&self, transport: &Transport, proxies: Vec<Rc<Self>>) -> Option<Tunnel> {
+        for proxy in proxies {
+            let Some(Probe { client, .. }) = proxy.direct.borrow().clone() else { continue };
             let Ok(answer) = client.ask(&AskHealth { wants_ticket: true }).await else { continue };
-            helper.report.replace(answer.faults);
-            let Some(ticket) = answer.ticket.filter(|_| helper.leads_to(self.store)) else {
+            proxy.report.replace(answer.faults);
+            let Some(ticket) = answer.ticket.filter(|_| proxy.leads_to(self.store)) else {
                 continue;
             };
-            let tunnel = Tunnel { through: helper.store, ticket };
-            if shard.0.links.tunnels.to(self.store) != Some(tunnel) {
+            let tunnel = Tunnel { through: proxy.store, ticket };
+            if transport.reachability.tunnel_to(self.store) != Some(tunnel) {
                 self.tunnelled.take();
             }
-            if self.probe(&self.tunnelled, Dialer::through(shard, self.store, tunnel)).await.is_ok()
+            if self
+                .probe(&self.tunnelled, Dialer::through(transport, self.store, tunnel))
+                .await
+                .is_ok()
             {
                 return Some(tunnel);
             }
@@ -259,34 +260,32 @@ impl Route {
     }
 
     /// Logs each new kind of error once.
-    fn set_error(&self, shard: &Shard, error: Option<ClientError>) {
+    fn set_error(&self, transport: &Transport, error: Option<ClientError>) {
         let (store, kind) = (self.store, |it: &ClientError| std::mem::discriminant(it));
         let before = self.error.replace(error.clone());
         match error {
             _ if before.as_ref().map(kind) == error.as_ref().map(kind) => {}
             Some(error) => {
-                let at = shard.0.links.advertised(store).unwrap_or_default();
+                let at = transport.stores.advertised(store).unwrap_or_default();
                 log::warn!("cannot connect to store {store} at {at}: {error}");
             }
             None => log::info!("store {store} is reached directly again"),
         }
     }
 
-    fn set_tunnel(&self, shard: &Shard, tunnel: Option<Tunnel>) {
+    fn set_tunnel(&self, transport: &Transport, tunnel: Option<Tunnel>) {
         let store = self.store;
-        if shard.0.links.tunnels.to(store) == tunnel {
+        if transport.reachability.tunnel_to(store) == tunnel {
             return;
         }
         match tunnel {
             Some(it) => log::info!("connections to store {store} go through store {}", it.through),
             None => drop(self.tunnelled.take()),
         }
-        let reroute = move |shard: &Shard| {
-            shard.0.links.tunnels.set(store, tunnel);
-            shard.0.links.reconnect(store);
-        };
-        reroute(shard);
-        shard.tell_others(reroute);
+        transport.on_all_cores(move |it| {
+            it.reachability.set_tunnel(store, tunnel);
+            it.links.reconnect(store);
+        });
     }
 }
 

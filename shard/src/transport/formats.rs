@@ -1,0 +1,81 @@
+//! Allows links only between stores that have recorded the cluster's
+//! [formats](crate::cluster::formats).
+
+use super::Transport;
+use crate::records::formats::FormatSet;
+use pinion_capnp::link::RecordFormats;
+use pinion_capnp::{ClientError, LinkClient};
+use pinion_types::{CoreId, Refusal, StoreId};
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, BTreeSet};
+
+#[derive(Default)]
+pub(super) struct LinkFormats {
+    required: Cell<FormatSet>,
+    /// What each other store had recorded when the core last connected to it.
+    of_others: RefCell<BTreeMap<StoreId, FormatSet>>,
+    /// The stores that the log has named as too old.
+    outdated: RefCell<BTreeSet<StoreId>>,
+}
+
+impl Transport {
+    pub(crate) fn required_formats(&self) -> FormatSet {
+        self.formats.required.get()
+    }
+
+    /// Requires further formats, and ends the connections to stores that have not recorded them.
+    pub(crate) fn require_formats(&self, formats: FormatSet) {
+        self.formats.required.update(|required| required | formats);
+        for (store, recorded) in &*self.formats.of_others.borrow() {
+            if !recorded.contains(formats) {
+                self.links.reconnect(*store);
+            }
+        }
+    }
+
+    /// Makes sure that the store at the other end of a new connection has recorded the formats.
+    pub(super) async fn share_formats(
+        &self,
+        store: StoreId,
+        link: &LinkClient,
+    ) -> Result<(), ClientError> {
+        let mut recorded = FormatSet(link.formats());
+        // The set may grow during a call, but only once for each format.
+        while !recorded.contains(self.formats.required.get()) {
+            let required = self.formats.required.get();
+            match link.ask(&RecordFormats(required.0)).await {
+                Err(ClientError::Unimplemented(_)) => {
+                    return Err(self.refuse_outdated(store, required).into());
+                }
+                answer => answer?,
+            };
+            recorded = recorded | required;
+        }
+        self.formats.of_others.borrow_mut().insert(store, recorded);
+        self.formats.outdated.borrow_mut().remove(&store);
+        Ok(())
+    }
+
+    /// Refuses the link of a store that lacks a format. The scheduler then finds that store down.
+    pub(crate) fn check_formats(&self, store: StoreId, known: FormatSet) -> Result<(), Refusal> {
+        let lacking = self.formats.required.get() - known;
+        if lacking.is_empty() { Ok(()) } else { Err(self.refuse_outdated(store, lacking)) }
+    }
+
+    fn refuse_outdated(&self, store: StoreId, lacking: FormatSet) -> Refusal {
+        let text = too_old(&format!("store {store}"), lacking);
+        if self.core == CoreId(0) && self.formats.outdated.borrow_mut().insert(store) {
+            log::warn!("{text}. It is sent nothing until then");
+        }
+        Refusal::invalid(text)
+    }
+}
+
+/// Why a store is refused.
+pub(crate) fn too_old(store: &str, lacking: FormatSet) -> String {
+    format!(
+        "{store} is of an earlier release, which does not read the formats that the cluster uses \
+         ({lacking}): upgrade it to version {}",
+        env!("CARGO_PKG_VERSION")
+    )
+}
