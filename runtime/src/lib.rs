@@ -36,6 +36,7 @@ pub mod random;
 pub mod signal;
 #[cfg(feature = "sim")]
 pub mod sim;
+mod sync;
 pub mod task;
 pub mod time;
 pub mod usage;
@@ -56,6 +57,8 @@ pub use boxed::boxed;
 pub use copy::{SharedCopy, shared_copy};
 pub use prefetch::{prefetch, prefetch_all};
 pub use random::random_u64;
+#[doc(hidden)]
+pub use sync::{Notify, Semaphore, SemaphorePermit};
 pub use task::{
     JoinHandle, Lane, TimeSlice, after_ready_tasks, is_overdue, should_yield, spawn, spawn_in,
     yield_now,

@@ -22,12 +22,11 @@ use super::throttle::Throttle;
 use crate::Error;
 use crate::patience::WaitingStep;
 use futures_util::future::select;
-use pinion_runtime::{Instant, Lane, compiled_once, fs, now, spawn_in};
+use pinion_runtime::{Instant, Lane, Notify, compiled_once, fs, now, spawn_in};
 use pinion_types::{LogIndex, RegionId};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
-use std::task::{Poll, Waker};
 use std::time::Duration;
 
 /// How long a failed flush or compaction waits before it is tried again. The pause grows with
@@ -55,37 +54,11 @@ pub(super) const PRESSURE_MAX: f64 = 2.0;
 /// Pressure of the memtables at which what other stores' writers wrote waits to be applied.
 const OTHERS_PRESSURE_MAX: f64 = 1.5;
 
-/// A bell that several tasks of the core wait for.
-#[derive(Default)]
-struct Bell {
-    rings: Cell<u64>,
-    waiting: RefCell<Vec<Waker>>,
-}
-
-impl Bell {
-    fn ring(&self) {
-        self.rings.set(self.rings.get() + 1);
-        let waiting = self.waiting.take();
-        waiting.into_iter().for_each(Waker::wake);
-    }
-
-    async fn wait_past(&self, seen: u64) {
-        std::future::poll_fn(|cx| {
-            if self.rings.get() != seen {
-                return Poll::Ready(());
-            }
-            self.waiting.borrow_mut().push(cx.waker().clone());
-            Poll::Pending
-        })
-        .await;
-    }
-}
-
 /// What the tasks share.
 #[derive(Default)]
 pub(crate) struct Maintenance {
-    work: Bell,
-    writes: Bell,
+    work: Notify,
+    writes: Notify,
     disk_full: Cell<bool>,
     /// The disk has room for little more than what is to be flushed.
     short_of_space: Cell<bool>,
@@ -112,11 +85,11 @@ pub(crate) struct Maintenance {
 
 impl Maintenance {
     pub(crate) fn ring(&self) {
-        self.work.ring();
+        self.work.notify();
     }
 
     pub(super) async fn next_ring(&self) {
-        self.work.wait_past(self.work.rings.get()).await;
+        self.work.notified().await;
     }
 
     /// A task begins whose end a closing engine waits for.
@@ -163,7 +136,7 @@ impl Engine {
     /// have: from here on nothing touches the trees' files.
     pub(crate) async fn stop_maintenance(&self) {
         self.0.closing.set(true);
-        self.0.maintenance.writes.ring();
+        self.0.maintenance.writes.notify();
         self.0.maintenance.ring();
         while self.0.maintenance.running.get() > 0 {
             pinion_runtime::sleep(STOP_LOOK_EVERY).await;
@@ -173,17 +146,17 @@ impl Engine {
     /// To be called after writes: wakes the tasks when there is something to do for them.
     pub fn after_writes(&self) {
         let Maintenance { is_flushing, log_looked, work, writes, .. } = &self.0.maintenance;
-        writes.ring();
+        writes.notify();
         if is_flushing.get() {
             return;
         }
         if self.flush_wanted_by_memory().is_some() {
-            work.ring();
+            work.notify();
         } else if self.should_log_shrink()
             && log_looked.get().is_none_or(|at| at.elapsed() >= LOG_LOOK_EVERY)
         {
             log_looked.set(Some(now()));
-            work.ring();
+            work.notify();
         }
     }
 
@@ -243,12 +216,12 @@ impl Engine {
     pub async fn wait_for_room(&self, is_others: bool) {
         self.after_writes();
         loop {
-            let seen = self.0.maintenance.work.rings.get();
+            let more_work = self.0.maintenance.work.notified();
             if self.has_room(is_others) {
                 return;
             }
             let _hurry = fs::Hurry::begin();
-            self.0.maintenance.work.wait_past(seen).await;
+            more_work.await;
         }
     }
 
@@ -355,9 +328,9 @@ impl Engine {
 
     async fn flush_loop(self) {
         while !self.0.closing.get() {
-            let seen = self.0.maintenance.work.rings.get();
+            let more_work = self.0.maintenance.work.notified();
             let Some(region) = self.flush_wanted() else {
-                self.0.maintenance.work.wait_past(seen).await;
+                more_work.await;
                 continue;
             };
             self.0.maintenance.is_flushing.set(true);
@@ -374,10 +347,10 @@ impl Engine {
     async fn purge_loop(self) {
         let (mut last, mut pace) = (RegionId(0), PurgePace::default());
         while !self.0.closing.get() {
-            let seen = self.0.maintenance.work.rings.get();
+            let more_work = self.0.maintenance.work.notified();
             let Some(region) = self.purge_wanted(last) else {
                 pace.note_caught_up();
-                self.0.maintenance.work.wait_past(seen).await;
+                more_work.await;
                 continue;
             };
             last = region.id;
@@ -453,15 +426,11 @@ impl Engine {
     }
 
     async fn wait_for_space_look(&self) {
-        let writes = &self.0.maintenance.writes;
-        let seen = writes.rings.get();
+        let written = self.0.maintenance.writes.notified();
         pinion_runtime::pause(SPACE_LOOK_EVERY).await;
         let is_ample = self.available_bytes() >= AMPLE_BYTES && !self.0.maintenance.is_disk_full();
         if is_ample && !self.0.closing.get() {
-            select(pin!(writes.wait_past(seen)), pin!(pinion_runtime::pause(IDLE_SPACE_WAIT)))
-                .await;
-            // After a timeout this task's waker is still there.
-            writes.waiting.take();
+            select(pin!(written), pin!(pinion_runtime::pause(IDLE_SPACE_WAIT))).await;
         }
     }
 

@@ -5,10 +5,9 @@ use crate::core::Shard;
 use crate::options::Retention;
 use crate::replica::Peer;
 use pinion_raft::Message;
-use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{Semaphore, SemaphorePermit};
 use pinion_types::StoreId;
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// Pieces that are being read, or are not acknowledged. Too few: a store catches up slowly. Too
@@ -22,39 +21,15 @@ pub(crate) struct CatchUp {
     pub(crate) limits: Cell<Option<Retention>>,
     /// The stores that the scheduler has declared down.
     down: RefCell<Vec<StoreId>>,
-    window: Rc<Window>,
+    window: Semaphore<PIECES_MAX>,
     /// Compacted entries that were read for members.
     pub(crate) entries_sent: Cell<u64>,
 }
 
-#[derive(Default)]
-struct Window {
-    taken: Cell<usize>,
-    waiting: RefCell<VecDeque<oneshot::Sender<()>>>,
-}
-
-/// The place of one piece, until it is dropped.
-pub(crate) struct Place(Rc<Window>);
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        // Dropping its sender hands the place to the next task.
-        let next = self.0.waiting.borrow_mut().pop_front();
-        self.0.taken.update(|taken| taken - usize::from(next.is_none()));
-    }
-}
-
 impl CatchUp {
-    /// Waits for a place, in the order of the calls. The caller must not give up waiting.
-    pub(crate) async fn place(&self) -> Place {
-        if self.window.taken.get() < PIECES_MAX {
-            self.window.taken.update(|taken| taken + 1);
-        } else {
-            let (sender, handed_over) = oneshot::channel();
-            self.window.waiting.borrow_mut().push_back(sender);
-            let _ = handed_over.await;
-        }
-        Place(self.window.clone())
+    /// Waits until another piece may be read.
+    pub(crate) async fn place(&self) -> SemaphorePermit {
+        self.window.acquire().await
     }
 
     /// Lets a leader find out what its members lack.

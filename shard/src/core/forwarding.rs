@@ -4,7 +4,6 @@ use crate::core::Shard;
 use crate::core::admission::{Admission, Admitted};
 use crate::core::metrics::CallKind;
 use crate::core::propose::RETRY_AFTER;
-use crate::core::under_way::Entered;
 use crate::core::waits::Waits;
 use crate::options::AdmissionLimits;
 use futures_util::FutureExt as _;
@@ -18,7 +17,7 @@ use pinion_capnp::txn::{
 use pinion_capnp::watch::Next;
 use pinion_capnp::{RawAnswer, RawRequest, Refusal, TxnAnswer};
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, JoinHandle, boxed, spawn};
+use pinion_runtime::{Instant, JoinHandle, SemaphorePermit, boxed, spawn};
 use pinion_txn::command::{
     AtomicWrite, BatchRollback, CheckSecondaryLocks, CheckTxnStatus, Commit, ComputedPrewrite,
     Heartbeat, LockKeys, Prewrite,
@@ -92,7 +91,7 @@ pub trait Forward<C: TxnCommand> {
 /// A forwarded call in progress, until this is dropped. A core that stops waits for it.
 pub struct Permit {
     _admitted: Admitted,
-    _under_way: Entered,
+    _under_way: SemaphorePermit,
 }
 
 /// Admits a forwarded call of `bytes`. One of any size is admitted if it is alone.

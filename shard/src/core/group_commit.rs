@@ -14,10 +14,9 @@
 //! answers, and waiting for them only delays the others.
 
 use crate::core::Shard;
-use crate::core::event::Event;
 use crate::replica::{Peer, is_transactional};
 use futures_util::future::select;
-use pinion_runtime::{Instant, now, sleep};
+use pinion_runtime::{Instant, Notify, now, sleep};
 
 use std::cell::Cell;
 use std::pin::pin;
@@ -42,7 +41,7 @@ const SKIPPED_MAX: u32 = 255;
 /// The commands that the next turn has, and those that it waits for.
 #[derive(Default)]
 pub(crate) struct Gathering {
-    changed: Event,
+    changed: Notify,
     /// When the last turn with raw commands began.
     raw_turn_at: Cell<Instant>,
     proposed: Cell<usize>,
@@ -84,7 +83,7 @@ impl Gathering {
         self.proposed.update(|proposed| proposed + 1);
         self.expected.update(|expected| expected.saturating_sub(1));
         if self.is_complete() {
-            self.changed.ring();
+            self.changed.notify();
         }
     }
 

@@ -68,7 +68,6 @@ pub(crate) mod transfer_limits;
 pub(crate) mod transfers;
 mod transport_events;
 mod turns;
-mod under_way;
 pub mod waits;
 pub(crate) mod writers;
 

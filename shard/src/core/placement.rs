@@ -1,12 +1,12 @@
 //! What a core keeps for the placement of regions: as part of a store that reports to the
 //! scheduler, and as the scheduler.
 
-use crate::core::event::Event;
 use crate::core::leases::LeaseKeeping;
 use crate::core::load::LoadState;
 use crate::core::merges::ScheduledMerges;
 use crate::core::operator_log::OperatorLog;
 use crate::core::survey::Survey;
+use pinion_runtime::Notify;
 use pinion_runtime::mailbox::oneshot;
 use pinion_scheduler::view::RegionReport;
 use pinion_scheduler::{ClusterView, StepKind};
@@ -28,7 +28,7 @@ pub(crate) struct PlacementState {
     pub(crate) steps: RefCell<HashMap<RegionId, StepUnderWay>>,
     /// The scheduler should hear from this store before the next heartbeat is due. Used on core 0
     /// only.
-    pub(crate) news: Event,
+    pub(crate) news: Notify,
     /// The scheduler expects the next heartbeat soon. Used on core 0 only.
     pub(crate) is_hurried: Cell<bool>,
     pub(crate) load: LoadState,

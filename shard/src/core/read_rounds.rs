@@ -8,14 +8,13 @@
 //! that cannot join a round, or whose round has failed, use Raft's read index.
 
 use crate::core::Shard;
-use crate::core::event::Event;
 use crate::core::waits::Stage;
 use crate::replica::Peer;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use pinion_capnp::link::ConfirmTerms;
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, now, yield_now};
+use pinion_runtime::{Instant, Notify, now, yield_now};
 use pinion_types::map::HashSet;
 use pinion_types::{PeerRole, RegionId, StoreId, Term};
 use std::cell::{Cell, RefCell};
@@ -35,7 +34,7 @@ pub(crate) struct ReadRounds {
     /// Whether a task sends the rounds.
     is_open: Cell<bool>,
     next: RefCell<Option<Round>>,
-    wanted: Event,
+    wanted: Notify,
     avoided_until: RefCell<BTreeMap<StoreId, Instant>>,
     /// When each store has last answered, and how long its last answers took. One may be slow
     /// because a core was busy.
@@ -96,7 +95,7 @@ impl<'a> ReadCheck<'a> {
         let (mut next, mut joined) = (rounds.next.borrow_mut(), rounds.joined.borrow_mut());
         let round = next.get_or_insert_with(|| {
             joined.clear();
-            rounds.wanted.ring();
+            rounds.wanted.notify();
             Round::new(self.shard)
         });
         let leader = (peer.id(), peer.term(), peer.region().epoch.conf_ver);

@@ -15,11 +15,10 @@
 #[cfg(test)]
 mod tests;
 
-use crate::core::event::Event;
 use crate::core::group_commit::Gathering;
 use crate::replica::{Peer, Round};
 use futures_util::future::select;
-use pinion_runtime::{Instant, now, sleep};
+use pinion_runtime::{Instant, Notify, now, sleep};
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
@@ -51,7 +50,7 @@ pub(crate) struct Rounds {
     /// The number of commands that ends the present wait.
     enough: Cell<u32>,
     last: RefCell<Option<LastRound>>,
-    changed: Event,
+    changed: Notify,
     fastest_commit: Cell<Option<Duration>>,
     pub(crate) gathering: Gathering,
 }
@@ -71,7 +70,7 @@ impl Rounds {
             let mut peers = self.peers.borrow_mut();
             peers.push(peer.clone());
             if peers.len() == 1 {
-                self.changed.ring();
+                self.changed.notify();
             }
         }
     }
@@ -80,7 +79,7 @@ impl Rounds {
     pub(super) fn count_command(&self) {
         self.commands.update(|commands| commands.saturating_add(1));
         if self.commands.get() == self.enough.get() {
-            self.changed.ring();
+            self.changed.notify();
         }
     }
 
@@ -101,7 +100,7 @@ impl Rounds {
             let most = last.commands - last.commands.div_ceil(4);
             self.enough.set(self.commands.get().saturating_add(most).min(COMMANDS_ENOUGH));
             if self.commands.get() > 0 || !self.peers.borrow().is_empty() {
-                self.changed.ring();
+                self.changed.notify();
             }
         }
     }

@@ -23,13 +23,12 @@ use crate::core::timestamps::{OracleState, TimestampQueue};
 use crate::core::transfers::SnapshotTransfers;
 use crate::core::transport_events::{self, WakeQueue};
 use crate::core::turns::{Turns, Writes};
-use crate::core::under_way::UnderWay;
 use crate::options::ShardLimits;
 use crate::repair::state::Repair;
 use crate::replica::Peer;
 use crate::transport::Transport;
 use pinion_engine::Engine;
-use pinion_runtime::{Watch, mailbox};
+use pinion_runtime::{Semaphore, Watch, mailbox};
 use pinion_types::{CoreId, RegionId, StoreId};
 use std::cell::Ref;
 use std::rc::{Rc, Weak};
@@ -58,7 +57,7 @@ pub(crate) struct Inner {
     pub(crate) repair: Repair,
     pub(crate) connections: Connections,
     /// Calls in progress that other cores have sent here, or that this core has forwarded.
-    pub(crate) calls_of_others: UnderWay,
+    pub(crate) calls_of_others: Semaphore,
     pub(crate) budgets: ReadBudgets,
     pub(crate) expected_keys: ExpectedKeys,
     pub(crate) transport: Transport,
@@ -101,7 +100,7 @@ impl Shard {
             shutdown: Shutdown::default(),
             repair: parts.repair,
             connections: Connections::default(),
-            calls_of_others: UnderWay::default(),
+            calls_of_others: Semaphore::default(),
             budgets: ReadBudgets::default(),
             expected_keys: ExpectedKeys::default(),
             transport: Transport::new(

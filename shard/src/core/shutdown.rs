@@ -1,6 +1,6 @@
 //! How far a core is on its way to a stop, and the error that has ended it, if any.
 
-use crate::core::event::Event;
+use pinion_runtime::Notify;
 use std::cell::{Cell, RefCell};
 
 /// The phases of a core, in their order.
@@ -25,15 +25,15 @@ pub(crate) enum Phase {
 #[derive(Default)]
 pub(crate) struct Shutdown {
     phase: Cell<Phase>,
-    advanced: Event,
+    advanced: Notify,
     failure: RefCell<Option<String>>,
-    failed: Event,
+    failed: Notify,
 }
 
 impl Shutdown {
     pub(crate) fn enter(&self, phase: Phase) {
         self.phase.set(self.phase.get().max(phase));
-        self.advanced.ring();
+        self.advanced.notify();
     }
 
     pub(crate) fn has_reached(&self, phase: Phase) -> bool {
@@ -62,7 +62,7 @@ impl Shutdown {
     /// Records why the core stops serving. The first reason stays.
     pub(crate) fn fail(&self, reason: String) {
         self.failure.borrow_mut().get_or_insert(reason);
-        self.failed.ring();
+        self.failed.notify();
     }
 
     pub(crate) fn failure(&self) -> Option<String> {

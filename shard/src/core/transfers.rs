@@ -2,12 +2,11 @@
 
 use crate::core::regions::Regions;
 use crate::core::transfer_limits::TransferLimits;
-use crate::core::under_way::{Entered, UnderWay};
 use pinion_capnp::link::{RegionMessage, SnapshotChunk, SnapshotKey};
 use pinion_engine::{IncomingSnapshot, RegionSnapshot};
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::time::timeout;
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, Semaphore, SemaphorePermit, now};
 use pinion_types::{LogIndex, Refusal, RegionId};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -32,7 +31,7 @@ const CRAMPED_MIN: Duration = Duration::from_secs(5);
 #[derive(Default)]
 pub(crate) struct SnapshotTransfers {
     incoming: RefCell<Vec<Incoming>>,
-    sending: UnderWay,
+    sending: Semaphore<SENDING_MAX>,
     pub(crate) limits: RefCell<TransferLimits>,
     /// Bytes of the chunks that are sent and not yet acknowledged.
     pub(crate) in_flight_bytes: Cell<usize>,
@@ -186,7 +185,7 @@ impl SnapshotTransfers {
     }
 
     pub(crate) fn sending(&self) -> usize {
-        self.sending.calls()
+        self.sending.taken()
     }
 
     /// How many snapshots the scheduler should let a store send at this rate each. More would all
@@ -201,8 +200,8 @@ impl SnapshotTransfers {
     }
 
     /// Counts a transfer until the result is dropped. Returns `None` if too many are under way.
-    pub(crate) fn begin_sending(&self) -> Option<Entered> {
-        (self.sending() < SENDING_MAX).then(|| self.sending.enter())
+    pub(crate) fn begin_sending(&self) -> Option<SemaphorePermit> {
+        self.sending.try_acquire()
     }
 
     pub(crate) fn add_made(&self, region: RegionId, files: Rc<RegionSnapshot>) {

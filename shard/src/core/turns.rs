@@ -1,11 +1,10 @@
 //! The work that waits for the core's loop. Any part of the core may add to it.
 
-use crate::core::event::Event;
 use crate::replica::{Peer, Persist};
 use pinion_capnp::link::RegionMessage;
 use pinion_engine::log::Ticket;
 use pinion_raft::{Entry, Work};
-use pinion_runtime::Instant;
+use pinion_runtime::{Instant, Notify};
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::VecDeque;
 use std::rc::Rc;
@@ -20,7 +19,7 @@ pub(crate) struct Turns {
     queue: RefCell<Vec<Rc<Peer>>>,
     /// Messages that came before their peers existed.
     redelivered: RefCell<Vec<RegionMessage>>,
-    work: Event,
+    work: Notify,
     /// The lists in which each peer returns its work.
     buffers: RefCell<Work>,
     entries: RefCell<Vec<Entry>>,
@@ -79,7 +78,7 @@ impl Turns {
     }
 
     pub(crate) fn ask_for_turn(&self) {
-        self.work.ring();
+        self.work.notify();
     }
 
     pub(crate) async fn until_asked(&self) {
@@ -102,7 +101,7 @@ impl Turns {
 #[derive(Default)]
 pub(crate) struct Writes {
     queue: RefCell<VecDeque<Write>>,
-    added: Event,
+    added: Notify,
 }
 
 /// Parts of turns that the log writes together.
@@ -119,7 +118,7 @@ impl Writes {
 
     pub(crate) fn push(&self, ticket: Option<Ticket>, parts: Vec<(Rc<Peer>, Persist)>) {
         self.queue.borrow_mut().push_back(Write { ticket, parts });
-        self.added.ring();
+        self.added.notify();
     }
 
     /// Waits until the oldest write is durable, and returns its parts. Only one task may wait.

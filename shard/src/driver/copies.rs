@@ -50,12 +50,13 @@ pub(super) fn receive(shard: &Shard, peer: &Rc<Peer>, received: RegionMessage) {
     }
     let (shard, peer) = (shard.clone(), peer.clone());
     match received.message.kind {
-        MessageKind::AppendResponse if index > LogIndex(0) && copies.begin_read() => {
+        MessageKind::AppendResponse if index > LogIndex(0) => {
+            let Some(permit) = copies.begin_read() else { return };
             pinion_runtime::spawn(async move {
                 if let Some(answer) = read_entries(&shard, &peer, index).await {
                     send(&shard, &peer, from.store, answer);
                 }
-                shard.0.repair.copies().end_read();
+                drop(permit);
             });
         }
         MessageKind::Append if peer.is_lacking() => {

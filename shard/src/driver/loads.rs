@@ -5,12 +5,12 @@
 //! one window of pieces, so a store that comes back costs the same memory with any number of them.
 
 use crate::core::Shard;
-use crate::core::catch_up::Place;
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
 use crate::replica::Peer;
 use crate::replica::storage::raft_entry;
 use pinion_raft::{Entry, EntryKind};
+use pinion_runtime::SemaphorePermit;
 use pinion_types::{LogIndex, PeerId};
 use std::rc::Rc;
 use std::time::Duration;
@@ -120,7 +120,7 @@ async fn await_answers(
     members: Vec<PeerId>,
     low: LogIndex,
     within: Duration,
-    _place: Place,
+    _place: SemaphorePermit,
 ) {
     let sent = pinion_runtime::now();
     for member in members {

@@ -251,7 +251,7 @@ impl Shard {
                 log::debug!("region {}: {:?} is not done: {refusal}", step.region, step.kind);
             }
             shard.0.placement.steps.borrow_mut().remove(&step.region);
-            shard.tell(CoreId(0), |shard| shard.0.placement.news.ring());
+            shard.tell(CoreId(0), |shard| shard.0.placement.news.notify());
         });
     }
 

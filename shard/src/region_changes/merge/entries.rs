@@ -47,7 +47,7 @@ impl Merger {
             MergeEntry::Freeze(_) | MergeEntry::Fence => {}
         }
         if peer.serves() {
-            shard.tell(CoreId(0), |shard| shard.0.placement.news.ring());
+            shard.tell(CoreId(0), |shard| shard.0.placement.news.notify());
         }
         Peer::answer(applying, || Outcome::Done);
         peer.finish_slow();

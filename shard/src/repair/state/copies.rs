@@ -1,7 +1,8 @@
 //! The requests of damaged peers for sound copies, which `driver::copies` sends and answers.
 
+use pinion_runtime::{Semaphore, SemaphorePermit};
 use pinion_types::{PeerId, RegionId};
-use std::cell::{Cell, RefCell};
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Reads of entries that a core does for other stores at the same time.
@@ -19,7 +20,7 @@ pub(crate) struct Copies {
     answers: RefCell<BTreeMap<RegionId, (Option<PeerId>, u32)>>,
     /// The regions whose tables this core checks for another store.
     checking: RefCell<BTreeSet<RegionId>>,
-    reads: Cell<usize>,
+    reads: Semaphore<READS_MAX>,
 }
 
 impl Copies {
@@ -52,11 +53,7 @@ impl Copies {
         self.checking.borrow_mut().remove(&region);
     }
 
-    pub(crate) fn begin_read(&self) -> bool {
-        self.reads.replace(READS_MAX.min(self.reads.get() + 1)) < READS_MAX
-    }
-
-    pub(crate) fn end_read(&self) {
-        self.reads.update(|reads| reads - 1);
+    pub(crate) fn begin_read(&self) -> Option<SemaphorePermit> {
+        self.reads.try_acquire()
     }
 }
