@@ -2,20 +2,17 @@
 
 use super::PEERS_UNKNOWN;
 use crate::records::log_positions::LogPositions;
+use pinion_runtime::Semaphore;
 use pinion_types::{PeerId, StoreId};
 use std::cell::{Cell, Ref, RefCell};
 use std::collections::BTreeSet;
-use std::time::Duration;
-
-/// How often to check whether another task has written the file.
-const WRITTEN_WAIT: Duration = Duration::from_millis(1);
 
 #[derive(Default)]
 pub(crate) struct Positions {
     record: RefCell<LogPositions>,
     /// Whether `record` has changed since it was written to disk.
     is_dirty: Cell<bool>,
-    is_saving: Cell<bool>,
+    writer: Semaphore<1>,
     /// The stores that have restarted since they were last sent a report.
     restarted: RefCell<BTreeSet<StoreId>>,
     /// Peers of this store that are silent or forgotten, and wait to be replaced.
@@ -39,7 +36,7 @@ impl Positions {
     }
 
     pub(crate) fn is_saving(&self) -> bool {
-        self.is_saving.get()
+        self.writer.taken() > 0
     }
 
     /// Waits for earlier writes, and calls `write` if there are changes that they lack.
@@ -47,17 +44,12 @@ impl Positions {
         &self,
         write: impl AsyncFnOnce(&LogPositions) -> Result<(), E>,
     ) -> Result<(), E> {
-        while self.is_saving() {
-            pinion_runtime::sleep(WRITTEN_WAIT).await;
-        }
+        let _permit = self.writer.acquire().await;
         if !self.is_dirty.take() {
             return Ok(());
         }
         let record = self.get().clone();
-        self.is_saving.set(true);
-        let written = write(&record).await;
-        self.is_saving.set(false);
-        written.inspect_err(|_| self.is_dirty.set(true))
+        write(&record).await.inspect_err(|_| self.is_dirty.set(true))
     }
 
     pub(crate) fn note_restart(&self, store: StoreId) {
