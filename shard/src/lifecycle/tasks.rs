@@ -73,6 +73,7 @@ impl Tasks<'_> {
             self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
             self.start("probes", Phase::Ending, probes::run(shard()));
             self.start("log positions", Phase::Stopped, shard().tell_positions());
+            self.start("own positions", Phase::Stopped, shard().track_positions());
             self.start("heartbeats", Phase::Stopping, shard().report_to_scheduler());
             self.start("load", Phase::Ending, load::measure(shard()));
             self.start("load splits", Phase::Ending, load_splits::split_busy_regions(shard()));

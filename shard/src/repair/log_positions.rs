@@ -21,7 +21,7 @@ use crate::repair::state::PEERS_UNKNOWN;
 use crate::transport::Dialer;
 use pinion_capnp::ClientError;
 use pinion_capnp::admin::{Introduce, Introduced};
-use pinion_runtime::{Instant, fs};
+use pinion_runtime::fs;
 use pinion_types::lives::{Lives, Told};
 use pinion_types::{
     CoreId, PeerChange, PeerChangeKind, PeerId, PeerRole, Refusal, RegionId, StoreId,
@@ -35,8 +35,6 @@ const TELL_EVERY: Duration = Duration::from_secs(1);
 /// How often the progress of the other stores' logs is saved. A new life of a store is saved at
 /// once. Each time costs two syncs, which delay the writes of all regions.
 const KEEP_EVERY: Duration = Duration::from_secs(10);
-/// How often to look for new stores in the list.
-const LOOK_EVERY: Duration = Duration::from_millis(100);
 /// How long to wait before a store that did not answer is tried again: at first, and at most. Until
 /// it answers it is sent no messages.
 const TRY_AFTER: Duration = Duration::from_millis(20);
@@ -124,7 +122,7 @@ impl Shard {
     /// Reports the positions of this store's logs to the other stores until the store stops. Runs
     /// on core 0.
     pub(crate) async fn tell_positions(self) {
-        let (mut told, mut looked, mut kept) = (Vec::new(), None, pinion_runtime::now());
+        let mut told = Vec::new();
         loop {
             for store in self.0.transport.stores().others() {
                 if !told.contains(&store) {
@@ -132,16 +130,21 @@ impl Shard {
                     pinion_runtime::spawn(self.clone().keep_telling(store));
                 }
             }
-            if looked.is_none_or(|at: Instant| at.elapsed() >= TELL_EVERY) {
-                looked = Some(pinion_runtime::now());
-                self.learn_new_ids().await;
-                let is_urgent = self.look_at_own_logs().await;
-                if is_urgent || kept.elapsed() >= KEEP_EVERY {
-                    kept = pinion_runtime::now();
-                    self.keep_positions().await;
-                }
+            self.0.transport.stores().until_added().await;
+        }
+    }
+
+    /// Keeps the positions of this store's logs up to date. Runs on core 0.
+    pub(crate) async fn track_positions(self) {
+        let mut saved_at = pinion_runtime::now();
+        loop {
+            self.learn_new_ids().await;
+            let is_urgent = self.look_at_own_logs().await;
+            if is_urgent || saved_at.elapsed() >= KEEP_EVERY {
+                saved_at = pinion_runtime::now();
+                self.keep_positions().await;
             }
-            pinion_runtime::pause(LOOK_EVERY).await;
+            pinion_runtime::pause(TELL_EVERY).await;
         }
     }
 

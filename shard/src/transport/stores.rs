@@ -3,7 +3,7 @@
 use super::Transport;
 use super::links::Links;
 use pinion_capnp::dial::Endpoints;
-use pinion_runtime::{Instant, now};
+use pinion_runtime::{Instant, Notify, now};
 use pinion_types::{StoreId, StoreRecord};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,6 +20,7 @@ pub(crate) struct Stores {
     /// The names given with `--join`.
     join_list: RefCell<Vec<String>>,
     known: RefCell<BTreeMap<StoreId, KnownStore>>,
+    added: Notify,
 }
 
 /// What this core knows of another store.
@@ -33,12 +34,6 @@ struct KnownStore {
 }
 
 impl KnownStore {
-    /// A store whose addresses are not known yet.
-    fn new(id: StoreId) -> Self {
-        let record = StoreRecord { id, ..StoreRecord::default() };
-        Self { record, has_left: false, endpoints: Endpoints::default(), unanswered: None }
-    }
-
     fn set_addresses(&mut self, addresses: &[String]) {
         self.record.addresses = addresses.to_vec();
         (self.endpoints, self.unanswered) = (Endpoints::new(addresses), None);
@@ -164,10 +159,21 @@ impl Stores {
         }
     }
 
+    /// Waits until a further store is known.
+    pub(crate) async fn until_added(&self) {
+        self.added.notified().await;
+    }
+
+    fn new_entry(&self, id: StoreId) -> KnownStore {
+        self.added.notify();
+        let record = StoreRecord { id, ..StoreRecord::default() };
+        KnownStore { record, has_left: false, endpoints: Endpoints::default(), unanswered: None }
+    }
+
     /// Applies a record unless a newer one is known. Returns whether it was new.
     fn learn(&self, record: &StoreRecord, links: &Links) -> bool {
         let mut known = self.known.borrow_mut();
-        let entry = known.entry(record.id).or_insert_with(|| KnownStore::new(record.id));
+        let entry = known.entry(record.id).or_insert_with(|| self.new_entry(record.id));
         // If the versions are equal, the addresses that the store itself has sent are newer.
         let is_new = entry.record.addresses.is_empty() && entry.record.version == 0;
         let is_newer = is_new || record.version > entry.record.version;
@@ -187,7 +193,7 @@ impl Stores {
     /// could change the cluster metadata. Returns whether they are new.
     fn hear(&self, store: StoreId, addresses: &[String], links: &Links) -> bool {
         let mut known = self.known.borrow_mut();
-        let entry = known.entry(store).or_insert_with(|| KnownStore::new(store));
+        let entry = known.entry(store).or_insert_with(|| self.new_entry(store));
         let is_changed = entry.record.addresses != addresses;
         if is_changed {
             entry.set_addresses(addresses);
