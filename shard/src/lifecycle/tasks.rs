@@ -80,7 +80,7 @@ impl Tasks<'_> {
             if self.0.0.mailbox.cores() > 1 {
                 self.start("core balance", Phase::Ending, core_moves::balance(shard()));
             }
-            if let Some(gate) = self.0.0.security.gate.get().cloned() {
+            if let Some(gate) = self.0.0.security.gate.clone() {
                 self.start("users", Phase::Stopped, access::keep_gate_current(shard(), gate));
             }
             self.start("events", Phase::Ending, shard().log_events());

@@ -118,7 +118,7 @@ impl OwnFaults {
             (Cause::Disk, disk),
             (Cause::DiskFull, is_full.then(|| "it has no room for writes".to_owned())),
             (Cause::Core, stalled.map(|(core, _)| format!("its core {core} does not answer"))),
-            (Cause::Certificate, self.shard.0.security.gate.get().and_then(Gate::unfit)),
+            (Cause::Certificate, self.shard.0.security.gate.as_ref().and_then(Gate::unfit)),
         ];
         let fault =
             |(cause, what): (_, Option<_>)| Some(Fault::new(self.shard.store(), cause, what?));

@@ -135,7 +135,7 @@ impl AdminService for StoreAdmin {
     }
 
     async fn security(&self, _: AskSecurity) -> Result<SecurityState, Refusal> {
-        Ok(self.shard.0.security.gate.get().map(SecurityState::of).unwrap_or_default())
+        Ok(self.shard.0.security.gate.as_ref().map(SecurityState::of).unwrap_or_default())
     }
 
     async fn maintenance(&self, _: AskMaintenance) -> Result<MaintenanceState, Refusal> {

@@ -13,7 +13,7 @@ use std::time::Duration;
 const UNCONFIRMED_PAUSE: Duration = Duration::from_millis(500);
 
 pub(super) async fn enroll(shard: &Shard, call: Enroll) -> Result<Enrolled, Refusal> {
-    let gate = shard.0.security.gate.get().ok_or_else(|| Refusal::invalid("there is no TLS"))?;
+    let gate = shard.0.security.gate.as_ref().ok_or_else(|| Refusal::invalid("there is no TLS"))?;
     let signed = spend_and_sign(shard, gate, &call).await;
     let token = format!("join token {:016x}", call.token.hash().id());
     let (store, certificate) = signed.inspect_err(|why| {

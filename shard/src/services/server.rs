@@ -53,7 +53,7 @@ impl CoreServer {
 
 impl Server for CoreServer {
     fn take(self: Rc<Self>, socket: TcpStream, port: CoreId, held: Box<dyn Send>) {
-        let gate = self.shard.0.security.gate.get().cloned();
+        let gate = self.shard.0.security.gate.clone();
         let handshake = self.handshakes.borrow_mut().begin(gate, socket);
         spawn(async move {
             if let Some((stream, session)) = handshake.await {

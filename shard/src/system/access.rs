@@ -128,7 +128,7 @@ pub(crate) async fn refresh(shard: &Shard) -> Result<(), Refusal> {
 }
 
 async fn ask(shard: &Shard) -> Result<(), Refusal> {
-    let Some(gate) = shard.0.security.gate.get() else { return Ok(()) };
+    let Some(gate) = shard.0.security.gate.as_ref() else { return Ok(()) };
     let _turn = shard.0.security.asking.lock().await;
     let (asked, call) = (now(), ClusterCall::Access(AccessRequest::Read(gate.table().version)));
     let answer = timeout(ASK_EVERY, shard.ask_system_region(call)).await;
