@@ -43,7 +43,7 @@ class Waiter:
                 with self._client._lines.enter(self._name, lease.id) as ticket:
                     fence = await self._stand_in_line(ticket, lease, value)
                 if fence:
-                    return AsyncLock(lease, fence)
+                    return AsyncLock(lease, fence, self._name)
                 break
             except BaseException as error:
                 # This takes back a put whose outcome is unknown.

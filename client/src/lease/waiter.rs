@@ -75,7 +75,7 @@ impl Lock {
         let mut lease = waiter.grant(waiter.options.wait.is_some()).await?;
         loop {
             match waiter.stand_in_line(&lease).await {
-                Ok(Some(fence)) => return Ok(Self { lease, fence }),
+                Ok(Some(fence)) => return Ok(Self::new(cluster, name, lease, fence)),
                 Ok(None) => {
                     drop(lease.revoke().await);
                     return Err(Error::LockHeld(name.to_vec()));

@@ -5,10 +5,9 @@ use crate::core::Shard;
 use crate::options::Retention;
 use crate::replica::Peer;
 use pinion_raft::Message;
-use pinion_runtime::mailbox::oneshot;
+use pinion_runtime::{Semaphore, SemaphorePermit};
 use pinion_types::StoreId;
 use std::cell::{Cell, RefCell};
-use std::collections::VecDeque;
 use std::rc::Rc;
 
 /// Pieces that are being read, or are not acknowledged. Too few: a store catches up slowly. Too
@@ -22,39 +21,15 @@ pub(crate) struct CatchUp {
     pub(crate) limits: Cell<Option<Retention>>,
     /// The stores that the scheduler has declared down.
     down: RefCell<Vec<StoreId>>,
-    window: Rc<Window>,
+    window: Semaphore<PIECES_MAX>,
     /// Compacted entries that were read for members.
     pub(crate) entries_sent: Cell<u64>,
 }
 
-#[derive(Default)]
-struct Window {
-    taken: Cell<usize>,
-    waiting: RefCell<VecDeque<oneshot::Sender<()>>>,
-}
-
-/// The place of one piece, until it is dropped.
-pub(crate) struct Place(Rc<Window>);
-
-impl Drop for Place {
-    fn drop(&mut self) {
-        // Dropping its sender hands the place to the next task.
-        let next = self.0.waiting.borrow_mut().pop_front();
-        self.0.taken.update(|taken| taken - usize::from(next.is_none()));
-    }
-}
-
 impl CatchUp {
-    /// Waits for a place, in the order of the calls. The caller must not give up waiting.
-    pub(crate) async fn place(&self) -> Place {
-        if self.window.taken.get() < PIECES_MAX {
-            self.window.taken.update(|taken| taken + 1);
-        } else {
-            let (sender, handed_over) = oneshot::channel();
-            self.window.waiting.borrow_mut().push_back(sender);
-            let _ = handed_over.await;
-        }
-        Place(self.window.clone())
+    /// Waits until another piece may be read.
+    pub(crate) async fn place(&self) -> SemaphorePermit {
+        self.window.acquire().await
     }
 
     /// Lets a leader find out what its members lack.
@@ -75,9 +50,8 @@ impl CatchUp {
     /// with it to another core.
     pub(crate) fn depends_on(&self, shard: &Shard, peer: &Peer) -> bool {
         let is_away = |member: &pinion_types::Peer| {
-            let store = shard.0.regions.roster().store(member.store);
-            // A store that was away when this one started has given no sign of life.
-            store.map_or(member.store != shard.store(), |store| !store.is_live)
+            member.store != shard.store()
+                && !shard.0.transport.reachability().is_live(member.store)
                 && !self.is_down(shard, member.store)
         };
         let is_behind = peer.needed_from().is_some_and(|from| {
@@ -93,16 +67,14 @@ impl CatchUp {
         if *self.down.borrow() == down || self.retention().is_none() {
             return;
         }
-        let learn = move |shard: &Shard| {
-            shard.0.links.catch_up.down.replace(down.clone());
+        shard.tell_all(move |shard| {
+            shard.0.catch_up.down.replace(down.clone());
             // A quiet leader must tell its followers.
             let retains = |peer: &Rc<Peer>| {
                 peer.is_leader() && peer.needed_from().is_some_and(|from| from <= peer.applied().0)
             };
             shard.peers().into_iter().filter(retains).for_each(|peer| shard.enqueue(&peer));
-        };
-        learn(shard);
-        shard.tell_others(learn);
+        });
     }
 
     fn retention(&self) -> Option<Retention> {
@@ -110,6 +82,6 @@ impl CatchUp {
     }
 
     fn is_down(&self, shard: &Shard, store: StoreId) -> bool {
-        self.down.borrow().contains(&store) || shard.0.links.has_left(store)
+        self.down.borrow().contains(&store) || shard.0.transport.stores().has_left(store)
     }
 }

@@ -1,7 +1,7 @@
 //! What a core keeps of leases while it leads the system region.
 
-use crate::core::event::Event;
 use pinion_client::Cluster;
+use pinion_runtime::Notify;
 use pinion_runtime::mailbox::oneshot;
 use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::Grant;
@@ -21,7 +21,7 @@ pub(crate) struct LeaseKeeping {
     /// Counts the requests for a new keeper.
     pub(crate) generation: Cell<u64>,
     /// A caller waits for a keeper.
-    pub(crate) wanted: Event,
+    pub(crate) wanted: Notify,
     pub(crate) first: Cell<FirstLease>,
 }
 
@@ -45,5 +45,5 @@ pub(crate) struct Keeper {
     /// The leases whose end is decided and not written.
     pub(crate) ending: RefCell<VecDeque<LeaseId>>,
     pub(crate) granting: RefCell<VecDeque<Granting>>,
-    pub(crate) more_to_write: Event,
+    pub(crate) more_to_write: Notify,
 }

@@ -8,14 +8,13 @@
 //! that cannot join a round, or whose round has failed, use Raft's read index.
 
 use crate::core::Shard;
-use crate::core::event::Event;
 use crate::core::waits::Stage;
 use crate::replica::Peer;
 use futures_util::FutureExt as _;
 use futures_util::future::Shared;
 use pinion_capnp::link::ConfirmTerms;
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{Instant, now, yield_now};
+use pinion_runtime::{Instant, Notify, now, yield_now};
 use pinion_types::map::HashSet;
 use pinion_types::{PeerRole, RegionId, StoreId, Term};
 use std::cell::{Cell, RefCell};
@@ -35,7 +34,7 @@ pub(crate) struct ReadRounds {
     /// Whether a task sends the rounds.
     is_open: Cell<bool>,
     next: RefCell<Option<Round>>,
-    wanted: Event,
+    wanted: Notify,
     avoided_until: RefCell<BTreeMap<StoreId, Instant>>,
     /// When each store has last answered, and how long its last answers took. One may be slow
     /// because a core was busy.
@@ -89,14 +88,14 @@ impl<'a> ReadCheck<'a> {
     }
 
     fn join(&mut self, peer: &Peer) -> bool {
-        let rounds = &self.shard.0.links.read_rounds;
+        let rounds = &self.shard.0.read_rounds;
         if !rounds.is_open.get() || !peer.is_readable_by_lease() {
             return false;
         }
         let (mut next, mut joined) = (rounds.next.borrow_mut(), rounds.joined.borrow_mut());
         let round = next.get_or_insert_with(|| {
             joined.clear();
-            rounds.wanted.ring();
+            rounds.wanted.notify();
             Round::new(self.shard)
         });
         let leader = (peer.id(), peer.term(), peer.region().epoch.conf_ver);
@@ -119,14 +118,14 @@ impl RoundOutcome {
 impl Round {
     fn new(shard: &Shard) -> Self {
         let now = now();
-        let mut avoided = shard.0.links.read_rounds.avoided_until.borrow_mut();
+        let mut avoided = shard.0.read_rounds.avoided_until.borrow_mut();
         avoided.retain(|_, until| now < *until);
-        let mut times = shard.0.links.read_rounds.answer_times.borrow_mut();
+        let mut times = shard.0.read_rounds.answer_times.borrow_mut();
         times.retain(|_, (at, _)| now.since(*at) < REMEMBER_FOR);
         let least_ms = |store| Some(times.get(&store)?.1.iter().min()?.as_millis());
-        let is_live = |store| shard.0.regions.roster().store(store).is_some_and(|it| it.is_live);
+        let is_live = |store| shard.0.transport.reachability().is_live(store);
         let question = |store| Question { store, peers: ConfirmTerms(Vec::new()) };
-        let stores = shard.0.links.stores().into_iter();
+        let stores = shard.0.transport.stores().others().into_iter();
         let usable = stores.filter(|store| is_live(*store) && !avoided.contains_key(store));
         let mut questions: Vec<_> = usable.map(question).collect();
         // Whole milliseconds keep the order steady among the stores of one site.

@@ -5,12 +5,12 @@
 //! one window of pieces, so a store that comes back costs the same memory with any number of them.
 
 use crate::core::Shard;
-use crate::core::catch_up::Place;
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
 use crate::replica::Peer;
 use crate::replica::storage::raft_entry;
 use pinion_raft::{Entry, EntryKind};
+use pinion_runtime::SemaphorePermit;
 use pinion_types::{LogIndex, PeerId};
 use std::rc::Rc;
 use std::time::Duration;
@@ -89,7 +89,7 @@ async fn load_piece(
         patience.wait_for(what, is_over, load).await?;
         return Ok(());
     }
-    let place = shard.0.links.catch_up.place().await;
+    let place = shard.0.catch_up.place().await;
     if peer.members_at(low).is_empty() {
         return Ok(());
     }
@@ -105,7 +105,7 @@ async fn load_piece(
         log.give_up_retained(id, merge.index);
         return Ok(());
     }
-    shard.0.links.catch_up.entries_sent.update(|count| count + compacted.len() as u64);
+    shard.0.catch_up.entries_sent.update(|count| count + compacted.len() as u64);
     let members = peer.members_at(low);
     peer.send_entries(entries);
     let within = shard.0.limits.raft.promise();
@@ -120,7 +120,7 @@ async fn await_answers(
     members: Vec<PeerId>,
     low: LogIndex,
     within: Duration,
-    _place: Place,
+    _place: SemaphorePermit,
 ) {
     let sent = pinion_runtime::now();
     for member in members {

@@ -32,6 +32,7 @@ impl Shard {
     async fn stop_core(&self) -> Result<(), ShardError> {
         let begun = pinion_runtime::now();
         self.0.shutdown.enter(Phase::Ending);
+        self.0.transport.stop_probes();
         self.hand_over_all().await;
         forwarding::close(self).await;
         self.0.shutdown.enter(Phase::Draining);
@@ -53,7 +54,7 @@ impl Shard {
 
     /// Waits until this core accepts no more calls and has none in progress, or has failed.
     async fn until_drained(&self) {
-        let has_calls = || self.0.admission.calls() + self.0.calls_of_others.calls() > 0;
+        let has_calls = || self.0.admission.calls() + self.0.calls_of_others.taken() > 0;
         while (!self.0.shutdown.is_draining() || has_calls()) && !self.has_failed() {
             pinion_runtime::sleep(LOOK_EVERY).await;
         }

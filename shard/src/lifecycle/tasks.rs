@@ -57,7 +57,7 @@ impl Tasks<'_> {
         let shard = || self.0.clone();
         self.start("listener", Phase::Stopped, listener);
         self.start("garbage", Phase::Stopped, shard().collect_garbage());
-        if let Some(limits) = self.0.0.links.catch_up.limits.get() {
+        if let Some(limits) = self.0.0.catch_up.limits.get() {
             self.start("archive", Phase::Ending, archive::keep_within_limits(shard(), limits));
         }
         if self.0.0.regions.roster().has_quorum_reads() {
@@ -73,13 +73,14 @@ impl Tasks<'_> {
             self.start("addresses", Phase::Stopped, shard().keep_place_in_cluster());
             self.start("probes", Phase::Ending, probes::run(shard()));
             self.start("log positions", Phase::Stopped, shard().tell_positions());
+            self.start("own positions", Phase::Stopped, shard().track_positions());
             self.start("heartbeats", Phase::Stopping, shard().report_to_scheduler());
             self.start("load", Phase::Ending, load::measure(shard()));
             self.start("load splits", Phase::Ending, load_splits::split_busy_regions(shard()));
             if self.0.0.mailbox.cores() > 1 {
                 self.start("core balance", Phase::Ending, core_moves::balance(shard()));
             }
-            if let Some(gate) = self.0.0.security.gate.get().cloned() {
+            if let Some(gate) = self.0.0.security.gate.clone() {
                 self.start("users", Phase::Stopped, access::keep_gate_current(shard(), gate));
             }
             self.start("events", Phase::Ending, shard().log_events());
@@ -121,7 +122,7 @@ impl ScrubOptions {
     /// Starts the store's scrub, if this is core 0.
     pub fn start(self, shard: &Shard) {
         if shard.core() == CoreId(0) {
-            shard.0.metrics.scrub.is_on.set(self.bytes_per_second > 0);
+            shard.0.repair.scrub().set_on(self.bytes_per_second > 0);
             Tasks(shard).start("scrub", Phase::Ending, Scrub::run(shard.clone(), self));
         }
     }

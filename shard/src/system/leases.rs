@@ -73,7 +73,7 @@ impl LeaseService<'_> {
                 if before.is_ok() {
                     keeper.table.borrow_mut().end(id);
                     keeper.ending.borrow_mut().push_back(id);
-                    keeper.more_to_write.ring();
+                    keeper.more_to_write.notify();
                 }
                 // The lease still lives if a lock on its grant has postponed the end.
                 let lives = self.states(&keeper, &[id], &user).await?.iter().any(Result::is_ok);
@@ -103,7 +103,7 @@ impl LeaseService<'_> {
             }
             first::begin(self, LeaseCall { action: action.clone(), user }).await?;
         }
-        leases.wanted.ring();
+        leases.wanted.notify();
         if *action != LeaseAction::Reload {
             return Err(BUSY);
         }
@@ -127,7 +127,7 @@ impl LeaseService<'_> {
         }
         let (caller, written) = oneshot::channel();
         keeper.granting.borrow_mut().push_back((id, grant, caller));
-        keeper.more_to_write.ring();
+        keeper.more_to_write.notify();
         written.await.unwrap_or(Err(BUSY)).map(|()| id)
     }
 

@@ -3,12 +3,12 @@
 
 use super::WRITE_MAX;
 use super::writer::Writer;
-use crate::core::event::Event;
 use crate::core::leases::Keeper;
 use crate::system::oracle::monotonic;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
 use pinion_client::Error;
+use pinion_runtime::Notify;
 use pinion_runtime::{should_yield, yield_now};
 use pinion_txn::lease::backlog::{Attempt, Backlog, Obstacle};
 use pinion_txn::lease::record::Record;
@@ -22,18 +22,18 @@ pub(super) struct Cleaner<'a> {
     keeper: &'a Keeper,
     writer: &'a Writer<'a>,
     backlog: RefCell<Backlog>,
-    ticked: Event,
+    ticked: Notify,
 }
 
 impl<'a> Cleaner<'a> {
     pub(super) fn new(keeper: &'a Keeper, writer: &'a Writer<'a>) -> Self {
-        Self { keeper, writer, backlog: RefCell::default(), ticked: Event::default() }
+        Self { keeper, writer, backlog: RefCell::default(), ticked: Notify::default() }
     }
 
     /// Makes it take over the writer's leases. A revoking client has usually deleted the keys by
     /// the next tick.
     pub(super) fn tick(&self) {
-        self.ticked.ring();
+        self.ticked.notify();
     }
 
     pub(super) async fn run(&self) {

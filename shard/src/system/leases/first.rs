@@ -7,7 +7,7 @@
 //! 4. Look again, and store the time from which on such keys are records.
 
 use super::{BUSY, LeaseService, WRITE_MAX};
-use crate::cluster::{features, metadata, own_client};
+use crate::cluster::{metadata, own_client};
 use crate::core::health;
 use crate::core::leases::FirstLease;
 use pinion_capnp::link::Features;
@@ -32,7 +32,7 @@ pub(super) async fn since(service: LeaseService<'_>) -> Result<Since, Refusal> {
 /// Makes the cluster keep leases. A task does it, since the caller may go during the last write.
 pub(super) async fn begin(service: LeaseService<'_>, call: LeaseCall) -> Result<(), Refusal> {
     let (shard, system) = (service.shard.clone(), service.system.clone());
-    features::require(&shard, Features::LEASES).await.map_err(|store| {
+    shard.0.transport.require_feature(Features::LEASES).await.map_err(|store| {
         let store = health::with_version(&shard, store);
         let why = "is of an earlier release, or does not answer";
         Refusal::invalid(format!("the first lease needs all stores, and {store} {why}"))

@@ -8,12 +8,12 @@ use super::writer::{self, AT_ONCE, Writer};
 use super::{LeaseService, WRITE_MAX};
 use crate::cluster::own_client;
 use crate::core::Shard;
-use crate::core::event::Event;
 use crate::core::leases::Keeper;
 use crate::system::oracle::monotonic;
 use futures_util::future::select;
 use futures_util::{FutureExt as _, select_biased};
 use pinion_client::{At, Cluster, Error, TxnScan};
+use pinion_runtime::Notify;
 use pinion_runtime::{pause, sleep};
 use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::{self, Grant, Record};
@@ -71,7 +71,7 @@ async fn run(service: LeaseService<'_>) -> Result<(), Error> {
         table: RefCell::new(table),
         ending: RefCell::default(),
         granting: RefCell::default(),
-        more_to_write: Event::default(),
+        more_to_write: Notify::default(),
     });
     service.shard.0.placement.leases.present.replace(Rc::downgrade(&keeper));
     let writer = Writer::new(&keeper, fence, ended);
@@ -117,7 +117,7 @@ async fn count(service: LeaseService<'_>, keeper: &Keeper, cleaner: &Cleaner<'_>
         // A lease that has to wait for its end can still be kept alive.
         let room = ENDING_MAX.saturating_sub(keeper.ending.borrow().len());
         keeper.ending.borrow_mut().extend(keeper.table.borrow_mut().tick(monotonic(), room));
-        keeper.more_to_write.ring();
+        keeper.more_to_write.notify();
         cleaner.tick();
         let is_idle = keeper.table.borrow().count() == 0;
         pause(if is_idle { LOOK_EVERY } else { TICK }).await;

@@ -144,7 +144,7 @@ impl<'a> Writer<'a> {
                 }
                 Err(_) => {
                     self.keeper.ending.borrow_mut().push_back(id);
-                    self.keeper.more_to_write.ring();
+                    self.keeper.more_to_write.notify();
                 }
             }
         }
