@@ -116,6 +116,7 @@ pub(crate) fn write_answer<A: Answer>(question: u32, answer: &Result<A, Refusal>
 
 /// Declares the calls of an interface; see the module. What stands behind `and` goes to the trait
 /// as it is. A call that is declared with `room` also gets its connection's room for answers.
+/// After `or` stands a second call with the same number, and the test of its parameters.
 ///
 /// A released public enum gets no new variant. To add a call to such an interface, give it a
 /// private enum and keep the public one as its name, as `TxnKv` shows.
@@ -124,7 +125,8 @@ macro_rules! interface {
         $(#[$doc:meta])*
         pub trait $service:ident serves $interface:ident($client:ty) by $vis:vis enum $calls:ident {
             $($(#[$method_doc:meta])*
-            @$number:literal $method:ident($call:ident $(, $room:ident)?);)*
+            @$number:literal $method:ident($call:ident $(, $room:ident)?)
+            $(or $second_method:ident($second:ident) if $is_second:path)?;)*
         }
         $(and { $($more:tt)* })?
     ) => {
@@ -140,6 +142,14 @@ macro_rules! interface {
                 std::future::ready(Err($crate::interface::not_served(stringify!($method))))
             })*
 
+            $($(#[doc(hidden)]
+            fn $second_method(
+                &self,
+                _call: $second,
+            ) -> impl Future<Output = $crate::interface::AnswerOf<$second>> {
+                std::future::ready(Err($crate::interface::not_served(stringify!($second_method))))
+            })?)*
+
             $($($more)*)?
         }
 
@@ -147,6 +157,7 @@ macro_rules! interface {
         #[doc = concat!("A call of the interface `", stringify!($interface), "`.")]
         $vis enum $calls {
             $($(#[$method_doc])* $call($call),)*
+            $($($second($second),)?)*
         }
 
         impl $crate::interface::Interface for $interface {
@@ -163,6 +174,9 @@ macro_rules! interface {
                 limits: &$crate::limits::RequestLimits,
             ) -> Result<Self, $crate::interface::Message> {
                 match method {
+                    $($($number if $is_second(params) => {
+                        $crate::interface::read_call(question, params, limits).map(Self::$second)
+                    })?)*
                     $($number => {
                         $crate::interface::read_call(question, params, limits).map(Self::$call)
                     })*
@@ -186,6 +200,10 @@ macro_rules! interface {
                         let answer = service.$method(call $(, $room)?).await;
                         $crate::interface::write_answer(question, &answer)
                     }),)*
+                    $($(Self::$second(call) => pinion_runtime::boxed(|| async move {
+                        let answer = service.$second_method(call).await;
+                        $crate::interface::write_answer(question, &answer)
+                    }),)?)*
                 }
             }
 
@@ -196,6 +214,10 @@ macro_rules! interface {
         $(impl $crate::interface::Method<$interface> for $call {
             const NUMBER: u16 = $number;
         })*
+
+        $($(impl $crate::interface::Method<$interface> for $second {
+            const NUMBER: u16 = $number;
+        })?)*
     };
 }
 

@@ -23,7 +23,6 @@ use futures_channel::oneshot;
 use futures_util::{FutureExt as _, StreamExt as _};
 use pinion_capnp::ClientError;
 use pinion_runtime::{machine, spawn};
-use pinion_security::Credentials;
 use std::future::{Future, poll_fn};
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;
@@ -56,21 +55,17 @@ impl Client {
     /// # Errors
     /// When no store can be reached, or the client's thread cannot start.
     pub async fn connect(addresses: &[SocketAddr], options: Options) -> Result<Self, Error> {
-        let stores = addresses.iter().map(SocketAddr::to_string).collect();
-        Self::start(stores, options, Credentials::default()).await
+        let builder = Self::builder(addresses.iter().map(SocketAddr::to_string));
+        builder.options(options).connect().await
     }
 
-    async fn start(
-        stores: Vec<String>,
-        options: Options,
-        credentials: Credentials,
-    ) -> Result<Self, Error> {
+    async fn start(builder: ClientBuilder) -> Result<Self, Error> {
         let (queue, jobs) = flume::bounded(QUEUE_MAX);
         let (ready, connected) = oneshot::channel();
         let failed = |error: std::io::Error| Error::Machine(error.to_string());
         std::thread::Builder::new()
-            .name(options.name.clone())
-            .spawn(move || run(stores, options, credentials, Jobs(jobs), ready))
+            .name(builder.options.name.clone())
+            .spawn(move || run(builder, Jobs(jobs), ready))
             .map_err(failed)?;
         let id = connected.await.map_err(|_| Error::Ended)??;
         Ok(Self { queue, id })
@@ -191,22 +186,13 @@ impl Drop for Jobs {
 }
 
 /// The client's thread: connects, then does what comes by the queue until nobody can send any more.
-fn run(
-    stores: Vec<String>,
-    options: Options,
-    credentials: Credentials,
-    jobs: Jobs,
-    ready: oneshot::Sender<Result<u64, Error>>,
-) {
-    let calls_max = options.calls_max.max(1);
+fn run(builder: ClientBuilder, jobs: Jobs, ready: oneshot::Sender<Result<u64, Error>>) {
+    let calls_max = builder.options.calls_max.max(1);
     let ready = std::rc::Rc::new(std::cell::Cell::new(Some(ready)));
     let told = ready.clone();
     let ended = machine::block_on(async move {
-        let connected = match builder::addresses(&stores, options.call_timeout).await {
-            Ok(addresses) => Cluster::connect_with(&addresses, options, credentials).await,
-            Err(error) => Err(error),
-        };
         let Some(ready) = told.take() else { return };
+        let connected = builder.reach(|| ready.is_canceled()).await;
         match connected {
             Ok(cluster) => {
                 let _ = ready.send(Ok(cluster.id()));

@@ -87,7 +87,7 @@ impl Cluster {
     #[compiled_once(?Send)]
     pub(crate) async fn single(&self, call: Single, retry: &mut Retry) -> Result<Reply, Error> {
         let is_write = match &call {
-            Single::Get(..) | Single::Scan(..) | Single::Outcome(..) => false,
+            Single::Get(..) | Single::Scan(..) | Single::Outcome(..) | Single::Line(_) => false,
             Single::Lease(call) => matches!(call.action, LeaseAction::Revoke(_)),
             _ => true,
         };

@@ -26,13 +26,16 @@ pub use waiter::LockOptions;
 
 use crate::handle::handles;
 use crate::{Caller, ClientError, Cluster, Error, Refusal};
-use pinion_capnp::txn::Leases;
+use pinion_capnp::interface::Method;
 use pinion_capnp::txn::hosted::{Reply, Single};
+use pinion_capnp::txn::{Leases, TxnKv};
 use pinion_runtime::compiled_once;
+use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::record::Since;
 use pinion_txn::lease::{
     AT_ONCE_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseInfo, LeaseState, check_ttl,
 };
+use pinion_types::TxnRefusal;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -140,10 +143,6 @@ impl Cluster {
         caller: Option<Rc<dyn Caller>>,
         call: LeaseCall,
     ) -> Result<Vec<LeaseState>, Error> {
-        if matches!(&call.action, LeaseAction::Line(line) if !line.wait.is_zero()) {
-            let pool = self.known.lock_lines.pool.clone();
-            return Self { pool, ..self.clone() }.ask_keeper(&call).await;
-        }
         let (LeaseAction::Revoke(id) | LeaseAction::Describe(id), false) =
             (&call.action, self.is_confined())
         else {
@@ -195,25 +194,50 @@ impl Cluster {
             // No lease comes after the last id.
             return Ok(Vec::new());
         }
+        let states = self.lease_states(call, Single::Lease).await?;
+        let wanted = match &call.action {
+            LeaseAction::Grant(_) => 1,
+            LeaseAction::ListAfter(_) => states.len(),
+            action => action.ids().len(),
+        };
+        check_count(states, wanted)
+    }
+
+    /// Returns a state for each waiter, or none if the stores keep no line for the lock.
+    #[doc(hidden)]
+    #[compiled_once(?Send)]
+    pub async fn line_call(&self, call: LineCall) -> Result<Vec<LeaseState>, Error> {
+        let pool = if call.wait.is_zero() { &self.pool } else { &self.known.lock_lines.pool };
+        let cluster = Self { pool: pool.clone(), ..self.clone() };
+        let states = cluster.lease_states(&call, |call| Single::Line(Box::new(call))).await?;
+        if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }
+    }
+
+    async fn lease_states<C>(
+        &self,
+        call: &C,
+        hosted: fn(C) -> Single,
+    ) -> Result<Vec<LeaseState>, Error>
+    where
+        C: Method<TxnKv, Answer = Result<Leases, TxnRefusal>> + Clone,
+    {
         let Leases(states) = match self.is_confined() {
             false => self.ask_scheduler(call).await?.map_err(Error::from_txn)?,
-            true => match self.single(Single::Lease(call.clone()), &mut self.retry()).await? {
+            true => match self.single(hosted(call.clone()), &mut self.retry()).await? {
                 Reply::Leases(leases) => leases,
                 _ => unreachable!("an answer is read by its method"),
             },
         };
-        let wanted = match &call.action {
-            LeaseAction::Grant(_) => 1,
-            LeaseAction::ListAfter(_) => states.len(),
-            LeaseAction::Line(_) if states.is_empty() => 0,
-            action => action.ids().len(),
-        };
-        if states.len() != wanted {
-            let wrong = format!("{} results for {wanted} leases", states.len());
-            return Err(Error::Failed(ClientError::Protocol(wrong)));
-        }
         Ok(states)
     }
+}
+
+fn check_count(states: Vec<LeaseState>, wanted: usize) -> Result<Vec<LeaseState>, Error> {
+    if states.len() != wanted {
+        let wrong = format!("{} results for {wanted} leases", states.len());
+        return Err(Error::Failed(ClientError::Protocol(wrong)));
+    }
+    Ok(states)
 }
 
 fn in_doubt(error: Error) -> Error {

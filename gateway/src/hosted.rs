@@ -30,6 +30,7 @@ use pinion_shard::Shard;
 use pinion_shard::core::forwarding;
 use pinion_txn::Mutation;
 use pinion_txn::compute::Edit;
+use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use reserved::Reserved;
 use std::cell::Cell;
@@ -130,8 +131,8 @@ impl Host for Session {
                         .await;
                 }));
             }
-            Single::Lease(call @ LeaseCall { action: LeaseAction::Line(_), .. }) => {
-                drop(spawn(session.stand_in_line(call, responder, deadline)));
+            Single::Line(call) => {
+                drop(spawn(session.stand_in_line(*call, responder, deadline)));
             }
             // These have small answers, and must not wait for the room of slow reads.
             _ => drop(spawn(async move {
@@ -219,17 +220,15 @@ impl Shared {
     /// Asks for the waiters of a lock. A call that waits holds nothing that other calls need.
     async fn stand_in_line(
         self: Rc<Self>,
-        mut call: LeaseCall,
+        mut call: LineCall,
         mut responder: Responder,
         deadline: Instant,
     ) {
-        if let LeaseAction::Line(line) = &mut call.action {
-            line.wait = line.wait.min(deadline.since(now()) * 3 / 4);
-        }
+        call.wait = call.wait.min(deadline.since(now()) * 3 / 4);
         let ask = Box::pin(async {
             drop(forwarding::admit(&self.shard, 0)?);
             let cluster = self.cluster(deadline).await?.with_timeout(deadline.since(now()));
-            cluster.lease_call(call).await.map(Leases).map(Reply::Leases)
+            cluster.line_call(call).await.map(Leases).map(Reply::Leases)
         });
         let answer = self.while_wanted(&mut responder, deadline, ask).await;
         responder.send(answer);

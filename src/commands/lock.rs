@@ -60,7 +60,7 @@ pub(crate) fn run(arguments: LockArguments) -> anyhow::Result<ExitCode> {
         let taking = take(&connection, &connected, &name, options, wait, notation);
         let waited = select_biased! {
             end = job.end().fuse() => Err(end),
-                        taken = taking.fuse() => Ok(taken),
+            taken = taking.fuse() => Ok(taken),
         };
         let end = match waited {
             Ok(Ok((client, lock))) => Box::pin(hold(client, &name, lock, ttl, &job)).await,

@@ -1,6 +1,7 @@
 //! `pinion lock`.
 
 mod endings;
+mod standby;
 mod transparency;
 
 use super::backup::{attempt, command, done, json, wait_for};

@@ -97,8 +97,6 @@ pub enum LeaseAction {
     ListAfter(LeaseId),
     /// Reads the records anew.
     Reload,
-    /// Stands in the line for a lock.
-    Line(line::LineCall),
 }
 
 impl LeaseAction {
@@ -106,7 +104,6 @@ impl LeaseAction {
     pub fn ids(&self) -> &[LeaseId] {
         match self {
             Self::KeepAlive(ids) => ids,
-            Self::Line(call) => &call.waiting,
             Self::Revoke(id) | Self::Describe(id) => std::slice::from_ref(id),
             Self::Grant(_) | Self::ListAfter(_) | Self::Reload => &[],
         }

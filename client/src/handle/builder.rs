@@ -1,7 +1,7 @@
 //! Connecting by host names.
 
 use super::{Client, block_on};
-use crate::{Credentials, Error, Options};
+use crate::{Cluster, Credentials, Error, Options};
 use futures_util::future::join_all;
 use pinion_runtime::{Watch, net, now, sleep};
 use std::io;
@@ -10,14 +10,17 @@ use std::time::Duration;
 
 /// Retry delay while the process has too many lookups under way.
 const LOOKUP_PAUSE: Duration = Duration::from_millis(5);
+/// The pause between two attempts to connect.
+const CONNECT_PAUSE: Duration = Duration::from_millis(200);
 
 /// The settings of a [`Client`] that is not connected yet. [`Client::builder`] makes one.
 #[derive(Clone, Debug)]
 #[must_use]
 pub struct ClientBuilder {
     stores: Vec<String>,
-    options: Options,
+    pub(super) options: Options,
     credentials: Credentials,
+    wait: Duration,
 }
 
 impl Client {
@@ -25,7 +28,12 @@ impl Client {
     /// a name or an IP address. One store that can be reached is enough.
     pub fn builder(stores: impl IntoIterator<Item: AsRef<str>>) -> ClientBuilder {
         let stores = stores.into_iter().map(|store| store.as_ref().to_owned()).collect();
-        ClientBuilder { stores, options: Options::default(), credentials: Credentials::default() }
+        ClientBuilder {
+            stores,
+            options: Options::default(),
+            credentials: Credentials::default(),
+            wait: Duration::ZERO,
+        }
     }
 }
 
@@ -40,18 +48,43 @@ impl ClientBuilder {
         Self { credentials, ..self }
     }
 
+    /// How long to try again while no store can be reached, so that a standby may start before its
+    /// cluster. By default there is one try.
+    pub fn wait(self, wait: Duration) -> Self {
+        Self { wait, ..self }
+    }
+
     /// Looks up the names, and tries all their addresses in order. It never blocks the caller's
     /// thread. A lookup may take [`Options::call_timeout`].
     ///
     /// # Errors
     /// [`Error::Resolve`] if no name has an address; otherwise as [`Client::connect`].
     pub async fn connect(self) -> Result<Client, Error> {
-        Client::start(self.stores, self.options, self.credentials).await
+        Client::start(self).await
     }
 
     /// Like [`Self::connect`], but blocks the thread.
     pub fn connect_blocking(self) -> Result<Client, Error> {
         block_on(self.connect())
+    }
+
+    /// Connects on the client's thread.
+    pub(super) async fn reach(self, is_canceled: impl Fn() -> bool) -> Result<Cluster, Error> {
+        let begun = now();
+        loop {
+            let (options, credentials) = (self.options.clone(), self.credentials.clone());
+            let connected = match addresses(&self.stores, options.call_timeout).await {
+                Ok(addresses) => Cluster::connect_with(&addresses, options, credentials).await,
+                Err(error) => Err(error),
+            };
+            let left = self.wait.saturating_sub(begun.elapsed());
+            let is_away =
+                matches!(connected, Err(Error::Unreachable { .. } | Error::Resolve { .. }));
+            if !is_away || left.is_zero() || is_canceled() {
+                return connected;
+            }
+            sleep(CONNECT_PAUSE.min(left)).await;
+        }
     }
 }
 

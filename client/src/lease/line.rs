@@ -8,7 +8,7 @@ use futures_util::future::{Either, select};
 use pinion_runtime::spawn;
 use pinion_runtime::time::timeout;
 use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX};
-use pinion_txn::lease::{LeaseAction, LeaseId, LeaseState};
+use pinion_txn::lease::{LeaseId, LeaseState};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::future::poll_fn;
@@ -93,9 +93,9 @@ impl Line {
             let mut leaving = std::mem::replace(&mut named, waiting.clone());
             leaving.retain(|id| !waiting.contains(id));
             let wait = if waits { WAIT_MAX } else { Duration::ZERO };
-            let call = LineCall { key: key.clone(), waiting, leaving, wait };
+            let call = LineCall { key: key.clone(), waiting, leaving, wait, user: String::new() };
             let patient = cluster.with_timeout(cluster.options.call_timeout.saturating_add(wait));
-            let ask = pin!(patient.own_leases(LeaseAction::Line(call)));
+            let ask = pin!(patient.line_call(call));
             let answer = match select(ask, pin!(self.changed(&named))).await {
                 Either::Left((answer, _)) => answer,
                 Either::Right(_) if waits => continue,

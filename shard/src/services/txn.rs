@@ -68,6 +68,7 @@ use pinion_txn::command::{self, Command, Prewritten, SecondaryLocks, TxnStatus};
 use pinion_txn::compute::ComputeError;
 use pinion_txn::deadlock::Wait;
 use pinion_txn::lease::LeaseCall;
+use pinion_txn::lease::line::LineCall;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Issued, Refusal, RegionId, Timestamp, TxnRefusal};
 use std::ops::ControlFlow;
@@ -159,6 +160,13 @@ impl TxnService for Shard {
     async fn lease(&self, call: LeaseCall) -> TxnAnswer<Leases> {
         let answer = async move |shard: Self, peer| {
             LeaseService { shard: &shard, system: &peer }.answer(call).await
+        };
+        self.at_system_leader(answer).await.map(|states| Ok(Leases(states)))
+    }
+
+    async fn lock_line(&self, call: LineCall) -> TxnAnswer<Leases> {
+        let answer = async move |shard: Self, peer| {
+            LeaseService { shard: &shard, system: &peer }.answer_line(call).await
         };
         self.at_system_leader(answer).await.map(|states| Ok(Leases(states)))
     }

@@ -24,6 +24,7 @@ use crate::core::leases::Keeper;
 use crate::replica::Peer;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{now, sleep};
+use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::record::{Grant, Since};
 use pinion_txn::lease::{LEASES_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseState};
 use pinion_types::{Refusal, Term};
@@ -83,10 +84,18 @@ impl LeaseService<'_> {
                 self.confirm(keeper.office).await?;
                 return Ok(keeper.table.borrow().list(id, &user, monotonic()));
             }
-            LeaseAction::Line(call) => return line::answer(self, keeper, &call, &user).await,
             LeaseAction::Describe(_) | LeaseAction::Reload => {}
         }
         self.states(&keeper, action.ids(), &user).await
+    }
+
+    /// Serves `TxnKv.lease` with a `line`.
+    pub(crate) async fn answer_line(self, call: LineCall) -> Result<Vec<LeaseState>, Refusal> {
+        let keeper = self.shard.0.placement.leases.present.borrow().upgrade();
+        match keeper {
+            Some(keeper) => line::answer(self, keeper, &call).await,
+            None => self.without_keeper(&LeaseAction::KeepAlive(call.waiting), call.user).await,
+        }
     }
 
     /// A cluster has no keeper until its first lease, so that it costs others nothing.

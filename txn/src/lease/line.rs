@@ -21,7 +21,7 @@ const LINES_MAX: usize = 16_384;
 /// Silent waiters that one call removes at most.
 const PASSED_MAX: usize = 1024;
 
-/// The schema's `LineRequest`.
+/// The schema's `LeaseRequest` with a `line`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LineCall {
     /// The lock's key.
@@ -32,6 +32,8 @@ pub struct LineCall {
     pub leaving: Vec<LeaseId>,
     /// How long the answer may wait while all waiters live and none is first.
     pub wait: Duration,
+    /// The caller's user name; empty for an administrator.
+    pub user: String,
 }
 
 /// A lease stands in one line at most, and no line is empty.

@@ -126,8 +126,9 @@ impl LeaseTable {
     }
 
     /// Lets a user's leases leave and enter a line. Returns `false` if there are too many lines.
-    pub fn line_up(&mut self, call: &LineCall, user: &str, now: Duration) -> bool {
-        let time = self.time(now);
+    #[doc(hidden)]
+    pub fn line_up(&mut self, call: &LineCall, now: Duration) -> bool {
+        let (time, user) = (self.time(now), call.user.as_str());
         let is_own = |id: &LeaseId| {
             self.leases.get(id).is_some_and(|entry| entry.grant.check_user(*id, user).is_ok())
         };
@@ -143,11 +144,13 @@ impl LeaseTable {
     }
 
     /// The earliest waiter for a lock.
+    #[doc(hidden)]
     pub fn first_in_line(&self, key: &[u8]) -> Option<LeaseId> {
         self.lines.first(key)
     }
 
     /// Wakes a call when one of these waiters is first, leaves, ends, or is named again.
+    #[doc(hidden)]
     pub fn wake_on_change(&mut self, ids: &[LeaseId], waker: &Waker) {
         for id in ids {
             self.lines.wake_on_change(*id, waker);
@@ -155,11 +158,13 @@ impl LeaseTable {
     }
 
     /// Notes that the present leases may have stood in the lines of a former keeper.
+    #[doc(hidden)]
     pub fn expect_waiters(&mut self, now: Duration) {
         self.expected = self.leases.keys().next_back().map(|id| (*id, self.time(now) + REJOIN_MAX));
     }
 
     /// Whether an earlier waiter than this one may not have found the new keeper yet.
+    #[doc(hidden)]
     pub fn expects_waiter_before(&self, id: LeaseId, now: Duration) -> bool {
         let Some((youngest, until)) = self.expected else { return false };
         let oldest = self.leases.range(..id).next();
@@ -215,6 +220,20 @@ mod tests {
         assert_eq!(end_within(&mut table, 8000..30_000), Some(15_000));
         table.keep_alive(ID, "ann", Duration::from_secs(15));
         assert!(table.is_ending(ID));
+    }
+
+    #[test]
+    fn a_waiter_whose_end_is_postponed_keeps_its_position_until_it_is_silent() {
+        let (mut table, key) = (table(), b"a");
+        let mut call = LineCall { key: key.to_vec(), waiting: vec![ID], ..LineCall::default() };
+        assert!(table.line_up(&call, Duration::ZERO));
+        table.end(ID);
+        table.postpone(ID);
+        assert_eq!(table.first_in_line(key), Some(ID));
+        assert_eq!(end_within(&mut table, 0..11_000), None);
+        call.waiting.clear();
+        assert!(table.line_up(&call, Duration::from_secs(11)));
+        assert_eq!(table.first_in_line(key), None);
     }
 
     #[test]

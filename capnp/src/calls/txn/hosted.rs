@@ -8,6 +8,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_security::Rights;
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::LeaseCall;
+use pinion_txn::lease::line::LineCall;
 use pinion_txn::{Key, Mutation};
 use pinion_types::{Refusal, Timestamp, TxnRefusal};
 use std::rc::Rc;
@@ -112,6 +113,9 @@ pub enum Single {
     /// A call about leases. The connection sets its user.
     #[doc(hidden)]
     Lease(LeaseCall),
+    /// Stands in the line for a lock. The connection sets its user.
+    #[doc(hidden)]
+    Line(Box<LineCall>),
 }
 
 /// The result of a call that has succeeded.

@@ -6,11 +6,11 @@ use super::error::{read_txn_error, write_txn_error};
 use super::parts::{check_value, key_within, read_condition, write_condition};
 use super::read_list;
 use crate::convert::{DecodeError, list_length, millis32, sight, text, too_large};
-use crate::generated::txn_capnp::{lease, lease_answer, lease_request, line_request, mutation};
+use crate::generated::txn_capnp::{lease, lease_answer, lease_request, mutation};
 use crate::interface::Call;
 use crate::limits::RequestLimits;
 use bytes::Bytes;
-use capnp::{primitive_list, struct_list};
+use capnp::{any_pointer, primitive_list, struct_list};
 use pinion_txn::compute::Edit;
 use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX};
 use pinion_txn::lease::{
@@ -59,18 +59,11 @@ impl Call for LeaseCall {
             LeaseAction::Describe(id) => params.set_describe(id.into()),
             LeaseAction::ListAfter(id) => params.set_list_after(id.into()),
             LeaseAction::Reload => params.set_reload(()),
-            LeaseAction::Line(ref call) => write_line(params.init_line(), call),
         }
     }
 
     fn read(params: lease_request::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
         let action = match params.which()? {
-            lease_request::KeepAlive(Ok(ids)) if params.has_line() && ids.is_empty() => {
-                LeaseAction::Line(read_line(params.get_line()?)?)
-            }
-            _ if params.has_line() => {
-                return Err(Refusal::invalid("a call with `line` can do nothing else").into());
-            }
             lease_request::KeepAlive(ids) => LeaseAction::KeepAlive(read_ids(ids?, AT_ONCE_MAX)?),
             lease_request::Grant(ttl_ms) => LeaseAction::Grant(check_ttl(duration(ttl_ms))?),
             lease_request::Revoke(id) => LeaseAction::Revoke(id.into()),
@@ -97,24 +90,47 @@ fn read_ids(
     read_list(COUNT, ids.len(), limit, ids.iter(), |id| Ok(id.into()))
 }
 
-fn write_line(mut builder: line_request::Builder<'_>, call: &LineCall) {
-    builder.set_key(&call.key);
-    builder.set_wait_ms(millis32(call.wait));
-    write_ids(builder.reborrow().init_waiting(list_length(call.waiting.len())), &call.waiting);
-    write_ids(builder.init_leaving(list_length(call.leaving.len())), &call.leaving);
+/// Whether the parameters of `lease` are a [`LineCall`].
+pub(super) fn has_line(params: any_pointer::Reader<'_>) -> bool {
+    params.get_as::<lease_request::Reader<'_>>().is_ok_and(|params| params.has_line())
 }
 
-fn read_line(reader: line_request::Reader<'_>) -> Result<LineCall, DecodeError> {
-    let key = reader.get_key()?;
-    if key.len() > KEY_BYTES_MAX {
-        return Err(too_large("the bytes of a key with a lease", KEY_BYTES_MAX, key.len()).into());
+impl Call for LineCall {
+    type Params = lease_request::Owned;
+    type Answer = Result<Leases, TxnRefusal>;
+
+    fn write(&self, mut params: lease_request::Builder<'_>) {
+        params.set_user(self.user.as_str());
+        let mut line = params.init_line();
+        line.set_key(&self.key);
+        line.set_wait_ms(millis32(self.wait));
+        write_ids(line.reborrow().init_waiting(list_length(self.waiting.len())), &self.waiting);
+        write_ids(line.init_leaving(list_length(self.leaving.len())), &self.leaving);
     }
-    Ok(LineCall {
-        key: key_within(key, KEY_BYTES_MAX)?.to_vec(),
-        waiting: read_ids(reader.get_waiting()?, NAMED_MAX)?,
-        leaving: read_ids(reader.get_leaving()?, NAMED_MAX)?,
-        wait: duration(reader.get_wait_ms()).min(WAIT_MAX),
-    })
+
+    fn read(params: lease_request::Reader<'_>, _: &RequestLimits) -> Result<Self, DecodeError> {
+        if !matches!(params.which()?, lease_request::KeepAlive(Ok(ids)) if ids.is_empty()) {
+            return Err(Refusal::invalid("a call with `line` can do nothing else").into());
+        }
+        let line = params.get_line()?;
+        let key = line.get_key()?;
+        if key.len() > KEY_BYTES_MAX {
+            return Err(
+                too_large("the bytes of a key with a lease", KEY_BYTES_MAX, key.len()).into()
+            );
+        }
+        Ok(Self {
+            key: key_within(key, KEY_BYTES_MAX)?.to_vec(),
+            waiting: read_ids(line.get_waiting()?, NAMED_MAX)?,
+            leaving: read_ids(line.get_leaving()?, NAMED_MAX)?,
+            wait: duration(line.get_wait_ms()).min(WAIT_MAX),
+            user: text(params.get_user()?),
+        })
+    }
+
+    fn words(&self) -> usize {
+        self.key.len().div_ceil(8) + self.waiting.len() + self.leaving.len()
+    }
 }
 
 impl Payload for Leases {

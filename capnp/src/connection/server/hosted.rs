@@ -55,6 +55,8 @@ pub(super) fn single(
     guard.check_keys(question, |keys| permits::single(keys, &call))?;
     if let Single::AtomicLeased(_, user) | Single::Lease(LeaseCall { user, .. }) = &mut call {
         *user = guard.user();
+    } else if let Single::Line(line) = &mut call {
+        line.user = guard.user();
     }
     let bytes = if let Single::Scan(scan, _) = &call { scan.bytes_max } else { 0 };
     Ok((task(question, results, host.call_for(call, timeout, &guard.rights())), bytes))

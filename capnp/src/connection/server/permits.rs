@@ -24,7 +24,7 @@ use pinion_security::Access::{self, Read, Write};
 use pinion_security::table::Change as AccessChange;
 use pinion_security::{Prefixes, Rights};
 use pinion_txn::compute::Edit;
-use pinion_txn::lease::{LeaseAction, LeaseCall, record};
+use pinion_txn::lease::{LeaseAction, record};
 use pinion_txn::{Change, Key, Mutation};
 use pinion_types::StoreId;
 use pinion_types::key::Escaped;
@@ -237,9 +237,7 @@ pub(super) fn single(keys: &Prefixes, call: &Single) -> Permit {
         Single::Lease(call) if call.action == LeaseAction::Reload => {
             Err("reload leases".to_owned())
         }
-        Single::Lease(LeaseCall { action: LeaseAction::Line(line), .. }) => {
-            txn_key(keys, Write, &Key::new(&line.key))
-        }
+        Single::Line(line) => txn_key(keys, Write, &Key::new(&line.key)),
         Single::Lease(_) | Single::Reserve => Ok(()),
         Single::DeleteRange(start, end) => check_range(keys, Write, start, end),
     }

@@ -15,12 +15,11 @@ pub(super) async fn answer(
     service: LeaseService<'_>,
     keeper: Rc<Keeper>,
     call: &LineCall,
-    user: &str,
 ) -> Result<Vec<LeaseState>, Refusal> {
-    if !keeper.table.borrow_mut().line_up(call, user, monotonic()) {
+    if !keeper.table.borrow_mut().line_up(call, monotonic()) {
         return Ok(Vec::new());
     }
-    let found = states(service, &keeper, call, user).await?;
+    let found = states(service, &keeper, call).await?;
     let is_behind = |state: &LeaseState| state.as_ref().is_ok_and(|info| !info.is_first);
     if call.wait.is_zero() || !found.iter().all(is_behind) {
         return Ok(found);
@@ -33,16 +32,15 @@ pub(super) async fn answer(
     });
     timeout(call.wait, woken).await;
     let keeper = weak.upgrade().ok_or(BUSY)?;
-    states(service, &keeper, call, user).await
+    states(service, &keeper, call).await
 }
 
 async fn states(
     service: LeaseService<'_>,
     keeper: &Keeper,
     call: &LineCall,
-    user: &str,
 ) -> Result<Vec<LeaseState>, Refusal> {
-    let mut states = service.states(keeper, &call.waiting, user).await?;
+    let mut states = service.states(keeper, &call.waiting, &call.user).await?;
     let table = keeper.table.borrow();
     let first = table.first_in_line(&call.key);
     if let Some(info) = states.iter_mut().flatten().find(|info| Some(info.id) == first) {

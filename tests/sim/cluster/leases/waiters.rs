@@ -12,7 +12,6 @@ use pinion_runtime::time::timeout;
 use pinion_runtime::{now, sleep, spawn};
 use pinion_shard::testing;
 use pinion_txn::lease::line::{LineCall, SILENCE_MAX};
-use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_types::CoreId;
 use std::time::Duration;
 
@@ -23,8 +22,7 @@ const GAP: Duration = Duration::from_millis(10);
 /// Enters a line with one call, and returns whether the lease is first.
 pub(crate) async fn enter(client: &Client, key: &[u8], id: LeaseId) -> Result<bool, Error> {
     let line = LineCall { key: key.to_vec(), waiting: vec![id], ..LineCall::default() };
-    let call = LeaseCall { action: LeaseAction::Line(line), user: String::new() };
-    Ok(client.lease_call(call).await?.remove(0)?.is_first)
+    Ok(client.line_call(line).await?.remove(0)?.is_first)
 }
 
 async fn lock(client: &Client) -> Lock {

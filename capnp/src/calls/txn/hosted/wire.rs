@@ -22,13 +22,14 @@ use crate::generated::txn_capnp::{
     atomic_write_request, begin_request, delete_range_request, get_request, lease_request,
     outcome_request, scan_request, transaction, txn,
 };
-use crate::interface::Call as _;
+use crate::interface::Call;
 use crate::limits::BOUND_BYTES_MAX;
 use capnp::any_pointer::{Builder, Reader};
 use capnp::traits::HasTypeId;
 use pinion_txn::Key;
 use pinion_txn::command::AtomicWrite;
 use pinion_txn::lease::LeaseCall;
+use pinion_txn::lease::line::LineCall;
 use pinion_types::{Refusal, Timestamp};
 use std::time::Duration;
 
@@ -230,7 +231,10 @@ impl Single {
             LEASE => {
                 let call: lease_request::Reader<'_> = params.get_as()?;
                 let timeout = Header::read(call.get_header()?)?.timeout;
-                (Self::Lease(LeaseCall::read(call, limits)?), timeout)
+                match call.has_line() {
+                    true => (Self::Line(Box::new(LineCall::read(call, limits)?)), timeout),
+                    false => (Self::Lease(LeaseCall::read(call, limits)?), timeout),
+                }
             }
             _ => return Err(capnp::NotInSchema(method).into()),
         })
@@ -248,6 +252,7 @@ impl Single {
             Self::Outcome(..) => (OUTCOME, 0),
             Self::Reserve => (RESERVE, 0),
             Self::Lease(call) => (LEASE, call.words()),
+            Self::Line(call) => (LEASE, call.words()),
         }
     }
 
@@ -295,13 +300,19 @@ impl Single {
             Self::Reserve => {
                 header.write(params.init_as::<txn::reserve_params::Builder<'_>>().init_header());
             }
-            Self::Lease(call) => {
-                let mut params: lease_request::Builder<'_> = params.init_as();
-                call.write(params.reborrow());
-                header.write(params.init_header());
-            }
+            Self::Lease(call) => write_lease(&call, &header, params.init_as()),
+            Self::Line(call) => write_lease(&*call, &header, params.init_as()),
         }
     }
+}
+
+fn write_lease(
+    call: &impl Call<Params = lease_request::Owned>,
+    header: &Header,
+    mut params: lease_request::Builder<'_>,
+) {
+    call.write(params.reborrow());
+    header.write(params.init_header());
 }
 
 fn read_some_keys(
