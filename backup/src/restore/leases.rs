@@ -80,19 +80,20 @@ impl Leases {
             return Ok(());
         }
         let (manifest, records) = (reader.manifest, KeyRange::new(PREFIX, END));
-        self.found = if manifest.lease_records() > 0 { Found::Records } else { Found::Lookalikes };
+        self.found = Found::Lookalikes;
         for segment in manifest.segments(Keyspace::Transactional) {
             let Some(range) = segment.range.intersection(&records) else { continue };
             let chunks = reader.index(segment.index).await?;
             for chunks in windows(within(&chunks, &range)) {
                 for pair in reader.window(chunks).await?.pairs()? {
-                    if self.found == Found::Records {
-                        self.set(pair.key, Some(pair.value), Timestamp::ZERO);
-                    } else if has_form(pair.key) {
+                    if has_form(pair.key) {
                         self.lookalikes.insert(pair.key, pair.value);
                     }
                 }
             }
+        }
+        if manifest.lease_records() > 0 {
+            self.take_records();
         }
         // Every program that knows leases saves the users too.
         if manifest.configuration.access.is_none()
@@ -101,6 +102,17 @@ impl Leases {
             (self.found, self.lookalikes) = (Found::UnusableRecords, Lookalikes::default());
         }
         Ok(())
+    }
+
+    /// Takes the keys that were read as records, unless none can be one: release 0.2.0 counts a
+    /// user's keys as records even in a cluster without leases.
+    fn take_records(&mut self) {
+        if self.lookalikes.may_have_record() {
+            self.found = Found::Records;
+            for (key, value) in std::mem::take(&mut self.lookalikes).into_pairs() {
+                self.set(&key, Some(value.as_slice()), Timestamp::ZERO);
+            }
+        }
     }
 
     /// Takes the next change after the backup into account.
@@ -136,10 +148,16 @@ impl Leases {
         restore: &Restore<'_>,
     ) -> Result<Option<Omission>, Error> {
         let lookalikes = std::mem::take(&mut self.lookalikes);
+        let has_lookalikes = lookalikes.first_in(&self.range).is_some();
         lookalikes.write(restore.cluster, &restore.target, &self.range).await?;
         let left_out = match self.write_all(restore).await {
             Err(Error::Cluster(error)) if matches!(*error, ClientError::Denied(_)) => {
                 Some(omission("an administrator can add them with --continue"))
+            }
+            // Release 0.2.0 grants leases beside such keys. A continued restore would write the key
+            // again, so renaming it cannot help.
+            Err(Error::FirstLease { .. }) if has_lookalikes => {
+                Some(omission("a restored key has the form of a lease's record"))
             }
             written => written?,
         };
@@ -161,7 +179,7 @@ impl Leases {
             return Ok(None);
         }
         if !has_leases(cluster).await? {
-            if let Some(key) = Lookalikes::of(cluster).await?.first() {
+            if let Some(key) = Lookalikes::of(cluster).await?.first_in(&KeyRange::default()) {
                 return Err(Error::FirstLease { key: key.to_vec() });
             }
             // From here on, nobody takes the records for keys of a user.
@@ -223,5 +241,25 @@ impl Leases {
             Ok(id)
         };
         patiently(async || cluster.transact(TxnOptions::default(), &work).await).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn counted_keys_stay_a_users_if_none_can_be_a_record() {
+        let (mut leases, id) = (Leases::default(), LeaseId::from(7_u64));
+        let member = Record::Member(id, b"a").key();
+        leases.lookalikes.insert(&member, b"mine");
+        leases.take_records();
+        assert!(leases.members.is_empty());
+        assert_eq!(leases.lookalikes.first_in(&leases.range), Some(member.as_slice()));
+        leases.lookalikes.insert(&member, b"");
+        leases.lookalikes.insert(&lease_fence::key(b"a"), &lease_fence::encode(5));
+        leases.take_records();
+        assert_eq!((leases.members.len(), leases.fences.len()), (1, 1));
+        assert_eq!(leases.lookalikes.first_in(&leases.range), None);
     }
 }

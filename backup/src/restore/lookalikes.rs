@@ -30,6 +30,15 @@ impl Lookalikes {
         Record::Epoch.is_plausible(self.0.get(&Record::Epoch.key()).map(Vec::as_slice), at)
     }
 
+    /// Whether one has a value that its record can have.
+    pub(super) fn may_have_record(&self) -> bool {
+        self.0.iter().any(|(key, value)| Record::parse(key).is_some_and(|it| it.may_have(value)))
+    }
+
+    pub(super) fn into_pairs(self) -> BTreeMap<Vec<u8>, Vec<u8>> {
+        self.0
+    }
+
     /// Applies a change if it is one of such a key, and says whether it was.
     pub(super) fn take(&mut self, change: &Change<'_>) -> bool {
         let Some(record) = Record::parse(change.key) else { return false };
@@ -47,8 +56,10 @@ impl Lookalikes {
 
     /// Fails if the cluster would refuse one of those in the range.
     pub(super) async fn check(&self, cluster: &Cluster, range: &KeyRange) -> Result<(), Error> {
-        match self.0.keys().find(|key| range.contains(key)) {
-            Some(key) if has_leases(cluster).await? => Err(Error::LeaseRecord { key: key.clone() }),
+        match self.first_in(range) {
+            Some(key) if has_leases(cluster).await? => {
+                Err(Error::LeaseRecord { key: key.to_vec() })
+            }
             _ => Ok(()),
         }
     }
@@ -83,8 +94,8 @@ impl Lookalikes {
         Ok(found)
     }
 
-    pub(super) fn first(&self) -> Option<&[u8]> {
-        self.0.keys().next().map(Vec::as_slice)
+    pub(super) fn first_in(&self, range: &KeyRange) -> Option<&[u8]> {
+        self.0.keys().find(|key| range.contains(key)).map(Vec::as_slice)
     }
 }
 
