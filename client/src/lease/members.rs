@@ -104,6 +104,10 @@ pub(super) async fn wait_until_deleted(
     while let [Some(_), None, Some(_)] =
         cluster.snapshot(At::Now).await?.batch_get(&keys).await?[..]
     {
+        // Before the first lease, these keys are a user's.
+        if cluster.leases_since().await? == Since::NEVER {
+            break;
+        }
         if caller.as_ref().is_some_and(|caller| caller.is_crowded()) {
             return Err(Error::timed_out(cluster.options.call_timeout));
         }

@@ -4,7 +4,7 @@ use super::super::contention::{put, with_two_regions};
 use super::super::transactions::{begin, read, with_client_of};
 use super::{HOUR, SECOND, all_keys, put_leased};
 use crate::store::limits;
-use pinion_client::{Error, LeaseError, LockOptions, lease_record};
+use pinion_client::{Error, LeaseError, LeaseId, LockOptions, lease_record};
 use pinion_runtime::sleep;
 use pinion_runtime::time::timeout;
 use pinion_shard::ShardLimits;
@@ -77,5 +77,17 @@ fn a_repeated_revocation_waits_for_the_keys_too() {
         drop(owner);
         assert_eq!(client.revoke_lease(id).await, Err(LeaseError::Ended(id).into()));
         assert_eq!(read(client, b"a").await, None);
+    });
+}
+
+#[test]
+fn a_revocation_before_the_first_lease_waits_for_no_key_of_a_user() {
+    with_client_of(limits(), async |_, client| {
+        let id = LeaseId::from(7_u64);
+        for record in [lease_record::Record::Epoch, lease_record::Record::Count(id)] {
+            put(client, &record.key(), b"1").await;
+        }
+        assert_eq!(client.revoke_lease(id).await, Err(LeaseError::Ended(id).into()));
+        assert_eq!(all_keys(client, false).await.len(), 2);
     });
 }
