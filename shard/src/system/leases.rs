@@ -63,7 +63,13 @@ impl LeaseService<'_> {
         };
         let prolong = |id: &LeaseId| keeper.table.borrow_mut().keep_alive(*id, &user, monotonic());
         match action {
-            LeaseAction::KeepAlive(ref ids) => ids.iter().for_each(prolong),
+            LeaseAction::KeepAlive(ref ids) => {
+                ids.iter().for_each(prolong);
+                self.wait_for_ends(&keeper, ids).await?;
+                // A lease that was ending has not been prolonged, and its end may now be postponed.
+                ids.iter().filter(|id| keeper.table.borrow().is_due(**id)).for_each(prolong);
+                return Ok(present_states(&keeper, ids, &user));
+            }
             LeaseAction::Grant(ttl) => {
                 let id = self.grant(&keeper, Grant { ttl, owner: user.clone() }).await?;
                 prolong(&id);
@@ -146,6 +152,12 @@ impl LeaseService<'_> {
         ids: &[LeaseId],
         user: &str,
     ) -> Result<Vec<LeaseState>, Refusal> {
+        self.wait_for_ends(keeper, ids).await?;
+        Ok(present_states(keeper, ids, user))
+    }
+
+    /// Confirms the keeper's office, and waits until each decided end is durable or postponed.
+    async fn wait_for_ends(self, keeper: &Keeper, ids: &[LeaseId]) -> Result<(), Refusal> {
         self.confirm(keeper.office).await?;
         let begun = now();
         while ids.iter().any(|id| keeper.table.borrow().is_ending(*id)) {
@@ -157,8 +169,7 @@ impl LeaseService<'_> {
         if !keeper.is_running.get() {
             return Err(BUSY);
         }
-        let (table, now) = (keeper.table.borrow(), monotonic());
-        Ok(ids.iter().map(|id| table.state(*id, user, now)).collect())
+        Ok(())
     }
 
     fn office(self) -> (Term, u64) {
@@ -170,4 +181,9 @@ impl LeaseService<'_> {
         self.shard.wait_until_readable(self.system).await?;
         if self.office() == office && !self.system.is_gone() { Ok(()) } else { Err(BUSY) }
     }
+}
+
+fn present_states(keeper: &Keeper, ids: &[LeaseId], user: &str) -> Vec<LeaseState> {
+    let (table, now) = (keeper.table.borrow(), monotonic());
+    ids.iter().map(|id| table.state(*id, user, now)).collect()
 }

@@ -155,6 +155,27 @@ fn locked_grants_hold_up_no_other_end_and_no_keep_alive() {
 }
 
 #[test]
+fn a_keep_alive_that_waits_for_a_postponed_end_prolongs_the_lease() {
+    with_fragile_region(async |cluster, client| {
+        let id = client.grant_lease(10 * SECOND).await.unwrap();
+        let grants = vec![Record::Grant(id).key()];
+        prewrite(cluster, client.timestamp().await.unwrap(), b"a", grants).await;
+        // The lease is then ending for as long as the keeper asks for the commit's outcome.
+        cluster.cut_power(2);
+        let (hasty, end) = (client.with_timeout(SECOND), now() + SECOND);
+        let keep = async {
+            while now() < end {
+                let info = client.keep_alive(&[id]).await.unwrap().remove(0).unwrap();
+                assert!(info.left > 9 * SECOND, "{:?}", info.left);
+                sleep(SECOND / 200).await;
+            }
+        };
+        let (revoked, ()) = join!(hasty.revoke_lease(id), keep);
+        assert!(revoked.unwrap_err().is_undetermined());
+    });
+}
+
+#[test]
 fn a_lease_ends_although_its_key_and_its_grant_are_never_free() {
     with_two_regions(async |_, client| {
         let ((ids, keys), end) = (rent(client, "a", 1, SECOND).await, now() + 4 * SECOND);

@@ -98,19 +98,22 @@ impl LeaseTable {
 
     /// What a user is told of a lease that [is not ending](Self::is_ending).
     pub fn state(&self, id: LeaseId, user: &str, now: Duration) -> LeaseState {
-        let Some(Entry { grant, end: Some(end) }) = self.leases.get(&id) else {
-            return Err(LeaseError::Ended(id));
-        };
+        let entry = self.leases.get(&id).filter(|entry| entry.end.is_some());
+        self.describe(id, entry.ok_or(LeaseError::Ended(id))?, user, now)
+    }
+
+    fn describe(&self, id: LeaseId, entry: &Entry, user: &str, now: Duration) -> LeaseState {
+        let (grant, end) = (&entry.grant, entry.end.unwrap_or_default());
         grant.check_user(id, user)?;
         let left = end.saturating_sub(self.time(now) + drift(grant.ttl)).min(grant.ttl);
         let owner = grant.owner.clone();
         Ok(LeaseInfo { id, ttl: grant.ttl, left, owner, ..LeaseInfo::default() })
     }
 
-    /// A user's next leases after an id.
+    /// A user's next leases after an id. Those that are ending have no time left.
     pub fn list(&self, after: LeaseId, user: &str, now: Duration) -> Vec<LeaseState> {
         let later = self.leases.range((Bound::Excluded(after), Bound::Unbounded));
-        let states = later.map(|(id, _)| self.state(*id, user, now));
+        let states = later.map(|(id, entry)| self.describe(*id, entry, user, now));
         states.flatten().take(AT_ONCE_MAX).map(Ok).collect()
     }
 
@@ -234,6 +237,16 @@ mod tests {
         call.waiting.clear();
         assert!(table.line_up(&call, Duration::from_secs(11)));
         assert_eq!(table.first_in_line(key), None);
+    }
+
+    #[test]
+    fn a_lease_is_listed_until_its_end_is_durable() {
+        let mut table = table();
+        let listed = |table: &LeaseTable| table.list(LeaseId(0), "ann", Duration::ZERO).len();
+        table.end(ID);
+        assert_eq!(listed(&table), 1);
+        table.remove(ID);
+        assert_eq!(listed(&table), 0);
     }
 
     #[test]
