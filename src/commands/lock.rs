@@ -47,6 +47,8 @@ const GIVE_UP_MAX: Duration = Duration::from_secs(3);
 const KILL_AHEAD_MAX: Duration = Duration::from_millis(200);
 /// How long the guard may not know of a keep-alive.
 const PROLONG_EVERY_MAX: Duration = Duration::from_secs(1);
+/// The client revokes the lease of a lock whose key was taken away, so the two look the same.
+const ENDED_OR_TAKEN: &str = "its lease has ended, or its key was deleted or overwritten";
 
 /// Runs the mode.
 pub(crate) fn run(arguments: LockArguments) -> anyhow::Result<ExitCode> {
@@ -119,9 +121,10 @@ async fn hold(
     let shown = excerpt(name);
     ensure!(!lock.lease().is_lost(), "the lock {shown} was lost before the command began");
     let too_late = "its lease could not be prolonged in time";
+    let any_cause = format!("{too_late} or has ended, or its key was deleted or overwritten");
     let ended = select_biased! {
         () = job.expiring().fuse() => Err(too_late),
-        () = lock.lease().lost().fuse() => Err("its lease has ended, or could not be prolonged"),
+        () = lock.lease().lost().fuse() => Err(any_cause.as_str()),
         why = taken_away(client, name, lock.lease().id()).fuse() => Err(why),
         end = work(&lock, ttl, job).fuse() => match end {
             End::Lost => Err(too_late),
@@ -140,7 +143,7 @@ async fn hold(
     match lock.release().await {
         Ok(()) => {}
         Err(Error::Lease(_)) => {
-            warn(format_args!("the lock {shown} is lost: its lease ended while the command ran"));
+            warn(format_args!("the lock {shown} is lost: {ENDED_OR_TAKEN}"));
             return Ok(End::Lost);
         }
         Err(error) => warn(format_args!("the lock {shown} may stay for its time to live: {error}")),
@@ -168,8 +171,8 @@ async fn work(lock: &Lock, ttl: Duration, job: &Job) -> End {
     }
 }
 
-/// Waits until the lock's key has left its lease, and says why. Keep-alives would tell of a
-/// revocation only later, and never of a deleted key.
+/// Waits until the lock's key has left its lease, and says why. The lock itself reads its key
+/// only once a second, while the next holder may have begun.
 async fn taken_away(client: &Cluster, name: &[u8], lease: LeaseId) -> &'static str {
     let range = WatchRange::txn(name, &[name, &[0]].concat());
     loop {
@@ -182,7 +185,7 @@ async fn taken_away(client: &Cluster, name: &[u8], lease: LeaseId) -> &'static s
         };
         match watch.await {
             Ok(()) => return "its key was deleted or overwritten",
-            Err(Error::Lease(_)) => return "its lease has ended",
+            Err(Error::Lease(_)) => return ENDED_OR_TAKEN,
             Err(_) => sleep(AFTER_FAILURE).await,
         }
     }

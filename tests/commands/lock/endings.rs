@@ -2,7 +2,7 @@
 
 use super::{STUBBORN, as_job, send, status};
 use crate::backup::{command, done, wait_for};
-use crate::process::{Server, assert_refused, scratch, text};
+use crate::process::{PINION, Server, assert_refused, scratch, text};
 use libc::{SIGCONT, SIGKILL, SIGSTOP};
 use rustix::process::Signal;
 
@@ -40,7 +40,8 @@ fn any_survivor_kills_the_work() {
 fn the_command_dies_with_the_guard_if_nobody_can_kill_it() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
-    let (mut holder, [first, witness, guard]) = as_job(home, server, "job", "echo $$; read line");
+    let (mut holder, [first, witness, guard]) =
+        as_job(home, server, "job --ttl 1h", "echo $$; read line");
     let work = holder.line();
     for process in [first, witness] {
         send(process, SIGSTOP);
@@ -56,7 +57,7 @@ fn the_command_dies_with_the_guard_if_nobody_can_kill_it() {
 fn the_work_of_a_stopped_holder_ends_before_the_next_begins() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
-    let (mut holder, [first, _, guard]) = as_job(home, server, "job --ttl 2s", STUBBORN);
+    let (mut holder, [first, _, guard]) = as_job(home, server, "job --ttl 6s", STUBBORN);
     let work = holder.line();
     send(first, SIGSTOP);
     send(guard, SIGSTOP);
@@ -70,7 +71,7 @@ fn a_holder_that_is_cut_off_asks_its_command_to_end() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
     let script = "trap 'echo asked' TERM; sleep 600 & echo up; wait";
-    let (mut holder, _) = as_job(home, server, "job --ttl 3s", script);
+    let (mut holder, _) = as_job(home, server, "job --ttl 8s", script);
     holder.line();
     server.signal(Signal::STOP);
     assert_eq!(holder.line(), "asked");
@@ -79,10 +80,19 @@ fn a_holder_that_is_cut_off_asks_its_command_to_end() {
 }
 
 #[test]
+fn a_key_that_is_deleted_as_the_command_ends_is_a_loss() {
+    let scratch = scratch();
+    let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
+    let mut holder = command(home, server, "lock job --ttl 1h --");
+    let output = holder.args([PINION, "txn", "delete", "job"]).output().unwrap();
+    assert_refused(&output, 3, &["is lost", "its key was deleted"]);
+}
+
+#[test]
 fn a_service_that_the_command_leaves_stays() {
     let scratch = scratch();
     let (home, server) = (scratch.path(), &Server::start(&scratch.path().join("store"), &[]));
-    let mut starter = command(home, server, "lock job -- sh -c");
+    let mut starter = command(home, server, "lock job --ttl 1h -- sh -c");
     let output = starter.arg("sleep 600 >&- 2>&- & echo $!").output().unwrap();
     let service = text(output.stdout.trim_ascii());
     assert!(output.status.success() && !has_ended(&service));

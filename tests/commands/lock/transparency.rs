@@ -4,11 +4,19 @@ use super::{Running, as_job, send, status, with_default_signals};
 use crate::backup::{command, done, json, wait_for};
 use crate::process::{Server, assert_refused, scratch, text};
 use libc::{SIGCHLD, SIGCONT, SIGHUP, SIGKILL, SIGPIPE, SIGTERM, SIGTSTP, SIGTTOU, SIGUSR1};
+use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::os::unix::process::{CommandExt as _, ExitStatusExt as _};
 use std::process::Command;
 
 /// Signals are forwarded in order, so this one comes after any duplicate.
 const LAST: i32 = 64;
+
+/// Other tests of this process open descriptors and raise their limit at any time.
+fn steady_caller(descriptors: Rlimit) -> std::io::Result<()> {
+    // SAFETY: the call takes no pointer, and closes nothing before `exec`.
+    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
+    Ok(setrlimit(Resource::Nofile, descriptors)?)
+}
 
 /// Changes the settings that the program changes too.
 fn unusual_caller() -> std::io::Result<()> {
@@ -38,15 +46,24 @@ fn the_command_inherits_the_state_of_the_caller() {
         "grep -E ^(Sig[BI]|THP|Umask|Cpus_|NSpgid|NSsid) /proc/self/status",
         "grep -sE ^(policy|prio|se.slice) /proc/self/sched",
     ];
+    let descriptors = getrlimit(Resource::Nofile);
     for (probe, is_unusual) in probes.into_iter().flat_map(|it| [(it, false), (it, true)]) {
         let printed = |command: &mut Command| {
+            let prepare = move || {
+                steady_caller(descriptors)?;
+                if is_unusual { unusual_caller() } else { Ok(()) }
+            };
             // SAFETY: the closure makes only system calls.
-            unsafe { command.pre_exec(move || if is_unusual { unusual_caller() } else { Ok(()) }) };
+            unsafe { command.pre_exec(prepare) };
             let output = command.args(probe.split(' ')).output().unwrap();
             (output.status, text(&output.stdout))
         };
         let expected = printed(Command::new("env").env_clear());
-        assert_eq!(printed(&mut command(home, server, "lock job --")), expected, "{probe}");
+        assert_eq!(
+            printed(&mut command(home, server, "lock job --ttl 1h --")),
+            expected,
+            "{probe}"
+        );
     }
 }
 
