@@ -43,9 +43,7 @@ impl Shard {
         for key in keys {
             let stored = zone.stored_start(&key);
             let router = self.router();
-            let route = router
-                .find(&stored)
-                .ok_or_else(|| Refusal::Internal("no region has this key".to_owned()))?;
+            let route = router.find(&stored).ok_or(Refusal::RegionNotFound(RegionId(0)))?;
             if route.region.start == stored {
                 kept.push(route.region.id);
                 continue;

@@ -3,14 +3,17 @@
 use super::members::{SLOW_DISK, USUAL_DISK};
 use super::stores::Cluster;
 use super::stories::{FAMILY, Story, WITHIN, region_of, tell_of};
+use crate::store::limits;
 use futures_util::future::join_all;
 use pinion_capnp::admin;
-use pinion_capnp::client::Client;
+use pinion_capnp::client::{Client, ClientError};
 use pinion_capnp::{
     Atomicity, Context, OperationResult, Operations, PeerChangeKind, RawCall, RawReply, RawRequest,
     ReadFrom,
 };
 use pinion_runtime::sim::{Config, run};
+use pinion_shard::ShardLimits;
+use pinion_types::Refusal;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -33,6 +36,23 @@ const HEARD_AFTER_MS_MAX: u64 = 600;
 
 fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
     tell_of(SEEDS, 0, story);
+}
+
+/// After this refusal a client looks the region up again, and retries.
+#[test]
+fn a_store_without_the_region_refuses_a_split_as_not_found() {
+    run(Config::new(1), |simulation| {
+        let by_hand = ShardLimits { replicas: 0, ..limits() };
+        let cluster = Cluster::start_with(simulation, &[1; 3], by_hand);
+        simulation.block_on(async {
+            let split = admin::Split::raw(vec![b"m".to_vec()]);
+            let error = cluster.client(2).await.ask(&split).await.unwrap_err();
+            assert!(matches!(error, ClientError::Refused(Refusal::RegionNotFound(_))), "{error}");
+            cluster
+                .until_done("a split", async |client: &Client| client.ask(&split).await.ok())
+                .await;
+        });
+    });
 }
 
 /// A store that applies the split later must not miss that it is asked for its vote, and a region
