@@ -170,7 +170,8 @@ pub fn operations_written(shard: &Shard, region: RegionId) -> u64 {
 
 /// The number of other stores that the core may send messages to.
 pub fn stores_reached(shard: &Shard) -> usize {
-    shard.0.transport.links().introduced_count()
+    let others = shard.0.transport.stores().others().into_iter();
+    others.filter(|store| shard.0.transport.links().is_introduced(*store)).count()
 }
 
 /// How many rounds of quorum reads the core has begun.

@@ -125,13 +125,8 @@ impl Shard {
     /// Asks all stores how their peers of these peers' regions stand.
     async fn ask_for_standings(&self, peers: &[Rc<Peer>]) -> Answers {
         let regions: Vec<_> = peers.iter().map(|peer| peer.id()).collect();
-        let others = self
-            .0
-            .transport
-            .stores()
-            .others()
-            .into_iter()
-            .filter(|store| !self.0.transport.stores().has_left(*store));
+        let stores = self.0.transport.stores();
+        let others = stores.others().into_iter().filter(|store| !stores.has_left(*store));
         let asked = others.map(async |to| {
             let call = AskStandings { cluster: self.cluster(), to, regions: regions.clone() };
             let client = Dialer::new(&self.0.transport, to).admin().await.ok()?;

@@ -68,10 +68,6 @@ impl Links {
         self.introduced.borrow().contains(&store)
     }
 
-    pub(crate) fn introduced_count(&self) -> usize {
-        self.introduced.borrow().len()
-    }
-
     /// The memory of queued messages.
     pub(crate) fn budget(&self) -> &LinkBudget {
         &self.budget
