@@ -937,6 +937,8 @@ struct LeaseRequest {
 
     listAfter @5 :UInt64;
     # The caller's next leases after this id, 4,096 at most, without their keys.
+    # For the highest id, `TxnKv.lease` answers with one ended lease. Its id is the timestamp since
+    # which the cluster keeps leases: 0 if that is unknown, and the highest if it has had none.
 
     reload @6 :Void;
     # Makes the cluster read the records of leases anew, after a restore. Only for administrators.
