@@ -145,7 +145,9 @@ struct Header {
   # above it, so that one client's changes keep their order.
 
   issuedTs @2 :UInt64;
-  # The largest timestamp that the caller knows to be issued; it saves the store a question.
+  # The largest timestamp that the caller knows to be issued. It advances the leader's clock, which
+  # decides commit timestamps and lock expiry, and it can save a request to the oracle. A write may
+  # still commit up to 1 ms below it, and further below without it: set `observedTs` too.
   # Pass only what `getTimestamps` has returned, or 0. The store believes a value up to a second
   # ahead of the oracle. With a made-up one, the region's next commits are in the future, and other
   # clients do not see them for that long.
