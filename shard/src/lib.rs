@@ -23,6 +23,7 @@
 //! queue without a bound.
 
 pub mod cluster;
+mod coordinator;
 pub mod core;
 mod driver;
 pub mod error;

@@ -8,14 +8,14 @@
 //! | --- | --- | --- |
 //! | 0 | 8 | magic `PINISTOR` |
 //! | 8 | 4 | version, 1 |
-//! | 12 | 4 | number of stores; for each: store id 8, length 4, [entry](crate::cluster::metadata) |
+//! | 12 | 4 | number of stores; for each: store id 8, length 4, [entry](crate::records::metadata) |
 //! | last 4 | 4 | crc of everything before |
 //!
 //! The file is only a copy. If it is missing or damaged, the store learns the addresses again as
 //! soon as it meets another store.
 
-use crate::cluster::metadata::{STORES_MAX, StoreEntry};
 use crate::error::ShardError;
+use crate::records::metadata::{STORES_MAX, StoreEntry};
 use bytes::{Buf, BufMut};
 use pinion_runtime::fs;
 use pinion_types::{StoreId, StoreRecord};

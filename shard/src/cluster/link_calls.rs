@@ -1,9 +1,9 @@
 //! Cluster calls that go to another store over a link.
 
-use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
 use crate::core::{Shard, health};
 use crate::records::formats::FormatSet;
+use crate::records::metadata;
 use crate::transport::ASK_TIMEOUT;
 use pinion_capnp::link::{
     AdoptFormats, AllocateIds, AskSpans, FirstId, HoldRegion, LinkTimestamps, SpansRecord,

@@ -11,7 +11,6 @@
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores;
 //! - `newcomers`: stores that are members of regions here before they are on this store's list.
 
-pub(crate) mod borders;
 pub(crate) mod formats;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;
@@ -20,7 +19,6 @@ pub(crate) mod link_calls;
 pub mod membership;
 pub(crate) mod message_checks;
 mod messages;
-pub(crate) mod metadata;
 pub(crate) mod newcomers;
 pub mod own_client;
 pub(crate) mod quiet_leaders;

@@ -4,11 +4,11 @@
 //! The cluster metadata is changed by compare-and-swap, like a client's keys. So two successive
 //! leaders cannot give out the same id.
 
-use crate::cluster::metadata::{self, MalformedMetadata, StoreEntry};
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::records::command::CompareAndSwap;
 use crate::records::formats::FormatSet;
+use crate::records::metadata::{self, MalformedMetadata, StoreEntry};
 use crate::records::value;
 use crate::replica::{Peer, Proposal, ScanLimits};
 use bytes::Bytes;

@@ -48,7 +48,6 @@ pub mod mailbox;
 pub(crate) mod memory;
 pub(crate) mod merges;
 pub mod metrics;
-pub(crate) mod operator_log;
 pub(crate) mod pipe;
 pub(crate) mod placement;
 pub(crate) mod propose;

@@ -1,10 +1,10 @@
 //! What a core keeps for the placement of regions: as part of a store that reports to the
 //! scheduler, and as the scheduler.
 
+use crate::coordinator::scheduler::operator_log::OperatorLog;
 use crate::core::leases::LeaseKeeping;
 use crate::core::load::LoadState;
 use crate::core::merges::ScheduledMerges;
-use crate::core::operator_log::OperatorLog;
 use crate::core::survey::Survey;
 use pinion_runtime::Notify;
 use pinion_runtime::mailbox::oneshot;

@@ -4,6 +4,10 @@
 //! phase. Tasks that may be in the middle of the engine's work run until the engine is closed.
 
 use crate::cluster::read_rounds;
+use crate::coordinator::access;
+use crate::coordinator::formats;
+use crate::coordinator::leases;
+use crate::coordinator::scheduler::merges::MergeScheduler;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
@@ -13,8 +17,6 @@ use crate::probes;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::scrub::{Scrub, ScrubOptions};
-use crate::system::merges::MergeScheduler;
-use crate::system::{access, formats, leases};
 use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;

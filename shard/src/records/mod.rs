@@ -9,6 +9,7 @@ pub mod identity;
 pub mod log_positions;
 pub mod merge;
 pub mod meta;
+pub(crate) mod metadata;
 pub(crate) mod scrub;
 pub mod structures;
 pub mod value;

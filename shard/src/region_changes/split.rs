@@ -1,12 +1,13 @@
 //! Splits of regions: requested by an administrator or because of a region's size, proposed to the
 //! region's peers, and applied on each of them.
 
-use crate::cluster::{borders, metadata};
+use crate::coordinator::scheduler::borders;
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, checks};
 use crate::error::ShardError;
 use crate::records::command::NewRegion;
 use crate::records::meta::Meta;
+use crate::records::metadata;
 use crate::replica::{Applying, Past, Peer, Proposal};
 use pinion_capnp::RegionInfo;
 use pinion_capnp::link::MarkBorders;

@@ -1,16 +1,17 @@
 //! The calls of an administrator: list regions, split them, change their members.
 
+use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
-use crate::cluster::{borders, leader_transfer};
+use crate::coordinator::access::AccessRecord;
+use crate::coordinator::restores;
+use crate::coordinator::scheduler::borders;
+use crate::coordinator::scheduler::merges::MergeScheduler;
+use crate::coordinator::scheduler::settings::change_rule_options;
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, counters, health, load};
 use crate::records::formats::FormatSet;
 use crate::region_changes::relocate;
 use crate::services::{maintenance, raw_cursor, tunnel};
-use crate::system::access::AccessRecord;
-use crate::system::merges::MergeScheduler;
-use crate::system::restores;
-use crate::system::settings::change_rule_options;
 use pinion_capnp::admin::{
     AdminService, Announce, AskHealth, AskLoad, AskMaintenance, AskOracle, AskScheduler,
     AskSecurity, AskStandings, CancelOperator, ChangeAccess, ChangePeers, ChangeRules,

@@ -37,6 +37,8 @@ pub(super) use self::read::values::read_value;
 use self::forward::anywhere;
 use self::run::Started;
 use crate::cluster::system_region::ClusterCall;
+use crate::coordinator::leases::LeaseService;
+use crate::coordinator::oracle::clocks::ClusterClock;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::core::metrics::CallKind;
@@ -47,8 +49,6 @@ use crate::services::route::{
     ROUTE_ATTEMPTS_MAX, ROUTE_WAIT, check_may_settle, has_met_change, is_unsettled,
 };
 use crate::services::watch::Watches;
-use crate::system::leases::LeaseService;
-use crate::system::oracle::clocks::ClusterClock;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::server::{AnswerRoom, Ticket};
 use pinion_capnp::txn::hosted::Host;

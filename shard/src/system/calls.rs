@@ -1,12 +1,12 @@
 //! Passes each call for the leader of the system region to the part that decides it.
 
-use super::access::AccessRecord;
-use super::formats::Adoption;
-use crate::cluster::borders::Borders;
-use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
+use crate::coordinator::access::AccessRecord;
+use crate::coordinator::formats::Adoption;
+use crate::coordinator::scheduler::borders::Borders;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
+use crate::records::metadata;
 use pinion_capnp::link::{CleanReport, SpansRecord};
 use pinion_capnp::txn::GetTimestamps;
 use pinion_runtime::compiled_once;
@@ -21,7 +21,7 @@ impl Shard {
         let here = async |call: &mut ClusterCall| {
             if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = call {
                 // The oracle takes the reading for a fresh one.
-                *ms = super::oracle::wall_ms();
+                *ms = crate::coordinator::oracle::wall_ms();
             }
             self.cluster_call(call.clone()).await
         };

@@ -11,20 +11,9 @@
 //! - `merges`: decides which regions merge;
 //! - `settings`: the settings of the cluster, and the options of rules.
 
-pub(crate) mod access;
 mod addresses;
 mod calls;
 mod dry_run;
-pub(crate) mod formats;
 mod garbage;
 mod heartbeat;
-pub(crate) mod leases;
-pub(crate) mod merges;
-pub(crate) mod oracle;
-pub(crate) mod restores;
-mod safe_points;
-mod scheduler;
-mod scheduler_admin;
-pub(crate) mod settings;
-mod stores;
 mod timestamps;

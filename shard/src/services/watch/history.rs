@@ -7,10 +7,10 @@
 
 use super::Outcome;
 use crate::cluster::system_region::ClusterCall;
+use crate::coordinator::oracle::spans_of;
 use crate::core::Shard;
 use crate::core::propose::RETRY_AFTER;
 use crate::replica::Peer;
-use crate::system::oracle::spans_of;
 use futures_util::future::join;
 use pinion_capnp::watch::{LogPlace, Piece, Pieces, Stop};
 use pinion_runtime::{now, spawn};

@@ -1,10 +1,10 @@
 //! The cluster's time, on the core that leads the system region. The rules are those of
 //! [`Timekeeper`]; this module gives it readings, logs its events, and answers questions from it.
 
+use crate::coordinator::oracle::{monotonic, spans_of, wall_ms};
 use crate::core::Shard;
 use crate::core::timestamps::PresentOracle;
 use crate::replica::Peer;
-use crate::system::oracle::{monotonic, spans_of, wall_ms};
 use pinion_capnp::admin::StoreClock;
 use pinion_capnp::txn::{ClockJump, ClockReport};
 use pinion_scheduler::timekeeper::{AgeError, ClockEvent, JUMP_MS_MIN, Jump, Timekeeper};

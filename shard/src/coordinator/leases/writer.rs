@@ -4,8 +4,8 @@
 //! such a lease and leaves it to the cleaner, so that other grants, ends and keep-alives go on.
 
 use super::{BUSY, WRITE_MAX};
+use crate::coordinator::oracle::monotonic;
 use crate::core::leases::Keeper;
-use crate::system::oracle::monotonic;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use pinion_client::{Cluster, Error, TxnOutcome};

@@ -1,9 +1,9 @@
 //! The records of unfinished restores. A store keeps them for `pinion restore` and
 //! `pinion cluster status`, and does not look into them.
 
-use crate::cluster::metadata;
 use crate::cluster::system_region::RETRY_AFTER;
 use crate::core::Shard;
+use crate::records::metadata;
 use crate::replica::Peer;
 use pinion_capnp::admin::RecordRestore;
 use pinion_types::Refusal;

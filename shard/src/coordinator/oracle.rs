@@ -7,12 +7,13 @@
 //!   gets them.
 
 pub(crate) mod clocks;
+pub(crate) mod safe_points;
 
-use crate::cluster::metadata;
+use crate::coordinator::oracle::clocks::ClusterClock;
 use crate::core::Shard;
 use crate::core::timestamps::PresentOracle;
+use crate::records::metadata;
 use crate::replica::Peer;
-use crate::system::oracle::clocks::ClusterClock;
 use bytes::Bytes;
 use pinion_capnp::admin::OracleState;
 use pinion_capnp::system_records::{MalformedRecord, OracleRecord, SystemRecord};
@@ -170,7 +171,7 @@ impl Shard {
     }
 
     /// The time that the wall clocks of most stores agree about.
-    pub(super) fn agreed_ms(&self) -> Option<u64> {
+    pub(crate) fn agreed_ms(&self) -> Option<u64> {
         let now = monotonic();
         let mut clocks = self.0.oracle.clocks.borrow_mut();
         clocks.hear(self.0.store, wall_ms(), now);
@@ -212,15 +213,15 @@ pub(crate) fn spans_of(record: Option<&[u8]>, cluster: u64) -> Result<Spans, Ref
 }
 
 /// Monotonic time, as the oracle wants it.
-pub(super) fn monotonic() -> Duration {
+pub(crate) fn monotonic() -> Duration {
     Duration::from_nanos(pinion_runtime::now().as_nanos())
 }
 
 /// The time of this store's clock, in milliseconds since the Unix epoch.
-pub(super) fn wall_ms() -> u64 {
+pub(crate) fn wall_ms() -> u64 {
     u64::try_from(pinion_runtime::wall_clock().as_millis()).unwrap_or(u64::MAX)
 }
 
-pub(super) fn damaged(error: &MalformedRecord) -> Refusal {
+pub(crate) fn damaged(error: &MalformedRecord) -> Refusal {
     Refusal::Internal(error.to_string())
 }

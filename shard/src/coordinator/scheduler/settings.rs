@@ -1,11 +1,11 @@
 //! All settings of the cluster under one set of names, and the options of rules.
 
-use super::formats::FOUNDED_WITH_ZSTD;
-use super::scheduler::RETRY_AFTER;
-use crate::cluster::metadata;
+use crate::coordinator::formats::FOUNDED_WITH_ZSTD;
+use crate::coordinator::oracle::damaged;
+use crate::coordinator::scheduler::RETRY_AFTER;
 use crate::core::Shard;
+use crate::records::metadata;
 use crate::replica::Peer;
-use crate::system::oracle::damaged;
 use bytes::Bytes;
 use pinion_capnp::admin::RuleOptions;
 use pinion_capnp::system_records::{SystemRecord, UnsplitRules};
@@ -15,24 +15,24 @@ use pinion_types::Refusal;
 use std::rc::Rc;
 
 /// The settings of the cluster.
-pub(super) struct AllSettings {
-    pub(super) first: Settings,
-    pub(super) more: MoreSettings,
+pub(crate) struct AllSettings {
+    pub(crate) first: Settings,
+    pub(crate) more: MoreSettings,
 }
 
 impl AllSettings {
     /// The settings while none is set. `peer` leads the system region.
-    pub(super) async fn defaults(shard: &Shard, peer: &Rc<Peer>) -> Result<Self, Refusal> {
+    pub(crate) async fn defaults(shard: &Shard, peer: &Rc<Peer>) -> Result<Self, Refusal> {
         let mut more = MoreSettings::default();
         more.splits_raw = shard.read_metadata(peer, &metadata::founding_key()).await?.is_some();
         Ok(Self { first: shard.own_settings(), more })
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<u64> {
+    pub(crate) fn get(&self, name: &str) -> Option<u64> {
         self.first.get(name).or_else(|| self.more.get(name))
     }
 
-    pub(super) fn set(&mut self, name: &str, value: u64) -> Result<(), SettingError> {
+    pub(crate) fn set(&mut self, name: &str, value: u64) -> Result<(), SettingError> {
         match self.first.get(name) {
             Some(_) => self.first.set(name, value),
             None => self.more.set(name, value),
@@ -41,13 +41,13 @@ impl AllSettings {
 }
 
 /// Records that the cluster has known splits by load and zstd from its first start on.
-pub(super) async fn note_founding(shard: &Shard, peer: &Rc<Peer>) -> Result<(), Refusal> {
+pub(crate) async fn note_founding(shard: &Shard, peer: &Rc<Peer>) -> Result<(), Refusal> {
     let age = if shard.0.formats.are_unknown.get() { 1 } else { FOUNDED_WITH_ZSTD };
     shard.swap(peer, metadata::founding_key(), None, Bytes::from(vec![age])).await.map(drop)
 }
 
 /// The rules that forbid splits by load, from the record of all rules.
-pub(super) fn unsplit_rules(record: Option<&[u8]>) -> Result<UnsplitRules, Refusal> {
+pub(crate) fn unsplit_rules(record: Option<&[u8]>) -> Result<UnsplitRules, Refusal> {
     UnsplitRules::decode(record).map_err(|error| damaged(&error))
 }
 

@@ -1,10 +1,10 @@
 //! The list of stores in the cluster metadata: stores that join, move and leave.
 
 use crate::cluster::join_list::is_any;
-use crate::cluster::metadata::{self, StoreEntry};
 use crate::cluster::store_list::meet;
 use crate::cluster::system_region::{RETRY_AFTER, TRIES_MAX, damaged};
 use crate::core::Shard;
+use crate::records::metadata::{self, StoreEntry};
 use crate::replica::Peer;
 use pinion_runtime::time::timeout;
 use pinion_types::{Refusal, StoreId, StoreRecord};
@@ -16,7 +16,7 @@ use std::time::Duration;
 const RUNNING_MAX: Duration = Duration::from_millis(500);
 
 impl Shard {
-    pub(super) async fn stores_here(&self, peer: &Rc<Peer>) -> Result<Vec<StoreRecord>, Refusal> {
+    pub(crate) async fn stores_here(&self, peer: &Rc<Peer>) -> Result<Vec<StoreRecord>, Refusal> {
         let entries = self.entries(peer).await?;
         let settings = self.store_settings(peer).await?;
         let record = |(id, entry): (StoreId, StoreEntry)| StoreRecord {
@@ -28,7 +28,7 @@ impl Shard {
 
     /// Adds a store to the cluster. A store that asks again with the same token gets the same id.
     /// One with a certificate gets the id of that, or nothing.
-    pub(super) async fn enter(
+    pub(crate) async fn enter(
         &self,
         peer: &Rc<Peer>,
         token: u64,
@@ -84,7 +84,7 @@ impl Shard {
 
     /// The ids of all stores that there have been. The first store may not be in the metadata yet,
     /// nor may those that joined last if the cluster has gone on without a majority.
-    pub(super) fn used_ids(
+    pub(crate) fn used_ids(
         &self,
         entries: &[(StoreId, StoreEntry)],
     ) -> impl Iterator<Item = StoreId> {
@@ -120,7 +120,7 @@ impl Shard {
         (info.store == store && info.cluster == self.cluster()).then(|| first.clone())
     }
 
-    pub(super) async fn note_addresses(
+    pub(crate) async fn note_addresses(
         &self,
         peer: &Rc<Peer>,
         store: StoreId,
@@ -149,7 +149,7 @@ impl Shard {
                 )));
             }
             if there.is_none() && self.0.ids.floor() == 0 {
-                super::settings::note_founding(self, peer).await?;
+                crate::coordinator::scheduler::settings::note_founding(self, peer).await?;
             }
             entry.version += 1;
             entry.addresses.clone_from(&addresses);

@@ -2,9 +2,9 @@
 //! cluster metadata, and only these go by themselves. So a split stays that an administrator or an
 //! earlier version has made.
 
-use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply, RETRY_AFTER};
 use crate::core::Shard;
+use crate::records::metadata;
 use crate::records::value;
 use crate::replica::{Peer, Proposal, ScanLimits};
 use pinion_capnp::admin::BorderCauses;

@@ -17,10 +17,10 @@ mod writer;
 
 pub(crate) use keeper::keep;
 
-use super::oracle::monotonic;
-use crate::cluster::metadata;
+use crate::coordinator::oracle::monotonic;
 use crate::core::Shard;
 use crate::core::leases::Keeper;
+use crate::records::metadata;
 use crate::replica::Peer;
 use pinion_runtime::mailbox::oneshot;
 use pinion_runtime::{now, sleep};

@@ -1,8 +1,8 @@
 //! Answers the waiters for locks. A call that waits holds no permit, and ends with the keeper.
 
 use super::{BUSY, LeaseService};
+use crate::coordinator::oracle::monotonic;
 use crate::core::leases::Keeper;
-use crate::system::oracle::monotonic;
 use pinion_runtime::time::timeout;
 use pinion_txn::lease::LeaseState;
 use pinion_txn::lease::line::LineCall;

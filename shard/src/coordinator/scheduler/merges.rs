@@ -1,12 +1,12 @@
 //! The scheduler's part in merges: it asks the leaders of regions to begin them.
 //! [`pinion_scheduler::merge`] has the rules.
 
-use crate::cluster::borders::Borders;
+use crate::coordinator::oracle::monotonic;
+use crate::coordinator::scheduler::borders::Borders;
 use crate::core::Shard;
 use crate::core::placement::PresentScheduler;
 use crate::region_changes::merge::{BUSY, Merger};
 use crate::replica::Peer;
-use crate::system::oracle::monotonic;
 use futures_util::future::join_all;
 use pinion_capnp::admin::MergeRegions;
 use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};

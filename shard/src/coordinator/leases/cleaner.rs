@@ -3,8 +3,8 @@
 
 use super::WRITE_MAX;
 use super::writer::Writer;
+use crate::coordinator::oracle::monotonic;
 use crate::core::leases::Keeper;
-use crate::system::oracle::monotonic;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
 use pinion_client::Error;

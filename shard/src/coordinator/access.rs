@@ -3,11 +3,11 @@
 //! A store with certificates asks the region's leader once a second whether its copy is up to date.
 //! After a change the leader also tells all stores to ask at once.
 
-use super::oracle::damaged;
-use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterCall, RETRY_AFTER, TRIES_MAX};
+use crate::coordinator::oracle::damaged;
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, health};
+use crate::records::metadata;
 use crate::replica::Peer;
 use bytes::Bytes;
 use futures_util::future::{join, join_all};
@@ -34,7 +34,7 @@ pub(crate) struct AccessRecord<'a> {
 
 impl AccessRecord<'_> {
     /// Answers a store.
-    pub(super) async fn answer(&self, request: AccessRequest) -> Result<AccessReply, Refusal> {
+    pub(crate) async fn answer(&self, request: AccessRequest) -> Result<AccessReply, Refusal> {
         match request {
             AccessRequest::Read(version) => Ok(match self.read().await?.1 {
                 table if table.version == version => AccessReply::Unchanged,

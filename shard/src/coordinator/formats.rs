@@ -3,10 +3,10 @@
 //! adoption, or it is refused.
 
 use crate::cluster::formats::StoreFormats;
-use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterCall, RETRY_AFTER};
 use crate::core::Shard;
 use crate::records::formats::FormatSet;
+use crate::records::metadata;
 use crate::replica::Peer;
 use crate::transport::too_old;
 use bytes::Bytes;
@@ -16,7 +16,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 /// The least value of the founding key in a cluster that uses zstd by default.
-pub(super) const FOUNDED_WITH_ZSTD: u8 = 2;
+pub(crate) const FOUNDED_WITH_ZSTD: u8 = 2;
 /// How often a store asks for a format that it has not got.
 const ASK_EVERY: Duration = Duration::from_secs(2);
 
@@ -55,14 +55,14 @@ async fn ask(shard: &Shard, wanted: FormatSet) -> Result<FormatSet, Refusal> {
 
 /// The decisions of the system region's leader.
 #[derive(Clone, Copy)]
-pub(super) struct Adoption<'a> {
-    pub(super) shard: &'a Shard,
-    pub(super) system: &'a Rc<Peer>,
+pub(crate) struct Adoption<'a> {
+    pub(crate) shard: &'a Shard,
+    pub(crate) system: &'a Rc<Peer>,
 }
 
 impl<'a> Adoption<'a> {
     /// Adopts those of the formats that all stores accept. Returns all formats of the cluster.
-    pub(super) async fn adopt(self, wanted: FormatSet) -> Result<FormatSet, Refusal> {
+    pub(crate) async fn adopt(self, wanted: FormatSet) -> Result<FormatSet, Refusal> {
         let Self { shard, system } = self;
         let busy = || Refusal::ServerBusy { retry_after: RETRY_AFTER };
         let _alone = shard.0.formats.deciding.try_lock().ok_or_else(busy)?;
@@ -80,7 +80,7 @@ impl<'a> Adoption<'a> {
 
     /// Refuses a new store that lacks a format of the cluster. No format that it lacks is adopted
     /// until the result is dropped.
-    pub(super) async fn admit(
+    pub(crate) async fn admit(
         self,
         known: FormatSet,
     ) -> Result<Option<MutexGuard<'a, ()>>, Refusal> {

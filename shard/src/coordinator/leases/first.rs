@@ -7,9 +7,10 @@
 //! 4. Look again, and store the time from which on such keys are records.
 
 use super::{BUSY, LeaseService, WRITE_MAX};
-use crate::cluster::{metadata, own_client};
+use crate::cluster::own_client;
 use crate::core::health;
 use crate::core::leases::FirstLease;
+use crate::records::metadata;
 use pinion_capnp::link::Features;
 use pinion_client::{At, Cluster, Error, TxnRange};
 use pinion_runtime::mailbox::oneshot;

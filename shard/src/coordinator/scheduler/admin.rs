@@ -1,12 +1,12 @@
 //! An administrator's calls to the scheduler: settings, rules, labels, drains and explanations.
 
-use super::scheduler::{BALANCE_OFF_UNTIL, RETRY_AFTER};
-use super::settings::{AllSettings, unsplit_rules};
-use crate::cluster::metadata;
+use crate::coordinator::oracle::{damaged, monotonic};
+use crate::coordinator::scheduler::settings::{AllSettings, unsplit_rules};
+use crate::coordinator::scheduler::{BALANCE_OFF_UNTIL, RETRY_AFTER};
 use crate::core::Shard;
 use crate::core::placement::PresentScheduler;
+use crate::records::metadata;
 use crate::replica::Peer;
-use crate::system::oracle::{damaged, monotonic};
 use bytes::Bytes;
 use pinion_capnp::admin::{
     ChangeRules, ChangeSetting, DefectInfo, Drain, DrainStore, Explained, LabelStore, OperatorInfo,
@@ -107,7 +107,7 @@ impl Shard {
 
     /// The rules as they would be after a change, if it can be made, and what the cluster metadata
     /// have of them now.
-    pub(super) async fn changed_rules(
+    pub(crate) async fn changed_rules(
         &self,
         peer: &Rc<Peer>,
         change: ChangeRules,
@@ -137,7 +137,7 @@ impl Shard {
     }
 
     /// Refuses a call for a store that is not there.
-    pub(super) async fn check_store(&self, peer: &Rc<Peer>, store: StoreId) -> Result<(), Refusal> {
+    pub(crate) async fn check_store(&self, peer: &Rc<Peer>, store: StoreId) -> Result<(), Refusal> {
         self.load_scheduler(peer, store).await?;
         match self.with_scheduler(peer, |there| there.view.has_store(store))? {
             true => Ok(()),

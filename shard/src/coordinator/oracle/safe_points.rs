@@ -3,12 +3,12 @@
 //! The rules are in the crate `pinion-scheduler`. A safe point is durable before any store hears of
 //! it: otherwise the next leader could begin below what stores have removed already.
 
-use crate::cluster::metadata;
+use crate::coordinator::oracle::clocks::ClusterClock;
+use crate::coordinator::oracle::{damaged, monotonic, wall_ms};
 use crate::core::Shard;
 use crate::core::timestamps::PresentSafePoints;
+use crate::records::metadata;
 use crate::replica::{Peer, ScanLimits};
-use crate::system::oracle::clocks::ClusterClock;
-use crate::system::oracle::{damaged, monotonic, wall_ms};
 use bytes::Bytes;
 use pinion_capnp::link::CleanReport;
 use pinion_capnp::system_records::{self, BarrierRecord, OracleRecord, SystemRecord, TimedBarrier};
@@ -36,7 +36,7 @@ struct Wanted {
 impl Shard {
     /// Takes a report of where no older transaction is left, and raises the safe points as far as
     /// they may rise.
-    pub(super) async fn take_clean_report(
+    pub(crate) async fn take_clean_report(
         &self,
         peer: &Rc<Peer>,
         report: CleanReport,
@@ -62,7 +62,7 @@ impl Shard {
     }
 
     /// Sets, renews or removes the barrier of an owner.
-    pub(super) async fn set_barrier(
+    pub(crate) async fn set_barrier(
         &self,
         peer: &Rc<Peer>,
         barrier: GcBarrier,
@@ -118,7 +118,7 @@ impl Shard {
     }
 
     /// Reads the records, unless they are known in this term.
-    pub(super) async fn load_safe_points(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
+    pub(crate) async fn load_safe_points(&self, peer: &Rc<Peer>) -> Result<(), Refusal> {
         let term = peer.term();
         let is_known = |there: &Option<PresentSafePoints>| {
             there.as_ref().is_some_and(|there| there.term == term)
@@ -177,7 +177,7 @@ impl Shard {
     }
 
     /// The oracle's time. `None` while nobody has asked it for a timestamp in this term.
-    pub(super) fn oracle_ms(&self, peer: &Peer) -> Option<u64> {
+    pub(crate) fn oracle_ms(&self, peer: &Peer) -> Option<u64> {
         let present = self.0.oracle.present.borrow();
         let present = present.as_ref().filter(|present| present.term == peer.term())?;
         Some(present.oracle.now_ms(monotonic()))

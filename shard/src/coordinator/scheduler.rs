@@ -5,15 +5,21 @@
 //! answers to heartbeats. An answer leaves only while this store is sure to lead the system region,
 //! so a scheduler that was replaced directs nobody.
 
-use crate::cluster::metadata::{self, StoreEntry};
+pub(crate) mod admin;
+pub(crate) mod borders;
+pub(crate) mod merges;
+pub(crate) mod operator_log;
+pub(crate) mod settings;
+
 use crate::cluster::system_region::ClusterCall;
+use crate::coordinator::oracle::{damaged, monotonic, wall_ms};
+use crate::coordinator::scheduler::operator_log::OperatorLog;
+use crate::coordinator::scheduler::settings::{AllSettings, unsplit_rules};
 use crate::core::Shard;
 use crate::core::merges::ScheduledMerges;
-use crate::core::operator_log::OperatorLog;
 use crate::core::placement::PresentScheduler;
+use crate::records::metadata::{self, StoreEntry};
 use crate::replica::{Peer, ScanLimits};
-use crate::system::oracle::{damaged, monotonic, wall_ms};
-use crate::system::settings::{AllSettings, unsplit_rules};
 use bytes::Bytes;
 use pinion_capnp::system_records::{ClusterSettings, PlacementRules, StoreSettings, SystemRecord};
 use pinion_runtime::time::timeout;
@@ -39,17 +45,17 @@ const HELD_FOR: Duration = Duration::from_hours(1);
 const HOLD_WAIT: Duration = Duration::from_millis(500);
 
 /// The name under which the end of `balance_off_for` is kept.
-pub(super) const BALANCE_OFF_UNTIL: &str = "balance_off_until";
+pub(crate) const BALANCE_OFF_UNTIL: &str = "balance_off_until";
 
 /// Bytes of all stores' settings at most.
 const SETTINGS_BYTES_MAX: usize = 4 << 20;
 /// When a caller should come back that found the scheduler beginning.
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(500);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(500);
 
 impl Shard {
     /// Takes in a heartbeat, and says what the store is to do. `peer` leads the system region on
     /// this core.
-    pub(super) async fn take_heartbeat(
+    pub(crate) async fn take_heartbeat(
         &self,
         peer: &Rc<Peer>,
         StoreReport { mut heartbeat, load, .. }: StoreReport,
@@ -87,13 +93,13 @@ impl Shard {
     }
 
     /// Notes that a store lives that may be too old to send heartbeats.
-    pub(super) fn note_sign_of_life(&self, peer: &Peer, store: StoreId) {
+    pub(crate) fn note_sign_of_life(&self, peer: &Peer, store: StoreId) {
         // Without a scheduler there is nobody who waits for the store.
         let _ = self.with_scheduler(peer, |present| present.view.note_sign_of_life(store));
     }
 
     /// Leaves a region alone that an administrator is about to change.
-    pub(super) async fn hold_region_here(
+    pub(crate) async fn hold_region_here(
         &self,
         peer: &Rc<Peer>,
         region: RegionId,
@@ -116,14 +122,14 @@ impl Shard {
     }
 
     /// The list of stores has changed: the scheduler reads it before it goes on.
-    pub(super) fn stores_have_changed(&self) {
+    pub(crate) fn stores_have_changed(&self) {
         if let Some(present) = &mut *self.0.placement.scheduler.borrow_mut() {
             present.stores_read = None;
         }
     }
 
     /// The settings that are in the cluster metadata, and what follows from them.
-    pub(super) async fn read_settings(
+    pub(crate) async fn read_settings(
         &self,
         peer: &Rc<Peer>,
     ) -> Result<((Option<Bytes>, ClusterSettings), AllSettings), Refusal> {
@@ -143,12 +149,12 @@ impl Shard {
     }
 
     /// The time by which the scheduler's settings end, in seconds since the Unix epoch.
-    pub(super) fn scheduler_seconds(&self) -> u64 {
+    pub(crate) fn scheduler_seconds(&self) -> u64 {
         self.agreed_ms().unwrap_or_else(wall_ms) / 1000
     }
 
     /// The rules for ranges of keys that are in the cluster metadata.
-    pub(super) async fn read_rules(
+    pub(crate) async fn read_rules(
         &self,
         peer: &Rc<Peer>,
     ) -> Result<(Option<Bytes>, Vec<Rule>), Refusal> {
@@ -158,7 +164,7 @@ impl Shard {
     }
 
     /// The settings as this store has them by itself.
-    pub(super) fn own_settings(&self) -> Settings {
+    pub(crate) fn own_settings(&self) -> Settings {
         Settings {
             replicas: self.0.limits.replicas,
             split_size_bytes: match self.0.limits.region_split_bytes {
@@ -171,7 +177,7 @@ impl Shard {
 
     /// Begins to be the scheduler, if that is new in this term, and reads the list of stores if it
     /// may have changed.
-    pub(super) async fn load_scheduler(
+    pub(crate) async fn load_scheduler(
         &self,
         peer: &Rc<Peer>,
         asked_by: StoreId,
@@ -257,7 +263,7 @@ impl Shard {
     }
 
     /// The settings that administrators have given a store.
-    pub(super) async fn settings_of(
+    pub(crate) async fn settings_of(
         &self,
         peer: &Rc<Peer>,
         store: StoreId,
@@ -267,7 +273,7 @@ impl Shard {
     }
 
     /// What administrators have set of single stores.
-    pub(super) async fn store_settings(
+    pub(crate) async fn store_settings(
         &self,
         peer: &Rc<Peer>,
     ) -> Result<BTreeMap<StoreId, StoreSettings>, Refusal> {
@@ -290,7 +296,7 @@ impl Shard {
     }
 
     /// Changes what administrators have set of a store.
-    pub(super) async fn change_store(
+    pub(crate) async fn change_store(
         &self,
         peer: &Rc<Peer>,
         store: StoreId,
@@ -314,7 +320,7 @@ impl Shard {
     }
 
     /// Looks at the scheduler of this term.
-    pub(super) fn with_scheduler<T>(
+    pub(crate) fn with_scheduler<T>(
         &self,
         peer: &Peer,
         look: impl FnOnce(&mut PresentScheduler) -> T,
