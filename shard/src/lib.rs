@@ -6,11 +6,12 @@
 //! - `replica`: one region's Raft peer: propose, apply, read;
 //! - `transport`: connections to the other stores, and whether these are up;
 //! - `repair::state`: doubted peers, log positions, the progress of the scrub;
+//! - `coordinator`: timestamp oracle, safe points, scheduler, leases and deadlock detector;
 //! - [`core`]: one core's state, and the regions on it;
 //! - [`cluster`]: other stores, and who keeps which region;
 //! - [`region_changes`]: splits, moves between cores, snapshots;
 //! - `driver`: the core's loop;
-//! - `system`: scheduler, timestamp oracle and safe points;
+//! - `system`: each store's side of the coordinator's services;
 //! - `repair`: lost logs, damage and lost majorities;
 //! - [`services`]: what can be asked;
 //! - [`probes`]: the store's checks of itself;

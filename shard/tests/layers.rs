@@ -5,11 +5,12 @@
 
 use std::path::Path;
 
-const LAYERS: [&str; 13] = [
+const LAYERS: [&str; 14] = [
     "records",
     "replica",
     "transport",
     "repair/state",
+    "coordinator",
     "core",
     "cluster",
     "region_changes",
@@ -21,7 +22,7 @@ const LAYERS: [&str; 13] = [
     "lifecycle",
 ];
 /// The folders that own the state of a role (decision 0080).
-const OWNERS: [&str; 2] = ["transport", "repair/state"];
+const OWNERS: [&str; 3] = ["transport", "repair/state", "coordinator"];
 
 /// The code in a file or folder, without comments.
 fn code(path: &Path) -> String {

@@ -3,8 +3,8 @@
 //!
 //! The list is the same on every store, so it also contains the store's own address.
 
-use crate::cluster::store_list::meet;
 use crate::core::Shard;
+use crate::transport::meet;
 use futures_util::future::join_all;
 use pinion_capnp::dial::Endpoints;
 use pinion_capnp::{ClientError, StoreInfo};
@@ -77,11 +77,6 @@ async fn addresses_of(names: &[String]) -> Vec<SocketAddr> {
     let endpoints = Endpoints::new(names);
     drop(endpoints.refresh().await);
     (0..names.len()).flat_map(|core| endpoints.known(core)).collect()
-}
-
-/// Whether an address means every address of its host. Nobody else can connect to such an address.
-pub(crate) fn is_any(address: &str) -> bool {
-    address.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
 }
 
 impl Shard {

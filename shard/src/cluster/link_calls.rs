@@ -1,7 +1,7 @@
 //! Cluster calls that go to another store over a link.
 
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
-use crate::core::{Shard, health};
+use crate::core::Shard;
 use crate::records::formats::FormatSet;
 use crate::records::metadata;
 use crate::transport::ASK_TIMEOUT;
@@ -80,7 +80,7 @@ impl Shard {
         };
         reply.map_err(|error| match error {
             ClientError::Unimplemented(_) => {
-                let store = health::with_version(self, store);
+                let store = self.0.transport.with_version(store);
                 Refusal::invalid(format!("{store} does not know this call: upgrade it"))
             }
             error => asked(store, error),

@@ -6,7 +6,7 @@
 //! - `quiet_leaders`: confirms them without waking their regions;
 //! - `read_rounds`: confirms leaders for quorum reads;
 //! - `formats`: which formats a store may hold;
-//! - `metadata`, `system_region`: the list of stores and the next free id;
+//! - `system_region`: the way to the coordinator;
 //! - [`own_client`]: the store as a client of its cluster;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores;
 //! - `newcomers`: stores that are members of regions here before they are on this store's list.

@@ -2,10 +2,9 @@
 
 use crate::core::Shard;
 use crate::error::ShardError;
-use crate::transport::{ASK_TIMEOUT, Dialer};
+use crate::transport::{Dialer, connect, meet};
 use futures_util::future::LocalBoxFuture;
-use pinion_capnp::dial::connect_named;
-use pinion_capnp::{Client, ClientError, JoinRequest, Joined, StoreInfo, admin, tunnel};
+use pinion_capnp::{ClientError, JoinRequest, Joined, admin, tunnel};
 use pinion_runtime::time::timeout;
 use pinion_security::Credentials;
 use pinion_types::{Refusal, StoreRecord};
@@ -130,25 +129,4 @@ pub(crate) async fn ask_to_join(
 /// Whether another store may be able to answer the call.
 fn may_be_elsewhere(error: &Refusal) -> bool {
     matches!(error, Refusal::NotLeader { .. } | Refusal::RegionNotFound(_))
-}
-
-/// Connects to the store that listens at any address of a name, and asks who it is.
-pub(crate) async fn meet(
-    name: &str,
-    credentials: &Credentials,
-) -> Result<(SocketAddr, Client, StoreInfo), ClientError> {
-    let met = connect_named(name, |address| {
-        Box::pin(async move {
-            let client = connect(address, credentials).await?;
-            let info = client.ask(&admin::Info).await?;
-            client.check_is_store(info.store).map(|()| (client, info))
-        })
-    });
-    met.await.map(|(address, (client, info))| (address, client, info))
-}
-
-/// Connects to a store that may be down.
-async fn connect(address: SocketAddr, credentials: &Credentials) -> Result<Client, ClientError> {
-    let credentials = credentials.clone().with_step_max(ASK_TIMEOUT);
-    Ok(Client::connect_with(address, &credentials).await?.with_timeout(ASK_TIMEOUT))
 }

@@ -4,31 +4,20 @@
 //! The cluster metadata is changed by compare-and-swap, like a client's keys. So two successive
 //! leaders cannot give out the same id.
 
+use crate::coordinator::{Coordinator, RETRY_AFTER};
 use crate::core::Shard;
+use crate::core::led_region::LedRegion;
 use crate::core::mailbox::NoAnswer;
-use crate::records::command::CompareAndSwap;
 use crate::records::formats::FormatSet;
-use crate::records::metadata::{self, MalformedMetadata, StoreEntry};
-use crate::records::value;
-use crate::replica::{Peer, Proposal, ScanLimits};
-use bytes::Bytes;
-use pinion_capnp::RawReply;
 use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders, SpansRecord};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
 use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, Issued, Refusal, RegionId, StoreId, StoreRecord};
+use pinion_types::{Issued, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
-use std::time::Duration;
 
-/// The most attempts to change an entry while other changes come first.
-pub(crate) const TRIES_MAX: usize = 100;
 /// The most attempts to reach the store that leads the system region.
 const ASKED_MAX: usize = 40;
-/// The greatest size of the list of stores, in bytes.
-const METADATA_BYTES_MAX: usize = 16 << 20;
-/// How long a caller should wait if nobody leads the system region.
-pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A call to the leader of the system region.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -149,10 +138,10 @@ fn other_than(wanted: &str) -> Refusal {
 }
 
 impl Shard {
-    /// Runs something on the core that leads the system region, if this store does.
-    pub(crate) async fn at_system_leader<T: Send + 'static>(
+    /// Runs a call on the coordinator, if this store leads the system region.
+    pub(crate) async fn at_coordinator<T: Send + 'static>(
         &self,
-        what: impl AsyncFnOnce(Self, Rc<Peer>) -> Result<T, Refusal> + Send + 'static,
+        what: impl AsyncFnOnce(Rc<Coordinator<LedRegion>>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
         let (core, region) = {
             let router = self.router();
@@ -160,19 +149,28 @@ impl Shard {
             let found = route.map(|route| (route.core, route.region.id));
             found.ok_or(Refusal::RegionNotFound(RegionId(0)))?
         };
-        let run = async move |shard: Self| {
-            let peer = shard.leading(region)?;
-            what(shard, peer).await
-        };
+        let run = async move |shard: Self| what(shard.coordinator(shard.leading(region)?)).await;
         self.call(core, run).await.map_err(NoAnswer::for_read)?
     }
 
     /// Returns the first of `count` new ids.
     pub(crate) async fn allocate_ids(&self, count: u64) -> Result<u64, Refusal> {
-        let give = async move |shard: Self, peer| shard.give_ids(&peer, count).await;
-        let here =
-            async |_: &mut ClusterCall| self.at_system_leader(give).await.map(ClusterReply::Ids);
+        let here = async |_: &mut ClusterCall| {
+            self.at_coordinator(async move |it| it.give_ids(count).await)
+                .await
+                .map(ClusterReply::Ids)
+        };
         self.ask_system_leader(ClusterCall::AllocateIds(count), here).await?.ids()
+    }
+
+    /// Has borders marked by whichever store leads the system region.
+    pub(crate) async fn mark_borders(&self, marks: MarkBorders) -> Result<(), Refusal> {
+        let here = async |_: &mut ClusterCall| {
+            let marks = marks.clone();
+            self.at_coordinator(async |it| it.mark_borders(marks).await).await?;
+            Ok(ClusterReply::Marked)
+        };
+        self.ask_system_leader(ClusterCall::MarkBorders(marks.clone()), here).await.map(drop)
     }
 
     /// Does a call that stores may make over their links, on whichever store leads the system
@@ -226,103 +224,4 @@ impl Shard {
         }
         Err(refused)
     }
-
-    pub(crate) async fn give_ids(&self, peer: &Rc<Peer>, count: u64) -> Result<u64, Refusal> {
-        /// More than any split needs. An id is never given out again.
-        const IDS_AT_ONCE_MAX: u64 = 1 << 20;
-        if count > IDS_AT_ONCE_MAX {
-            let what = "the number of new ids".to_owned();
-            return Err(Refusal::TooLarge { what, limit: IDS_AT_ONCE_MAX, got: count });
-        }
-        for _ in 0..TRIES_MAX {
-            let there = self.read_metadata(peer, &metadata::ids_key()).await?;
-            let first = match &there {
-                Some(bytes) => metadata::decode_id(bytes).map_err(|error| damaged(&error))?,
-                // The first ids were given out when the cluster was founded.
-                None => metadata::FIRST_IDS_END + 1,
-            };
-            let first = first.max(self.0.ids.floor());
-            let next = first
-                .checked_add(count)
-                .ok_or_else(|| Refusal::invalid("there are no such ids"))?;
-            if self.swap(peer, metadata::ids_key(), there, metadata::encode_id(next)).await? {
-                return Ok(first);
-            }
-        }
-        Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
-    }
-
-    /// All stores in the metadata, in the order of their ids.
-    pub(crate) async fn entries(
-        &self,
-        peer: &Rc<Peer>,
-    ) -> Result<Vec<(StoreId, StoreEntry)>, Refusal> {
-        self.wait_until_readable(peer).await?;
-        let (start, end) = metadata::stores_range();
-        let limits = ScanLimits {
-            pairs: metadata::ENTRIES_MAX,
-            bytes: METADATA_BYTES_MAX,
-            entries: None,
-            keys_only: false,
-            reverse: false,
-        };
-        let scanned = peer.scan(ColumnFamily::Default, &start, &end, limits).await;
-        let scanned = scanned.map_err(|error| error.refusal())?;
-        let entry = |(key, value): &(Vec<u8>, Vec<u8>)| {
-            let store = metadata::store_of(key)
-                .ok_or_else(|| Refusal::Internal("a key of no store".into()))?;
-            Ok((store, StoreEntry::decode(value).map_err(|error| damaged(&error))?))
-        };
-        scanned.pairs.iter().map(entry).collect()
-    }
-
-    pub(crate) async fn read_metadata(
-        &self,
-        peer: &Rc<Peer>,
-        key: &[u8],
-    ) -> Result<Option<Bytes>, Refusal> {
-        self.wait_until_readable(peer).await?;
-        let found = peer.get(ColumnFamily::Default, key).await.map_err(|error| error.refusal())?;
-        Ok(found.map(|found| Bytes::copy_from_slice(&found)))
-    }
-
-    pub(crate) async fn swap(
-        &self,
-        peer: &Rc<Peer>,
-        key: Bytes,
-        expected: Option<Bytes>,
-        new: Bytes,
-    ) -> Result<bool, Refusal> {
-        let new = Some([&value::envelope(None)[..], &new].concat().into());
-        self.swap_or_remove(peer, key, expected, new).await
-    }
-
-    /// Removes an entry of the metadata, if it is the expected one.
-    pub(crate) async fn remove(
-        &self,
-        peer: &Rc<Peer>,
-        key: Bytes,
-        expected: Option<Bytes>,
-    ) -> Result<bool, Refusal> {
-        self.swap_or_remove(peer, key, expected, None).await
-    }
-
-    async fn swap_or_remove(
-        &self,
-        peer: &Rc<Peer>,
-        key: Bytes,
-        expected: Option<Bytes>,
-        new: Option<Bytes>,
-    ) -> Result<bool, Refusal> {
-        let command = CompareAndSwap { family: ColumnFamily::Default, key, expected, new };
-        let basis = peer.basis();
-        match self.propose_at_once(peer, basis, Proposal::CompareAndSwap(command)).await? {
-            RawReply::Swap { swapped, .. } => Ok(swapped),
-            _ => Err(Refusal::Internal("a swap was answered with something else".to_owned())),
-        }
-    }
-}
-
-pub(crate) fn damaged(error: &MalformedMetadata) -> Refusal {
-    Refusal::Internal(error.to_string())
 }

@@ -17,47 +17,79 @@ mod writer;
 
 pub(crate) use keeper::keep;
 
-use crate::coordinator::oracle::monotonic;
-use crate::core::Shard;
-use crate::core::leases::Keeper;
+use crate::coordinator::{Coordinator, SystemRegion, monotonic};
 use crate::records::metadata;
-use crate::replica::Peer;
+use pinion_client::Cluster;
+use pinion_runtime::Notify;
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::{now, sleep};
+use pinion_runtime::time::timeout;
 use pinion_txn::lease::line::LineCall;
 use pinion_txn::lease::record::{Grant, Since};
+use pinion_txn::lease::table::LeaseTable;
 use pinion_txn::lease::{LEASES_MAX, LeaseAction, LeaseCall, LeaseError, LeaseId, LeaseState};
-use pinion_types::{Refusal, Term};
-use std::rc::Rc;
+use pinion_types::Refusal;
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::rc::Weak;
 use std::time::Duration;
 
 /// The answer while there is no keeper, or its writes do not get through.
 const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(10) };
 /// How long the keeper tries one write.
 const WRITE_MAX: Duration = Duration::from_secs(5);
-/// How long a call waits for the end of a lease, and how often it looks at most. A client asks
-/// other stores after a second.
+/// How long a call waits for the end of a lease. A client asks other stores after a second.
 const END_WAIT_MAX: Duration = Duration::from_millis(500);
-const LOOK_EVERY: Duration = Duration::from_millis(1);
 
-/// The core and the peer that lead the system region.
-#[derive(Clone, Copy)]
-pub(crate) struct LeaseService<'a> {
-    pub(crate) shard: &'a Shard,
-    pub(crate) system: &'a Rc<Peer>,
+/// A grant that is not written yet, and its caller.
+type Granting = (LeaseId, Grant, oneshot::Sender<Result<(), Refusal>>);
+
+#[derive(Default)]
+pub(super) struct Leases {
+    /// The keeper, once it has read all leases. Its task owns it.
+    keeper: RefCell<Weak<Keeper>>,
+    /// Counts the requests for a new keeper.
+    generation: Cell<u64>,
+    /// A caller waits for a keeper.
+    wanted: Notify,
+    first: Cell<FirstLease>,
 }
 
-impl LeaseService<'_> {
+/// How far the coordinator is with a call for the cluster's first lease.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum FirstLease {
+    #[default]
+    Idle,
+    Looking,
+    /// Nobody may be told that the cluster has no leases.
+    Deciding,
+}
+
+/// The lease keeper of one generation.
+struct Keeper {
+    generation: u64,
+    /// Whether its task still runs. A call may keep the keeper for longer.
+    is_running: Cell<bool>,
+    cluster: Cluster,
+    table: RefCell<LeaseTable>,
+    /// The leases whose end is decided and not written.
+    ending: RefCell<VecDeque<LeaseId>>,
+    granting: RefCell<VecDeque<Granting>>,
+    more_to_write: Notify,
+    /// An end was written or postponed, or the keeper has stopped.
+    end_settled: Notify,
+}
+
+impl<R: SystemRegion> Coordinator<R> {
     /// Serves `TxnKv.lease`.
-    pub(crate) async fn answer(
-        self,
+    pub(crate) async fn answer_lease(
+        &self,
         LeaseCall { action, user }: LeaseCall,
     ) -> Result<Vec<LeaseState>, Refusal> {
         if action == Since::QUESTION {
             let Since(timestamp) = first::since(self).await?;
             return Ok(vec![Err(LeaseError::Ended(timestamp.0.into()))]);
         }
-        let keeper = self.shard.0.placement.leases.present.borrow().upgrade();
+        let keeper = self.leases.keeper.borrow().upgrade();
         let Some(keeper) = keeper.filter(|_| action != LeaseAction::Reload) else {
             return self.without_keeper(&action, user).await;
         };
@@ -81,7 +113,7 @@ impl LeaseService<'_> {
                 return if lives { Err(BUSY) } else { Ok(vec![before]) };
             }
             LeaseAction::ListAfter(id) => {
-                self.confirm(keeper.office).await?;
+                self.confirm_keeper(keeper.generation).await?;
                 return Ok(keeper.table.borrow().list(id, &user, monotonic()));
             }
             LeaseAction::Describe(_) | LeaseAction::Reload => {}
@@ -90,8 +122,8 @@ impl LeaseService<'_> {
     }
 
     /// Serves `TxnKv.lease` with a `line`.
-    pub(crate) async fn answer_line(self, call: LineCall) -> Result<Vec<LeaseState>, Refusal> {
-        let keeper = self.shard.0.placement.leases.present.borrow().upgrade();
+    pub(crate) async fn answer_line(&self, call: LineCall) -> Result<Vec<LeaseState>, Refusal> {
+        let keeper = self.leases.keeper.borrow().upgrade();
         match keeper {
             Some(keeper) => line::answer(self, keeper, &call).await,
             None => self.without_keeper(&LeaseAction::KeepAlive(call.waiting), call.user).await,
@@ -100,11 +132,11 @@ impl LeaseService<'_> {
 
     /// A cluster has no keeper until its first lease, so that it costs others nothing.
     async fn without_keeper(
-        self,
+        &self,
         action: &LeaseAction,
         user: String,
     ) -> Result<Vec<LeaseState>, Refusal> {
-        let leases = &self.shard.0.placement.leases;
+        let leases = &self.leases;
         let is_first = !self.has_had_leases().await?;
         if is_first {
             if !matches!(action, LeaseAction::Grant(_) | LeaseAction::Reload) {
@@ -120,12 +152,12 @@ impl LeaseService<'_> {
         Ok(Vec::new())
     }
 
-    async fn has_had_leases(self) -> Result<bool, Refusal> {
-        Ok(self.shard.read_metadata(self.system, &metadata::leases_key()).await?.is_some())
+    async fn has_had_leases(&self) -> Result<bool, Refusal> {
+        Ok(self.region.read(&metadata::leases_key()).await?.is_some())
     }
 
-    async fn grant(self, keeper: &Keeper, grant: Grant) -> Result<LeaseId, Refusal> {
-        let id = LeaseId::from(self.shard.issue_timestamps(self.system, 1).await?.first.0);
+    async fn grant(&self, keeper: &Keeper, grant: Grant) -> Result<LeaseId, Refusal> {
+        let id = LeaseId::from(self.issue_timestamps(1).await?.first.0);
         if keeper.table.borrow().count() + keeper.granting.borrow().len() >= LEASES_MAX {
             let (what, limit) =
                 ("the number of the cluster's leases".to_owned(), LEASES_MAX as u64);
@@ -141,33 +173,28 @@ impl LeaseService<'_> {
     }
 
     async fn states(
-        self,
+        &self,
         keeper: &Keeper,
         ids: &[LeaseId],
         user: &str,
     ) -> Result<Vec<LeaseState>, Refusal> {
-        self.confirm(keeper.office).await?;
-        let begun = now();
-        while ids.iter().any(|id| keeper.table.borrow().is_ending(*id)) {
-            if begun.elapsed() > END_WAIT_MAX {
-                return Err(BUSY);
+        self.confirm_keeper(keeper.generation).await?;
+        let is_ending = || ids.iter().any(|id| keeper.table.borrow().is_ending(*id));
+        let settled = async {
+            while keeper.is_running.get() && is_ending() {
+                keeper.end_settled.notified().await;
             }
-            sleep(LOOK_EVERY.max(begun.elapsed() / 4)).await;
-        }
-        if !keeper.is_running.get() {
+        };
+        if timeout(END_WAIT_MAX, settled).await.is_none() || !keeper.is_running.get() {
             return Err(BUSY);
         }
         let (table, now) = (keeper.table.borrow(), monotonic());
         Ok(ids.iter().map(|id| table.state(*id, user, now)).collect())
     }
 
-    fn office(self) -> (Term, u64) {
-        (self.system.term(), self.shard.0.placement.leases.generation.get())
-    }
-
     /// Makes sure that no later keeper had begun when this was called.
-    async fn confirm(self, office: (Term, u64)) -> Result<(), Refusal> {
-        self.shard.wait_until_readable(self.system).await?;
-        if self.office() == office && !self.system.is_gone() { Ok(()) } else { Err(BUSY) }
+    async fn confirm_keeper(&self, generation: u64) -> Result<(), Refusal> {
+        self.region.confirm().await?;
+        if self.leases.generation.get() == generation { Ok(()) } else { Err(BUSY) }
     }
 }

@@ -1,24 +1,23 @@
-//! The list of stores in the cluster metadata: stores that join, move and leave.
+//! The list of stores in the cluster metadata: stores that join, move and leave. Also new ids.
 
-use crate::cluster::join_list::is_any;
-use crate::cluster::store_list::meet;
-use crate::cluster::system_region::{RETRY_AFTER, TRIES_MAX, damaged};
-use crate::core::Shard;
+use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion, TRIES_MAX, damaged};
 use crate::records::metadata::{self, StoreEntry};
-use crate::replica::Peer;
+use crate::transport::{is_any, meet};
 use pinion_runtime::time::timeout;
 use pinion_types::{Refusal, StoreId, StoreRecord};
-use std::rc::Rc;
 use std::time::Duration;
 
 /// A new store may have the address of another one. This is how long that one may take to answer
 /// that it still runs there.
 const RUNNING_MAX: Duration = Duration::from_millis(500);
 
-impl Shard {
-    pub(crate) async fn stores_here(&self, peer: &Rc<Peer>) -> Result<Vec<StoreRecord>, Refusal> {
-        let entries = self.entries(peer).await?;
-        let settings = self.store_settings(peer).await?;
+/// The greatest size of the list of stores, in bytes.
+const METADATA_BYTES_MAX: usize = 16 << 20;
+
+impl<R: SystemRegion> Coordinator<R> {
+    pub(crate) async fn store_records(&self) -> Result<Vec<StoreRecord>, Refusal> {
+        let entries = self.entries().await?;
+        let settings = self.store_settings().await?;
         let record = |(id, entry): (StoreId, StoreEntry)| StoreRecord {
             is_removed: settings.get(&id).is_some_and(|of_store| of_store.removed),
             ..entry.into_record(id)
@@ -30,19 +29,18 @@ impl Shard {
     /// One with a certificate gets the id of that, or nothing.
     pub(crate) async fn enter(
         &self,
-        peer: &Rc<Peer>,
         token: u64,
         addresses: Vec<String>,
         id: Option<StoreId>,
     ) -> Result<StoreId, Refusal> {
         check_addresses(&addresses)?;
         for _ in 0..TRIES_MAX {
-            let entries = self.entries(peer).await?;
+            let entries = self.entries().await?;
             let is_own = |(store, entry): &&(StoreId, StoreEntry)| {
                 entry.token == token && id.is_none_or(|id| id == *store)
             };
             if let Some((store, _)) = entries.iter().find(is_own) {
-                self.note_addresses(peer, *store, addresses).await?;
+                self.note_addresses(*store, addresses).await?;
                 return Ok(*store);
             }
             if let Some(id) = id.filter(|id| self.used_ids(&entries).any(|used| used == *id)) {
@@ -60,7 +58,7 @@ impl Shard {
                     )));
                 }
                 log::info!("store {store} has lost its disk: a new store is at its address");
-                self.note_addresses(peer, *store, Vec::new()).await?;
+                self.note_addresses(*store, Vec::new()).await?;
                 continue;
             }
             let members = entries.iter().filter(|(_, entry)| !entry.addresses.is_empty());
@@ -73,7 +71,7 @@ impl Shard {
             let last = self.used_ids(&entries).max().unwrap_or_default();
             let store = id.unwrap_or(StoreId(last.0 + 1));
             let entry = StoreEntry { token, version: 1, addresses: addresses.clone() };
-            if self.swap(peer, metadata::store_key(store), None, entry.encode()).await? {
+            if self.region.swap(metadata::store_key(store), None, Some(entry.encode())).await? {
                 log::info!("store {store} joins the cluster");
                 self.stores_have_changed();
                 return Ok(store);
@@ -84,22 +82,22 @@ impl Shard {
 
     /// The ids of all stores that there have been. The first store may not be in the metadata yet,
     /// nor may those that joined last if the cluster has gone on without a majority.
-    pub(crate) fn used_ids(
+    pub(super) fn used_ids(
         &self,
         entries: &[(StoreId, StoreEntry)],
     ) -> impl Iterator<Item = StoreId> {
         entries
             .iter()
             .map(|(store, _)| *store)
-            .chain(self.0.transport.stores().others())
-            .chain([self.0.store])
+            .chain(self.transport().stores().others())
+            .chain([self.store()])
     }
 
     /// Refuses a new store if the address of another one means every address of its host, such as
     /// 0.0.0.0. The new store would connect to itself.
     fn check_others_are_reached(&self, entries: &[(StoreId, StoreEntry)]) -> Result<(), Refusal> {
-        let own = (self.0.store, self.0.transport.stores().own_addresses());
-        let others = entries.iter().filter(|(store, _)| *store != self.0.store);
+        let own = (self.store(), self.transport().stores().own_addresses());
+        let others = entries.iter().filter(|(store, _)| *store != self.store());
         let others = others.map(|(store, entry)| (*store, entry.addresses.clone()));
         let mut listed = others.chain([own]);
         match listed.find(|(_, addresses)| addresses.iter().any(|address| is_any(address))) {
@@ -115,14 +113,13 @@ impl Shard {
     /// The first of these addresses at which the store answers.
     async fn find_running(&self, store: StoreId, addresses: &[String]) -> Option<String> {
         let first = addresses.first()?;
-        let credentials = self.0.security.credentials();
-        let (_, _, info) = timeout(RUNNING_MAX, meet(first, &credentials)).await?.ok()?;
+        let credentials = self.transport().credentials();
+        let (_, _, info) = timeout(RUNNING_MAX, meet(first, credentials)).await?.ok()?;
         (info.store == store && info.cluster == self.cluster()).then(|| first.clone())
     }
 
     pub(crate) async fn note_addresses(
         &self,
-        peer: &Rc<Peer>,
         store: StoreId,
         addresses: Vec<String>,
     ) -> Result<(), Refusal> {
@@ -131,11 +128,11 @@ impl Shard {
             check_addresses(&addresses)?;
         }
         for _ in 0..TRIES_MAX {
-            let there = self.read_metadata(peer, &metadata::store_key(store)).await?;
+            let there = self.region.read(&metadata::store_key(store)).await?;
             let mut entry = match &there {
-                Some(bytes) => StoreEntry::decode(bytes).map_err(|error| damaged(&error))?,
+                Some(bytes) => StoreEntry::decode(bytes).map_err(damaged)?,
                 // The first store has founded the cluster, and has no entry yet.
-                None if store == StoreId(1) || self.0.ids.floor() > 0 => StoreEntry::default(),
+                None if store == StoreId(1) || self.region.id_floor() > 0 => StoreEntry::default(),
                 None => {
                     return Err(Refusal::invalid(format!("store {store} is not of this cluster")));
                 }
@@ -143,22 +140,63 @@ impl Shard {
             if entry.addresses == addresses {
                 return Ok(());
             }
-            if self.settings_of(peer, store).await?.removed {
+            if self.settings_of(store).await?.removed {
                 return Err(Refusal::invalid(format!(
                     "store {store} was removed from the cluster, and its replicas were replaced"
                 )));
             }
-            if there.is_none() && self.0.ids.floor() == 0 {
-                crate::coordinator::scheduler::settings::note_founding(self, peer).await?;
+            if there.is_none() && self.region.id_floor() == 0 {
+                self.note_founding().await?;
             }
             entry.version += 1;
             entry.addresses.clone_from(&addresses);
-            if self.swap(peer, metadata::store_key(store), there, entry.encode()).await? {
+            if self.region.swap(metadata::store_key(store), there, Some(entry.encode())).await? {
                 self.stores_have_changed();
                 return Ok(());
             }
         }
         Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+
+    pub(crate) async fn give_ids(&self, count: u64) -> Result<u64, Refusal> {
+        /// More than any split needs. An id is never given out again.
+        const IDS_AT_ONCE_MAX: u64 = 1 << 20;
+        if count > IDS_AT_ONCE_MAX {
+            let what = "the number of new ids".to_owned();
+            return Err(Refusal::TooLarge { what, limit: IDS_AT_ONCE_MAX, got: count });
+        }
+        for _ in 0..TRIES_MAX {
+            let there = self.region.read(&metadata::ids_key()).await?;
+            let first = match &there {
+                Some(bytes) => metadata::decode_id(bytes).map_err(damaged)?,
+                // The first ids were given out when the cluster was founded.
+                None => metadata::FIRST_IDS_END + 1,
+            };
+            let first = first.max(self.region.id_floor());
+            let next = first
+                .checked_add(count)
+                .ok_or_else(|| Refusal::invalid("there are no such ids"))?;
+            if self.region.swap(metadata::ids_key(), there, Some(metadata::encode_id(next))).await?
+            {
+                return Ok(first);
+            }
+        }
+        Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+
+    /// All stores in the metadata, in the order of their ids.
+    pub(super) async fn entries(&self) -> Result<Vec<(StoreId, StoreEntry)>, Refusal> {
+        self.region.confirm().await?;
+        let scanned = self
+            .region
+            .scan(metadata::stores_range(), metadata::ENTRIES_MAX, METADATA_BYTES_MAX)
+            .await?;
+        let entry = |(key, value): &(Vec<u8>, Vec<u8>)| {
+            let store = metadata::store_of(key)
+                .ok_or_else(|| Refusal::Internal("a key of no store".into()))?;
+            Ok((store, StoreEntry::decode(value).map_err(damaged)?))
+        };
+        scanned.pairs.iter().map(entry).collect()
     }
 }
 

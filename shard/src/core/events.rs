@@ -3,6 +3,7 @@
 //! for all regions that changed leaders together, so that the end of a store with ten thousand
 //! regions is no ten thousand lines.
 
+use crate::coordinator::named;
 use crate::core::Shard;
 use futures_util::future::join_all;
 use pinion_runtime::{Instant, now};
@@ -12,8 +13,6 @@ use std::time::Duration;
 
 /// How often core 0 asks.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Regions that a line names; it counts the others.
-const REGIONS_NAMED_MAX: usize = 8;
 /// A write of the log that takes so long is worth a line.
 const LOGGED_WRITE_MIN: Duration = Duration::from_millis(500);
 
@@ -142,17 +141,6 @@ impl Seen {
                 }
             }
         }
-    }
-}
-
-/// Regions as people read them.
-pub(crate) fn named(regions: &[RegionId]) -> String {
-    let names: Vec<_> = regions.iter().take(REGIONS_NAMED_MAX).map(ToString::to_string).collect();
-    let others = regions.len() - names.len();
-    match (regions, others) {
-        ([region], _) => format!("region {region}"),
-        (_, 0) => format!("{} regions: {}", regions.len(), names.join(", ")),
-        _ => format!("{} regions: {} and {others} others", regions.len(), names.join(", ")),
     }
 }
 

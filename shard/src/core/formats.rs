@@ -10,12 +10,8 @@ pub(crate) struct FormatState {
     pub(crate) choice: Cell<FormatChoice>,
     /// The store may hold these formats: it has recorded them, and all its cores require them.
     pub(crate) adopted: Cell<FormatSet>,
-    /// The formats that the log has named as not accepted by a store.
-    pub(crate) held_back: Cell<FormatSet>,
     /// Held while core 0 records formats.
     pub(crate) recording: Mutex<()>,
-    /// Held while the leader of the system region adopts formats, or lets an older store join.
-    pub(crate) deciding: Mutex<()>,
     /// Set by tests: the core answers like one of a release without these formats.
     pub(crate) are_unknown: Cell<bool>,
 }

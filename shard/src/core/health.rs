@@ -9,9 +9,8 @@ use crate::core::Shard;
 use crate::core::metrics::{Measured, Sample, Samples};
 use crate::replica::Peer;
 use crate::transport::Probed;
-use pinion_scheduler::Rule;
+use pinion_scheduler::{ClusterView, Rule};
 use pinion_types::health::{Cause, Fault, Judgement, spare_voters};
-use pinion_types::key::Zone;
 use pinion_types::region::voters_wanted;
 use pinion_types::{PeerRole, Region, StoreId};
 use std::collections::BTreeSet;
@@ -19,14 +18,6 @@ use std::collections::BTreeSet;
 /// A region without a leader for so many election timeouts has no quorum, even if the stores of
 /// its voters answer.
 const ELECTIONS_MAX: usize = 10;
-
-/// A store with its version, for the refusal of a call that it does not know.
-pub(crate) fn with_version(shard: &Shard, store: StoreId) -> String {
-    match shard.0.transport.reachability().probed().version(store) {
-        Some(version) => format!("store {store} of version {version}"),
-        None => format!("store {store}"),
-    }
-}
 
 /// The faults that this store knows of first hand.
 pub(crate) fn report(shard: &Shard) -> Vec<Fault> {
@@ -91,7 +82,7 @@ impl CoreHealth {
             stores_down,
             spare_stores: stores.saturating_sub(stores_down + 1) / 2,
             faults: faults.cloned().collect(),
-            reaches_scheduler: probed.reaches_scheduler() || system_leader(shard).is_some(),
+            reaches_scheduler: probed.reaches_scheduler() || shard.system_leader().is_some(),
             scheduler: SchedulerCounts::of(shard),
             shortages: shard.0.engine.shortages(),
             ..Self::default()
@@ -154,18 +145,19 @@ impl CoreHealth {
 
 impl SchedulerCounts {
     fn of(shard: &Shard) -> Option<Self> {
-        let term = system_leader(shard)?;
-        let present = shard.0.placement.scheduler.borrow();
-        let view = &present.as_ref().filter(|present| present.term == term)?.view;
+        shard.0.coordinator.get()?.with_view(|view| Self::of_view(shard, view))
+    }
+
+    fn of_view(shard: &Shard, view: &ClusterView) -> Self {
         let down =
             view.stores().filter(|there| shard.0.transport.reachability().is_down(there.store));
         let without_leader = down.map(|there| there.leaders).sum();
-        Some(Self {
+        Self {
             defects: view.defects().count(),
             unmet_rules: view.unmet_rules().len(),
             has_gap: view.has_gap(),
             without_leader,
-        })
+        }
     }
 }
 
@@ -180,12 +172,6 @@ fn usable_voters(shard: &Shard, judgement: &Judgement, peer: &Peer) -> Vec<pinio
             || shard.0.transport.stores().has_left(voter.store)
             || (voter.id == peer.peer().id && is_unsound())
     })
-}
-
-/// The term in which this core leads the system region, if it does.
-pub(super) fn system_leader(shard: &Shard) -> Option<pinion_types::Term> {
-    let region = shard.router().find(&[Zone::System.prefix()])?.region.id;
-    shard.peer(region).filter(|peer| peer.is_leader()).map(|peer| peer.term())
 }
 
 /// The voters on the stores that count, for each half of a joint configuration.

@@ -10,7 +10,7 @@
 
 use crate::core::Shard;
 use crate::core::counters::Counters;
-use crate::core::health::{CoreHealth, system_leader};
+use crate::core::health::CoreHealth;
 use crate::core::waits::{self, Waits, Watching};
 use futures_util::future::{LocalBoxFuture, join_all};
 use pinion_capnp::RawCall;
@@ -143,10 +143,6 @@ pub struct Metrics {
     pub(crate) regions_split: Cell<u64>,
     /// The number of times that committed entries had to wait for room in the memtables.
     pub(crate) held_back: Cell<u64>,
-    /// Timestamps that the oracles on this core have issued, in all terms.
-    pub(crate) timestamps_issued: Cell<u64>,
-    /// Operators that the schedulers of earlier terms have begun on this core.
-    pub(crate) earlier_operators: Cell<u64>,
     pub(super) counters: Counters,
 }
 
@@ -451,16 +447,9 @@ impl Shard {
     fn add_cluster(&self, samples: &mut Samples) {
         let locks = self.peers().iter().map(|peer| peer.with_locks(LockTable::len)).sum();
         samples.level("txn_locks", "Locks of transactions that have not ended", locks);
-        let issued = self.0.metrics.timestamps_issued.get();
+        let issued = self.0.coordinator.timestamps_issued();
         samples.count("timestamps_issued_total", "Timestamps issued by this store", issued);
-        let scheduler = self.0.placement.scheduler.borrow();
-        let begun = scheduler.as_ref().map_or(0, |present| present.view.operators_begun());
-        // The operators of a scheduler end with its leadership.
-        let running =
-            scheduler.as_ref().filter(|present| system_leader(self) == Some(present.term));
-        let ended = running.map_or(begun, |present| present.view.operators_ended());
-        let [begun, ended] =
-            [begun, ended].map(|count| self.0.metrics.earlier_operators.get() + count);
+        let (begun, ended) = self.0.coordinator.operators();
         samples.count("operators_begun_total", "Changes of placement that were begun", begun);
         samples.count("operators_ended_total", "Those that have ended", ended);
     }

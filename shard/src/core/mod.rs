@@ -15,7 +15,8 @@
 //! - `read_rounds`: the reads that wait for a quorum together;
 //! - `raw_cursors`: the views of regions that backups read;
 //! - `expected_keys`: prefetching for gets and commits that arrive together;
-//! - `events`, `operator_log`: what happens to the store and the cluster, for the log;
+//! - `events`: what happens to the store, for the log;
+//! - `led_region`: the system region while this core leads it;
 //! - `shutdown`, `failure`: the end of a core or a peer;
 //! - [`metrics`]: what the core counts of its work; `load`: the load of cores and regions;
 //! - `counters`: the figures that a benchmark reads;
@@ -42,7 +43,7 @@ pub mod forwarding;
 mod group_commit;
 pub mod health;
 mod id_floor;
-pub(crate) mod leases;
+pub(crate) mod led_region;
 pub(crate) mod load;
 pub mod mailbox;
 pub(crate) mod memory;

@@ -1,20 +1,14 @@
-//! What a core keeps for the placement of regions: as part of a store that reports to the
-//! scheduler, and as the scheduler.
+//! What a core keeps for the placement of regions: its reports, and the steps that it executes.
 
-use crate::coordinator::scheduler::operator_log::OperatorLog;
-use crate::core::leases::LeaseKeeping;
 use crate::core::load::LoadState;
-use crate::core::merges::ScheduledMerges;
 use crate::core::survey::Survey;
 use pinion_runtime::Notify;
 use pinion_runtime::mailbox::oneshot;
+use pinion_scheduler::StepKind;
 use pinion_scheduler::view::RegionReport;
-use pinion_scheduler::{ClusterView, StepKind};
-use pinion_txn::deadlock::Detector;
 use pinion_types::map::HashMap;
-use pinion_types::{Epoch, RegionId, StoreId, Term};
+use pinion_types::{Epoch, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
-use std::time::Duration;
 
 /// What a core keeps for the placement of regions.
 #[derive(Default)]
@@ -32,11 +26,6 @@ pub(crate) struct PlacementState {
     /// The scheduler expects the next heartbeat soon. Used on core 0 only.
     pub(crate) is_hurried: Cell<bool>,
     pub(crate) load: LoadState,
-    /// The scheduler, if this core leads the system region.
-    pub(crate) scheduler: RefCell<Option<PresentScheduler>>,
-    /// Transactions report their waits here while this core leads the system region.
-    pub(crate) deadlocks: RefCell<Detector>,
-    pub(crate) leases: LeaseKeeping,
 }
 
 /// A peer's part in the totals of its store's heartbeat.
@@ -51,18 +40,4 @@ pub(crate) struct StepUnderWay {
     pub(crate) kind: StepKind,
     /// Ends the step when it is dropped.
     pub(crate) _canceled: oneshot::Sender<()>,
-}
-
-/// The scheduler of one term.
-pub(crate) struct PresentScheduler {
-    pub(crate) term: Term,
-    pub(crate) view: ClusterView,
-    /// When the stores were last read from the cluster metadata. `None` if they have changed since.
-    pub(crate) stores_read: Option<Duration>,
-    /// Up to when the silence of stores was counted.
-    pub(crate) counted: Duration,
-    /// When the next plan is due.
-    pub(crate) next_plan: Duration,
-    pub(crate) log: OperatorLog,
-    pub(crate) merges: ScheduledMerges,
 }

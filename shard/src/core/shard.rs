@@ -1,5 +1,6 @@
 //! One core of a store, as the sum of its parts. Each part keeps its own state.
 
+use crate::coordinator::Slot;
 use crate::core::admission::Admission;
 use crate::core::backlog::Backlog;
 use crate::core::catch_up::CatchUp;
@@ -10,6 +11,7 @@ use crate::core::expected_keys::ExpectedKeys;
 use crate::core::formats::FormatState;
 use crate::core::forwarding::Forwarding;
 use crate::core::id_floor::IdFloor;
+use crate::core::led_region::LedRegion;
 use crate::core::mailbox::{Mailbox, Message};
 use crate::core::metrics::Metrics;
 use crate::core::placement::PlacementState;
@@ -19,7 +21,7 @@ use crate::core::rounds::Rounds;
 use crate::core::router::{Route, Router};
 use crate::core::security::Security;
 use crate::core::shutdown::Shutdown;
-use crate::core::timestamps::{OracleState, TimestampQueue};
+use crate::core::timestamps::TimestampQueue;
 use crate::core::transfers::SnapshotTransfers;
 use crate::core::transport_events::{self, WakeQueue};
 use crate::core::turns::{Turns, Writes};
@@ -66,12 +68,11 @@ pub(crate) struct Inner {
     pub(crate) formats: FormatState,
     pub(crate) read_rounds: ReadRounds,
     pub(crate) security: Security,
-    /// The timestamp oracle, on the core that leads the system region.
-    pub(crate) oracle: OracleState,
+    pub(crate) coordinator: Slot<LedRegion>,
     pub(crate) timestamps: TimestampQueue,
     /// Ends transactional calls whose time is over.
     pub(crate) watch: Watch,
-    /// What the core has told the scheduler and does for it; the scheduler itself.
+    /// What the core has told the scheduler and does for it.
     pub(crate) placement: PlacementState,
     pub(crate) snapshots: SnapshotTransfers,
     pub(crate) metrics: Metrics,
@@ -115,7 +116,7 @@ impl Shard {
             formats: FormatState::default(),
             read_rounds: ReadRounds::default(),
             security: parts.security,
-            oracle: OracleState::default(),
+            coordinator: Slot::new(),
             timestamps: TimestampQueue::default(),
             watch: Watch::default(),
             placement: PlacementState::default(),

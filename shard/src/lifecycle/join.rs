@@ -44,7 +44,9 @@ impl Join {
         credentials: &Credentials,
         waits: bool,
     ) -> Result<(Identity, Vec<StoreRecord>), ShardError> {
-        if let Some(address) = self.addresses.iter().find(|address| join_list::is_any(address)) {
+        if let Some(address) =
+            self.addresses.iter().find(|address| crate::transport::is_any(address))
+        {
             return Err(self.refused(format!(
                 "the other stores can't reach this one at {address}: give --advertise HOST, the \
                  name or the IP address under which they do"

@@ -4,10 +4,6 @@
 //! phase. Tasks that may be in the middle of the engine's work run until the engine is closed.
 
 use crate::cluster::read_rounds;
-use crate::coordinator::access;
-use crate::coordinator::formats;
-use crate::coordinator::leases;
-use crate::coordinator::scheduler::merges::MergeScheduler;
 use crate::core::mailbox::Message;
 use crate::core::shutdown::Phase;
 use crate::core::{Shard, load};
@@ -17,6 +13,7 @@ use crate::probes;
 use crate::region_changes::merge::Merger;
 use crate::region_changes::{core_moves, load_splits};
 use crate::repair::scrub::{Scrub, ScrubOptions};
+use crate::system::{access, formats, region};
 use futures_util::FutureExt as _;
 use pinion_runtime::{mailbox, pause, spawn};
 use pinion_scheduler::load::tracker::LoadTracker;
@@ -66,9 +63,8 @@ impl Tasks<'_> {
             self.start("read rounds", Phase::Stopped, read_rounds::send(shard()));
         }
         self.start("formats", Phase::Ending, formats::pass_requests_on(shard()));
-        self.start("leases", Phase::Ending, leases::keep(shard()));
+        self.start("coordinator", Phase::Ending, region::coordinate(shard()));
         self.repeat("doubted peers", Shard::remove_doubted_peers);
-        self.start("merge plans", Phase::Stopping, MergeScheduler::run(shard()));
         self.repeat("merges", async |shard| Merger(shard.clone()).tend().await);
         self.repeat("old snapshots", Shard::release_snapshots);
         if self.0.core() == CoreId(0) {

@@ -25,15 +25,12 @@ mod coordinator;
 mod entries;
 mod participant;
 
+use crate::coordinator::MERGE_BUSY as BUSY;
 use crate::core::Shard;
 use crate::replica::Peer;
 use pinion_capnp::link::{Merge, MergeFate};
 use pinion_engine::StagedMerge;
-use pinion_types::{Refusal, Region, RegionId};
-use std::time::Duration;
-
-/// The answer while a merge cannot begin or go on.
-pub(crate) const BUSY: Refusal = Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
+use pinion_types::{Region, RegionId};
 
 /// A core's part in merges.
 #[derive(Clone)]

@@ -1,7 +1,6 @@
 //! Splits of regions: requested by an administrator or because of a region's size, proposed to the
 //! region's peers, and applied on each of them.
 
-use crate::coordinator::scheduler::borders;
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, checks};
 use crate::error::ShardError;
@@ -59,7 +58,7 @@ impl Shard {
                 return Err(metadata::begins_there_already(*first));
             }
             // A border that a store has made by itself stays from now on. Any other is refused.
-            borders::mark(self, MarkBorders { regions: kept.clone(), cause: None }).await?;
+            self.mark_borders(MarkBorders { regions: kept.clone(), cause: None }).await?;
         }
         let mut made = Vec::new();
         for ((core, region), mut keys) in by_region {
@@ -124,7 +123,7 @@ impl Shard {
             .collect();
         let ids: Vec<RegionId> = new.iter().map(|region| region.id).chain([region]).collect();
         if cause.is_some() {
-            borders::mark(self, MarkBorders { regions: ids[..new.len()].to_vec(), cause }).await?;
+            self.mark_borders(MarkBorders { regions: ids[..new.len()].to_vec(), cause }).await?;
         }
         self.propose(&peer, basis, Proposal::Split(new)).await?;
         Ok(ids

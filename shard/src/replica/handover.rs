@@ -35,6 +35,7 @@ impl Peer {
 
     /// Continues in the role of the peer on the old core. This peer has just been opened.
     pub(crate) fn take_over(&self, handover: Handover) {
+        self.roster.role_changed.notify();
         self.feed.take_over(handover.feed);
         self.merged_at.set(handover.merged_at);
         self.seats.replace(handover.seats);

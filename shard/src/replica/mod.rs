@@ -56,7 +56,7 @@ pub(crate) use leadership::Leadership;
 pub(crate) use locks::is_transactional;
 pub(crate) use members::Change;
 pub(crate) use propose::{Basis, Ending, EntryTimes, Proposal};
-pub(crate) use read::{ReadValue, ScanLimits};
+pub(crate) use read::{ReadValue, ScanLimits, Scanned};
 pub(crate) use ready::Persist;
 pub(crate) use recover::Past;
 pub(crate) use round::Round;

@@ -72,6 +72,7 @@ impl Peer {
 
     /// The peer becomes one of its core's. It begins awake.
     pub(crate) fn enter_roster(&self) {
+        self.roster.role_changed.notify();
         self.roster.set_awake(self.id, self.quiet.number.take());
     }
 

@@ -79,6 +79,9 @@ impl Peer {
         if !work.read_states.is_empty() {
             self.take_read_states(work.read_states.drain(..));
         }
+        if work.soft_state.is_some() {
+            self.roster.role_changed.notify();
+        }
         if work.soft_state.is_some_and(|state| state.role != Role::Leader) {
             self.drop_reads();
             self.forget_compaction();

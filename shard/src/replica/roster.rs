@@ -2,6 +2,7 @@
 //! take, and which stores are live. It spares the core from visiting every peer.
 
 use super::work::WorkCounter;
+use pinion_runtime::Notify;
 use pinion_txn::lock_queue::LockQueues;
 use pinion_types::{RegionId, StoreId};
 use std::cell::{Cell, RefCell, RefMut};
@@ -41,6 +42,8 @@ pub(crate) struct Roster {
     has_quorum_reads: Cell<bool>,
     /// How often a peer has become its region's leader.
     pub(crate) elections_won: Cell<u64>,
+    /// A peer may have begun or ceased to lead on this core.
+    pub(crate) role_changed: Notify,
 }
 
 impl Roster {

@@ -64,6 +64,7 @@ impl Peer {
         self.life.set(next);
         if self.is_gone() {
             self.dismiss_readers();
+            self.roster.role_changed.notify();
         }
     }
 

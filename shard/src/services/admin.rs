@@ -2,11 +2,6 @@
 
 use crate::cluster::leader_transfer;
 use crate::cluster::system_region::{ClusterCall, ClusterReply};
-use crate::coordinator::access::AccessRecord;
-use crate::coordinator::restores;
-use crate::coordinator::scheduler::borders;
-use crate::coordinator::scheduler::merges::MergeScheduler;
-use crate::coordinator::scheduler::settings::change_rule_options;
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, counters, health, load};
 use crate::records::formats::FormatSet;
@@ -129,10 +124,7 @@ impl AdminService for StoreAdmin {
     }
 
     async fn access(&self, ChangeAccess(change): ChangeAccess) -> Result<Table, Refusal> {
-        let change = async move |shard, system| {
-            AccessRecord { shard: &shard, system: &system }.change(&change).await
-        };
-        self.shard.at_system_leader(change).await
+        self.shard.at_coordinator(async move |it| it.change_access(&change).await).await
     }
 
     async fn security(&self, _: AskSecurity) -> Result<SecurityState, Refusal> {
@@ -203,36 +195,35 @@ impl AdminService for StoreAdmin {
     }
 
     async fn timestamp_oracle(&self, _: AskOracle) -> Result<OracleState, Refusal> {
-        self.shard.describe_oracle().await
+        self.shard.at_coordinator(async move |it| it.describe_oracle().await).await
     }
 
     async fn scheduler(&self, _: AskScheduler) -> Result<SchedulerState, Refusal> {
-        self.shard.describe_scheduler().await
+        self.shard.at_coordinator(async move |it| it.describe_scheduler().await).await
     }
 
     async fn explain_region(&self, call: ExplainRegion) -> Result<Explained, Refusal> {
-        self.shard.explain_region(call.0).await
+        self.shard.at_coordinator(async move |it| it.explain_region(call.0).await).await
     }
 
     async fn drain_store(&self, call: DrainStore) -> Result<Drain, Refusal> {
-        self.shard.drain_store(call).await
+        self.shard.at_coordinator(async move |it| it.drain_store(call).await).await
     }
 
     async fn settings(&self, change: ChangeSetting) -> Result<Vec<SettingState>, Refusal> {
-        self.shard.change_setting(change).await
+        self.shard.at_coordinator(async move |it| it.change_setting(change).await).await
     }
 
     async fn label_store(&self, call: LabelStore) -> Result<(), Refusal> {
-        self.shard.label_store(call).await
+        self.shard.at_coordinator(async move |it| it.label_store(call).await).await
     }
 
     async fn rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Refusal> {
-        self.shard.change_rules(change).await
+        self.shard.at_coordinator(async move |it| it.change_rules(change).await).await
     }
 
     async fn rule_options(&self, options: RuleOptions) -> Result<Vec<RuleOptions>, Refusal> {
-        let change = async |shard, peer| change_rule_options(&shard, &peer, options).await;
-        self.shard.at_system_leader(change).await
+        self.shard.at_coordinator(async move |it| it.change_rule_options(options).await).await
     }
 
     async fn load(&self, _: AskLoad) -> Result<StoreLoad, Refusal> {
@@ -248,21 +239,19 @@ impl AdminService for StoreAdmin {
     }
 
     async fn scatter(&self, call: Scatter) -> Result<Spread, Refusal> {
-        self.shard.scatter(call).await
+        self.shard.at_coordinator(async move |it| it.scatter(call).await).await
     }
 
     async fn merge(&self, call: MergeRegions) -> Result<(), Refusal> {
-        let merge = async move |shard, system| MergeScheduler::new(shard, system).merge(call).await;
-        self.shard.at_system_leader(merge).await
+        self.shard.at_coordinator(async move |it| it.merge(call).await).await
     }
 
     async fn borders(&self, call: BorderCauses) -> Result<Vec<Option<SplitCause>>, Refusal> {
-        borders::causes(&self.shard, call).await
+        self.shard.at_coordinator(async move |it| it.border_causes(call).await).await
     }
 
     async fn restores(&self, call: RecordRestore) -> Result<Vec<String>, Refusal> {
-        let record = async |shard, system| restores::record(&shard, &system, call).await;
-        self.shard.at_system_leader(record).await
+        self.shard.at_coordinator(async move |it| it.record_restore(call).await).await
     }
 
     async fn move_to_core(&self, call: MoveToCore) -> Result<RegionInfo, Refusal> {
@@ -286,7 +275,7 @@ impl AdminService for StoreAdmin {
     }
 
     async fn cancel_operator(&self, call: CancelOperator) -> Result<(), Refusal> {
-        self.shard.cancel_operator(call.0).await
+        self.shard.at_coordinator(async move |it| it.cancel_operator(call.0).await).await
     }
 }
 

@@ -3,10 +3,10 @@
 use crate::cluster::formats::StoreFormats;
 use crate::cluster::system_region::ClusterCall;
 use crate::cluster::{newcomers, quiet_leaders};
-use crate::coordinator::access;
 use crate::core::Shard;
 use crate::records::formats::FormatSet;
 use crate::region_changes::merge::Merger;
+use crate::system::access;
 use pinion_capnp::link::{
     AccessReply, AccessRequest, AdoptFormats, AllocateIds, AskFeatures, AskSpans, CleanReport,
     ClusterFormats, ConfirmTerms, Confirmed, Features, FirstId, Frame, HoldRegion, LinkHello,

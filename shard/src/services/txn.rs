@@ -37,8 +37,6 @@ pub(super) use self::read::values::read_value;
 use self::forward::anywhere;
 use self::run::Started;
 use crate::cluster::system_region::ClusterCall;
-use crate::coordinator::leases::LeaseService;
-use crate::coordinator::oracle::clocks::ClusterClock;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
 use crate::core::metrics::CallKind;
@@ -158,17 +156,13 @@ impl TxnService for Shard {
     }
 
     async fn lease(&self, call: LeaseCall) -> TxnAnswer<Leases> {
-        let answer = async move |shard: Self, peer| {
-            LeaseService { shard: &shard, system: &peer }.answer(call).await
-        };
-        self.at_system_leader(answer).await.map(|states| Ok(Leases(states)))
+        let states = self.at_coordinator(async |it| it.answer_lease(call).await).await;
+        states.map(|states| Ok(Leases(states)))
     }
 
     async fn lock_line(&self, call: LineCall) -> TxnAnswer<Leases> {
-        let answer = async move |shard: Self, peer| {
-            LeaseService { shard: &shard, system: &peer }.answer_line(call).await
-        };
-        self.at_system_leader(answer).await.map(|states| Ok(Leases(states)))
+        let states = self.at_coordinator(async |it| it.answer_line(call).await).await;
+        states.map(|states| Ok(Leases(states)))
     }
 
     async fn renew_locks(&self, call: RenewLocks) -> TxnAnswer<()> {
@@ -251,15 +245,11 @@ impl TxnService for Shard {
         &self,
         TimestampAgo(age): TimestampAgo,
     ) -> Result<PastTimestamp, Refusal> {
-        let find = async move |shard: Self, peer| {
-            ClusterClock::new(&shard, &peer).timestamp_ago(age).await
-        };
-        self.at_system_leader(find).await.map(PastTimestamp)
+        self.at_coordinator(async move |it| it.timestamp_ago(age).await).await.map(PastTimestamp)
     }
 
     async fn clock_report(&self, _: AskClocks) -> Result<ClockReport, Refusal> {
-        let report = async |shard: Self, peer| ClusterClock::new(&shard, &peer).report().await;
-        self.at_system_leader(report).await
+        self.at_coordinator(async move |it| it.clock_report().await).await
     }
 
     async fn safe_points(&self, _: GetSafePoints) -> Result<SafePointsReport, Refusal> {

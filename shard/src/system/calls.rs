@@ -1,19 +1,31 @@
 //! Passes each call for the leader of the system region to the part that decides it.
 
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
-use crate::coordinator::access::AccessRecord;
-use crate::coordinator::formats::Adoption;
-use crate::coordinator::scheduler::borders::Borders;
 use crate::core::Shard;
 use crate::core::mailbox::NoAnswer;
-use crate::records::metadata;
 use pinion_capnp::link::{CleanReport, SpansRecord};
 use pinion_capnp::txn::GetTimestamps;
 use pinion_runtime::compiled_once;
+use pinion_runtime::time::timeout;
 use pinion_types::key::Zone;
 use pinion_types::{Refusal, RegionId};
+use std::time::Duration;
+
+/// How long an administrator's call waits for the scheduler to hear of it.
+const HOLD_WAIT: Duration = Duration::from_millis(500);
 
 impl Shard {
+    /// Tells the scheduler that an administrator is about to change a region. If it can't be
+    /// reached, it can't interfere either.
+    pub(crate) async fn hold_region(&self, region: RegionId) {
+        if self.0.limits.replicas > 0 {
+            let told = self.ask_system_region(ClusterCall::HoldRegion(region));
+            if timeout(HOLD_WAIT, told).await.is_none() {
+                log::debug!("region {region}: the scheduler has not heard of the change");
+            }
+        }
+    }
+
     /// Does a call that stores may make over their links, on whichever store leads the system
     /// region. Tries again while nobody leads.
     #[compiled_once(?Send)]
@@ -21,7 +33,7 @@ impl Shard {
         let here = async |call: &mut ClusterCall| {
             if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = call {
                 // The oracle takes the reading for a fresh one.
-                *ms = crate::coordinator::oracle::wall_ms();
+                *ms = crate::coordinator::wall_ms();
             }
             self.cluster_call(call.clone()).await
         };
@@ -41,47 +53,45 @@ impl Shard {
     pub(crate) async fn cluster_call_here(&self, call: ClusterCall) -> ClusterAnswer {
         let route = self.router().find(&[Zone::System.prefix()]).map(|route| route.region.id);
         let peer = self.leading(route.ok_or(Refusal::RegionNotFound(RegionId(0)))?)?;
+        let coordinator = self.coordinator(peer);
         match call {
             ClusterCall::AllocateIds(count) => {
-                self.give_ids(&peer, count).await.map(ClusterReply::Ids)
+                coordinator.give_ids(count).await.map(ClusterReply::Ids)
             }
             ClusterCall::AdoptFormats(wanted) => {
-                let adoption = Adoption { shard: self, system: &peer };
-                Box::pin(adoption.adopt(wanted)).await.map(ClusterReply::Formats)
+                Box::pin(coordinator.adopt_formats(wanted)).await.map(ClusterReply::Formats)
             }
             ClusterCall::Join { token, addresses, id, known } => {
-                let _no_adoption = Adoption { shard: self, system: &peer }.admit(known).await?;
-                self.enter(&peer, token, addresses, id).await.map(ClusterReply::Joined)
+                let _no_adoption = coordinator.admit(known).await?;
+                coordinator.enter(token, addresses, id).await.map(ClusterReply::Joined)
             }
             ClusterCall::Access(request) => {
-                let record = AccessRecord { shard: self, system: &peer };
-                Box::pin(record.answer(request)).await.map(ClusterReply::Access)
+                Box::pin(coordinator.answer_access(request)).await.map(ClusterReply::Access)
             }
             ClusterCall::Announce { store, addresses } => {
-                self.note_addresses(&peer, store, addresses).await.map(|()| ClusterReply::Announced)
+                coordinator.note_addresses(store, addresses).await.map(|()| ClusterReply::Announced)
             }
-            ClusterCall::Stores => self.stores_here(&peer).await.map(ClusterReply::Stores),
+            ClusterCall::Stores => coordinator.store_records().await.map(ClusterReply::Stores),
             ClusterCall::Timestamps(GetTimestamps { count }) => {
-                self.issue_timestamps(&peer, count).await.map(ClusterReply::Timestamps)
+                coordinator.issue_timestamps(count).await.map(ClusterReply::Timestamps)
             }
             ClusterCall::ReportClean(report) => {
-                self.take_clean_report(&peer, report).await.map(ClusterReply::SafePoints)
+                coordinator.take_clean_report(report).await.map(ClusterReply::SafePoints)
             }
             ClusterCall::SetBarrier(barrier) => {
-                self.set_barrier(&peer, barrier).await.map(ClusterReply::SafePoints)
+                coordinator.set_barrier(barrier).await.map(ClusterReply::SafePoints)
             }
             ClusterCall::Heartbeat(report) => {
-                self.take_heartbeat(&peer, *report).await.map(ClusterReply::Heartbeat)
+                coordinator.take_heartbeat(*report).await.map(ClusterReply::Heartbeat)
             }
             ClusterCall::MarkBorders(marks) => {
-                Borders { shard: self, system: &peer }.mark(marks).await
+                coordinator.mark_borders(marks).await.map(|()| ClusterReply::Marked)
             }
             ClusterCall::Spans => {
-                let record = self.read_metadata(&peer, &metadata::timestamp_bound_key()).await?;
-                Ok(ClusterReply::Spans(SpansRecord(record)))
+                Ok(ClusterReply::Spans(SpansRecord(coordinator.oracle_record().await?)))
             }
             ClusterCall::HoldRegion(region) => {
-                self.hold_region_here(&peer, region).await.map(|()| ClusterReply::Held)
+                coordinator.hold_region(region).await.map(|()| ClusterReply::Held)
             }
         }
     }

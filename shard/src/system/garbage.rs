@@ -15,7 +15,7 @@ mod values;
 use crate::cluster::own_client;
 use crate::cluster::quiet_leaders::Confirmations;
 use crate::cluster::system_region::ClusterCall;
-use crate::coordinator::oracle::wall_ms;
+use crate::coordinator::wall_ms;
 use crate::core::Shard;
 use crate::replica::{Peer, is_transactional};
 use futures_util::future::join_all;

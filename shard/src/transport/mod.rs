@@ -2,7 +2,7 @@
 //!
 //! - `stores`: their addresses;
 //! - `reachability`: whether each is up, and by which route; `liveness` and `probes` find that out;
-//! - `dial`, `tunnels`: how connections are opened;
+//! - `dial`, `meet`, `tunnels`: how connections are opened;
 //! - `links`, `relay`: the connections that carry Raft messages;
 //! - `features`, `formats`: what the other stores support.
 //!
@@ -13,6 +13,7 @@ mod features;
 mod formats;
 mod links;
 mod liveness;
+mod meet;
 mod probes;
 mod reachability;
 mod relay;
@@ -21,6 +22,7 @@ mod tunnels;
 
 pub(crate) use dial::{ASK_TIMEOUT, Dialer};
 pub(crate) use formats::too_old;
+pub(crate) use meet::{connect, is_any, meet};
 pub(crate) use probes::PROBE_EVERY;
 pub(crate) use reachability::Probed;
 
@@ -94,6 +96,22 @@ impl Transport {
 
     pub(crate) fn cluster(&self) -> u64 {
         self.cluster.get()
+    }
+
+    pub(crate) fn store(&self) -> StoreId {
+        self.store
+    }
+
+    pub(crate) fn credentials(&self) -> &Credentials {
+        &self.credentials
+    }
+
+    /// A store with its version, for the refusal of a call that it does not know.
+    pub(crate) fn with_version(&self, store: StoreId) -> String {
+        match self.reachability().probed().version(store) {
+            Some(version) => format!("store {store} of version {version}"),
+            None => format!("store {store}"),
+        }
     }
 
     pub(crate) fn stores(&self) -> &stores::Stores {

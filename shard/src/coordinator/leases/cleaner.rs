@@ -1,10 +1,9 @@
 //! Does the tries of the keeper's [`Backlog`]: it deletes the keys of leases that have ended, and
 //! the grants that the writer has found locked.
 
-use super::WRITE_MAX;
 use super::writer::Writer;
-use crate::coordinator::oracle::monotonic;
-use crate::core::leases::Keeper;
+use super::{Keeper, WRITE_MAX};
+use crate::coordinator::monotonic;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _, select_biased};
 use pinion_client::Error;

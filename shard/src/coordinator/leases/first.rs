@@ -6,15 +6,12 @@
 //!    so it has either committed by now, or fails and asks again.
 //! 4. Look again, and store the time from which on such keys are records.
 
-use super::{BUSY, LeaseService, WRITE_MAX};
-use crate::cluster::own_client;
-use crate::core::health;
-use crate::core::leases::FirstLease;
+use super::{BUSY, FirstLease, WRITE_MAX};
+use crate::coordinator::{Coordinator, SystemRegion};
 use crate::records::metadata;
 use pinion_capnp::link::Features;
 use pinion_client::{At, Cluster, Error, TxnRange};
 use pinion_runtime::mailbox::oneshot;
-use pinion_runtime::spawn;
 use pinion_txn::lease::record::{self, Record, Since};
 use pinion_txn::lease::{LeaseAction, LeaseCall};
 use pinion_txn::{Change, Condition, Key, Mutation};
@@ -22,45 +19,50 @@ use pinion_types::Refusal;
 use pinion_types::key::Escaped;
 
 /// Since when the cluster keeps leases, for a client.
-pub(super) async fn since(service: LeaseService<'_>) -> Result<Since, Refusal> {
-    if service.shard.0.placement.leases.first.get() == FirstLease::Deciding {
+pub(super) async fn since(coordinator: &Coordinator<impl SystemRegion>) -> Result<Since, Refusal> {
+    if coordinator.leases.first.get() == FirstLease::Deciding {
         return Err(BUSY);
     }
-    let stored = service.shard.read_metadata(service.system, &metadata::leases_key()).await?;
+    let stored = coordinator.region.read(&metadata::leases_key()).await?;
     Ok(stored.map_or(Since::NEVER, |stored| Since::decode(&stored)))
 }
 
 /// Makes the cluster keep leases. A task does it, since the caller may go during the last write.
-pub(super) async fn begin(service: LeaseService<'_>, call: LeaseCall) -> Result<(), Refusal> {
-    let (shard, system) = (service.shard.clone(), service.system.clone());
-    shard.0.transport.require_feature(Features::LEASES).await.map_err(|store| {
-        let store = health::with_version(&shard, store);
+pub(super) async fn begin(
+    coordinator: &Coordinator<impl SystemRegion>,
+    call: LeaseCall,
+) -> Result<(), Refusal> {
+    coordinator.transport().require_feature(Features::LEASES).await.map_err(|store| {
+        let store = coordinator.transport().with_version(store);
         let why = "is of an earlier release, or does not answer";
         Refusal::invalid(format!("the first lease needs all stores, and {store} {why}"))
     })?;
-    if shard.0.placement.leases.first.get() != FirstLease::Idle {
+    if coordinator.leases.first.get() != FirstLease::Idle {
         return Err(BUSY);
     }
-    shard.0.placement.leases.first.set(FirstLease::Looking);
+    coordinator.leases.first.set(FirstLease::Looking);
     let (caller, outcome) = oneshot::channel();
-    drop(spawn(async move {
-        let done = Box::pin(decide(LeaseService { shard: &shard, system: &system }, &call)).await;
-        shard.0.placement.leases.first.set(FirstLease::Idle);
+    coordinator.spawn(async move |coordinator| {
+        let done = Box::pin(decide(coordinator, &call)).await;
+        coordinator.leases.first.set(FirstLease::Idle);
         drop(caller.send(done));
-    }));
+    });
     outcome.await.unwrap_or(Err(BUSY))
 }
 
-async fn decide(service: LeaseService<'_>, call: &LeaseCall) -> Result<(), Refusal> {
-    let (LeaseService { shard, system }, office) = (service, service.office());
-    if service.has_had_leases().await? {
+async fn decide(
+    coordinator: &Coordinator<impl SystemRegion>,
+    call: &LeaseCall,
+) -> Result<(), Refusal> {
+    let generation = coordinator.leases.generation.get();
+    if coordinator.has_had_leases().await? {
         return Ok(());
     }
     let found = async {
-        let cluster = own_client::connect(shard).await?;
+        let cluster = coordinator.region.client().await?;
         let cluster = cluster.with_timeout(WRITE_MAX).with_lease_records();
         look(&cluster, call).await?;
-        shard.0.placement.leases.first.set(FirstLease::Deciding);
+        coordinator.leases.first.set(FirstLease::Deciding);
         let (key, condition) = (Key::new(&Record::Epoch.key()), Some(Condition::Absent));
         let fence = [Mutation { key, change: Change::Delete, condition }];
         let fenced = Since(cluster.write_all(&fence, WRITE_MAX, WRITE_MAX).await?);
@@ -68,9 +70,13 @@ async fn decide(service: LeaseService<'_>, call: &LeaseCall) -> Result<(), Refus
     };
     let found = found.await;
     // Another leader may have answered clients meanwhile, or have begun to keep leases.
-    service.confirm(office).await?;
+    coordinator.confirm_keeper(generation).await?;
     let since = found.map_err(|error| if let Error::Refused(it) = error { it } else { BUSY })?;
-    shard.swap(system, metadata::leases_key(), None, since.encode().into()).await.map(drop)
+    coordinator
+        .region
+        .swap(metadata::leases_key(), None, Some(since.encode().into()))
+        .await
+        .map(drop)
 }
 
 /// Fails if a user's key has the form of a record. A restore by release 0.2.0 writes its records

@@ -5,81 +5,89 @@
 
 use super::cleaner::Cleaner;
 use super::writer::{self, AT_ONCE, Writer};
-use super::{LeaseService, WRITE_MAX};
-use crate::cluster::own_client;
-use crate::coordinator::oracle::monotonic;
-use crate::core::Shard;
-use crate::core::leases::Keeper;
+use super::{BUSY, Keeper, WRITE_MAX};
+use crate::coordinator::{Coordinator, SystemRegion, monotonic};
 use futures_util::future::select;
-use futures_util::{FutureExt as _, select_biased};
 use pinion_client::{At, Cluster, Error, TxnScan};
 use pinion_runtime::Notify;
+use pinion_runtime::time::timeout;
 use pinion_runtime::{pause, sleep};
 use pinion_txn::lease::LeaseId;
 use pinion_txn::lease::record::{self, Grant, Record};
 use pinion_txn::lease::table::LeaseTable;
-use pinion_types::key::Zone;
 use std::cell::{Cell, RefCell};
 use std::pin::pin;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// How often a core looks whether it leads, and a keeper whether leases are due.
-const LOOK_EVERY: Duration = Duration::from_millis(500);
+/// The delay before another try to start a keeper.
+const RETRY_EVERY: Duration = Duration::from_millis(500);
+/// How often a keeper looks for leases that are due: while it has none, and otherwise.
+const IDLE_TICK: Duration = Duration::from_millis(500);
 const TICK: Duration = Duration::from_millis(100);
 /// What a new keeper adds to each lease, for holders that have yet to find a living store.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(3);
 /// The keeper lets no more leases expire while so many ends are unwritten.
 const ENDING_MAX: usize = 4 * AT_ONCE;
 
-/// Runs a keeper whenever the core leads the system region of a cluster with leases.
-pub(crate) async fn keep(shard: Shard) {
-    let mut unused_in = None;
+/// Runs a keeper if the cluster has leases, and another one after each failure. It never returns.
+pub(crate) async fn keep(coordinator: &Coordinator<impl SystemRegion>) {
+    let (region, wanted) = (&coordinator.region, &coordinator.leases.wanted);
+    // A new leader must first apply an entry of its term.
+    timeout(TICK, wanted.wait()).await;
     loop {
-        select_biased! {
-            () = shard.0.placement.leases.wanted.wait().fuse() => unused_in = None,
-            () = pause(LOOK_EVERY).fuse() => {}
-        }
-        let region = shard.router().find(&[Zone::System.prefix()]).map(|route| route.region.id);
-        let system = region.and_then(|region| shard.peer(region)).filter(|peer| peer.serves());
-        let Some(system) = system.filter(|peer| unused_in != Some(peer.term())) else { continue };
-        let (service, term) = (LeaseService { shard: &shard, system: &system }, system.term());
-        match service.has_had_leases().await {
-            Ok(false) => unused_in = Some(term),
+        let has_leases =
+            if region.serves() { coordinator.has_had_leases().await } else { Err(BUSY) };
+        match has_leases {
+            Ok(false) => {
+                wanted.wait().await;
+                continue;
+            }
             Ok(true) => {
-                if let Err(error) = Box::pin(run(service)).await {
+                if let Err(error) = Box::pin(run(coordinator)).await {
                     log::debug!("the lease keeper has stopped: {error}");
                 }
                 sleep(TICK).await;
             }
             Err(_) => {}
         }
+        timeout(RETRY_EVERY, wanted.wait()).await;
     }
 }
 
-async fn run(service: LeaseService<'_>) -> Result<(), Error> {
-    let office = service.office();
-    let cluster =
-        own_client::connect(service.shard).await?.with_timeout(WRITE_MAX).with_lease_records();
-    let fence = writer::take_office(&cluster).await?;
-    service.confirm(office).await?;
+/// Refuses the keeper's waiting calls when its task ends or is dropped.
+struct StopOnDrop<'a>(&'a Keeper);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.is_running.set(false);
+        self.0.granting.take();
+        self.0.end_settled.notify();
+    }
+}
+
+async fn run(coordinator: &Coordinator<impl SystemRegion>) -> Result<(), Error> {
+    let generation = coordinator.leases.generation.get();
+    let cluster = coordinator.region.client().await?.with_timeout(WRITE_MAX).with_lease_records();
+    let fence = writer::write_epoch(&cluster).await?;
+    coordinator.confirm_keeper(generation).await?;
     let (table, ended) = load(&cluster).await?;
     let keeper = Rc::new(Keeper {
-        office,
+        generation,
         is_running: Cell::new(true),
         cluster,
         table: RefCell::new(table),
         ending: RefCell::default(),
         granting: RefCell::default(),
         more_to_write: Notify::default(),
+        end_settled: Notify::default(),
     });
-    service.shard.0.placement.leases.present.replace(Rc::downgrade(&keeper));
+    coordinator.leases.keeper.replace(Rc::downgrade(&keeper));
+    let _stop = StopOnDrop(&keeper);
     let writer = Writer::new(&keeper, fence, ended);
     let cleaner = Cleaner::new(&keeper, &writer);
-    let counting = count(service, &keeper, &cleaner);
+    let counting = count(coordinator, &keeper, &cleaner);
     select(select(pin!(counting), pin!(writer.run())), pin!(cleaner.run())).await;
-    keeper.is_running.set(false);
-    keeper.granting.take();
     Ok(())
 }
 
@@ -109,10 +117,14 @@ async fn load(cluster: &Cluster) -> Result<(LeaseTable, Vec<LeaseId>), Error> {
     Ok((table, ended.collect()))
 }
 
-/// Decides the end of leases that are due, until the keeper is out of office.
-async fn count(service: LeaseService<'_>, keeper: &Keeper, cleaner: &Cleaner<'_>) {
-    while service.confirm(keeper.office).await.is_ok()
-        && keeper.cluster.id() == service.shard.cluster()
+/// Decides the end of leases that are due, until the keeper is replaced.
+async fn count(
+    coordinator: &Coordinator<impl SystemRegion>,
+    keeper: &Keeper,
+    cleaner: &Cleaner<'_>,
+) {
+    while coordinator.confirm_keeper(keeper.generation).await.is_ok()
+        && keeper.cluster.id() == coordinator.cluster()
     {
         // A lease that has to wait for its end can still be kept alive.
         let room = ENDING_MAX.saturating_sub(keeper.ending.borrow().len());
@@ -120,6 +132,6 @@ async fn count(service: LeaseService<'_>, keeper: &Keeper, cleaner: &Cleaner<'_>
         keeper.more_to_write.notify();
         cleaner.tick();
         let is_idle = keeper.table.borrow().count() == 0;
-        pause(if is_idle { LOOK_EVERY } else { TICK }).await;
+        pause(if is_idle { IDLE_TICK } else { TICK }).await;
     }
 }

@@ -1,8 +1,7 @@
 //! Answers the waiters for locks. A call that waits holds no permit, and ends with the keeper.
 
-use super::{BUSY, LeaseService};
-use crate::coordinator::oracle::monotonic;
-use crate::core::leases::Keeper;
+use super::{BUSY, Keeper};
+use crate::coordinator::{Coordinator, SystemRegion, monotonic};
 use pinion_runtime::time::timeout;
 use pinion_txn::lease::LeaseState;
 use pinion_txn::lease::line::LineCall;
@@ -12,14 +11,14 @@ use std::rc::Rc;
 use std::task::Poll;
 
 pub(super) async fn answer(
-    service: LeaseService<'_>,
+    coordinator: &Coordinator<impl SystemRegion>,
     keeper: Rc<Keeper>,
     call: &LineCall,
 ) -> Result<Vec<LeaseState>, Refusal> {
     if !keeper.table.borrow_mut().line_up(call, monotonic()) {
         return Ok(Vec::new());
     }
-    let found = states(service, &keeper, call).await?;
+    let found = states(coordinator, &keeper, call).await?;
     let is_behind = |state: &LeaseState| state.as_ref().is_ok_and(|info| !info.is_first);
     if call.wait.is_zero() || !found.iter().all(is_behind) {
         return Ok(found);
@@ -32,15 +31,15 @@ pub(super) async fn answer(
     });
     timeout(call.wait, woken).await;
     let keeper = weak.upgrade().ok_or(BUSY)?;
-    states(service, &keeper, call).await
+    states(coordinator, &keeper, call).await
 }
 
 async fn states(
-    service: LeaseService<'_>,
+    coordinator: &Coordinator<impl SystemRegion>,
     keeper: &Keeper,
     call: &LineCall,
 ) -> Result<Vec<LeaseState>, Refusal> {
-    let mut states = service.states(keeper, &call.waiting, &call.user).await?;
+    let mut states = coordinator.states(keeper, &call.waiting, &call.user).await?;
     let table = keeper.table.borrow();
     let first = table.first_in_line(&call.key);
     if let Some(info) = states.iter_mut().flatten().find(|info| Some(info.id) == first) {

@@ -3,9 +3,8 @@
 //! A commit that demands a lease locks its grant, and may be stuck. The writer postpones the end of
 //! such a lease and leaves it to the cleaner, so that other grants, ends and keep-alives go on.
 
-use super::{BUSY, WRITE_MAX};
-use crate::coordinator::oracle::monotonic;
-use crate::core::leases::Keeper;
+use super::{BUSY, Keeper, WRITE_MAX};
+use crate::coordinator::monotonic;
 use bytes::Bytes;
 use futures_util::future::join_all;
 use pinion_client::{Cluster, Error, TxnOutcome};
@@ -37,7 +36,7 @@ pub(super) struct Writer<'a> {
 }
 
 /// Writes a new epoch, and returns its check.
-pub(super) async fn take_office(cluster: &Cluster) -> Result<Mutation, Error> {
+pub(super) async fn write_epoch(cluster: &Cluster) -> Result<Mutation, Error> {
     let epoch = Bytes::copy_from_slice(&cluster.timestamp().await?.0.to_le_bytes());
     let key = Key::new(&Record::Epoch.key());
     let put = Mutation::new(key.clone(), Change::Put(epoch.clone()));
@@ -100,6 +99,7 @@ impl<'a> Writer<'a> {
         if self.in_doubt.borrow().get(&id).is_none_or(|writes| *writes == 0) {
             self.in_doubt.borrow_mut().remove(&id);
             self.keeper.table.borrow_mut().postpone(id);
+            self.keeper.end_settled.notify();
         }
         self.unfinished.borrow_mut().push(id);
     }
@@ -135,6 +135,7 @@ impl<'a> Writer<'a> {
             match written {
                 Ok(()) => {
                     self.keeper.table.borrow_mut().remove(id);
+                    self.keeper.end_settled.notify();
                     self.in_doubt.borrow_mut().remove(&id);
                     self.unfinished.borrow_mut().push(id);
                 }

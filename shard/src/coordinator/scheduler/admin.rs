@@ -1,47 +1,34 @@
 //! An administrator's calls to the scheduler: settings, rules, labels, drains and explanations.
 
-use crate::coordinator::oracle::{damaged, monotonic};
-use crate::coordinator::scheduler::settings::{AllSettings, unsplit_rules};
-use crate::coordinator::scheduler::{BALANCE_OFF_UNTIL, RETRY_AFTER};
-use crate::core::Shard;
-use crate::core::placement::PresentScheduler;
+use super::settings::unsplit_rules;
+use super::{BALANCE_OFF_UNTIL, LoadedScheduler, RETRY_AFTER};
+use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic};
 use crate::records::metadata;
-use crate::replica::Peer;
 use bytes::Bytes;
 use pinion_capnp::admin::{
-    ChangeRules, ChangeSetting, DefectInfo, Drain, DrainStore, Explained, LabelStore, OperatorInfo,
-    Scatter, SchedulerState, SettingState, Spread, StorePlacement,
+    ChangeRules, ChangeSetting, CheckChange, DefectInfo, Drain, DrainStore, Explained, LabelStore,
+    OperatorInfo, Scatter, SchedulerState, SettingState, Spread, StorePlacement,
 };
 use pinion_capnp::system_records::{PlacementRules, StoreSettings, SystemRecord};
-use pinion_scheduler::plan::ScatterError;
+use pinion_scheduler::plan::{Change, ScatterError};
 use pinion_scheduler::settings::{BALANCE_OFF_FOR, MORE_SETTINGS, SETTINGS, SettingInfo};
 use pinion_scheduler::view::{StoreOverview, StoreState};
 use pinion_scheduler::{ClusterView, Operator, Rule};
 use pinion_types::{Refusal, RegionId, StoreId};
-use std::rc::Rc;
 
 /// Rules for ranges of keys at most. Each region is compared with all.
 const RULES_MAX: usize = 100;
 /// Regions that an answer lists at most.
 const LISTED_MAX: usize = 1000;
 
-impl Shard {
+impl<R: SystemRegion> Coordinator<R> {
     /// Changes a setting, if one is named. Returns all.
     pub(crate) async fn change_setting(
         &self,
-        change: ChangeSetting,
-    ) -> Result<Vec<SettingState>, Refusal> {
-        let run = async move |shard: Self, peer| shard.change_setting_here(&peer, change).await;
-        self.at_system_leader(run).await
-    }
-
-    async fn change_setting_here(
-        &self,
-        peer: &Rc<Peer>,
         ChangeSetting { name, value }: ChangeSetting,
     ) -> Result<Vec<SettingState>, Refusal> {
-        let ((there, mut kept), mut settings) = self.read_settings(peer).await?;
-        let default = AllSettings::defaults(self, peer).await?;
+        let ((there, mut kept), mut settings) = self.read_settings().await?;
+        let default = self.default_settings().await?;
         if !name.is_empty() {
             let changed = match value {
                 Some(value) => settings.set(&name, value),
@@ -60,8 +47,8 @@ impl Shard {
                 Some(value) => drop(kept.0.insert(name, value)),
                 None => drop(kept.0.remove(&name)),
             }
-            let new = kept.encode_over(there.as_deref()).map_err(|error| damaged(&error))?;
-            if !self.swap(peer, metadata::settings_key(), there, new).await? {
+            let new = kept.encode_over(there.as_deref()).map_err(damaged)?;
+            if !self.region.swap(metadata::settings_key(), there, Some(new)).await? {
                 return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
             }
             self.stores_have_changed();
@@ -78,17 +65,8 @@ impl Shard {
 
     /// Changes a rule for a range of keys, if that is asked for. Returns all.
     pub(crate) async fn change_rules(&self, change: ChangeRules) -> Result<Vec<Rule>, Refusal> {
-        let run = async move |shard: Self, peer| shard.change_rules_here(&peer, change).await;
-        self.at_system_leader(run).await
-    }
-
-    async fn change_rules_here(
-        &self,
-        peer: &Rc<Peer>,
-        change: ChangeRules,
-    ) -> Result<Vec<Rule>, Refusal> {
         let is_change = change != ChangeRules::None;
-        let (there, rules) = self.changed_rules(peer, change).await?;
+        let (there, rules) = self.changed_rules(change).await?;
         if !is_change {
             return Ok(rules);
         }
@@ -96,8 +74,8 @@ impl Shard {
         unsplit.0.retain(|name| rules.iter().any(|rule| rule.name == *name));
         let new = PlacementRules(rules.clone()).encode_over(there.as_deref());
         let new = new.and_then(|new| unsplit.encode_over(Some(&new)));
-        let new = new.map_err(|error| damaged(&error))?;
-        if !self.swap(peer, metadata::rules_key(), there, new).await? {
+        let new = new.map_err(damaged)?;
+        if !self.region.swap(metadata::rules_key(), there, Some(new)).await? {
             return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
         }
         log::info!("the rules for ranges of keys are {rules:?}");
@@ -107,13 +85,12 @@ impl Shard {
 
     /// The rules as they would be after a change, if it can be made, and what the cluster metadata
     /// have of them now.
-    pub(crate) async fn changed_rules(
+    async fn changed_rules(
         &self,
-        peer: &Rc<Peer>,
         change: ChangeRules,
     ) -> Result<(Option<Bytes>, Vec<Rule>), Refusal> {
-        self.load_scheduler(peer, self.0.store).await?;
-        let (there, mut rules) = self.read_rules(peer).await?;
+        self.load_scheduler(self.store()).await?;
+        let (there, mut rules) = self.read_rules().await?;
         match change {
             ChangeRules::None => {}
             ChangeRules::Remove(name) => {
@@ -129,7 +106,7 @@ impl Shard {
                 if rules.len() > RULES_MAX {
                     return Err(Refusal::invalid(format!("there can be {RULES_MAX} rules")));
                 }
-                let checked = self.with_scheduler(peer, |there| there.view.check_rules(&rules))?;
+                let checked = self.with_scheduler(|there| there.view.check_rules(&rules))?;
                 checked.map_err(|error| Refusal::invalid(error.to_string()))?;
             }
         }
@@ -137,9 +114,9 @@ impl Shard {
     }
 
     /// Refuses a call for a store that is not there.
-    pub(crate) async fn check_store(&self, peer: &Rc<Peer>, store: StoreId) -> Result<(), Refusal> {
-        self.load_scheduler(peer, store).await?;
-        match self.with_scheduler(peer, |there| there.view.has_store(store))? {
+    async fn check_store(&self, store: StoreId) -> Result<(), Refusal> {
+        self.load_scheduler(store).await?;
+        match self.with_scheduler(|there| there.view.has_store(store))? {
             true => Ok(()),
             false => Err(Refusal::invalid(format!("there is no store {store}"))),
         }
@@ -147,108 +124,85 @@ impl Shard {
 
     /// Spreads the regions of a range of keys over the stores, or only says how they are spread.
     pub(crate) async fn scatter(&self, call: Scatter) -> Result<Spread, Refusal> {
-        let scatter = async move |shard: Self, peer: Rc<Peer>| {
-            shard.load_scheduler(&peer, shard.0.store).await?;
-            let spread = shard.with_scheduler(&peer, |present| {
-                let now = monotonic();
-                if !present.view.is_complete(now) {
-                    return Err(ScatterError::NotReported);
-                }
-                if !call.dry_run {
-                    present.view.scatter(&call.start, &call.end, now)?;
-                }
-                present.view.spread(&call.start, &call.end)
-            })?;
-            spread.map_err(|error| match error {
-                ScatterError::NotReported => Refusal::ServerBusy { retry_after: RETRY_AFTER },
-                error => Refusal::invalid(error.to_string()),
-            })
-        };
-        self.at_system_leader(scatter).await
+        self.load_scheduler(self.store()).await?;
+        let spread = self.with_scheduler(|loaded| {
+            let now = monotonic();
+            if !loaded.view.is_complete(now) {
+                return Err(ScatterError::NotReported);
+            }
+            if !call.dry_run {
+                loaded.view.scatter(&call.start, &call.end, now)?;
+            }
+            loaded.view.spread(&call.start, &call.end)
+        })?;
+        spread.map_err(|error| match error {
+            ScatterError::NotReported => Refusal::ServerBusy { retry_after: RETRY_AFTER },
+            error => Refusal::invalid(error.to_string()),
+        })
     }
 
-    /// Says where a store stands.
+    /// Sets the labels of a store.
     pub(crate) async fn label_store(&self, call: LabelStore) -> Result<(), Refusal> {
-        let label = async move |shard: Self, peer: Rc<Peer>| {
-            shard.check_store(&peer, call.store).await?;
-            let set = |settings: &mut StoreSettings| settings.labels = call.labels;
-            shard.change_store(&peer, call.store, set).await
-        };
-        self.at_system_leader(label).await
+        self.check_store(call.store).await?;
+        let set = |settings: &mut StoreSettings| settings.labels = call.labels;
+        self.change_store(call.store, set).await
     }
 
     /// What the scheduler knows and does.
     pub(crate) async fn describe_scheduler(&self) -> Result<SchedulerState, Refusal> {
-        let describe = async |shard: Self, peer: Rc<Peer>| {
-            shard.load_scheduler(&peer, shard.0.store).await?;
-            shard.wait_until_readable(&peer).await?;
-            let own = shard.0.store;
-            shard.with_scheduler(&peer, |present| state_of(&mut present.view, own))
-        };
-        self.at_system_leader(describe).await
+        self.load_scheduler(self.store()).await?;
+        self.region.confirm().await?;
+        let own = self.store();
+        self.with_scheduler(|loaded| state_of(&mut loaded.view, own))
     }
 
     /// Why a region is where it is.
     pub(crate) async fn explain_region(&self, region: RegionId) -> Result<Explained, Refusal> {
-        let explain = async move |shard: Self, peer: Rc<Peer>| {
-            shard.load_scheduler(&peer, shard.0.store).await?;
-            let explained = shard.with_scheduler(&peer, |present| {
-                let explanation = present.view.explain(region)?;
-                Some(Explained {
-                    placement: explanation.placement,
-                    defect: explanation.defect.map(|there| there.to_string()).unwrap_or_default(),
-                    operator: explanation.operator.map(|it| operator_info(&present.view, &it)),
-                    stores: explanation
-                        .stores
-                        .into_iter()
-                        .map(|(store, why)| {
-                            (store, why.map(|why| why.to_string()).unwrap_or_default())
-                        })
-                        .collect(),
-                })
-            })?;
-            explained
-                .ok_or_else(|| Refusal::invalid(format!("the scheduler knows no region {region}")))
-        };
-        self.at_system_leader(explain).await
+        self.load_scheduler(self.store()).await?;
+        let explained = self.with_scheduler(|loaded| {
+            let explanation = loaded.view.explain(region)?;
+            Some(Explained {
+                placement: explanation.placement,
+                defect: explanation.defect.map(|there| there.to_string()).unwrap_or_default(),
+                operator: explanation.operator.map(|it| operator_info(&loaded.view, &it)),
+                stores: explanation
+                    .stores
+                    .into_iter()
+                    .map(|(store, why)| (store, why.map(|why| why.to_string()).unwrap_or_default()))
+                    .collect(),
+            })
+        })?;
+        explained.ok_or_else(|| Refusal::invalid(format!("the scheduler knows no region {region}")))
     }
 
-    /// Ends what the scheduler does with a region.
+    /// Cancels a region's operator.
     pub(crate) async fn cancel_operator(&self, region: RegionId) -> Result<(), Refusal> {
-        let cancel = async move |shard: Self, peer: Rc<Peer>| {
-            shard.load_scheduler(&peer, shard.0.store).await?;
-            let now = monotonic();
-            match shard.with_scheduler(&peer, |there| there.view.cancel_operator(region, now))? {
-                true => Ok(()),
-                false => Err(Refusal::invalid(format!("nothing is done with region {region}"))),
-            }
-        };
-        self.at_system_leader(cancel).await
+        self.load_scheduler(self.store()).await?;
+        let now = monotonic();
+        match self.with_scheduler(|there| there.view.cancel_operator(region, now))? {
+            true => Ok(()),
+            false => Err(Refusal::invalid(format!("nothing is done with region {region}"))),
+        }
     }
 
     /// Begins or ends to drain a store.
     pub(crate) async fn drain_store(&self, call: DrainStore) -> Result<Drain, Refusal> {
-        let drain = async move |shard: Self, peer| shard.drain_store_here(&peer, call).await;
-        self.at_system_leader(drain).await
-    }
-
-    async fn drain_store_here(&self, peer: &Rc<Peer>, call: DrainStore) -> Result<Drain, Refusal> {
         let store = call.store;
-        self.load_scheduler(peer, store).await?;
-        let look = |present: &mut PresentScheduler| {
-            let there = present.view.stores().find(|there| there.store == store)?;
-            let without_place = present.view.without_other_place(store, LISTED_MAX);
-            let (regions, leaders) = present.view.remaining(store);
+        self.load_scheduler(store).await?;
+        let look = |loaded: &mut LoadedScheduler| {
+            let there = loaded.view.stores().find(|there| there.store == store)?;
+            let without_place = loaded.view.without_other_place(store, LISTED_MAX);
+            let (regions, leaders) = loaded.view.remaining(store);
             let there = StoreOverview { regions, leaders, ..there };
-            Some((there, without_place, present.view.is_complete(monotonic())))
+            Some((there, without_place, loaded.view.is_complete(monotonic())))
         };
         let (there, without_place, is_complete) = self
-            .with_scheduler(peer, look)?
+            .with_scheduler(look)?
             .ok_or_else(|| Refusal::invalid(format!("there is no store {store}")))?;
         if matches!(there.config.state, StoreState::Leaving | StoreState::Removed) {
             return Err(Refusal::invalid(format!("store {store} was removed from the cluster")));
         }
-        if self.0.limits.replicas == 0 && !call.cancel {
+        if self.region.limits().replicas == 0 && !call.cancel {
             let text = "nothing moves by itself while `replicas` is 0; use move-peer";
             return Err(Refusal::invalid(text));
         }
@@ -261,7 +215,7 @@ impl Shard {
         let is_draining = match may_change && !call.dry_run {
             true => {
                 let set = |settings: &mut StoreSettings| settings.draining = !call.cancel;
-                self.change_store(peer, store, set).await?;
+                self.change_store(store, set).await?;
                 !call.cancel
             }
             false => was_draining,
@@ -273,6 +227,30 @@ impl Shard {
             used_bytes: there.bytes,
             without_place,
         })
+    }
+
+    /// Checks a change, and estimates how many regions it would move.
+    pub(crate) async fn check_change(&self, change: CheckChange) -> Result<u64, Refusal> {
+        let change = match change {
+            CheckChange::Setting(change) => {
+                let mut settings = self.read_settings().await?.1;
+                // A setting can always have its default again, if there is such a setting.
+                let present = settings.get(&change.name).unwrap_or_default();
+                let changed = settings.set(&change.name, change.value.unwrap_or(present));
+                changed.map_err(|error| Refusal::invalid(error.to_string()))?;
+                // No setting says where a region has to be.
+                return Ok(0);
+            }
+            CheckChange::Rules(change) => Change::Rules(self.changed_rules(change).await?.1),
+            CheckChange::Labels(call) => {
+                self.check_store(call.store).await?;
+                Change::Labels(call.store, call.labels)
+            }
+            CheckChange::Peers(_) | CheckChange::Leader(_) => {
+                return Err(Refusal::Internal("the region's leader checks this".to_owned()));
+            }
+        };
+        self.with_scheduler(|loaded| loaded.view.regions_to_move(change))
     }
 }
 

@@ -1,21 +1,17 @@
 //! The scheduler's part in merges: it asks the leaders of regions to begin them.
 //! [`pinion_scheduler::merge`] has the rules.
 
-use crate::coordinator::oracle::monotonic;
-use crate::coordinator::scheduler::borders::Borders;
-use crate::core::Shard;
-use crate::core::placement::PresentScheduler;
-use crate::region_changes::merge::{BUSY, Merger};
-use crate::replica::Peer;
-use futures_util::future::join_all;
+use crate::coordinator::{Coordinator, SystemRegion, monotonic};
+use futures_util::future::{join_all, select};
 use pinion_capnp::admin::MergeRegions;
 use pinion_capnp::link::{Merge, MergeFate, MergeStepKind};
-use pinion_runtime::{now, pause, sleep, spawn};
-use pinion_scheduler::merge::{MergeError, ReadyMerge};
+use pinion_runtime::time::timeout;
+use pinion_runtime::{pause, sleep};
+use pinion_scheduler::merge::{MergeError, MergePlanner, ReadyMerge};
 use pinion_scheduler::view::StoreState;
-use pinion_types::key::Zone;
 use pinion_types::{Refusal, StoreId};
-use std::rc::Rc;
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::time::Duration;
 
 /// The time between two plans, and that time while merges are under way.
@@ -24,46 +20,49 @@ const PLAN_AGAIN: Duration = Duration::from_millis(25);
 /// How long a merge by hand waits until the scheduler has heard of the merged region.
 const HEARD_WITHIN: Duration = Duration::from_secs(2);
 
-/// The merges of the cluster, on the core that leads the system region.
-#[derive(Clone)]
-pub(crate) struct MergeScheduler {
-    shard: Shard,
-    system: Rc<Peer>,
+/// The answer while a merge cannot begin or go on.
+pub(crate) const MERGE_BUSY: Refusal =
+    Refusal::ServerBusy { retry_after: Duration::from_millis(100) };
+
+/// What the scheduler of one term knows for merges.
+#[derive(Default)]
+pub(super) struct ScheduledMerges {
+    pub(super) planner: MergePlanner,
+    has_read_borders: bool,
+    /// The stores that have shown that they know merges.
+    known_by: BTreeSet<StoreId>,
 }
 
-impl MergeScheduler {
-    pub(crate) fn new(shard: Shard, system: Rc<Peer>) -> Self {
-        Self { shard, system }
-    }
-
-    /// Merges small and cold regions whenever this core is the scheduler. Runs until it stops.
-    pub(crate) async fn run(shard: Shard) {
+impl<R: SystemRegion> Coordinator<R> {
+    /// Merges small and cold regions. It never returns.
+    pub(crate) async fn plan_merges(&self) {
         loop {
             pause(PLAN_EVERY).await;
-            let system = shard.router().find(&[Zone::System.prefix()]).map(|it| it.region.id);
-            let Some(Ok(system)) = system.map(|region| shard.leading(region)) else { continue };
-            if let Err(refusal) = Self::new(shard.clone(), system).merge_due().await {
+            if self.region.serves()
+                && let Err(refusal) = self.merge_due().await
+            {
                 log::debug!("no regions are merged for now: {refusal}");
             }
         }
     }
 
     async fn merge_due(&self) -> Result<(), Refusal> {
-        if let Some(term) = self.with(|it| (!it.merges.has_read_borders).then_some(it.term))? {
-            self.borders().read_all().await?;
-            self.with(|it| it.merges.has_read_borders = it.term == term)?;
+        if !self.with_scheduler(|it| it.merges.has_read_borders)? {
+            self.read_borders().await?;
+            self.with_scheduler(|it| it.merges.has_read_borders = true)?;
         }
-        while self.with(|it| it.merges.planner.has_borders())? && self.system.serves() {
+        while self.with_scheduler(|it| it.merges.planner.has_borders())? && self.region.serves() {
             self.check_versions().await?;
-            let keys = self.shard.0.limits.region_split_keys;
-            let plan = self.with(|it| it.merges.planner.plan(&mut it.view, keys, monotonic()))?;
+            let keys = self.region.limits().region_split_keys;
+            let plan =
+                self.with_scheduler(|it| it.merges.planner.plan(&mut it.view, keys, monotonic()))?;
             for ready in plan.merges {
-                spawn(self.clone().merge_planned(ready));
+                self.spawn(async |this| this.merge_planned(ready).await);
             }
             if !plan.gone.is_empty() {
-                self.borders().write(&plan.gone, None).await?;
+                self.write_borders(&plan.gone, None).await?;
             }
-            if !self.with(|it| it.merges.planner.is_busy())? {
+            if !self.with_scheduler(|it| it.merges.planner.is_busy())? {
                 break;
             }
             sleep(PLAN_AGAIN).await;
@@ -71,27 +70,27 @@ impl MergeScheduler {
         Ok(())
     }
 
-    async fn merge_planned(self, ready: ReadyMerge) {
+    async fn merge_planned(&self, ready: ReadyMerge) {
         let source = ready.source.id;
         // This read also makes sure that no other scheduler has been asked to keep the border.
-        let merged = match self.borders().may_go(source).await {
-            Ok(true) => self.begin(ready).await,
+        let merged = match self.border_may_go(source).await {
+            Ok(true) => self.begin_merge(ready).await,
             Ok(false) => Err(Refusal::invalid("its border is to stay")),
             Err(refusal) => Err(refusal),
         };
         // If the outcome is unknown, the planner waits for it.
         if !matches!(merged, Ok(MergeFate::Merged | MergeFate::Open) | Err(Refusal::TimedOut)) {
             log::debug!("region {source} is not merged: {merged:?}");
-            drop(self.with(|it| it.merges.planner.failed(source)));
+            drop(self.with_scheduler(|it| it.merges.planner.failed(source)));
         }
     }
 
-    /// Takes one step of a merge for an administrator, who asks again while the answer is `BUSY`.
+    /// Takes one step of a merge for an administrator, who asks again after `MERGE_BUSY`.
     pub(crate) async fn merge(&self, call: MergeRegions) -> Result<(), Refusal> {
         let MergeRegions { regions: [one, other], dry_run } = call;
-        self.shard.load_scheduler(&self.system, self.shard.store()).await?;
-        let ready = self.with(|it| match it.view.ready_merge(one, other) {
-            Err(MergeError::StoreAway(_)) if !it.view.is_complete(monotonic()) => Err(BUSY),
+        self.load_scheduler(self.store()).await?;
+        let ready = self.with_scheduler(|it| match it.view.ready_merge(one, other) {
+            Err(MergeError::StoreAway(_)) if !it.view.is_complete(monotonic()) => Err(MERGE_BUSY),
             ready => ready.map_err(refusal),
         })??;
         self.check_versions().await?;
@@ -99,57 +98,53 @@ impl MergeScheduler {
             _ if dry_run => return Ok(()),
             Some(ready) => ready,
             None => {
-                let moved = self.with(|it| it.view.bring_together(one, other, monotonic()))?;
-                return Err(moved.map_or_else(refusal, |()| BUSY));
+                let moved =
+                    self.with_scheduler(|it| it.view.bring_together(one, other, monotonic()))?;
+                return Err(moved.map_or_else(refusal, |()| MERGE_BUSY));
             }
         };
         let source = ready.source.id;
-        match self.begin(ready).await {
+        match self.begin_merge(ready).await {
             Ok(MergeFate::Merged) => {}
             Err(lasting @ (Refusal::InvalidArgument(_) | Refusal::DiskFull)) => {
                 return Err(lasting);
             }
-            _ => return Err(BUSY),
+            _ => return Err(MERGE_BUSY),
         }
         // The caller's next merge is checked against the view.
-        let begun = now();
-        while self.with(|it| it.view.region(source).is_some()) == Ok(true)
-            && begun.elapsed() < HEARD_WITHIN
-        {
-            sleep(PLAN_AGAIN).await;
-        }
+        let heard = pin!(async {
+            while self.with_scheduler(|it| it.view.region(source).is_some()) == Ok(true) {
+                self.scheduler.heard.notified().await;
+            }
+        });
+        timeout(HEARD_WITHIN, select(heard, pin!(self.region.ended()))).await;
         Ok(())
     }
 
-    async fn begin(&self, ready: ReadyMerge) -> Result<MergeFate, Refusal> {
+    async fn begin_merge(&self, ready: ReadyMerge) -> Result<MergeFate, Refusal> {
         let merge = Merge::new(ready.source, ready.target.id, ready.target.epoch);
-        Merger(self.shard.clone()).ask(ready.leader, MergeStepKind::Begin, &merge).await
+        self.region.ask_merge(ready.leader, MergeStepKind::Begin, &merge).await
     }
 
     /// Fails unless every store has shown to this scheduler that it knows merges. Any store may get
     /// a replica of the merged region, whose metadata have a newer format.
     async fn check_versions(&self) -> Result<(), Refusal> {
-        let unknown: Vec<StoreId> = self.with(|it| {
+        let unknown: Vec<StoreId> = self.with_scheduler(|it| {
             let stores = it.view.stores().filter(|store| store.config.state != StoreState::Removed);
             stores.map(|store| store.store).filter(|id| !it.merges.known_by.contains(id)).collect()
         })?;
-        let (merger, none) = (Merger(self.shard.clone()), Merge::default());
-        let probe = async |store| match merger.ask(store, MergeStepKind::Probe, &none).await {
-            Ok(_) => self.with(|it| it.merges.known_by.extend([store])),
-            Err(known @ (Refusal::InvalidArgument(_) | Refusal::ServerBusy { .. })) => Err(known),
-            Err(_) => Err(Refusal::invalid(format!(
-                "all stores must know merges, and store {store} does not answer"
-            ))),
-        };
+        let none = Merge::default();
+        let probe =
+            async |store| match self.region.ask_merge(store, MergeStepKind::Probe, &none).await {
+                Ok(_) => self.with_scheduler(|it| it.merges.known_by.extend([store])),
+                Err(known @ (Refusal::InvalidArgument(_) | Refusal::ServerBusy { .. })) => {
+                    Err(known)
+                }
+                Err(_) => Err(Refusal::invalid(format!(
+                    "all stores must know merges, and store {store} does not answer"
+                ))),
+            };
         join_all(unknown.into_iter().map(probe)).await.into_iter().collect()
-    }
-
-    fn borders(&self) -> Borders<'_> {
-        Borders { shard: &self.shard, system: &self.system }
-    }
-
-    fn with<T>(&self, look: impl FnOnce(&mut PresentScheduler) -> T) -> Result<T, Refusal> {
-        self.shard.with_scheduler(&self.system, look)
     }
 }
 
@@ -157,7 +152,7 @@ fn refusal(error: MergeError) -> Refusal {
     match error {
         // Its leader may not have reported it yet.
         MergeError::Unknown(region) => Refusal::RegionNotFound(region),
-        MergeError::Busy => BUSY,
+        MergeError::Busy => MERGE_BUSY,
         error => Refusal::invalid(error.to_string()),
     }
 }

@@ -1,7 +1,6 @@
 //! The scheduler's work in the log, for the person on call. One line stands for all regions that
 //! changed their placement in the same way.
 
-use crate::core::events::named;
 use pinion_scheduler::operator::{EndedOperator, Ending};
 use pinion_scheduler::rules::UnmetRule;
 use pinion_scheduler::{ClusterView, Operator, Placement};
@@ -9,6 +8,8 @@ use pinion_types::{RegionId, StoreId};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+/// Regions that a line names; it counts the others.
+const REGIONS_NAMED_MAX: usize = 8;
 /// How often a line is written at most.
 const LOG_EVERY: Duration = Duration::from_secs(1);
 
@@ -94,6 +95,17 @@ fn change(operator: &Operator) -> String {
 fn only_in(placement: &Placement, other: &Placement) -> String {
     let stores = placement.stores().filter(|store| !other.has(*store));
     stores.map(|store: StoreId| store.to_string()).collect::<Vec<_>>().join(" and ")
+}
+
+/// Regions as people read them.
+pub(crate) fn named(regions: &[RegionId]) -> String {
+    let names: Vec<_> = regions.iter().take(REGIONS_NAMED_MAX).map(ToString::to_string).collect();
+    let others = regions.len() - names.len();
+    match (regions, others) {
+        ([region], _) => format!("region {region}"),
+        (_, 0) => format!("{} regions: {}", regions.len(), names.join(", ")),
+        _ => format!("{} regions: {} and {others} others", regions.len(), names.join(", ")),
+    }
 }
 
 #[cfg(test)]

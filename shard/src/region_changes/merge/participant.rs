@@ -2,7 +2,7 @@
 
 use super::{BUSY, Merger, can_merge, staged};
 use crate::cluster::link_calls::asked;
-use crate::core::{Shard, health};
+use crate::core::Shard;
 use crate::error::ShardError;
 use crate::records::merge::MergeEntry;
 use crate::replica::feed::Tail;
@@ -190,6 +190,6 @@ fn fate_by(left: &Peer, merge: &Merge) -> MergeFate {
 }
 
 fn too_old(shard: &Shard, store: StoreId) -> Refusal {
-    let store = health::with_version(shard, store);
+    let store = shard.0.transport.with_version(store);
     Refusal::invalid(format!("{store} does not know merges: upgrade all stores"))
 }

@@ -203,11 +203,7 @@ pub(super) fn change_held<const ENDS: bool>(
 
 /// Notes who waits for whom, on the core that leads the system region.
 pub(super) async fn report_wait(shard: &Shard, wait: Wait) -> Result<Cycle, Refusal> {
-    let report = async move |shard: Shard, _| {
-        let cycle = shard.0.placement.deadlocks.borrow_mut().report(wait, now_ms());
-        Ok(Cycle(cycle.unwrap_or_default()))
-    };
-    shard.at_system_leader(report).await
+    shard.at_coordinator(async move |it| Ok(it.report_wait(wait, now_ms()))).await
 }
 
 /// The pessimistic lock that keeps a command from writing, if there is one.

@@ -6,7 +6,7 @@
 
 use super::facts::has_read_too_much;
 use super::run::Started;
-use crate::core::{Shard, health};
+use crate::core::Shard;
 use pinion_capnp::SMALL_TXN_VALUE_BYTES_MAX;
 use pinion_capnp::link::Features;
 use pinion_capnp::txn::Header;
@@ -26,7 +26,7 @@ pub(super) async fn check_values(shard: &Shard, mutations: &[Mutation]) -> Resul
         return Ok(());
     };
     Box::pin(shard.0.transport.require_feature(Features::LARGE_TXN_VALUES)).await.map_err(|store| {
-        let store = health::with_version(shard, store);
+        let store = shard.0.transport.with_version(store);
         let what = format!(
             "the bytes of a transactional value (while {store} is of an earlier release, or \
              does not answer)"

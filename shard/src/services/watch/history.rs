@@ -7,7 +7,7 @@
 
 use super::Outcome;
 use crate::cluster::system_region::ClusterCall;
-use crate::coordinator::oracle::spans_of;
+use crate::coordinator::spans_of;
 use crate::core::Shard;
 use crate::core::propose::RETRY_AFTER;
 use crate::replica::Peer;

@@ -1,0 +1,44 @@
+//! A store's copy of users, roles and tokens. A store with certificates asks the coordinator once a
+//! second whether its copy is up to date.
+
+use crate::cluster::system_region::ClusterCall;
+use crate::coordinator::RETRY_AFTER;
+use crate::core::Shard;
+use crate::core::mailbox::NoAnswer;
+use pinion_capnp::link::{AccessReply, AccessRequest};
+use pinion_runtime::time::timeout;
+use pinion_runtime::{now, pause};
+use pinion_security::{Gate, Mode, ShutOut};
+use pinion_types::{CoreId, Refusal};
+use std::time::Duration;
+
+/// How often a store asks, and how long an answer may take.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+
+/// Keeps the store's gate up to date. It runs on core 0.
+pub(crate) async fn keep_gate_current(shard: Shard, gate: Gate) {
+    loop {
+        let records = shard.0.transport.stores().records().into_iter();
+        gate.shut_out(&ShutOut::of_stores(records.filter(|it| it.is_removed).map(|it| it.id)));
+        let has_asked = gate.credentials().mode() == Mode::Plain || ask(&shard).await.is_ok();
+        pause(if has_asked { ASK_EVERY } else { RETRY_AFTER }).await;
+    }
+}
+
+/// Brings the store's copy up to date, from any core.
+pub(crate) async fn refresh(shard: &Shard) -> Result<(), Refusal> {
+    let asked = shard.call(CoreId(0), async |shard: Shard| ask(&shard).await);
+    asked.await.map_err(NoAnswer::for_read)?
+}
+
+async fn ask(shard: &Shard) -> Result<(), Refusal> {
+    let Some(gate) = shard.0.security.gate.as_ref() else { return Ok(()) };
+    let _turn = shard.0.security.asking.lock().await;
+    let (asked, call) = (now(), ClusterCall::Access(AccessRequest::Read(gate.table().version)));
+    let answer = timeout(ASK_EVERY, shard.ask_system_region(call)).await;
+    match answer.ok_or(Refusal::TimedOut)??.access()? {
+        AccessReply::Table(table) => gate.confirm(Some(*table), asked),
+        _ => gate.confirm(None, asked),
+    }
+    Ok(())
+}
