@@ -95,7 +95,13 @@ impl<R: SystemRegion> Coordinator<R> {
         };
         let prolong = |id: &LeaseId| keeper.table.borrow_mut().keep_alive(*id, &user, monotonic());
         match action {
-            LeaseAction::KeepAlive(ref ids) => ids.iter().for_each(prolong),
+            LeaseAction::KeepAlive(ref ids) => {
+                ids.iter().for_each(prolong);
+                self.wait_for_ends(&keeper, ids).await?;
+                // A lease that was ending has not been prolonged, and its end may now be postponed.
+                ids.iter().filter(|id| keeper.table.borrow().is_due(**id)).for_each(prolong);
+                return Ok(present_states(&keeper, ids, &user));
+            }
             LeaseAction::Grant(ttl) => {
                 let id = self.grant(&keeper, Grant { ttl, owner: user.clone() }).await?;
                 prolong(&id);
@@ -178,6 +184,12 @@ impl<R: SystemRegion> Coordinator<R> {
         ids: &[LeaseId],
         user: &str,
     ) -> Result<Vec<LeaseState>, Refusal> {
+        self.wait_for_ends(keeper, ids).await?;
+        Ok(present_states(keeper, ids, user))
+    }
+
+    /// Confirms the keeper, and waits until each decided end is durable or postponed.
+    async fn wait_for_ends(&self, keeper: &Keeper, ids: &[LeaseId]) -> Result<(), Refusal> {
         self.confirm_keeper(keeper.generation).await?;
         let is_ending = || ids.iter().any(|id| keeper.table.borrow().is_ending(*id));
         let settled = async {
@@ -188,8 +200,7 @@ impl<R: SystemRegion> Coordinator<R> {
         if timeout(END_WAIT_MAX, settled).await.is_none() || !keeper.is_running.get() {
             return Err(BUSY);
         }
-        let (table, now) = (keeper.table.borrow(), monotonic());
-        Ok(ids.iter().map(|id| table.state(*id, user, now)).collect())
+        Ok(())
     }
 
     /// Makes sure that no later keeper had begun when this was called.
@@ -197,4 +208,9 @@ impl<R: SystemRegion> Coordinator<R> {
         self.region.confirm().await?;
         if self.leases.generation.get() == generation { Ok(()) } else { Err(BUSY) }
     }
+}
+
+fn present_states(keeper: &Keeper, ids: &[LeaseId], user: &str) -> Vec<LeaseState> {
+    let (table, now) = (keeper.table.borrow(), monotonic());
+    ids.iter().map(|id| table.state(*id, user, now)).collect()
 }
