@@ -1,6 +1,6 @@
 //! Keeps data in a new format away from stores that could misread it.
 //!
-//! The leader of the system region [adopts](crate::coordinator::formats) formats for good. A store that
+//! The [coordinator](crate::coordinator) adopts formats for good. A store that
 //! hears of that takes three steps:
 //!
 //! 1. It records the formats durably. Earlier releases then refuse its directory.

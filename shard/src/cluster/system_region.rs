@@ -4,18 +4,23 @@
 //! The cluster metadata is changed by compare-and-swap, like a client's keys. So two successive
 //! leaders cannot give out the same id.
 
-use crate::coordinator::{Coordinator, RETRY_AFTER};
+use crate::coordinator::{Coordinator, RETRY_AFTER, wall_ms};
 use crate::core::Shard;
 use crate::core::led_region::LedRegion;
 use crate::core::mailbox::NoAnswer;
 use crate::records::formats::FormatSet;
 use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders, SpansRecord};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
+use pinion_runtime::compiled_once;
+use pinion_runtime::time::timeout;
 use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::key::Zone;
 use pinion_types::{Issued, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
+use std::time::Duration;
 
+/// How long an administrator's call waits for the scheduler to hear of it.
+const HOLD_WAIT: Duration = Duration::from_millis(500);
 /// The most attempts to reach the store that leads the system region.
 const ASKED_MAX: usize = 40;
 
@@ -81,60 +86,29 @@ pub(crate) enum ClusterReply {
 
 pub(crate) type ClusterAnswer = Result<ClusterReply, Refusal>;
 
-/// What is in the answer to a call of that kind.
-impl ClusterReply {
-    pub(crate) fn ids(self) -> Result<u64, Refusal> {
-        match self {
-            Self::Ids(first) => Ok(first),
-            _ => Err(other_than("ids")),
+/// Defines the methods that take the expected value out of a reply.
+macro_rules! accessors {
+    ($($name:ident: $variant:ident($value:ty),)*) => {$(
+        pub(crate) fn $name(self) -> Result<$value, Refusal> {
+            let Self::$variant(value) = self else {
+                let text = concat!("a call for ", stringify!($name), " got another kind of answer");
+                return Err(Refusal::Internal(text.to_owned()));
+            };
+            Ok(value)
         }
-    }
-
-    pub(crate) fn timestamps(self) -> Result<Issued, Refusal> {
-        match self {
-            Self::Timestamps(issued) => Ok(issued),
-            _ => Err(other_than("timestamps")),
-        }
-    }
-
-    pub(crate) fn safe_points(self) -> Result<SafePointsReport, Refusal> {
-        match self {
-            Self::SafePoints(report) => Ok(report),
-            _ => Err(other_than("safe points")),
-        }
-    }
-
-    pub(crate) fn access(self) -> Result<AccessReply, Refusal> {
-        match self {
-            Self::Access(reply) => Ok(reply),
-            _ => Err(other_than("users")),
-        }
-    }
-
-    pub(crate) fn spans(self) -> Result<SpansRecord, Refusal> {
-        match self {
-            Self::Spans(record) => Ok(record),
-            _ => Err(other_than("spans of time")),
-        }
-    }
-
-    pub(crate) fn formats(self) -> Result<FormatSet, Refusal> {
-        match self {
-            Self::Formats(formats) => Ok(formats),
-            _ => Err(other_than("formats")),
-        }
-    }
-
-    pub(crate) fn heartbeat(self) -> Result<Directions, Refusal> {
-        match self {
-            Self::Heartbeat(reply) => Ok(reply),
-            _ => Err(other_than("steps")),
-        }
-    }
+    )*};
 }
 
-fn other_than(wanted: &str) -> Refusal {
-    Refusal::Internal(format!("a call for {wanted} was answered with something else"))
+impl ClusterReply {
+    accessors! {
+        ids: Ids(u64),
+        timestamps: Timestamps(Issued),
+        safe_points: SafePoints(SafePointsReport),
+        access: Access(AccessReply),
+        spans: Spans(SpansRecord),
+        formats: Formats(FormatSet),
+        heartbeat: Heartbeat(Directions),
+    }
 }
 
 impl Shard {
@@ -143,47 +117,45 @@ impl Shard {
         &self,
         what: impl AsyncFnOnce(Rc<Coordinator<LedRegion>>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let (core, region) = {
-            let router = self.router();
-            let route = router.find(&[Zone::System.prefix()]);
-            let found = route.map(|route| (route.core, route.region.id));
-            found.ok_or(Refusal::RegionNotFound(RegionId(0)))?
-        };
+        let route = self.router().find(&[Zone::System.prefix()]).map(|it| (it.core, it.region.id));
+        let (core, region) = route.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
         let run = async move |shard: Self| what(shard.coordinator(shard.leading(region)?)).await;
         self.call(core, run).await.map_err(NoAnswer::for_read)?
     }
 
     /// Returns the first of `count` new ids.
     pub(crate) async fn allocate_ids(&self, count: u64) -> Result<u64, Refusal> {
-        let here = async |_: &mut ClusterCall| {
-            self.at_coordinator(async move |it| it.give_ids(count).await)
-                .await
-                .map(ClusterReply::Ids)
-        };
-        self.ask_system_leader(ClusterCall::AllocateIds(count), here).await?.ids()
+        self.ask_system_region(ClusterCall::AllocateIds(count)).await?.ids()
     }
 
-    /// Has borders marked by whichever store leads the system region.
-    pub(crate) async fn mark_borders(&self, marks: MarkBorders) -> Result<(), Refusal> {
-        let here = async |_: &mut ClusterCall| {
-            let marks = marks.clone();
-            self.at_coordinator(async |it| it.mark_borders(marks).await).await?;
-            Ok(ClusterReply::Marked)
-        };
-        self.ask_system_leader(ClusterCall::MarkBorders(marks.clone()), here).await.map(drop)
+    /// Tells the scheduler that an administrator is about to change a region. If it can't be
+    /// reached, it can't interfere either.
+    pub(crate) async fn hold_region(&self, region: RegionId) {
+        if self.0.limits.replicas > 0 {
+            let told = self.ask_system_region(ClusterCall::HoldRegion(region));
+            if timeout(HOLD_WAIT, told).await.is_none() {
+                log::debug!("region {region}: the scheduler has not heard of the change");
+            }
+        }
+    }
+
+    /// Executes a call if this store leads the system region. Otherwise the error names the leader.
+    pub(crate) async fn cluster_call(&self, call: ClusterCall) -> ClusterAnswer {
+        self.at_coordinator(async |it| dispatch(&it, call).await).await
     }
 
     /// Does a call that stores may make over their links, on whichever store leads the system
-    /// region. Tries again while nobody leads. Each attempt begins with `here`, which executes the
-    /// call on this store and may update it.
-    pub(crate) async fn ask_system_leader(
-        &self,
-        mut call: ClusterCall,
-        here: impl AsyncFn(&mut ClusterCall) -> ClusterAnswer,
-    ) -> ClusterAnswer {
+    /// region. Tries again while nobody leads.
+    #[compiled_once(?Send)]
+    pub(crate) async fn ask_system_region(&self, call: ClusterCall) -> ClusterAnswer {
+        let mut call = call;
         let mut refused = Refusal::ServerBusy { retry_after: RETRY_AFTER };
         for _ in 0..ASKED_MAX {
-            let answer = match here(&mut call).await {
+            if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = &mut call {
+                // The oracle takes the reading for a fresh one.
+                *ms = wall_ms();
+            }
+            let answer = match self.cluster_call(call.clone()).await {
                 Err(Refusal::NotLeader { leader: Some(leader), .. })
                     if leader.store != self.0.store =>
                 {
@@ -223,5 +195,44 @@ impl Shard {
             }
         }
         Err(refused)
+    }
+}
+
+async fn dispatch(it: &Coordinator<LedRegion>, call: ClusterCall) -> ClusterAnswer {
+    match call {
+        ClusterCall::AllocateIds(count) => it.give_ids(count).await.map(ClusterReply::Ids),
+        ClusterCall::AdoptFormats(wanted) => {
+            Box::pin(it.adopt_formats(wanted)).await.map(ClusterReply::Formats)
+        }
+        ClusterCall::Join { token, addresses, id, known } => {
+            let _no_adoption = it.admit(known).await?;
+            it.enter(token, addresses, id).await.map(ClusterReply::Joined)
+        }
+        ClusterCall::Access(request) => {
+            Box::pin(it.answer_access(request)).await.map(ClusterReply::Access)
+        }
+        ClusterCall::Announce { store, addresses } => {
+            it.note_addresses(store, addresses).await.map(|()| ClusterReply::Announced)
+        }
+        ClusterCall::Stores => it.store_records().await.map(ClusterReply::Stores),
+        ClusterCall::Timestamps(GetTimestamps { count }) => {
+            it.issue_timestamps(count).await.map(ClusterReply::Timestamps)
+        }
+        ClusterCall::ReportClean(report) => {
+            it.take_clean_report(report).await.map(ClusterReply::SafePoints)
+        }
+        ClusterCall::SetBarrier(barrier) => {
+            it.set_barrier(barrier).await.map(ClusterReply::SafePoints)
+        }
+        ClusterCall::Heartbeat(report) => {
+            it.take_heartbeat(*report).await.map(ClusterReply::Heartbeat)
+        }
+        ClusterCall::MarkBorders(marks) => {
+            it.mark_borders(marks).await.map(|()| ClusterReply::Marked)
+        }
+        ClusterCall::Spans => Ok(ClusterReply::Spans(SpansRecord(it.oracle_record().await?))),
+        ClusterCall::HoldRegion(region) => {
+            it.hold_region(region).await.map(|()| ClusterReply::Held)
+        }
     }
 }

@@ -188,10 +188,7 @@ impl<R: SystemRegion> Coordinator<R> {
         let last = self.issue_timestamps(1).await?.first;
         let now = monotonic();
         let loaded = self.oracle.loaded.borrow();
-        let oracle = match loaded.as_ref() {
-            Some(loaded) => &loaded.oracle,
-            None => return Err(self.region.not_leader()),
-        };
+        let oracle = &loaded.as_ref().ok_or_else(|| self.region.not_leader())?.oracle;
         let now_ms = oracle.now_ms(now);
         Ok(OracleState {
             store: self.store(),

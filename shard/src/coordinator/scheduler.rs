@@ -6,15 +6,14 @@
 //! so a scheduler that was replaced directs nobody.
 
 mod admin;
-
-pub(crate) use merges::MERGE_BUSY;
-pub(crate) use operator_log::named;
 mod borders;
 mod merges;
 mod operator_log;
 mod settings;
 
-use crate::coordinator::scheduler::settings::{AllSettings, unsplit_rules};
+pub(crate) use merges::MERGE_BUSY;
+pub(crate) use operator_log::named;
+
 use crate::coordinator::{Coordinator, SystemRegion, damaged, monotonic, wall_ms};
 use crate::records::metadata::{self, StoreEntry};
 use bytes::Bytes;
@@ -25,6 +24,7 @@ use pinion_runtime::Notify;
 use pinion_scheduler::view::{StoreConfig, StoreState};
 use pinion_scheduler::{ClusterView, Directions, Rule, Settings, StoreReport};
 use pinion_types::{Refusal, RegionId, StoreId};
+use settings::{AllSettings, unsplit_rules};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -108,7 +108,7 @@ impl<R: SystemRegion> Coordinator<R> {
         })?
     }
 
-    /// Notes that a store lives that may be too old to send heartbeats.
+    /// Notes that a store is up. Its release may be too old to send heartbeats.
     pub(super) fn note_sign_of_life(&self, store: StoreId) {
         // Without a scheduler there is nobody who waits for the store.
         let _ = self.with_scheduler(|loaded| loaded.view.note_sign_of_life(store));
@@ -124,9 +124,7 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// The list of stores has changed: the scheduler reads it before it goes on.
     pub(super) fn stores_have_changed(&self) {
-        if let Some(loaded) = &mut *self.scheduler.loaded.borrow_mut() {
-            loaded.stores_read = None;
-        }
+        let _ = self.with_scheduler(|loaded| loaded.stores_read = None);
     }
 
     /// The settings that are in the cluster metadata, and what follows from them.
@@ -160,20 +158,7 @@ impl<R: SystemRegion> Coordinator<R> {
         Ok((there, kept.0))
     }
 
-    /// The settings as this store has them by itself.
-    fn own_settings(&self) -> Settings {
-        Settings {
-            replicas: self.region.limits().replicas,
-            split_size_bytes: match self.region.limits().region_split_bytes {
-                0 => Settings::default().split_size_bytes,
-                bytes => bytes,
-            },
-            ..Settings::default()
-        }
-    }
-
-    /// Begins to be the scheduler, if that is new in this term, and reads the list of stores if it
-    /// may have changed.
+    /// Reads the scheduler's records at the first call, and again if they may have changed.
     async fn load_scheduler(&self, asked_by: StoreId) -> Result<(), Refusal> {
         let is_recent = |read| monotonic().saturating_sub(read) < STORES_EVERY;
         let is_fresh = self.with_scheduler(|it| {
@@ -205,7 +190,6 @@ impl<R: SystemRegion> Coordinator<R> {
     /// that have left and are empty.
     fn take_stores(
         &self,
-
         settings: Settings,
         entries: Vec<(StoreId, StoreEntry)>,
         of_stores: &BTreeMap<StoreId, StoreSettings>,
@@ -246,12 +230,10 @@ impl<R: SystemRegion> Coordinator<R> {
         StoreSettings::decode(there.as_deref()).map_err(damaged)
     }
 
-    /// What administrators have set of single stores.
+    /// The settings of all stores.
     pub(super) async fn store_settings(&self) -> Result<BTreeMap<StoreId, StoreSettings>, Refusal> {
-        let scanned = self
-            .region
-            .scan(metadata::store_settings_range(), metadata::ENTRIES_MAX, SETTINGS_BYTES_MAX)
-            .await?;
+        let range = metadata::store_settings_range();
+        let scanned = self.region.scan(range, metadata::ENTRIES_MAX, SETTINGS_BYTES_MAX).await?;
         let settings = |(key, value): &(Vec<u8>, Vec<u8>)| {
             let store = metadata::store_of_settings(key)
                 .ok_or_else(|| Refusal::Internal("a key of no store's settings".into()))?;
@@ -260,7 +242,7 @@ impl<R: SystemRegion> Coordinator<R> {
         scanned.pairs.iter().map(settings).collect()
     }
 
-    /// Changes what administrators have set of a store.
+    /// Changes the settings of a store.
     async fn change_store(
         &self,
         store: StoreId,
@@ -275,11 +257,8 @@ impl<R: SystemRegion> Coordinator<R> {
             return Ok(());
         }
         let new = settings.encode_over(there.as_deref()).map_err(damaged)?;
-        if !self.region.swap(key, there, Some(new)).await? {
-            return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
-        }
+        self.reconfigure(key, there, new).await?;
         log::info!("store {store} is set to {settings:?}");
-        self.stores_have_changed();
         Ok(())
     }
 
@@ -299,5 +278,14 @@ impl<R: SystemRegion> Coordinator<R> {
         let result = work(loaded);
         self.carryover.operators_begun.update(|all| all + loaded.view.operators_begun() - before);
         Ok(result)
+    }
+
+    /// Replaces one of the scheduler's records, and makes the scheduler read them again.
+    async fn reconfigure(&self, key: Bytes, old: Option<Bytes>, new: Bytes) -> Result<(), Refusal> {
+        if !self.region.swap(key, old, Some(new)).await? {
+            return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
+        }
+        self.stores_have_changed();
+        Ok(())
     }
 }

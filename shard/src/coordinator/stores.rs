@@ -187,10 +187,8 @@ impl<R: SystemRegion> Coordinator<R> {
     /// All stores in the metadata, in the order of their ids.
     pub(super) async fn entries(&self) -> Result<Vec<(StoreId, StoreEntry)>, Refusal> {
         self.region.confirm().await?;
-        let scanned = self
-            .region
-            .scan(metadata::stores_range(), metadata::ENTRIES_MAX, METADATA_BYTES_MAX)
-            .await?;
+        let range = metadata::stores_range();
+        let scanned = self.region.scan(range, metadata::ENTRIES_MAX, METADATA_BYTES_MAX).await?;
         let entry = |(key, value): &(Vec<u8>, Vec<u8>)| {
             let store = metadata::store_of(key)
                 .ok_or_else(|| Refusal::Internal("a key of no store".into()))?;

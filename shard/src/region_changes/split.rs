@@ -1,6 +1,7 @@
 //! Splits of regions: requested by an administrator or because of a region's size, proposed to the
 //! region's peers, and applied on each of them.
 
+use crate::cluster::system_region::ClusterCall;
 use crate::core::mailbox::NoAnswer;
 use crate::core::{Shard, checks};
 use crate::error::ShardError;
@@ -56,7 +57,8 @@ impl Shard {
                 return Err(metadata::begins_there_already(*first));
             }
             // A border that a store has made by itself stays from now on. Any other is refused.
-            self.mark_borders(MarkBorders { regions: kept.clone(), cause: None }).await?;
+            let marks = MarkBorders { regions: kept.clone(), cause: None };
+            self.ask_system_region(ClusterCall::MarkBorders(marks)).await?;
         }
         let mut made = Vec::new();
         for ((core, region), mut keys) in by_region {
@@ -121,7 +123,8 @@ impl Shard {
             .collect();
         let ids: Vec<RegionId> = new.iter().map(|region| region.id).chain([region]).collect();
         if cause.is_some() {
-            self.mark_borders(MarkBorders { regions: ids[..new.len()].to_vec(), cause }).await?;
+            let marks = MarkBorders { regions: ids[..new.len()].to_vec(), cause };
+            self.ask_system_region(ClusterCall::MarkBorders(marks)).await?;
         }
         self.propose(&peer, basis, Proposal::Split(new)).await?;
         Ok(ids

@@ -1,6 +1,6 @@
 //! Each store's side of the coordinator's services.
 //!
-//! - `calls`: the way to the coordinator; `region`: its view of the store;
+//! - `region`: the coordinator's view of the store;
 //! - `addresses`: keeps this store in the list of stores, and learns of the others;
 //! - `timestamps`, `formats`, `access`: ask for timestamps, stored formats and users;
 //! - `garbage`: removes the versions below the safe point;
@@ -8,7 +8,6 @@
 
 pub(crate) mod access;
 mod addresses;
-mod calls;
 mod dry_run;
 pub(crate) mod formats;
 mod garbage;

@@ -72,11 +72,8 @@ async fn decide(
     // Another leader may have answered clients meanwhile, or have begun to keep leases.
     coordinator.confirm_keeper(generation).await?;
     let since = found.map_err(|error| if let Error::Refused(it) = error { it } else { BUSY })?;
-    coordinator
-        .region
-        .swap(metadata::leases_key(), None, Some(since.encode().into()))
-        .await
-        .map(drop)
+    let record = Some(since.encode().into());
+    coordinator.region.swap(metadata::leases_key(), None, record).await.map(drop)
 }
 
 /// Fails if a user's key has the form of a record. A restore by release 0.2.0 writes its records

@@ -102,7 +102,8 @@ impl<R: SystemRegion> Coordinator<R> {
             return self.report_safe_points().await;
         }
         // An oracle that has not heard the other stores' clocks yet may be far behind, and jump.
-        let own_ms = if self.is_oracle_set() { 0 } else { wall_ms() };
+        let is_set = self.oracle.loaded.borrow().as_ref().is_some_and(|it| it.oracle.is_set());
+        let own_ms = if is_set { 0 } else { wall_ms() };
         let until_ms = now_ms.max(own_ms).saturating_add(barrier.ttl_ms);
         let held = Barrier { ts: barrier.ts, until_ms: uptime_ms.saturating_add(barrier.ttl_ms) };
         let earlier = self.with_safe_points(|loaded| {
@@ -181,14 +182,7 @@ impl<R: SystemRegion> Coordinator<R> {
 
     /// The oracle's time. `None` while nobody has asked it for a timestamp in this term.
     pub(super) fn oracle_ms(&self) -> Option<u64> {
-        let loaded = self.oracle.loaded.borrow();
-        let loaded = loaded.as_ref()?;
-        Some(loaded.oracle.now_ms(monotonic()))
-    }
-
-    fn is_oracle_set(&self) -> bool {
-        let loaded = self.oracle.loaded.borrow();
-        loaded.as_ref().is_some_and(|loaded| loaded.oracle.is_set())
+        Some(self.oracle.loaded.borrow().as_ref()?.oracle.now_ms(monotonic()))
     }
 
     /// Raises the safe points as far as retention, barriers and clean ranges allow.

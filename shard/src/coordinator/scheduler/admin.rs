@@ -48,10 +48,7 @@ impl<R: SystemRegion> Coordinator<R> {
                 None => drop(kept.0.remove(&name)),
             }
             let new = kept.encode_over(there.as_deref()).map_err(damaged)?;
-            if !self.region.swap(metadata::settings_key(), there, Some(new)).await? {
-                return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
-            }
-            self.stores_have_changed();
+            self.reconfigure(metadata::settings_key(), there, new).await?;
         }
         let state = |info: &SettingInfo| SettingState {
             name: info.name.to_owned(),
@@ -75,11 +72,8 @@ impl<R: SystemRegion> Coordinator<R> {
         let new = PlacementRules(rules.clone()).encode_over(there.as_deref());
         let new = new.and_then(|new| unsplit.encode_over(Some(&new)));
         let new = new.map_err(damaged)?;
-        if !self.region.swap(metadata::rules_key(), there, Some(new)).await? {
-            return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
-        }
+        self.reconfigure(metadata::rules_key(), there, new).await?;
         log::info!("the rules for ranges of keys are {rules:?}");
-        self.stores_have_changed();
         Ok(rules)
     }
 

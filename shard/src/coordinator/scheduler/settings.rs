@@ -1,6 +1,5 @@
 //! All settings of the cluster under one set of names, and the options of rules.
 
-use super::RETRY_AFTER;
 use crate::coordinator::{Coordinator, SystemRegion, damaged};
 use crate::records::metadata;
 use pinion_capnp::admin::RuleOptions;
@@ -38,7 +37,12 @@ impl<R: SystemRegion> Coordinator<R> {
     pub(super) async fn default_settings(&self) -> Result<AllSettings, Refusal> {
         let mut more = MoreSettings::default();
         more.splits_raw = self.region.read(&metadata::founding_key()).await?.is_some();
-        Ok(AllSettings { first: self.own_settings(), more })
+        let limits = self.region.limits();
+        let mut first = Settings { replicas: limits.replicas, ..Settings::default() };
+        if limits.region_split_bytes > 0 {
+            first.split_size_bytes = limits.region_split_bytes;
+        }
+        Ok(AllSettings { first, more })
     }
 
     /// Sets the options of a rule, if one is named. Returns those of all rules.
@@ -55,11 +59,8 @@ impl<R: SystemRegion> Coordinator<R> {
             && if no_split_by_load { unsplit.0.insert(name) } else { unsplit.0.remove(&name) };
         if is_changed {
             let new = unsplit.encode_over(there.as_deref()).map_err(damaged)?;
-            if !self.region.swap(metadata::rules_key(), there, Some(new)).await? {
-                return Err(Refusal::ServerBusy { retry_after: RETRY_AFTER });
-            }
+            self.reconfigure(metadata::rules_key(), there, new).await?;
             log::info!("the rules that forbid splits by load are {:?}", unsplit.0);
-            self.stores_have_changed();
         }
         let options = |name| RuleOptions::new(name).split_by_load(!unsplit.0.contains(name));
         Ok(rules.iter().map(|rule| options(&rule.name)).collect())
