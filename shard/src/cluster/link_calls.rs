@@ -1,9 +1,9 @@
 //! Cluster calls that go to another store over a link.
 
-use crate::cluster::metadata;
 use crate::cluster::system_region::{ClusterAnswer, ClusterCall, ClusterReply};
-use crate::core::{Shard, health};
+use crate::core::Shard;
 use crate::records::formats::FormatSet;
+use crate::records::metadata;
 use crate::transport::ASK_TIMEOUT;
 use pinion_capnp::link::{
     AdoptFormats, AllocateIds, AskSpans, FirstId, HoldRegion, LinkTimestamps, SpansRecord,
@@ -80,7 +80,7 @@ impl Shard {
         };
         reply.map_err(|error| match error {
             ClientError::Unimplemented(_) => {
-                let store = health::with_version(self, store);
+                let store = self.0.transport.with_version(store);
                 Refusal::invalid(format!("{store} does not know this call: upgrade it"))
             }
             error => asked(store, error),

@@ -6,12 +6,11 @@
 //! - `quiet_leaders`: confirms them without waking their regions;
 //! - `read_rounds`: confirms leaders for quorum reads;
 //! - `formats`: which formats a store may hold;
-//! - `metadata`, `system_region`: the list of stores and the next free id;
+//! - `system_region`: the way to the coordinator;
 //! - [`own_client`]: the store as a client of its cluster;
 //! - `join_list`, `known_addresses`, `store_list`: where to find the other stores;
 //! - `newcomers`: stores that are members of regions here before they are on this store's list.
 
-pub(crate) mod borders;
 pub(crate) mod formats;
 pub(crate) mod join_list;
 pub(crate) mod known_addresses;
@@ -20,7 +19,6 @@ pub(crate) mod link_calls;
 pub mod membership;
 pub(crate) mod message_checks;
 mod messages;
-pub(crate) mod metadata;
 pub(crate) mod newcomers;
 pub mod own_client;
 pub(crate) mod quiet_leaders;

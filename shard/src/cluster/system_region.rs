@@ -4,31 +4,25 @@
 //! The cluster metadata is changed by compare-and-swap, like a client's keys. So two successive
 //! leaders cannot give out the same id.
 
-use crate::cluster::metadata::{self, MalformedMetadata, StoreEntry};
+use crate::coordinator::{Coordinator, RETRY_AFTER, wall_ms};
 use crate::core::Shard;
+use crate::core::led_region::LedRegion;
 use crate::core::mailbox::NoAnswer;
-use crate::records::command::CompareAndSwap;
 use crate::records::formats::FormatSet;
-use crate::records::value;
-use crate::replica::{Peer, Proposal, ScanLimits};
-use bytes::Bytes;
-use pinion_capnp::RawReply;
 use pinion_capnp::link::{AccessReply, AccessRequest, CleanReport, MarkBorders, SpansRecord};
 use pinion_capnp::txn::{GcBarrier, GetTimestamps, SafePointsReport};
+use pinion_runtime::compiled_once;
+use pinion_runtime::time::timeout;
 use pinion_scheduler::{Directions, StoreReport};
 use pinion_types::key::Zone;
-use pinion_types::{ColumnFamily, Issued, Refusal, RegionId, StoreId, StoreRecord};
+use pinion_types::{Issued, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The most attempts to change an entry while other changes come first.
-pub(crate) const TRIES_MAX: usize = 100;
+/// How long an administrator's call waits for the scheduler to hear of it.
+const HOLD_WAIT: Duration = Duration::from_millis(500);
 /// The most attempts to reach the store that leads the system region.
 const ASKED_MAX: usize = 40;
-/// The greatest size of the list of stores, in bytes.
-const METADATA_BYTES_MAX: usize = 16 << 20;
-/// How long a caller should wait if nobody leads the system region.
-pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(50);
 
 /// A call to the leader of the system region.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,100 +86,76 @@ pub(crate) enum ClusterReply {
 
 pub(crate) type ClusterAnswer = Result<ClusterReply, Refusal>;
 
-/// What is in the answer to a call of that kind.
-impl ClusterReply {
-    pub(crate) fn ids(self) -> Result<u64, Refusal> {
-        match self {
-            Self::Ids(first) => Ok(first),
-            _ => Err(other_than("ids")),
+/// Defines the methods that take the expected value out of a reply.
+macro_rules! accessors {
+    ($($name:ident: $variant:ident($value:ty),)*) => {$(
+        pub(crate) fn $name(self) -> Result<$value, Refusal> {
+            let Self::$variant(value) = self else {
+                let text = concat!("a call for ", stringify!($name), " got another kind of answer");
+                return Err(Refusal::Internal(text.to_owned()));
+            };
+            Ok(value)
         }
-    }
-
-    pub(crate) fn timestamps(self) -> Result<Issued, Refusal> {
-        match self {
-            Self::Timestamps(issued) => Ok(issued),
-            _ => Err(other_than("timestamps")),
-        }
-    }
-
-    pub(crate) fn safe_points(self) -> Result<SafePointsReport, Refusal> {
-        match self {
-            Self::SafePoints(report) => Ok(report),
-            _ => Err(other_than("safe points")),
-        }
-    }
-
-    pub(crate) fn access(self) -> Result<AccessReply, Refusal> {
-        match self {
-            Self::Access(reply) => Ok(reply),
-            _ => Err(other_than("users")),
-        }
-    }
-
-    pub(crate) fn spans(self) -> Result<SpansRecord, Refusal> {
-        match self {
-            Self::Spans(record) => Ok(record),
-            _ => Err(other_than("spans of time")),
-        }
-    }
-
-    pub(crate) fn formats(self) -> Result<FormatSet, Refusal> {
-        match self {
-            Self::Formats(formats) => Ok(formats),
-            _ => Err(other_than("formats")),
-        }
-    }
-
-    pub(crate) fn heartbeat(self) -> Result<Directions, Refusal> {
-        match self {
-            Self::Heartbeat(reply) => Ok(reply),
-            _ => Err(other_than("steps")),
-        }
-    }
+    )*};
 }
 
-fn other_than(wanted: &str) -> Refusal {
-    Refusal::Internal(format!("a call for {wanted} was answered with something else"))
+impl ClusterReply {
+    accessors! {
+        ids: Ids(u64),
+        timestamps: Timestamps(Issued),
+        safe_points: SafePoints(SafePointsReport),
+        access: Access(AccessReply),
+        spans: Spans(SpansRecord),
+        formats: Formats(FormatSet),
+        heartbeat: Heartbeat(Directions),
+    }
 }
 
 impl Shard {
-    /// Runs something on the core that leads the system region, if this store does.
-    pub(crate) async fn at_system_leader<T: Send + 'static>(
+    /// Runs a call on the coordinator, if this store leads the system region.
+    pub(crate) async fn at_coordinator<T: Send + 'static>(
         &self,
-        what: impl AsyncFnOnce(Self, Rc<Peer>) -> Result<T, Refusal> + Send + 'static,
+        what: impl AsyncFnOnce(Rc<Coordinator<LedRegion>>) -> Result<T, Refusal> + Send + 'static,
     ) -> Result<T, Refusal> {
-        let (core, region) = {
-            let router = self.router();
-            let route = router.find(&[Zone::System.prefix()]);
-            let found = route.map(|route| (route.core, route.region.id));
-            found.ok_or(Refusal::RegionNotFound(RegionId(0)))?
-        };
-        let run = async move |shard: Self| {
-            let peer = shard.leading(region)?;
-            what(shard, peer).await
-        };
+        let route = self.router().find(&[Zone::System.prefix()]).map(|it| (it.core, it.region.id));
+        let (core, region) = route.ok_or(Refusal::RegionNotFound(RegionId(0)))?;
+        let run = async move |shard: Self| what(shard.coordinator(shard.leading(region)?)).await;
         self.call(core, run).await.map_err(NoAnswer::for_read)?
     }
 
     /// Returns the first of `count` new ids.
     pub(crate) async fn allocate_ids(&self, count: u64) -> Result<u64, Refusal> {
-        let give = async move |shard: Self, peer| shard.give_ids(&peer, count).await;
-        let here =
-            async |_: &mut ClusterCall| self.at_system_leader(give).await.map(ClusterReply::Ids);
-        self.ask_system_leader(ClusterCall::AllocateIds(count), here).await?.ids()
+        self.ask_system_region(ClusterCall::AllocateIds(count)).await?.ids()
+    }
+
+    /// Tells the scheduler that an administrator is about to change a region. If it can't be
+    /// reached, it can't interfere either.
+    pub(crate) async fn hold_region(&self, region: RegionId) {
+        if self.0.limits.replicas > 0 {
+            let told = self.ask_system_region(ClusterCall::HoldRegion(region));
+            if timeout(HOLD_WAIT, told).await.is_none() {
+                log::debug!("region {region}: the scheduler has not heard of the change");
+            }
+        }
+    }
+
+    /// Executes a call if this store leads the system region. Otherwise the error names the leader.
+    pub(crate) async fn cluster_call(&self, call: ClusterCall) -> ClusterAnswer {
+        self.at_coordinator(async |it| dispatch(&it, call).await).await
     }
 
     /// Does a call that stores may make over their links, on whichever store leads the system
-    /// region. Tries again while nobody leads. Each attempt begins with `here`, which executes the
-    /// call on this store and may update it.
-    pub(crate) async fn ask_system_leader(
-        &self,
-        mut call: ClusterCall,
-        here: impl AsyncFn(&mut ClusterCall) -> ClusterAnswer,
-    ) -> ClusterAnswer {
+    /// region. Tries again while nobody leads.
+    #[compiled_once(?Send)]
+    pub(crate) async fn ask_system_region(&self, call: ClusterCall) -> ClusterAnswer {
+        let mut call = call;
         let mut refused = Refusal::ServerBusy { retry_after: RETRY_AFTER };
         for _ in 0..ASKED_MAX {
-            let answer = match here(&mut call).await {
+            if let ClusterCall::ReportClean(CleanReport { clock: Some((_, ms)), .. }) = &mut call {
+                // The oracle takes the reading for a fresh one.
+                *ms = wall_ms();
+            }
+            let answer = match self.cluster_call(call.clone()).await {
                 Err(Refusal::NotLeader { leader: Some(leader), .. })
                     if leader.store != self.0.store =>
                 {
@@ -226,103 +196,43 @@ impl Shard {
         }
         Err(refused)
     }
-
-    pub(crate) async fn give_ids(&self, peer: &Rc<Peer>, count: u64) -> Result<u64, Refusal> {
-        /// More than any split needs. An id is never given out again.
-        const IDS_AT_ONCE_MAX: u64 = 1 << 20;
-        if count > IDS_AT_ONCE_MAX {
-            let what = "the number of new ids".to_owned();
-            return Err(Refusal::TooLarge { what, limit: IDS_AT_ONCE_MAX, got: count });
-        }
-        for _ in 0..TRIES_MAX {
-            let there = self.read_metadata(peer, &metadata::ids_key()).await?;
-            let first = match &there {
-                Some(bytes) => metadata::decode_id(bytes).map_err(|error| damaged(&error))?,
-                // The first ids were given out when the cluster was founded.
-                None => metadata::FIRST_IDS_END + 1,
-            };
-            let first = first.max(self.0.ids.floor());
-            let next = first
-                .checked_add(count)
-                .ok_or_else(|| Refusal::invalid("there are no such ids"))?;
-            if self.swap(peer, metadata::ids_key(), there, metadata::encode_id(next)).await? {
-                return Ok(first);
-            }
-        }
-        Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
-    }
-
-    /// All stores in the metadata, in the order of their ids.
-    pub(crate) async fn entries(
-        &self,
-        peer: &Rc<Peer>,
-    ) -> Result<Vec<(StoreId, StoreEntry)>, Refusal> {
-        self.wait_until_readable(peer).await?;
-        let (start, end) = metadata::stores_range();
-        let limits = ScanLimits {
-            pairs: metadata::ENTRIES_MAX,
-            bytes: METADATA_BYTES_MAX,
-            entries: None,
-            keys_only: false,
-            reverse: false,
-        };
-        let scanned = peer.scan(ColumnFamily::Default, &start, &end, limits).await;
-        let scanned = scanned.map_err(|error| error.refusal())?;
-        let entry = |(key, value): &(Vec<u8>, Vec<u8>)| {
-            let store = metadata::store_of(key)
-                .ok_or_else(|| Refusal::Internal("a key of no store".into()))?;
-            Ok((store, StoreEntry::decode(value).map_err(|error| damaged(&error))?))
-        };
-        scanned.pairs.iter().map(entry).collect()
-    }
-
-    pub(crate) async fn read_metadata(
-        &self,
-        peer: &Rc<Peer>,
-        key: &[u8],
-    ) -> Result<Option<Bytes>, Refusal> {
-        self.wait_until_readable(peer).await?;
-        let found = peer.get(ColumnFamily::Default, key).await.map_err(|error| error.refusal())?;
-        Ok(found.map(|found| Bytes::copy_from_slice(&found)))
-    }
-
-    pub(crate) async fn swap(
-        &self,
-        peer: &Rc<Peer>,
-        key: Bytes,
-        expected: Option<Bytes>,
-        new: Bytes,
-    ) -> Result<bool, Refusal> {
-        let new = Some([&value::envelope(None)[..], &new].concat().into());
-        self.swap_or_remove(peer, key, expected, new).await
-    }
-
-    /// Removes an entry of the metadata, if it is the expected one.
-    pub(crate) async fn remove(
-        &self,
-        peer: &Rc<Peer>,
-        key: Bytes,
-        expected: Option<Bytes>,
-    ) -> Result<bool, Refusal> {
-        self.swap_or_remove(peer, key, expected, None).await
-    }
-
-    async fn swap_or_remove(
-        &self,
-        peer: &Rc<Peer>,
-        key: Bytes,
-        expected: Option<Bytes>,
-        new: Option<Bytes>,
-    ) -> Result<bool, Refusal> {
-        let command = CompareAndSwap { family: ColumnFamily::Default, key, expected, new };
-        let basis = peer.basis();
-        match self.propose_at_once(peer, basis, Proposal::CompareAndSwap(command)).await? {
-            RawReply::Swap { swapped, .. } => Ok(swapped),
-            _ => Err(Refusal::Internal("a swap was answered with something else".to_owned())),
-        }
-    }
 }
 
-pub(crate) fn damaged(error: &MalformedMetadata) -> Refusal {
-    Refusal::Internal(error.to_string())
+async fn dispatch(it: &Coordinator<LedRegion>, call: ClusterCall) -> ClusterAnswer {
+    match call {
+        ClusterCall::AllocateIds(count) => it.give_ids(count).await.map(ClusterReply::Ids),
+        ClusterCall::AdoptFormats(wanted) => {
+            Box::pin(it.adopt_formats(wanted)).await.map(ClusterReply::Formats)
+        }
+        ClusterCall::Join { token, addresses, id, known } => {
+            let _no_adoption = it.admit(known).await?;
+            it.enter(token, addresses, id).await.map(ClusterReply::Joined)
+        }
+        ClusterCall::Access(request) => {
+            Box::pin(it.answer_access(request)).await.map(ClusterReply::Access)
+        }
+        ClusterCall::Announce { store, addresses } => {
+            it.note_addresses(store, addresses).await.map(|()| ClusterReply::Announced)
+        }
+        ClusterCall::Stores => it.store_records().await.map(ClusterReply::Stores),
+        ClusterCall::Timestamps(GetTimestamps { count }) => {
+            it.issue_timestamps(count).await.map(ClusterReply::Timestamps)
+        }
+        ClusterCall::ReportClean(report) => {
+            it.take_clean_report(report).await.map(ClusterReply::SafePoints)
+        }
+        ClusterCall::SetBarrier(barrier) => {
+            it.set_barrier(barrier).await.map(ClusterReply::SafePoints)
+        }
+        ClusterCall::Heartbeat(report) => {
+            it.take_heartbeat(*report).await.map(ClusterReply::Heartbeat)
+        }
+        ClusterCall::MarkBorders(marks) => {
+            it.mark_borders(marks).await.map(|()| ClusterReply::Marked)
+        }
+        ClusterCall::Spans => Ok(ClusterReply::Spans(SpansRecord(it.oracle_record().await?))),
+        ClusterCall::HoldRegion(region) => {
+            it.hold_region(region).await.map(|()| ClusterReply::Held)
+        }
+    }
 }

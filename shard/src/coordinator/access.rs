@@ -1,0 +1,100 @@
+//! Users, roles and tokens: their record in the system region. After a change, the coordinator
+//! tells all stores to update their copies.
+
+use crate::coordinator::{Coordinator, RETRY_AFTER, SystemRegion, TRIES_MAX, damaged};
+use crate::records::metadata;
+use bytes::Bytes;
+use futures_util::future::{join, join_all};
+use pinion_capnp::link::{AccessReply, AccessRequest, Features};
+use pinion_capnp::system_records::{decode_table, encode_table};
+use pinion_runtime::time::timeout;
+use pinion_runtime::wall_clock;
+use pinion_security::table::Change;
+use pinion_security::{Mode, Table};
+use pinion_types::Refusal;
+use std::time::Duration;
+
+/// How long a change waits for the stores. Its client asks elsewhere after a second.
+const TELL_MAX: Duration = Duration::from_millis(700);
+
+impl<R: SystemRegion> Coordinator<R> {
+    /// Answers a store.
+    pub(crate) async fn answer_access(
+        &self,
+        request: AccessRequest,
+    ) -> Result<AccessReply, Refusal> {
+        match request {
+            AccessRequest::Read(version) => Ok(match self.read_access().await?.1 {
+                table if table.version == version => AccessReply::Unchanged,
+                table => AccessReply::Table(Box::new(table)),
+            }),
+            AccessRequest::Spend(token, key) => {
+                let entries = self.entries().await?;
+                let last = self.used_ids(&entries).max().unwrap_or_default();
+                let spend = |table: &mut Table| table.spend((token, key), last, wall_clock());
+                self.update_access(spend).await.map(AccessReply::Spent)
+            }
+            _ => Err(Refusal::invalid("the leader of the system region does not do this")),
+        }
+    }
+
+    /// Makes an administrator's change, and returns the table after it.
+    pub(crate) async fn change_access(&self, change: &Change) -> Result<Table, Refusal> {
+        let apply = |table: &mut Table| {
+            *table = table.changed(change, wall_clock())?;
+            Ok(table.clone())
+        };
+        let table = self.update_access(apply).await?;
+        if *change != Change::None {
+            let links = self.transport().stores().others().into_iter();
+            let links = links.filter_map(|store| self.transport().link(store));
+            let others = links.map(async |link| link.ask(&AccessRequest::Refresh).await);
+            // A store that is not reached now asks by itself, or stops serving users.
+            timeout(TELL_MAX, join(self.region.refresh_access(), join_all(others))).await;
+        }
+        Ok(table.without_hashes())
+    }
+
+    async fn read_access(&self) -> Result<(Option<Bytes>, Table), Refusal> {
+        let there = self.region.read(&metadata::access_key()).await?;
+        let table = decode_table(there.as_deref()).map_err(damaged)?;
+        Ok((there, table))
+    }
+
+    /// Fails if a store of an earlier release could lead the system region. It would not tell the
+    /// others who the users are.
+    async fn check_all_know_users(&self) -> Result<(), Refusal> {
+        if self.transport().credentials().mode() == Mode::Tls {
+            return Ok(());
+        }
+        self.transport().require_feature(Features::USERS).await.map_err(|store| {
+            let store = self.transport().with_version(store);
+            Refusal::invalid(format!(
+                "{store} is of a release without users, or does not answer: upgrade or start it \
+                 first"
+            ))
+        })
+    }
+
+    async fn update_access<T>(
+        &self,
+        change: impl Fn(&mut Table) -> Result<T, pinion_security::Error>,
+    ) -> Result<T, Refusal> {
+        for _ in 0..TRIES_MAX {
+            let (there, mut table) = self.read_access().await?;
+            let version = table.version;
+            let result = change(&mut table).map_err(|error| Refusal::invalid(error.to_string()))?;
+            if table.version == version {
+                return Ok(result);
+            }
+            if there.is_none() {
+                self.check_all_know_users().await?;
+            }
+            let new = encode_table(&table, there.as_deref()).map_err(damaged)?;
+            if self.region.swap(metadata::access_key(), there, Some(new)).await? {
+                return Ok(result);
+            }
+        }
+        Err(Refusal::ServerBusy { retry_after: RETRY_AFTER })
+    }
+}
