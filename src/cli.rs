@@ -226,6 +226,7 @@ mod tests {
             include_str!("../docs/operating/cluster.md"),
             include_str!("../docs/operating/failures.md"),
             include_str!("../docs/operating/running.md"),
+            include_str!("../docs/operating/upgrading.md"),
             include_str!("../docs/performance.md"),
             include_str!("../docs/reports.md"),
             include_str!("../docs/security.md"),

@@ -239,7 +239,7 @@ pub(crate) enum ClusterCommand {
         labels: Vec<(String, String)>,
     },
     /// Spreads the regions of a range of keys evenly over the stores, such as before a bulk load:
-    /// `scatter user: user;`. Waits until that is done, and shows what each store has of them.
+    /// `scatter user: 'user;'`. Waits until that is done, and shows what each store has of them.
     Scatter {
         /// The first key; by default the first of all.
         #[arg(default_value = "")]

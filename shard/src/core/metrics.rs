@@ -436,7 +436,7 @@ impl Shard {
         samples.level("connections", "Open connections, of clients and stores", pool.len());
         samples.level("connections_bytes", "Memory of the connections", pool.bytes());
         let budget = pool.bytes_max();
-        samples.level("connections_budget_bytes", "Memory that they may have", budget);
+        samples.level("connections_budget_bytes", "Memory limit of connections", budget);
         let traffic = pool.traffic();
         samples.count("received_bytes_total", "Bytes that came on connections", traffic.received);
         samples.count("sent_bytes_total", "Bytes that went on connections", traffic.sent);
@@ -451,7 +451,7 @@ impl Shard {
         samples.count("timestamps_issued_total", "Timestamps issued by this store", issued);
         let (begun, ended) = self.0.coordinator.operators();
         samples.count("operators_begun_total", "Changes of placement that were begun", begun);
-        samples.count("operators_ended_total", "Those that have ended", ended);
+        samples.count("operators_ended_total", "Operators that have ended", ended);
     }
 
     fn add_regions(&self, samples: &mut Samples) {
@@ -485,7 +485,7 @@ impl Shard {
         let merges = &self.0.regions.merges;
         samples.count("merges_total", "Merges that the core has led", merges.merged.get());
         let rolled_back = merges.rolled_back.get();
-        samples.count("merges_rolled_back_total", "Merges that it has rolled back", rolled_back);
+        samples.count("merges_rolled_back_total", "Merges that were rolled back", rolled_back);
         let (made, installed) = (done.snapshots_made, done.snapshots_installed);
         samples.count("snapshots_made_total", "Snapshots made of regions", made);
         samples.count("snapshots_installed_total", "Snapshots installed", installed);

@@ -1,5 +1,4 @@
-//! `cargo xtask shortages`: plays shortages and abuse against real stores, for the table in
-//! docs/operating/failures.md.
+//! `cargo xtask shortages`: plays shortages and abuse against real stores.
 //!
 //! While something is short, a few other callers go on with small gets and puts. Their p99 is
 //! compared with that of the same callers before, and the store's memory with its budget. Whoever

@@ -50,7 +50,7 @@ impl ScrubProgress {
         [
             ("scrub_passes_total", "Passes of the scrub that have ended", &self.passes),
             ("scrub_read_bytes_total", "Bytes that the scrub has read", &self.read_bytes),
-            ("scrub_damaged_tables_total", "Damaged tables that it found", &self.damaged_tables),
+            ("scrub_damaged_tables_total", "Damaged tables found by scrubs", &self.damaged_tables),
         ]
         .map(|(name, help, count)| (name, help, count.get()))
     }
