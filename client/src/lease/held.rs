@@ -167,13 +167,19 @@ async fn tend(
 ) {
     let ((is_held, lost), (revoke, mut revoked)) = (oneshot::channel(), oneshot::channel());
     let expiry = Arc::new(Expiry(AtomicU64::new((since + ttl).as_nanos())));
-    let ((lose, mut taken_away), lost) = (oneshot::channel(), lost.shared());
-    drop(caller.send(Ok(Lease { id, expiry: expiry.clone(), lost, revoke, lose: Some(lose) })));
+    let ((take_away, mut key_gone), lost) = (oneshot::channel(), lost.shared());
+    drop(caller.send(Ok(Lease {
+        id,
+        expiry: expiry.clone(),
+        lost,
+        revoke,
+        lose: Some(take_away),
+    })));
     cluster.known.cleanups.update(|count| count - 1);
     // A receiver whose sender is gone counts as terminated, and would not be polled.
     let caller = select_biased! {
         caller = (&mut revoked).fuse() => Some(caller),
-        _ = (&mut taken_away).fuse() => None,
+        _ = (&mut key_gone).fuse() => None,
         () = keep(cluster, id, ttl, since, &expiry).fuse() => None,
     };
     drop(is_held);

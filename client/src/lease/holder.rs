@@ -37,7 +37,7 @@ pub(super) fn start(
     mut claim: Claim,
     lease: &mut Lease,
 ) -> mpsc::UnboundedSender<Proclamation> {
-    let (cluster, (mut lost, lose)) = (cluster.clone(), lease.share_loss());
+    let (cluster, (mut lost, take_away)) = (cluster.clone(), lease.share_loss());
     let (sender, mut proclamations) = mpsc::unbounded::<Proclamation>();
     drop(spawn(async move {
         let caller = loop {
@@ -54,7 +54,7 @@ pub(super) fn start(
         };
         let mut revocation = pin!(cluster.revoke_lease(claim.lease));
         let is_pending = timeout(REVOCATION_WAIT_MAX, &mut revocation).await.is_none();
-        drop((lose, proclamations));
+        drop((take_away, proclamations));
         // The lease's task drops the sender.
         let _ = lost.await;
         drop(caller.map(|caller| caller.send(Err(LeaseError::Ended(claim.lease).into()))));

@@ -61,11 +61,10 @@ pub(super) fn run(helper: &Helper) -> io::Result<()> {
                 }
                 Ok(Order::Forward(signal, reached)) => guard.forward(signal, reached),
                 Ok(Order::Finish) if guard.is_signalled => guard.terminate(),
-                // A command that ends by itself may have started a service on purpose.
-                Ok(Order::Finish) => return Ok(()),
                 Ok(Order::Stop) => guard.terminate(),
                 Err(_) if has_started => break 'running,
-                Err(_) => return Ok(()),
+                // A command that ends by itself may have started a service on purpose.
+                Ok(Order::Finish) | Err(_) => return Ok(()),
             }
         }
         helper.report_signals(&pending, Recipient::Guard);

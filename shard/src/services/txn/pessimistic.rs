@@ -126,7 +126,7 @@ async fn acquire<'a>(
     lock: &'a LockKeys,
     wait_ends: &mut Instant,
 ) -> Option<(&'a Key, Acquired)> {
-    let look = now() + LOOK_EVERY;
+    let recheck = now() + LOOK_EVERY;
     for (index, key) in lock.keys.iter().enumerate() {
         let is_holder = lock.has_locks || index > 0;
         let ask = |task: &Waker| queues.acquire_as(lock.start_ts, is_holder, key, now_ms(), task);
@@ -138,13 +138,13 @@ async fn acquire<'a>(
             });
             let waiting = async {
                 if !is_holder || lock.report_after_ms == 0 {
-                    return shard.0.watch.until(look.min(*wait_ends), turn).await;
+                    return shard.0.watch.until(recheck.min(*wait_ends), turn).await;
                 }
                 let holders = u32::try_from(queues.holders_waiting(key)).unwrap_or(u32::MAX);
                 let wanted = Duration::from_millis(lock.report_after_ms.into());
                 *wait_ends = (now() + wanted.max(REPORT_SPACING * holders)).min(*wait_ends);
                 // The ticks of the watch are too coarse for this wait.
-                timeout(look.min(*wait_ends).since(now()), turn).await
+                timeout(recheck.min(*wait_ends).since(now()), turn).await
             };
             shard.0.metrics.wait(Stage::Lock, waiting).await;
         }
