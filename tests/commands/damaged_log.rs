@@ -36,7 +36,10 @@ fn damage(directory: &Path, number: usize, changed: &[usize]) {
     for path in log.map(|entry| entry.unwrap().path()) {
         // A store that runs renames its files.
         let Ok(file) = std::fs::File::options().write(true).open(&path) else { continue };
-        let Ok(bytes) = std::fs::read(&path) else { continue };
+                let Ok(mut bytes) = std::fs::read(&path) else { continue };
+        // Most of a segment is unused.
+        let last = bytes.chunks(4096).rposition(|block| block != [0; 4096]);
+        bytes.truncate(last.map_or(0, |block| (block + 1) * 4096));
         let places = bytes.windows(value.len()).enumerate().filter(|(_, there)| *there == value);
         let places: Vec<usize> = places.map(|(at, _)| at).collect();
         found += places.len();
