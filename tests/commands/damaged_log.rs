@@ -36,7 +36,7 @@ fn damage(directory: &Path, number: usize, changed: &[usize]) {
     for path in log.map(|entry| entry.unwrap().path()) {
         // A store that runs renames its files.
         let Ok(file) = std::fs::File::options().write(true).open(&path) else { continue };
-                let Ok(mut bytes) = std::fs::read(&path) else { continue };
+        let Ok(mut bytes) = std::fs::read(&path) else { continue };
         // Most of a segment is unused.
         let last = bytes.chunks(4096).rposition(|block| block != [0; 4096]);
         bytes.truncate(last.map_or(0, |block| (block + 1) * 4096));

@@ -31,16 +31,20 @@ pub fn build_release(package: &str, binary: &str, features: &[&str]) -> Result<P
     Tree::here().build_release(package, binary, features)
 }
 
+/// `cargo test` for the whole workspace. The caller's own wrapper of rustc replaces ours.
+#[doc(hidden)]
+pub fn cargo_test() -> std::process::Command {
+    let mut cargo = shell::cargo(["test", "--workspace"]);
+    if std::env::var_os("RUSTC_WRAPPER").is_none() {
+        cargo.env("RUSTC_WRAPPER", root().join("xtask/rustc-for-tests.sh"));
+    }
+    cargo
+}
+
 /// Builds all tests, and gives the path of a program that is built with them. After `cargo xtask
 /// test` nothing is left to build. It is less optimised than that of [`build_release`].
 pub fn build_tested(binary: &str) -> Result<PathBuf> {
-    shell::run(&mut shell::cargo([
-        "test",
-        "--workspace",
-        "--no-run",
-        "--profile",
-        TESTED_PROFILE,
-    ]))?;
+    shell::run(cargo_test().args(["--no-run", "--profile", TESTED_PROFILE]))?;
     let path = target().join(TESTED_PROFILE).join(binary);
     if !path.exists() {
         bail!("cargo built the tests, but no {binary} at {}", path.display());

@@ -38,7 +38,8 @@ pub(crate) fn released(arguments: &ReleasedArguments) -> Result<()> {
         None => workspace::build_tested("pinion")?,
     };
     if arguments.program.is_none() && arguments.record.is_none() {
-        let mut tests = shell::cargo(["test", "--workspace", "--test", "commands"]);
+        let mut tests = workspace::cargo_test();
+        tests.args(["--test", "commands"]);
         shell::run(tests.args(["--profile", workspace::TESTED_PROFILE, "::released::"]))?;
     }
     match &arguments.record {

@@ -120,7 +120,8 @@ impl Suite {
 
 /// `cargo test` with the output that [`Results`] reads.
 pub(super) fn cargo_test(arguments: &[&str]) -> Command {
-    let mut cargo = shell::cargo(["test", "--workspace", "--no-fail-fast"]);
+    let mut cargo = workspace::cargo_test();
+    cargo.arg("--no-fail-fast");
     let is_profile = |it: &&str| matches!(*it, "--release" | "-r") || it.starts_with("--profile");
     if !arguments.iter().any(is_profile) {
         cargo.args(["--profile", workspace::TESTED_PROFILE]);
