@@ -1,6 +1,6 @@
 //! The memory that an idle store keeps, and the limits of containers.
 
-use crate::process::{PINION, Server, run, scratch, text};
+use crate::process::{PINION, Server, run, scratch, server_of, text};
 use crate::shortages::{small_segments, until};
 use std::fs::{self, File};
 use std::path::Path;
@@ -20,7 +20,13 @@ fn an_idle_core_keeps_under_30_mib_and_returns_the_memory_of_a_load() {
     let options = ["--memory", "64M", "--config", "/dev/null"];
     let directory = home.path().join("store");
     assert!(run(&["init", "--data-dir", directory.to_str().unwrap()]).status.success());
-    let server = Server::start(&directory, &options);
+    // Linux maps large folios of the page cache whole, and their sizes depend on how the file was
+    // last read or written. A copy in single pages gives the same result every time.
+    let copy = home.path().join("pinion");
+    let script = r#"dd status=none bs=4096 if="$0" of="$1" && chmod +x "$1""#;
+    assert!(Command::new("sh").args(["-c", script, PINION]).arg(&copy).status().unwrap().success());
+    let server =
+        Server::begin(server_of(copy.to_str().unwrap(), &directory, "127.0.0.1:0", &options));
     assert!(server.peak_kib() < 64 << 10, "the start took {} KiB", server.peak_kib());
     assert_shrinks_below(&server, IDLE_KIB);
     let value = vec![b'v'; 7 << 20];
