@@ -77,7 +77,6 @@ fn grow(seed: u64) -> u64 {
             }
             // For all that is still to be split, one after the other.
             pinion_runtime::sleep(Duration::from_secs(40)).await;
-            convergence::demand(&cluster, &mut Seen::default()).await;
             let regions = led(&cluster).await;
             assert!(
                 regions.len() >= 8,
@@ -93,6 +92,8 @@ fn grow(seed: u64) -> u64 {
                     assert!(size.lasting_bytes < SPLIT_BYTES, "{size:?} in {:?}", peer.region);
                 }
             }
+            // Its reads index the memtables, which makes them larger.
+            convergence::demand(&cluster, &mut Seen::default()).await;
             let mut pairs = 0;
             for shard in cluster.stores[0].shards() {
                 let counted = async move {
