@@ -43,7 +43,7 @@ impl Lock {
         done.await.map_err(|_| lost)?
     }
 
-    /// The same for a lock of a [`Client`], blocking the thread.
+    /// The same for a lock of a [`Client`](crate::Client), blocking the thread.
     pub fn proclaim_blocking(&self, value: &[u8]) -> Result<(), Error> {
         block_on(self.proclaim(value))
     }
@@ -56,7 +56,7 @@ impl Lock {
         if was_lost { Err(LeaseError::Ended(ended.id).into()) } else { Ok(()) }
     }
 
-    /// The same for a lock of a [`Client`], blocking the thread.
+    /// The same for a lock of a [`Client`](crate::Client), blocking the thread.
     pub fn release_blocking(self) -> Result<(), Error> {
         block_on(self.release())
     }
