@@ -38,7 +38,7 @@ pub(super) struct Leases {
     lookalikes: Lookalikes,
 }
 
-/// What the backup's keys in the form of a record are.
+/// Says whether the backup's keys in the form of a record are records or users' keys.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
 enum Found {
     #[default]

@@ -39,7 +39,7 @@ enum Fate<'a> {
     Deleted,
 }
 
-/// Where the members are read.
+/// The transaction or snapshot that reads the members.
 #[derive(Clone, Copy)]
 enum Source<'a> {
     Transaction(&'a Transaction),

@@ -1,4 +1,4 @@
-//! What a core keeps for the placement of regions: its reports, and the steps that it executes.
+//! A core's reports to the scheduler, and the placement steps that it executes.
 
 use crate::core::load::LoadState;
 use crate::core::survey::Survey;
@@ -10,7 +10,7 @@ use pinion_types::map::HashMap;
 use pinion_types::{Epoch, RegionId, StoreId};
 use std::cell::{Cell, RefCell};
 
-/// What a core keeps for the placement of regions.
+/// A core's state for the placement of regions.
 #[derive(Default)]
 pub(crate) struct PlacementState {
     /// What the scheduler was told of the regions that this core leads.

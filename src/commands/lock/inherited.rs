@@ -1,4 +1,4 @@
-//! What the program changes before it reads its arguments, and a child must get back.
+//! Restores for a child the process state that the program changes at its start.
 //!
 //! Later changes need no entry here: the command's parents start before the client does.
 
