@@ -114,7 +114,7 @@ fn a_new_leader_does_not_show_what_may_be_removed() {
 }
 
 /// A prewrite of a client that will be gone, whose locks live for an hour.
-fn prewrite(start_ts: Timestamp, primary: &[u8], keys: &[&[u8]]) -> Prewrite {
+pub(super) fn prewrite(start_ts: Timestamp, primary: &[u8], keys: &[&[u8]]) -> Prewrite {
     let put =
         |key: &&[u8]| Mutation::new(Key::new(key), Change::Put(bytes::Bytes::from_static(b"1")));
     Prewrite {
@@ -157,7 +157,7 @@ fn locks_that_name_each_other_as_primary_do_not_outlive_the_retention() {
 }
 
 /// Makes a prewrite at whichever store leads its region.
-async fn lock(cluster: &Cluster<'_>, prewrite: Prewrite) {
+pub(super) async fn lock(cluster: &Cluster<'_>, prewrite: Prewrite) {
     for address in cluster.stores.iter().map(Store::address) {
         let connection = pinion_capnp::Client::connect(address).await.unwrap();
         let call = pinion_capnp::txn::InRegion {

@@ -1,8 +1,11 @@
 //! Stories about splits: writes on their way, and a store that gets the region meanwhile.
 
+use super::garbage::{lock, prewrite};
 use super::members::{SLOW_DISK, USUAL_DISK};
-use super::stores::Cluster;
+use super::stores::{Cluster, Store};
 use super::stories::{FAMILY, Story, WITHIN, region_of, tell_of};
+use super::transactions::connect;
+use super::txn_steps;
 use crate::store::limits;
 use futures_util::future::join_all;
 use pinion_capnp::admin;
@@ -13,7 +16,9 @@ use pinion_capnp::{
 };
 use pinion_runtime::sim::{Config, run};
 use pinion_shard::ShardLimits;
+use pinion_shard::testing::{self, PeerState};
 use pinion_types::Refusal;
+use pinion_types::key::Zone;
 use std::cell::Cell;
 use std::time::Duration;
 
@@ -325,6 +330,39 @@ fn a_split_of_a_region_that_moves_to_another_core_is_tried_again() {
             }
             pinion_runtime::sleep(SLOW_DISK.start).await;
             assert_eq!(client.split(&[b"k5".to_vec()]).await.unwrap().len(), 2);
+        });
+    });
+}
+
+/// A follower reads the locks of the new regions after it has announced that the old one is
+/// smaller. Meanwhile their leaders' messages reach all of its cores.
+#[test]
+fn a_slow_split_makes_each_new_peer_on_one_core() {
+    run(Config::new(1), |simulation| {
+        let cluster = Cluster::start(simulation, &[3; 3]);
+        cluster.wait_for_voters(3);
+        simulation.block_on(async {
+            let client = connect(&cluster).await;
+            let keys: [&[u8]; 8] = [b"b", b"c", b"d", b"e", b"f", b"g", b"h", b"i"];
+            lock(&cluster, prewrite(client.timestamp().await.unwrap(), keys[0], &keys)).await;
+            let stored = Zone::Transactional.stored_start(keys[0]);
+            let peers_of = |store: &Store| -> Vec<_> {
+                store.shards().iter().flat_map(testing::peers).collect()
+            };
+            let leads = |peer: &PeerState| peer.is_leader && peer.region.contains(&stored);
+            let slow = cluster.stores.iter().rfind(|it| !peers_of(it).iter().any(leads)).unwrap();
+            let count = peers_of(slow).len() + keys.len();
+            slow.host.set_io_latency(txn_steps::SLOW_DISK);
+            client.split_in(Zone::Transactional, &keys.map(<[u8]>::to_vec)).await.unwrap();
+            // Making a second peer would take the slow disk a while, too.
+            let begun = pinion_runtime::now();
+            while begun.elapsed() < Duration::from_secs(40) {
+                pinion_runtime::sleep(WRITE_EVERY).await;
+                let second = peers_of(slow).into_iter().find(|peer| peer.is_uninitialized);
+                assert_eq!(second.map(|peer| peer.text), None, "a message has made a peer");
+            }
+            assert_eq!(peers_of(slow).len(), count);
+            assert_eq!(slow.failure(), None);
         });
     });
 }

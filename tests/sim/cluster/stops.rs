@@ -4,6 +4,7 @@ use super::stories::{FAMILY, Story, WITHIN, tell_of};
 use crate::store::PORT;
 use futures_util::future::join_all;
 use pinion_capnp::{Client, ClientError, Refusal, admin};
+use pinion_shard::testing;
 use pinion_types::ColumnFamily;
 use std::cell::Cell;
 use std::time::Duration;
@@ -94,6 +95,39 @@ fn a_split_that_a_stopping_store_cannot_complete_is_left_to_its_next_start() {
         story.cluster.restart(leaving, 2).await;
         let last = format!("k5{:04}", 10_000 - splits);
         story.demand_on(leaving, &[(b"k1", last.as_bytes())]).await;
+    });
+}
+
+#[test]
+fn a_stopping_store_applies_nothing_behind_a_split_that_waits_for_room() {
+    tell_of(1..3, 0, async |story| {
+        let (leaving, cluster) = (2, story.cluster);
+        let store = &cluster.stores[leaving];
+        story.lead_from(1).await;
+        story.put(b"k9", b"before").await;
+        story.demand_on(leaving, &[(b"k9", b"before")]).await;
+        store.host.set_disk_size(Some(0));
+        let split = admin::Split::raw(vec![b"k5".to_vec()]);
+        story.ask("a split", async |client| client.ask(&split).await).await;
+        story.meet(leaving, |peer| peer.is_applying).await;
+        story.put(b"k1", b"after").await;
+        let applied = || {
+            let mut peers = store.shards().into_iter().flat_map(|shard| testing::peers(&shard));
+            peers.find(|peer| peer.region.id == story.region).map(|peer| peer.applied)
+        };
+        let before = applied().unwrap();
+        let watching = async {
+            while let Some(now) = applied() {
+                assert_eq!(now, before, "an entry was applied without the split before it");
+                pinion_runtime::sleep(LOOK_EVERY).await;
+            }
+        };
+        futures_util::join!(cluster.stop(leaving), watching);
+
+        store.host.set_disk_size(None);
+        cluster.restart(leaving, 1).await;
+        story.demand_on(leaving, &[(b"k1", b"after")]).await;
+        story.half_with(b"k9").await.demand_on(leaving, &[(b"k9", b"before")]).await;
     });
 }
 
