@@ -30,6 +30,8 @@ pub(crate) struct Pinion {
     core: Core,
     tree: Tree,
     last: Cell<LogIndex>,
+    /// Bytes that were appended since a writer last waited for the log.
+    buffered: Cell<usize>,
 }
 
 impl Engine for Pinion {
@@ -63,7 +65,7 @@ impl Engine for Pinion {
         };
         let made = core.bootstrap(Bytes::from_static(b"bench"), vec![region]).await?;
         let tree = made.into_iter().next().context("a region was made")?.tree;
-        Ok(Self { core, tree, last: Cell::new(INITIAL_POSITION.0) })
+        Ok(Self { core, tree, last: Cell::new(INITIAL_POSITION.0), buffered: Cell::new(0) })
     }
 
     fn logged_means(options: &Options) -> String {
@@ -188,9 +190,15 @@ impl Pinion {
         let payload = Bytes::from(batch.into_bytes());
         let record =
             Record::Entry { stream: REGION, index, term: TERM, kind: 0, payload: &payload };
+        // The log makes no buffered write wait, so a fast writer would fill the memory.
+        self.buffered.set(self.buffered.get() + payload.len());
+        let has_room = self.buffered.get() < self.core.options().log.buffer_bytes_max;
         let logged = match durability {
-            Durability::Logged => LogDurability::Buffered,
-            Durability::Synced => LogDurability::Sync,
+            Durability::Logged if has_room => LogDurability::Buffered,
+            Durability::Logged | Durability::Synced => {
+                self.buffered.set(0);
+                LogDurability::Sync
+            }
         };
         let ticket = self.core.log().append(&[record], logged);
         // Clients are woken in any order, and the tree takes entries in theirs.
