@@ -53,8 +53,8 @@ use tempfile::TempDir;
 struct BenchArguments {
     #[command(subcommand)]
     bench: Bench,
-    /// Puts the page with the latencies of all rows into docs/reports, where docs/performance.md
-    /// links it. Only for redis, etcd, postgres, txn and snapshot
+    /// Puts the page with the latencies of all rows into docs/reports. Only for redis, etcd,
+    /// postgres, txn and snapshot
     #[arg(long, global = true)]
     publish: bool,
 }

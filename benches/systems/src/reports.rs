@@ -35,7 +35,7 @@ pub(crate) fn record(command: &mut Command, measurement: &str, row: &[&str]) -> 
 }
 
 /// Compares the last report of each row on one page. If it is `published`, it also replaces the one
-/// that docs/performance.md links. `program` writes the page; by default this tree's is built.
+/// in docs/reports. `program` writes the page; by default this tree's is built.
 pub(crate) fn end(measurement: &str, published: bool, program: Option<&Path>) -> Result<()> {
     let reports = folder(measurement);
     let listed: std::io::Result<Vec<_>> = std::fs::read_dir(&reports)?.collect();
