@@ -85,7 +85,7 @@ impl Administrator {
         let group = self.random.index(GROUPS);
         let at = match self.random.below(4) {
             0 => border(group),
-            _ => key(self.session.enter().number, group, self.random.index(GROUP_KEYS)),
+            _ => key(self.session.enter().0.number, group, self.random.index(GROUP_KEYS)),
         };
         Some(self.cluster.split(&[at]).await.map(drop))
     }

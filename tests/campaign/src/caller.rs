@@ -3,7 +3,7 @@
 
 use crate::keys::{GROUP_KEYS, GROUPS, encode, end, key};
 use crate::routes::{Asked, Routes, defect_of_call};
-use crate::session::{Round, Session, tick};
+use crate::session::{Round, Seat, Session, tick};
 use crate::shared::{Fate, Kind};
 use pinion_client::{
     Atomicity, Cluster, ColumnFamily, Error, OperationResult, Operations, RawCall, RawReply, Scan,
@@ -53,12 +53,13 @@ impl Caller {
             if self.session.shared.ends.load(Relaxed) {
                 return;
             }
-            let round = self.session.enter();
-            self.once(&round).await;
+            let seat = self.session.enter();
+            self.once(&seat).await;
         }
     }
 
-    async fn once(&mut self, round: &Round) {
+    async fn once(&mut self, seat: &Seat) {
+        let round = &*seat.0;
         let group = self.random.index(GROUPS);
         let place =
             if self.random.below(2) == 0 { 0 } else { 1 + self.random.index(GROUP_KEYS - 1) };

@@ -3,7 +3,6 @@
 
 use crate::administrator::Administrator;
 use crate::caller::Caller;
-use crate::cluster::STORES;
 use crate::judge::Finished;
 use crate::network;
 use crate::routes::Routes;
@@ -31,8 +30,8 @@ pub struct Load {
     pub clients: u32,
     /// Operations a second, of all clients together.
     pub rate: u64,
-    /// The longest fault, and the longest pause between two requests of the administrator.
-    pub trouble_max: Duration,
+    /// How long the administrator rests at most between two wishes.
+    pub rests_max: Duration,
 }
 
 /// Options of every client of the cluster.
@@ -44,6 +43,7 @@ pub fn options() -> Options {
 /// the cluster. They end when they are told to.
 pub(crate) fn start(
     load: Load,
+    stores: u8,
     shared: Arc<Shared>,
     judge: SyncSender<Finished>,
     random: Random,
@@ -51,9 +51,10 @@ pub(crate) fn start(
     let (ready, connected) = channel();
     let thread = std::thread::spawn(move || {
         let ended = shared.clone();
-        let result = pinion_runtime::machine::block_on(run(load, ready, shared, judge, random))
-            .context("the clients' runtime")
-            .and_then(|result| result);
+        let result =
+            pinion_runtime::machine::block_on(run(load, stores, ready, shared, judge, random))
+                .context("the clients' runtime")
+                .and_then(|result| result);
         if let Err(error) = &result {
             ended.fail(format!("the clients ended: {error:#}"));
         }
@@ -66,13 +67,14 @@ pub(crate) fn start(
 
 async fn run(
     load: Load,
+    stores: u8,
     ready: Sender<()>,
     shared: Arc<Shared>,
     judge: SyncSender<Finished>,
     mut random: Random,
 ) -> Result<()> {
     let stores: BTreeMap<_, _> =
-        (1..=STORES).map(|store| (StoreId(u64::from(store)), network::listener(store))).collect();
+        (1..=stores).map(|store| (StoreId(u64::from(store)), network::listener(store))).collect();
     let addresses: Vec<_> = stores.values().copied().collect();
     let cluster = Cluster::connect(&addresses, options()).await?;
     ready.send(())?;
@@ -84,7 +86,7 @@ async fn run(
         cluster: cluster.with_own_connections(),
         routes: routes.clone(),
         random: random.fork(),
-        rests_max: load.trouble_max,
+        rests_max: load.rests_max,
     };
     let mut tasks = vec![fresh, pinion_runtime::spawn(administrator.run())];
     for number in 1..=load.clients {

@@ -1,12 +1,12 @@
 //! Stores on their network, from the first start to the last stop.
 
-use crate::keys::{GROUPS, border};
 use crate::network::{self, Network};
 use crate::shared::Shared;
 use crate::store::Store;
 use crate::{clients, convergence};
 use anyhow::{Context as _, Result, bail, ensure};
 use pinion_client::{Client, PeerChange, PeerChangeKind, StoreId};
+use pinion_linearizability::Key;
 use std::path::Path;
 use std::pin::Pin;
 use std::process::Command;
@@ -15,22 +15,6 @@ use std::sync::atomic::Ordering::Relaxed;
 use std::task::{Context, Waker};
 use std::time::{Duration, Instant};
 
-/// How many stores there are. Each is a voter of every region.
-pub(crate) const STORES: u8 = 3;
-/// Small memtables and logs: so that tables are merged, logs cut, and followers caught up by
-/// snapshots within minutes.
-const SETTINGS: &str = "\
-memory = \"256M\"
-cores = 2
-cpus = \"none\"
-[log]
-segment_size = \"8M\"
-replay_max = \"16M\"
-[tree]
-memtable_size = \"1M\"
-[limits]
-value_max = \"64K\"
-";
 /// How long the stores may take until every region has its voters.
 const FORMS_WITHIN: Duration = Duration::from_mins(1);
 /// How often waiting looks whether something has gone wrong.
@@ -38,6 +22,16 @@ const LOOK_EVERY: Duration = Duration::from_millis(20);
 
 /// What is to come when the user wants the program to end.
 pub type Stop = Pin<Box<dyn Future<Output = &'static str> + Send>>;
+
+/// What a cluster is made of.
+pub struct Plan {
+    /// How many stores there are. Each is a voter of every region.
+    pub stores: u8,
+    /// Settings of every store, as in its file.
+    pub settings: String,
+    /// Where regions are split before anything else.
+    pub borders: Vec<Key>,
+}
 
 /// The stores, and what they run on. They go before the network when it is dropped.
 pub struct Cluster {
@@ -59,28 +53,28 @@ impl Cluster {
     /// # Errors
     /// When this process may not make namespaces, or a store does not start.
     pub fn start(
+        plan: &Plan,
         program: &Path,
         directory: &Path,
         shared: Arc<Shared>,
         stop: Stop,
     ) -> Result<(Self, Client)> {
-        let network = Network::new(STORES)?;
+        let network = Network::new(plan.stores)?;
         let store = |number| {
             let home = directory.join(format!("store{number}"));
-            Store::new(number, network.space(number), program, SETTINGS, home)
+            Store::new(number, network.space(number), program, &plan.settings, home)
         };
-        let stores = (1..=STORES).map(store).collect::<Result<_>>()?;
+        let stores = (1..=plan.stores).map(store).collect::<Result<_>>()?;
         let mut cluster = Self { stores, network, shared, stop };
         for (place, store) in cluster.stores.iter_mut().enumerate() {
             store.start((place > 0).then_some(1))?;
             store.wait_until_ready()?;
         }
-        let addresses: Vec<_> = (1..=STORES).map(network::listener).collect();
+        let addresses: Vec<_> = (1..=plan.stores).map(network::listener).collect();
         let client = Client::connect_blocking(&addresses, clients::options())?;
-        let borders: Vec<_> = (0..GROUPS).step_by(2).skip(1).map(border).collect();
-        client.blocking().split(&borders)?;
-        give_voters(&client)?;
-        convergence::wait_until_whole(&client, STORES.into(), FORMS_WITHIN)?;
+        client.blocking().split(&plan.borders)?;
+        give_voters(&client, plan)?;
+        convergence::wait_until_whole(&client, plan.stores.into(), FORMS_WITHIN)?;
         Ok((cluster, client))
     }
 
@@ -159,11 +153,11 @@ impl Cluster {
 }
 
 /// Gives every region its voters at once, which takes the stores a second for each of them.
-fn give_voters(client: &Client) -> Result<()> {
+fn give_voters(client: &Client, plan: &Plan) -> Result<()> {
     let begun = Instant::now();
     let change =
         |store: u8| PeerChange { store: StoreId(store.into()), kind: PeerChangeKind::AddVoter };
-    let changes: Vec<_> = (1..=STORES).map(change).collect();
+    let changes: Vec<_> = (1..=plan.stores).map(change).collect();
     for info in client.blocking().regions()? {
         // Whoever leads it hears of new stores a moment later, and may be about to change something
         // itself.

@@ -1,19 +1,50 @@
 //! Three real stores, troubled for as long as one likes: `cargo xtask campaign` builds and runs
 //! this. What it is made of is in the library.
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use clap::Parser;
 use pinion_campaign::clients::Load;
-use pinion_campaign::cluster::Stop;
-use pinion_campaign::play::play;
+use pinion_campaign::cluster::{Plan, Stop};
+use pinion_campaign::keys::{GROUPS, border};
+use pinion_campaign::play::{Played, Setting, play};
 use pinion_campaign::shared::Shared;
+use pinion_campaign::trouble::Trouble;
 use pinion_workload::Random;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
+/// How many stores there are.
+const STORES: u8 = 3;
+/// Small memtables and logs: so that tables are merged, logs cut, and followers caught up by
+/// snapshots within minutes.
+const SETTINGS: &str = "\
+memory = \"256M\"
+cores = 2
+cpus = \"none\"
+[log]
+segment_size = \"8M\"
+replay_max = \"16M\"
+[tree]
+memtable_size = \"1M\"
+[limits]
+value_max = \"64K\"
+";
+/// From so many seconds on a campaign in which some trouble never came has failed, and one in which
+/// the administrator was never granted a wish.
+const TROUBLES_WITHIN: u64 = 60;
+const WISHES_WITHIN: u64 = 300;
+/// From an hour on a campaign in which there was less than this has failed: so many operations, and
+/// so many kills, pauses and partitions each.
+const LONG_SECONDS: u64 = 3600;
+const LONG_OPERATIONS: u64 = 1_000_000;
+const LONG_TROUBLES: u64 = 60;
+/// How often a line tells how far it is.
+const TELL_EVERY: Duration = Duration::from_secs(30);
+/// How long clients go on when all is mended.
+const CALM: Duration = Duration::from_secs(2);
 #[derive(Parser)]
 struct Arguments {
     /// How long trouble goes on
@@ -54,7 +85,6 @@ fn main() -> ExitCode {
 }
 
 fn start(arguments: &Arguments, stop: Stop) -> Result<()> {
-    let program = arguments.server.canonicalize().context("the program pinion")?;
     std::fs::create_dir_all(&arguments.directory)?;
     let work =
         tempfile::Builder::new().prefix("run-").tempdir_in(arguments.directory.canonicalize()?)?;
@@ -65,16 +95,133 @@ fn start(arguments: &Arguments, stop: Stop) -> Result<()> {
     );
     println!("again: {repeat}");
     let shared = Arc::new(Shared::default());
-    let trouble_max = Duration::from_secs(arguments.trouble_max);
-    let load = Load { clients: arguments.clients, rate: arguments.rate, trouble_max };
-    let result =
-        play(load, arguments.seconds, &program, work.path(), &shared, stop, Random::new(seed));
+    let result = run(arguments, work.path(), &shared, stop, Random::new(seed));
     if result.is_err() && !shared.is_interrupted.load(Relaxed) {
         // Data, logs and histories are what there is to look at.
         eprintln!("kept: {}", work.keep().display());
         eprintln!("again: {repeat}");
     }
     result
+}
+
+fn run(
+    arguments: &Arguments,
+    work: &Path,
+    shared: &Arc<Shared>,
+    stop: Stop,
+    random: Random,
+) -> Result<()> {
+    let program = &arguments.server.canonicalize().context("the program pinion")?;
+    let lasts_max = Duration::from_secs(arguments.trouble_max);
+    let setting = Setting {
+        plan: Plan {
+            stores: STORES,
+            settings: SETTINGS.to_owned(),
+            borders: (0..GROUPS).step_by(2).skip(1).map(border).collect(),
+        },
+        load: Load { clients: arguments.clients, rate: arguments.rate, rests_max: lasts_max },
+        lasts_max,
+        calm: CALM,
+    };
+    let (mut begun, mut told) = (None, Instant::now());
+    let goes_on = |trouble: &Trouble| {
+        let begun = *begun.get_or_insert_with(Instant::now);
+        if told.elapsed() >= TELL_EVERY {
+            told = Instant::now();
+            tell(trouble, begun.elapsed());
+        }
+        begun.elapsed() < Duration::from_secs(arguments.seconds)
+    };
+    let mut played = play(&setting, program, work, shared, stop, random, goes_on)?;
+    report(&played);
+    let rest = played.end(program)?;
+    println!(
+        "{} regions with {} keys are the same on every store, and hold what was acknowledged",
+        rest.regions, rest.keys
+    );
+    println!("all stores stopped cleanly, and every checksum of theirs is right");
+    demand(arguments, &played.trouble)
+}
+
+fn tell(trouble: &Trouble, time: Duration) {
+    let (shared, works) = (&trouble.cluster.shared, &trouble.cluster.shared.works);
+    println!(
+        "{:5} s: {} operations, {} rounds checked (slowest {} ms), {} troubles, {}",
+        time.as_secs(),
+        shared.operations(),
+        works.rounds_checked.load(Relaxed),
+        works.check_ms_max.load(Relaxed),
+        trouble.counts().map(|(_, count)| count).sum::<u64>(),
+        trouble.recoveries()
+    );
+}
+
+fn report(played: &Played) {
+    let trouble = &played.trouble;
+    let (shared, works) = (&trouble.cluster.shared, &trouble.cluster.shared.works);
+    print!("{}", shared.table());
+    println!("{} operations in {} s", shared.operations(), played.time.as_secs());
+    let load = |count: &std::sync::atomic::AtomicU64| count.load(Relaxed);
+    println!(
+        "checked: {} rounds, {} keys, {} of them undecided; {} configurations, slowest round {} ms",
+        load(&works.rounds_checked),
+        load(&works.keys_checked),
+        load(&works.keys_undecided),
+        load(&works.configurations),
+        load(&works.check_ms_max)
+    );
+    println!(
+        "{} transactions in {} rounds, each judged; write skew in {}; accounts counted {} times",
+        load(&works.transactions),
+        load(&works.transaction_rounds),
+        load(&works.write_skews),
+        load(&works.sums)
+    );
+    for (name, count) in trouble.counts().chain(administered(shared)) {
+        println!("{name}: {count}");
+    }
+    println!("{}", trouble.recoveries());
+}
+
+fn administered(shared: &Shared) -> [(&'static str, u64); 4] {
+    let works = &shared.works;
+    [
+        ("leader moved", &works.transfers),
+        ("region split", &works.splits),
+        ("voter removed", &works.removals),
+        ("voter made a learner", &works.demotions),
+    ]
+    .map(|(name, count)| (name, count.load(Relaxed)))
+}
+
+/// What a campaign must have come to that found nothing.
+fn demand(arguments: &Arguments, trouble: &Trouble) -> Result<()> {
+    let shared = &trouble.cluster.shared;
+    let undecided = shared.works.keys_undecided.load(Relaxed);
+    ensure!(undecided == 0, "{undecided} keys are undecided: the checker's limits were reached");
+    let undecided = shared.works.transactions_undecided.load(Relaxed);
+    ensure!(undecided == 0, "{undecided} rounds of transactions are undecided");
+    if arguments.seconds >= TROUBLES_WITHIN {
+        ensure!(trouble.had_all(), "some kind of trouble never came");
+        ensure!(trouble.packets_lost > 0, "no packet was lost");
+    }
+    if arguments.seconds >= WISHES_WITHIN {
+        let never = administered(shared).into_iter().find(|(_, count)| *count == 0);
+        ensure!(never.is_none(), "what never happened: {never:?}");
+    }
+    if arguments.seconds >= LONG_SECONDS {
+        let skews = shared.works.write_skews.load(Relaxed);
+        ensure!(skews > 0, "no transactions had write skew: the load is too tame");
+        let operations = shared.operations();
+        ensure!(
+            operations >= LONG_OPERATIONS,
+            "there were {operations} operations, not {LONG_OPERATIONS}"
+        );
+        for (class, count) in trouble.classes() {
+            ensure!(count >= LONG_TROUBLES, "there were {count} {class}, not {LONG_TROUBLES}");
+        }
+    }
+    Ok(())
 }
 
 /// A seed nobody chose.

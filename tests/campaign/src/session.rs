@@ -28,11 +28,12 @@ const READER: u32 = u32::MAX;
 pub(crate) struct Round {
     pub(crate) number: u64,
     history: RefCell<History>,
+    open: Cell<usize>,
 }
 
 impl Round {
     fn new(number: u64) -> Rc<Self> {
-        Rc::new(Self { number, history: RefCell::default() })
+        Rc::new(Self { number, history: RefCell::default(), open: Cell::new(0) })
     }
 
     /// Remembers what a read found that began at `begun`.
@@ -53,6 +54,15 @@ impl Round {
     }
 }
 
+/// A round that somebody works in: it does not end meanwhile.
+pub(crate) struct Seat(pub(crate) Rc<Round>);
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        self.0.open.set(self.0.open.get() - 1);
+    }
+}
+
 /// What the clients share.
 pub(crate) struct Session {
     pub(crate) shared: Arc<Shared>,
@@ -65,9 +75,11 @@ impl Session {
         Rc::new(Self { shared, round: RefCell::new(Round::new(1)), values: Cell::new(0) })
     }
 
-    /// The current round. It is not read back while a caller holds it.
-    pub(crate) fn enter(&self) -> Rc<Round> {
-        self.round.borrow().clone()
+    /// A place in the round that is played.
+    pub(crate) fn enter(&self) -> Seat {
+        let round = self.round.borrow().clone();
+        round.open.set(round.open.get() + 1);
+        Seat(round)
     }
 
     /// A value that was never written.
@@ -94,7 +106,7 @@ impl Session {
             let is_last = self.shared.ends.load(Relaxed);
             let next = Round::new(self.round.borrow().number + 1);
             let over = self.round.replace(next);
-            while Rc::strong_count(&over) > 1 {
+            while over.open.get() > 0 {
                 pinion_runtime::sleep(Duration::from_millis(5)).await;
             }
             let Some(found) = self.read_back(&over, &cluster).await else { return };
