@@ -38,6 +38,8 @@ const LED_WITHIN: Duration = Duration::from_millis(300);
 const SPLIT_AFTER_MS_MAX: u64 = 1500;
 /// How long after a split the store hears of it that installs a snapshot meanwhile.
 const HEARD_AFTER_MS_MAX: u64 = 600;
+/// How long a slow disk may take to apply a split, and then to make a second peer.
+const SLOW_SPLIT_WITHIN: Duration = Duration::from_secs(40);
 
 fn tell(story: impl AsyncFn(Story<'_>) + Send + Sync) {
     tell_of(SEEDS, 0, story);
@@ -354,9 +356,8 @@ fn a_slow_split_makes_each_new_peer_on_one_core() {
             let count = peers_of(slow).len() + keys.len();
             slow.host.set_io_latency(txn_steps::SLOW_DISK);
             client.split_in(Zone::Transactional, &keys.map(<[u8]>::to_vec)).await.unwrap();
-            // Making a second peer would take the slow disk a while, too.
             let begun = pinion_runtime::now();
-            while begun.elapsed() < Duration::from_secs(40) {
+            while begun.elapsed() < SLOW_SPLIT_WITHIN {
                 pinion_runtime::sleep(WRITE_EVERY).await;
                 let second = peers_of(slow).into_iter().find(|peer| peer.is_uninitialized);
                 assert_eq!(second.map(|peer| peer.text), None, "a message has made a peer");
