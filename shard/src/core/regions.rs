@@ -218,3 +218,28 @@ impl Regions {
         self.early_requests.borrow_mut().remove(&region)
     }
 }
+
+/// The core that creates the peer of a region, by Fibonacci hashing. Region ids have gaps of equal
+/// length, because each peer takes an id too. Only the product's high bits spread them evenly.
+pub(super) fn default_core(region: RegionId, cores: usize) -> CoreId {
+    let fraction: u64 = region.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
+    let core: u64 = (fraction * cores as u64) >> 32;
+    CoreId(u16::try_from(core).expect("cores are counted in u16"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consecutive_regions_are_spread_over_all_cores() {
+        for (cores, replicas) in (1..=128).flat_map(|cores| (1..=7).map(move |it| (cores, it))) {
+            let mut regions = vec![0; cores];
+            for id in (100..).step_by(replicas + 1).take(32 * cores) {
+                regions[usize::from(default_core(RegionId(id), cores).0)] += 1;
+            }
+            let is_even = regions.iter().all(|count| (24..=40).contains(count));
+            assert!(is_even, "{replicas} replicas: {regions:?}");
+        }
+    }
+}

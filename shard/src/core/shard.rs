@@ -246,12 +246,8 @@ impl Shard {
         let cores = self.0.mailbox.cores();
         let home = self.0.regions.home(region);
         // Regions of cores that no longer exist move to other cores.
-        home.filter(|core| usize::from(core.0) < cores).unwrap_or_else(|| {
-            // Ids have gaps of equal length: a region takes some for its peers.
-            let spread = region.0.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32;
-            let core = spread % cores as u64;
-            CoreId(u16::try_from(core).expect("cores are counted in u16"))
-        })
+        home.filter(|core| usize::from(core.0) < cores)
+            .unwrap_or_else(|| super::regions::default_core(region, cores))
     }
 }
 
