@@ -65,7 +65,13 @@ fn large_values_are_refused_until_all_stores_know_them() {
     with_client_of(limits(), async |cluster, client| {
         let olds = || cluster.stores[1..].iter().flat_map(Store::shards);
         olds().for_each(|shard| testing::go_without_frames(&shard));
-        // That breaks their open links, and may cost an election.
+        // A link finds out only when it connects whether the other store takes frames.
+        for (one, other) in [(0, 1), (0, 2), (1, 2)] {
+            cluster
+                .simulation
+                .cut_connections(&cluster.stores[one].host, &cluster.stores[other].host);
+        }
+
         sleep(Duration::from_secs(5)).await;
         let large = vec![1; (64 << 10) + 1];
         let alone = client.atomic_write(Changes::default().put(b"a", &large)).await.map(drop);
