@@ -1,14 +1,17 @@
 //! Virtual time as the code on a host sees it.
 
 use super::random::nanos;
-use super::world::{Event, Here};
+use super::world::{Event, Here, Scheduled, World};
 use std::cell::Cell;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
-/// A sleep. The sleeper holds it too: when only the event is left, nobody waits.
+/// A sleep. Dropping it cancels its event, so the queue does not fill with unused timeouts.
 pub(super) struct Timer {
+    world: Rc<World>,
+    scheduled: Scheduled,
+
     fired: Cell<bool>,
     waker: Cell<Option<Waker>>,
 }
@@ -20,9 +23,13 @@ impl Timer {
             waker.wake();
         }
     }
+}
 
-    pub(super) fn is_cancelled(self: &Rc<Self>) -> bool {
-        Rc::strong_count(self) == 1
+impl Drop for Timer {
+    fn drop(&mut self) {
+        if !self.fired.get() {
+            self.world.cancel(self.scheduled);
+        }
     }
 }
 
@@ -47,8 +54,12 @@ impl Here {
         loop {
             let at = host.clock.world_time_of(self.world.now(), deadline);
             let paused = super::meter::pause();
-            let timer = Rc::new(Timer { fired: Cell::new(false), waker: Cell::new(None) });
-            self.world.schedule(at, Event::Timer(timer.clone()));
+            let timer = Rc::new_cyclic(|timer| Timer {
+                world: self.world.clone(),
+                scheduled: self.world.schedule(at, Event::Timer(timer.clone())),
+                fired: Cell::new(false),
+                waker: Cell::new(None),
+            });
             drop(paused);
             std::future::poll_fn(|cx| {
                 if timer.fired.get() {
@@ -62,5 +73,41 @@ impl Here {
                 return;
             }
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::sim::{Config, run};
+    use std::sync::Arc;
+    use std::sync::atomic::{AtomicBool, Ordering};
+    use std::task::{Context, Wake};
+
+    struct Woken(AtomicBool);
+
+    impl Wake for Woken {
+        fn wake(self: Arc<Self>) {
+            self.0.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Such a wake could hide one that the simulated code forgets.
+    #[test]
+    fn a_dropped_sleep_wakes_nobody() {
+        run(Config::new(1), |simulation| {
+            simulation.block_on(async {
+                let woken = [(); 2].map(|()| Arc::new(Woken(AtomicBool::new(false))));
+                let [_kept, dropped] = woken.clone().map(|woken| {
+                    let mut sleep = Box::pin(crate::sleep(Duration::from_secs(1)));
+                    let polled = sleep.as_mut().poll(&mut Context::from_waker(&woken.into()));
+                    assert!(polled.is_pending());
+                    sleep
+                });
+                drop(dropped);
+                crate::sleep(Duration::from_secs(2)).await;
+                assert_eq!(woken.map(|it| it.0.load(Ordering::Relaxed)), [true, false]);
+            });
+        });
     }
 }

@@ -9,11 +9,10 @@ use super::time::Timer;
 use super::trace::{Kind, Trace};
 use crate::dispatch::{self, Machine};
 use std::cell::{Cell, RefCell};
-use std::cmp::Ordering;
-use std::collections::BinaryHeap;
+use std::collections::BTreeMap;
 use std::future::Future;
 use std::pin::Pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::task::Context;
 
 /// Where code runs: a core of one life of a host.
@@ -72,7 +71,7 @@ impl Drop for Entered {
 /// What is to happen at a time.
 pub(super) enum Event {
     /// A sleep is over.
-    Timer(Rc<Timer>),
+    Timer(Weak<Timer>),
     /// A disk has done an operation.
     Disk { host: usize, request: u64 },
     /// The oldest packet of one direction of a connection arrives.
@@ -85,32 +84,12 @@ pub(super) enum Event {
     PowerCut { host: usize },
 }
 
-struct Scheduled {
+/// An event's place in the queue.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Scheduled {
     at: u64,
     /// Events of the same time happen in the order in which they were scheduled.
     sequence: u64,
-    event: Event,
-}
-
-impl PartialEq for Scheduled {
-    fn eq(&self, other: &Self) -> bool {
-        self.cmp(other) == Ordering::Equal
-    }
-}
-
-impl Eq for Scheduled {}
-
-impl PartialOrd for Scheduled {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl Ord for Scheduled {
-    /// The earliest is the greatest: the heap gives the greatest first.
-    fn cmp(&self, other: &Self) -> Ordering {
-        (other.at, other.sequence).cmp(&(self.at, self.sequence))
-    }
 }
 
 pub(super) struct World {
@@ -125,7 +104,7 @@ pub(super) struct World {
     choices: Random,
     hosts: RefCell<Vec<Rc<Node>>>,
     now: Cell<u64>,
-    events: RefCell<BinaryHeap<Scheduled>>,
+    events: RefCell<BTreeMap<Scheduled, Event>>,
     scheduled: Cell<u64>,
 }
 
@@ -156,10 +135,17 @@ impl World {
         self.trace.event(self.now(), kind, numbers);
     }
 
-    pub(super) fn schedule(&self, at: u64, event: Event) {
+    pub(super) fn schedule(&self, at: u64, event: Event) -> Scheduled {
+        let _paused = super::meter::pause();
         let sequence = self.scheduled.get();
         self.scheduled.set(sequence + 1);
-        self.events.borrow_mut().push(Scheduled { at: at.max(self.now()), sequence, event });
+        let scheduled = Scheduled { at: at.max(self.now()), sequence };
+        self.events.borrow_mut().insert(scheduled, event);
+        scheduled
+    }
+
+    pub(super) fn cancel(&self, scheduled: Scheduled) {
+        self.events.borrow_mut().remove(&scheduled);
     }
 
     pub(super) fn schedule_after(&self, delay_nanos: u64, event: Event) {
@@ -227,18 +213,13 @@ impl World {
     /// Lets happen what is due.
     fn fire_due(self: &Rc<Self>) {
         loop {
-            let event = {
-                let mut events = self.events.borrow_mut();
-                match events.peek() {
-                    Some(first) if first.at <= self.now() => {
-                        events.pop().map(|scheduled| scheduled.event)
-                    }
-                    _ => None,
-                }
+            let event = match self.events.borrow_mut().first_entry() {
+                Some(first) if first.key().at <= self.now() => Some(first.remove()),
+                _ => None,
             };
             match event {
                 None => return,
-                Some(Event::Timer(timer)) => timer.fire(),
+                Some(Event::Timer(timer)) => timer.upgrade().expect("a drop cancels it").fire(),
                 Some(Event::Disk { host, request }) => self.host(host).disk.complete(self, request),
                 Some(Event::Packet { connection, to }) => self.packet_arrives(connection, to),
                 Some(Event::Connect { attempt }) => self.attempt_arrives(attempt),
@@ -250,22 +231,12 @@ impl World {
 
     /// Lets time pass to the next event.
     fn advance(&self) {
-        let next = loop {
-            let mut events = self.events.borrow_mut();
-            let Some(first) = events.peek() else {
-                drop(events);
-                panic!(
-                    "seed {}: nothing is ready and nothing will happen; {}",
-                    self.config.seed,
-                    self.waiting()
-                );
-            };
-            // A timer that nobody waits for any more must not hold up the end of the world.
-            if matches!(&first.event, Event::Timer(timer) if timer.is_cancelled()) {
-                events.pop();
-                continue;
-            }
-            break first.at;
+        let Some(next) = self.events.borrow().first_key_value().map(|(first, _)| first.at) else {
+            panic!(
+                "seed {}: nothing is ready and nothing will happen; {}",
+                self.config.seed,
+                self.waiting()
+            );
         };
         assert!(
             next <= nanos(self.config.time_max),
