@@ -6,7 +6,7 @@ case "$CARGO_CRATE_NAME" in
 pinion_engine | pinion_linearizability | raft | txn) ;;
 *)
     case " $* " in
-    *" opt-level=s "*" --test "*) exec "$@" -C opt-level=0 ;;
+    *" opt-level="[s2]" "*" --test "*) exec "$@" -C opt-level=0 ;;
     esac
     ;;
 esac

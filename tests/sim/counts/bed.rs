@@ -1,6 +1,5 @@
 //! Stores of their real size on a fast network, and the sums of their work.
 
-use super::allocator;
 use crate::store::{FULL_SIZE, Life, PORT, WITH_GATEWAYS, join, limits};
 use futures_util::future::join_all;
 use pinion_capnp::client::Client;
@@ -8,6 +7,7 @@ use pinion_client::{Cluster, Options, Zone};
 use pinion_runtime::sim::{Config, Host, meter, run};
 use pinion_runtime::{now, sleep};
 use pinion_shard::{AdmissionLimits, Join, Shard, ShardLimits, testing};
+use pinion_sim as allocator;
 use pinion_types::{PeerRole, StoreId};
 use std::cell::Cell;
 use std::time::Duration;
@@ -164,7 +164,7 @@ impl Bed {
     ) -> Counts {
         self.load(count / 2, callers, &operation).await;
         let (before, begun) = (self.sums(), now());
-        allocator::begin_sampling();
+        allocator::begin_sampling(crate::seeds::from_environment("PINION_SIM_SITES").unwrap_or(0));
         self.load(count, callers, &operation).await;
         let (after, each) = (self.sums(), |sum: u64| sum as f64 / count as f64);
         let [allocations, tasks, entries, syncs, frames, inserts] =

@@ -1,10 +1,10 @@
 //! The memory that received entries keep.
 
-use super::allocator::bytes_freed_by;
 use pinion_capnp::RequestLimits;
 use pinion_capnp::interface::Call as _;
 use pinion_capnp::link::{Frame, RegionMessage};
 use pinion_raft::{Entry, Message, MessageKind};
+use pinion_sim::bytes_freed_by;
 use pinion_types::{Peer, PeerId};
 
 /// An entry that shared its buffer with anything else would free nothing.

@@ -3,7 +3,6 @@
 //! Counts have no noise, so each has a bound. `--nocapture` prints them, and `PINION_SIM_SITES=11`
 //! adds the functions that allocate.
 
-mod allocator;
 mod bed;
 mod frames;
 mod raw;

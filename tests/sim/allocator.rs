@@ -1,6 +1,8 @@
 //! Counts the allocations of simulated stores. No cache of blocks stands in front of it.
 //!
-//! With `PINION_SIM_SITES=N`, every N-th allocation records its callers.
+//! It is a library because the profile `ci` optimises libraries, but not the simulator's tests.
+
+#![doc(hidden)]
 
 use mimalloc::MiMalloc;
 use pinion_runtime::sim::meter;
@@ -23,23 +25,24 @@ thread_local! {
 }
 
 /// The allocations and reallocations in this thread's world.
-pub(super) fn allocations() -> u64 {
+pub fn allocations() -> u64 {
     ALLOCATIONS.get()
 }
 
 /// The bytes that go back to the allocator when `value` is dropped.
-pub(super) fn bytes_freed_by<T>(value: T) -> usize {
+pub fn bytes_freed_by<T>(value: T) -> usize {
     FREED_BYTES.set(0);
     drop(std::hint::black_box(value));
     FREED_BYTES.get()
 }
 
-pub(super) fn begin_sampling() {
-    SAMPLE_EVERY.set(crate::seeds::from_environment("PINION_SIM_SITES").unwrap_or(0));
+/// Makes one of `every` allocations record its callers, or none for zero.
+pub fn begin_sampling(every: u64) {
+    SAMPLE_EVERY.set(every);
 }
 
 /// Ends the sampling. Returns the estimated allocations of each chain of callers, most first.
-pub(super) fn sites() -> Vec<(u64, String)> {
+pub fn sites() -> Vec<(u64, String)> {
     let (weight, mut sites) = (SAMPLE_EVERY.take(), BTreeMap::new());
     for sample in SAMPLES.take() {
         let text = sample.to_string();
