@@ -47,7 +47,8 @@ pub fn sites() -> Vec<(u64, String)> {
     for sample in SAMPLES.take() {
         let text = sample.to_string();
         let functions = text.lines().filter_map(|line| Some(line.split_once(": ")?.1));
-        let ours: Vec<_> = functions.filter(|name| name.contains("pinion_")).take(3).collect();
+        let is_ours = |name: &&str| name.contains("pinion_") && !name.contains("pinion_sim::");
+        let ours: Vec<_> = functions.filter(is_ours).take(3).collect();
         *sites.entry(ours.join(" < ").replace("::{{closure}}", "")).or_insert(0) += weight;
     }
     let mut sites: Vec<_> = sites.into_iter().map(|(site, count)| (count, site)).collect();

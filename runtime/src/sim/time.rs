@@ -11,7 +11,6 @@ use std::time::Duration;
 pub(super) struct Timer {
     world: Rc<World>,
     scheduled: Scheduled,
-
     fired: Cell<bool>,
     waker: Cell<Option<Waker>>,
 }

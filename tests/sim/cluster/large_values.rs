@@ -67,11 +67,9 @@ fn large_values_are_refused_until_all_stores_know_them() {
         olds().for_each(|shard| testing::go_without_frames(&shard));
         // A link finds out only when it connects whether the other store takes frames.
         for (one, other) in [(0, 1), (0, 2), (1, 2)] {
-            cluster
-                .simulation
-                .cut_connections(&cluster.stores[one].host, &cluster.stores[other].host);
+            let (one, other) = (&cluster.stores[one].host, &cluster.stores[other].host);
+            cluster.simulation.cut_connections(one, other);
         }
-
         sleep(Duration::from_secs(5)).await;
         let large = vec![1; (64 << 10) + 1];
         let alone = client.atomic_write(Changes::default().put(b"a", &large)).await.map(drop);
