@@ -344,6 +344,20 @@ fn a_late_copy_of_a_call_does_not_commit_what_its_client_has_given_up() {
 }
 
 #[test]
+fn a_commit_whose_answers_are_all_lost_is_undetermined() {
+    alone(async |there| {
+        let simulation = there.cluster.simulation;
+        let transaction = begin(&there.client).await;
+        transaction.put(b"key", b"value").unwrap();
+        simulation.block(&there.store.host, simulation.driver());
+        let error = transaction.commit().await.unwrap_err();
+        simulation.heal_all();
+        assert_eq!(read(&there.client, b"key").await, Some(b"value".to_vec()));
+        assert!(error.is_undetermined(), "{error}");
+    });
+}
+
+#[test]
 fn keys_are_deleted_from_the_reserve_of_a_full_disk() {
     alone(async |there| {
         let put = async || there.client.atomic_write(Changes::default().put(b"key", b"")).await;
