@@ -1,32 +1,25 @@
 //! The command line: what can be asked for, and how. Every option has an environment variable.
 
 pub(crate) mod backup;
-pub(crate) mod bench;
 pub(crate) mod cluster;
-pub(crate) mod export;
-pub(crate) mod file;
 pub(crate) mod lease;
 pub(crate) mod lock;
 pub(crate) mod raw;
-pub(crate) mod rounds;
 pub(crate) mod security;
 pub(crate) mod server;
 mod settings;
 pub(crate) mod shell;
 pub(crate) mod spelling;
 pub(crate) mod txn;
-mod units;
 pub(crate) mod watch;
 
-pub(crate) use crate::exit;
-pub(crate) use units::{cluster_id, duration, size};
-
 use backup::{BackupArguments, RestoreArguments};
-use bench::{BenchArguments, ReportArguments};
 use clap::{Parser, Subcommand};
 use cluster::ClusterArguments;
-use export::{ExportArguments, ImportArguments};
-use raw::{ConnectArguments, RawArguments, RegionArguments};
+use pinion_common::connection::ConnectArguments;
+use pinion_load::options::bench::{BenchArguments, ReportArguments};
+use pinion_load::options::export::{ExportArguments, ImportArguments};
+use raw::{RawArguments, RegionArguments};
 use security::{AccessArguments, CertArguments, RoleCommand, TokenCommand, UserCommand};
 use server::{ConfigArguments, DemoArguments, InitArguments, InspectArguments, ServerArguments};
 use shell::ShellArguments;

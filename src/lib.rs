@@ -7,39 +7,23 @@
 //!
 //! The default features `cli` and `s3` are for the program. [`Embedded`] needs neither.
 
-#![cfg_attr(not(feature = "cli"), expect(dead_code, reason = "only commands call some parts"))]
-
-mod allocator;
-mod certs;
 #[cfg(feature = "cli")]
 mod cli;
 #[cfg(feature = "cli")]
 mod commands;
-mod config;
-mod embedded;
-mod exit;
-mod failure;
-mod health;
-mod host;
-mod lines;
-#[cfg(feature = "cli")]
-mod logging;
 #[cfg(feature = "cli")]
 mod program;
-#[cfg(feature = "cli")]
-mod reports;
-mod server;
-mod text;
-mod view;
 
-#[doc(hidden)]
-pub use allocator::Allocator;
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use commands::lock::inherited::record_inherited;
-pub use config::Io;
-pub use embedded::{Builder, Embedded, Error};
 pub use pinion_client as client;
+#[doc(hidden)]
+pub use pinion_store::allocator::Allocator;
+#[doc(inline)]
+pub use pinion_store::config::Io;
+#[doc(inline)]
+pub use pinion_store::embedded::{Builder, Embedded, Error};
 #[cfg(feature = "cli")]
 #[doc(hidden)]
 pub use program::run_program;
@@ -48,5 +32,6 @@ pub use program::run_program;
 #[cfg(not(feature = "cli"))]
 #[doc(hidden)]
 pub fn run_program() -> std::process::ExitCode {
-    failure::report(&anyhow::anyhow!("this program is built without the feature `cli`"))
+    let error = anyhow::anyhow!("this program is built without the feature `cli`");
+    pinion_common::failure::report(&error)
 }

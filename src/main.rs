@@ -1,14 +1,7 @@
 //! The `pinion` binary: the program of the library, with the allocator that suits it.
 
-use pinion::Allocator;
-use pinion_runtime::CoreCached;
+use pinion_allocator as _;
 use std::process::ExitCode;
-
-/// Cores allocate and free small things all the time: puts are a tenth faster with mimalloc than
-/// with the C library's allocator.
-#[global_allocator]
-// SAFETY: this is the global allocator.
-static ALLOCATOR: CoreCached<Allocator> = unsafe { CoreCached::new(Allocator) };
 
 /// The C library calls this before Rust's runtime starts.
 #[used]

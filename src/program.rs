@@ -1,8 +1,9 @@
 //! The program `pinion`: one match over what it can be asked to do.
 
 use crate::cli::{self, Cli, Mode};
-use crate::{commands, failure};
+use crate::commands;
 use clap::{CommandFactory as _, FromArgMatches as _};
+use pinion_common::failure;
 use std::process::ExitCode;
 
 /// Does what the process's arguments say. Only the binary calls this.
@@ -28,8 +29,8 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::Lock(arguments) => commands::lock::run(arguments),
         Mode::Shell(arguments) => commands::shell::run(&arguments),
         Mode::Watch(arguments) => commands::watch::run(&arguments),
-        Mode::Export(arguments) => commands::export::run(&arguments),
-        Mode::Import(arguments) => commands::import::run(&arguments),
+        Mode::Export(arguments) => pinion_load::export::run(&arguments, commands::txn::explain),
+        Mode::Import(arguments) => pinion_load::import::run(&arguments),
         Mode::Region(arguments) => commands::region::run(&arguments),
         Mode::Cluster(arguments) => commands::cluster::run(&arguments),
         Mode::Top(arguments) => commands::top::run(&arguments),
@@ -39,8 +40,8 @@ fn run(mode: Mode) -> anyhow::Result<ExitCode> {
         Mode::User(arguments) => commands::access::run(arguments),
         Mode::Role(arguments) => commands::access::run(arguments),
         Mode::Token(arguments) => commands::access::run(arguments),
-        Mode::Bench(arguments) => commands::bench::run(&arguments),
-        Mode::Report(arguments) => commands::report::run(&arguments),
+        Mode::Bench(arguments) => pinion_load::bench::run(&arguments),
+        Mode::Report(arguments) => pinion_load::report::run(&arguments),
         Mode::Inspect(arguments) => commands::inspect::run(&arguments),
         Mode::Config(arguments) => commands::config::run(&arguments),
         Mode::Completions(arguments) => commands::manual::completions(&arguments),

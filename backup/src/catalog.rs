@@ -6,6 +6,7 @@ use crate::history::History;
 use crate::progress::Observer;
 use crate::reader::Reader;
 use crate::{BackupId, Destination, Error, Event};
+use pinion_runtime::compiled_once;
 use pinion_types::Timestamp;
 
 /// A folder of a destination.
@@ -103,6 +104,11 @@ impl Summary {
 
 /// The backups of a destination, the oldest first.
 pub async fn list(destination: &Destination) -> Result<Vec<Listed>, Error> {
+    list_boxed(destination).await
+}
+
+#[compiled_once(?Send)]
+async fn list_boxed(destination: &Destination) -> Result<Vec<Listed>, Error> {
     let (mut listed, history) = (Vec::<Listed>::new(), History::of(destination).await?);
     for id in destination.backups().await? {
         let state = match destination.record::<Manifest>(id, MANIFEST).await {

@@ -29,6 +29,8 @@ use base::Base;
 use futures_util::future::{Either, select};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use pinion_client::{At, Cluster, Timestamp, Zone};
+use pinion_runtime::compiled_once;
+use pinion_types::cold_sort::ColdSort as _;
 use source::Source;
 use std::collections::BTreeSet;
 use std::io::ErrorKind::{AlreadyExists, NotFound};
@@ -94,6 +96,16 @@ impl CreateOptions {
 /// Adds a backup of the cluster to the destination, or continues the one that was interrupted.
 /// Beside a backup that still runs, it makes one of its own.
 pub async fn create(
+    cluster: &Cluster,
+    destination: &Destination,
+    options: CreateOptions,
+    observer: &dyn Fn(Event),
+) -> Result<Summary, Error> {
+    create_boxed(cluster, destination, options, observer).await
+}
+
+#[compiled_once(?Send)]
+async fn create_boxed(
     cluster: &Cluster,
     destination: &Destination,
     mut options: CreateOptions,
@@ -342,5 +354,7 @@ impl<'a> Backup<'a> {
 }
 
 fn sort(parts: &mut [Part]) {
-    parts.sort_by(|a, b| (a.transactional, &a.range.start).cmp(&(b.transactional, &b.range.start)));
+    parts.cold_sort_by(|a, b| {
+        (a.transactional, &a.range.start).cmp(&(b.transactional, &b.range.start))
+    });
 }

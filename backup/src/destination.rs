@@ -17,6 +17,7 @@ use crate::format::names::TEMPORARY_SUFFIX;
 use crate::{BackupId, Error, FormatError};
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
+use pinion_types::cold_sort::ColdSort as _;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -185,7 +186,7 @@ impl Destination {
     pub(crate) async fn backups(&self) -> Result<Vec<BackupId>, Error> {
         let folders = self.folders().await?;
         let mut backups: Vec<BackupId> = folders.iter().flat_map(|name| name.parse()).collect();
-        backups.sort_unstable();
+        backups.cold_sort();
         Ok(backups)
     }
 

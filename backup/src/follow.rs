@@ -14,7 +14,7 @@ use crate::progress::Observer;
 use crate::retry::{is_outage, is_passing, patiently};
 use crate::{Destination, Error, Event};
 use backlog::Backlog;
-use futures_util::future::{Either, FutureExt as _, select};
+use futures_util::future::{Either, FutureExt as _, LocalBoxFuture, select};
 use pinion_client::lease_record::Since;
 use pinion_client::{
     Cluster, Error as ClientError, GcBarrier, Refusal, Timestamp, WatchBatch, WatchFrom, WatchRange,
@@ -72,13 +72,23 @@ pub async fn follow(
 ) -> Result<Timestamp, Error> {
     let stop = stop.shared();
     let overdue = stop.clone().then(|()| sleep(STOP_WAIT_MAX));
-    let following = Box::pin(follow_until(cluster, destination, options, observer, stop));
+    let following = follow_boxed(cluster, destination, options, observer, Box::pin(stop));
     if let Either::Left((ended, _)) = select(following, pin!(overdue)).await {
         return ended;
     }
     let why = format!("it was not done {} s after the stop", STOP_WAIT_MAX.as_secs());
     let error = std::io::Error::new(std::io::ErrorKind::TimedOut, why);
     Err(Error::Storage { action: "write the last changes to", file: destination.locate(""), error })
+}
+
+fn follow_boxed<'a>(
+    cluster: &'a Cluster,
+    destination: &'a Destination,
+    options: FollowOptions,
+    observer: Observer<'a>,
+    stop: LocalBoxFuture<'a, ()>,
+) -> LocalBoxFuture<'a, Result<Timestamp, Error>> {
+    Box::pin(follow_until(cluster, destination, options, observer, stop))
 }
 
 async fn follow_until(

@@ -5,6 +5,7 @@ use crate::{Destination, Error, FormatError};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use pinion_types::Timestamp;
+use pinion_types::cold_sort::ColdSort as _;
 use std::time::{Duration, UNIX_EPOCH};
 
 /// Change files that are read at the same time. Each has up to about 8 MiB.
@@ -21,7 +22,7 @@ impl<'a> History<'a> {
     pub(crate) async fn of(destination: &'a Destination) -> Result<Self, Error> {
         let names = destination.list_folder(FOLDER).await?;
         let mut spans: Vec<Span> = names.iter().filter_map(|name| Span::of_name(name)).collect();
-        spans.sort_unstable();
+        spans.cold_sort();
         Ok(Self { destination, spans })
     }
 

@@ -10,6 +10,7 @@ use crate::progress::Observer;
 use crate::reader::Reader;
 use crate::verify::Verified;
 use crate::{BackupId, Destination, Error, Event, Listed, State, list};
+use pinion_runtime::compiled_once;
 use pinion_types::Timestamp;
 use std::collections::BTreeSet;
 use std::num::NonZeroUsize;
@@ -69,6 +70,15 @@ pub async fn prune(
 /// Does what [`prune`] does, and names the backups that do not count.
 #[doc(hidden)]
 pub async fn prune_observed(
+    destination: &Destination,
+    options: PruneOptions,
+    observer: &dyn Fn(Event),
+) -> Result<Vec<BackupId>, Error> {
+    prune_boxed(destination, options, observer).await
+}
+
+#[compiled_once(?Send)]
+async fn prune_boxed(
     destination: &Destination,
     options: PruneOptions,
     observer: &dyn Fn(Event),

@@ -7,6 +7,7 @@ use crate::format::names::DataFile;
 use crate::{BackupId, Destination, Error, FormatError};
 use bytes::Bytes;
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_types::cold_sort::ColdSort as _;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
@@ -148,7 +149,7 @@ pub(crate) fn plain_bytes(chunks: &[Chunk]) -> u64 {
 /// The ranges of files that have these chunks, in order.
 fn requests(chunks: &[Chunk]) -> Vec<(DataFile, Range<u64>)> {
     let mut spans: Vec<_> = chunks.iter().map(|chunk| (chunk.file, chunk.span())).collect();
-    spans.sort_by_key(|(file, span)| (*file, span.start));
+    spans.cold_sort_by_key(|(file, span)| (*file, span.start));
     spans.dedup_by(|(file, span), (last_file, last)| {
         let joins = file == last_file && span.start <= last.end + GAP_BYTES_MAX;
         if joins {

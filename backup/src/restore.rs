@@ -37,6 +37,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use leases::Leases;
 use pinion_client::lease_record::has_form;
 use pinion_client::{Cluster, Timestamp, Zone};
+use pinion_runtime::compiled_once;
 use replay::{Changed, Replay};
 use std::cell::Cell;
 use std::num::NonZeroUsize;
@@ -156,6 +157,16 @@ pub struct Restored {
 /// there meanwhile. Transactional keys get new commit timestamps, and leases their whole time to
 /// live.
 pub async fn restore(
+    cluster: &Cluster,
+    destination: &Destination,
+    options: &RestoreOptions,
+    observer: &dyn Fn(Event),
+) -> Result<Restored, Error> {
+    restore_boxed(cluster, destination, options, observer).await
+}
+
+#[compiled_once(?Send)]
+async fn restore_boxed(
     cluster: &Cluster,
     destination: &Destination,
     options: &RestoreOptions,

@@ -5,6 +5,7 @@ use crate::format::changes::{FOLDER, Span};
 use crate::format::names::{MANIFEST, START, has_backup_name};
 use crate::progress::Observer;
 use crate::{BackupId, Destination, Event};
+use pinion_types::cold_sort::ColdSort as _;
 
 /// Folders with other names into which a command looks, at most.
 const FOLDERS_MAX: usize = 1000;
@@ -21,7 +22,7 @@ pub async fn unread(destination: &Destination) -> Vec<String> {
     };
     let mut folders = destination.folders().await.unwrap_or_default();
     folders.retain(|folder| folder != FOLDER && folder.parse::<BackupId>().is_err());
-    folders.sort_unstable();
+    folders.cold_sort();
     for folder in folders.iter().take(FOLDERS_MAX) {
         let files = destination.list_folder(folder).await.unwrap_or_default();
         if has_backup_name(folder) || files.iter().any(|it| it == MANIFEST || it == START) {
@@ -32,7 +33,7 @@ pub async fn unread(destination: &Destination) -> Vec<String> {
     }
     let mut files = destination.list_folder("").await.unwrap_or_default();
     files.retain(|file| !file.contains('/') && !file.starts_with("._"));
-    files.sort_unstable();
+    files.cold_sort();
     for file in files {
         if file == MANIFEST {
             name(&file, "a backup's files must be in a folder with its name");
@@ -41,7 +42,7 @@ pub async fn unread(destination: &Destination) -> Vec<String> {
         }
     }
     let mut changes = destination.list_folder(FOLDER).await.unwrap_or_default();
-    changes.sort_unstable();
+    changes.cold_sort();
     for file in changes.iter().filter(|file| Span::is_renamed(file)) {
         name(&format!("{FOLDER}/{file}"), "it looks like changes, but has another name");
     }

@@ -9,6 +9,7 @@ use crate::progress::Observer;
 use crate::reader::{Reader, plain_bytes, windows};
 use crate::{BackupId, Destination, Error, Event, FormatError, Summary, catalog};
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use pinion_runtime::compiled_once;
 use std::collections::BTreeMap;
 
 /// Indexes or headers that are read at the same time.
@@ -17,6 +18,15 @@ const PARALLEL: usize = 4;
 /// Reads every chunk of the named backup, or else of the newest one, and checks its hash. That
 /// includes the chunks which it shares with earlier backups, and the changes after it.
 pub async fn verify(
+    destination: &Destination,
+    backup: Option<BackupId>,
+    observer: &dyn Fn(Event),
+) -> Result<Summary, Error> {
+    verify_boxed(destination, backup, observer).await
+}
+
+#[compiled_once(?Send)]
+async fn verify_boxed(
     destination: &Destination,
     backup: Option<BackupId>,
     observer: &dyn Fn(Event),

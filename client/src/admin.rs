@@ -17,6 +17,7 @@ use pinion_capnp::admin::{
 use pinion_capnp::interface::Method;
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
@@ -171,7 +172,7 @@ impl Cluster {
             info.waits_for_voters = !info.is_leader && waiting.contains(&info.region.id);
             info.is_damaged = damaged.contains(&info.region.id);
         }
-        regions.sort_by(|a, b| a.region.start.cmp(&b.region.start));
+        regions.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
         crate::merge::remove_merged(&mut regions);
         Ok(regions)
     }
@@ -211,7 +212,7 @@ impl Cluster {
     pub async fn split_in(&self, zone: Zone, keys: &[Vec<u8>]) -> Result<Vec<RegionInfo>, Error> {
         let mut retry = Retry::new(self.options.call_timeout);
         let mut rest: Vec<Vec<u8>> = keys.to_vec();
-        rest.sort();
+        rest.cold_sort();
         rest.dedup();
         let mut made: BTreeMap<RegionId, RegionInfo> = BTreeMap::new();
         if rest.is_empty() {
@@ -227,7 +228,7 @@ impl Cluster {
             }
         }
         let mut made: Vec<_> = made.into_values().collect();
-        made.sort_by(|a, b| a.region.start.cmp(&b.region.start));
+        made.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
         Ok(made)
     }
 

@@ -4,6 +4,7 @@ use crate::{ClientError, Cluster, Error, RegionId, RegionInfo, StoreId};
 use futures_util::future::join_all;
 use pinion_capnp::admin::AskHealth;
 use pinion_types::PeerRole;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::health::{Cause, Fault, Judgement, spare_voters};
 use std::collections::BTreeMap;
 
@@ -45,7 +46,7 @@ impl Cluster {
         let reported = judgement.faults().filter(|fault| fault.cause != Cause::Behind);
         let mut faults: Vec<Fault> = reported.cloned().collect();
         faults.extend(behind(regions).filter(|fault| present.contains(&fault.store)));
-        faults.sort();
+        faults.cold_sort();
         let spare = |info: &RegionInfo| {
             let is_behind = |peer: &pinion_types::Peer| info.peers_pending.contains(&peer.id);
             let spare = spare_voters(&info.region, &judgement.usable(&info.region, is_behind));

@@ -6,6 +6,7 @@ use crate::retry::{Failure, Pause, Retry};
 use crate::{ClientError, Error, Refusal, RegionId, RegionInfo, StoreId};
 use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{BorderCauses, MergeRegions, MoveToCore, SplitCause};
+use pinion_types::cold_sort::ColdSort as _;
 use std::time::Duration;
 
 /// The pause between two tries of a merge. Each lists all regions.
@@ -25,7 +26,7 @@ impl Cluster {
         let regions = self.regions().await?;
         let find = |id| regions.iter().find(|it| it.region.id == id).ok_or(Error::NoSuchRegion(id));
         let mut both = [find(call.regions[0])?, find(call.regions[1])?];
-        both.sort_by_key(|info| &info.region.start);
+        both.cold_sort_by_key(|info| &info.region.start);
         let [left, right] = both;
         let ask = async |connection: &Connection| match connection.ask(&call).await {
             Err(ClientError::Refused(

@@ -10,6 +10,7 @@ use pinion_capnp::Client as Connection;
 use pinion_capnp::admin::{self, AskStandings, Recover, RecoverStep, Standing};
 use pinion_runtime::compiled_once;
 use pinion_runtime::now;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use pinion_types::{CoreId, Peer, PeerId, Region};
 use std::collections::{BTreeMap, BTreeSet};
@@ -111,7 +112,7 @@ impl Remains {
         }
         let mut found: Vec<_> =
             by_region.values().filter_map(|there| region_of(there, broken)).collect();
-        found.sort_by(|a, b| a.region.start.cmp(&b.region.start));
+        found.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
         let ranges: Vec<Region> = found.iter().map(|there| there.region.clone()).collect();
         found.retain_mut(|there| {
             if there.has_majority {
@@ -126,7 +127,7 @@ impl Remains {
             there.keys = first.unwrap_or_default();
             is_needed
         });
-        found.sort_by(|a, b| a.keys.0.cmp(&b.keys.0));
+        found.cold_sort_by(|a, b| a.keys.0.cmp(&b.keys.0));
         remains.lost_ranges = gaps(found.iter().map(|there| &there.keys));
         for [left, right] in found.array_windows() {
             // The merge would take the replica on the same store, which must not be outdated.

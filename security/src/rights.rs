@@ -1,6 +1,7 @@
 //! What the other end of a connection may do.
 
 use pinion_types::StoreId;
+use pinion_types::cold_sort::ColdSort as _;
 
 /// The rights of one identity.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -81,7 +82,7 @@ impl Prefixes {
     /// The keys with these prefixes. An empty prefix stands for all keys.
     pub fn new(mut read: Vec<Vec<u8>>, write: Vec<Vec<u8>>) -> Self {
         let shortest = |mut prefixes: Vec<Vec<u8>>| {
-            prefixes.sort_unstable();
+            prefixes.cold_sort();
             prefixes.dedup_by(|next, kept| next.starts_with(kept));
             prefixes
         };

@@ -1,8 +1,8 @@
 //! Options of `pinion lease`.
 
-use super::raw::ConnectArguments;
 use clap::{Args, Subcommand};
 use pinion_client::{LeaseId, check_lease_ttl};
+use pinion_common::connection::ConnectArguments;
 use std::ffi::OsString;
 use std::time::Duration;
 
@@ -73,5 +73,6 @@ pub(crate) enum LeaseCommand {
 
 /// The time to live of a lease.
 pub(super) fn ttl(text: &str) -> Result<Duration, String> {
-    check_lease_ttl(super::duration(text)?).map_err(|_| "a lease lives for 1s to 30d".to_owned())
+    check_lease_ttl(pinion_common::units::duration(text)?)
+        .map_err(|_| "a lease lives for 1s to 30d".to_owned())
 }

@@ -1,23 +1,11 @@
 //! Options about certificates, users, roles and tokens.
 
-use super::duration;
-use super::raw::{CONNECTION, ConnectArguments};
 use clap::{ArgGroup, Args, Subcommand};
+use pinion_common::connection::ConnectArguments;
+use pinion_common::units::duration;
 use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
-
-/// Who connects. A token has no flag, because other users of the machine can read command lines.
-#[derive(Clone, Debug, Default, Args)]
-pub(crate) struct IdentityArguments {
-    /// A folder of certificates: ca.crt, and tls.crt with tls.key. In place of these two, the file
-    /// `token` or the variable PINION_TOKEN may have a token. Without a folder there is no TLS.
-    #[arg(long, global = true, env = "PINION_CERTS", value_name = "DIR", help_heading = CONNECTION)]
-    pub(crate) certs: Option<PathBuf>,
-    /// The stores are the command's own, and have no TLS, whatever the environment says.
-    #[arg(skip)]
-    pub(crate) is_unused: bool,
-}
 
 /// Options of `pinion cert`.
 #[derive(Clone, Debug, Args)]

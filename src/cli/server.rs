@@ -1,10 +1,11 @@
 //! Options of the modes that have to do with a store on this machine.
 
-use super::raw::{Output, family};
-use crate::config::size::Size;
-use crate::config::{Io, LogFormat};
 use clap::builder::BoolishValueParser;
 use clap::{Args, Subcommand};
+use pinion_common::keys::family;
+use pinion_common::printer::Output;
+use pinion_common::size::Size;
+use pinion_store::config::{Io, LogFormat};
 use pinion_types::ColumnFamily;
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,8 +1,8 @@
 //! Turns the options of a store into its settings.
 
 use super::server::ServerArguments;
-use crate::config::{Config, Cpus, spelling};
 use anyhow::{Context, Result, bail};
+use pinion_store::config::{Config, Cpus, spelling};
 use std::str::FromStr;
 
 impl ServerArguments {

@@ -1,10 +1,12 @@
 //! Options of `pinion shell`, and the commands of its lines.
 
 use super::lease::LeaseCommand;
-use super::raw::{Bytes, ConnectArguments, RangeArguments, RawCommand, family};
+use super::raw::RawCommand;
 use super::txn::TxnCommand;
 use clap::{Args, Parser, Subcommand};
 use pinion_client::LeaseId;
+use pinion_common::connection::ConnectArguments;
+use pinion_common::keys::{Bytes, RangeArguments, family};
 use pinion_types::ColumnFamily;
 use std::path::PathBuf;
 

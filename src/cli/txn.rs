@@ -1,9 +1,11 @@
 //! Options of `pinion txn`.
 
-use super::file::FileArguments;
-use super::raw::{Bytes, ConnectArguments, RangeArguments};
 use clap::{Args, Subcommand};
 use pinion_client::LeaseId;
+use pinion_common::connection::ConnectArguments;
+use pinion_common::keys::{Bytes, RangeArguments};
+use pinion_common::snapshot::AtArguments;
+use pinion_load::options::file::FileArguments;
 use std::time::Duration;
 
 /// Options of `pinion txn`.
@@ -18,24 +20,6 @@ pub(crate) struct TxnArguments {
     /// What to do.
     #[command(subcommand)]
     pub(crate) command: TxnCommand,
-}
-
-/// Which state is read.
-#[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct AtArguments {
-    /// The state at this timestamp.
-    #[arg(long, value_name = "TIMESTAMP", conflicts_with = "age")]
-    pub(crate) at: Option<u64>,
-    /// The state as it was this long ago: `10m`, say.
-    #[arg(long, value_parser = super::duration, value_name = "TIME")]
-    pub(crate) age: Option<Duration>,
-    /// Any state that is at most this old.
-    #[arg(long, value_parser = super::duration, value_name = "TIME")]
-    #[arg(conflicts_with_all = ["at", "age"])]
-    pub(crate) age_max: Option<Duration>,
-    /// Lets a follower answer. The result is the same.
-    #[arg(long)]
-    pub(crate) replica: bool,
 }
 
 /// A key and a number.
@@ -162,7 +146,7 @@ pub(crate) enum TxnCommand {
     /// Prints the locks of transactions under way: key, transaction, primary key, age.
     Locks {
         /// Only locks of transactions that began at least this long ago.
-        #[arg(long, value_parser = super::duration, value_name = "TIME")]
+        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
         older: Option<Duration>,
         /// Locks at most.
         #[arg(long, default_value_t = 100, value_name = "N")]
@@ -183,7 +167,7 @@ pub(crate) enum TxnCommand {
     /// The stores do this by themselves when somebody meets such a lock, and after the retention.
     Resolve {
         /// Only transactions that began at least this long ago.
-        #[arg(long, value_parser = super::duration, value_name = "TIME")]
+        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
         older: Option<Duration>,
         /// Locks at most.
         #[arg(long, default_value_t = 1000, value_name = "N")]
@@ -196,7 +180,7 @@ pub(crate) enum TxnCommand {
         #[arg(long, value_name = "NAME", requires = "lasts", conflicts_with = "release")]
         hold: Option<String>,
         /// For how long.
-        #[arg(long = "for", id = "lasts", value_parser = super::duration, value_name = "TIME")]
+        #[arg(long = "for", id = "lasts", value_parser = pinion_common::units::duration, value_name = "TIME")]
         lasts: Option<Duration>,
         /// Keeps the state at this timestamp, instead of the present one.
         #[arg(long, value_name = "TIMESTAMP", requires = "hold")]

@@ -1,8 +1,9 @@
 //! Options of `pinion watch`.
 
-use super::raw::{Bytes, ConnectArguments, RangeArguments, family};
 use clap::Args;
 use pinion_client::ColumnFamily;
+use pinion_common::connection::ConnectArguments;
+use pinion_common::keys::{Bytes, RangeArguments, family};
 use std::path::PathBuf;
 
 /// Options of `pinion watch`.

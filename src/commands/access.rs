@@ -3,16 +3,18 @@
 pub(super) mod left;
 mod tokens;
 
-use super::connection::block_on;
-use super::printer::{json_line, line, print};
-use super::table::Table as Columns;
-use super::text::{self, Notation};
-use crate::cli::exit;
-use crate::cli::raw::{ConnectArguments, Output};
 use crate::cli::security::{AccessArguments, PrefixArguments, RoleCommand, UserCommand};
-use crate::failure::Failure;
 use anyhow::{Result, ensure};
 use pinion_client::{Cluster, Identity};
+use pinion_common::connection::ConnectArguments;
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::failure::Failure;
+use pinion_common::printer::Output;
+use pinion_common::printer::{json_line, line, print};
+use pinion_common::table::Table as Columns;
+use pinion_common::text;
+use pinion_common::text::Notation;
 use pinion_security::table::{ADMIN, Change, MONITOR};
 use pinion_security::{Access, Prefixes, Rights};
 use pinion_types::key::Escaped;

@@ -8,18 +8,19 @@ mod list;
 mod progress;
 pub(crate) mod restore;
 
-use super::connection::block_on;
-use super::printer::{json_line, line};
-use super::text::printable;
 use crate::cli::backup::{
     BackupArguments, BackupCommand, CreateArguments, PruneArguments, VerifyArguments,
 };
-use crate::cli::exit;
-use crate::cli::raw::{ConnectArguments, Output};
-use crate::failure::{Failure, warn};
 use indicatif::HumanBytes;
 use pinion_backup::{CreateOptions, Error, Event, PruneOptions, Summary, time_of};
 use pinion_client::Cluster;
+use pinion_common::connection::ConnectArguments;
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::failure::{Failure, warn};
+use pinion_common::printer::Output;
+use pinion_common::printer::{json_line, line};
+use pinion_common::text::printable;
 use progress::Progress;
 use serde_json::{Value, json};
 use std::cell::Cell;
@@ -28,7 +29,7 @@ use std::process::ExitCode;
 /// Runs a command of `pinion backup`.
 pub(crate) fn run(arguments: BackupArguments) -> anyhow::Result<ExitCode> {
     let BackupArguments { connection, command } = arguments;
-    crate::allocator::begin_streaming();
+    pinion_store::allocator::begin_streaming();
     block_on(async move {
         match command {
             BackupCommand::Create(arguments) => create(&connection, &arguments).await,

@@ -1,19 +1,20 @@
 //! `pinion cert`: makes, shows and revokes certificates.
 
 use super::access::left;
-use super::connection::block_on;
-use super::printer::{json_line, line};
-use crate::certs::{Signer, cluster_of, create_in_data_dir};
-use crate::cli::exit;
-use crate::cli::raw::{ConnectArguments, Output};
 use crate::cli::security::{
     AuthorityArguments, CertArguments, CertCommand, NamedArguments, SignArguments,
 };
-use crate::failure::Failure;
 use anyhow::{Context as _, Result, bail, ensure};
+use pinion_common::connection::ConnectArguments;
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::failure::Failure;
+use pinion_common::printer::Output;
+use pinion_common::printer::{json_line, line};
 use pinion_runtime::wall_clock;
 use pinion_security::table::Change;
 use pinion_security::{Certificate, Chain, Credentials, Digest, Folder, Key, Kind, Subject, utc};
+use pinion_store::certs::{Signer, cluster_of, create_in_data_dir};
 use pinion_types::StoreId;
 use serde_json::json;
 use std::path::{Path, PathBuf};
@@ -158,7 +159,8 @@ fn show(folder: &Folder, output: Output) -> Result<()> {
                 }))?;
                 continue;
             }
-            let mut text = format!("{}: {owner}, until {expires}", super::text::name(&file));
+            let mut text =
+                format!("{}: {owner}, until {expires}", pinion_common::text::name(&file));
             if it.subject.is_some() {
                 text.extend(["\n  id     ", &id, "\n  issuer ", &it.issuer]);
             }
@@ -207,7 +209,7 @@ fn key_id_of(named: &Path) -> Result<(Digest, Option<Subject>)> {
         return Ok((key_id, None));
     }
     let file = if named.is_dir() { named.join(Folder::CHAIN) } else { named.to_owned() };
-    let all = Certificate::all_of(crate::lines::read_text(&file)?.as_bytes());
+    let all = Certificate::all_of(pinion_common::lines::read_text(&file)?.as_bytes());
     let key_id = all.and_then(|all| Ok((all[0].key_id, Some(all[0].owner()?.clone()))));
     key_id.with_context(|| file.display().to_string())
 }

@@ -1,23 +1,24 @@
 //! `pinion cluster`: shows a cluster's stores and regions, and changes who keeps and who leads
 //! them.
 
-use super::connection::{block_on, connect};
 use super::region;
-use super::table::Table;
-use super::text::{self, Notation};
 use crate::cli::cluster::{ClusterArguments, ClusterCommand, ClusterOutput};
-use crate::cli::exit;
-use crate::cli::raw::Output;
-use crate::health::Seen;
-use crate::text::named;
 use anyhow::Context as _;
 use futures_util::future::join_all;
 use pinion_client::{
     Cluster, DrainStore, Error, PeerChange, PeerChangeKind, Refusal, RegionId, RegionInfo, Scatter,
     StoreClock, StoreId, StoreInfo, StoreRecord,
 };
+use pinion_common::connection::{block_on, connect};
+use pinion_common::exit;
+use pinion_common::printer::Output;
+use pinion_common::table::Table;
+use pinion_common::text;
+use pinion_common::text::Notation;
+use pinion_common::text::named;
 use pinion_runtime::time;
 use pinion_runtime::{Instant, Watch};
+use pinion_store::health::Seen;
 use pinion_types::PeerRole;
 use pinion_types::key::Zone;
 use serde_json::{Value, json};

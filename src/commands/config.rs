@@ -1,10 +1,10 @@
 //! `pinion config`: what the settings are, and whether they can be used.
 
-use super::printer;
-use crate::cli::exit;
 use crate::cli::server::{ConfigArguments, ConfigCommand};
-use crate::config::{Config, LogLevel};
-use crate::{logging, server};
+use pinion_common::exit;
+use pinion_common::printer;
+use pinion_store::config::{Config, LogLevel};
+use pinion_store::{logging, server};
 use std::process::ExitCode;
 
 /// Runs the mode.

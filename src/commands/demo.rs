@@ -4,20 +4,21 @@
 mod load;
 mod secure;
 
-use super::signals::{self, Signals};
-use crate::cli::exit;
 use crate::cli::server::DemoArguments;
-use crate::config::ports::StatusAddress;
-use crate::config::size::Size;
-use crate::config::{Config, LogFormat, LogLevel};
-use crate::logging;
-use crate::server::{Process, TemporaryStore};
 use anyhow::{Context as _, ensure};
 use futures_util::FutureExt as _;
 use futures_util::future::{Either, select};
+use pinion_common::exit;
+use pinion_common::signals;
+use pinion_common::signals::Signals;
+use pinion_common::size::Size;
 use pinion_runtime::machine::Io;
 use pinion_runtime::mailbox::oneshot;
 use pinion_security::Credentials;
+use pinion_store::config::ports::StatusAddress;
+use pinion_store::config::{Config, LogFormat, LogLevel};
+use pinion_store::logging;
+use pinion_store::server::{Process, TemporaryStore};
 use signal_hook::consts::SIGHUP;
 use std::io::Write as _;
 use std::net::SocketAddr;

@@ -1,12 +1,12 @@
 //! `pinion init`.
 
-use crate::certs::Signer;
-use crate::cli::exit;
 use crate::cli::server::{InitArguments, ServerArguments};
-use crate::config::Config;
-use crate::server;
 use anyhow::{Context as _, bail, ensure};
+use pinion_common::exit;
 use pinion_security::Folder;
+use pinion_store::certs::Signer;
+use pinion_store::config::Config;
+use pinion_store::server;
 use pinion_types::StoreId;
 use std::process::ExitCode;
 
@@ -30,7 +30,8 @@ pub(crate) fn run(arguments: &InitArguments) -> anyhow::Result<ExitCode> {
         false => server::found(&config)?,
     };
     let id = format!("{id:016x}");
-    super::printer::line(id.as_bytes()).with_context(|| format!("cluster {id} is founded"))?;
+    pinion_common::printer::line(id.as_bytes())
+        .with_context(|| format!("cluster {id} is founded"))?;
     let io = config.io.machine();
     let warning = async move { server::data_dir::durability_warning(&config.data_dir).await };
     if let Ok(Some(warning)) = io.block_on(warning) {

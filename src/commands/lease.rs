@@ -1,14 +1,14 @@
 //! `pinion lease`: grants, prolongs, revokes and shows leases.
 
-use super::connection::block_on;
-use super::printer::{Printer, json_line, line};
-use super::text::{Notation, excerpt, name};
 use super::txn::{Call, explain};
-use crate::cli::exit;
 use crate::cli::lease::{LeaseArguments, LeaseCommand};
-use crate::cli::raw::Output;
-use crate::failure::{Failure, warn};
 use pinion_client::{Error, Leader, LeaseId, LeaseInfo};
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::failure::{Failure, warn};
+use pinion_common::printer::Output;
+use pinion_common::printer::{Printer, json_line, line};
+use pinion_common::text::{Notation, excerpt, name};
 use pinion_runtime::{now, sleep};
 use serde_json::{Value, json};
 use std::process::ExitCode;

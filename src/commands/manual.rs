@@ -1,9 +1,9 @@
 //! `pinion completions` and `pinion man`.
 
-use super::printer::print;
 use crate::cli::{Cli, CompletionsArguments, ManArguments};
 use anyhow::Context as _;
 use clap::CommandFactory;
+use pinion_common::printer::print;
 use std::process::ExitCode;
 
 /// Prints a shell's completions.

@@ -1,16 +1,16 @@
 //! `pinion raw`: reads and writes raw keys of a running store.
 
-mod load;
-
-use super::connection::block_on;
-use super::printer::{Printer, warn_of_limit};
-use super::text::Notation;
-use crate::cli::exit;
-use crate::cli::raw::{BatchPutArguments, RangeArguments, RawArguments, RawCommand};
-use crate::failure::warn;
+use crate::cli::raw::{RawArguments, RawCommand};
 use anyhow::{Context as _, ensure};
-use load::Load;
 use pinion_client::{Cluster, Scan};
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::failure::warn;
+use pinion_common::keys::RangeArguments;
+use pinion_common::printer::{Printer, warn_of_limit};
+use pinion_common::text::Notation;
+use pinion_load::batch_put::Load;
+use pinion_load::options::file::BatchPutArguments;
 use pinion_types::ColumnFamily;
 use std::ffi::OsStr;
 use std::io::Read as _;

@@ -1,12 +1,13 @@
 //! `pinion region`: shows and splits the regions of a running cluster.
 
-use super::connection::block_on;
-use super::printer::{Printer, json_line, line};
-use super::text::Notation;
-use crate::cli::exit;
-use crate::cli::raw::{Output, RegionArguments, RegionCommand};
-use crate::text::{bound_with, missing_ranges};
+use crate::cli::raw::{RegionArguments, RegionCommand};
 use pinion_client::{Cluster, RegionInfo};
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::printer::Output;
+use pinion_common::printer::{Printer, json_line, line};
+use pinion_common::text::Notation;
+use pinion_common::text::{bound_with, missing_ranges};
 use pinion_types::PeerRole;
 use serde_json::json;
 use std::process::ExitCode;

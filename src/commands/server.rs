@@ -3,12 +3,12 @@
 mod notify;
 pub(super) mod signals;
 
-use crate::cli::exit;
 use crate::cli::server::ServerArguments;
-use crate::config::Config;
-use crate::{logging, server};
 use futures_util::FutureExt as _;
 use notify::notify;
+use pinion_common::exit;
+use pinion_store::config::Config;
+use pinion_store::{logging, server};
 use std::io::Write as _;
 use std::process::ExitCode;
 

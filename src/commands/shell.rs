@@ -9,10 +9,10 @@ mod statement;
 mod terminal;
 mod words;
 
-use super::connection::block_on;
-use super::signals::{Signals, die_of};
-use super::text::Notation;
 use crate::cli::shell::ShellArguments;
+use pinion_common::connection::block_on;
+use pinion_common::signals::{Signals, die_of};
+use pinion_common::text::Notation;
 use session::Session;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use statement::Parser;

@@ -9,11 +9,11 @@ mod screen;
 mod tables;
 mod terminal;
 
-use super::connection::block_on;
-use super::printer;
 use crate::cli::TopArguments;
-use crate::cli::raw::Output;
-use crate::view::{History, Keys, Observer};
+use pinion_common::connection::block_on;
+use pinion_common::printer;
+use pinion_common::printer::Output;
+use pinion_store::view::{History, Keys, Observer};
 use std::process::ExitCode;
 
 /// Runs the mode.

@@ -1,25 +1,28 @@
 //! `pinion txn`: reads and writes transactional keys of a running cluster.
 
 mod file;
-mod source;
 mod step;
 
 pub(super) use step::Step;
 
-use super::connection::block_on;
-use super::printer::{Printer, json_line, line, warn_of_limit};
 use super::raw::value_argument;
-use super::signals::{Signals, die_of};
-use super::text::{self, Notation};
-use crate::cli::exit;
-use crate::cli::raw::{ConnectArguments, Output, RangeArguments};
-use crate::cli::txn::{AtArguments, TxnArguments, TxnCommand};
-use crate::failure::{Failure, warn};
+use crate::cli::txn::{TxnArguments, TxnCommand};
 use anyhow::{Context as _, ensure};
 use pinion_client::{
     Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, SafePointsReport, Timestamp,
     Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
 };
+use pinion_common::connection::ConnectArguments;
+use pinion_common::connection::{block_on, finish_cleanups};
+use pinion_common::exit;
+use pinion_common::failure::{Failure, warn};
+use pinion_common::keys::RangeArguments;
+use pinion_common::printer::Output;
+use pinion_common::printer::{Printer, json_line, line, warn_of_limit};
+use pinion_common::signals::{Signals, die_of};
+use pinion_common::snapshot::AtArguments;
+use pinion_common::text;
+use pinion_common::text::Notation;
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::os::unix::ffi::OsStrExt as _;
@@ -54,7 +57,7 @@ pub(crate) fn run(arguments: &TxnArguments) -> anyhow::Result<ExitCode> {
 }
 
 /// Gives the error of a transaction its exit status, and says what to do next.
-pub(super) fn explain(
+pub(crate) fn explain(
     error: anyhow::Error,
     connection: &ConnectArguments,
     notation: Notation,
@@ -80,7 +83,7 @@ pub(super) fn explain(
                 "; old versions are kept for the retention (the setting txn.retention_seconds, {} \
                  by default); to keep a state for longer, run `pinion txn safe-point --hold NAME \
                  --for TIME` before it is too old",
-                crate::config::TxnSection::default().retention_seconds
+                pinion_store::config::TxnSection::default().retention_seconds
             );
             (exit::ERROR, advice)
         }
@@ -217,9 +220,7 @@ impl Call {
 
     /// Waits until the locks of ended transactions are removed.
     pub(super) async fn finish_cleanups(&self) {
-        if self.client.finish_cleanups().await.is_err() {
-            warn("some locks are left; `pinion txn resolve` removes them");
-        }
+        finish_cleanups(&self.client).await;
     }
 
     pub(super) async fn run(&self, request: Request) -> anyhow::Result<ExitCode> {

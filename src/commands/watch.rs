@@ -3,16 +3,16 @@
 mod lines;
 mod position_file;
 
-use super::connection::block_on;
-use super::printer::{Printer, print};
-use super::text::Notation;
-use crate::cli::exit;
 use crate::cli::watch::WatchArguments;
-use crate::failure::{Failure, warn};
 use anyhow::ensure;
 use pinion_client::{
     Commits, Error, Refusal, Timestamp, TxnRefusal, WatchFrom, WatchRange, Watcher,
 };
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::failure::{Failure, warn};
+use pinion_common::printer::{Printer, print};
+use pinion_common::text::Notation;
 use position_file::{PositionFile, Saved};
 use std::process::ExitCode;
 use std::time::Duration;

@@ -4,6 +4,8 @@
 //! This crate is at the bottom: it imports none of the others, does no input or output, and knows
 //! no clock.
 
+#[doc(hidden)]
+pub mod cold_sort;
 pub mod family;
 #[doc(hidden)]
 pub mod health;

@@ -5,6 +5,7 @@ use crate::format::Keyspace;
 use crate::format::index::Chunk;
 use crate::format::manifest::IndexEntry;
 use crate::reader::Reader;
+use pinion_types::cold_sort::ColdSort as _;
 
 pub(super) struct Base<'a> {
     reader: Reader<'a>,
@@ -19,7 +20,7 @@ pub(super) struct Loaded(Option<(usize, Vec<Chunk>)>);
 impl<'a> Base<'a> {
     pub(super) fn new(reader: Reader<'a>) -> Self {
         let mut indexes: Vec<_> = reader.manifest.indexes().collect();
-        indexes.sort_by_key(|index| index.keyspace);
+        indexes.cold_sort_by_key(|index| index.keyspace);
         Self { reader, indexes }
     }
 

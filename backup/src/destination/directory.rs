@@ -11,6 +11,7 @@ use crate::BackupId;
 use crate::format::changes::FOLDER;
 use crate::format::names::{MANIFEST, TEMPORARY_SUFFIX, has_backup_name};
 use bytes::Bytes;
+use pinion_types::cold_sort::ColdSort as _;
 use std::collections::VecDeque;
 use std::fs::{self, File};
 use std::io::{self, ErrorKind, Write as _};
@@ -121,7 +122,7 @@ impl Blocking for Directory {
                 }
             }
         }
-        found.sort_unstable();
+        found.cold_sort();
         found
     }
 

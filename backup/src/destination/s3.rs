@@ -12,6 +12,7 @@ use object_store::aws::{AmazonS3, AmazonS3Builder, Checksum};
 use object_store::path::Path;
 use object_store::{ClientOptions, GetOptions, ObjectStore as _, ObjectStoreExt as _, PutMode};
 use patience::{Link, RETRY_MAX, SILENCE_MAX, is_passing, quick_tries, repeat};
+use pinion_types::cold_sort::ColdSort as _;
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
@@ -84,7 +85,7 @@ impl S3Options {
         let is_secret = |name: &str| SECRET_WORDS.iter().any(|word| name.contains(word));
         let secrets = self.variables.iter().filter(|(name, _)| is_secret(name));
         let mut secrets: Vec<_> = secrets.map(|(_, value)| value.clone()).collect();
-        secrets.sort_by_key(|secret| std::cmp::Reverse(secret.len()));
+        secrets.cold_sort_by_key(|secret| std::cmp::Reverse(secret.len()));
         secrets
     }
 }

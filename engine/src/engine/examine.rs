@@ -45,6 +45,12 @@ pub struct ExaminedRegion {
 /// # Errors
 /// When the directories cannot be read. Damage of a part is in that part.
 pub async fn examine(data_dir: &Path) -> Result<ExaminedStore, Error> {
+    examine_boxed(data_dir).await
+}
+
+/// The box keeps this work optimised in a caller that is not.
+#[pinion_runtime::compiled_once(?Send)]
+async fn examine_boxed(data_dir: &Path) -> Result<ExaminedStore, Error> {
     let mut store = ExaminedStore::default();
     let directory = cores_directory(data_dir);
     let failed = |source| Error::io(&directory, source);

@@ -18,6 +18,7 @@ use crate::log::{Durability, Record};
 use crate::manifest::{TableRef, TreeState};
 use crate::tree::TableHandle;
 use pinion_runtime::fs;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{Epoch, LogIndex, RegionId, Term};
 use std::io::ErrorKind::NotFound;
 use std::path::{Path, PathBuf};
@@ -120,7 +121,7 @@ impl Engine {
         let committing = async {
             let added = self.link_staged(&region, &directory, &source, &files).await?;
             state.tables.extend(added.iter().map(|table| table.reference.clone()));
-            state.tables.sort_by_key(|table| (table.level, table.file));
+            state.tables.cold_sort_by_key(|table| (table.level, table.file));
             state.edit += 1;
             state.last_sequence = state.last_sequence.max(source.last_sequence);
             state.next_file = region.tree.next_file();

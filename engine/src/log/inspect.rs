@@ -7,6 +7,7 @@ use super::format::{
 use crate::Error;
 use bytes::Bytes;
 use pinion_runtime::fs;
+use pinion_types::cold_sort::ColdSort as _;
 use std::path::Path;
 
 /// A segment of a log.
@@ -49,7 +50,7 @@ pub async fn inspect(directory: &Path) -> Result<Vec<SegmentSummary>, Error> {
         let header = header.map(|header| (header.epoch, header.first_group));
         segments.push(SegmentSummary { name: entry.name, number, header, groups });
     }
-    segments.sort_by_key(|segment| segment.number);
+    segments.cold_sort_by_key(|segment| segment.number);
     Ok(segments)
 }
 

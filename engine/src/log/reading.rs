@@ -13,6 +13,7 @@ use crate::Error;
 use pinion_runtime::compiled_once;
 use pinion_runtime::fs::{self, File, OpenOptions};
 use pinion_types::CoreId;
+use pinion_types::cold_sort::ColdSort as _;
 use std::path::{Path, PathBuf};
 
 /// A segment as its file's header describes it.
@@ -109,7 +110,7 @@ pub(super) async fn scan(
             None => free.push((number, path, entry.len)),
         }
     }
-    found.sort_by_key(|segment| segment.header.number);
+    found.cold_sort_by_key(|segment| segment.header.number);
     let breaks = |pair: &[Found]| pair[0].header.number + 1 != pair[1].header.number;
     // Files are used again oldest first, so that a hole among the numbers is a file that was lost.
     let mut missing = None;

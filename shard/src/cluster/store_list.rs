@@ -7,6 +7,7 @@ use futures_util::future::LocalBoxFuture;
 use pinion_capnp::{ClientError, JoinRequest, Joined, admin, tunnel};
 use pinion_runtime::time::timeout;
 use pinion_security::Credentials;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{Refusal, StoreRecord};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -101,7 +102,7 @@ pub(crate) async fn ask_to_join(
     };
     let mut stores = client.ask(&admin::Stores).await?;
     if let Refusal::NotLeader { leader: Some(leader), .. } = &last {
-        stores.sort_by_key(|record| (record.id != leader.store, record.id));
+        stores.cold_sort_by_key(|record| (record.id != leader.store, record.id));
     }
     let helper = client;
     for (store, name) in stores.iter().filter_map(|it| Some((it.id, it.addresses.first()?))) {

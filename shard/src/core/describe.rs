@@ -5,6 +5,7 @@ use crate::core::mailbox::NoAnswer;
 use crate::replica::Peer;
 use pinion_capnp::admin::RegionInfo;
 use pinion_types::Refusal;
+use pinion_types::cold_sort::ColdSort as _;
 
 impl Shard {
     /// All regions of the store, in the order of their keys.
@@ -23,7 +24,7 @@ impl Shard {
             let described = self.call(core, async |shard| shard.describe()).await;
             regions.extend(described.map_err(NoAnswer::for_read)?);
         }
-        regions.sort_by(|a, b| a.region.start.cmp(&b.region.start));
+        regions.cold_sort_by(|a, b| a.region.start.cmp(&b.region.start));
         regions.dedup_by_key(|info| info.region.id);
         Ok(regions)
     }

@@ -20,6 +20,7 @@ use crate::replica::Past;
 use pinion_engine::log::{Durability, Record};
 use pinion_engine::{EngineOptions, Opening, RecoveredRegion, core_directory, cores_directory};
 use pinion_runtime::fs;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, RegionId};
 use std::path::Path;
@@ -69,7 +70,7 @@ async fn open_orphans(options: &EngineOptions, cores: usize) -> Result<Vec<Orpha
             orphans.push(Orphan { core, opening: Opening::open(options).await? });
         }
     }
-    orphans.sort_by_key(|orphan| orphan.core);
+    orphans.cold_sort_by_key(|orphan| orphan.core);
     Ok(orphans)
 }
 

@@ -32,6 +32,7 @@ use pinion_engine::{EngineOptions, Opening, RecoveredRegion, StagedMerge};
 use pinion_runtime::mailbox;
 use pinion_runtime::net::TcpListener;
 use pinion_security::{Credentials, Gate};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::map::HashMap;
 use pinion_types::{CoreId, RegionId};
 use std::collections::VecDeque;
@@ -190,7 +191,7 @@ impl Shard {
 async fn open_peers(shard: &Shard, mut recovered: Vec<RecoveredRegion>) -> Result<(), ShardError> {
     // Applying a split again may need the uninitialized peer of a new region, on any core.
     // Peers without data are opened first.
-    recovered.sort_by_key(|region| (region.tree.applied().0, region.id));
+    recovered.cold_sort_by_key(|region| (region.tree.applied().0, region.id));
     for region in recovered {
         let peer = shard.recover_peer(region, Past::Unknown).await?;
         shard.begin_peer(&peer);
@@ -288,7 +289,7 @@ impl Early {
             });
             held.push(opened.await);
         }
-        held.sort_by_key(|opened| opened.core);
+        held.cold_sort_by_key(|opened| opened.core);
         let mut best: HashMap<RegionId, (u64, CoreId)> = HashMap::default();
         let mut buried: HashMap<RegionId, Tombstone> = HashMap::default();
         for opened in held {

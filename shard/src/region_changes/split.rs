@@ -13,6 +13,7 @@ use pinion_capnp::RegionInfo;
 use pinion_capnp::link::MarkBorders;
 use pinion_engine::NewTree;
 use pinion_scheduler::merge::SplitCause;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use pinion_types::map::HashSet;
 use pinion_types::{CoreId, LogIndex, Outcome, PeerId, Refusal, Region, RegionId};
@@ -62,7 +63,7 @@ impl Shard {
         }
         let mut made = Vec::new();
         for ((core, region), mut keys) in by_region {
-            keys.sort();
+            keys.cold_sort();
             keys.dedup();
             made.extend(self.split_on(core, region, keys).await?);
         }

@@ -22,6 +22,7 @@ use pinion_capnp::identity::{Enroll, Enrolled};
 use pinion_capnp::server::AnswerRoom;
 use pinion_runtime::Instant;
 use pinion_security::Table;
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{CoreId, PeerChange, Refusal, RegionId, StoreId, StoreRecord};
 use std::rc::Rc;
 
@@ -94,7 +95,7 @@ impl AdminService for StoreAdmin {
         let statistics = async |shard: Shard| shard.statistics();
         let mut lines = self.shard.call(self.port, statistics).await.map_err(NoAnswer::for_read)?;
         lines.extend(counters::lines(&self.shard).await);
-        lines.sort();
+        lines.cold_sort();
         Ok(lines.join("\n") + "\n")
     }
 
@@ -309,7 +310,7 @@ impl Shard {
         let mut records = self.0.transport.stores().records();
         let addresses = self.0.transport.stores().own_addresses();
         records.push(StoreRecord { id: self.0.store, addresses, ..StoreRecord::default() });
-        records.sort_by_key(|record| record.id);
+        records.cold_sort_by_key(|record| record.id);
         Ok(records)
     }
 

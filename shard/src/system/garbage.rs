@@ -22,6 +22,7 @@ use futures_util::future::join_all;
 use pinion_capnp::link::{CLEAN_RANGES_MAX, CleanReport};
 use pinion_capnp::txn::SafePointsReport;
 use pinion_runtime::{now, pause};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::key::Zone;
 use pinion_types::{LockInfo, Refusal, Term, Timestamp};
 use std::rc::Rc;
@@ -211,7 +212,7 @@ impl Shard {
 
 /// The same ranges, with neighbours as one.
 fn united(mut ranges: Vec<(Vec<u8>, Vec<u8>)>) -> Vec<(Vec<u8>, Vec<u8>)> {
-    ranges.sort();
+    ranges.cold_sort();
     let mut united: Vec<(Vec<u8>, Vec<u8>)> = Vec::new();
     for (start, end) in ranges {
         match united.last_mut() {

@@ -1,13 +1,14 @@
 //! `pinion token`.
 
 use super::{Command, left, list, removed};
-use crate::cli::exit;
-use crate::cli::raw::{ConnectArguments, Output};
 use crate::cli::security::{TokenArguments, TokenCommand};
-use crate::commands::printer::{json_line, line};
-use crate::failure::Failure;
 use anyhow::{Context as _, Result, ensure};
 use pinion_client::Cluster;
+use pinion_common::connection::ConnectArguments;
+use pinion_common::exit;
+use pinion_common::failure::Failure;
+use pinion_common::printer::Output;
+use pinion_common::printer::{json_line, line};
 use pinion_security::table::{Change, Token};
 use pinion_security::{Certificate, Digest, Folder, JoinToken, Secret, utc};
 use serde_json::{Value, json};

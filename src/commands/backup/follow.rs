@@ -2,12 +2,13 @@
 
 use super::{check_versions, destination, failure};
 use crate::cli::backup::FollowArguments;
-use crate::cli::raw::{ConnectArguments, Output};
-use crate::commands::printer::{json_line, line};
-use crate::commands::signals::Signals;
-use crate::commands::text::printable;
-use crate::failure::warn;
 use pinion_backup::{Error, Event, FollowOptions, time_of};
+use pinion_common::connection::ConnectArguments;
+use pinion_common::failure::warn;
+use pinion_common::printer::Output;
+use pinion_common::printer::{json_line, line};
+use pinion_common::signals::Signals;
+use pinion_common::text::printable;
 use serde_json::json;
 use signal_hook::consts::{SIGINT, SIGTERM};
 

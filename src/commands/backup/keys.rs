@@ -1,11 +1,11 @@
 //! Reads the files of `--key-file`. No message quotes them.
 
-use crate::cli::exit;
-use crate::commands::text::name;
-use crate::failure::Failure;
-use crate::lines::Lines;
 use anyhow::{Context as _, ensure};
 use pinion_backup::EncryptionKey;
+use pinion_common::exit;
+use pinion_common::failure::Failure;
+use pinion_common::lines::Lines;
+use pinion_common::text::name;
 use std::io::{Cursor, Read as _};
 use std::path::{Path, PathBuf};
 

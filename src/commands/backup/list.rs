@@ -2,14 +2,14 @@
 
 use super::{destination, failure, summary_json};
 use crate::cli::backup::DestinationArguments;
-use crate::cli::raw::Output;
-use crate::commands::printer::{json_line, print};
-use crate::commands::table::Table;
-use crate::commands::text::printable;
-use crate::failure::warn;
 use anyhow::ensure;
 use indicatif::HumanBytes;
 use pinion_backup::{Listed, State, time_of};
+use pinion_common::failure::warn;
+use pinion_common::printer::Output;
+use pinion_common::printer::{json_line, print};
+use pinion_common::table::Table;
+use pinion_common::text::printable;
 use serde_json::json;
 
 /// Prints all backups. Fails afterwards if one with a manifest cannot be restored.

@@ -1,10 +1,10 @@
 //! The progress bar of a backup or a restore. It is on standard error, if that is a terminal.
 
-use crate::commands::text::printable;
-use crate::failure::warn;
 use anyhow::Context as _;
 use indicatif::{HumanBytes, ProgressBar, ProgressDrawTarget, ProgressStyle};
 use pinion_backup::Event;
+use pinion_common::failure::warn;
+use pinion_common::text::printable;
 use std::cell::Cell;
 
 pub(super) struct Progress {

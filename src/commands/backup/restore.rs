@@ -3,21 +3,21 @@
 use super::progress::Progress;
 use super::{check_versions, destination, failure, summary_json};
 use crate::cli::backup::{KeyKind, RestoreArguments};
-use crate::cli::exit;
-use crate::cli::raw::Output;
-use crate::commands::connection::block_on;
-use crate::commands::printer::{json_line, line};
-use crate::commands::rows::counted;
-use crate::commands::text::Notation;
-use crate::failure::{Failure, warn};
 use pinion_backup::{Error, RestoreOptions, Restored, Until, time_of};
 use pinion_client::Zone;
+use pinion_common::connection::block_on;
+use pinion_common::exit;
+use pinion_common::failure::{Failure, warn};
+use pinion_common::printer::Output;
+use pinion_common::printer::{json_line, line};
+use pinion_common::text::Notation;
+use pinion_load::rows::counted;
 use serde_json::json;
 use std::process::ExitCode;
 
 /// Restores a backup, and prints how many keys were written.
 pub(crate) fn run(arguments: RestoreArguments) -> anyhow::Result<ExitCode> {
-    crate::allocator::begin_streaming();
+    pinion_store::allocator::begin_streaming();
     let options = options(&arguments)?;
     let destination = destination::for_reading(&arguments.destination)?;
     let RestoreArguments { connection, prefix, continues, .. } = arguments;

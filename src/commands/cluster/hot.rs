@@ -2,13 +2,13 @@
 
 use super::{Call, say, warn};
 use crate::cli::cluster::ClusterOutput;
-use crate::cli::raw::Output;
 use crate::commands::region::bound_for;
-use crate::commands::table::Table;
-use crate::text::bound;
 use anyhow::ensure;
 use futures_util::future::join_all;
 use pinion_client::{ReplicaLoad, StoreId};
+use pinion_common::printer::Output;
+use pinion_common::table::Table;
+use pinion_common::text::bound;
 use serde_json::json;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;

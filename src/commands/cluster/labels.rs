@@ -2,8 +2,8 @@
 
 use super::{Call, say};
 use crate::cli::cluster::ClusterOutput;
-use crate::commands::text;
 use pinion_client::{CheckChange, LabelStore, StoreId};
+use pinion_common::text;
 use serde_json::json;
 use std::collections::BTreeMap;
 

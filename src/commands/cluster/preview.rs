@@ -113,7 +113,7 @@ impl Call {
             let info = regions.iter().find(|info| info.region.contains(&stored));
             let region = &info.context("no region has this key")?.region;
             let is_border = region.start == stored;
-            let key = crate::text::bound(&stored, "-");
+            let key = pinion_common::text::bound(&stored, "-");
             anyhow::ensure!(!is_border, "region {} begins at {key} already", region.id);
             if self.output == ClusterOutput::Json {
                 say(&json!({"region": region.id.0, "split_at": key, "is_border": is_border}))?;

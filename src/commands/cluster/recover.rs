@@ -2,12 +2,12 @@
 
 use super::{Call, named, say};
 use crate::cli::cluster::ClusterOutput;
-use crate::cli::exit;
-use crate::cli::raw::Output;
 use crate::commands::region::bound_for;
-use crate::commands::table::Table;
-use crate::text::bound;
 use pinion_client::{RegionRemains, Remains, StoreId};
+use pinion_common::exit;
+use pinion_common::printer::Output;
+use pinion_common::table::Table;
+use pinion_common::text::bound;
 use serde_json::json;
 use std::process::ExitCode;
 

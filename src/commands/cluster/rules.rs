@@ -3,13 +3,14 @@
 use super::labels::written;
 use super::{Call, say};
 use crate::cli::cluster::{ClusterOutput, RuleChange};
-use crate::cli::raw::Output;
 use crate::commands::region::bound_for;
-use crate::commands::table::Table;
-use crate::commands::text::{self, Notation, after};
-use crate::text::bound;
 use anyhow::Context as _;
 use pinion_client::{ChangeRules, ClientError, Error, Refusal, Rule, RuleOptions, UnmetRule};
+use pinion_common::printer::Output;
+use pinion_common::table::Table;
+use pinion_common::text;
+use pinion_common::text::bound;
+use pinion_common::text::{Notation, after};
 use pinion_types::key::Zone;
 use serde_json::{Value, json};
 

@@ -2,9 +2,9 @@
 
 use super::{Call, patiently, say, warn};
 use crate::cli::cluster::ClusterOutput;
-use crate::commands::table::Table;
 use anyhow::{bail, ensure};
 use pinion_client::{RegionInfo, Scatter, Share, Spread, StorePlacement};
+use pinion_common::table::Table;
 use serde_json::json;
 use std::time::Duration;
 

@@ -2,14 +2,15 @@
 
 use super::{Call, labels, say, warn};
 use crate::cli::cluster::{BalanceChange, ClusterOutput, ConfigChange};
-use crate::cli::{duration, exit};
-use crate::commands::table::Table;
-use crate::commands::text;
-use crate::text::placement;
 use pinion_client::{
     BALANCE_OFF_FOR, ChangeSetting, OperatorInfo, Placement, RegionId, SettingState, SettingUnit,
     StoreId,
 };
+use pinion_common::exit;
+use pinion_common::table::Table;
+use pinion_common::text;
+use pinion_common::text::placement;
+use pinion_common::units::duration;
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;

@@ -2,9 +2,9 @@
 
 use super::{Call, say};
 use crate::cli::cluster::ClusterOutput;
-use crate::cli::exit;
 use crate::commands::region;
-use crate::health::{Health, clocks, restores};
+use pinion_common::exit;
+use pinion_store::health::{Health, clocks, restores};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;

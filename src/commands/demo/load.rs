@@ -1,12 +1,12 @@
 //! The load of `pinion demo --load`: raw gets and puts, and transfers between accounts. Most calls
 //! go to a hot range, which moves back and forth over the keys.
 
-use crate::view::{Keys, Summary};
 use futures_util::future::{join, join_all};
 use pinion_client::{
     Cluster, ColumnFamily, Credentials, Error, Options, Transaction, TxnOptions, Zone,
 };
 use pinion_runtime::{Instant, now, random_u64, sleep, time};
+use pinion_store::view::{Keys, Summary};
 use std::f64::consts::TAU;
 use std::net::SocketAddr;
 use std::time::Duration;

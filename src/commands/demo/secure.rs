@@ -1,10 +1,10 @@
 //! The certificates of `pinion demo --secure`.
 
-use crate::certs::Signer;
 use anyhow::Result;
 use pinion_client::Client;
 use pinion_security::table::{Change, MONITOR};
 use pinion_security::{Credentials, Folder, Secret};
+use pinion_store::certs::Signer;
 use pinion_types::StoreId;
 use std::fs::Permissions;
 use std::net::SocketAddr;

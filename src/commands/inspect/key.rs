@@ -1,9 +1,9 @@
 //! `pinion inspect DIR key KEY`: the versions of a raw key, in the log and in the tables.
 
-use crate::cli::exit;
-use crate::cli::raw::Output;
-use crate::commands::printer::{Printer, json_line, line};
-use crate::commands::text::Notation;
+use pinion_common::exit;
+use pinion_common::printer::Output;
+use pinion_common::printer::{Printer, json_line, line};
+use pinion_common::text::Notation;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::cache::BlockCache;
 use pinion_engine::table::{EntryKind, ReadOptions, SEQUENCE_MAX, Table, TableId};

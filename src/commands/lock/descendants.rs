@@ -2,7 +2,7 @@
 
 #![expect(clippy::disallowed_methods, reason = "no core calls this")]
 
-use crate::exit;
+use pinion_common::exit;
 use rustix::process::{WaitOptions, WaitStatus, wait};
 use std::fs;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! The signals of a store other than SIGTERM and SIGINT. By default each would end it in silence.
 
-use crate::commands::signals::{die_of, has_default_action};
 use anyhow::Context as _;
+use pinion_common::signals::{die_of, has_default_action};
 use rustix::process::Signal;
 use signal_hook::consts::{
     SIGABRT, SIGALRM, SIGHUP, SIGIO, SIGPROF, SIGQUIT, SIGSYS, SIGTRAP, SIGUSR1, SIGUSR2,

@@ -3,11 +3,11 @@
 
 use super::session::Session;
 use super::statement::{Parser, Statement};
-use crate::cli::exit;
-use crate::cli::file::FileArguments;
-use crate::failure::{Failure, warn};
-use crate::lines::Lines;
 use anyhow::{Context as _, bail};
+use pinion_common::exit;
+use pinion_common::failure::{Failure, warn};
+use pinion_common::lines::Lines;
+use pinion_load::options::file::FileArguments;
 use std::path::Path;
 
 /// The statements of a script, with the numbers of their lines.

@@ -1,16 +1,17 @@
 //! Runs the statements of a shell, and keeps its open transaction.
 
 use super::statement::Statement;
-use crate::cli::exit;
-use crate::cli::raw::{ConnectArguments, Output};
-use crate::commands::printer::{Printer, json_line, line};
-use crate::commands::signals::Signals;
-use crate::commands::text::{Notation, after};
 use crate::commands::txn::{self, Request, Step};
 use crate::commands::{lease, raw};
-use crate::failure::{Failure, warn};
 use anyhow::{Context as _, bail, ensure};
 use pinion_client::{At, Error, Scan, Transaction, TxnRange};
+use pinion_common::connection::ConnectArguments;
+use pinion_common::exit;
+use pinion_common::failure::{Failure, warn};
+use pinion_common::printer::Output;
+use pinion_common::printer::{Printer, json_line, line};
+use pinion_common::signals::Signals;
+use pinion_common::text::{Notation, after};
 use pinion_types::ColumnFamily;
 use serde_json::json;
 use std::collections::BTreeMap;

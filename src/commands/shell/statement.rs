@@ -6,13 +6,13 @@ use crate::cli::raw::RawCommand;
 use crate::cli::shell::{BeginArguments, Line, ShellCommand};
 use crate::cli::spelling::lenient;
 use crate::cli::txn::TxnCommand;
-use crate::commands::text::{Notation, excerpt};
 use crate::commands::txn::Step;
 use crate::commands::{raw, txn};
 use anyhow::{anyhow, bail, ensure};
 use clap::error::{ContextKind, ErrorKind};
 use clap::{Arg, Command, CommandFactory as _, FromArgMatches as _};
 use pinion_client::TxnRange;
+use pinion_common::text::{Notation, excerpt};
 use pinion_types::ColumnFamily;
 
 /// What a line asks for, with its keys and values as bytes.

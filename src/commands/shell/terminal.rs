@@ -6,10 +6,10 @@
 use super::completion::{Completion, KeyQuestion};
 use super::session::Session;
 use super::statement::{Parser, Statement};
-use crate::commands::signals::Signals;
-use crate::commands::text::{name, printable};
-use crate::failure::warn;
 use anyhow::Context as _;
+use pinion_common::failure::warn;
+use pinion_common::signals::Signals;
+use pinion_common::text::{name, printable};
 use rustyline::error::ReadlineError;
 use rustyline::history::FileHistory;
 use rustyline::{CompletionType, Config, Editor};

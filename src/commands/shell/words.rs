@@ -3,8 +3,8 @@
 //! A word keeps its escapes, `\\` and `\xNN`, and gets one for each byte that is not printable. So
 //! a message can quote any word, and `Notation::Escaped` gives its bytes.
 
-use crate::commands::text::{excerpt, printable, readable};
 use anyhow::{bail, ensure};
+use pinion_common::text::{excerpt, printable, readable};
 
 /// The words of a line, up to a comment.
 pub(super) fn split(line: &[u8]) -> anyhow::Result<Vec<String>> {

@@ -1,7 +1,7 @@
 //! Cores with their tiles, the heat map and the charts, made of characters.
 
 use super::tables;
-use crate::view::model::{Point, Store, View, float};
+use pinion_store::view::model::{Point, Store, View, float};
 use ratatui::style::{Color, Stylize as _};
 use ratatui::text::{Line, Span};
 use ratatui::widgets::Sparkline;

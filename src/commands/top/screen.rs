@@ -1,8 +1,8 @@
 //! The tabs of `pinion top`, and what its keys do.
 
 use super::{pictures, tables};
-use crate::commands::text;
-use crate::view::model::View;
+use pinion_common::text;
+use pinion_store::view::model::View;
 use ratatui::Frame;
 use ratatui::layout::Constraint::{Fill, Length};
 use ratatui::layout::{Layout, Rect};
@@ -211,7 +211,7 @@ fn height(lines: usize) -> u16 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::view::model::{Core, Heat, HeatRow, Load, Point, Region, Store};
+    use pinion_store::view::model::{Core, Heat, HeatRow, Load, Point, Region, Store};
     use ratatui::Terminal;
     use ratatui::backend::TestBackend;
     use ratatui::buffer::Cell;

@@ -1,7 +1,7 @@
 //! The figures of a view as text. A figure that is not known is a dash.
 
-use crate::commands::table::Table;
-use crate::view::model::{Percentiles, Region, View, float};
+use pinion_common::table::Table;
+use pinion_store::view::model::{Percentiles, Region, View, float};
 
 /// Regions in the output for a pipe. JSON has all of them.
 const PRINTED_REGIONS_MAX: usize = 20;

@@ -2,11 +2,11 @@
 //! even while no store answers.
 
 use super::screen::Screen;
-use crate::cli::raw::ConnectArguments;
-use crate::commands::connection::block_on;
-use crate::view::model::View;
-use crate::view::{History, Keys, Observer};
 use anyhow::{Context as _, Result};
+use pinion_common::connection::ConnectArguments;
+use pinion_common::connection::block_on;
+use pinion_store::view::model::View;
+use pinion_store::view::{History, Keys, Observer};
 use ratatui::Terminal;
 use ratatui::backend::TermionBackend;
 use ratatui::termion::event::Key;

@@ -1,12 +1,12 @@
 //! Reads the file of `pinion txn run`.
 
 use super::Step;
-use crate::cli::file::{ExtraCells, FileArguments};
-use crate::commands::rows::{EXTRA_CELLS, Rows};
-use crate::commands::text::{Notation, excerpt};
-use crate::failure::warn;
 use anyhow::{bail, ensure};
 use pinion_client::Operation;
+use pinion_common::failure::warn;
+use pinion_common::text::{Notation, excerpt};
+use pinion_load::options::file::{ExtraCells, FileArguments};
+use pinion_load::rows::{EXTRA_CELLS, Rows};
 use pinion_types::map::HashSet;
 
 /// The steps of a transaction's file.

@@ -3,13 +3,13 @@
 //! A transactional watch keeps its mark. Its position would be past the changes that are not
 //! printed yet, because their transactions are not complete.
 
-use crate::cli::exit;
-use crate::failure::Failure;
 use anyhow::{Context as _, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use pinion_capnp::watch::Keys;
 use pinion_client::{Timestamp, WatchFrom, WatchRange, Watcher};
+use pinion_common::exit;
+use pinion_common::failure::Failure;
 use serde::{Deserialize, Serialize};
 use std::io::Write as _;
 use std::path::{Path, PathBuf};
@@ -56,7 +56,7 @@ impl PositionFile {
         if !self.path.try_exists().with_context(|| format!("cannot read {name}"))? {
             return Ok(None);
         }
-        let saved: Saved = serde_json::from_str(&crate::lines::read_text(&self.path)?)
+        let saved: Saved = serde_json::from_str(&pinion_common::lines::read_text(&self.path)?)
             .with_context(|| format!("{name} is no position file of `pinion watch`"))?;
         ensure!(saved.keys == self.keys, "{name} has the position of a watch of other keys");
         Ok(Some(saved))

@@ -7,7 +7,8 @@
 use super::work::Loader;
 use crate::calls::txn::hosted::{Host, TRANSACTIONS_MAX, Transaction};
 use crate::connection::rpc;
-use crate::generated::{admin_capnp, link_capnp, pinion_capnp, raw_capnp, txn_capnp, watch_capnp};
+use crate::generated::{link_capnp, pinion_capnp, raw_capnp, txn_capnp};
+use capnp::capability::FromClientHook;
 use capnp::message::{Builder, HeapAllocator};
 use capnp::private::layout::CapTable;
 use capnp::traits::ImbueMut;
@@ -285,53 +286,45 @@ pub(super) fn grant_message(question: u32, grant: Grant) -> Builder<HeapAllocato
     content.imbue_mut(&mut table);
     match grant {
         Grant::Pinion => {
-            let client: pinion_capnp::pinion::Client = capnp_rpc::new_client(Stand);
+            let client: pinion_capnp::pinion::Client = placeholder();
             content.set_as_capability(client.client.hook);
         }
         Grant::Raw => content
             .init_as::<pinion_capnp::pinion::raw_results::Builder<'_>>()
-            .set_raw(capnp_rpc::new_client(Stand)),
+            .set_raw(placeholder()),
         Grant::Admin => content
             .init_as::<pinion_capnp::pinion::admin_results::Builder<'_>>()
-            .set_admin(capnp_rpc::new_client(Stand)),
+            .set_admin(placeholder()),
         Grant::Link(formats) => {
             let mut answer = content.init_as::<link_capnp::link_answer::Builder<'_>>();
             answer.set_formats(formats);
-            answer.set_link(capnp_rpc::new_client(Stand));
+            answer.set_link(placeholder());
         }
         Grant::Txn => content
             .init_as::<pinion_capnp::pinion::txn_kv_results::Builder<'_>>()
-            .set_txn_kv(capnp_rpc::new_client(Stand)),
+            .set_txn_kv(placeholder()),
         Grant::Host => content
             .init_as::<pinion_capnp::pinion::txn_results::Builder<'_>>()
-            .set_txn(capnp_rpc::new_client(Stand)),
+            .set_txn(placeholder()),
         Grant::Watch => content
             .init_as::<pinion_capnp::pinion::watch_results::Builder<'_>>()
-            .set_watch(capnp_rpc::new_client(Stand)),
+            .set_watch(placeholder()),
         Grant::Transaction(_) => content
             .init_as::<txn_capnp::txn::begin_results::Builder<'_>>()
-            .set_transaction(capnp_rpc::new_client(Stand)),
+            .set_transaction(placeholder()),
         Grant::Loader(_) => content
             .init_as::<raw_capnp::raw::bulk_load_results::Builder<'_>>()
-            .set_loader(capnp_rpc::new_client(Stand)),
+            .set_loader(placeholder()),
     }
     assert_eq!(table.len(), 1, "one capability stands in the message, at index 0");
     builder
 }
 
 /// Stands in a message for a capability, so that the library writes its pointer. It is never
-/// called.
-struct Stand;
-
-impl pinion_capnp::pinion::Server for Stand {}
-impl raw_capnp::raw::Server for Stand {}
-impl raw_capnp::bulk_loader::Server for Stand {}
-impl admin_capnp::admin::Server for Stand {}
-impl link_capnp::link::Server for Stand {}
-impl txn_capnp::txn_kv::Server for Stand {}
-impl txn_capnp::txn::Server for Stand {}
-impl txn_capnp::transaction::Server for Stand {}
-impl watch_capnp::watch::Server for Stand {}
+/// called, so it needs no dispatcher of its interface.
+fn placeholder<C: FromClientHook>() -> C {
+    capnp_rpc::new_broken_cap(capnp::Error::failed(String::new())).cast_to()
+}
 
 #[cfg(test)]
 mod tests {

@@ -14,6 +14,7 @@ use pinion_scheduler::plan::{Change, ScatterError};
 use pinion_scheduler::settings::{BALANCE_OFF_FOR, MORE_SETTINGS, SETTINGS, SettingInfo};
 use pinion_scheduler::view::{StoreOverview, StoreState};
 use pinion_scheduler::{ClusterView, Operator, Rule};
+use pinion_types::cold_sort::ColdSort as _;
 use pinion_types::{Refusal, RegionId, StoreId};
 
 /// Rules for ranges of keys at most. Each region is compared with all.
@@ -267,7 +268,7 @@ fn state_of(view: &mut ClusterView, store: StoreId) -> SchedulerState {
         ..operator_info(view, &ended.operator)
     });
     let mut defects: Vec<_> = view.defects().collect();
-    defects.sort_unstable();
+    defects.cold_sort();
     let listed = defects.iter().take(LISTED_MAX);
     let listed =
         listed.map(|(defect, region)| DefectInfo { region: *region, what: defect.to_string() });

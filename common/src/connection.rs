@@ -1,0 +1,155 @@
+//! What the modes that talk to a running store have in common.
+
+use crate::failure::warn;
+use crate::printer::Output;
+use anyhow::Context as _;
+use clap::Args;
+use pinion_client::{Cluster, Options};
+use pinion_runtime::{compiled_once, machine};
+use pinion_security::{Credentials, Secret};
+use std::future::Future;
+use std::net::{SocketAddr, ToSocketAddrs as _};
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// The heading of the options that say where a command connects, and as whom.
+const CONNECTION: &str = "Connection";
+
+/// Which cluster must answer.
+#[derive(Clone, Copy, Debug, Args)]
+pub struct ClusterId {
+    /// The cluster's id, as `pinion init` printed it. A store of another cluster is refused.
+    #[arg(
+        id = "cluster_id",
+        long = "cluster-id",
+        global = true,
+        env = "PINION_CLUSTER_ID",
+        value_parser = crate::units::cluster_id,
+        value_name = "ID",
+        help_heading = CONNECTION
+    )]
+    pub id: Option<u64>,
+}
+
+/// How to reach a store.
+#[derive(Clone, Debug, Args)]
+pub struct ConnectArguments {
+    /// Addresses of stores of the cluster, with commas between them. The first that can be reached
+    /// is asked.
+    #[arg(
+        long,
+        global = true,
+        env = "PINION_CONNECT",
+        default_value = "127.0.0.1:20160",
+        value_name = "ADDRESS,...",
+        help_heading = CONNECTION
+    )]
+    pub connect: String,
+    /// How long to wait for an answer.
+    #[arg(
+        long,
+        global = true,
+        env = "PINION_TIMEOUT",
+        default_value = "10s",
+        value_parser = crate::units::duration,
+        value_name = "TIME",
+        help_heading = CONNECTION
+    )]
+    pub timeout: Duration,
+    /// How to print.
+    #[arg(long, global = true, env = "PINION_OUTPUT", default_value = "plain", value_enum)]
+    pub output: Output,
+    /// Which cluster must answer.
+    #[command(flatten)]
+    pub cluster: ClusterId,
+    /// Who connects.
+    #[command(flatten)]
+    pub identity: IdentityArguments,
+}
+
+/// Who connects. A token has no flag, because other users of the machine can read command lines.
+#[derive(Clone, Debug, Default, Args)]
+pub struct IdentityArguments {
+    /// A folder of certificates: ca.crt, and tls.crt with tls.key. In place of these two, the file
+    /// `token` or the variable PINION_TOKEN may have a token. Without a folder there is no TLS.
+    #[arg(long, global = true, env = "PINION_CERTS", value_name = "DIR", help_heading = CONNECTION)]
+    pub certs: Option<PathBuf>,
+    /// The stores are the command's own, and have no TLS, whatever the environment says.
+    #[arg(skip)]
+    pub is_unused: bool,
+}
+
+/// Runs a client's future on this thread.
+pub fn block_on<T: 'static>(
+    future: impl Future<Output = anyhow::Result<T>> + 'static,
+) -> anyhow::Result<T> {
+    machine::block_on(future).context("cannot start the client")?
+}
+
+/// Connects to the cluster of the stores at these addresses, if it is the one that is asked for.
+/// Calls take so long at most.
+#[compiled_once(?Send)]
+pub async fn connect(
+    stores: &str,
+    cluster: ClusterId,
+    identity: &IdentityArguments,
+    timeout: Option<Duration>,
+) -> anyhow::Result<Cluster> {
+    let default = Options::default();
+    let options = Options {
+        cluster: cluster.id,
+        call_timeout: timeout.unwrap_or(default.call_timeout),
+        admin_timeout: timeout.unwrap_or(default.admin_timeout),
+        ..default
+    };
+    let (mut addresses, mut failed) = (Vec::new(), None);
+    for store in stores.split(',') {
+        match resolve(store.trim()) {
+            Ok(found) => addresses.extend(found),
+            Err(error) => failed = Some(error),
+        }
+    }
+    match failed {
+        Some(error) if addresses.is_empty() => Err(error),
+        _ => Ok(Cluster::connect_with(&addresses, options, identity.credentials()?).await?),
+    }
+}
+
+impl IdentityArguments {
+    /// Reads the certificates and the token.
+    pub fn credentials(&self) -> anyhow::Result<Credentials> {
+        if self.is_unused {
+            return Ok(Credentials::default());
+        }
+        let token = std::env::var("PINION_TOKEN").ok().filter(|token| !token.is_empty());
+        let Some(folder) = &self.certs else {
+            let why = "PINION_TOKEN is sent only over TLS: give a folder with ca.crt as --certs";
+            anyhow::ensure!(token.is_none(), why);
+            return Ok(Credentials::default());
+        };
+        let credentials = Credentials::open(folder)?;
+        Ok(match token {
+            Some(token) => credentials.with_token(Secret::new(&token)),
+            None => credentials,
+        })
+    }
+}
+
+impl ConnectArguments {
+    /// Connects as the arguments say.
+    pub async fn open(&self) -> anyhow::Result<Cluster> {
+        connect(&self.connect, self.cluster, &self.identity, Some(self.timeout)).await
+    }
+}
+
+/// Waits until the locks of ended transactions are removed.
+pub async fn finish_cleanups(client: &Cluster) {
+    if client.finish_cleanups().await.is_err() {
+        warn("some locks are left; `pinion txn resolve` removes them");
+    }
+}
+
+/// All addresses of a name with a port. A store may listen on only one of them.
+pub fn resolve(name: &str) -> anyhow::Result<impl Iterator<Item = SocketAddr>> {
+    name.to_socket_addrs().with_context(|| format!("`{name}` is no address (HOST:PORT)"))
+}

@@ -1,0 +1,46 @@
+//! Turns the error of a command into a message and an exit status.
+
+use crate::exit;
+use std::fmt;
+use std::io::{self, Write as _};
+use std::process::ExitCode;
+
+/// An error that chooses its exit status.
+#[derive(Debug)]
+pub struct Failure {
+    pub status: u8,
+    pub message: String,
+}
+
+impl Failure {
+    pub fn new(status: u8, message: impl Into<String>) -> Self {
+        Self { status, message: message.into() }
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl std::error::Error for Failure {}
+
+/// Prints the error, and returns the exit status.
+pub fn report(error: &anyhow::Error) -> ExitCode {
+    // A reader such as `head` has seen enough, which needs no message.
+    if error.downcast_ref().map(io::Error::kind) != Some(io::ErrorKind::BrokenPipe) {
+        warn(format_args!("{error:#}"));
+    }
+    let is_unknown = error.downcast_ref().is_some_and(pinion_client::Error::is_undetermined);
+    ExitCode::from(match error.downcast_ref::<Failure>() {
+        Some(failure) => failure.status,
+        None if is_unknown => exit::UNKNOWN,
+        None => exit::ERROR,
+    })
+}
+
+/// Prints a message to standard error. Unlike `eprintln!`, it does not panic if that is closed.
+pub fn warn(message: impl fmt::Display) {
+    let _ = writeln!(io::stderr(), "pinion: {message}");
+}

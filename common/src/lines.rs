@@ -1,0 +1,225 @@
+//! Reads the text files of users, as editors and spreadsheets save them.
+//!
+//! A line ends with LF, CRLF or CR. UTF-16 and UTF-32 become UTF-8, and byte order marks are
+//! dropped. Other bytes stay as they are, because keys and values need not be text. The reader
+//! holds one line at a time.
+
+mod encoding;
+
+use anyhow::{Context as _, ensure};
+use std::io::{BufRead, Read};
+use std::path::Path;
+
+/// Bytes of a line at most: the largest value that a store can allow, with every byte escaped.
+pub const LINE_BYTES_MAX: usize = 256 << 20;
+pub const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
+
+/// Reads a whole file as text, with an LF after every line.
+#[expect(clippy::disallowed_types, reason = "the command line reads its input; no core runs")]
+pub fn read_text(path: &Path) -> anyhow::Result<String> {
+    let name = path.display().to_string();
+    let file = std::fs::File::open(path).with_context(|| format!("cannot read {name}"))?;
+    let mut lines = Lines::new(file, &name)?;
+    let mut text = String::new();
+    while let Some(line) = lines.read()? {
+        let line = str::from_utf8(&line).ok().with_context(|| {
+            format!("{}: the text is not UTF-8; save the file as UTF-8", lines.place(lines.number))
+        })?;
+        text.extend([line, "\n"]);
+    }
+    Ok(text)
+}
+
+/// The lines of a file or a pipe.
+pub struct Lines {
+    input: Box<dyn BufRead>,
+    name: String,
+    /// The number of the line that was read last. The first line is 1.
+    pub number: u64,
+    /// Whether the input so far had only LF, no byte order mark and no wide encoding.
+    pub is_plain: bool,
+    /// The first line that ends otherwise than the one before. Ends within quotes do not count.
+    pub odd_end: Option<u64>,
+    /// The end of the line before the last one, and of the latest line that ended a row.
+    previous_end: &'static [u8],
+    row_end: &'static [u8],
+    /// Bytes in the buffer after the last line end.
+    buffered: usize,
+    after_cr: bool,
+    ended: bool,
+}
+
+impl Lines {
+    /// Detects the encoding of `input`. Errors refer to the input as `name`.
+    pub fn new(input: impl Read + 'static, name: &str) -> anyhow::Result<Self> {
+        let (input, is_wide) =
+            encoding::decode(input).with_context(|| format!("cannot read {name}"))?;
+        let name = name.to_owned();
+        Ok(Self {
+            input,
+            name,
+            number: 0,
+            is_plain: !is_wide,
+            odd_end: None,
+            previous_end: b"",
+            row_end: b"",
+            buffered: 0,
+            after_cr: false,
+            ended: false,
+        })
+    }
+
+    /// Returns the next line without its end, also if it is blank.
+    pub fn read(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+        let line = self.read_with_marks()?;
+        let line = line.map(|line| self.without_marks(line));
+        Ok(line.filter(|line| !self.is_padding(line)))
+    }
+
+    /// Drops the byte order marks that begin the last line. Files that were joined with `cat` have
+    /// them in the middle too.
+    pub fn without_marks(&mut self, mut line: Vec<u8>) -> Vec<u8> {
+        while line.starts_with(BYTE_ORDER_MARK) {
+            line.drain(..BYTE_ORDER_MARK.len());
+            self.is_plain = false;
+        }
+        line
+    }
+
+    /// Returns the next line of a quoted cell as it is. Appends the line end before it to `cell`.
+    pub fn read_within(&mut self, cell: &mut Vec<u8>) -> anyhow::Result<Option<Vec<u8>>> {
+        let line = self.read_to_line_end().with_context(|| self.place(self.number + 1))?;
+        cell.extend_from_slice(self.previous_end);
+        if self.ended && line.is_empty() {
+            return Ok(None);
+        }
+        self.number += 1;
+        Ok(Some(line))
+    }
+
+    /// Like [`Self::read`], but drops only the byte order mark that begins the file.
+    pub fn read_with_marks(&mut self) -> anyhow::Result<Option<Vec<u8>>> {
+        let mut line = self.read_to_line_end().with_context(|| self.place(self.number + 1))?;
+        if self.number == 0 && line.starts_with(BYTE_ORDER_MARK) {
+            line.drain(..BYTE_ORDER_MARK.len());
+            self.is_plain = false;
+        }
+        let before = std::mem::replace(&mut self.row_end, self.previous_end);
+        if !(before.is_empty() || self.row_end.is_empty() || before == self.row_end) {
+            self.odd_end.get_or_insert(self.number);
+        }
+        if self.is_padding(&line) {
+            return Ok(None);
+        }
+        self.number += 1;
+        Ok(Some(line))
+    }
+
+    /// Whether a further line with text can be read without waiting for the input.
+    pub fn has_line(&mut self) -> bool {
+        let has_end = |rest: &[u8]| rest.trim_ascii_start().iter().any(|it| b"\n\r".contains(it));
+        !self.ended && self.buffered > 0 && self.input.fill_buf().is_ok_and(has_end)
+    }
+
+    /// Names a line for a message: `line 7 of pairs.tsv`.
+    pub fn place(&self, number: u64) -> String {
+        format!("line {number} of {}", self.name)
+    }
+
+    /// Whether nothing follows the last line. The `copy` command of Windows appends a Ctrl-Z.
+    fn is_padding(&self, line: &[u8]) -> bool {
+        self.ended && matches!(line, [] | [0x1a])
+    }
+
+    fn read_to_line_end(&mut self) -> anyhow::Result<Vec<u8>> {
+        self.previous_end = match self.after_cr {
+            _ if self.number == 0 || self.ended => b"",
+            true => b"\r",
+            false => b"\n",
+        };
+        let mut line = Vec::new();
+        while !self.ended {
+            let buffer = self.input.fill_buf()?;
+            self.ended = buffer.is_empty();
+            if std::mem::take(&mut self.after_cr) && buffer.starts_with(b"\n") {
+                self.previous_end = b"\r\n";
+                self.input.consume(1);
+                continue;
+            }
+            let end = buffer.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
+            let length = end.unwrap_or(buffer.len());
+            ensure!(
+                line.len() + length <= LINE_BYTES_MAX,
+                "the line is longer than {LINE_BYTES_MAX} bytes"
+            );
+            line.extend_from_slice(&buffer[..length]);
+            if let Some(end) = end {
+                self.after_cr = buffer[end] == b'\r';
+                self.is_plain &= !self.after_cr;
+                self.buffered = buffer.len() - end - 1;
+                self.input.consume(end + 1);
+                break;
+            }
+            self.input.consume(length);
+        }
+        Ok(line)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::io::Cursor;
+
+    /// Gives one byte at a time, so that every CRLF and every character is cut in two.
+    struct Trickle(Cursor<Vec<u8>>);
+
+    impl Read for Trickle {
+        fn read(&mut self, buffer: &mut [u8]) -> std::io::Result<usize> {
+            self.0.by_ref().take(1).read(buffer)
+        }
+    }
+
+    fn read(bytes: &[u8]) -> Result<Vec<Vec<u8>>, String> {
+        Lines::new(Trickle(Cursor::new(bytes.to_vec())), "f")
+            .and_then(|mut lines| std::iter::from_fn(|| lines.read().transpose()).collect())
+            .map_err(|error| format!("{error:#}"))
+    }
+
+    #[test]
+    fn encodings_and_line_ends_do_not_change_the_lines() {
+        let lines = ["a\t1", "", "Köln\t上海 🦀"].repeat(300);
+        let expected: Vec<_> = lines.iter().map(|line| line.as_bytes()).collect();
+        for end in ["\n", "\r\n", "\r"] {
+            for (mark, last) in [("", ""), ("", end), ("\u{feff}", ""), ("\u{feff}", end)] {
+                let text = [mark, &lines.join(end), last].concat();
+                let marked = || "\u{feff}".chars().chain(text.chars()).map(u32::from);
+                for bytes in [
+                    text.as_bytes().to_vec(),
+                    text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+                    text.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+                    marked().flat_map(u32::to_le_bytes).collect(),
+                    marked().flat_map(u32::to_be_bytes).collect(),
+                ] {
+                    assert_eq!(read(&bytes).unwrap(), expected, "{:?}", &bytes[..16]);
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn bytes_that_are_no_text_stay_as_they_are() {
+        for line in [&b"a\0b\0\t\xff"[..], b"ab\t\0", b"\0\0\0\x01\t\0\0\0\x02"] {
+            assert_eq!(read(&[line, b"\n"].concat()).unwrap(), [line]);
+        }
+    }
+
+    #[test]
+    fn broken_text_is_refused_with_its_line() {
+        for rest in [&b"b"[..], b"\x00\xd8", b"\x00\xd8a\0", b"\x00\xdc"] {
+            let error = read(&[b"\xff\xfea\0\r\0\n\0", rest].concat()).unwrap_err();
+            assert!(error.starts_with("line 2 of f") && error.contains("UTF-16"), "{error}");
+        }
+        assert!(read(b"\x1f\x8b\x08\0\t\n").unwrap_err().contains("gzip"));
+    }
+}

@@ -1,0 +1,229 @@
+//! Turns requests into the calls of the client, and makes them on a connection.
+
+use super::plan::Plan;
+use super::request::{Key, Request, Value};
+use super::shape::Kind;
+use super::{Interface, thin, transaction};
+use crate::options::bench::BenchOptions;
+use pinion_client::{
+    Atomicity, Changes, Cluster, Error, OperationResult, Operations, RawCall, RawReply, Scan,
+    Snapshot, ThinClient,
+};
+use pinion_runtime::{Instant, now};
+use pinion_types::ColumnFamily;
+use std::cell::{Cell, RefCell};
+use std::rc::Rc;
+use std::time::Duration;
+
+const FAMILY: ColumnFamily = ColumnFamily::Default;
+/// Keys that a connection reads to open its sockets.
+const OPENING_KEYS: u64 = 32;
+
+/// How the calls of a run are made.
+pub(super) struct Mode {
+    interface: Interface,
+    batch: usize,
+    in_one_call: bool,
+    from_snapshot: bool,
+    /// How long all tries of a transaction may take.
+    pub(super) timeout: Duration,
+    pub(super) is_serializable: bool,
+    pub(super) scan_end: Vec<u8>,
+}
+
+impl Mode {
+    pub(super) fn new(plan: &Plan) -> Self {
+        Self {
+            interface: plan.interface,
+            batch: plan.options.batch,
+            in_one_call: plan.options.one_call,
+            from_snapshot: plan.options.snapshot,
+            timeout: plan.options.timeout,
+            is_serializable: plan.options.serializable,
+            scan_end: plan.key_range().1,
+        }
+    }
+}
+
+/// A request, batch or transaction. The run records one latency for it.
+pub(super) struct Call {
+    pub(super) kind: Kind,
+    pub(super) operations: u64,
+    /// The operations that could find nothing.
+    pub(super) reads: u64,
+    /// The record to acknowledge to the generator after the answer.
+    pub(super) inserts: Option<u64>,
+    pub(super) work: Work,
+}
+
+/// What a call consists of.
+pub(super) enum Work {
+    /// One call, or the two of a read-modify-write.
+    Raw(Vec<RawCall>),
+    Transaction(Vec<Request>),
+    /// All or nothing, without a transaction.
+    Changes(Changes),
+    /// Gets of the connection's snapshot.
+    Gets(Vec<Vec<u8>>),
+    /// So many timestamps, in one call of the client.
+    Timestamps(u32),
+}
+
+impl Call {
+    /// Returns `None` if there is no request.
+    pub(super) fn new(requests: impl Iterator<Item = Request>, mode: &Mode) -> Option<Self> {
+        let (mut operations, mut reads) = (0, 0);
+        let requests = requests.inspect(|request| {
+            operations += 1;
+            reads += u64::from(request.kind().can_find_nothing());
+        });
+        let mut requests = requests.peekable();
+        let first = requests.peek()?.kind();
+        let is_raw_batch = mode.interface == Interface::Raw && mode.batch > 1;
+        let work = if is_raw_batch {
+            Work::Raw(vec![raw_batch(requests, mode.batch)])
+        } else if mode.interface == Interface::Raw {
+            Work::Raw(raw_calls(&requests.next()?, mode))
+        } else if first == Kind::Timestamp {
+            Work::Timestamps(u32::try_from(requests.count()).unwrap_or(u32::MAX))
+        } else if mode.from_snapshot {
+            Work::Gets(requests.map(|request| request.key().to_vec()).collect())
+        } else if mode.in_one_call {
+            Work::Changes(transaction::changes(requests))
+        } else {
+            Work::Transaction(requests.collect())
+        };
+        let kind = match first {
+            _ if is_raw_batch || operations > 1 => Kind::Batch,
+            Kind::Add => Kind::Update,
+            kind => kind,
+        };
+        Some(Self { kind, operations, reads, inserts: None, work })
+    }
+}
+
+fn raw_calls(request: &Request, mode: &Mode) -> Vec<RawCall> {
+    let get = |key: &Key| RawCall::Get { family: FAMILY, key: key.to_vec() };
+    let put = |key: &Key, value: &Value| RawCall::Put {
+        family: FAMILY,
+        key: key.to_vec(),
+        value: value.bytes().to_vec(),
+        ttl: value.ttl,
+    };
+    match request {
+        Request::Read(key) => vec![get(key)],
+        Request::Update(key, value) | Request::Insert(key, value) => vec![put(key, value)],
+        Request::ReadModifyWrite(key, value) => vec![get(key), put(key, value)],
+        Request::Delete(key) => vec![RawCall::Delete { family: FAMILY, key: key.to_vec() }],
+        Request::Scan(key, limit) => {
+            let (start, end, limit) = (key.to_vec(), mode.scan_end.clone(), *limit);
+            vec![RawCall::Scan(Scan { family: FAMILY, start, end, limit, ..Scan::default() })]
+        }
+        Request::Transfer(..) | Request::Timestamp | Request::Add(_) => {
+            unreachable!("it is refused before")
+        }
+    }
+}
+
+fn raw_batch(requests: impl Iterator<Item = Request>, batch: usize) -> RawCall {
+    let mut operations = Operations::with_capacity(batch, batch * 128);
+    for request in requests {
+        match &request {
+            Request::Read(key) => operations.get(FAMILY, key),
+            Request::Update(key, value) | Request::Insert(key, value) => {
+                operations.put(FAMILY, key, value.bytes(), value.ttl);
+            }
+            Request::Delete(key) => operations.delete(FAMILY, key),
+            _ => unreachable!("it is refused before"),
+        }
+    }
+    RawCall::Batch { operations, atomicity: Atomicity::PerRegion }
+}
+
+/// One of `--connections`. Its calls go through `thin`, if there is one.
+pub(super) struct Connection {
+    client: Cluster,
+    thin: Option<ThinClient>,
+    snapshot: RefCell<Option<(Instant, Rc<Snapshot>)>>,
+}
+
+impl Connection {
+    pub(super) async fn new(cluster: &Cluster, options: &BenchOptions) -> anyhow::Result<Self> {
+        let (client, thin) = (cluster.with_own_connections(), thin::connect(options).await?);
+        Ok(Self { client, thin, snapshot: RefCell::default() })
+    }
+
+    /// Reads absent keys all over the run's range. The client opens a socket with its first call to
+    /// a core, and at a low rate those calls would make the 99th percentile.
+    pub(super) async fn open_sockets(&self, plan: &Plan) {
+        let near = |record| match plan.trace {
+            Some(_) => plan.key_range().0,
+            None => plan.keys.key(record).to_vec(),
+        };
+        let keys = (0..OPENING_KEYS).map(|record| [&near(record)[..], b"\0"].concat());
+        let work = match plan.interface {
+            _ if self.thin.is_some() => return,
+            Interface::Raw => {
+                Work::Raw(vec![raw_batch(keys.map(Key::Other).map(Request::Read), 1)])
+            }
+            Interface::Txn => Work::Gets(keys.collect()),
+        };
+        // If this fails, the measured calls say why.
+        let _ = self.make(work, &Mode::new(plan), now(), &Cell::new(0)).await;
+        self.snapshot.take();
+    }
+
+    /// Returns how many keys were not there, and counts the tries of a transaction.
+    pub(super) async fn make(
+        &self,
+        work: Work,
+        mode: &Mode,
+        sent: Instant,
+        tries: &Cell<u64>,
+    ) -> Result<u64, Error> {
+        // An open loop copies this future for each call, so its large parts are boxed.
+        let client = &self.client;
+        match (work, &self.thin) {
+            (Work::Raw(calls), _) => self.make_raw(calls).await,
+            (Work::Transaction(steps), Some(thin)) => {
+                Box::pin(thin::run(thin, &steps, mode, tries)).await
+            }
+            (Work::Transaction(steps), None) => {
+                Box::pin(transaction::run(client, &steps, mode, tries)).await
+            }
+            (Work::Changes(changes), Some(thin)) => thin.atomic_write(changes).await.map(|_| 0),
+            (Work::Changes(changes), None) => {
+                Box::pin(client.atomic_write(changes)).await.map(|_| 0)
+            }
+            (Work::Timestamps(count), _) => client.timestamps(count).await.map(|_| 0),
+            (Work::Gets(keys), _) => transaction::get(client, &self.snapshot, &keys, sent).await,
+        }
+    }
+
+    async fn make_raw(&self, calls: Vec<RawCall>) -> Result<u64, Error> {
+        let mut absent = 0;
+        for call in calls {
+            let is_write = call.is_write();
+            let reply = match &self.thin {
+                Some(thin) => thin.call(call).await?,
+                None => self.client.call(call).await?,
+            };
+            absent += not_found(&reply, is_write)?;
+        }
+        Ok(absent)
+    }
+}
+
+fn not_found(reply: &RawReply, is_write: bool) -> Result<u64, Error> {
+    let RawReply::Results(results) = reply else {
+        return Ok(matches!(reply, RawReply::Value(None)).into());
+    };
+    if is_write {
+        Error::check_writes(results)?;
+    }
+    results.iter().try_fold(0, |absent, result| match result {
+        OperationResult::Error(error) => Err(error.clone().into()),
+        OperationResult::NotFound => Ok(absent + 1),
+        _ => Ok(absent),
+    })
+}

@@ -1,0 +1,337 @@
+//! What a run came to, for people and as JSON.
+
+use super::outcome::{Outcome, Tally};
+use super::plan::Plan;
+use super::schedule::LATE_MAX;
+use super::{Interface, bottleneck, real, say};
+use crate::reports::{FAILED, NAMED, SERVICE, Step, all, brief, full, micros};
+use hdrhistogram::Histogram;
+use pinion_common::exit;
+use pinion_common::printer::Output;
+use pinion_types::cold_sort::ColdSort as _;
+use serde_json::{Map, Value, json};
+use std::io::{self, Write};
+
+/// A run warns if one in so many of its reads found nothing.
+const NOT_FOUND_ONE_IN: u64 = 100;
+/// The columns of the table of rates: each title, where a step has the figure, and its decimals.
+const COLUMNS: [(&str, &str, usize); 12] = [
+    ("rate", "/rate", 0),
+    ("reached", "/operations_per_second", 0),
+    ("p50", "/latency_us/p50", 1),
+    ("p99", "/latency_us/p99", 1),
+    ("p99.9", "/latency_us/p99.9", 1),
+    ("max", "/latency_us/max", 1),
+    ("late p50", "/lateness_us/p50", 1),
+    ("in flight", "/calls_in_flight_max", 0),
+    ("missed", "/missed", 0),
+    ("errors", "/errors", 0),
+    ("client", "/processor/client_us_per_operation", 1),
+    ("stores", "/processor/stores_us_per_operation", 1),
+];
+
+/// An outcome with what was asked for.
+pub(super) struct Report<'a> {
+    plan: &'a Plan,
+    outcome: &'a Outcome,
+    whole: Tally,
+}
+
+impl<'a> Report<'a> {
+    pub(super) fn new(plan: &'a Plan, outcome: &'a Outcome) -> Self {
+        Self { plan, outcome, whole: outcome.whole() }
+    }
+
+    pub(super) fn print(&self) -> anyhow::Result<()> {
+        let mut stdout = io::BufWriter::new(io::stdout().lock());
+        match self.plan.options.output {
+            Output::Plain => self.write_plain(&mut stdout)?,
+            Output::Json => writeln!(stdout, "{}", self.json())?,
+        }
+        stdout.flush()?;
+        for warning in self.warnings() {
+            say(format!("warning: {warning}"));
+        }
+        if let Some((_, error)) = &self.outcome.first_error {
+            let count = self.outcome.error_count();
+            say(format!("pinion: {count} calls failed, the first one with: {error}"));
+        }
+        if let Some(error) = &self.outcome.bad_input {
+            say(format!("pinion: {error}"));
+        }
+        match &self.plan.options.find_rate {
+            Some(limit) if self.found().is_none() => {
+                say(format!("pinion: no rate that was tried keeps {}", limit.text));
+            }
+            Some(_) => {}
+            None => self.missed_rates().iter().for_each(|how| say(format!("pinion: missed {how}"))),
+        }
+        Ok(())
+    }
+
+    /// The reasons why the figures of a run that went well may mislead.
+    fn warnings(&self) -> Vec<String> {
+        let Tally { reads, not_found, .. } = self.whole;
+        let absent = (not_found > reads / NOT_FOUND_ONE_IN).then(|| {
+            format!("{not_found} of {reads} reads found nothing, and such reads are cheap.")
+        });
+        let neighbours = self.outcome.neighbours.filter(|count| *count > 0);
+        let shared =
+            neighbours.map(|it| format!("Other benchmarks used the cluster, {it} at most."));
+        absent.into_iter().chain(shared).collect()
+    }
+
+    /// The exit status. A search overloads the stores on purpose, so its calls may fail.
+    pub(super) fn status(&self) -> u8 {
+        match self.found() {
+            None if self.outcome.bad_input.is_some() => exit::USAGE,
+            None if !self.outcome.errors.is_empty() => exit::ERROR,
+            None if self.plan.options.find_rate.is_some() => exit::NOT_FOUND,
+            _ => 0,
+        }
+    }
+
+    /// The parts of the log that have one rate each.
+    pub(super) fn steps(&self) -> Vec<Step> {
+        let step = |&Tally { rate, start, end, missed, .. }: &Tally| {
+            Some(Step { rate: rate?, start, end, missed })
+        };
+        self.outcome.steps.iter().filter_map(step).collect()
+    }
+
+    /// The highest rate that kept the limit of a search.
+    fn found(&self) -> Option<u64> {
+        let kept = self.outcome.steps.iter().filter(|step| step.is_kept == Some(true));
+        kept.filter_map(|step| step.rate).max()
+    }
+
+    /// The step that tells what limited the run: that of the highest rate, or in a search the next
+    /// one above the result.
+    fn telling_step(&self) -> &Tally {
+        let (steps, found) = (self.outcome.steps.iter(), self.found());
+        let above = steps.clone().filter(|step| step.is_kept.is_some() && step.rate > found);
+        let step = above.min_by_key(|step| step.rate).or(steps.max_by_key(|step| step.rate));
+        step.unwrap_or(&self.whole)
+    }
+
+    /// The rates that the run did not keep, each with an explanation.
+    fn missed_rates(&self) -> Vec<String> {
+        let explain = |step: &Tally| {
+            let late = step.lateness.as_ref()?.value_at_quantile(0.9);
+            let how = match step.missed {
+                // A run without a time limit gives up no call, so it takes longer instead.
+                0 if !self.plan.is_timed
+                    && (u128::from(late) > LATE_MAX.as_nanos() || self.ran_over()) =>
+                {
+                    format!("the run reached {:.0}", self.rate())
+                }
+                0 => return None,
+                missed => format!("{missed} were due and not sent"),
+            };
+            let advice = bottleneck::limit(step, self.plan.grows()).1;
+            Some(match step.rate {
+                Some(rate) => format!("the rate of {rate} operations/s: {how}. {advice}"),
+                None => format!("the pace of the trace: {how}. {advice}"),
+            })
+        };
+        self.outcome.steps.iter().filter_map(explain).collect()
+    }
+
+    /// Whether the operations took longer than their rate allows.
+    fn ran_over(&self) -> bool {
+        let last_calls = (self.plan.options.batch * self.plan.options.threads) as u64;
+        let seconds = self.outcome.elapsed.saturating_sub(LATE_MAX).as_secs_f64();
+        self.whole
+            .rate
+            .is_some_and(|it| seconds * real(it) > real(self.whole.operations + last_calls))
+    }
+
+    fn rate(&self) -> f64 {
+        real(self.whole.operations) / self.outcome.elapsed.as_secs_f64().max(f64::EPSILON)
+    }
+
+    fn write_plain(&self, out: &mut impl Write) -> io::Result<()> {
+        let Outcome { elapsed, busy, .. } = self.outcome;
+        let Tally { operations, not_found, retries, .. } = self.whole;
+        let options = &self.plan.options;
+        write!(out, "workload {}: ", pinion_common::text::name(&self.plan.shape.name))?;
+        match options.rate.len() {
+            ..=1 => write!(out, "{:.0} operations/s, {operations}", self.rate())?,
+            rates => write!(out, "{rates} rates, {operations} operations")?,
+        }
+        let errors = self.outcome.error_count();
+        write!(
+            out,
+            " in {elapsed:.2?}; {not_found} not found, {busy} times busy, {errors} errors"
+        )?;
+        if self.plan.interface == Interface::Txn {
+            write!(out, ", {retries} retries")?;
+        }
+        if let missed @ 1.. = self.whole.missed {
+            write!(out, ", {missed} missed")?;
+        }
+        writeln!(out, "{}", if self.outcome.is_interrupted { "; interrupted" } else { "" })?;
+        for (kind, count) in &self.outcome.errors {
+            writeln!(out, "{kind}: {count}")?;
+        }
+        match options.rate.len() {
+            ..=1 => self.write_kinds(out)?,
+            _ => self.write_rates(out)?,
+        }
+        if options.workload_file.is_some() || options.trace.is_some() {
+            writeln!(out, "achieved: {}", listed(&self.outcome.achieved.json(options.records)))?;
+        }
+        let step = self.telling_step();
+        let (limit, advice) = bottleneck::limit(step, self.plan.grows());
+        let at = step.rate.map(|rate| format!(" at {rate}/s")).unwrap_or_default();
+        writeln!(out, "limit{at}: {limit}. {advice}")?;
+        if let Some((limit, rate)) = options.find_rate.as_ref().zip(self.found()) {
+            let with = format!("with --connections {}", options.connections);
+            writeln!(
+                out,
+                "the highest rate that keeps {}: {rate} operations/s, {with}",
+                limit.text
+            )?;
+        }
+        Ok(())
+    }
+
+    fn write_kinds(&self, out: &mut impl Write) -> io::Result<()> {
+        write!(out, "{:<26}{:>10}", "latency in us", "calls")?;
+        for (name, _) in NAMED {
+            write!(out, "{name:>10}")?;
+        }
+        writeln!(out, "{:>10}", "max")?;
+        let kinds = self.whole.latencies.iter().map(|(tag, histogram)| (tag.as_str(), histogram));
+        for (tag, histogram) in kinds.chain(self.whole.lateness.iter().map(|it| ("lateness", it))) {
+            write!(out, "{tag:<26}{:>10}", histogram.len())?;
+            for (_, quantile) in NAMED {
+                write!(out, " {:>9.1}", micros(histogram.value_at_quantile(quantile)))?;
+            }
+            writeln!(out, " {:>9.1}", micros(histogram.max()))?;
+        }
+        let processor = bottleneck::json(&self.whole, self.plan.grows());
+        let [client, stores] = ["client", "stores"].map(|side| {
+            let time = processor[format!("{side}_us_per_operation")].as_f64();
+            match time.zip(processor[format!("{side}_busy")].as_f64()) {
+                Some((time, busy)) => format!("{time:.1} us ({:.0} % busy)", busy * 100.0),
+                None => "unknown".to_owned(),
+            }
+        });
+        writeln!(out, "processor time for an operation: client {client}, stores {stores}")
+    }
+
+    fn write_rates(&self, out: &mut impl Write) -> io::Result<()> {
+        writeln!(out, "times in us; client and stores: processor time for an operation")?;
+        for (title, ..) in COLUMNS {
+            write!(out, "{title:>9} ")?;
+        }
+        writeln!(out, " limit")?;
+        let mut steps: Vec<_> = self.outcome.steps.iter().collect();
+        if self.plan.options.find_rate.is_some() {
+            steps.cold_sort_by_key(|step| step.rate);
+        }
+        for step in steps {
+            let figures = self.step_json(step);
+            for (_, place, decimals) in COLUMNS {
+                match figures.pointer(place).and_then(Value::as_f64) {
+                    Some(figure) => write!(out, "{figure:>9.decimals$} ")?,
+                    None => write!(out, "{:>9} ", "-")?,
+                }
+            }
+            let verdict = if step.is_kept == Some(false) { " (too slow)" } else { "" };
+            writeln!(out, " {}{verdict}", bottleneck::limit(step, self.plan.grows()).0)?;
+        }
+        Ok(())
+    }
+
+    fn step_json(&self, step: &Tally) -> Value {
+        let calls = all(&step.latencies);
+        let kinds: Value = step.latencies.iter().map(|(tag, it)| (tag, brief(it))).collect();
+        json!({
+            "rate": step.rate,
+            "start_seconds": step.start.as_secs_f64(),
+            "end_seconds": step.end.as_secs_f64(),
+            "seconds": step.length().as_secs_f64(),
+            "operations": step.operations,
+            "calls_per_second": step.per_second(calls.len()),
+            "operations_per_second": step.per_second(step.operations),
+            "errors": step.latencies.get(FAILED).map_or(0, Histogram::len),
+            "missed": step.missed,
+            "reads": step.reads,
+            "not_found": step.not_found,
+            "retries": step.retries,
+            "calls_in_flight_max": step.calls_in_flight_max,
+            "latency_us": brief(&calls),
+            "latency_us_by_kind": kinds,
+            "lateness_us": step.lateness.as_ref().map(brief),
+            "processor": bottleneck::json(step, self.plan.grows()),
+            "keeps_limit": step.is_kept,
+        })
+    }
+
+    /// Settings and figures.
+    pub(super) fn json(&self) -> Value {
+        let Self { plan, outcome, whole } = self;
+        let options = &plan.options;
+        let (mut latencies, mut service_times) = (Map::new(), Map::new());
+        for (tag, histogram) in &whole.latencies {
+            match tag.strip_suffix(SERVICE) {
+                Some(kind) => service_times.insert(kind.to_owned(), full(histogram)),
+                None => latencies.insert(tag.clone(), full(histogram)),
+            };
+        }
+        let is_drawn = plan.trace.is_none();
+        let mut summary = json!({
+            "workload": plan.shape.name,
+            "distribution": if is_drawn { plan.shape.choice.to_string() } else { "trace".into() },
+            "key_choice": "ycsb",
+            "records": is_drawn.then_some(options.records),
+            "value_size_bytes": is_drawn.then_some(options.value_size),
+            "threads": options.threads,
+            "connections": options.connections,
+            "depth": options.depth,
+            "batch": options.batch,
+            "serializable": options.serializable,
+            "rate": options.rate,
+            "seed": options.seed,
+            "options": plan.json(),
+            "achieved": outcome.achieved.json(options.records),
+            "seconds": outcome.elapsed.as_secs_f64(),
+            "operations": whole.operations,
+            "operations_per_second": self.rate(),
+            "reads": whole.reads,
+            "not_found": whole.not_found,
+            "retries": whole.retries,
+            "busy": outcome.busy,
+            "errors": outcome.error_count(),
+            "errors_by_kind": outcome.errors,
+            "missed": whole.missed,
+            "missed_rate": !self.missed_rates().is_empty(),
+            "neighbours": outcome.neighbours,
+            "interrupted": outcome.is_interrupted,
+            "calls_in_flight_max": whole.calls_in_flight_max,
+            "latency_us": latencies,
+            "service_time_us": service_times,
+            "lateness_us": whole.lateness.as_ref().map(brief),
+            "processor": bottleneck::json(self.telling_step(), plan.grows()),
+        });
+        summary["warnings"] = self.warnings().into();
+        if !options.rate.is_empty() {
+            summary["steps"] = outcome.steps.iter().map(|step| self.step_json(step)).collect();
+        }
+        if let Some(limit) = &options.find_rate {
+            summary["search"] = json!({ "limit": limit.text, "rate": self.found() });
+        }
+        summary
+    }
+}
+
+/// The numbers of an object and of the objects in it, each with its name.
+fn listed(object: &Value) -> String {
+    let fields = object.as_object().into_iter().flatten().filter_map(|(name, value)| match value {
+        Value::Object(_) => Some(listed(value)),
+        _ => value.as_f64().map(|number| format!("{name} {number}")),
+    });
+    fields.collect::<Vec<_>>().join(", ")
+}

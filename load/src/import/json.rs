@@ -1,0 +1,192 @@
+//! Reads JSON Lines, as `pinion export` and `scan --output json` write them.
+
+use crate::options::file::{ExtraCells, FileArguments};
+use crate::rows::{Record, Records, Title, Warnings, checked_key};
+use anyhow::{Context as _, anyhow, bail, ensure};
+use pinion_common::lines::Lines;
+use pinion_common::text::{Notation, excerpt, printable};
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+use std::io::Read;
+
+/// The pairs of a file with one object a line.
+pub(super) struct JsonLines {
+    lines: Lines,
+    options: FileArguments,
+    notation: Notation,
+    warnings: Warnings,
+}
+
+impl JsonLines {
+    pub(super) fn new(
+        input: impl Read + 'static,
+        options: &FileArguments,
+        notation: Notation,
+    ) -> anyhow::Result<Self> {
+        let FileArguments { separator, quotes, no_quotes, header, no_header, .. } = *options;
+        ensure!(
+            separator.is_none() && !(quotes || no_quotes || header || no_header),
+            "JSON Lines have no separator, quotes or header; for a table, pass --format csv or tsv"
+        );
+        let lines = Lines::new(input, &options.name())?;
+        Ok(Self { lines, options: options.clone(), notation, warnings: Warnings::default() })
+    }
+
+    fn parse(&mut self, line: &[u8]) -> anyhow::Result<Record> {
+        let (mut key, mut value, mut ttl) = (None, None, None);
+        for (name, json) in fields(line)? {
+            let is_repeated = match Title::parse(name.as_bytes()) {
+                Some((Title::Key, is_hex)) => {
+                    ensure!(
+                        !json.is_document(),
+                        "the field {} is not a string, a whole number or a boolean; write it as a \
+                         string",
+                        excerpt(name.as_bytes())
+                    );
+                    key.replace(self.bytes(&name, json, is_hex)?).is_some()
+                }
+                Some((Title::Value, is_hex)) => {
+                    value.replace(self.bytes(&name, json, is_hex)?).is_some()
+                }
+                Some((Title::Ttl, _)) => {
+                    let text = match json {
+                        Json::Other("null") => String::new(),
+                        Json::String(text) => text,
+                        Json::Other(text) => text.parse::<Value>()?.to_string(),
+                    };
+                    ttl.replace(Record::parse_ttl(text.as_bytes())?).is_some()
+                }
+                None if self.options.extra_cells == Some(ExtraCells::Ignore) => false,
+                None => bail!(
+                    "the field {} is not `key`, `value` or `ttl_ms`; pass --extra-cells ignore to \
+                     leave it out",
+                    excerpt(name.as_bytes())
+                ),
+            };
+            ensure!(!is_repeated, "the field {} is repeated", excerpt(name.as_bytes()));
+        }
+        Ok(Record {
+            key: checked_key(key.context("the object has no field `key`")?)?,
+            value: value.context("the object has no field `value`")?,
+            ttl: ttl.flatten(),
+        })
+    }
+
+    fn bytes(&mut self, name: &str, json: Json<'_>, is_hex: bool) -> anyhow::Result<Vec<u8>> {
+        let text = match json {
+            Json::String(text) => text,
+            Json::Other("null") => {
+                bail!("the field {} is null; write it as a string", excerpt(name.as_bytes()))
+            }
+            // The backslashes of a document are those of JSON, and stay.
+            Json::Other(text) if json.is_document() => {
+                ensure!(
+                    !(is_hex || matches!(self.notation, Notation::Hex)),
+                    "the field {} is not hexadecimal; write it as a string of such digits",
+                    excerpt(name.as_bytes())
+                );
+                return Ok(text.into());
+            }
+            Json::Other(text) => text.to_owned(),
+        };
+        match self.notation {
+            _ if is_hex => Notation::Hex.field(text.as_bytes()),
+            Notation::Plain if self.options.no_escapes => Ok(text.into_bytes()),
+            Notation::Plain => {
+                self.warnings.look_for_escapes(text.as_bytes(), &self.options, self.lines.number);
+                self.notation.field(text.as_bytes()).map_err(|error| {
+                    anyhow!("{error}; pass --no-escapes if backslashes are ordinary characters")
+                })
+            }
+            Notation::Hex | Notation::Escaped => self.notation.field(text.as_bytes()),
+        }
+    }
+}
+
+impl Records for JsonLines {
+    fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>> {
+        while let Some(line) = self.lines.read()? {
+            let number = self.lines.number;
+            if number > self.options.skip_lines && !line.trim_ascii().is_empty() {
+                let record = self.parse(&line).with_context(|| self.lines.place(number))?;
+                return Ok(Some((number, record)));
+            }
+        }
+        Ok(None)
+    }
+
+    fn settle(&mut self) -> anyhow::Result<()> {
+        self.warnings.print(&self.lines);
+        Ok(())
+    }
+}
+
+/// The fields of the object that a line has.
+fn fields(line: &[u8]) -> anyhow::Result<Vec<(String, Json<'_>)>> {
+    let advice = match line.trim_ascii() {
+        [b'[', ..] => "`jq -c '.[]'` turns an array into one object a line",
+        [b'{'] => "`jq -c .` puts each object on one line",
+        [b'{', ..] => "",
+        _ => "for a table, pass --format csv or tsv",
+    };
+    ensure!(advice.is_empty(), "{} is not a JSON object; {advice}", excerpt(line));
+    let text =
+        str::from_utf8(line).ok().context("the text is not UTF-8; save the file as UTF-8")?;
+    split(text).with_context(|| {
+        let error = text.parse::<Value>().err().map(|it| it.to_string()).unwrap_or_default();
+        let message = error.replace(" at line 1 column ", " at column ");
+        format!("{} is not valid JSON: {}", excerpt(line), printable(message.as_bytes()))
+    })
+}
+
+/// The value of a field.
+enum Json<'a> {
+    String(String),
+    /// Anything else, as it is written.
+    Other(&'a str),
+}
+
+impl Json<'_> {
+    /// Whether it is an object, an array, or a number with a fraction or an exponent.
+    fn is_document(&self) -> bool {
+        let Self::Other(text) = self else { return false };
+        let is_whole = text.bytes().all(|byte| byte.is_ascii_digit() || byte == b'-');
+        !(is_whole || matches!(*text, "true" | "false" | "null"))
+    }
+}
+
+/// The fields of an object; `None` if it is malformed. A map would drop a repeated field in
+/// silence, and would keep neither the spelling of numbers nor the order within a document.
+fn split(text: &str) -> Option<Vec<(String, Json<'_>)>> {
+    let (mut fields, mut rest) = (Vec::new(), after('{', text)?);
+    loop {
+        if let Some(end) = after('}', rest) {
+            return end.is_empty().then_some(fields);
+        }
+        if !fields.is_empty() {
+            rest = after(',', rest)?;
+        }
+        let (name, _) = take(&mut rest)?;
+        rest = after(':', rest)?;
+        let value = match rest.starts_with('"') {
+            true => Json::String(take(&mut rest)?.0),
+            false => Json::Other(take::<IgnoredAny>(&mut rest)?.1),
+        };
+        fields.push((name, value));
+    }
+}
+
+/// The text after a mark of punctuation and the spaces around it.
+fn after(mark: char, text: &str) -> Option<&str> {
+    const SPACES: [char; 2] = [' ', '\t'];
+    Some(text.trim_start_matches(SPACES).strip_prefix(mark)?.trim_start_matches(SPACES))
+}
+
+/// Takes the value with which a text begins. Returns its spelling too.
+fn take<'a, T: DeserializeOwned>(text: &mut &'a str) -> Option<(T, &'a str)> {
+    let mut values = serde_json::Deserializer::from_str(text).into_iter();
+    let value = values.next()?.ok()?;
+    let (spelling, rest) = text.split_at_checked(values.byte_offset())?;
+    *text = rest;
+    Some((value, spelling))
+}

@@ -1,0 +1,232 @@
+//! Files as an export, people and spreadsheets write them.
+
+use super::*;
+use crate::export::Encoder;
+use clap::Parser;
+use std::io::Cursor;
+
+#[derive(Parser)]
+struct Command {
+    #[command(flatten)]
+    options: ImportOptions,
+}
+
+/// `arguments` begin with the file's name.
+fn records(text: &str, arguments: &str) -> anyhow::Result<Vec<Record>> {
+    let options = Command::parse_from(format!("import {arguments}").split_whitespace()).options;
+    let format = Format::choose(options.format, &options.input.file)?;
+    let mut records = parse(Box::new(Cursor::new(text.to_owned())), format, &options)?;
+    let read = std::iter::from_fn(|| records.record().transpose());
+    let read = read.map(|found| found.map(|(_, record)| record)).collect::<Result<_, _>>()?;
+    records.settle().map(|()| read)
+}
+
+#[track_caller]
+fn read(text: &str, arguments: &str) -> String {
+    let show = |Record { key, value, ttl }| {
+        let ttl = ttl.map(|ttl| format!("@{}", ttl.as_millis())).unwrap_or_default();
+        String::from_utf8([key, value].join(&b'=')).unwrap() + &ttl
+    };
+    records(text, arguments).unwrap().into_iter().map(show).collect::<Vec<_>>().join("&")
+}
+
+/// Random bytes, mixed with text that means something to a reader or to a spreadsheet.
+fn random_bytes(random: &mut fastrand::Rng) -> Vec<u8> {
+    let pieces = "\"/\"/,/;/\t/\n/\r/\r\n/ / /\\/\\x41/#/=/-/5/@/＝/\u{feff}/\u{a0}/\u{2028}/\
+                  \0/\x1a/ü/🦀/\u{200d}/key/value/{/null";
+    let pieces: Vec<_> = pieces.split('/').collect();
+    let count = random.usize(..6);
+    let piece = |_| match random.u8(..4) > 0 {
+        true => pieces[random.usize(..pieces.len())].as_bytes().to_vec(),
+        false => vec![random.u8(..)],
+    };
+    (0..count).flat_map(piece).collect()
+}
+
+#[test]
+fn any_export_is_read_back_byte_for_byte() {
+    for seed in 0..400 {
+        for (format, file) in
+            [(Format::Jsonl, "f.jsonl"), (Format::Csv, "f.csv"), (Format::Tsv, "f.tsv")]
+        {
+            let mut random = fastrand::Rng::with_seed(seed);
+            let encoder = Encoder { format, is_hex: seed % 8 == 0, has_ttl: random.bool() };
+            let has_header = format == Format::Jsonl || encoder.has_ttl || random.bool();
+            let mut written: Vec<_> = (0..random.usize(..8))
+                .map(|_| Record {
+                    key: random_bytes(&mut random),
+                    value: random_bytes(&mut random),
+                    ttl: Some(Duration::from_millis(random.u64(1..)))
+                        .filter(|_| encoder.has_ttl && random.bool()),
+                })
+                .collect();
+            written.retain(|record| !record.key.is_empty());
+            let mut text = encoder.head(random.bool(), has_header);
+            for record in &written {
+                encoder.row(record, &mut text);
+            }
+            let options = match (has_header, encoder.is_hex) {
+                (true, _) => "",
+                (false, false) => "--no-header",
+                (false, true) => "--no-header --hex",
+            };
+            // The option only spares the warning, which would fill the output of the tests.
+            let escapes = if seed % 100 == 1 { "" } else { "--escapes" };
+            for text in [text.clone(), text.replace('\n', "\r\n")] {
+                let read = records(&text, &format!("{file} {options} {escapes}"));
+                assert_eq!(
+                    read.map_err(|it| format!("{it:#}")),
+                    Ok(written.clone()),
+                    "seed {seed}"
+                );
+            }
+            let is_control = |it: char| it.is_control() && !"\t\n".contains(it);
+            assert!(!text.contains(is_control), "seed {seed}: {text:?}");
+        }
+    }
+}
+
+#[test]
+fn text_that_is_quoted_only_where_it_must_be_is_read_as_it_is() {
+    for seed in 0..600 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let (separator, end) = ([",", "\t"][random.usize(..2)], ["\n", "\r\n"][random.usize(..2)]);
+        let quoted = |cell: &str| match cell.contains(['"', '\r', '\n']) || cell.contains(separator)
+        {
+            true => format!("\"{}\"", cell.replace('"', "\"\"")),
+            false => cell.to_owned(),
+        };
+        let mut cell = || String::from_utf8_lossy(&random_bytes(&mut random)).into_owned();
+        let (mut text, mut written) = (["key", separator, "value", end].concat(), Vec::new());
+        for (key, value) in (0..5).map(|_| (cell(), cell())).filter(|(key, _)| !key.is_empty()) {
+            text.extend([&quoted(&key), separator, &quoted(&value), end]);
+            written.push(Record::new(key.into(), value.into()));
+        }
+        let read = records(&text, "f.tsv --quotes --no-escapes");
+        assert_eq!(read.map_err(|it| format!("{it:#}")), Ok(written), "seed {seed}: {text:?}");
+    }
+}
+
+#[test]
+fn a_header_settles_the_separator_and_the_columns() {
+    for (text, file, expected) in [
+        ("Key;Value\r\na;1,5\r\n;\r\nb;\"x;y\"\r\n", "f.csv", "a=1,5&b=x;y"),
+        ("\n,\n# note\nvalue,key,\n1,a,\n", "f.CSV", "a=1"),
+        ("key,value\na,\"x\n\"\"y\"\"\"\n", "f.csv", "a=x\n\"y\""),
+        ("\"key\"\t\"value\"\n\"a\"\t\"1\"\n", "f.tsv", "a=1"),
+        ("ttl_ms\tkey\tvalue_hex\n5.0\ta\t31\n\tb\t\n", "f.tsv", "a=1@5&b="),
+        ("a\t1\nb\t2\n", "f.tsv", "a=1&b=2"),
+        ("key,value\n", "f.csv", ""),
+        ("", "f.csv", ""),
+    ] {
+        assert_eq!(read(text, file), expected);
+    }
+}
+
+#[test]
+fn json_takes_whole_numbers_and_the_output_of_scan() {
+    let text = "{\"value\": 5, \"key\": 18446744073709551615, \"ttl_ms\": null}\n\n\
+                {\"key\":\"\\\\xc3\\\\xbc\",\"value\":\"a\\nb\",\"ttl_ms\":7}";
+    assert_eq!(read(text, "-"), "18446744073709551615=5&ü=a\nb@7");
+}
+
+#[test]
+fn an_ambiguous_file_is_refused_with_the_option_that_settles_it() {
+    for (text, file, line, option, expected) in [
+        ("email,plan\na,1\n", "f.csv", 1, "--header", "a=1"),
+        ("a,1\n", "f.csv", 1, "--no-header", "a=1"),
+        ("a;1,5\n", "f.csv --no-header", 1, "--separator ';'", "a=1,5"),
+        ("\nExport,\nkey,value\na,1\n", "f.csv", 2, "--skip-lines 2", "a=1"),
+        ("key,note,value\na,x,1\n", "f.csv", 1, "--extra-cells ignore", "a=1"),
+        ("key,value\na,1,5\n", "f.csv", 2, "--extra-cells keep", "a=1,5"),
+        ("key,value\na,C:\\Temp\n", "f.csv", 2, "--no-escapes", "a=C:\\Temp"),
+        ("key\tvalue\r\na\t\"5\"\" disk\"\r\n", "f.tsv", 2, "--quotes", "a=5\" disk"),
+        ("a\t1\t5000\n", "f.tsv", 1, "--extra-cells ignore", "a=1"),
+        ("id\tname\na\t1\n", "f.tsv", 1, "--header", "a=1"),
+        ("key,value\na,1\n", "-", 1, "--format csv", "a=1"),
+        (r#"{"key":"a","value":"1","b":2}"#, "-", 1, "--extra-cells ignore", "a=1"),
+        (r#"{"key":"a","value":"C:\\Temp"}"#, "-", 1, "--no-escapes", "a=C:\\Temp"),
+    ] {
+        let error = format!("{:#}", records(text, file).unwrap_err());
+        assert!(
+            error.starts_with(&format!("line {line} of ")) && error.contains(option),
+            "{error}"
+        );
+        assert_eq!(read(text, &format!("{file} {}", option.replace('\'', ""))), expected);
+    }
+}
+
+#[test]
+fn a_broken_line_is_refused_with_its_cause() {
+    for (text, file, cause) in [
+        ("key,value\na,\"1\nb,2\n", "f.csv", "never closed"),
+        ("key,value\na\n", "f.csv", "fewer cells"),
+        ("key,value\n,1\n", "f.csv", "the key is empty"),
+        ("key,value,ttl_ms\na,1,0\n", "f.csv", "above 0"),
+        ("\nkey, value\na, 1\n", "f.csv", "spaces"),
+        ("\nkey,value,value\n", "f.csv", "repeated"),
+        ("\n{\"key\":\"a\",\"val", "-", "not valid JSON"),
+        ("\n{\"key\":\"a\",\"value\":\"1\"}{}", "-", "not valid JSON"),
+        ("\n{\"key\":\"a\",\"key\":\"b\",\"value\":\"1\"}", "-", "repeated"),
+        ("\n{\"key\":1.50,\"value\":1}", "-", "as a string"),
+        ("\n{\"key\":\"a\",\"value_hex\":1e10}", "-", "not hexadecimal"),
+        (",key,value\nx,a,1\n", "f.csv", "index of pandas"),
+        ("\n\tid\tname\n0\ta\t1\n", "f.tsv", "index of pandas"),
+        ("\n{\"key\":\"a\",\"value\":null}", "-", "as a string"),
+        ("\n{\"key\":\"a\"}", "-", "no field `value`"),
+        ("\n[{\"key\":\"a\",\"value\":\"1\"}]", "-", "array"),
+    ] {
+        let error = format!("{:#}", records(text, file).unwrap_err());
+        assert!(error.starts_with("line 2 of ") && error.contains(cause), "{error}");
+    }
+}
+
+#[test]
+fn a_json_document_is_stored_as_it_is_written() {
+    let deep = "[".repeat(500) + &"]".repeat(500);
+    let object = r#"{"z": "C:\\x41\n\u00fc}", "a" :[1.0, null], "z":"ü"}"#;
+    for value in [object, "[ ]", "19.90", "1E+999", "-0", "123456789012345678901234567890", &deep] {
+        for line in [
+            format!(r#"{{"key":"a","value":{value}}}"#),
+            format!(r#" {{ "value" : {value} , "key" : "a" }} "#),
+        ] {
+            assert_eq!(read(&line, "-"), format!("a={value}"));
+        }
+    }
+}
+
+#[test]
+fn a_line_is_malformed_exactly_if_a_json_parser_says_so() {
+    for seed in 0..3000 {
+        let mut random = fastrand::Rng::with_seed(seed);
+        let mut line = r#"{"key":"a","b":true,"value":{"c":[1.5,"\""]},"d":-1}"#.to_owned();
+        for _ in 0..random.usize(1..3) {
+            let at = random.usize(1..line.len());
+            let piece = random.choice(["", " ", ",", ":", "\"", "{", "}", "]", "0", "\\"]).unwrap();
+            line.replace_range(at..at + random.usize(..2), piece);
+        }
+        let read = records(&line, "- --extra-cells ignore --no-escapes");
+        let is_malformed = read.is_err_and(|it| format!("{it:#}").contains("not valid JSON"));
+        assert_eq!(is_malformed, line.parse::<serde_json::Value>().is_err(), "{line}");
+    }
+}
+
+#[test]
+fn separator_lines_spaced_titles_and_indexes_are_understood() {
+    for (text, file, expected) in [
+        ("\u{feff}sep=;\r\nkey;value\r\na;1,5\r\n", "f.csv", "a=1,5"),
+        ("sep=,\n\nkey,value\na,1\n", "f.csv", "a=1"),
+        ("\"SEP=^\"\nkey^value\na^1\n", "f.csv --header", "a=1"),
+        ("sep=\t\nkey\tvalue\na\t1\n", "f.tsv", "a=1"),
+        ("sep=;\nid;name\na;1\n", "f.csv --header", "a=1"),
+        ("sep=;\na;\"1\n2\"\n", "f.csv --no-header", "a=1\n2"),
+        ("sep=,\na,1\n", "f.csv --no-header", "sep==&a=1"),
+        ("key, value, ttl_ms\na,1,\nb, 2,5\n", "f.csv", "a=1&b= 2@5"),
+        (",key,value\n0,a,1\n7,b,2\n", "f.csv", "a=1&b=2"),
+        ("\"\",\"key\",\"value\"\n\"1\",\"a\",1\n", "f.csv", "a=1"),
+        ("\tid\tname\n0\ta\t1\n", "f.tsv --header", "a=1"),
+        (",id,name\n0,a,1\n", "f.csv --header --extra-cells ignore", "0=a"),
+    ] {
+        assert_eq!(read(text, file), expected);
+    }
+}

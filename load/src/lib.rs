@@ -1,0 +1,22 @@
+//! The commands that handle many keys: the benchmark with its reports, imports and exports.
+//!
+//! This crate is a part of the program `pinion`. Its items may change in any release. It is
+//! optimised, and an async function gets the level of the crate that awaits it. So the command line
+//! must call only plain or boxed functions for work that is done for each key.
+
+#[doc(hidden)]
+pub mod batch_put;
+#[doc(hidden)]
+pub mod bench;
+#[doc(hidden)]
+pub mod export;
+#[doc(hidden)]
+pub mod import;
+#[doc(hidden)]
+pub mod options;
+#[doc(hidden)]
+pub mod report;
+#[doc(hidden)]
+pub mod reports;
+#[doc(hidden)]
+pub mod rows;

@@ -1,0 +1,168 @@
+//! Options of `pinion export` and `pinion import`.
+
+use super::file::FileArguments;
+use anyhow::bail;
+use clap::{Args, Subcommand, ValueEnum};
+use pinion_common::connection::ConnectArguments;
+use pinion_common::keys::{RangeArguments, family};
+use pinion_common::size::Size;
+use pinion_common::snapshot::AtArguments;
+use pinion_types::ColumnFamily;
+use std::path::{Path, PathBuf};
+pub use std::time::Duration;
+
+/// Options of `pinion export`.
+#[derive(Clone, Debug, Args)]
+pub struct ExportArguments {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) connection: ConnectArguments,
+    /// Which keys to export.
+    #[command(subcommand)]
+    pub(crate) command: ExportCommand,
+}
+
+/// The keys of an export.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum ExportCommand {
+    /// Exports raw keys. This is no snapshot: later keys may show later writes.
+    Raw {
+        #[command(flatten)]
+        options: ExportOptions,
+        #[command(flatten)]
+        family: FamilyArgument,
+        /// Adds each key's remaining time to live, as `ttl_ms`. This takes one more call for each
+        /// key. Without it, imported keys never expire.
+        #[arg(long)]
+        with_ttl: bool,
+    },
+    /// Exports transactional keys, all from one snapshot.
+    Txn {
+        #[command(flatten)]
+        options: ExportOptions,
+        #[command(flatten)]
+        at: AtArguments,
+    },
+}
+
+/// The options that both kinds of export have.
+#[derive(Clone, Debug, Args)]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
+pub(crate) struct ExportOptions {
+    /// The file to write; `-` is standard output.
+    pub(crate) file: PathBuf,
+    /// The keys to export.
+    #[command(flatten)]
+    pub(crate) range: RangeArguments,
+    /// The format. By default the file's extension chooses it, and `-` has JSON Lines.
+    #[arg(long, value_enum)]
+    pub(crate) format: Option<Format>,
+    /// Replaces the file if it exists.
+    #[arg(long)]
+    pub(crate) force: bool,
+    /// Keys and values are hexadecimal, in the range and in the file.
+    #[arg(long, env = "PINION_HEX")]
+    pub(crate) hex: bool,
+    /// Leaves out the header row of CSV and TSV.
+    #[arg(long)]
+    pub(crate) no_header: bool,
+    /// Begins CSV and TSV with a byte order mark. Excel needs it to recognize UTF-8.
+    #[arg(long)]
+    pub(crate) bom: bool,
+}
+
+/// Options of `pinion import`.
+#[derive(Clone, Debug, Args)]
+pub struct ImportArguments {
+    /// How to reach the cluster.
+    #[command(flatten)]
+    pub(crate) connection: ConnectArguments,
+    /// Which keys to write.
+    #[command(subcommand)]
+    pub(crate) command: ImportCommand,
+}
+
+/// The keys of an import.
+#[derive(Clone, Debug, Subcommand)]
+pub(crate) enum ImportCommand {
+    /// Imports raw keys. Each region's part of a batch is atomic.
+    Raw {
+        #[command(flatten)]
+        family: FamilyArgument,
+        /// How long the keys live that have no `ttl_ms` in the file; for ever without it.
+        #[arg(long, value_parser = pinion_common::units::duration, value_name = "TIME")]
+        ttl: Option<Duration>,
+        #[command(flatten)]
+        options: ImportOptions,
+    },
+    /// Imports transactional keys. Each batch is one transaction.
+    Txn(ImportOptions),
+}
+
+/// The options that both kinds of import have.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct ImportOptions {
+    /// The format. By default the file's extension chooses it, and `-` has JSON Lines.
+    #[arg(long, value_enum)]
+    pub(crate) format: Option<Format>,
+    /// What happens to keys that exist in the cluster.
+    #[arg(long, value_enum, default_value = "replace", value_name = "ACTION")]
+    pub(crate) existing: Existing,
+    /// Continues an import at this line. The header row is still read.
+    #[arg(long, default_value_t = 1, value_name = "N")]
+    pub(crate) from_line: u64,
+    /// The size of a batch.
+    #[arg(long, default_value = "4M", value_name = "SIZE")]
+    pub(crate) batch_size: Size,
+    /// Keys and values are hexadecimal. A file of `export --hex` says so itself.
+    #[arg(long, env = "PINION_HEX")]
+    pub(crate) hex: bool,
+    /// The file, and how it is written.
+    #[command(flatten)]
+    pub(crate) input: FileArguments,
+}
+
+/// The column family of raw keys.
+#[derive(Clone, Copy, Debug, Args)]
+pub(crate) struct FamilyArgument {
+    /// The column family: default, lock or write.
+    #[arg(long, env = "PINION_CF", default_value = "default", value_parser = family)]
+    #[arg(value_name = "FAMILY")]
+    pub(crate) cf: ColumnFamily,
+}
+
+/// What an import does with a key that exists.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Existing {
+    /// The key gets the file's value.
+    Replace,
+    /// The key stays as it is.
+    Keep,
+}
+
+/// The format of an exported file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Format {
+    /// JSON Lines: one object a line.
+    #[value(alias = "ndjson")]
+    Jsonl,
+    /// Cells separated by commas, and quoted as in RFC 4180.
+    Csv,
+    /// Cells separated by tabs.
+    Tsv,
+}
+
+impl Format {
+    /// The format that `--format` has chosen, or else that of the file's extension.
+    pub(crate) fn choose(given: Option<Self>, file: &Path) -> anyhow::Result<Self> {
+        let named = || Self::from_str(file.extension()?.to_str()?, true).ok();
+        match given.or_else(named) {
+            Some(format) => Ok(format),
+            None if file.as_os_str() == "-" => Ok(Self::Jsonl),
+            None => bail!(
+                "the file's name does not end with .jsonl, .csv or .tsv; pass --format jsonl, csv \
+                 or tsv"
+            ),
+        }
+    }
+}

@@ -1,0 +1,195 @@
+//! Cuts a file of pairs into batches, and knows how far a load has come.
+//!
+//! Callers write the batches one after the other. So after a failure, all lines before the failed
+//! batch are written.
+
+use super::Record;
+use crate::options::file::FileArguments;
+use anyhow::Context as _;
+use indicatif::{ProgressBar, ProgressDrawTarget, ProgressFinish, ProgressStyle};
+use pinion_client::{Atomicity, Cluster, Error, OperationKind, Operations, Refusal, TxnRefusal};
+use pinion_types::ColumnFamily;
+use std::collections::VecDeque;
+use std::io::{Read, Seek as _, SeekFrom};
+use std::time::Duration;
+
+/// Bytes that a pair takes in a message beyond its key and value, rounded up.
+const PAIR_OVERHEAD_BYTES: usize = 64;
+
+/// Reads the pairs of a file.
+pub(crate) trait Records {
+    /// The next pair, with the line on which it begins.
+    fn record(&mut self) -> anyhow::Result<Option<(u64, Record)>>;
+
+    /// Fails if the pairs so far can mean two things. Otherwise it prints the new warnings.
+    fn settle(&mut self) -> anyhow::Result<()>;
+}
+
+/// What the batches of a file look like.
+#[derive(Clone, Copy)]
+pub(crate) struct BatchOptions {
+    pub(crate) family: ColumnFamily,
+    /// The time to live of pairs that have none of their own.
+    pub(crate) ttl: Option<Duration>,
+    pub(crate) pairs_max: usize,
+    /// One pair always fits.
+    pub(crate) bytes_max: usize,
+    /// Whether the caller writes more than the first batch.
+    pub(crate) has_many: bool,
+}
+
+/// A file on its way into a cluster.
+pub(crate) struct Batches {
+    records: Box<dyn Records>,
+    options: BatchOptions,
+    /// The whole file was read once, and found to be right.
+    is_checked: bool,
+    /// The current batch, and the line of each of its pairs.
+    pub(crate) batch: Operations,
+    pub(crate) lines: Vec<u64>,
+    /// The pair for which the batch had no room, after those that were cut off from it.
+    waiting: VecDeque<(u64, Record)>,
+    /// The size of the current batch in a message.
+    pub(crate) bytes: usize,
+    /// Pairs of the earlier batches.
+    pub(crate) written: u64,
+    pub(crate) progress: ProgressBar,
+}
+
+impl Batches {
+    /// Opens the file and reads the first batch. A regular file is checked to its end, so that a
+    /// mistake in its last line writes nothing.
+    pub(crate) fn open(
+        input: &FileArguments,
+        options: BatchOptions,
+        parse: impl Fn(Box<dyn Read>) -> anyhow::Result<Box<dyn Records>>,
+    ) -> anyhow::Result<Self> {
+        let mut file = input.open()?;
+        let is_checked = options.has_many && file.metadata()?.is_file();
+        let mut total = None;
+        if is_checked {
+            let start = file.stream_position()?;
+            let length = file.metadata()?.len();
+            let progress = progress_bar(Some(length), "checking {wide_bar} {percent}%")?;
+            let mut records = parse(Box::new(progress.wrap_read(file.try_clone()?)))?;
+            while records.record()?.is_some() {
+                *total.get_or_insert(0) += 1;
+            }
+            progress.finish_and_clear();
+            records.settle()?;
+            file.seek(SeekFrom::Start(start))?;
+        }
+        let progress = match total {
+            Some(_) => {
+                progress_bar(total, "writing {wide_bar} {human_pos}/{human_len} pairs, {eta} left")?
+            }
+            None if options.has_many => progress_bar(None, "writing {spinner} {human_pos} pairs")?,
+            None => ProgressBar::hidden(),
+        };
+        let mut batches = Self {
+            records: parse(Box::new(file))?,
+            options,
+            is_checked,
+            batch: Operations::default(),
+            lines: Vec::new(),
+            waiting: VecDeque::new(),
+            bytes: 0,
+            written: 0,
+            progress,
+        };
+        batches.read_batch()?;
+        Ok(batches)
+    }
+
+    /// Whether the file has pairs after the current batch.
+    pub(crate) fn has_more(&self) -> bool {
+        !self.waiting.is_empty()
+    }
+
+    /// Counts the current batch as written, and reads the next one. Returns whether there is one.
+    /// After an error, `lines` begins with the first line that is not written.
+    pub(crate) fn advance(&mut self) -> anyhow::Result<bool> {
+        self.written += self.batch.len() as u64;
+        self.progress.set_position(self.written);
+        if !self.has_more() {
+            return Ok(false);
+        }
+        self.read_batch().map(|()| true)
+    }
+
+    /// Whether the current batch has all pairs of the file.
+    pub(crate) fn is_whole_file(&self) -> bool {
+        self.written == 0 && !self.has_more()
+    }
+
+    /// Leaves the pairs after the first `count`, which is at least 1, to the next batch.
+    pub(crate) fn cut(&mut self, count: usize) {
+        let whole = std::mem::take(&mut self.batch);
+        let mut rest = VecDeque::new();
+        for (put, line) in whole.iter().zip(&self.lines) {
+            let OperationKind::Put { value, ttl } = put.kind else { continue };
+            if self.batch.len() < count {
+                self.batch.put(self.options.family, put.key, value, ttl);
+            } else {
+                self.bytes -= put.key.len() + value.len() + PAIR_OVERHEAD_BYTES;
+                rest.push_back((*line, Record { key: put.key.into(), value: value.into(), ttl }));
+            }
+        }
+        self.lines.truncate(count);
+        rest.append(&mut self.waiting);
+        self.waiting = rest;
+    }
+
+    /// Halves the current batch, which has several pairs, and the bound of the later ones.
+    pub(crate) fn halve(&mut self) {
+        self.options.bytes_max = self.bytes / 2;
+        self.cut(self.batch.len() / 2);
+    }
+
+    /// Writes the current batch as raw keys.
+    pub(crate) async fn put(&self, client: &Cluster, atomicity: Atomicity) -> Result<(), Error> {
+        Error::check_writes(&client.run_batch(self.batch.clone(), atomicity).await?)
+    }
+
+    /// The line of the key or value that a store refused for its size.
+    pub(crate) fn culprit(&self, error: &Error) -> Option<u64> {
+        let (Error::Refused(Refusal::TooLarge { what, got, .. })
+        | Error::Txn(TxnRefusal::TooLarge { what, got, .. })) = error
+        else {
+            return None;
+        };
+        let index = self.batch.iter().position(|put| {
+            let OperationKind::Put { value, .. } = put.kind else { return false };
+            let refused = if what.contains("key") { put.key } else { value };
+            refused.len() as u64 == *got
+        })?;
+        Some(self.lines[index])
+    }
+
+    fn read_batch(&mut self) -> anyhow::Result<()> {
+        let BatchOptions { family, pairs_max, bytes_max, .. } = self.options;
+        (self.batch, self.lines, self.bytes) = Default::default();
+        loop {
+            if self.waiting.is_empty() {
+                self.waiting.extend(self.records.record()?);
+            }
+            let Some((line, Record { key, value, ttl })) = self.waiting.front() else { break };
+            let bytes = self.bytes + key.len() + value.len() + PAIR_OVERHEAD_BYTES;
+            if self.batch.len() == pairs_max || (bytes > bytes_max && !self.batch.is_empty()) {
+                break;
+            }
+            self.batch.put(family, key, value, ttl.or(self.options.ttl));
+            self.lines.push(*line);
+            self.bytes = bytes;
+            self.waiting.pop_front();
+        }
+        if self.is_checked { Ok(()) } else { self.progress.suspend(|| self.records.settle()) }
+    }
+}
+
+/// A progress bar on standard error, if that is a terminal.
+pub(crate) fn progress_bar(length: Option<u64>, template: &str) -> anyhow::Result<ProgressBar> {
+    let style = ProgressStyle::with_template(template).context("cannot draw a progress bar")?;
+    let bar = ProgressBar::with_draw_target(length, ProgressDrawTarget::stderr());
+    Ok(bar.with_style(style).with_finish(ProgressFinish::AndClear))
+}

@@ -1,0 +1,33 @@
+//! A store as a process: from settings to cores that serve, and back down.
+//!
+//! - [`data_dir`]: whose directory it is;
+//! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
+//! - [`preflight`]: whether the machine allows that, and [`listener`]: the cores' ports;
+//! - [`labels`]: tells the cluster where the store stands;
+//! - [`host_thread`]: reports the process, its pauses and its settings to benchmarks;
+//! - [`purger`]: returns freed memory to the operating system;
+//! - [`security`]: the store's certificates, and [`audit_log`]: the record of who did what;
+//! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
+//! - [`mod@run`]: the cores' life: start, ready, stop;
+//! - [`temporary`]: a store on a thread, in a directory that goes with it.
+
+mod audit_log;
+pub mod data_dir;
+mod host_thread;
+mod labels;
+mod listener;
+mod metrics;
+mod overrides;
+mod plan;
+mod preflight;
+pub(crate) mod purger;
+mod run;
+pub mod security;
+mod status;
+mod temporary;
+mod topology;
+
+pub use preflight::refusals;
+pub use run::Process;
+pub use run::{found, run};
+pub use temporary::TemporaryStore;

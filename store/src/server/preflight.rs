@@ -1,0 +1,158 @@
+//! The checks of a start that change nothing. `pinion config check` makes them too.
+
+use super::{data_dir, listener, overrides, plan, security};
+use crate::config::{Config, Io};
+use anyhow::{Result, ensure};
+use pinion_runtime::machine::{self, Choice, MachineConfig};
+use pinion_shard::ShardError;
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::process::{Resource, getrlimit};
+use std::io;
+use std::net::IpAddr;
+use std::path::Path;
+
+/// The descriptors that a process needs at least beside those of its cores.
+const OTHER_FILES_MIN: u64 = 16;
+
+/// How the cores run on this machine.
+pub(super) struct Preflight {
+    pub(super) machine: MachineConfig,
+    pub(super) io: machine::Io,
+    /// The descriptors that the cores leave for tables and connections.
+    pub(super) spare_files: u64,
+}
+
+impl Preflight {
+    /// Checks the settings against the machine, and logs what an operator should know.
+    pub(super) fn of(config: &Config) -> Result<Self> {
+        // This comes first, because the check of io_uring opens rings.
+        let files_max = machine::raise_open_files().unwrap_or_else(|error| {
+            log::warn!("the limit on open files stays as it is: {error}");
+            getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
+        });
+        let files_min = config.files_of_cores(config.io) + OTHER_FILES_MIN;
+        ensure!(
+            files_min <= files_max,
+            "the cores need {files_min} open files, and {}, or use fewer cores",
+            files_advice(files_max)
+        );
+        let machine = plan::machine(config);
+        let backend = choose_backend(config, &machine, files_max)?;
+        plan::warn_of_memory(config);
+        for warning in overrides::warnings(config) {
+            log::warn!("{warning}");
+        }
+        if let Some(why) = unreachable(config) {
+            log::warn!("{why}. No other store can join until then");
+        }
+        let io = if backend == Io::Portable { backend } else { config.io };
+        let spare_files = files_max - config.files_of_cores(backend);
+        Ok(Self { machine, io: io.machine(), spare_files })
+    }
+}
+
+/// Returns why a start would be refused. It only warns of what may change before the start: a port
+/// in use, or a cluster that is not founded yet.
+pub fn refusals(config: &Config) -> Vec<anyhow::Error> {
+    let checks = [
+        Preflight::of(config).map(drop),
+        listener::check(config),
+        check_directory(config),
+        security::check(config),
+    ];
+    checks.into_iter().filter_map(Result::err).collect()
+}
+
+/// Returns [`Io::Uring`] or [`Io::Portable`], and names it in the log.
+fn choose_backend(config: &Config, machine: &MachineConfig, files_max: u64) -> Result<Io> {
+    let files = config.files_of_cores(Io::Uring);
+    let lacks_files = config.io == Io::Auto && files + OTHER_FILES_MIN > files_max / 2;
+    let io = if lacks_files { Io::Portable } else { config.io };
+    let refusal = match io.machine().check(machine)? {
+        Choice::Portable { refusal: Some(refusal) } => refusal.to_string(),
+        Choice::Portable { .. } if lacks_files => format!(
+            "the cores would hold {files} open files on io_uring, which leaves too few for tables \
+             and connections: {}",
+            files_advice(files_max)
+        ),
+        Choice::Portable { .. } => {
+            log::info!("using portable I/O (epoll, and threads for files), as the setting io says");
+            return Ok(Io::Portable);
+        }
+        _ => {
+            log::info!("using io_uring for I/O");
+            return Ok(Io::Uring);
+        }
+    };
+    log::warn!(
+        "falling back to portable I/O (epoll, and threads for files), which is as durable but \
+         costs more processor time, because {refusal}"
+    );
+    Ok(Io::Portable)
+}
+
+fn files_advice(files_max: u64) -> String {
+    format!(
+        "the limit is {files_max}; raise it (`ulimit -n`, LimitNOFILE= in a systemd unit, \
+         --ulimit nofile= for a container)"
+    )
+}
+
+/// Why nobody can connect to the address that the store gives to others.
+fn unreachable(config: &Config) -> Option<String> {
+    let host = config.advertised_host();
+    host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()).then(|| {
+        format!(
+            "other stores and clients can't reach this store at {host}: give --advertise HOST, \
+             the name or the IP address under which they do"
+        )
+    })
+}
+
+/// Checks that the directory is a member's, or that the store can join with it.
+fn check_directory(config: &Config) -> Result<()> {
+    let directory = config.data_dir.clone();
+    if directory.as_os_str().is_empty() {
+        return check_join(config);
+    }
+    warn_if_unwritable(&directory);
+    let is_member = machine::Io::Portable.block_on(async move {
+        anyhow::Ok(
+            data_dir::is_used(&directory).await? && data_dir::is_of_a_member(&directory).await,
+        )
+    })?;
+    let is_denied = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
+    match is_member {
+        Ok(true) => {}
+        Ok(false) if config.join.is_empty() => log::warn!("{}", ShardError::NoCluster),
+        Ok(false) => check_join(config)?,
+        // The store may run as another user.
+        Err(error) if error.downcast_ref().is_some_and(is_denied) => log::warn!("{error:#}"),
+        Err(error) => return Err(error),
+    }
+    Ok(())
+}
+
+/// This is no refusal, because the store may run as another user.
+fn warn_if_unwritable(directory: &Path) {
+    let mut tried = directory.ancestors().map(|path| (path, access(path, Access::WRITE_OK)));
+    if let Some((path, Err(error))) = tried.find(|(_, allowed)| *allowed != Err(Errno::NOENT)) {
+        log::warn!("this user cannot write to {}: {error}", path.display());
+    }
+}
+
+/// The refusals of a new store's join that need no other store.
+fn check_join(config: &Config) -> Result<()> {
+    if config.join.is_empty() {
+        return Ok(());
+    }
+    if let Some(why) = unreachable(config) {
+        anyhow::bail!("a new store cannot join, because {why}");
+    }
+    let own = listener::advertised(config, &[config.listen]);
+    if config.join.0.iter().all(|store| own.contains(store)) {
+        log::warn!("join names only this store's own address: it starts only after `pinion init`");
+    }
+    Ok(())
+}
