@@ -1,7 +1,7 @@
 //! Options of the modes that have to do with a store on this machine.
 
 use clap::builder::BoolishValueParser;
-use clap::{Args, Subcommand};
+use clap::{Args, Subcommand, ValueEnum};
 use pinion_common::keys::family;
 use pinion_common::printer::Output;
 use pinion_common::size::Size;
@@ -153,8 +153,28 @@ pub(crate) struct ConfigArguments {
 pub(crate) enum ConfigCommand {
     /// Prints all settings, as flags, environment and file make them, with their documentation.
     Print(ServerArguments),
-    /// Says what a start on this machine would refuse, and changes nothing.
-    Check(ServerArguments),
+    /// Says what a start would refuse, and changes nothing.
+    Check(CheckArguments),
+}
+
+/// Options of `pinion config check`.
+#[derive(Clone, Debug, Args)]
+pub(crate) struct CheckArguments {
+    /// The settings.
+    #[command(flatten)]
+    pub(crate) server: ServerArguments,
+    /// Where the store will run. By default that is this machine if the data directory exists.
+    #[arg(long, env = "PINION_CHECK_MACHINE", value_enum, value_name = "WHICH")]
+    pub(crate) machine: Option<Machine>,
+}
+
+/// Where the store of a checked configuration will run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+pub(crate) enum Machine {
+    /// A missing certificate, processor or address, or a limit that is too low, is an error.
+    This,
+    /// They are warnings, as a build job needs them.
+    Other,
 }
 
 /// Options of `pinion inspect`.

@@ -1,45 +1,47 @@
 //! `pinion config`: what the settings are, and whether they can be used.
 
-use crate::cli::server::{ConfigArguments, ConfigCommand};
-use pinion_common::exit;
-use pinion_common::printer;
+use crate::cli::server::{CheckArguments, ConfigArguments, ConfigCommand, Machine};
+use pinion_common::failure::Failure;
+use pinion_common::{exit, printer};
 use pinion_store::config::{Config, LogLevel};
-use pinion_store::{logging, server};
+use pinion_store::logging;
+use pinion_store::server::check::{Refusals, refusals};
 use std::process::ExitCode;
 
 /// Runs the mode.
 pub(crate) fn run(arguments: &ConfigArguments) -> anyhow::Result<ExitCode> {
-    let (arguments, print) = match &arguments.command {
-        ConfigCommand::Print(arguments) => (arguments, true),
-        ConfigCommand::Check(arguments) => (arguments, false),
-    };
-    let config = match arguments.settings() {
-        Ok(config) => config,
-        Err(error) => {
-            eprintln!("pinion: {error:#}");
-            return Ok(ExitCode::from(exit::USAGE));
+    let usage = |error: anyhow::Error| Failure::new(exit::USAGE, format!("{error:#}"));
+    match &arguments.command {
+        ConfigCommand::Print(server) => {
+            let config = server.settings().map_err(usage)?;
+            printer::print(config.documented()?.as_bytes())?;
         }
-    };
-    if print {
-        printer::print(config.documented()?.as_bytes())?;
-        return Ok(ExitCode::SUCCESS);
-    }
-    match config.checked_for_start().and_then(check_start) {
-        Ok(_) => {
+        ConfigCommand::Check(CheckArguments { server, machine }) => {
+            server.settings().and_then(|config| check(config, *machine)).map_err(usage)?;
             printer::line(b"these settings can be used")?;
-            Ok(ExitCode::SUCCESS)
-        }
-        Err(error) => {
-            eprintln!("pinion: {error:#}");
-            Ok(ExitCode::from(exit::USAGE))
         }
     }
+    Ok(ExitCode::SUCCESS)
 }
 
-/// Prints the warnings of a start, and returns its refusals.
-fn check_start(config: Config) -> anyhow::Result<Config> {
+/// Prints the warnings of a start, and fails with its refusals.
+fn check(config: Config, machine: Option<Machine>) -> anyhow::Result<()> {
     logging::start(LogLevel::Warn, config.log_format);
-    let refusals: Vec<_> = server::refusals(&config).iter().map(|why| format!("{why:#}")).collect();
+    let Refusals { anywhere: mut errors, here } = refusals(&config);
+    let guessed = if config.data_dir.exists() { Machine::This } else { Machine::Other };
+    if machine.unwrap_or(guessed) == Machine::This {
+        errors.extend(here);
+    } else if !here.is_empty() {
+        for why in here {
+            log::warn!("a start on this machine would be refused: {why}");
+        }
+        if machine.is_none() {
+            log::warn!(
+                "the data directory is not here, so the store is taken to run on another machine; \
+                 with `--machine this` these refusals are errors"
+            );
+        }
+    }
     log::logger().flush();
-    config.unless(&refusals)
+    config.unless(&errors).map(drop)
 }

@@ -3,6 +3,7 @@
 //! - [`data_dir`]: whose directory it is;
 //! - [`plan`]: settings made into what each core gets, and [`topology`]: the physical cores;
 //! - [`preflight`]: whether the machine allows that, and [`listener`]: the cores' ports;
+//! - [`check`]: what a start would refuse, for `pinion config check`;
 //! - [`labels`]: tells the cluster where the store stands;
 //! - [`host_thread`]: reports the process, its pauses and its settings to benchmarks;
 //! - [`purger`]: returns freed memory to the operating system;
@@ -12,6 +13,7 @@
 //! - [`temporary`]: a store on a thread, in a directory that goes with it.
 
 mod audit_log;
+pub mod check;
 pub mod data_dir;
 mod host_thread;
 mod labels;
@@ -27,7 +29,6 @@ mod status;
 mod temporary;
 mod topology;
 
-pub use preflight::refusals;
 pub use run::Process;
 pub use run::{found, run};
 pub use temporary::TemporaryStore;

@@ -36,7 +36,7 @@ impl Config {
     }
 
     /// Why the store cannot have all its ports, even alone on its machine.
-    pub(super) fn port_problem(&self) -> Option<String> {
+    pub(crate) fn port_problem(&self) -> Option<String> {
         let (cores, first, status) = (self.core_count(), self.listen.port(), self.status_address());
         let last = usize::from(first).saturating_add(cores - 1);
         let needs =

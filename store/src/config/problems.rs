@@ -13,6 +13,25 @@ const _: () = assert!((KEY_MAX / 8 + 1) * 9 + 16 <= pinion_engine::table::KEY_LE
 impl Config {
     /// Returns all problems of the settings. The list is empty if they are valid.
     pub(crate) fn problems(&self) -> Vec<String> {
+        let mut problems = self.problems_anywhere();
+        problems.extend(self.processor_problem());
+        problems
+    }
+
+    /// Why this machine cannot pin the cores.
+    pub(crate) fn processor_problem(&self) -> Option<String> {
+        let cores = self.core_count();
+        (cores > processors() && self.cpus != Cpus::None).then(|| {
+            format!(
+                "cores is {cores}, and this process may use {} processors: use fewer cores, or \
+                 set cpus to none",
+                processors()
+            )
+        })
+    }
+
+    /// The problems that the settings have on every machine, apart from those of the ports.
+    pub(crate) fn problems_anywhere(&self) -> Vec<String> {
         let mut problems = Vec::new();
         let mut demand = |holds: bool, problem: String| {
             if !holds {
@@ -21,14 +40,6 @@ impl Config {
         };
         let cores = self.core_count();
         demand(cores <= CORES_MAX, format!("cores is {cores}: 1 to {CORES_MAX} are allowed"));
-        demand(
-            cores <= processors() || self.cpus == Cpus::None,
-            format!(
-                "cores is {cores}, and this process may use {} processors: use fewer cores, or \
-                 set cpus to none",
-                processors()
-            ),
-        );
         let least = self.memory_min();
         demand(
             self.memory_bytes() >= least,

@@ -1,16 +1,11 @@
-//! The checks of a start that change nothing. `pinion config check` makes them too.
+//! The checks of a start against its machine. `pinion config check` makes them too.
 
-use super::{data_dir, listener, overrides, plan, security};
+use super::{overrides, plan};
 use crate::config::{Config, Io};
 use anyhow::{Result, ensure};
 use pinion_runtime::machine::{self, Choice, MachineConfig};
-use pinion_shard::ShardError;
-use rustix::fs::{Access, access};
-use rustix::io::Errno;
 use rustix::process::{Resource, getrlimit};
-use std::io;
 use std::net::IpAddr;
-use std::path::Path;
 
 /// The descriptors that a process needs at least beside those of its cores.
 const OTHER_FILES_MIN: u64 = 16;
@@ -26,7 +21,13 @@ pub(super) struct Preflight {
 impl Preflight {
     /// Checks the settings against the machine, and logs what an operator should know.
     pub(super) fn of(config: &Config) -> Result<Self> {
-        // This comes first, because the check of io_uring opens rings.
+        for warning in overrides::warnings(config) {
+            log::warn!("{warning}");
+        }
+        if let Some(why) = unreachable(config) {
+            log::warn!("{why}. No other store can join until then");
+        }
+        // This comes before the check of io_uring, which opens rings.
         let files_max = machine::raise_open_files().unwrap_or_else(|error| {
             log::warn!("the limit on open files stays as it is: {error}");
             getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX)
@@ -40,28 +41,10 @@ impl Preflight {
         let machine = plan::machine(config);
         let backend = choose_backend(config, &machine, files_max)?;
         plan::warn_of_memory(config);
-        for warning in overrides::warnings(config) {
-            log::warn!("{warning}");
-        }
-        if let Some(why) = unreachable(config) {
-            log::warn!("{why}. No other store can join until then");
-        }
         let io = if backend == Io::Portable { backend } else { config.io };
         let spare_files = files_max - config.files_of_cores(backend);
         Ok(Self { machine, io: io.machine(), spare_files })
     }
-}
-
-/// Returns why a start would be refused. It only warns of what may change before the start: a port
-/// in use, or a cluster that is not founded yet.
-pub fn refusals(config: &Config) -> Vec<anyhow::Error> {
-    let checks = [
-        Preflight::of(config).map(drop),
-        listener::check(config),
-        check_directory(config),
-        security::check(config),
-    ];
-    checks.into_iter().filter_map(Result::err).collect()
 }
 
 /// Returns [`Io::Uring`] or [`Io::Portable`], and names it in the log.
@@ -100,7 +83,7 @@ fn files_advice(files_max: u64) -> String {
 }
 
 /// Why nobody can connect to the address that the store gives to others.
-fn unreachable(config: &Config) -> Option<String> {
+pub(super) fn unreachable(config: &Config) -> Option<String> {
     let host = config.advertised_host();
     host.parse().is_ok_and(|ip: IpAddr| ip.is_unspecified()).then(|| {
         format!(
@@ -108,51 +91,4 @@ fn unreachable(config: &Config) -> Option<String> {
              the name or the IP address under which they do"
         )
     })
-}
-
-/// Checks that the directory is a member's, or that the store can join with it.
-fn check_directory(config: &Config) -> Result<()> {
-    let directory = config.data_dir.clone();
-    if directory.as_os_str().is_empty() {
-        return check_join(config);
-    }
-    warn_if_unwritable(&directory);
-    let is_member = machine::Io::Portable.block_on(async move {
-        anyhow::Ok(
-            data_dir::is_used(&directory).await? && data_dir::is_of_a_member(&directory).await,
-        )
-    })?;
-    let is_denied = |error: &io::Error| error.kind() == io::ErrorKind::PermissionDenied;
-    match is_member {
-        Ok(true) => {}
-        Ok(false) if config.join.is_empty() => log::warn!("{}", ShardError::NoCluster),
-        Ok(false) => check_join(config)?,
-        // The store may run as another user.
-        Err(error) if error.downcast_ref().is_some_and(is_denied) => log::warn!("{error:#}"),
-        Err(error) => return Err(error),
-    }
-    Ok(())
-}
-
-/// This is no refusal, because the store may run as another user.
-fn warn_if_unwritable(directory: &Path) {
-    let mut tried = directory.ancestors().map(|path| (path, access(path, Access::WRITE_OK)));
-    if let Some((path, Err(error))) = tried.find(|(_, allowed)| *allowed != Err(Errno::NOENT)) {
-        log::warn!("this user cannot write to {}: {error}", path.display());
-    }
-}
-
-/// The refusals of a new store's join that need no other store.
-fn check_join(config: &Config) -> Result<()> {
-    if config.join.is_empty() {
-        return Ok(());
-    }
-    if let Some(why) = unreachable(config) {
-        anyhow::bail!("a new store cannot join, because {why}");
-    }
-    let own = listener::advertised(config, &[config.listen]);
-    if config.join.0.iter().all(|store| own.contains(store)) {
-        log::warn!("join names only this store's own address: it starts only after `pinion init`");
-    }
-    Ok(())
 }

@@ -16,7 +16,7 @@ fn with_files(soft: usize, hard: usize) -> Command {
 }
 
 fn check(flags: &str) -> Output {
-    let line = format!("config check --cpus none {flags}");
+    let line = format!("config check --machine this --cpus none {flags}");
     run(&line.split(' ').collect::<Vec<_>>())
 }
 
@@ -99,11 +99,55 @@ fn config_check_refuses_what_a_start_refuses() {
     // Not even root may write there.
     let unwritable = check("--listen 127.0.0.1:0 --data-dir /proc/sys/store");
     assert_refused(&unwritable, 0, &["cannot write to /proc/sys"]);
-    let flags = ["config", "check", "--listen", "127.0.0.1:0", "--cpus"];
+    let flags = ["config", "check", "--machine", "this", "--listen", "127.0.0.1:0", "--cpus"];
     assert_refused(&run(&[&flags[..], &["9999"]].concat()), 2, &["no processor 9999"]);
     let with_256_cores =
         |hard| with_files(512, hard).args(flags).args(["none", "--cores", "256"]).output().unwrap();
     assert_refused(&with_256_cores(1024), 2, &["open files", "ulimit -n"]);
     assert_eq!(text(&with_256_cores(4096).stdout), "these settings can be used\n");
     assert_eq!(fs::read_dir(home.path()).unwrap().count(), 1);
+}
+
+#[test]
+fn what_the_machine_lacks_is_an_error_only_on_the_machine_of_the_store() {
+    let home = scratch();
+    let [present, absent] = ["present", "absent"].map(|name| home.path().join(name));
+    fs::create_dir(&present).unwrap();
+    let certs = format!("--listen 127.0.0.1:0 --certs {}", absent.display());
+    let too_many = std::thread::available_parallelism().unwrap().get() + 1;
+    let cores = format!("--listen 127.0.0.1:0 --cores {too_many}");
+    for (flags, said) in [
+        (certs.as_str(), "is missing"),
+        (&cores, "set cpus to none"),
+        ("--listen 127.0.0.1:0 --cpus 9999", "no processor 9999"),
+        ("--listen 192.0.2.1:20160", "no such address"),
+        ("--listen 0.0.0.0:0 --join a:1", "a new store cannot join"),
+    ] {
+        for (place, status) in [
+            (String::new(), 0),
+            (format!("--data-dir {}", absent.display()), 0),
+            (format!("--data-dir {}", present.display()), 2),
+            (format!("--data-dir {} --machine this", absent.display()), 2),
+            (format!("--data-dir {} --machine other", present.display()), 0),
+        ] {
+            let line = format!("config check {flags} {place}");
+            assert_refused(&run(&line.split_whitespace().collect::<Vec<_>>()), status, &[said]);
+        }
+    }
+    assert!(!absent.exists());
+}
+
+#[test]
+fn wrong_settings_are_errors_and_overrides_are_warnings_on_any_machine() {
+    let home = scratch();
+    let file = home.path().join("settings");
+    for (settings, status, said) in [
+        ("replicas = 8", 2, "replicas is 8"),
+        ("cores = 21\nstatus = '0.0.0.0:20180'", 2, "the port of core 20"),
+        ("cpus = '9999'\nlog.replay_max = '128M'", 0, "overrides"),
+    ] {
+        fs::write(&file, settings).unwrap();
+        let flags = ["config", "check", "--machine", "other", "--config", file.to_str().unwrap()];
+        assert_refused(&run(&flags), status, &[said]);
+    }
 }
