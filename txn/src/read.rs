@@ -1,6 +1,6 @@
 //! What a reader sees of a key: lookups in the records' layout, and reads at a timestamp.
 //!
-//! Only [`newest`], [`past`] and `replace_version` know how versions are laid out.
+//! Only `stored_newest`, [`past`] and `replace_version` know how versions are laid out.
 //!
 //! A driver reads at `T` in this order: it admits the read at the region's [`Clock`](crate::Clock),
 //! waits for writes in flight that may commit at or below `T`, and calls one of the functions here.
@@ -193,7 +193,7 @@ pub(crate) async fn stored_at<R: Reader>(
     key: &Key,
     at: Timestamp,
 ) -> Result<Option<Version<R::Value>>, R::Error> {
-    match newest(region, key).await? {
+    match stored_newest(region, key).await? {
         // The search for a past version is a large future, and most reads do without it.
         Some(version) if version.commit_ts > at => Box::pin(past(region, key, at)).await,
         newest => Ok(newest),
@@ -228,7 +228,7 @@ pub async fn get_newest<R: Reader>(
             there = Some(committed(region, key, lock, commit_ts).await?);
         }
         if there.is_none() {
-            let mut version = newest(region, key).await?;
+            let mut version = stored_newest(region, key).await?;
             load(region, key, version.as_mut()).await?;
             there = version.map(Found::Version);
         }
@@ -288,7 +288,7 @@ pub async fn refresh<R: Reader>(
             Standing::Committed(_) => return changed(key),
             Standing::Blocks => blocked = blocked.or(info),
         }
-        let newest = newest(region, key).await?;
+        let newest = stored_newest(region, key).await?;
         if newest.is_some_and(|there| there.commit_ts > from && there.start_ts != own) {
             return changed(key);
         }
@@ -297,9 +297,25 @@ pub async fn refresh<R: Reader>(
     Ok(blocked.map_or(Ok(Refreshed::Unchanged), Err))
 }
 
-/// A key's newest version, without its value record.
+/// A key's newest version with its value, whatever is locked.
 #[doc(hidden)]
 pub async fn newest<R: Reader>(
+    region: &R,
+    key: &Key,
+) -> Result<Option<Version<R::Value>>, R::Error> {
+    let mut version = stored_newest(region, key).await?;
+    load(region, key, version.as_mut()).await?;
+    Ok(version)
+}
+
+/// Whether a key's newest version has a value. It reads no value record.
+#[doc(hidden)]
+pub async fn exists<R: Reader>(region: &R, key: &Key) -> Result<bool, R::Error> {
+    Ok(stored_newest(region, key).await?.is_some_and(|newest| !newest.is_delete))
+}
+
+/// A key's newest version, without its value record.
+pub(crate) async fn stored_newest<R: Reader>(
     region: &R,
     key: &Key,
 ) -> Result<Option<Version<R::Value>>, R::Error> {

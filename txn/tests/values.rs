@@ -124,6 +124,15 @@ fn commands_write_the_records_of_the_fixture_and_reads_find_their_values() {
 }
 
 #[test]
+fn the_functions_that_return_a_version_read_its_value() {
+    let region = fixture();
+    let newest = now(read::newest(&region, &key())).unwrap().unwrap();
+    assert_eq!(newest.value(), Some(&large(b'b')[..]));
+    let past = now(read::version_at(&region, &key(), Timestamp(20))).unwrap().unwrap();
+    assert_eq!(past.value(), Some(&large(b'a')[..]));
+}
+
+#[test]
 fn a_lock_is_repeated_prolonged_pushed_and_ended_without_its_value() {
     fn run(region: &mut MapRegion, command: &impl Command) {
         let (_, writes) = region.decide(command, &mut clock()).unwrap();
@@ -200,6 +209,8 @@ fn a_value_that_is_missing_or_cut_is_an_error_and_can_be_overwritten() {
             let error = read_at(&region, at).unwrap_err().error;
             assert_eq!(error == RecordError::ValueMissing, !is_cut, "{error}");
         }
+        assert!(now(read::newest(&region, &key())).is_err());
+        assert_eq!(now(read::exists(&region, &key())), Ok(true));
         region.run(&resolve(30, Some(31)), &mut clock()).unwrap();
         assert!(now(write(0, Some(Condition::Equals(large(b'c')))).read(&region)).is_err());
         region.run(&write(b'd', Some(Condition::Exists)), &mut clock()).unwrap();

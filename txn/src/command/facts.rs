@@ -53,7 +53,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         let mut facts =
             Self { newest: None, lock, own_lock: None, outcome: None, checked_ts: Timestamp::ZERO };
         if !facts.is_own(start_ts) {
-            facts.newest = read::newest(region, key).await?;
+            facts.newest = read::stored_newest(region, key).await?;
             let versions = facts
                 .newest
                 .as_ref()
@@ -67,7 +67,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
             facts.own_lock = read::lock(region, key).await?.map(Box::new);
         }
         if matches!(needs, Needs::LockValueAndNewest | Needs::Cleanup) {
-            facts.newest = read::newest(region, key).await?;
+            facts.newest = read::stored_newest(region, key).await?;
         }
         Ok(facts)
     }
@@ -78,7 +78,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
         key: &Key,
     ) -> Result<Self, R::Error> {
         let lock = region.locks(|locks| locks.kept(key).cloned());
-        let newest = read::newest(region, key).await?;
+        let newest = read::stored_newest(region, key).await?;
         Ok(Self { newest, lock, own_lock: None, outcome: None, checked_ts: Timestamp::ZERO })
     }
 
@@ -107,7 +107,7 @@ impl<V: Deref<Target = [u8]>> Facts<V> {
                 break;
             }
             // A predecessor may have replaced the version, or a split may have taken the key.
-            self.newest = read::newest(region, key).await?;
+            self.newest = read::stored_newest(region, key).await?;
             if self.unread() == Some(reference) {
                 return Err(read::damaged(key.stored(), RecordError::ValueMissing));
             }

@@ -104,10 +104,10 @@ pub(super) async fn claim(
         if taken.len() == claim.count || !is_free(key) {
             continue;
         }
-        let newest =
-            read::newest(&PeerReader(&peer), key).await.map_err(|error| error.refusal())?;
+        let exists =
+            read::exists(&PeerReader(&peer), key).await.map_err(|error| error.refusal())?;
         // The read may have waited for the disk.
-        if newest.is_some_and(|newest| !newest.is_delete)
+        if exists
             && is_free(key)
             && leadership.lock_queues.acquire(start_ts, key, now_ms(), Waker::noop())
                 == Acquired::Yes
