@@ -971,6 +971,8 @@ struct LineRequest {
 
   waitMs @3 :UInt32;
   # How long the answer may wait while all of `waiting` live and none is first: 750 ms at most.
+  # With 0 the call is a try, which passes the waiters that no call has named for 2 s. They stay in
+  # the line. A waiter that will ask again sends 1 to get its answer at once.
 }
 
 struct LeaseAnswer {

@@ -118,8 +118,8 @@ pub enum Error {
     /// A lease has ended, or is another user's.
     #[error(transparent)]
     Lease(#[from] LeaseError),
-    /// Somebody else still had the lock of this name when the time to wait was over.
-    #[error("the lock {:?} is held by somebody else", Escaped(.0))]
+    /// When the time to wait was over, the lock of this name had a holder or earlier waiters.
+    #[error("the lock {:?} is held by somebody else, or others wait for it", Escaped(.0))]
     LockHeld(Vec<u8>),
 }
 

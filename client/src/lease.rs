@@ -22,7 +22,7 @@ pub(crate) use held::Renewals;
 pub use leader::Leader;
 pub(crate) use line::LockLines;
 pub use lock::Lock;
-pub use waiter::LockOptions;
+pub use waiter::{LockObstacle, LockOptions};
 
 use crate::handle::handles;
 use crate::{Caller, ClientError, Cluster, Error, Refusal};
@@ -207,7 +207,7 @@ impl Cluster {
     #[doc(hidden)]
     #[compiled_once(?Send)]
     pub async fn line_call(&self, call: LineCall) -> Result<Vec<LeaseState>, Error> {
-        let pool = if call.wait.is_zero() { &self.pool } else { &self.known.lock_lines.pool };
+        let pool = if call.may_wait() { &self.known.lock_lines.pool } else { &self.pool };
         let cluster = Self { pool: pool.clone(), ..self.clone() };
         let states = cluster.lease_states(&call, |call| Single::Line(Box::new(call))).await?;
         if states.is_empty() { Ok(states) } else { check_count(states, call.waiting.len()) }

@@ -60,6 +60,8 @@ pub use handle::{
 };
 #[doc(hidden)]
 pub use health::Verdict;
+#[doc(hidden)]
+pub use lease::LockObstacle;
 pub use lease::{Leader, Lease, Lock, LockOptions};
 pub use options::Options;
 /// The earlier name of [`Refusal`].

@@ -78,7 +78,7 @@ class LeaseForeignError(LeaseError):
 
 
 class LockHeldError(PinionError):
-    """The lock `key` still has another holder, and the time to wait is over."""
+    """The lock `key` still has a holder or earlier waiters, and the time to wait is over."""
 
 
 class InvalidArgumentError(PinionError, ValueError):

@@ -28,6 +28,8 @@ KEEPS_LEASE = (ConflictError, TimedOutError, UnavailableError)
 # The store's limits.
 _NAMED_MAX = 16
 _WAIT_MS_MAX = 750
+# The wait of a call that needs its answer at once. With 0 the call would be a try.
+_WAIT_MS_MIN = 1
 # The time for a call that waits. Each try gets a quarter, and then goes to the next store.
 _WAITING_CALL_SECONDS = 6.0
 # Calls that wait at most: a quarter of a connection's. Further lines pause between their calls.
@@ -104,6 +106,13 @@ class Lines:
         finally:
             call_soon(lambda: self._line(key).remove(lease))
 
+    async def is_first_for_try(self, key: bytes, lease: int) -> bool:
+        """Asks whether a lease is first among the waiters that have asked lately."""
+        [turn] = await self._ask({"key": key, "waiting": [lease]}, self._timeout)
+        if isinstance(turn, PinionError) and not isinstance(turn, LeaseError):
+            raise turn
+        return turn is True
+
     def _line(self, key: bytes) -> _Line:
         if not (line := self._lines.get((os.getpid(), key))):
             line = self._lines[os.getpid(), key] = _Line()
@@ -129,7 +138,7 @@ class Lines:
                     continue
                 turns = call.result()
             else:
-                turns = await self._ask(request, self._timeout)
+                turns = await self._ask({**request, "waitMs": _WAIT_MS_MIN}, self._timeout)
             for lease, turn in zip(named, turns, strict=False):
                 if ticket := line.tickets.get(lease):
                     ticket.tell(turn)

@@ -1,9 +1,13 @@
-"""Taking a lock. The first waiter in line watches the key, and puts it when it is absent."""
+"""Taking a lock. The first waiter in line watches the key, and puts it when it is absent.
+
+A waiter whose time is over makes a last try, which passes dead waiters.
+"""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
+import enum
 import time
 from typing import TYPE_CHECKING
 
@@ -27,6 +31,13 @@ _TRANSIENT = (*KEEPS_LEASE, LeaseEndedError, UndeterminedError)
 _STARTING = "the first lease needs all stores"
 
 
+class _Obstacle(enum.Enum):
+    """Why a caller did not get a lock in its time."""
+
+    HOLDER = "has another holder"
+    WAITERS = "is free, but others wait for it"
+
+
 class Waiter:
     """One caller's attempts to take a lock."""
 
@@ -41,9 +52,9 @@ class Waiter:
         while True:
             try:
                 with self._client._lines.enter(self._name, lease.id) as ticket:
-                    fence = await self._stand_in_line(ticket, lease, value)
-                if fence:
-                    return AsyncLock(lease, fence, self._name)
+                    tried = await self._stand_in_line(ticket, lease, value)
+                if not isinstance(tried, _Obstacle):
+                    return AsyncLock(lease, tried, self._name)
                 break
             except BaseException as error:
                 # This takes back a put whose outcome is unknown.
@@ -54,7 +65,7 @@ class Waiter:
             lease = await self._grant(retries=True)
         with contextlib.suppress(PinionError):
             await lease.revoke()
-        held = LockHeldError(f"the lock {self._name!r} has another holder")
+        held = LockHeldError(f"the lock {self._name!r} {tried.value}")
         held.key = self._name
         raise held
 
@@ -77,8 +88,10 @@ class Waiter:
             await pause(self._client)
             timeout = min(timeout, max(self._seconds_left(), _GRANT_SECONDS_MIN))
 
-    async def _stand_in_line(self, ticket: Ticket, lease: AsyncLease, value: bytes) -> int | None:
-        """Returns the fencing number, or None when the wait is over."""
+    async def _stand_in_line(
+        self, ticket: Ticket, lease: AsyncLease, value: bytes
+    ) -> int | _Obstacle:
+        """Returns the fencing number, or the obstacle when the wait is over."""
         while True:
             try:
                 seconds = min(max(self._seconds_left(), 0), self._ttl)
@@ -91,13 +104,23 @@ class Waiter:
                 if is_first and (fence := await self._take(value, lease.id)):
                     return fence
                 if self._seconds_left() <= 0:
-                    return None
+                    return _Obstacle.HOLDER if is_first else await self._last_try(value, lease.id)
                 if is_first:
                     await self._wait_for_change()
             except KEEPS_LEASE:
                 if self._seconds_left() <= 0 or lease.is_lost():
                     raise
                 await pause(self._client)
+
+    async def _last_try(self, value: bytes, lease: int) -> int | _Obstacle:
+        """Takes a free lock if all earlier waiters have stopped asking for it."""
+        client = self._client
+        if await client.txn_get([self._name]) != [None]:
+            return _Obstacle.HOLDER
+        ask = client._lines.is_first_for_try(self._name, lease)
+        if not await client._run(ask, Deadline(client._timeout)):
+            return _Obstacle.WAITERS
+        return await self._take(value, lease) or _Obstacle.HOLDER
 
     async def _take(self, value: bytes, lease: int) -> int | None:
         """Puts the key if it is absent, and returns the timestamp of that commit."""

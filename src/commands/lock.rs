@@ -27,7 +27,9 @@ use anyhow::{Context as _, ensure};
 use channel::{Deadline, uptime};
 use futures_util::{FutureExt as _, select_biased};
 use job::{End, Job};
-use pinion_client::{Cluster, Error, LeaseId, Lock, LockOptions, WatchFrom, WatchRange};
+use pinion_client::{
+    Cluster, Error, LeaseId, Lock, LockObstacle, LockOptions, WatchFrom, WatchRange,
+};
 use pinion_common::connection::ConnectArguments;
 use pinion_common::connection::block_on;
 use pinion_common::exit;
@@ -35,6 +37,7 @@ use pinion_common::failure::{Failure, warn};
 use pinion_common::text::{Notation, excerpt};
 use pinion_runtime::sleep;
 use pinion_runtime::time::timeout;
+use pinion_types::key::Escaped;
 use std::cell::OnceCell;
 use std::process::ExitCode;
 use std::time::Duration;
@@ -93,8 +96,17 @@ async fn take<'a>(
 ) -> anyhow::Result<(&'a Cluster, Lock)> {
     let (client, options) = standby::connect(connection, options, wait).await?;
     let client = connected.get_or_init(|| client);
-    let lock = client.lock(name, options).await;
-    Ok((client, lock.map_err(|error| explain(error.into(), connection, notation))?))
+    let answer = client.lock_or_obstacle(name, options).await;
+    let lock = answer.map_err(|error| explain(error.into(), connection, notation))?;
+    Ok((client, lock.map_err(|obstacle| not_taken(name, obstacle))?))
+}
+
+fn not_taken(name: &[u8], obstacle: LockObstacle) -> Failure {
+    let state = match obstacle {
+        LockObstacle::Waiters => "is free, but others wait for it",
+        _ => "is held by somebody else",
+    };
+    Failure::new(exit::AGAIN, format!("the lock {:?} {state}", Escaped(name)))
 }
 
 fn plan(arguments: &LockArguments, notation: Notation) -> anyhow::Result<(Vec<u8>, LockOptions)> {

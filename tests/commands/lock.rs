@@ -3,6 +3,7 @@
 mod endings;
 mod standby;
 mod transparency;
+mod tries;
 
 use super::backup::{attempt, command, done, json, wait_for};
 use super::process::{Server, assert_refused, scratch, text};

@@ -50,10 +50,34 @@ def test_nobody_passes_the_waiter_of_another_client(address):
             assert asyncio.run(kv._thread.run_async(ticket.is_first(0)))
             waiter = threads.submit(late.lock, "line/free", ttl=LONG)
             for wait in 0, 0.1:
-                with pytest.raises(kv.LockHeldError):
+                with pytest.raises(kv.LockHeldError, match="is free, but others wait for it"):
                     late.lock("line/free", wait=wait)
             assert not waiter.done()
         waiter.result(PATIENCE_SECONDS).release()
+
+
+def test_a_try_passes_silent_waiters_which_keep_their_positions(address):
+    key = b"line/silent"
+    with ThreadPoolExecutor() as threads, kv.Client(address, **PATIENT) as client:
+        with client.lock(key, ttl=LONG):
+            silent = [client.grant_lease(LONG) for _ in range(3)]
+            for lease in silent:
+                asyncio.run(kv._thread.run_async(client._inner._lines.is_first_for_try(key, lease)))
+            with pytest.raises(kv.LockHeldError, match="has another holder"):
+                client.lock(key, wait=0)
+        # This lease ends when the keeper has counted two seconds.
+        timer = client.grant_lease(2)
+        wait_until(lambda: timer not in [lease.id for lease in client.leases()])
+        for wait in 0, 0.1:
+            client.lock(key, wait=wait).release()
+        with client._inner._lines.enter(key, silent[0]) as ticket:
+            assert asyncio.run(kv._thread.run_async(ticket.is_first(0)))
+            later = threads.submit(client.lock, key)
+            wait_for_waiters(client._inner, 2)
+            assert not later.done()
+        for lease in silent:
+            client.revoke_lease(lease)
+        later.result(PATIENCE_SECONDS).release()
 
 
 def test_closing_a_client_ends_its_waiters(address):

@@ -7,7 +7,7 @@ use crate::{Cluster, Error};
 use futures_util::future::{Either, select};
 use pinion_runtime::spawn;
 use pinion_runtime::time::timeout;
-use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX};
+use pinion_txn::lease::line::{LineCall, NAMED_MAX, WAIT_MAX, WAIT_MIN};
 use pinion_txn::lease::{LeaseId, LeaseState};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -83,6 +83,14 @@ impl Drop for Ticket {
     }
 }
 
+/// Asks whether a lease is first among the waiters that have asked lately.
+pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId) -> Turn {
+    let call = LineCall { key: key.to_vec(), waiting: vec![id], ..LineCall::default() };
+    let states = cluster.line_call(call).await?;
+    // The answer is empty if the stores keep no line.
+    Ok(states.iter().all(|state| state.as_ref().is_ok_and(|info| info.is_first)))
+}
+
 impl Line {
     async fn run(self: Rc<Self>, cluster: Cluster, key: Vec<u8>) {
         let (mut named, mut is_behind) = (Vec::new(), false);
@@ -92,7 +100,7 @@ impl Line {
             let waits = is_behind && waiting == named;
             let mut leaving = std::mem::replace(&mut named, waiting.clone());
             leaving.retain(|id| !waiting.contains(id));
-            let wait = if waits { WAIT_MAX } else { Duration::ZERO };
+            let wait = if waits { WAIT_MAX } else { WAIT_MIN };
             let call = LineCall { key: key.clone(), waiting, leaving, wait, user: String::new() };
             let patient = cluster.with_timeout(cluster.options.call_timeout.saturating_add(wait));
             let ask = pin!(patient.line_call(call));

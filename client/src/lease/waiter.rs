@@ -1,11 +1,12 @@
 //! Taking a lock. A waiter stands in line with its lease. The first one watches the key, and puts
-//! it when it is absent.
+//! it when it is absent. A waiter whose time is over makes a last try, which passes dead waiters.
 
-use super::line::{PAUSE, Ticket, Turn};
+use super::leader::version;
+use super::line::{PAUSE, Ticket, Turn, is_first_for_try};
 use super::{Lease, Lock};
 use crate::txn::Patience;
 use crate::{
-    Client, Cluster, Error, LeaseError, LeaseId, Refusal, Timestamp, Transaction, TxnOptions,
+    At, Client, Cluster, Error, LeaseError, LeaseId, Refusal, Timestamp, Transaction, TxnOptions,
     WatchFrom, WatchRange, Watcher,
 };
 use futures_util::future::select;
@@ -38,7 +39,8 @@ impl LockOptions {
         Self { ttl, ..self }
     }
 
-    /// How long to wait for other holders; for ever by default. With zero there is one try.
+    /// How long to wait for other holders; for ever by default. With zero there is one try,
+    /// which passes waiters that have not asked for 2 s. A wait that runs out ends with such a try.
     /// A wait that is given also covers a cluster that does not answer at first.
     pub fn wait(self, wait: Duration) -> Self {
         Self { wait: Some(wait), ..self }
@@ -49,6 +51,19 @@ impl LockOptions {
         Self { value: value.to_vec(), ..self }
     }
 }
+
+/// Why a caller did not get a lock in its time.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum LockObstacle {
+    /// The lock's key exists.
+    Holder,
+    /// The key is absent, and an earlier waiter is in line.
+    Waiters,
+}
+
+/// The fencing number of a lock that was taken, or why it was not.
+type Tried = Result<Timestamp, LockObstacle>;
 
 impl Cluster {
     /// Waits until the transactional key `name` is absent, and puts it with a new lease. As an
@@ -61,24 +76,44 @@ impl Cluster {
     pub async fn lock(&self, name: &[u8], options: LockOptions) -> Result<Lock, Error> {
         Lock::acquire(self, name, options, None).await
     }
+
+    /// Like [`Self::lock`], but it returns the cause in the place of [`Error::LockHeld`].
+    #[doc(hidden)]
+    pub async fn lock_or_obstacle(
+        &self,
+        name: &[u8],
+        options: LockOptions,
+    ) -> Result<Result<Lock, LockObstacle>, Error> {
+        Lock::wait_for(self, name, options, None).await
+    }
 }
 
 impl Lock {
-    #[compiled_once(?Send)]
     pub(crate) async fn acquire(
         cluster: &Cluster,
         name: &[u8],
         options: LockOptions,
         client: Option<Client>,
     ) -> Result<Self, Error> {
+        let lock = Self::wait_for(cluster, name, options, client).await?;
+        lock.map_err(|_| Error::LockHeld(name.to_vec()))
+    }
+
+    #[compiled_once(?Send)]
+    async fn wait_for(
+        cluster: &Cluster,
+        name: &[u8],
+        options: LockOptions,
+        client: Option<Client>,
+    ) -> Result<Result<Self, LockObstacle>, Error> {
         let waiter = Waiter { cluster, name, options, client, begun: now() };
         let mut lease = waiter.grant(waiter.options.wait.is_some()).await?;
         loop {
             match waiter.stand_in_line(&lease).await {
-                Ok(Some(fence)) => return Ok(Self::new(cluster, name, lease, fence)),
-                Ok(None) => {
+                Ok(Ok(fence)) => return Ok(Ok(Self::new(cluster, name, lease, fence))),
+                Ok(Err(obstacle)) => {
                     drop(lease.revoke().await);
-                    return Err(Error::LockHeld(name.to_vec()));
+                    return Ok(Err(obstacle));
                 }
                 // Dropping the lease takes back a put whose outcome is unknown.
                 Err(error) if is_passing(&error) && !waiter.left().is_zero() => drop(lease),
@@ -118,8 +153,8 @@ impl Waiter<'_> {
         granted
     }
 
-    /// Returns the fencing number, or `None` when the wait is over.
-    async fn stand_in_line(&self, lease: &Lease) -> Result<Option<Timestamp>, Error> {
+    /// Returns an obstacle only when the wait is over.
+    async fn stand_in_line(&self, lease: &Lease) -> Result<Tried, Error> {
         let (ticket, mut watcher) = (Ticket::new(self.cluster, self.name, lease.id()), None);
         let is_due = |turn: &Turn| turn.as_ref().map_or_else(|it| !keeps_lease(it), |it| *it);
         loop {
@@ -129,7 +164,7 @@ impl Waiter<'_> {
             )
             .await;
             let tried = match ticket.turn(|_| true).await {
-                Ok(false) if self.left().is_zero() => return Ok(None),
+                Ok(false) if self.left().is_zero() => Box::pin(self.last_try(lease.id())).await,
                 Err(error) if self.left().is_zero() => return Err(error),
                 _ if lease.is_lost() => return Err(LeaseError::Ended(lease.id()).into()),
                 Ok(false) => continue,
@@ -138,7 +173,7 @@ impl Waiter<'_> {
             };
             match tried {
                 _ if self.left().is_zero() => return tried,
-                Ok(None) => {
+                Ok(Err(_)) => {
                     let changed = change(self.cluster, self.name, &mut watcher);
                     if let Some(Err(_)) = timeout(self.left().min(self.options.ttl), changed).await
                     {
@@ -151,15 +186,26 @@ impl Waiter<'_> {
             }
         }
     }
+
+    /// Takes a free lock if all earlier waiters have stopped asking for it.
+    async fn last_try(&self, lease: LeaseId) -> Result<Tried, Error> {
+        if version(self.cluster, self.name, At::Now).await?.value.is_some() {
+            return Ok(Err(LockObstacle::Holder));
+        }
+        if !is_first_for_try(self.cluster, self.name, lease).await? {
+            return Ok(Err(LockObstacle::Waiters));
+        }
+        take(self.cluster, self.name, &self.options.value, lease).await
+    }
 }
 
-/// Puts the key if it is absent, and returns the timestamp of that commit.
+/// Puts the key if it is absent. The fencing number is the timestamp of that commit.
 async fn take(
     cluster: &Cluster,
     name: &[u8],
     value: &[u8],
     lease: LeaseId,
-) -> Result<Option<Timestamp>, Error> {
+) -> Result<Tried, Error> {
     let put = async |transaction: &Transaction| match transaction.get(name).await? {
         None => transaction.put_leased(name, value, lease).map(|()| true),
         Some(_) => Ok(false),
@@ -167,7 +213,7 @@ async fn take(
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
     let (is_put, commit_ts) =
         cluster.run_until_committed(options, Patience::default(), put).await?;
-    Ok(is_put.then_some(commit_ts))
+    Ok(is_put.then_some(commit_ts).ok_or(LockObstacle::Holder))
 }
 
 /// Waits until the key may have changed. It may have before a new watch.

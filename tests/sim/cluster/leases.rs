@@ -4,6 +4,7 @@ mod campaign;
 mod holders;
 mod lookalikes;
 mod order;
+mod tries;
 pub(super) mod waiters;
 
 use super::contention::{move_leader, put, with_two_regions};

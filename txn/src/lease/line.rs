@@ -3,6 +3,9 @@
 //! A waiter is a lease. Ids are timestamps, so their order is that of arrival, and a new keeper
 //! finds the same order when the waiters ask again. A line only decides who tries to put the lock's
 //! key. Exclusion comes from the key, so a line may be lost at any time.
+//!
+//! A call with no wait is a *try*. Its caller will not ask again, so it passes the waiters that are
+//! probably dead. They stay in the line, and other waiters pass them only later.
 
 use super::LeaseId;
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,12 +17,19 @@ use std::time::Duration;
 pub const NAMED_MAX: usize = 16;
 /// How long a call waits at most, and how often a client asks. It doubts a store after a second.
 pub const WAIT_MAX: Duration = Duration::from_millis(750);
+/// The wait of a call that needs its answer at once, but is not a try. Stores of 0.3.0 forward the
+/// wait, and would drop a new field.
+pub const WAIT_MIN: Duration = Duration::from_millis(1);
 /// Others pass a waiter that has not asked for so long, even if its lease lives.
 pub const SILENCE_MAX: Duration = Duration::from_secs(10);
+/// The same for a try. It is over twice [`WAIT_MAX`], so a waiter may miss one call.
+pub const SILENCE_BEFORE_TRY_MAX: Duration = Duration::from_secs(2);
 /// Lines at most: 8 MiB of the longest keys. The waiters for further locks have no order.
 const LINES_MAX: usize = 16_384;
 /// Silent waiters that one call removes at most.
 const PASSED_MAX: usize = 1024;
+/// Waiters that a try looks at at most. Behind more silent ones it fails until they are removed.
+const SEARCHED_MAX: usize = 16_384;
 
 /// The schema's `LeaseRequest` with a `line`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -30,10 +40,17 @@ pub struct LineCall {
     pub waiting: Vec<LeaseId>,
     /// The leases that leave it.
     pub leaving: Vec<LeaseId>,
-    /// How long the answer may wait while all waiters live and none is first.
+    /// How long the answer may wait while all waiters live and none is first. Zero makes a try.
     pub wait: Duration,
     /// The caller's user name; empty for an administrator.
     pub user: String,
+}
+
+impl LineCall {
+    /// Whether the keeper may hold the answer back.
+    pub fn may_wait(&self) -> bool {
+        self.wait > WAIT_MIN
+    }
 }
 
 /// A lease stands in one line at most, and no line is empty.
@@ -81,6 +98,17 @@ impl Lines {
             Some(first) => first.call = None,
             None => drop(self.by_key.remove(&key)),
         }
+    }
+
+    /// The waiter that is first from the point of view of a call.
+    pub(super) fn first_for(&self, call: &LineCall, now: Duration) -> Option<LeaseId> {
+        if !call.wait.is_zero() {
+            return self.first(&call.key);
+        }
+        let has_asked = |id: &LeaseId| now <= self.waiters[id].asked + SILENCE_BEFORE_TRY_MAX;
+        let mut line = self.by_key.get(&*call.key)?.iter().copied().take(SEARCHED_MAX);
+        // The try itself may have waited for the keeper since it entered the line.
+        line.find(|id| has_asked(id) || call.waiting.contains(id))
     }
 
     /// Removes the silent waiters at the front. One that asks again has its old position.
@@ -146,6 +174,43 @@ mod tests {
         assert_eq!(lines.first(b"a"), Some(LeaseId(3)));
         lines.enter(LeaseId(2), b"a", late);
         assert_eq!(lines.first(b"a"), Some(LeaseId(2)));
+    }
+
+    fn call(id: u64, wait: Duration) -> LineCall {
+        LineCall { key: b"a".to_vec(), waiting: vec![LeaseId(id)], wait, ..LineCall::default() }
+    }
+
+    #[test]
+    fn a_try_passes_many_silent_waiters_together_and_other_waiters_do_not() {
+        let (mut lines, late) = (Lines::default(), SILENCE_BEFORE_TRY_MAX + WAIT_MIN);
+        for id in 1..5000 {
+            lines.enter(LeaseId(id), b"a", Duration::ZERO);
+        }
+        lines.enter(LeaseId(5000), b"a", SILENCE_BEFORE_TRY_MAX);
+        let first = |wait, now| lines.first_for(&call(5000, wait), now);
+        assert_eq!(first(Duration::ZERO, SILENCE_BEFORE_TRY_MAX), Some(LeaseId(1)));
+        assert_eq!(first(Duration::ZERO, late), Some(LeaseId(5000)));
+        assert_eq!(first(WAIT_MIN, late), Some(LeaseId(1)));
+        assert_eq!(first(WAIT_MAX, late), Some(LeaseId(1)));
+    }
+
+    #[test]
+    fn a_try_stops_at_a_waiter_that_asks_and_a_passed_waiter_keeps_its_position() {
+        let (mut lines, late) = (Lines::default(), 2 * SILENCE_BEFORE_TRY_MAX);
+        for (id, asked) in [(1, Duration::ZERO), (2, Duration::ZERO), (3, late), (4, late)] {
+            lines.enter(LeaseId(id), b"a", asked);
+        }
+        assert_eq!(lines.first_for(&call(4, Duration::ZERO), late), Some(LeaseId(3)));
+        lines.enter(LeaseId(2), b"a", late);
+        assert_eq!(lines.first_for(&call(4, Duration::ZERO), late), Some(LeaseId(2)));
+        assert_eq!(lines.first(b"a"), Some(LeaseId(1)));
+    }
+
+    #[test]
+    fn a_try_that_is_answered_late_does_not_pass_itself() {
+        let mut lines = Lines::default();
+        lines.enter(LeaseId(1), b"a", Duration::ZERO);
+        assert_eq!(lines.first_for(&call(1, Duration::ZERO), SILENCE_MAX), Some(LeaseId(1)));
     }
 
     #[test]

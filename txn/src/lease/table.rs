@@ -146,10 +146,10 @@ impl LeaseTable {
         true
     }
 
-    /// The earliest waiter for a lock.
+    /// The earliest waiter for a call's lock. A try passes the waiters that have not asked lately.
     #[doc(hidden)]
-    pub fn first_in_line(&self, key: &[u8]) -> Option<LeaseId> {
-        self.lines.first(key)
+    pub fn first_in_line(&self, call: &LineCall, now: Duration) -> Option<LeaseId> {
+        self.lines.first_for(call, self.time(now))
     }
 
     /// Wakes a call when one of these waiters is first, leaves, ends, or is named again.
@@ -232,11 +232,22 @@ mod tests {
         assert!(table.line_up(&call, Duration::ZERO));
         table.end(ID);
         table.postpone(ID);
-        assert_eq!(table.first_in_line(key), Some(ID));
+        assert_eq!(table.lines.first(key), Some(ID));
         assert_eq!(end_within(&mut table, 0..11_000), None);
         call.waiting.clear();
         assert!(table.line_up(&call, Duration::from_secs(11)));
-        assert_eq!(table.first_in_line(key), None);
+        assert_eq!(table.lines.first(key), None);
+    }
+
+    #[test]
+    fn a_try_passes_no_waiter_because_the_keeper_was_paused() {
+        let (mut table, late) = (table(), Duration::from_mins(1));
+        let call = |id| LineCall { key: b"a".to_vec(), waiting: vec![id], ..LineCall::default() };
+        assert!(table.line_up(&call(ID), Duration::ZERO));
+        let (grant, later) = (Grant { ttl: late, owner: String::new() }, LeaseId(8));
+        table.insert(later, grant, late, Duration::ZERO);
+        assert!(table.line_up(&call(later), late));
+        assert_eq!(table.first_in_line(&call(later), late), Some(ID));
     }
 
     #[test]

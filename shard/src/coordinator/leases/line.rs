@@ -20,7 +20,7 @@ pub(super) async fn answer(
     }
     let found = states(coordinator, &keeper, call).await?;
     let is_behind = |state: &LeaseState| state.as_ref().is_ok_and(|info| !info.is_first);
-    if call.wait.is_zero() || !found.iter().all(is_behind) {
+    if !call.may_wait() || !found.iter().all(is_behind) {
         return Ok(found);
     }
     let (weak, mut unregistered) = (Rc::downgrade(&keeper), Some(keeper));
@@ -41,7 +41,7 @@ async fn states(
 ) -> Result<Vec<LeaseState>, Refusal> {
     let mut states = coordinator.states(keeper, &call.waiting, &call.user).await?;
     let table = keeper.table.borrow();
-    let first = table.first_in_line(&call.key);
+    let first = table.first_in_line(call, monotonic());
     if let Some(info) = states.iter_mut().flatten().find(|info| Some(info.id) == first) {
         if table.expects_waiter_before(info.id, monotonic()) {
             return Err(BUSY);

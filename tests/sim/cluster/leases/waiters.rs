@@ -101,7 +101,7 @@ fn the_order_outlasts_keepers_that_move_stop_and_die() {
 }
 
 #[test]
-fn dead_waiters_do_not_add_up_and_a_single_try_does_not_pass_them() {
+fn dead_waiters_do_not_add_up_and_a_try_does_not_pass_them_at_once() {
     with_two_regions(async |cluster, client| {
         for (name, ttl) in [("short", 3 * SECOND), ("long", HOUR)] {
             let (holder, host) = (lock(client).await, cluster.simulation.add_host(name));
