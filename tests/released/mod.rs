@@ -6,6 +6,8 @@ mod uses;
 
 #[path = "4adc09a/client.rs"]
 mod release_4adc09a;
+#[path = "4b7f6818/rust/mod.rs"]
+mod release_4b7f6818;
 #[path = "8dab5aec/rust/mod.rs"]
 mod release_8dab5aec;
 #[path = "dee9144e/rust/mod.rs"]

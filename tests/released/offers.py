@@ -3,11 +3,12 @@
 import asyncio
 import json
 import re
+import urllib.error
 import urllib.request
 
 import python_api
 import sessions
-from program import SCHEMAS, Store, printed
+from program import SCHEMAS, Store, printed, wait_for
 
 import capnp
 
@@ -76,11 +77,21 @@ def metrics(home):
         direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
         for page in ("/healthz", "/readyz", "/"):
             yield f"page {page} {direct.open(origin + page).status}"
+        # Only a store that has caught up answers with success.
+        wait_for("the store to catch up", lambda: is_ready(direct, origin + "/readyz?caught-up"))
+        yield "page /readyz?caught-up 200"
         text = direct.open(origin + "/metrics").read().decode()
     yield from re.findall(r"^# TYPE (.*)", text, flags=re.MULTILINE)
     for name, labels in re.findall(r"^(\w+)\{(.*)\}", text, flags=re.MULTILINE):
         for label, value in re.findall(r'(\w+)="(.*?)"', labels):
             yield f"{name} {label}" if label in UNSTEADY_LABELS else f"{name} {label}={value}"
+
+
+def is_ready(opener: urllib.request.OpenerDirector, page: str) -> bool:
+    try:
+        return opener.open(page).status == 200
+    except urllib.error.HTTPError:
+        return False
 
 
 async def provoke_refusal(store):

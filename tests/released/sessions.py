@@ -6,6 +6,7 @@ The lists of earlier releases quote these command lines: add lines, and change n
 import contextlib
 import json
 import shlex
+import shutil
 import struct
 import subprocess
 import sys
@@ -21,11 +22,14 @@ UNSTEADY |= {"processor", "system"}
 # The same in the views of the load.
 UNSTEADY_LOAD = {"busy", "columns", "hot_key", "hot_key_percent", "kinds", "latency_us"}
 UNSTEADY_LOAD |= {"load", "notices", "operators", "rate", "scheduler", "timeline"}
+# The same in the reports of benchmarks.
+UNSTEADY_BENCH = {"filesystem", "high", "low", "marks", "missing", "slow_spans", "warnings"}
+UNSTEADY_BENCH |= {"stores_side.stores", "throughout", "zipf_exponent"}
 
 
 def fields(value, path="", unsteady=UNSTEADY):
     """Each path into a JSON value, with its type unless it is null."""
-    if path.rpartition(".")[2] in unsteady or value is None:
+    if any(path.endswith(f".{name}") for name in unsteady) or value is None:
         yield from [] if path.endswith("[]") else [path]
         return
     if path:
@@ -108,6 +112,31 @@ def use_locks(session, store):
     session.json("txn resolve")
 
 
+def measure(session: Session, store: Store) -> None:
+    """Workloads from files, the search for a rate, rounds and comparisons."""
+    (session.home / "mix.toml").write_text('ttl = "1h"\n[mix]\nread = 50\nupdate = 50\n')
+    (session.home / "ycsb").write_text("readproportion=0.5\nupdateproportion=0.5\n")
+    (session.home / "trace").write_text("0.000 update a 10 60\n0.001 read a 10\n")
+    session.names["baseline"] = store.address
+    session.names["rounds"] = "--workload get --rate 200 --rounds 2 --duration 200ms"
+    for line in [
+        "{small} --workload-file mix.toml --operations 100",
+        "{small} --workload-file ycsb --operations 100",
+        "--reports none --trace trace --speed max --key-prefix traced/",
+        "{small} --workload get --find-rate max<1us --duration 100ms",
+        "{small} {rounds}",
+        "{small} {rounds} --against {baseline} --margin 100000%",
+    ]:
+        session.json(f"bench raw {line}")
+
+
+def add_up(session: Session) -> None:
+    """A copy with another seed stands for a run at the same time."""
+    summary = shutil.copytree(session.home / "one", session.home / "twin") / "summary.json"
+    summary.write_text(json.dumps(json.loads(summary.read_text()) | {"seed": 12345}))
+    session.json("report one twin --sum --reports . --name sum")
+
+
 def single_store(home):
     """`raw`, `txn`, `region`, `bench` and `report`."""
     with Store(home / "store") as store:
@@ -115,14 +144,20 @@ def single_store(home):
         use_keys(session)
         use_locks(session, store)
         session.json("region list")
+        session.unsteady = UNSTEADY | UNSTEADY_BENCH
         session.names["small"] = "--records 20 --connections 1 --reports ."
         session.json("bench raw {small} --name one --workload get --rate 50,100 --duration 2s")
         session.json("bench txn {small} --name two --workload load")
         session.json("region split m")
+        measure(session, store)
     session.connect = []
+    add_up(session)
     session.json("report one two --reports . --name both")
     for name in ("one", "both"):
         session.facts.update(f"report {name}: file {path.name}" for path in (home / name).iterdir())
+        if name == "both":
+            # A comparison of these two runs always warns.
+            session.unsteady = session.unsteady - {"warnings"} | {"runs[].warnings"}
         session.note(f"report {name}", json.loads((home / name / "summary.json").read_text()))
     return session.facts
 
@@ -219,7 +254,31 @@ def data(home):
         for flag in ("--escapes", "--no-escapes"):
             session.plain(f"raw batch-put - {flag}", f"cell{flag}\t\\x41\n")
             session.plain(f"raw get cell{flag} --exact")
+        session.plain("txn scan --prefix s --keys-only")
+        session.json("txn scan --prefix s --keys-only")
+        encrypt(session)
+        import_files_of_other_programs(session)
     return session.facts
+
+
+def encrypt(session: Session) -> None:
+    session.names["key"] = shlex.quote(str(ROOT / "tests/fixtures/backup-1-encrypted.key"))
+    for line in ["backup create", "backup list", "backup verify"]:
+        session.json(f"{line} encrypted --key-file {{key}}")
+    session.json("backup list encrypted")
+    session.json("backup verify encrypted")
+
+
+def import_files_of_other_programs(session: Session) -> None:
+    files = {
+        "documents.jsonl": '{"key": "i/document", "value": {"list": [1]}}\n',
+        "excel.csv": "sep=;\nkey; value\ni/excel;2\n",
+        "pandas.csv": ",key,value\n0,i/pandas,3\n",
+    }
+    for name, content in files.items():
+        (session.home / name).write_text(content)
+        session.json(f"import raw {name}")
+    session.plain("raw scan --prefix i/")
 
 
 def compute(session):
@@ -313,6 +372,7 @@ def regions(home):
         session.json("top")
         session.json("cluster scrub 9")
         preview_and_run(session, "scrub 1")
+        session.json("cluster recover --damaged --yes")
     return session.facts
 
 
@@ -333,6 +393,7 @@ def leases(home: Path) -> set[str]:
         session.plain("lock free --ttl 1h --value me -- sh -c 'echo ran; exit 7'")
         session.plain("lock free -- sh -c 'test $PINION_FENCE -gt 0 -a $PINION_LEASE -gt 0'")
         session.plain("lock free -- ./absent")
+        proclaim(session)
         session.json("lease revoke {lease}")
         session.names["ended"] = lease
         for line in ["keep-alive {ended} --once", "show {ended}", "revoke {ended}"]:
@@ -340,6 +401,14 @@ def leases(home: Path) -> set[str]:
         session.plain("txn put held 2 --lease {ended}")
         session.plain("txn scan")
     return session.facts
+
+
+def proclaim(session: Session) -> None:
+    session.plain("lease proclaim {lease} held 2")
+    for key in ("held", "free"):
+        session.json(f"lease proclaim {{lease}} {key} 3")
+        session.json(f"lease leader {key}")
+        session.json(f"lease show --key {key}")
 
 
 def secure_store(home):

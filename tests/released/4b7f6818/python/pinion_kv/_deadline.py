@@ -1,0 +1,64 @@
+"""Deadlines, and the pauses between tries."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+import random
+import time
+
+from ._errors import InvalidArgumentError
+
+_PAUSE_SECONDS_MIN = 0.004
+_PAUSE_SECONDS_MAX = 0.25
+# A try with less time would probably turn a definite refusal into an unknown outcome.
+_TRY_SECONDS_MIN = 0.05
+_TIMEOUT_MS_MAX = 2**32 - 1
+
+
+def positive_seconds(name: str, seconds: float) -> float:
+    """Checks a duration that the caller has given."""
+    if not 0 < seconds < math.inf:
+        raise InvalidArgumentError(f"{name} must be a positive number of seconds, not {seconds}")
+    return seconds
+
+
+def end_of_wait(name: str, seconds: float | None) -> float:
+    """Returns the monotonic time at which a wait ends. None waits for ever."""
+    if seconds is not None and not seconds >= 0:
+        raise InvalidArgumentError(f"{name} must be None or at least 0 seconds, not {seconds}")
+    return math.inf if seconds is None else time.monotonic() + seconds
+
+
+class Deadline:
+    """The time that all tries of a call or a transaction share."""
+
+    def __init__(self, timeout: float) -> None:
+        self._end = time.monotonic() + positive_seconds("timeout", timeout)
+        self._pause = _PAUSE_SECONDS_MIN
+
+    def seconds_left(self) -> float:
+        return self._end - time.monotonic()
+
+    def within(self, seconds: float) -> Deadline:
+        """Returns a deadline in `seconds`, or at the same time as this one if that is earlier."""
+        part = Deadline(seconds)
+        part._end = min(part._end, self._end)
+        return part
+
+    def timeout_ms(self) -> int:
+        """Returns the time left as a `timeoutMs`, in which 0 has another meaning."""
+        return min(max(math.ceil(self.seconds_left() * 1000), 1), _TIMEOUT_MS_MAX)
+
+    def is_near(self) -> bool:
+        """Returns whether the next `back_off` may find no time for another try."""
+        return self.seconds_left() < self._pause + 2 * _TRY_SECONDS_MIN
+
+    async def back_off(self) -> bool:
+        """Pauses before the next try. Returns False if there is no time for one."""
+        pause = random.uniform(self._pause / 2, self._pause)
+        self._pause = min(2 * self._pause, _PAUSE_SECONDS_MAX)
+        if self.seconds_left() < pause + _TRY_SECONDS_MIN:
+            return False
+        await asyncio.sleep(pause)
+        return True
