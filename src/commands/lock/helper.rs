@@ -87,14 +87,14 @@ impl Helper {
 
     /// Waits for a signal that can be reported, for a child, or for `events` of the channel.
     pub(super) fn wait(&self, pending: &Pending, events: PollFlags, limit: Option<Duration>) {
-        let (socket, signals) = (&self.channel.0, PollFd::new(pending, PollFlags::IN));
+        let socket = &self.channel.0;
         if !self.channel.has_room() {
             let limit = limit.unwrap_or(LOOK_EVERY).min(LOOK_EVERY);
             channel::wait(&mut [PollFd::new(socket, events | PollFlags::OUT)], Some(limit));
         } else if events.is_empty() {
-            channel::wait(&mut [signals], limit);
+            pending.wait(None, limit);
         } else {
-            channel::wait(&mut [signals, PollFd::new(socket, events)], limit);
+            pending.wait(Some(PollFd::new(socket, events)), limit);
         }
     }
 }

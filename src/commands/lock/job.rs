@@ -2,7 +2,7 @@
 //! reports, and its handle.
 
 use super::GIVE_UP_MAX;
-use super::channel::{self, Channel, Deadline, Order, Report, uptime};
+use super::channel::{Channel, Deadline, Order, Report, uptime};
 use super::copies::{Copies, GATHER_FOR, Recipient, WAITING_MAX};
 use super::descendants::{self, Process};
 use super::helper::{Helper, WITNESS};
@@ -181,9 +181,8 @@ impl Supervisor {
             if self.finish_after.take_if(|last| due.is_none_or(|due| due > *last)).is_some() {
                 self.shared.channel.send(&Order::Finish);
             }
-            let mut sources = vec![PollFd::new(&self.pending, PollFlags::IN)];
-            sources.extend(is_open.then(|| PollFd::new(&self.shared.channel.0, PollFlags::IN)));
-            channel::wait(&mut sources, due.map(|at| at.saturating_sub(uptime()).max(LOOK_EVERY)));
+            let reports = is_open.then(|| PollFd::new(&self.shared.channel.0, PollFlags::IN));
+            self.pending.wait(reports, due.map(|at| at.saturating_sub(uptime()).max(LOOK_EVERY)));
         }
     }
 

@@ -2,9 +2,13 @@
 //!
 //! Masks go straight to the kernel: musl would leave out signal 34, which is glibc's `SIGRTMIN`.
 
-use libc::{SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
-use std::io;
-use std::os::fd::{AsFd, AsRawFd as _, BorrowedFd, FromRawFd as _, OwnedFd};
+use super::channel;
+use libc::{ENOSYS, EPERM, SIGCHLD, SIGHUP, SIGINT, SIGQUIT, SIGTERM, SIGTSTP, SIGTTIN, SIGTTOU};
+use rustix::event::{PollFd, PollFlags, Timespec};
+use std::cell::Cell;
+use std::os::fd::{FromRawFd as _, OwnedFd};
+use std::time::Duration;
+use std::{io, ptr};
 
 /// The signals that ask a job to end.
 pub(super) const ENDING: [i32; 4] = [SIGHUP, SIGINT, SIGQUIT, SIGTERM];
@@ -14,9 +18,18 @@ pub(super) const STOPPING: [i32; 3] = [SIGTSTP, SIGTTIN, SIGTTOU];
 pub(super) const FIRST_QUEUED: i32 = 32;
 /// All signals but the two that the C library needs for its threads.
 const ALL: u64 = !(bit(32) | bit(33));
+/// How often a process without a signalfd looks for signals while it waits for its socket. It is
+/// well below the time for which the holder [gathers copies](super::copies::GATHER_FOR).
+const LOOK_EVERY: Duration = Duration::from_millis(10);
 
 /// The pending signals of this process.
-pub(super) struct Pending(OwnedFd);
+pub(super) struct Pending {
+    /// A signalfd, which is readable while a signal is pending. `None` if a seccomp profile refuses
+    /// it, as that of 0.3.0 does.
+    descriptor: Option<OwnedFd>,
+    /// The signal that has ended a wait without that descriptor.
+    received: Cell<Option<Arrival>>,
+}
 
 /// A signal that has arrived.
 pub(super) struct Arrival {
@@ -29,43 +42,73 @@ pub(super) struct Arrival {
 impl Pending {
     /// Every thread of the process must [block all signals](block_all).
     pub(super) fn open() -> io::Result<Self> {
-        let (mask, flags) = (ALL, libc::SFD_CLOEXEC | libc::SFD_NONBLOCK);
         // With an ignored SIGCHLD, the kernel would discard the statuses of children.
         set_ignored(SIGCHLD, false);
-        // SAFETY: the mask has the given size, and nobody else owns the new descriptor.
-        unsafe {
-            let made =
-                libc::syscall(libc::SYS_signalfd4, -1, &raw const mask, size_of::<u64>(), flags);
-            match i32::try_from(made) {
-                Ok(descriptor @ 0..) => Ok(Self(OwnedFd::from_raw_fd(descriptor))),
-                _ => Err(io::Error::last_os_error()),
-            }
-        }
+        let descriptor = match open_descriptor() {
+            Ok(descriptor) => Some(descriptor),
+            Err(error) if matches!(error.raw_os_error(), Some(ENOSYS | EPERM)) => None,
+            Err(error) => return Err(error),
+        };
+        Ok(Self { descriptor, received: Cell::new(None) })
     }
 
     /// Takes the next signal. It skips those that this process's own writes and children cause.
     pub(super) fn take(&self) -> Option<Arrival> {
         loop {
-            // SAFETY: the structure has only integers, and the kernel writes within its size.
-            let info = unsafe {
-                let mut info: libc::signalfd_siginfo = std::mem::zeroed();
-                let size = size_of_val(&info);
-                (libc::read(self.0.as_raw_fd(), (&raw mut info).cast(), size) > 0)
-                    .then_some(info)?
-            };
-            let (signal, is_from_kernel) = (info.ssi_signo.cast_signed(), info.ssi_code > 0);
-            let is_own =
-                info.ssi_pid == std::process::id() || (signal == SIGCHLD && is_from_kernel);
+            let arrival = self.received.take().or_else(|| receive(Some(Duration::ZERO)))?;
+            let is_own = arrival.sender == std::process::id()
+                || (arrival.signal == SIGCHLD && arrival.is_from_kernel);
             if !is_own {
-                return Some(Arrival { signal, sender: info.ssi_pid, is_from_kernel });
+                return Some(arrival);
             }
+        }
+    }
+
+    /// Waits for a signal, or until `other` is ready. It may return earlier.
+    pub(super) fn wait(&self, other: Option<PollFd>, limit: Option<Duration>) {
+        match (&self.descriptor, other) {
+            (Some(descriptor), other) => {
+                let mut sources = vec![PollFd::new(descriptor, PollFlags::IN)];
+                sources.extend(other);
+                channel::wait(&mut sources, limit);
+            }
+            (None, Some(other)) => {
+                channel::wait(&mut [other], Some(limit.unwrap_or(LOOK_EVERY).min(LOOK_EVERY)));
+            }
+            // The witness waits in this way, so a signal wakes it at once.
+            (None, None) => self.received.set(self.received.take().or_else(|| receive(limit))),
         }
     }
 }
 
-impl AsFd for Pending {
-    fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+fn open_descriptor() -> io::Result<OwnedFd> {
+    let (mask, flags) = (ALL, libc::SFD_CLOEXEC);
+    // SAFETY: the mask has the given size, and nobody else owns the new descriptor.
+    unsafe {
+        let made = libc::syscall(libc::SYS_signalfd4, -1, &raw const mask, size_of::<u64>(), flags);
+        match i32::try_from(made) {
+            Ok(descriptor @ 0..) => Ok(OwnedFd::from_raw_fd(descriptor)),
+            _ => Err(io::Error::last_os_error()),
+        }
+    }
+}
+
+/// Waits for a signal, and takes it from the kernel.
+fn receive(limit: Option<Duration>) -> Option<Arrival> {
+    let mask = ALL;
+    let limit = limit.and_then(|limit| Timespec::try_from(limit).ok());
+    let limit = limit.as_ref().map_or(ptr::null(), ptr::from_ref);
+    // SAFETY: zeroes are a valid `siginfo_t`, and the mask has the given size. `Timespec` has the
+    // kernel's layout. A signal from a process has the field `si_pid`.
+    unsafe {
+        let mut info: libc::siginfo_t = std::mem::zeroed();
+        let (set, out) = (&raw const mask, &raw mut info);
+        if libc::syscall(libc::SYS_rt_sigtimedwait, set, out, limit, size_of::<u64>()) <= 0 {
+            return None;
+        }
+        let is_from_kernel = info.si_code > 0;
+        let sender = if is_from_kernel { 0 } else { info.si_pid().cast_unsigned() };
+        Some(Arrival { signal: info.si_signo, sender, is_from_kernel })
     }
 }
 
