@@ -18,8 +18,7 @@ use pinion_client::{
 use pinion_common::connection::{block_on, finish_cleanups};
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
-use pinion_common::printer::Output;
-use pinion_common::printer::{json_line, line};
+use pinion_common::printer::{Output, json_line, line};
 use pinion_common::text::Notation;
 use pinion_types::ColumnFamily;
 use pinion_types::map::HashSet;

@@ -3,10 +3,9 @@
 
 use crate::options::bench::ReportArguments;
 use crate::reports::{Comparison, Folder, NAMED, Row, Run, Verdict, all, micros, sum};
-use pinion_common::exit;
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
-use pinion_common::text;
+use pinion_common::{exit, text};
 use pinion_runtime::wall_clock;
 use std::io::Write;
 use std::path::PathBuf;

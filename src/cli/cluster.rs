@@ -1,8 +1,7 @@
 //! Options of `pinion cluster`.
 
 use clap::{Args, Subcommand, ValueEnum};
-use pinion_common::connection::ClusterId;
-use pinion_common::connection::IdentityArguments;
+use pinion_common::connection::{ClusterId, IdentityArguments};
 use pinion_common::keys::Bytes;
 use std::time::Duration;
 

@@ -14,12 +14,10 @@ use crate::cli::backup::{
 use indicatif::HumanBytes;
 use pinion_backup::{CreateOptions, Error, Event, PruneOptions, Summary, time_of};
 use pinion_client::Cluster;
-use pinion_common::connection::ConnectArguments;
-use pinion_common::connection::block_on;
+use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
-use pinion_common::printer::Output;
-use pinion_common::printer::{json_line, line};
+use pinion_common::printer::{Output, json_line, line};
 use pinion_common::text::printable;
 use progress::Progress;
 use serde_json::{Value, json};

@@ -5,12 +5,10 @@ use crate::cli::security::{
     AuthorityArguments, CertArguments, CertCommand, NamedArguments, SignArguments,
 };
 use anyhow::{Context as _, Result, bail, ensure};
-use pinion_common::connection::ConnectArguments;
-use pinion_common::connection::block_on;
+use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_common::exit;
 use pinion_common::failure::Failure;
-use pinion_common::printer::Output;
-use pinion_common::printer::{json_line, line};
+use pinion_common::printer::{Output, json_line, line};
 use pinion_runtime::wall_clock;
 use pinion_security::table::Change;
 use pinion_security::{Certificate, Chain, Credentials, Digest, Folder, Key, Kind, Subject, utc};

@@ -10,12 +10,10 @@ use pinion_client::{
     StoreClock, StoreId, StoreInfo, StoreRecord,
 };
 use pinion_common::connection::{block_on, connect};
-use pinion_common::exit;
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
-use pinion_common::text;
-use pinion_common::text::Notation;
-use pinion_common::text::named;
+use pinion_common::text::{Notation, named};
+use pinion_common::{exit, text};
 use pinion_runtime::time;
 use pinion_runtime::{Instant, Watch};
 use pinion_store::health::Seen;

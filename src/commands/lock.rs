@@ -30,8 +30,7 @@ use job::{End, Job};
 use pinion_client::{
     Cluster, Error, LeaseId, Lock, LockObstacle, LockOptions, WatchFrom, WatchRange,
 };
-use pinion_common::connection::ConnectArguments;
-use pinion_common::connection::block_on;
+use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_common::exit;
 use pinion_common::failure::{Failure, warn};
 use pinion_common::text::{Notation, excerpt};

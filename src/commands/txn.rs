@@ -12,17 +12,14 @@ use pinion_client::{
     Cluster, ComputeError, Error, GcBarrier, LeaseError, Operation, SafePointsReport, Timestamp,
     Transaction, TxnOptions, TxnOutcome, TxnPage, TxnRange, TxnRefusal, Version,
 };
-use pinion_common::connection::ConnectArguments;
-use pinion_common::connection::{block_on, finish_cleanups};
-use pinion_common::exit;
+use pinion_common::connection::{ConnectArguments, block_on, finish_cleanups};
 use pinion_common::failure::{Failure, warn};
 use pinion_common::keys::RangeArguments;
-use pinion_common::printer::Output;
-use pinion_common::printer::{Printer, json_line, line, warn_of_limit};
+use pinion_common::printer::{Output, Printer, json_line, line, warn_of_limit};
 use pinion_common::signals::{Signals, die_of};
 use pinion_common::snapshot::AtArguments;
-use pinion_common::text;
 use pinion_common::text::Notation;
+use pinion_common::{exit, text};
 use serde_json::json;
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use std::os::unix::ffi::OsStrExt as _;

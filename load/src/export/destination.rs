@@ -3,9 +3,8 @@
 #![expect(clippy::disallowed_types, reason = "the command line writes its output; no core runs")]
 
 use anyhow::{Context as _, bail};
-use pinion_common::exit;
 use pinion_common::failure::Failure;
-use pinion_common::text;
+use pinion_common::{exit, text};
 use std::fs::{File, Permissions};
 use std::io::{self, ErrorKind, IsTerminal as _};
 use std::os::fd::AsFd as _;

@@ -9,8 +9,7 @@ use pinion_client::{ChangeRules, ClientError, Error, Refusal, Rule, RuleOptions,
 use pinion_common::printer::Output;
 use pinion_common::table::Table;
 use pinion_common::text;
-use pinion_common::text::bound;
-use pinion_common::text::{Notation, after};
+use pinion_common::text::{Notation, after, bound};
 use pinion_types::key::Zone;
 use serde_json::{Value, json};
 

@@ -6,11 +6,10 @@ use pinion_client::{
     BALANCE_OFF_FOR, ChangeSetting, OperatorInfo, Placement, RegionId, SettingState, SettingUnit,
     StoreId,
 };
-use pinion_common::exit;
 use pinion_common::table::Table;
-use pinion_common::text;
 use pinion_common::text::placement;
 use pinion_common::units::duration;
+use pinion_common::{exit, text};
 use serde_json::{Value, json};
 use std::process::ExitCode;
 use std::time::Duration;

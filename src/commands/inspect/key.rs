@@ -1,8 +1,7 @@
 //! `pinion inspect DIR key KEY`: the versions of a raw key, in the log and in the tables.
 
 use pinion_common::exit;
-use pinion_common::printer::Output;
-use pinion_common::printer::{Printer, json_line, line};
+use pinion_common::printer::{Output, Printer, json_line, line};
 use pinion_common::text::Notation;
 use pinion_engine::batch::{Operation, WriteBatch};
 use pinion_engine::cache::BlockCache;

@@ -1,8 +1,7 @@
 //! Waits for a cluster that has not started yet.
 
 use pinion_client::{Cluster, Error, LockOptions};
-use pinion_common::connection::ConnectArguments;
-use pinion_common::connection::resolve;
+use pinion_common::connection::{ConnectArguments, resolve};
 use pinion_runtime::{now, sleep};
 use std::io;
 use std::time::Duration;

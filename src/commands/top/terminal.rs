@@ -3,8 +3,7 @@
 
 use super::screen::Screen;
 use anyhow::{Context as _, Result};
-use pinion_common::connection::ConnectArguments;
-use pinion_common::connection::block_on;
+use pinion_common::connection::{ConnectArguments, block_on};
 use pinion_store::view::model::View;
 use pinion_store::view::{History, Keys, Observer};
 use ratatui::Terminal;

@@ -1,8 +1,7 @@
 //! The lines that `pinion watch` prints.
 
 use pinion_client::{Event, EventKind, Timestamp};
-use pinion_common::printer::Output;
-use pinion_common::printer::Printer;
+use pinion_common::printer::{Output, Printer};
 use serde_json::{Value, json};
 
 /// The line of a change. That of a transactional key begins with its commit's timestamp.
