@@ -2,9 +2,12 @@
 
 use crate::{hygiene, planted, setup, shell, workspace};
 use anyhow::Result;
+use std::path::Path;
 use std::process::Command;
 
 const CARGO_DENY_VERSION: &str = "0.19.0";
+/// How long the download of the advisories may take.
+const FETCH_TIME_MAX: &str = "60s";
 
 pub(crate) fn run() -> Result<()> {
     // The main workspace and those beside it. A lock file that does not fit its workspace fails
@@ -51,7 +54,23 @@ fn documentation() -> Result<()> {
 
 /// Licences, sources and duplicates of the dependencies, as deny.toml wants them.
 fn dependencies() -> Result<()> {
-    let mut deny = Command::new(setup::cargo_tool("cargo-deny", CARGO_DENY_VERSION)?);
+    let program = setup::cargo_tool("cargo-deny", CARGO_DENY_VERSION)?;
+    let mut deny = Command::new(&program);
     deny.args(["--workspace", "check", "bans", "licenses", "sources"]);
+    shell::run(deny.current_dir(workspace::root()))?;
+    advisories(&program)
+}
+
+/// Known vulnerabilities of the dependencies. Their database is on the network, and a machine that
+/// cannot reach it passes with a warning.
+fn advisories(cargo_deny: &Path) -> Result<()> {
+    let mut fetch = shell::command("timeout", [FETCH_TIME_MAX]);
+    fetch.arg(cargo_deny).args(["fetch", "db"]).current_dir(workspace::root());
+    if let Err(error) = shell::quietly(&mut fetch) {
+        eprintln!("warning: the advisories are NOT checked, for lack of their database: {error:#}");
+        return Ok(());
+    }
+    let mut deny = Command::new(cargo_deny);
+    deny.args(["--workspace", "check", "advisories"]);
     shell::run(deny.current_dir(workspace::root()))
 }
