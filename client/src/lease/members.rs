@@ -1,4 +1,8 @@
 //! The keys of a lease. A member is stale if its key was changed after it.
+//!
+//! A restore may bring a lease back between its end and the deletion of its keys. So the deletion
+//! reads the grant in its own transaction, and does nothing if there is one. It need not check the
+//! grant: a restore of keys that commits meanwhile writes a member or the count, which conflicts.
 
 use super::leader::version;
 use crate::retry::{Failure, Pause};
@@ -60,14 +64,14 @@ pub(crate) async fn records(transaction: &Transaction, id: LeaseId) -> Result<Ve
     versions(Source::Transaction(transaction), &start, &end).await
 }
 
-/// Deletes the records of a lease's members, their keys and their count.
+/// Deletes the records of a lease's members, their keys and their count, unless it is restored.
 pub(crate) async fn delete(
     transaction: &Transaction,
     id: LeaseId,
     records: Vec<TxnPair>,
 ) -> Result<(), Error> {
     let members = look_up(Source::Transaction(transaction), records).await?;
-    remove(transaction, &members, Some(Record::Count(id).key())).await.map(drop)
+    remove(transaction, &members, Some(id)).await.map(drop)
 }
 
 /// The keys that belong to a lease.
@@ -76,7 +80,7 @@ pub(super) async fn keys(cluster: &Cluster, id: LeaseId) -> Result<Vec<Vec<u8>>,
 }
 
 /// Deletes the keys of a lease that has just ended, and returns them. `None` if it had no members,
-/// or they can no longer be read.
+/// they can no longer be read, or it is restored.
 pub(super) async fn delete_for(
     cluster: &Cluster,
     id: LeaseId,
@@ -169,29 +173,34 @@ async fn visit<'a>(
             }
             Fate::Deleted => {}
         }
-        let count = matches!(fate, Fate::Deleted).then_some(count);
-        let counted = remove(transaction, &members, count).await?;
-        Ok((members, counted))
+        let ended = matches!(fate, Fate::Deleted).then_some(id);
+        let counted = remove(transaction, &members, ended).await?;
+        Ok(counted.map(|counted| (members, counted)).unwrap_or_default())
     };
     let options = TxnOptions { timeout: cluster.options.call_timeout, ..TxnOptions::default() };
     let patience = caller.map(Patience::of).unwrap_or_default();
     Ok(cluster.with_lease_records().run_until_committed(options, patience, work).await?.0)
 }
 
-/// Deletes members with their keys and fence records, and the count if it is given. Returns the
-/// version that the count had.
+/// Deletes members with their keys and fence records, and the count if their lease has `ended`.
+/// Returns the version that the count had, or `None` if it has left a restored lease alone.
 async fn remove(
     transaction: &Transaction,
     members: &[Member],
-    count: Option<Vec<u8>>,
-) -> Result<Timestamp, Error> {
+    ended: Option<LeaseId>,
+) -> Result<Option<Timestamp>, Error> {
     let fence_of = |member: &Member| match Record::parse(&member.record) {
         Some(Record::Member(_, key)) => Some((fence::key(key), member.later)),
         _ => None,
     };
-    let count = count.map(|count| (count, None));
+    let count = ended.map(|id| (Record::Count(id).key(), None));
     let records: Vec<_> = count.into_iter().chain(members.iter().filter_map(fence_of)).collect();
-    let found = transaction.versions(records.iter().map(|it| Key::new(&it.0)).collect()).await?;
+    let grant = ended.map(|id| Key::new(&Record::Grant(id).key()));
+    let keys = records.iter().map(|it| Key::new(&it.0)).chain(grant);
+    let found = transaction.versions(keys.collect()).await?;
+    if found.get(records.len()).is_some_and(|grant| grant.value.is_some()) {
+        return Ok(None);
+    }
     // A fence record that is as new as a later version of its key is another holder's.
     let unused = records.iter().zip(&found).filter(|((_, later), found)| {
         found.value.is_some() && later.is_none_or(|later| found.commit_ts < later)
@@ -199,7 +208,7 @@ async fn remove(
     let all = members.iter().flat_map(|member| member.key.iter().chain([&member.record]));
     all.chain(unused.take(FENCES_MAX).map(|((key, _), _)| key))
         .try_for_each(|key| transaction.delete(key))?;
-    Ok(found.first().map(|count| count.commit_ts).unwrap_or_default())
+    Ok(Some(found.first().map(|count| count.commit_ts).unwrap_or_default()))
 }
 
 async fn read(source: Source<'_>, id: LeaseId) -> Result<Vec<Member>, Error> {

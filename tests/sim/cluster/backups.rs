@@ -3,6 +3,7 @@
 mod borders;
 mod bulk;
 mod going_back;
+mod leases;
 mod outage;
 mod sequences;
 mod until;
