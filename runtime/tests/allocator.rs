@@ -7,6 +7,8 @@ use pinion_runtime::{CoreCached, machine};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
+pinion_harness::supervise_tests!();
+
 #[global_allocator]
 // SAFETY: this is the global allocator.
 static ALLOCATOR: CoreCached<Checking> = unsafe { CoreCached::new(Checking) };

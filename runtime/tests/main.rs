@@ -4,3 +4,5 @@ mod machine_check;
 mod real;
 mod ring;
 mod sim;
+
+pinion_harness::supervise_tests!();

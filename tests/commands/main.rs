@@ -46,3 +46,5 @@ mod split_check;
 mod start;
 mod txn;
 mod watch;
+
+pinion_harness::supervise_tests!();

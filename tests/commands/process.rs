@@ -1,6 +1,7 @@
 //! The real binary: servers and commands.
 
 mod log;
+mod supervision;
 
 pub(crate) use log::Log;
 use pinion_harness::server::{self as harness, PATIENCE};

@@ -58,6 +58,8 @@ fn two_processes_agree_on_every_event() {
     match from_environment(SEED) {
         None => agree(POWER),
         Some(seed) => {
+            // Only this process has a deadline, because a campaign may take hours.
+            pinion_harness::supervisor::start();
             let name = std::env::var(PLAY).unwrap();
             let (_, play) = [POWER, CLUSTER].into_iter().find(|(there, _)| *there == name).unwrap();
             println!("\n{}", play(seed));

@@ -58,6 +58,8 @@ mod tests {
     use super::*;
     use std::process::{Command, Stdio};
 
+    pinion_harness::supervise_tests!();
+
     /// Set in the process that the test runs itself in: other tests have children too.
     const ALONE: &str = "PINION_TEST_ALONE";
 

@@ -6,3 +6,7 @@
 pub mod figures;
 pub mod server;
 pub mod stores;
+pub mod supervisor;
+
+#[cfg(test)]
+supervise_tests!();

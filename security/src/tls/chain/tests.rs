@@ -6,6 +6,8 @@ use pinion_runtime::wall_clock;
 use pinion_types::StoreId;
 use std::process::Command;
 
+pinion_harness::supervise_tests!();
+
 const DAY: Duration = Duration::from_hours(24);
 
 /// `make NAME SUBJECT SIGNER OPTION...` makes a certificate and its key. `root`, `issuer` and `own`
