@@ -7,14 +7,14 @@
 //!
 //! The default features `cli` and `s3` are for the program. [`Embedded`] needs neither.
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 mod cli;
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 mod commands;
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 mod program;
 
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 #[doc(hidden)]
 pub use commands::lock::inherited::record_inherited;
 pub use pinion_client as client;
@@ -24,12 +24,12 @@ pub use pinion_store::allocator::Allocator;
 pub use pinion_store::config::Io;
 #[doc(inline)]
 pub use pinion_store::embedded::{Builder, Embedded, Error};
-#[cfg(feature = "cli")]
+#[cfg(feature = "commands")]
 #[doc(hidden)]
 pub use program::run_program;
 
 /// Says that this build has no commands.
-#[cfg(not(feature = "cli"))]
+#[cfg(not(feature = "commands"))]
 #[doc(hidden)]
 pub fn run_program() -> std::process::ExitCode {
     let error = anyhow::anyhow!("this program is built without the feature `cli`");

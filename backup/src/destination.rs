@@ -108,7 +108,9 @@ impl Destination {
         #[cfg(not(feature = "s3"))]
         {
             let _ = (url, options);
-            Err(Error::Destination("this program is built without the feature `s3`".to_owned()))
+            let why = "this program is built without the feature `s3`; `cargo build --release` in \
+                       the checkout builds it with all default features";
+            Err(Error::Destination(why.to_owned()))
         }
     }
 

@@ -549,6 +549,7 @@ impl Config {
     }
 
     /// Reads the text of a configuration file.
+    #[inline]
     pub(crate) fn from_toml(text: &str) -> Result<Self, toml::de::Error> {
         toml::from_str(text)
     }

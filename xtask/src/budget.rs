@@ -166,4 +166,19 @@ mod tests {
             assert!(!unused.iter().any(|name| names.contains(name)), "{package}: {names:?}");
         }
     }
+
+    #[test]
+    fn the_full_program_reuses_all_that_the_demo_has_built_below_backups() {
+        let with_features = |flags: &[&str]| -> BTreeSet<String> {
+            let tree = ["tree", "--prefix", "none", "--edges", "normal", "--format", "{p} {f}"];
+            let listed = shell::output(shell::cargo(tree).args(flags)).unwrap();
+            listed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+        };
+        let demo = with_features(&["--no-default-features", "--features", "commands"]);
+        assert!(!demo.iter().any(|it| it.starts_with("age ") || it.starts_with("object_store ")));
+        let full = with_features(&[]);
+        let rebuilt: Vec<_> = demo.difference(&full).collect();
+        let names: Vec<_> = rebuilt.iter().filter_map(|it| it.split(' ').next()).collect();
+        assert_eq!(names, ["pinion", "pinion-backup"], "{rebuilt:#?}");
+    }
 }

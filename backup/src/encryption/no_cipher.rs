@@ -9,7 +9,8 @@ pub(super) enum Cipher {}
 
 impl Cipher {
     pub(super) fn parse(_: &str) -> Result<Self, &'static str> {
-        Err("cannot be used: this program is built without the feature `encryption`")
+        Err("cannot be used: this program is built without the feature `encryption`; `cargo build \
+             --release` in the checkout builds it with all default features")
     }
 
     pub(super) fn encrypt(&self, _: &[u8]) -> io::Result<Vec<u8>> {

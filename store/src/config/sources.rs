@@ -1,4 +1,7 @@
 //! Where settings come from, and how they are printed.
+//!
+//! The functions that read and write TOML are inline. So their large code is compiled by their only
+//! caller, the command line, which is not optimised.
 
 use super::Config;
 use anyhow::{Context, Result, bail};
@@ -8,6 +11,8 @@ use std::path::Path;
 const TEMPLATE: &str = include_str!("template.toml");
 
 impl Config {
+    /// Reads a configuration file.
+    #[inline]
     pub fn from_file(path: &Path) -> Result<Self> {
         let text = pinion_common::lines::read_text(path)?;
         Self::from_toml(&text).with_context(|| format!("{}", path.display()))
@@ -34,6 +39,7 @@ impl Config {
     }
 
     /// The settings as a file with documentation, to be read back.
+    #[inline]
     pub fn documented(&self) -> Result<String> {
         let values = toml::Table::try_from(self)?;
         let mut section = String::new();
