@@ -29,7 +29,7 @@ pub struct Witness {
 
 impl Witness {
     /// Begins to watch the calling thread.
-    pub fn new() -> Self {
+    pub fn begin() -> Self {
         let meter = UsageMeter::begin();
         Self { life: random_u64(), meter, paused: Duration::ZERO, resumed: now() }
     }

@@ -64,7 +64,7 @@ impl Questions {
 }
 
 fn answer(questions: &flume::Receiver<Option<Question>>, setup: &str) {
-    let (mut witness, mut looks_left) = (Witness::new(), 0);
+    let (mut witness, mut looks_left) = (Witness::begin(), 0);
     loop {
         let received = match looks_left {
             0 => questions.recv().inspect(|_| witness.skip()).map_err(RecvTimeoutError::from),

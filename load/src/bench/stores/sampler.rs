@@ -53,7 +53,7 @@ pub(super) fn run(to: ConnectArguments, requests: flume::Receiver<oneshot::Sende
 
 impl Sampler {
     async fn start(connection: &ConnectArguments) -> anyhow::Result<Rc<Self>> {
-        let (cluster, witness) = (connection.open().await?, RefCell::new(Witness::new()));
+        let (cluster, witness) = (connection.open().await?, RefCell::new(Witness::begin()));
         let sampler = Rc::new(Self { cluster, observed: RefCell::default(), witness });
         spawn(sampler.clone().watch_client());
         if let Err(denied) = sampler.cluster.check_is_monitor() {

@@ -72,7 +72,7 @@ impl Saved {
         assert_eq!(client.describe_lease(self.id).await.unwrap().keys, self.keys);
         sleep(2 * TTL).await;
         let left = transactional(&client.with_lease_records(), At::Now).await;
-        assert_eq!(Vec::from_iter(left.into_iter().map(|(key, _)| key)), [Record::Epoch.key()]);
+        assert_eq!(left.into_iter().map(|(key, _)| key).collect::<Vec<_>>(), [Record::Epoch.key()]);
     }
 }
 
