@@ -109,7 +109,7 @@ class Lines:
     async def is_first_for_try(self, key: bytes, lease: int) -> bool:
         """Asks whether a lease is first among the waiters that have asked lately."""
         [turn] = await self._ask({"key": key, "waiting": [lease]}, self._timeout)
-        if isinstance(turn, PinionError) and not isinstance(turn, LeaseError):
+        if isinstance(turn, PinionError):
             raise turn
         return turn is True
 

@@ -88,7 +88,7 @@ pub(super) async fn is_first_for_try(cluster: &Cluster, key: &[u8], id: LeaseId)
     let call = LineCall { key: key.to_vec(), waiting: vec![id], ..LineCall::default() };
     let states = cluster.line_call(call).await?;
     // The answer is empty if the stores keep no line.
-    Ok(states.iter().all(|state| state.as_ref().is_ok_and(|info| info.is_first)))
+    states.into_iter().next().map_or(Ok(true), |state| Ok(state?.is_first))
 }
 
 impl Line {
