@@ -40,6 +40,13 @@ pub(crate) fn run() -> Result<()> {
     // With the whole workspace, all other crates keep their features and are not checked again.
     let bare = ["clippy", "--workspace", "--all-targets", "--no-default-features"];
     shell::run(shell::cargo(bare).args(["--", "--deny", "warnings"]))?;
+    // What `cargo demo` builds.
+    shell::run(shell::cargo(bare).args([
+        "--features=pinion/commands",
+        "--",
+        "--deny",
+        "warnings",
+    ]))?;
     documentation()
 }
 

@@ -15,7 +15,8 @@ fn is_child() -> bool {
 /// The command that runs the calling test in a new process.
 fn again() -> Command {
     let mut test = Command::new(std::env::current_exe().unwrap());
-    test.args(["--exact", std::thread::current().name().unwrap()]).env(IS_CHILD, "1");
+    test.args(["--include-ignored", "--exact", std::thread::current().name().unwrap()])
+        .env(IS_CHILD, "1");
     test
 }
 
@@ -64,6 +65,7 @@ fn a_child_inherits_no_ignored_or_blocked_signal() {
 }
 
 #[test]
+#[ignore = "needs a full proc"]
 fn a_wait_for_a_child_and_its_output_has_a_deadline() {
     if is_child() {
         Command::new("sh").args(["-c", "sleep 200 & wait"]).output().unwrap();
@@ -73,6 +75,7 @@ fn a_wait_for_a_child_and_its_output_has_a_deadline() {
 }
 
 #[test]
+#[ignore = "needs a full proc"]
 fn a_wait_for_a_thread_has_a_deadline() {
     if is_child() {
         let sleep = || std::thread::sleep(std::time::Duration::from_secs(200));

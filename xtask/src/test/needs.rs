@@ -10,10 +10,11 @@ use std::os::fd::{FromRawFd as _, OwnedFd};
 /// A need's name, and the function that sets it up or says why that is not possible.
 type Need = (&'static str, fn() -> Result<()>);
 
-const NEEDS: [Need; 10] = [
+const NEEDS: [Need; 11] = [
     ("io_uring", io_uring),
     ("root", root),
     ("mounts", mounts),
+    ("a full proc", full_proc),
     ("goldens", goldens),
     // The profile `dev` has too much for the bound on an idle store's memory.
     ("small code", || Ok(())),
@@ -75,6 +76,16 @@ fn mounts() -> Result<()> {
     setup::debian(&["e2fsprogs", "mount"])?;
     let script = r#"test -w "$(losetup --find)""#;
     shell::quietly(&mut shell::command("unshare", ["--mount", "sh", "-c", script]))
+}
+
+/// Some sandboxes neither list a thread's children nor count its context switches.
+fn full_proc() -> Result<()> {
+    std::fs::read("/proc/thread-self/children").context("/proc lists no children")?;
+    std::thread::sleep(std::time::Duration::from_millis(1));
+    let status = std::fs::read_to_string("/proc/thread-self/status")?;
+    let count = status.lines().find_map(|line| line.strip_prefix("voluntary_ctxt_switches:"));
+    ensure!(count.is_some_and(|count| count.trim() != "0"), "/proc counts no context switches");
+    Ok(())
 }
 
 pub(super) fn goldens() -> Result<()> {
