@@ -6,7 +6,7 @@
 //! - [`check`]: what a start would refuse, for `pinion config check`;
 //! - [`labels`]: tells the cluster where the store stands;
 //! - [`host_thread`]: reports the process, its pauses and its settings to benchmarks;
-//! - [`purger`]: returns freed memory to the operating system;
+//! - [`purger`]: returns freed memory to the operating system, and [`program_pages`] unused code;
 //! - [`security`]: the store's certificates, and [`audit_log`]: the record of who did what;
 //! - [`status`]: the pages for monitoring, and [`metrics`]: what they say;
 //! - [`mod@run`]: the cores' life: start, ready, stop;
@@ -22,6 +22,7 @@ mod metrics;
 mod overrides;
 mod plan;
 mod preflight;
+mod program_pages;
 pub(crate) mod purger;
 mod run;
 pub mod security;

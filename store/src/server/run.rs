@@ -96,6 +96,9 @@ pub fn found(config: &Config) -> Result<u64> {
 
 /// Runs the store until it is told to stop. Settings are checked already.
 pub fn run(config: &Config, process: Process, stop: StopSignal, announce: Announce) -> Result<()> {
+    if process == Process::Own {
+        super::program_pages::release();
+    }
     machine::allow_ticker(config.ticker);
     let config = &with_fixed_size(config);
     let Preflight { machine: machine_config, io, spare_files } = Preflight::of(config)?;
